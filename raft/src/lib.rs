@@ -36,6 +36,7 @@ mod state_machine;
 mod status;
 mod storage;
 mod stored_states;
+mod succession;
 #[cfg(test)]
 mod suite;
 mod term_starts;
@@ -59,6 +60,7 @@ pub use state_machine::{Committed, StateMachine};
 pub use status::GroupStatus;
 pub use storage::{OpenError, StateReader, StateWrites, Storage, StorageOptions, all_closed};
 pub use stored_states::{StoredStates, is_of_4864ffe};
+pub use succession::{Lineage, Successor};
 pub use transport::{
     BindError, DIALLED_ITSELF, ExpectedBy, Handler, PeerStatus, RequestError, TlsError, Transport,
     TransportOptions, TransportTls, pem_mistake,

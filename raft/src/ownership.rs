@@ -164,7 +164,7 @@ impl Storage {
         self.inner.db.get(key).map_err(|error| self.engine(&error))
     }
 
-    fn set_record(&self, key: &[u8], value: &[u8]) -> Result<(), OpenError> {
+    pub(crate) fn set_record(&self, key: &[u8], value: &[u8]) -> Result<(), OpenError> {
         let mut synced = WriteOptions::default();
         synced.set_sync(true);
         let written = self.inner.db.put_opt(key, value, &synced);

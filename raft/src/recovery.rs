@@ -39,8 +39,8 @@ pub struct StoppedGroup {
     pub committed_index: u64,
     /// The voters.
     pub voters: BTreeSet<NodeId>,
-    /// The voters and the learners.
-    pub members: BTreeSet<NodeId>,
+    /// The voters and the learners, with their addresses.
+    pub members: BTreeMap<NodeId, String>,
 }
 
 /// The groups of a store that no node has open.
@@ -56,15 +56,17 @@ pub async fn stopped_groups(storage: &Storage) -> io::Result<Vec<StoppedGroup>> 
             last_index: last.index(),
             committed_index: committed.map_or(0, |id| id.index()),
             voters: members.voter_ids().map(NodeId).collect(),
-            members: members.nodes().map(|(id, _)| NodeId(*id)).collect(),
+            members: (members.nodes())
+                .map(|(id, node)| (NodeId(*id), node.addr.clone()))
+                .collect(),
         });
     }
     Ok(groups)
 }
 
-/// Makes `node` the only member of every group, and assigns the data to a new cluster. `commands`
-/// holds, by group name, the first commands that are applied to the group afterwards. Can be
-/// repeated after an interruption.
+/// Makes `node` the only member of every group, and assigns the data to a new cluster, which
+/// replaces the one that the store names. `commands` holds, by group name, the first commands that
+/// are applied to the group afterwards. Can be repeated after an interruption.
 ///
 /// # Errors
 /// The store cannot be read or written.
@@ -75,8 +77,7 @@ pub async fn recover_as_only_member(
 ) -> io::Result<ClusterId> {
     // The new cluster id comes first, so that no node of the old cluster can join after an
     // interruption.
-    let id = ClusterId::draw();
-    storage.set_cluster_id(id).map_err(io::Error::other)?;
+    let id = storage.begin_new_cluster().map_err(io::Error::other)?;
     storage
         .set_group_init(GroupInit::Bootstrap)
         .map_err(io::Error::other)?;

@@ -36,6 +36,7 @@ use crate::long_work::in_place;
 use crate::reclaim::Reclaiming;
 use crate::snapshot;
 use crate::space::Space;
+use crate::succession::Successor;
 use crate::versions::Versions;
 use crate::writer::{Change, Done, Queue, Submission};
 use keys::deleted_key;
@@ -58,6 +59,8 @@ pub(crate) struct Inner {
     pub(crate) path: PathBuf,
     on_failure: Arc<dyn Fn(&str) + Send + Sync>,
     pub(crate) reclaiming: Reclaiming,
+    /// The successor that was recorded since the store was opened.
+    pub(crate) successor: tokio::sync::watch::Sender<Option<Successor>>,
     // The lock and the counter come after `db`, so that they are dropped after RocksDB has closed.
     _lock: DirectoryLock,
     _open: OpenStore,

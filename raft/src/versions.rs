@@ -98,6 +98,11 @@ impl Versions {
         self.read_by.lock().insert(node, reads);
     }
 
+    /// The store, while it is open.
+    pub(crate) fn store(&self) -> Option<Arc<Inner>> {
+        self.store.upgrade()
+    }
+
     /// The cluster id in the store, if there is one.
     pub(crate) fn cluster_id(&self) -> Result<Option<ClusterId>, String> {
         let store = self.store.upgrade();

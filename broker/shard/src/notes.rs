@@ -14,6 +14,8 @@ use crate::meta::MetaState;
 
 /// The identity of the cluster, as two numbers.
 pub const CLUSTER_ID: &str = "\0cluster-id";
+/// The identity of the cluster and, on the next lines, the clusters that it has replaced, as text.
+pub const LINEAGE: &str = "\0lineage";
 /// The settings that all nodes share, as the bytes of a `SharedSettings`.
 pub const SETTINGS: &str = "\0settings";
 /// The nodes that the quorum of a group may depend on.

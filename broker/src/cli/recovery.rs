@@ -168,7 +168,10 @@ impl Survivor {
         let own = own.unwrap_or(config.node.id);
         let groups = runtime.block_on(stopped_groups(&storage));
         let groups = groups.map_err(|error| error.to_string())?;
-        let members = groups.iter().flat_map(|group| &group.members).copied();
+        let members = groups
+            .iter()
+            .flat_map(|group| group.members.keys())
+            .copied();
         let others = members.filter(|id| *id != own).collect();
         Ok(Survivor {
             storage,

@@ -186,6 +186,9 @@ async fn answer(node: &Arc<Member>, from: NodeId, request: request::Body) -> Opt
             reply::Body::RegionStanding(node.region_standing(&region))
         }
         request::Body::Transfer(transfer) => transfer_leadership(node, from, transfer).await,
+        request::Body::Lease(_) | request::Body::Takeover(_) => {
+            refuse("this node is no witness", None)
+        }
     })
 }
 

@@ -92,6 +92,7 @@ impl Storage {
             path: path.to_owned(),
             on_failure: Arc::clone(&options.on_failure),
             reclaiming: Reclaiming::default(),
+            successor: tokio::sync::watch::Sender::new(None),
             _lock: lock,
             _open: OpenStore::new(),
         });

@@ -7,6 +7,7 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 
 use super::frame::{self, FrameReader, HELLO_BYTES_MAX};
 use crate::cluster_id::NamedCluster;
+use crate::succession::{self, Claim, Successor};
 use crate::versions::Versions;
 
 /// Part of the reason if a node has connected to itself.
@@ -27,6 +28,34 @@ impl Identity {
     fn cluster_id(&self) -> io::Result<String> {
         let id = self.versions.cluster_id().map_err(io::Error::other)?;
         Ok(id.map(|id| id.to_string()).unwrap_or_default())
+    }
+
+    /// The ids of the clusters that this node's cluster has replaced.
+    fn replaces(&self) -> io::Result<Vec<String>> {
+        let Some(store) = self.versions.store() else {
+            return Ok(Vec::new());
+        };
+        let lineage = succession::lineage(&store).map_err(io::Error::other)?;
+        Ok(lineage.replaced().iter().map(ToString::to_string).collect())
+    }
+
+    fn successor(&self) -> io::Result<Option<Successor>> {
+        let store = self.versions.store();
+        let successor = store.map_or(Ok(None), |store| succession::successor(&store));
+        successor.map_err(io::Error::other)
+    }
+
+    /// The id of the cluster that has replaced this node's cluster; empty if there is none.
+    fn replaced_by(&self) -> io::Result<String> {
+        let id = self.successor()?.and_then(Successor::id);
+        Ok(id.map(|id| id.to_string()).unwrap_or_default())
+    }
+
+    /// Records it if the handshake of a node of `cluster` shows that this node was replaced.
+    fn learn(&self, cluster: &str, claim: &Claim<'_>) -> io::Result<()> {
+        let store = self.versions.store().filter(|_| cluster == self.cluster);
+        let learned = store.map_or(Ok(()), |store| succession::learn(&store, claim));
+        learned.map_err(io::Error::other)
     }
 }
 
@@ -66,6 +95,8 @@ pub(crate) async fn dial<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
         run: own.run,
         once,
         cluster_id: own.cluster_id()?,
+        replaces: own.replaces()?,
+        replaced_by: own.replaced_by()?,
     };
     writer.write_all(&frame::encode(&hello)).await?;
     writer.flush().await?;
@@ -74,6 +105,12 @@ pub(crate) async fn dial<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
         .await?
         .ok_or(io::ErrorKind::UnexpectedEof)
         .map_err(io::Error::from)?;
+    let claim = Claim {
+        id: &welcome.cluster_id,
+        replaces: &welcome.replaces,
+        replaced_by: &welcome.replaced_by,
+    };
+    own.learn(&welcome.cluster, &claim)?;
     if welcome.refused.contains(DIALLED_ITSELF) {
         return Err(HelloError::DialledItself(welcome.refused));
     }
@@ -108,9 +145,22 @@ pub(crate) async fn receive<R: AsyncRead + Unpin>(
 
 /// The reason to refuse the node that sent `hello`, if any.
 pub(crate) fn objection(own: &Identity, hello: &v1::Hello) -> Option<String> {
+    let claim = Claim {
+        id: &hello.cluster_id,
+        replaces: &hello.replaces,
+        replaced_by: &hello.replaced_by,
+    };
+    let learned = own.learn(&hello.cluster, &claim);
+    let is_replaced = match learned.and_then(|()| own.successor()) {
+        Ok(successor) => successor.is_some(),
+        Err(error) => return Some(error.to_string()),
+    };
     let other = of_another_cluster(own, &hello.cluster, &hello.cluster_id);
     if other.is_some() {
         return other;
+    }
+    if is_replaced && !hello.once {
+        return Some(format!("the cluster of node {} was replaced", own.node));
     }
     if hello.node == 0 {
         return Some("0 is not a valid node id".to_owned());
@@ -179,6 +229,8 @@ pub(crate) async fn answer<W: AsyncWrite + Unpin>(
         node: own.node,
         refused: refused.unwrap_or_default().to_owned(),
         cluster_id: own.cluster_id()?,
+        replaces: own.replaces()?,
+        replaced_by: own.replaced_by()?,
     };
     writer.write_all(&frame::encode(&welcome)).await?;
     writer.flush().await

@@ -18,6 +18,7 @@ mod queue;
 mod refusals;
 mod request;
 mod serve;
+mod stranger;
 mod tls;
 
 use std::collections::HashMap;

@@ -1,0 +1,43 @@
+//! Questions from outside a cluster: of a command, or of a node to any cluster of its name.
+//!
+//! A stranger names no cluster id, so each node with the same cluster name answers it. It has no
+//! listener, and only [`Transport::request_addr`] works.
+
+use std::sync::Arc;
+
+use super::handler::NoopHandler;
+use super::newcomer::Newcomer;
+use super::tls::Tls;
+use super::{Identity, TlsError, Transport, TransportTls, random};
+use crate::versions::Versions;
+
+/// The number of a stranger in handshakes. No node has it.
+const STRANGER: u64 = u64::MAX;
+
+impl Transport {
+    /// A transport that asks the nodes of all clusters named `cluster`.
+    ///
+    /// # Errors
+    /// [`TlsError`].
+    pub fn stranger(cluster: &str, tls: Option<&TransportTls>) -> Result<Transport, TlsError> {
+        let tls = tls.map(|files| Tls::load(files, cluster)).transpose()?;
+        Ok(Self::stranger_with(cluster, tls))
+    }
+
+    /// The same with the cluster name and the certificates of this node.
+    #[must_use]
+    pub fn as_stranger(&self) -> Transport {
+        Self::stranger_with(&self.shared.own.cluster, self.shared.tls.clone())
+    }
+
+    fn stranger_with(cluster: &str, tls: Option<Tls>) -> Transport {
+        let own = Identity {
+            cluster: cluster.to_owned(),
+            node: STRANGER,
+            run: random(),
+            versions: Versions::default(),
+        };
+        let (handler, newcomer) = (Arc::new(NoopHandler), Newcomer::new(true));
+        Self::new(own, None, String::new(), tls, handler, newcomer, None)
+    }
+}
