@@ -36,6 +36,7 @@ pub mod memory;
 pub mod node;
 mod offset;
 pub mod peer;
+pub mod problems;
 pub mod push;
 pub mod references;
 pub mod reload;

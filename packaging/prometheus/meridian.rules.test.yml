@@ -9,6 +9,8 @@ tests:
       - { series: 'meridian_not_ready{job="meridian",instance="node-1",reason="no_leader"}', values: '1x400' }
       - { series: 'meridian_not_ready{job="meridian",instance="node-2",reason="draining"}', values: '1x400' }
       - { series: 'meridian_not_ready{job="meridian",instance="node-5",reason="removed"}', values: '1x400' }
+      - { series: 'meridian_problems{job="meridian",instance="node-1",code="connections_full"}', values: '1x400' }
+      - { series: 'meridian_problems{job="meridian",instance="node-2",code="connections_full"}', values: '1x390 0x10' }
       - { series: 'meridian_memory_short{job="meridian",instance="node-1"}', values: '1x400' }
       - { series: 'meridian_reloads_total{job="meridian",instance="node-1",result="refused"}', values: '0x350 1x50' }
       - { series: 'meridian_auth_http_requests_total{job="meridian",instance="node-1",result="timeout"}', values: '0+10x400' }
@@ -77,6 +79,13 @@ tests:
             exp_annotations:
               description: "`meridian client list --slow` shows clients that do not read. See limits.max_memory."
               summary: "node-1 has too little memory, and queues no messages for offline clients"
+      - alertname: MeridianNodeProblem
+        eval_time: 400m
+        exp_alerts:
+          - exp_labels: { code: connections_full, instance: node-1, job: meridian, severity: warning }
+            exp_annotations:
+              description: "`meridian cluster status` names the reason and the next step."
+              summary: "node-1 has a problem: connections_full"
       - alertname: MeridianFileRefused
         eval_time: 400m
         exp_alerts:

@@ -22,6 +22,14 @@ groups:
           summary: "{{ $labels.instance }} serves no clients: {{ $labels.reason }}"
           description: "Its /readyz names the next step."
 
+      - alert: MeridianNodeProblem
+        expr: meridian_problems > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has a problem: {{ $labels.code }}"
+          description: "`meridian cluster status` names the reason and the next step."
+
       - alert: MeridianNodeDrained
         expr: meridian_not_ready{reason="draining"} == 1
         for: 1h

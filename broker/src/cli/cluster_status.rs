@@ -351,6 +351,14 @@ pub(super) fn problems(nodes: &[Value], shards: &[Value]) -> Vec<String> {
                 display(&not_ready["next_step"])
             ));
         }
+        for problem in node["problems"].as_array().into_iter().flatten() {
+            problems.push(format!(
+                "node {}: {}; {}",
+                node["id"],
+                display(&problem["reason"]),
+                display(&problem["next_step"])
+            ));
+        }
         let certificates = node["certificates"].as_array().into_iter().flatten();
         let warnings = certificates.filter_map(|certificate| certificate["warning"].as_str());
         problems

@@ -23,6 +23,7 @@ use crate::clock::LeaderClock;
 use crate::counters::Counters;
 use crate::delivery::{Dispatch, received_within};
 use crate::device_rates::DeviceRates;
+use crate::problems::Problems;
 use crate::references::References;
 use crate::replicas::Replicas;
 use crate::router::{Sharding, Stage};
@@ -95,6 +96,8 @@ pub struct Member {
     pub(crate) certificates: OnceLock<Arc<Certificates>>,
     /// Changes that this node has served over the HTTP API.
     pub(crate) audit: Arc<AuditLog>,
+    /// Its lasting problems that do not make it unready.
+    pub problems: Problems,
     pub(crate) started: Instant,
     /// The tasks of the node.
     pub(crate) tasks: Arc<Tasks>,

@@ -267,7 +267,7 @@ impl Member {
             "messages_sent": self.counters.sent_by_qos().iter().sum::<u64>(),
             "waiting_for": self.waiting_for(), "not_ready": self.not_ready().map(|reason| reason.to_json()),
             "certificates": certificates, "groups": groups, LIVE_PEERS: self.live_peers(),
-            CONNECTED_PEERS: self.connected_peers(),
+            CONNECTED_PEERS: self.connected_peers(), "problems": self.problems.to_json(),
             "standby_lag_s": standby_lag.map(|lag| lag.as_secs_f64()),
         })
     }

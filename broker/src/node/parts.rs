@@ -25,6 +25,7 @@ use crate::device_rates::DeviceRates;
 use crate::geo::{FixHistory, GeoInputs};
 use crate::limit_log::LimitLog;
 use crate::log_pace::LogPace;
+use crate::problems::Problems;
 use crate::references::References;
 use crate::replicas::Replicas;
 use crate::router::CurrentMap;
@@ -261,6 +262,7 @@ fn member(options: &NodeOptions, incarnation: u64, replicas: Replicas, meta: Met
         client_traces: Arc::default(),
         certificates: OnceLock::new(),
         audit: Arc::default(),
+        problems: Problems::default(),
         started: runtime::now(),
         tasks: Arc::default(),
         backend: Arc::clone(&replicas.backend),
