@@ -47,8 +47,12 @@ pytestmark = pytest.mark.skipif(shutil.which("helm") is None, reason="Helm is mi
 
 def render(folder, **values):
     (folder / "values.json").write_text(json.dumps(VALUES | values))
+    return render_files(folder / "values.json")
+
+
+def render_files(*files):
     command = ["helm", "template", "meridian", str(CHART), "--namespace", "iot"]
-    rendered = subprocess.run([*command, "--values", str(folder / "values.json")], check=True,
+    rendered = subprocess.run([*command, *(f"--values={file}" for file in files)], check=True,
                               capture_output=True, text=True).stdout
     objects = [found for found in yaml.safe_load_all(rendered) if found]
     return {(found["kind"], found["metadata"]["name"]): found for found in objects}
@@ -121,7 +125,8 @@ class Pod:
     def lose_volume(self):
         self.process.kill()
         self.process.wait()
-        shutil.rmtree(self.folder / "volume/data")
+        shutil.rmtree(self.folder / "volume")
+        (self.folder / "volume").mkdir()
 
     def start(self):
         with open(self.folder / "log", "a") as log:
@@ -164,8 +169,7 @@ def free_addresses(domain, first=1):
             for index in range(first, first + NODES)}
 
 
-@pytest.fixture
-def pods(tmp_path):
+def make_secrets(tmp_path):
     secrets = {"cluster": "DNS:trial.meridian", "server": "DNS:mqtt.example"}
     for secret, names in secrets.items():
         folder = tmp_path / "secrets" / secret
@@ -184,6 +188,11 @@ def pods(tmp_path):
         file.parent.mkdir(parents=True)
         file.write_text(text + "\n")
         file.chmod(0o440)
+
+
+@pytest.fixture
+def pods(tmp_path):
+    make_secrets(tmp_path)
     addresses = free_addresses("meridian-nodes.iot.svc")
     objects = render(tmp_path)
     pods = [Pod(tmp_path, index, objects, addresses) for index in range(1, NODES + 1)]

@@ -50,6 +50,8 @@ secrets:
   # More secrets for `config`, where a key of the configuration names a file. The key `ca.pem` of
   # the secret `kafka` is /run/secrets/files/kafka/ca.pem.
   files: []
+  # Secrets whose keys are environment variables of the node, such as MERIDIAN__SINKS__HISTORY__URL.
+  env: []
 
 # Access rules: the content of acl.toml. The nodes read a change without a restart.
 acl: ""
@@ -108,14 +110,19 @@ antiAffinity: required
 networkPolicy:
   enabled: true
   # Peers that may connect with MQTT, and those that may call the HTTP API, in the form of
-  # NetworkPolicyPeer. Without any: every client, and the pods of the same namespace.
+  # NetworkPolicyPeer. Without any: every client, and the pods of the same namespace. An ingress
+  # controller or a Prometheus in another namespace must be in `api`, for example:
+  #   - namespaceSelector: { matchLabels: { kubernetes.io/metadata.name: monitoring } }
   clients: []
   api: []
   # More peers that may connect as nodes: those of the other region.
   nodes: []
 
-# Has the Prometheus operator scrape the nodes. packaging/prometheus has the alerts.
+# Has the Prometheus operator scrape the nodes, if networkPolicy.api admits its Prometheus.
+# packaging/prometheus has the alerts.
 podMonitor: false
+# Labels by which Prometheus selects the monitor. For kube-prometheus-stack: { release: ITS_RELEASE }.
+podMonitorLabels: {}
 
 nodeSelector: {}
 tolerations: []

@@ -3,7 +3,8 @@ replicas: 5
 image: { repository: registry.example/meridian, tag: trial, pullSecrets: [registry] }
 clusterName: prod
 secrets:
-  { api: api, cluster: cluster, server: server, users: users, join: join, backup: backup, files: [kafka, device.keys] }
+  { api: api, cluster: cluster, server: server, users: users, join: join, backup: backup, files: [kafka, device.keys],
+    env: [sinks] }
 listeners:
   { tcp: true, tls: true, ws: true, wss: true, quic: true, http_ingest: true, coap: true, coaps: true, clientCa: true }
 config:
@@ -28,6 +29,7 @@ networkPolicy:
   clients: [{ ipBlock: { cidr: 10.0.0.0/8 } }]
   api: [{ namespaceSelector: { matchLabels: { name: monitoring } } }]
 podMonitor: true
+podMonitorLabels: { release: prometheus }
 nodeSelector: { disk: nvme }
 tolerations: [{ key: meridian, operator: Exists }]
 podAnnotations: { example.com/team: fleet }

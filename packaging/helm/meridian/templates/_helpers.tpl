@@ -116,7 +116,7 @@ tolerations: {{- toYaml . | nindent 2 }}
 {{- end }}
 {{- end -}}
 
-{{/* The program of a container, and its limits. */}}
+{{/* The program of a container, its limits, and the secrets that are variables. */}}
 {{- define "meridian.container" -}}
 image: "{{ required "image.repository is missing: build the image from packaging/Containerfile" .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
 imagePullPolicy: {{ .Values.image.pullPolicy }}
@@ -126,6 +126,12 @@ securityContext:
   readOnlyRootFilesystem: true
   capabilities: { drop: [ALL] }
 resources: {{- toYaml .Values.resources | nindent 2 }}
+{{- with .Values.secrets.env }}
+envFrom:
+  {{- range . }}
+  - secretRef: { name: {{ . }} }
+  {{- end }}
+{{- end }}
 {{- end -}}
 
 {{/* Variables for the commands in a container, and those of the operator. */}}

@@ -3,7 +3,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
   name: {{ include "meridian.name" . }}
-  labels: {{- include "meridian.labels" . | nindent 4 }}
+  labels: {{- merge (dict) .Values.podMonitorLabels (include "meridian.labels" . | fromYaml) | toYaml | nindent 4 }}
 spec:
   # The job is `meridian`, as the alerts and the dashboards expect.
   jobLabel: app.kubernetes.io/name
