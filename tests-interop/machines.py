@@ -76,14 +76,15 @@ class Machine:
         file = self.root / "var/log/journal"
         return file.read_text()[-4000:] if file.exists() else ""
 
-    def wait_until_ready(self, members, before=""):
-        """Waits until the service sees this number of nodes, all of them ready. `before` are
-        commands that give access to its API."""
+    def wait_until_ready(self, members, standbys=0, before=""):
+        """Waits until the service sees these numbers of nodes that are ready, and that stand by.
+        `before` are commands that give access to its API."""
         deadline = time.monotonic() + WAIT
         while True:
             code, output = self.attempt(f"{before}\nmeridian node list --json")
             nodes = json.loads(output)["data"] if code == 0 else []
-            if sum(node["up"] and not node.get("not_ready") for node in nodes) == members:
+            ready = sum(node["up"] and not node.get("not_ready") for node in nodes)
+            if (ready, sum(bool(node.get("standby")) for node in nodes)) == (members, standbys):
                 return
             is_running = self.attempt("systemctl is-active meridian")[0] == 0
             assert is_running and time.monotonic() < deadline, f"{output}\n{self.journal()}"

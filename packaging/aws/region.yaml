@@ -267,6 +267,12 @@ Resources:
               - Effect: Allow
                 Action: secretsmanager:GetSecretValue
                 Resource: [!Ref Secret, !Ref BackupSecret]
+              # The secrets of bucket.yaml, msk.yaml and rds.yaml, also those in the other region.
+              - Effect: Allow
+                Action: secretsmanager:GetSecretValue
+                Resource: !Sub "arn:${AWS::Partition}:secretsmanager:*:${AWS::AccountId}:secret:*"
+                Condition:
+                  StringEquals: { "aws:ResourceTag/meridian-nodes": !Ref AWS::StackName }
               - Effect: Allow
                 Action: s3:GetObject
                 Resource: !Sub
@@ -294,14 +300,20 @@ Resources:
               # Runs once, at the first boot.
               set -euo pipefail
               export DEBIAN_FRONTEND=noninteractive AWS_DEFAULT_REGION=${AWS::Region}
-              arch=$(dpkg --print-architecture)
+              # Debian's own updates may run at the same time.
+              apt_install() { apt-get -o DPkg::Lock::Timeout=600 install -y "$@"; }
+              # The agent gives the only shell, which is needed most if a step below has failed. The
+              # node works without it.
+              install_agent() {
+                  folder=https://s3.${AWS::Region}.${AWS::URLSuffix}/amazon-ssm-${AWS::Region}/latest
+                  curl -fsS --retry 5 -o /tmp/agent.deb "$folder/debian_$(dpkg --print-architecture)/amazon-ssm-agent.deb" &&
+                      apt_install /tmp/agent.deb
+              }
+              trap 'umask 022; install_agent || echo "The agent of Systems Manager was not installed" >&2' EXIT
               apt-get update
-              apt-get install -y awscli curl jq
-              curl -fsSo /tmp/agent.deb "https://s3.amazonaws.com/ec2-downloads-linux/debian_$arch/amazon-ssm-agent.deb"
+              apt_install awscli curl jq
               aws s3 cp '${Package}' /tmp/meridian.deb
-              # With the configuration of the package, the node would begin a cluster of its own.
-              systemctl mask meridian.service
-              apt-get install -y /tmp/agent.deb /tmp/meridian.deb
+              apt_install /tmp/meridian.deb
 
               own=$(hostname -I | tr ' ' '\n' | grep -F -m 1 '${Network}.')
               zone=$(cut -d. -f3 <<<"$own")
@@ -355,7 +367,6 @@ Resources:
               printf '[Service]\nEnvironmentFile=/etc/meridian/api.env\n' >meridian.service.d/api.conf
               chmod 644 meridian.service.d/api.conf
               chmod 755 meridian.service.d
-              systemctl unmask meridian.service
               systemctl daemon-reload
               systemctl enable --now meridian.service
             - Before: !FindInMap [Roles, !Ref Role, Before]
@@ -534,6 +545,15 @@ Outputs:
   Vpc:
     Description: For the parameter OtherVpc of the second region
     Value: !Ref Vpc
+    Export: { Name: !Sub "${AWS::StackName}-Vpc" }
+  Subnets:
+    Description: For msk.yaml and rds.yaml
+    Value: !Sub "${Subnet1},${Subnet2},${Subnet3}"
+    Export: { Name: !Sub "${AWS::StackName}-Subnets" }
+  SecurityGroup:
+    Description: That of the nodes, for msk.yaml and rds.yaml
+    Value: !Ref NodeAccess
+    Export: { Name: !Sub "${AWS::StackName}-SecurityGroup" }
   Peering:
     Condition: IsSecond
     Description: For the parameter Peering of the first region
