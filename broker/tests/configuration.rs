@@ -1,5 +1,7 @@
 //! `meridian config check` and `meridian serve` refuse the same files, for the same reasons.
 
+mod review;
+
 use std::ffi::OsStr;
 use std::fs::Permissions;
 use std::io::Write as _;
@@ -394,7 +396,7 @@ fn the_example_for_an_installation_is_valid_and_safe() {
         found.unwrap().split("```").next().unwrap()
     };
     let folder = tempfile::tempdir().unwrap();
-    let (_own, cert, key) = certificate(DAY);
+    let server = rcgen::generate_simple_self_signed(["mqtt.example.com".to_owned()]).unwrap();
     let hash = "$argon2id$v=19$m=19456,t=2,p=1$c2FsdHNhbHQ$aGFzaGhhc2g";
     for (name, content) in [
         ("meridian.toml", block("[node]").to_owned()),
@@ -403,8 +405,8 @@ fn the_example_for_an_installation_is_valid_and_safe() {
             "users.toml",
             format!("[users.truck-7]\npassword = {hash:?}\n"),
         ),
-        ("server.pem", std::fs::read_to_string(cert).unwrap()),
-        ("server.key", std::fs::read_to_string(key).unwrap()),
+        ("server.pem", server.cert.pem()),
+        ("server.key", server.signing_key.serialize_pem()),
     ] {
         let path = folder.path().join(name);
         std::fs::write(&path, content).unwrap();

@@ -181,7 +181,8 @@ impl Rules {
     }
 
     /// Whether there are no rules about topics.
-    pub(super) fn is_empty(&self) -> bool {
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
         self.list.is_empty()
     }
 

@@ -55,6 +55,8 @@ pub struct Reader {
     /// Paths that the program has read or can suggest, and their kind of value.
     known: BTreeMap<String, Kind>,
     ignored: Vec<String>,
+    /// Files and folders that were read, each with its key.
+    paths: Vec<(String, PathBuf)>,
     mistakes: Vec<Mistake>,
 }
 
@@ -134,9 +136,17 @@ pub fn toml_mistake(text: &str, error: &toml::de::Error) -> Mistake {
         .count();
     let message = error.message().replace('\n', ", ");
     let problem = unknown_key(&message)
+        .or_else(|| duplicate_key(text.get(error.span()?)?, &message))
         .or_else(|| wrong_type(text.lines().nth(line - 1)?, &message))
         .unwrap_or(message);
     Mistake::new(format!("line {line}"), problem)
+}
+
+/// Adds the key, which is the text that the parser points at, to the message `duplicate key`.
+fn duplicate_key(key: &str, message: &str) -> Option<String> {
+    (message == "duplicate key").then(|| {
+        format!("duplicate key `{key}`: a key or a section may be written only once; merge the two")
+    })
 }
 
 /// Rewrites a message such as `invalid type: string "hunter2", expected a sequence`: with the key
@@ -194,6 +204,7 @@ impl Reader {
             sections: BTreeSet::new(),
             known: BTreeMap::new(),
             ignored: Vec::new(),
+            paths: Vec::new(),
             mistakes: Vec::new(),
         };
         reader.flatten("", table);
@@ -312,6 +323,12 @@ impl Reader {
         &self.known
     }
 
+    /// The files and folders that [`Reader::path`] has returned, each with its key.
+    #[must_use]
+    pub fn paths(&self) -> &[(String, PathBuf)] {
+        &self.paths
+    }
+
     /// Whether `key` has a value. To be called before the key is read.
     #[must_use]
     pub fn is_given(&self, key: &str) -> bool {
@@ -340,7 +357,10 @@ impl Reader {
     pub fn path(&mut self, key: &str, base: &Path) -> Option<PathBuf> {
         let text = self.text(key)?;
         match path_mistake(&text) {
-            None => Some(base.join(text)),
+            None => {
+                self.paths.push((key.to_owned(), base.join(&text)));
+                Some(base.join(text))
+            }
             Some(mistake) => {
                 self.mistake(key, mistake);
                 None

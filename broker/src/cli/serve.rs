@@ -14,7 +14,7 @@ use super::logging::{self, log_to_stderr};
 use super::recovery::finish_promotion;
 use super::terminal::{counted, printable};
 use super::{Outcome, core_dumps};
-use crate::config::{Config, SinkKind, environment};
+use crate::config::{Config, Review, SinkKind, environment};
 use crate::server::{STOP_MAX, Server};
 
 /// How long the store may take to close, beyond the time that the server has to stop.
@@ -53,12 +53,7 @@ pub(super) fn run(args: &ServeArgs) -> Outcome {
     let mut config = Config::load_checked(args.config.as_deref(), environment()?)
         .map_err(|error| error.to_string())?;
     share_files_of_sinks(&mut config, umask);
-    for warning in &config.warnings {
-        tracing::warn!(key = warning.key, "Unsafe configuration: {}", warning.what);
-    }
-    for change in &config.changes {
-        tracing::warn!(key = change.key, "Changed by this release: {}", change.what);
-    }
+    log_findings(&config);
     finish_promotion(&config)?;
     let runtime = super::runtime()?;
     let mut restarts = false;
@@ -150,25 +145,48 @@ fn share_files_of_sinks(config: &mut Config, umask: Mode) {
 
 /// Uses the environment of this process, like [`run`].
 pub(super) fn check(file: &Path) -> Outcome {
-    match Config::load_checked(Some(file), environment()?) {
+    let (mistakes, warnings) = match Config::load_checked(Some(file), environment()?) {
         Ok(config) => {
-            for warning in config.warnings.iter().chain(&config.changes) {
-                print_stdout!("warning: {}", printable(&warning.to_string()));
-            }
-            let warnings = match config.warnings.len() + config.changes.len() {
-                0 => String::new(),
-                count => format!(", with {}", counted(count, "warning")),
-            };
-            print_stdout!("{}: valid{warnings}", file.display());
-            Ok(())
+            let Review { faults, doubts } = Review::of(&config);
+            let mut warnings = [config.warnings, doubts, config.changes].concat();
+            warnings.retain(|warning| faults.iter().all(|fault| fault.key != warning.key));
+            (faults, warnings)
         }
-        Err(error) => {
-            for mistake in &error.0 {
-                print_stdout!("{}", printable(&mistake.to_string()));
-            }
-            let mistakes = counted(error.0.len(), "mistake");
-            Err(format!("{}: {mistakes}", file.display()))
-        }
+        Err(error) => (error.0, Vec::new()),
+    };
+    for mistake in &mistakes {
+        print_stdout!("{}", printable(&mistake.to_string()));
+    }
+    for warning in &warnings {
+        print_stdout!("warning: {}", printable(&warning.to_string()));
+    }
+    if !mistakes.is_empty() {
+        let mistakes = counted(mistakes.len(), "mistake");
+        return Err(format!("{}: {mistakes}", file.display()));
+    }
+    let warnings = match warnings.len() {
+        0 => String::new(),
+        count => format!(", with {}", counted(count, "warning")),
+    };
+    print_stdout!("{}: valid{warnings}", file.display());
+    Ok(())
+}
+
+/// Logs the findings about a configuration with which the node starts.
+fn log_findings(config: &Config) {
+    for warning in &config.warnings {
+        tracing::warn!(key = warning.key, "Unsafe configuration: {}", warning.what);
+    }
+    for change in &config.changes {
+        tracing::warn!(key = change.key, "Changed by this release: {}", change.what);
+    }
+    let Review { faults, doubts } = Review::of(config);
+    for finding in faults.iter().chain(&doubts) {
+        tracing::warn!(
+            key = finding.key,
+            "Check the configuration: {}",
+            finding.what
+        );
     }
 }
 

@@ -20,6 +20,7 @@ mod limits;
 mod listeners;
 mod node;
 mod push;
+mod review;
 mod sharding;
 mod sinks;
 mod spans;
@@ -51,6 +52,7 @@ pub use listeners::{Listeners, PlainListener, TlsListener};
 use meridian_settings::Reader;
 pub use meridian_settings::{Mistake, environment, region_mistake, units, unusual_character};
 pub use node::NodeConfig;
+pub use review::Review;
 use sinks::read_sinks;
 pub use sinks::{SinkConfig, SinkKind};
 pub use spans::TracingConfig;
@@ -111,6 +113,8 @@ pub struct Config {
     /// Changes by this release for data of an earlier one, by key; found by
     /// [`Config::load_checked`] before the first start.
     pub changes: Vec<Mistake>,
+    /// The files and folders that it names, each with its key.
+    paths: Vec<(String, PathBuf)>,
     undecided: Undecided,
 }
 
@@ -167,9 +171,13 @@ impl Config {
         let text = match file {
             None => String::new(),
             Some(file) => std::fs::read_to_string(file).map_err(|error| {
+                let hint = match error.kind() {
+                    std::io::ErrorKind::InvalidData => "; save it as UTF-8, not UTF-16",
+                    _ => "",
+                };
                 ConfigError(vec![Mistake::new(
                     file.display().to_string(),
-                    format!("cannot be read: {error}"),
+                    format!("cannot be read: {error}{hint}"),
                 )])
             })?,
         };
@@ -203,6 +211,7 @@ impl Config {
         let mut reader =
             Reader::parse(text, environment).map_err(|mistake| ConfigError(vec![mistake]))?;
         let mut config = read(&mut reader, base);
+        config.paths = reader.paths().to_vec();
         config.warnings = check(&mut reader, &config);
         let mistakes = reader.finish();
         if mistakes.is_empty() {
@@ -226,6 +235,7 @@ fn read(reader: &mut Reader, base: &Path) -> Config {
         file: None,
         warnings: Vec::new(),
         changes: Vec::new(),
+        paths: Vec::new(),
         undecided,
         shared: read_shared(reader, &sharding.roots),
         cluster,
