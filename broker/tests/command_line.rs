@@ -1,6 +1,7 @@
 //! `meridian` as a user or a script calls it, on the real binary.
 
 mod administration;
+mod arguments;
 mod messages;
 mod processes;
 mod terminal;

@@ -14,6 +14,7 @@ use ureq::{Body, BodyReader};
 use super::Outcome;
 use super::terminal::{printable, printable_json};
 use super::tls::api_tls;
+use crate::listener::is_loopback_name;
 
 /// Time limit for an answer. The longest one is that of `shard verify`, which reads all data of the
 /// nodes.
@@ -25,7 +26,7 @@ const STREAM_MAX: Duration = Duration::from_secs(86_400);
 #[derive(Debug, Args)]
 pub(super) struct ApiArgs {
     /// Address of the node's HTTP API
-    #[arg(long, default_value = "http://127.0.0.1:18083", env = "MERIDIAN_API")]
+    #[arg(long, default_value = "http://127.0.0.1:18083", env = "MERIDIAN_API", value_parser = api_url)]
     api: String,
     /// Token for the API: auth.api_token, or a JSON Web Token. Other users of this machine can see
     /// the arguments of a command, so prefer the environment variable
@@ -47,6 +48,25 @@ pub(super) struct ApiArgs {
     /// Print JSON
     #[arg(long)]
     pub(super) json: bool,
+}
+
+/// Adds `http://` to an address of this machine. For another machine the operator decides whether
+/// the token may travel without encryption.
+fn api_url(text: &str) -> Result<String, String> {
+    match text.split_once("://") {
+        Some((scheme, rest)) => match scheme.to_ascii_lowercase().as_str() {
+            scheme @ ("http" | "https") => Ok(format!("{scheme}://{rest}")),
+            _ => Err("must begin with http:// or https://".to_owned()),
+        },
+        None => {
+            let url = format!("http://{text}");
+            let parsed = url.parse::<ureq::http::Uri>().ok();
+            match parsed.is_some_and(|parsed| parsed.authority().is_some_and(is_loopback_name)) {
+                true => Ok(url),
+                false => Err(format!("write https://{text}, or {url} without encryption")),
+            }
+        }
+    }
 }
 
 pub(super) fn rows(api: &ApiArgs, path: &str, columns: &[&str]) -> Outcome {

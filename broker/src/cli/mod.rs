@@ -23,6 +23,7 @@ macro_rules! print_stderr {
 
 mod address;
 mod api;
+mod arguments;
 mod audit;
 mod backup;
 mod client;
@@ -139,8 +140,8 @@ enum Command {
 
 #[derive(Debug, Subcommand)]
 enum ConfigCommand {
-    /// Check whether `serve` can start with FILE and this environment. Prints each mistake with its
-    /// key, and warnings about unsafe settings. Exit code 0 if there is no mistake
+    /// Check whether a node can work with FILE and this environment. Prints each mistake with its
+    /// key, and warnings about unsafe or unusual settings. Exit code 0 if there is no mistake
     Check {
         /// Path of the configuration file
         file: PathBuf,
@@ -153,7 +154,8 @@ type Outcome = Result<(), String>;
 /// Runs the command that the arguments name.
 #[must_use]
 pub fn run() -> ExitCode {
-    let cli = Cli::parse();
+    let parsed = arguments::parse::<Cli>(std::env::args_os().collect());
+    let cli = parsed.unwrap_or_else(|error| error.exit());
     let outcome = match cli.command {
         Command::Serve(args) => serve::run(&args),
         Command::Demo(args) => demo::run(&args),

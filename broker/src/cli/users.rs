@@ -9,10 +9,16 @@ use std::path::{Path, PathBuf};
 use argon2::Argon2;
 use argon2::password_hash::PasswordHasher as _;
 use clap::Subcommand;
+use meridian_settings::Reader;
 
 use super::terminal::printable;
 use super::{Outcome, wrong_usage};
 use crate::auth::{Grant, Regions, UserRecord, read_users, users_to_text};
+
+/// The file without `--file`, in the working directory.
+const DEFAULT_FILE: &str = "users.toml";
+/// The configuration of the package's service.
+const SERVICE_CONFIG: &str = "/etc/meridian/meridian.toml";
 
 #[derive(Debug, Subcommand)]
 pub(super) enum UserCommand {
@@ -22,7 +28,7 @@ pub(super) enum UserCommand {
         /// Name of the user
         name: String,
         /// Path of the users file
-        #[arg(long, default_value = "users.toml")]
+        #[arg(long, default_value = DEFAULT_FILE)]
         file: PathBuf,
     },
     /// Remove a user
@@ -30,7 +36,7 @@ pub(super) enum UserCommand {
         /// Name of the user
         name: String,
         /// Path of the users file
-        #[arg(long, default_value = "users.toml")]
+        #[arg(long, default_value = DEFAULT_FILE)]
         file: PathBuf,
     },
     /// Show the role of a user in the HTTP API and the dashboard, or set it. A user without a role
@@ -44,7 +50,7 @@ pub(super) enum UserCommand {
         #[arg(long = "region", value_name = "REGION", requires = "role")]
         regions: Vec<String>,
         /// Path of the users file
-        #[arg(long, default_value = "users.toml")]
+        #[arg(long, default_value = DEFAULT_FILE)]
         file: PathBuf,
     },
     /// List the names of all users
@@ -53,7 +59,7 @@ pub(super) enum UserCommand {
         #[arg(long)]
         roles: bool,
         /// Path of the users file
-        #[arg(long, default_value = "users.toml")]
+        #[arg(long, default_value = DEFAULT_FILE)]
         file: PathBuf,
         /// Print JSON
         #[arg(long)]
@@ -240,7 +246,39 @@ fn write(file: &Path, users: &Users) -> Outcome {
             file = printable(&file.display().to_string())
         );
     }
+    if replaced.is_ok()
+        && file == Path::new(DEFAULT_FILE)
+        && let Some(note) = unread_note(file, known.is_none(), Path::new(SERVICE_CONFIG))
+    {
+        print_stderr!("meridian: {}", printable(&note));
+    }
     replaced
+}
+
+/// Says that no node reads `file`: the operator may be in the wrong folder. `config` is the
+/// configuration of this machine's service, if it has one.
+fn unread_note(file: &Path, is_new: bool, config: &Path) -> Option<String> {
+    let file = file.canonicalize().ok()?;
+    let of_service = || {
+        let text = std::fs::read_to_string(config).ok()?;
+        let mut reader = Reader::parse(&text, []).ok()?;
+        reader.path("auth.users_file", config.parent()?)
+    };
+    match of_service() {
+        Some(read) if read.canonicalize().is_ok_and(|read| read == file) => None,
+        Some(read) => Some(format!(
+            "the node of {} does not read {}: repeat the command with --file {}",
+            config.display(),
+            file.display(),
+            read.display()
+        )),
+        None => is_new.then(|| {
+            format!(
+                "{} is a new file: a node reads it only if auth.users_file names it",
+                file.display()
+            )
+        }),
+    }
 }
 
 fn write_partial(partial: &Path, known: Option<&Metadata>, users: &Users) -> Outcome {
@@ -269,4 +307,24 @@ fn write_partial(partial: &Path, known: Option<&Metadata>, users: &Users) -> Out
     out.write_all(text.as_bytes())
         .and_then(|()| out.sync_all())
         .map_err(failed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_users_file_in_another_folder_is_told_from_that_of_the_service() {
+        let (service, home) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let config = service.path().join("meridian.toml");
+        let [read, other] = [&service, &home].map(|folder| folder.path().join(DEFAULT_FILE));
+        std::fs::write(&read, "").unwrap();
+        std::fs::write(&other, "").unwrap();
+        assert_eq!(unread_note(&other, false, &config), None, "no service");
+        std::fs::write(&config, "[auth]\nusers_file = \"users.toml\"").unwrap();
+        assert_eq!(unread_note(&read, true, &config), None);
+        let note = unread_note(&other, false, &config).unwrap();
+        let option = format!("--file {}", read.display());
+        assert!(note.ends_with(&option), "{note}");
+    }
 }
