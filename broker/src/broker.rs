@@ -257,6 +257,10 @@ impl Broker {
         for report in reports {
             self.publish_one(report, resend).await?;
         }
+        // Its flush may have been the first one to a lost directory.
+        if self.references.space.is_lost() {
+            return Err(Refused::Unknown);
+        }
         Ok(())
     }
 

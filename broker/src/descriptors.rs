@@ -8,6 +8,9 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 /// Descriptors reserved for the store, other nodes, sinks and the HTTP API, where the process has
 /// many.
 const RESERVE_MAX: u64 = 2048;
+/// The next step for an operator whose node may open too few files.
+pub(crate) const RAISE_LIMIT: &str = "raise the limit of open files (LimitNOFILE= of systemd, --ulimit nofile= of \
+                                      docker, ulimit -Hn), and restart the node";
 
 /// Raises the limit of open files to the hard limit of the system, and returns it. To be called
 /// before the store is opened.
@@ -34,7 +37,7 @@ pub fn files_max() -> u64 {
 /// the number of sessions.
 #[must_use]
 pub fn connections_max(wanted: Option<u64>, sessions_max: u64, files_max: u64) -> u64 {
-    let spared = files_max - (files_max / 2).min(RESERVE_MAX);
+    let spared = spared(files_max);
     let wanted = wanted.unwrap_or(sessions_max.min(spared));
     if wanted > spared {
         tracing::warn!(
@@ -48,6 +51,20 @@ pub fn connections_max(wanted: Option<u64>, sessions_max: u64, files_max: u64) -
     let connections_max = wanted.min(spared);
     tracing::info!("Up to {connections_max} clients can connect");
     connections_max
+}
+
+/// Descriptors that clients may have.
+fn spared(files_max: u64) -> u64 {
+    files_max - (files_max / 2).min(RESERVE_MAX)
+}
+
+/// The next step for an operator whose node needs more than `connections_max` connections.
+pub(crate) fn how_to_allow_more(connections_max: u64) -> String {
+    if connections_max < spared(files_max()) {
+        "add a node, or raise limits.max_connections, and restart the node".to_owned()
+    } else {
+        format!("add a node, or {RAISE_LIMIT}")
+    }
 }
 
 #[cfg(test)]

@@ -4,13 +4,14 @@
 //! (5.0 §4.11): references with a blank between, best first, each for the kind of listener that the
 //! client uses. Only MQTT 5 clients are told, and none has to follow.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use meridian_mqtt::text::Text;
 use meridian_proto::NodeId;
-use meridian_raft::Transport;
+use meridian_raft::{Space, SpaceLevel, Transport};
 use meridian_shard::{MetaState, standby};
 use parking_lot::Mutex;
 
@@ -32,6 +33,10 @@ pub struct References {
     pub(crate) transport: Transport,
     /// Whether the other nodes have reported that this one was removed from the cluster.
     pub(crate) is_removed: Arc<AtomicBool>,
+    /// The disk of this node.
+    pub(crate) space: Space,
+    /// The disks of the other nodes that have reported lately.
+    pub(crate) other_disks: Mutex<BTreeMap<NodeId, SpaceLevel>>,
 }
 
 impl References {
@@ -46,10 +51,26 @@ impl References {
                 .is_some_and(|member| member.leaving)
     }
 
-    /// Whether this node takes no clients, because it is leaving or stands by for another region.
+    /// Whether clients must leave because of this node's disk: its data directory is lost, or it is
+    /// full while another node has room. If no node has room, clients stay, and can still receive.
+    #[must_use]
+    pub fn lacks_disk(&self) -> bool {
+        if self.space.level() < SpaceLevel::Exhausted {
+            return self.space.is_lost();
+        }
+        let serving = self.other_serving_nodes();
+        let disks = self.other_disks.lock();
+        let has_room = |id: &NodeId| disks.get(id) == Some(&SpaceLevel::Ample);
+        self.space.is_lost() || serving.iter().any(has_room)
+    }
+
+    /// Whether this node takes no clients, because it is leaving, stands by for another region, or
+    /// [lacks a disk](References::lacks_disk).
     #[must_use]
     pub fn sends_clients_away(&self) -> bool {
-        self.is_leaving() || standby::standbys(&self.meta.lock()).contains(&self.id)
+        self.is_leaving()
+            || self.lacks_disk()
+            || standby::standbys(&self.meta.lock()).contains(&self.id)
     }
 
     /// Returns the node that leads the client's home shard, if that is another one. It can serve
@@ -83,6 +104,22 @@ impl References {
         if !self.is_enabled {
             return Vec::new();
         }
+        let serving = self.other_serving_nodes();
+        let meta = self.meta.lock();
+        let server = |id: NodeId| {
+            let address = meta
+                .nodes()
+                .get(&id)?
+                .client_addresses
+                .get(listener.name())?;
+            Some((id, address.clone()))
+        };
+        serving.into_iter().filter_map(server).collect()
+    }
+
+    /// The other nodes that take clients now.
+    fn other_serving_nodes(&self) -> Vec<NodeId> {
+        let disks = self.other_disks.lock().clone();
         let peers = self.transport.peers();
         let is_there = |id: NodeId| {
             let peer = peers.iter().find(|peer| peer.node == id);
@@ -94,10 +131,8 @@ impl References {
         members
             .filter(|(id, member)| **id != self.id && !member.draining && !member.leaving)
             .filter(|(id, _)| !standbys.contains(*id) && is_there(**id))
-            .filter_map(|(id, member)| {
-                let address = member.client_addresses.get(listener.name())?;
-                Some((*id, address.clone()))
-            })
+            .filter(|(id, _)| disks.get(*id) != Some(&SpaceLevel::Exhausted))
+            .map(|(id, _)| *id)
             .collect()
     }
 }

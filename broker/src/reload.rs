@@ -2,7 +2,10 @@
 //!
 //! Each file is checked every second. A changed file is read when it has not changed between two
 //! checks, so that a file is not read while it is written. SIGHUP and the API read all files at
-//! once. If a file cannot be used, the reason is logged, and the previous content stays in force.
+//! once. If a file cannot be used, the previous content stays in force, and the node has a
+//! [problem](crate::problems) until it can be.
+
+mod incomplete;
 
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
@@ -10,8 +13,16 @@ use std::time::{Duration, SystemTime};
 use tokio::signal::unix::Signal;
 use tokio::sync::{mpsc, oneshot, watch};
 
+use crate::problems::Problems;
+pub use incomplete::LastText;
+
 /// Interval of the checks. A change is in force after at most three of them.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Checks after which a refused source is tried again. Its repair may change none of its files:
+/// their owner was wrong, or a file that they name.
+const RETRY_AFTER: u32 = 5;
+/// The code of the problem.
+const REFUSED: &str = "file_refused";
 
 /// A value that is read from files.
 pub struct Source {
@@ -77,12 +88,19 @@ struct Watched {
     source: Source,
     /// State at the last check.
     last: FileStates,
+    /// Checks since the source was refused; `None` while its files are in force.
+    refused_for: Option<u32>,
+    problems: Problems,
 }
 
 impl Watched {
-    fn new(source: Source) -> Self {
-        let last = file_states(&source.files);
-        Watched { source, last }
+    fn new(source: Source, problems: Problems) -> Self {
+        Watched {
+            last: file_states(&source.files),
+            source,
+            refused_for: None,
+            problems,
+        }
     }
 
     /// Reads the source if its files have changed and are stable, or if a caller has `asked` for
@@ -91,17 +109,22 @@ impl Watched {
         let now = file_states(&self.source.files);
         let still = now == self.last;
         self.last.clone_from(&now);
-        if !asked && (now == self.source.read || !still) {
+        self.refused_for = self.refused_for.map(|checks| checks.saturating_add(1));
+        let is_retry = !asked && now == self.source.read;
+        if !asked && !still || is_retry && self.refused_for < Some(RETRY_AFTER) {
             return None;
         }
         self.source.read = now;
         let name = &self.source.name;
         let result = (self.source.reload)();
+        self.refused_for = result.is_err().then_some(0);
         match &result {
             Ok(()) => {
                 metrics::counter!("meridian_reloads_total", "result" => "done").increment(1);
                 tracing::info!(content = name, "Reloaded");
+                self.problems.resolve(REFUSED, name);
             }
+            Err(_) if is_retry => {}
             Err(error) => {
                 metrics::counter!("meridian_reloads_total", "result" => "refused").increment(1);
                 tracing::error!(
@@ -110,6 +133,13 @@ impl Watched {
                     "Could not reload: keeping the previous version"
                 );
             }
+        }
+        if let Err(error) = &result {
+            let reason =
+                format!("could not reload the {name}, so the previous version stays: {error}");
+            let next_step = "correct the file before the next start, which has no previous version";
+            self.problems
+                .report(REFUSED, name, reason, next_step.to_owned());
         }
         Some(Outcome {
             name: name.clone(),
@@ -121,11 +151,13 @@ impl Watched {
 /// Watches `sources` until `stop` is set, and reads all of them on request and at `hangup`.
 pub fn watch(
     sources: Vec<Source>,
+    problems: Problems,
     mut hangup: Signal,
     mut stop: watch::Receiver<bool>,
 ) -> (Reloads, tokio::task::JoinHandle<()>) {
     let (reloads, mut requests) = mpsc::channel::<oneshot::Sender<Vec<Outcome>>>(1);
-    let mut watched: Vec<Watched> = sources.into_iter().map(Watched::new).collect();
+    let new = |source| Watched::new(source, problems.clone());
+    let mut watched: Vec<Watched> = sources.into_iter().map(new).collect();
     let watcher = tokio::spawn(async move {
         loop {
             let mut asker = None;
@@ -175,7 +207,7 @@ mod tests {
         std::fs::write(&file, "a").unwrap();
         let reads = Arc::new(AtomicUsize::new(0));
         let counted = Arc::clone(&reads);
-        let mut watched = Watched::new(Source {
+        let source = Source {
             name: "a file".into(),
             files: vec![file.clone()],
             read: file_states(std::slice::from_ref(&file)),
@@ -183,7 +215,8 @@ mod tests {
                 counted.fetch_add(1, Ordering::Relaxed);
                 Err("refused".into())
             }),
-        });
+        };
+        let mut watched = Watched::new(source, Problems::default());
         let mut reads_after_check = |asked: bool| {
             watched.check(asked);
             reads.load(Ordering::Relaxed)
@@ -197,7 +230,7 @@ mod tests {
         assert_eq!(
             reads_after_check(false),
             1,
-            "a refused file is not read again"
+            "a refused file is not read again at once"
         );
         assert_eq!(reads_after_check(true), 2, "unless a reload is requested");
         let other = folder.path().join("other");
@@ -226,12 +259,13 @@ mod tests {
         let read = file_states(std::slice::from_ref(&file));
         std::fs::write(&file, "ab").unwrap();
         let (sender, receiver) = std::sync::mpsc::channel();
-        let mut watched = Watched::new(Source {
+        let source = Source {
             name: "a file".into(),
             files: vec![file],
             read,
             reload: Box::new(move || sender.send(()).map_err(|error| error.to_string())),
-        });
+        };
+        let mut watched = Watched::new(source, Problems::default());
         watched.check(false);
         assert!(receiver.try_recv().is_ok());
         watched.check(false);

@@ -121,6 +121,7 @@ impl Server {
             Some(bind) => Some(start_http(bind, &secured, &startup).await?),
         };
         let node = Node::start(node_options(config), &startup).await?;
+        node.cluster.configured_id.get_or_init(|| config.node.id);
         trace_publications(config, node.id);
         let certificates = Arc::new(certificates);
         node.cluster
@@ -130,7 +131,8 @@ impl Server {
         let sinks = Arc::new(Sinks::start(config, &node));
         let (stop, stopped) = watch::channel(false);
         let sources = watched(config, &secured, dtls.as_ref(), &node);
-        let (reloads, watcher) = reload::watch(sources, hangup, stopped);
+        let problems = node.cluster.problems.clone();
+        let (reloads, watcher) = reload::watch(sources, problems.clone(), hangup, stopped);
         let memory = Arc::clone(&node.broker.memory);
         let schedule = schedule_backups(config, &node);
         let mut server = Server {
@@ -153,6 +155,8 @@ impl Server {
             elsewhere: config.limits.per_address,
             loopback: config.limits.per_loopback_address,
         });
+        let shortages = shared_limits.clone().report_shortages(problems);
+        server.node.spawn(shortages);
         // Its listener has datagrams.
         secured.retain(|listener| listener.name != "coaps");
         server.listen(&config.listeners, secured, &shared_limits)?;

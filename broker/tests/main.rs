@@ -18,6 +18,7 @@ mod http;
 mod idle;
 mod ingest;
 mod leaving;
+mod local_faults;
 mod log_output;
 mod membership;
 mod messages;

@@ -21,6 +21,7 @@ pub mod fuzzing;
 mod group;
 mod log_store;
 mod long_work;
+mod lost_directory;
 mod machine;
 mod members;
 mod network;

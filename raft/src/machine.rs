@@ -301,9 +301,8 @@ impl RaftSnapshotBuilder<Types> for Flusher {
     async fn build_snapshot(&mut self) -> Result<SnapshotOf<Types, SnapshotData>, io::Error> {
         let storage = self.storage.clone();
         let flushed = tokio::task::spawn_blocking(move || {
-            // Memory tables count as used space already, so the flush has room whenever there is
-            // room at all.
-            storage.space().wait_for_room(0).map_err(io::Error::other)?;
+            let waited = storage.space().wait_until_tables_fit();
+            waited.map_err(io::Error::other)?;
             io::Result::Ok(storage.flush_states())
         });
         let flushed = flushed.await.map_err(io::Error::other)??;

@@ -123,9 +123,7 @@ impl Inner {
                 Ok(Response::Transferred(taken.is_ok()))
             }
             // A whole state may need more space than there is.
-            Request::SnapshotBegin(_) if self.storage.space().level() > SpaceLevel::Ample => {
-                Err(NO_ROOM.into())
-            }
+            Request::SnapshotBegin(_) if !self.has_room_for_tables() => Err(NO_ROOM.into()),
             Request::SnapshotChunk(_) | Request::SnapshotEnd(_) if !self.has_room() => {
                 Err(NO_ROOM.into())
             }
@@ -133,6 +131,11 @@ impl Inner {
             Request::SnapshotChunk(chunk) => self.chunk(chunk).await,
             Request::SnapshotEnd(end) => self.end(end).await,
         }
+    }
+
+    fn has_room_for_tables(&self) -> bool {
+        let space = self.storage.space();
+        space.level() == SpaceLevel::Ample && !space.is_lost()
     }
 
     fn has_room(&self) -> bool {

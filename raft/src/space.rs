@@ -5,16 +5,18 @@
 //! that RocksDB has in memory and must still write into its tables counts as used. Writes are
 //! restricted in steps: below `min_free` the broker should accept no new data, below half of it
 //! groups replicate nothing, and below an eighth the writer itself waits. Each restriction ends
-//! when there is space again.
+//! when there is space again. Each measurement also looks whether the [directory is
+//! lost](crate::lost_directory).
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use tokio::sync::watch;
 
+use crate::lost_directory::OpenDirectory;
 use crate::storage::{Column, Inner};
 
 /// Interval of the measurements, also without any write.
@@ -85,6 +87,11 @@ struct Shared {
     free: AtomicU64,
     level: watch::Sender<SpaceLevel>,
     closing: AtomicBool,
+    /// Whether the last measurement has failed.
+    is_unmeasured: AtomicBool,
+    /// Set when the store is open.
+    directory: OnceLock<OpenDirectory>,
+    is_lost: AtomicBool,
 }
 
 /// The disk is full and the node is stopping. Nothing was written.
@@ -108,6 +115,9 @@ impl Space {
                 free: AtomicU64::new(volume.free),
                 level: watch::Sender::new(SpaceLevel::Ample),
                 closing: AtomicBool::new(false),
+                is_unmeasured: AtomicBool::new(false),
+                directory: OnceLock::new(),
+                is_lost: AtomicBool::new(false),
             }),
         };
         space.update();
@@ -130,6 +140,9 @@ impl Space {
                 free: AtomicU64::new(volume.free),
                 level: watch::Sender::new(SpaceLevel::Ample),
                 closing: AtomicBool::new(false),
+                is_unmeasured: AtomicBool::new(false),
+                directory: OnceLock::new(),
+                is_lost: AtomicBool::new(false),
             }),
         }
     }
@@ -140,7 +153,15 @@ impl Space {
         *self.shared.level.borrow()
     }
 
-    /// Follows [`Space::level`].
+    /// Whether the data directory was deleted, moved or replaced under the open store. Groups go
+    /// on, so that each replica gets all entries for a backup, but no write is durable. This never
+    /// ends.
+    #[must_use]
+    pub fn is_lost(&self) -> bool {
+        self.shared.is_lost.load(Ordering::Acquire)
+    }
+
+    /// Follows [`Space::level`] and [`Space::is_lost`].
     #[must_use]
     pub fn watch(&self) -> watch::Receiver<SpaceLevel> {
         self.shared.level.subscribe()
@@ -165,6 +186,8 @@ impl Space {
 
     /// Starts a thread that measures the volume while the store is open.
     pub(crate) fn keep_measuring(&self, store: &Arc<Inner>) -> io::Result<()> {
+        let directory = OpenDirectory::of(&store.path)?;
+        self.shared.directory.get_or_init(|| directory);
         let (space, store) = (self.clone(), Arc::downgrade(store));
         std::thread::Builder::new()
             .name("disk-space".to_owned())
@@ -173,6 +196,9 @@ impl Space {
                     let shared = &space.shared;
                     shared.unwritten.store(unwritten, Ordering::Relaxed);
                     space.update();
+                    if space.is_lost() {
+                        return keep_files(&store);
+                    }
                     std::thread::sleep(POLL_INTERVAL);
                 }
             })?;
@@ -185,7 +211,8 @@ impl Space {
         // The bytes are written twice: into the log and into the tables.
         let needed = self.floor().saturating_add(bytes.saturating_mul(2));
         let mut waits = false;
-        while self.update() < needed {
+        // The volume of a lost directory is not measured any more.
+        while self.update() < needed && !self.is_lost() {
             if self.shared.closing.load(Ordering::Acquire) {
                 return Err(NoRoom);
             }
@@ -204,6 +231,20 @@ impl Space {
         Ok(())
     }
 
+    /// Waits until the store may write new tables. Blocks, so it must not be called from async
+    /// code.
+    pub(crate) fn wait_until_tables_fit(&self) -> Result<(), NoRoom> {
+        // Memory tables count as used space already, so they have room whenever there is any.
+        self.wait_for_room(0)?;
+        while self.is_lost() {
+            if self.shared.closing.load(Ordering::Acquire) {
+                return Err(NoRoom);
+            }
+            std::thread::sleep(WAITING);
+        }
+        Ok(())
+    }
+
     /// Ends all waits for space, now and later, with [`NoRoom`].
     pub(crate) fn close(&self) {
         self.shared.closing.store(true, Ordering::Release);
@@ -212,11 +253,18 @@ impl Space {
     /// Measures the volume, updates the level, and returns the free bytes.
     fn update(&self) -> u64 {
         let shared = &self.shared;
-        let volume = match (shared.measure)(&shared.path) {
+        if self.notice_loss() {
+            return self.free();
+        }
+        let measured = (shared.measure)(&shared.path);
+        let failed_before = (shared.is_unmeasured).swap(measured.is_err(), Ordering::Relaxed);
+        let volume = match measured {
             Ok(volume) => volume,
             // An unknown size does not count as full. The writer will notice if it is.
             Err(error) => {
-                tracing::warn!(folder = %shared.path.display(), %error, "Could not measure the free space of the disk");
+                if !failed_before {
+                    tracing::warn!(folder = %shared.path.display(), %error, "Could not measure the free space of the disk");
+                }
                 return self.free();
             }
         };
@@ -233,6 +281,32 @@ impl Space {
             now != before
         });
         free
+    }
+
+    /// Looks whether the directory is lost, and returns [`Space::is_lost`].
+    pub(crate) fn notice_loss(&self) -> bool {
+        let shared = &self.shared;
+        if !self.is_lost()
+            && shared.directory.get().is_some_and(OpenDirectory::is_lost)
+            && !shared.is_lost.swap(true, Ordering::AcqRel)
+        {
+            tracing::error!(
+                folder = %shared.path.display(),
+                "The data directory was deleted or replaced: its data exist only as long as this process runs"
+            );
+            shared.level.send_modify(|_| {});
+        }
+        self.is_lost()
+    }
+}
+
+/// Keeps RocksDB from deleting files by their names, which may now be those of another store.
+fn keep_files(store: &Weak<Inner>) {
+    if let Some(Err(error)) = store
+        .upgrade()
+        .map(|store| store.db.disable_file_deletions())
+    {
+        tracing::warn!(%error, "Could not keep the store from deleting files");
     }
 }
 

@@ -271,8 +271,11 @@ impl Storage {
     }
 
     /// Flushes everything, so that the next start has nothing to replay. Call it after the groups
-    /// are shut down.
+    /// are shut down. Ends the process if the [directory is lost](Space::is_lost).
     pub fn close(self) {
+        if self.space.notice_loss() {
+            return self.give_up_lost_directory();
+        }
         if let Err(error) = self.flush_states() {
             tracing::warn!(%error, "The last flush failed; the next start restores the missing data from the log");
         }

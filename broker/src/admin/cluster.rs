@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use super::Shared;
 use super::operate::STATUS_MAX;
 use super::request::Parameters;
+use super::unknown_node::unknown_node;
 use crate::cluster::NotPromoted;
 use crate::http::Problem;
 use crate::node::Node;
@@ -24,8 +25,8 @@ pub(super) async fn change_node(
     let node = &api.node;
     refuse_alone(node)?;
     if what == "accept" {
-        if !node.cluster.meta.lock().nodes().contains_key(&id) {
-            return Err(Problem::not_found(format!("there is no node {id}")));
+        if !is_member(node, id) {
+            return Err(unknown_node(node, id).await);
         }
         let accepted = node.cluster.accept(id).await;
         return accepted
@@ -65,7 +66,7 @@ pub(super) async fn change_node(
     let changed = node.cluster.change_member(id, change).await;
     match changed.map_err(|error| Problem::unavailable(error.to_string()))? {
         Some(()) => Ok(StatusCode::ACCEPTED),
-        None => Err(Problem::not_found(format!("there is no node {id}"))),
+        None => Err(unknown_node(node, id).await),
     }
 }
 
@@ -263,6 +264,10 @@ pub(super) async fn verify(
     Ok(Json(json!({
         "shard": name, "index": compared.index, "equal": compared.all_equal(), "replicas": replicas,
     })))
+}
+
+fn is_member(node: &Node, id: NodeId) -> bool {
+    node.cluster.meta.lock().nodes().contains_key(&id)
 }
 
 fn refuse_alone(node: &Node) -> Result<(), Problem> {

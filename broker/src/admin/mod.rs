@@ -46,6 +46,7 @@ mod sinks;
 mod swapped;
 mod trace;
 mod trips;
+mod unknown_node;
 
 use std::path::PathBuf;
 use std::sync::Arc;

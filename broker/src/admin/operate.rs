@@ -24,7 +24,15 @@ pub(super) const STATUS_MAX: std::time::Duration = std::time::Duration::from_sec
 
 pub(super) async fn nodes(State(api): Shared, uri: Uri) -> Result<Json<Value>, Problem> {
     let parameters = Parameters::read_known(&uri, &["limit", "cursor"])?;
-    let node = &api.node;
+    let entries = statuses(&api.node).await.into_iter().map(|node| {
+        let id = node["id"].as_u64().unwrap_or_default();
+        (id, node)
+    });
+    page(&parameters, entries.collect())
+}
+
+/// Asks all nodes for their status.
+pub(super) async fn statuses(node: &Node) -> Vec<Value> {
     let mut nodes = vec![describe(node, node.cluster.own_status())];
     let others = node.broker.dispatch.peers.others();
     let asked = others.iter().map(|id| async move {
@@ -46,11 +54,7 @@ pub(super) async fn nodes(State(api): Shared, uri: Uri) -> Result<Json<Value>, P
         describe(node, status)
     });
     nodes.extend(futures::future::join_all(asked).await);
-    let entries = nodes.into_iter().map(|node| {
-        let id = node["id"].as_u64().unwrap_or_default();
-        (id, node)
-    });
-    page(&parameters, entries.collect())
+    nodes
 }
 
 /// Combines the status that a node reports with the facts that this node knows about it.

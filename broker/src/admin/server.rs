@@ -112,6 +112,7 @@ async fn accept(
     let slots_max = CONNECTIONS_MAX.min(spared);
     let slots = Arc::new(Semaphore::new(slots_max as usize));
     let failed_handshakes = Arc::new(LogPace::new(HANDSHAKES_LOGGED_PER_S));
+    let mut is_failing = false;
     loop {
         let next = async {
             let slot = Arc::clone(&slots).acquire_owned().await;
@@ -124,11 +125,14 @@ async fn accept(
         let (stream, address) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
-                tracing::warn!(%error, "Could not accept an HTTP connection");
+                if !std::mem::replace(&mut is_failing, true) {
+                    tracing::warn!(%error, "Could not accept an HTTP connection");
+                }
                 tokio::time::sleep(ACCEPT_PAUSE).await;
                 continue;
             }
         };
+        is_failing = false;
         if let Err(error) = limit_silence(&stream) {
             tracing::debug!(%error, "Could not set the time limits of an HTTP connection");
         }

@@ -139,9 +139,16 @@ pub(super) fn node(NodeCommand::List(api): NodeCommand) -> Outcome {
 /// The reason why a node is not yet a member with a copy of all data.
 fn missing_of(id: u64, nodes: &[Value]) -> Option<String> {
     let Some(node) = nodes.iter().find(|node| node["id"] == id) else {
-        return Some(format!(
-            "node {id} is not a member yet: start it with a member in cluster.seeds"
-        ));
+        let renumbered = nodes.iter().find(|node| node["configured_id"] == id);
+        return Some(match renumbered {
+            Some(node) => format!(
+                "the node with node.id = {id} in its configuration has joined as node {now}: write {now}",
+                now = node["id"]
+            ),
+            None => {
+                format!("node {id} is not a member yet: start it with a member in cluster.seeds")
+            }
+        });
     };
     if node["up"] != true {
         return Some(format!("node {id} is a member, but does not answer"));

@@ -94,6 +94,8 @@ pub struct Member {
     pub(crate) client_traces: Arc<ClientTraces>,
     /// Certificates that the node shows to clients and to other nodes.
     pub(crate) certificates: OnceLock<Arc<Certificates>>,
+    /// `node.id` of its configuration. It is not its number after a replacement.
+    pub(crate) configured_id: OnceLock<NodeId>,
     /// Changes that this node has served over the HTTP API.
     pub(crate) audit: Arc<AuditLog>,
     /// Its lasting problems that do not make it unready.

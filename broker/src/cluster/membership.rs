@@ -268,6 +268,7 @@ impl Member {
             "waiting_for": self.waiting_for(), "not_ready": self.not_ready().map(|reason| reason.to_json()),
             "certificates": certificates, "groups": groups, LIVE_PEERS: self.live_peers(),
             CONNECTED_PEERS: self.connected_peers(), "problems": self.problems.to_json(),
+            "configured_id": self.configured_id.get(),
             "standby_lag_s": standby_lag.map(|lag| lag.as_secs_f64()),
         })
     }

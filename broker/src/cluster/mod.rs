@@ -15,6 +15,7 @@ mod exports;
 mod founding;
 mod identity;
 mod leaving;
+mod lost_directory;
 mod member;
 mod members;
 mod membership;
@@ -45,6 +46,7 @@ pub(crate) use bootstrap::{FirstStart, Newcomer, bootstrap_or_join, role_on_disk
 pub use calls::Calls;
 pub(crate) use exports::run as run_exports;
 pub use founding::{Founding, SeedAnswer};
+pub(crate) use lost_directory::run as run_lost_directory;
 pub(crate) use member::MAJORITY_MAX;
 pub use member::Member;
 pub(crate) use members::run as run_members;

@@ -29,6 +29,8 @@ pub enum NotReady {
         /// Their names.
         groups: Vec<String>,
     },
+    /// The data directory was deleted, moved or replaced while the node runs.
+    DataLost,
     /// The node is leaving the cluster.
     Leaving,
     /// An operator drains it.
@@ -54,9 +56,10 @@ pub enum NotReady {
 
 impl NotReady {
     /// Every [`NotReady::code`], for the metric.
-    pub const CODES: [&str; 7] = [
+    pub const CODES: [&str; 8] = [
         "removed",
         "newest_data",
+        "data_lost",
         "leaving",
         "draining",
         "disk_full",
@@ -70,6 +73,7 @@ impl NotReady {
         match self {
             NotReady::Removed => "removed",
             NotReady::NewestData { .. } => "newest_data",
+            NotReady::DataLost => "data_lost",
             NotReady::Leaving => "leaving",
             NotReady::Draining => "draining",
             NotReady::DiskFull { .. } => "disk_full",
@@ -87,6 +91,7 @@ impl NotReady {
                 "this node has the newest data: the other nodes run on older disks, and lack acknowledged data of {}",
                 groups.join(" ")
             ),
+            NotReady::DataLost => "the data directory was deleted or replaced".to_owned(),
             NotReady::Leaving => "leaving".to_owned(),
             NotReady::Draining => "draining".to_owned(),
             NotReady::DiskFull { free, min_free } => disk_full(*free, *min_free),
@@ -111,6 +116,10 @@ impl NotReady {
             NotReady::NewestData { .. } => {
                 "keep its data directory. To continue with these data, stop all nodes, and run `meridian cluster recover` \
                  on this one. What the other nodes have acknowledged since is then lost"
+            }
+            NotReady::DataLost => {
+                "do not stop this node, and make a backup now: `meridian backup create`. If the other nodes have all \
+                 data, it ends by itself. Otherwise, stop all nodes after the backup, and restore it"
             }
             NotReady::Leaving => {
                 "wait until `meridian cluster status` on another node does not list this one, then stop it"
@@ -151,6 +160,9 @@ impl Member {
         let space = self.vitals.space();
         if self.is_removed() {
             return Some(NotReady::Removed);
+        }
+        if space.is_lost() {
+            return Some(NotReady::DataLost);
         }
         let groups = self.groups_with_older_leader();
         if !groups.is_empty() {
@@ -235,6 +247,7 @@ mod tests {
             NotReady::NewestData {
                 groups: vec!["hel".to_owned()],
             },
+            NotReady::DataLost,
             NotReady::Leaving,
             NotReady::Draining,
             NotReady::DiskFull {
@@ -254,6 +267,7 @@ mod tests {
             [
                 "removed from the cluster",
                 "this node has the newest data: the other nodes run on older disks, and lack acknowledged data of hel",
+                "the data directory was deleted or replaced",
                 "leaving",
                 "draining",
                 "disk full: 90 MB are free, 512 MB are required",

@@ -83,6 +83,21 @@ impl Vitals {
         &self.space
     }
 
+    /// The level of this node's disk. A lost data directory has no room for anything durable.
+    fn disk(&self) -> SpaceLevel {
+        match self.space.is_lost() {
+            true => SpaceLevel::Exhausted,
+            false => self.space.level(),
+        }
+    }
+
+    /// The other nodes that have reported lately that their logs can grow, and do not stop.
+    pub(super) fn others_that_append(&self) -> BTreeSet<NodeId> {
+        let reports = self.reports().into_iter();
+        let well = reports.filter(|(_, it)| it.disk < SpaceLevel::Exhausted && !it.stopping);
+        well.map(|(node, _)| node).collect()
+    }
+
     /// How long this node's flushes take.
     pub(crate) fn flush_times(&self) -> &FlushTimes {
         &self.flush_times
@@ -92,7 +107,7 @@ impl Vitals {
     fn own(&self, settings: u64) -> v1::Vitals {
         let flush = self.flush_times.recent();
         v1::Vitals {
-            disk: disk_to_wire(self.space.level()).into(),
+            disk: disk_to_wire(self.disk()).into(),
             flush_us: flush.map_or(0, |flush| {
                 u64::try_from(flush.as_micros()).unwrap_or(u64::MAX)
             }),
@@ -201,7 +216,7 @@ impl Vitals {
         let unfit = others.filter(|(_, report)| report.is_unfit());
         let mut unfit: BTreeSet<NodeId> = unfit.map(|(node, _)| node).collect();
         let is_stopping = self.stopping.load(Ordering::Acquire);
-        if self.space.level() > SpaceLevel::Ample || self.is_slow() || is_stopping {
+        if self.disk() > SpaceLevel::Ample || self.is_slow() || is_stopping {
             unfit.insert(own);
         }
         unfit
@@ -273,10 +288,11 @@ pub(crate) async fn run(node: Arc<Member>, mut stop: watch::Receiver<bool>) {
 /// Opens and closes the shards by the disks of all nodes, as far as they are known. Returns whether
 /// all have enough room.
 pub(super) fn open_and_close(node: &Member) -> bool {
-    let own = node.vitals.space.level();
+    let own = node.vitals.disk();
     let others = node.vitals.reports().into_iter();
     let mut disks: BTreeMap<NodeId, SpaceLevel> =
         others.map(|(id, report)| (id, report.disk)).collect();
+    node.references.other_disks.lock().clone_from(&disks);
     disks.insert(node.id, own);
     let all_ample = disks.values().all(|level| *level == SpaceLevel::Ample);
     for shard in node.shards.iter() {

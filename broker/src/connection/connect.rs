@@ -119,18 +119,26 @@ impl<S: Stream> Connection<S> {
         self.context.wants_protobuf = encoding::wants_protobuf(connect);
     }
 
-    /// Refuses the client because this node is leaving or stands by, and names the servers to use
-    /// instead.
+    /// Refuses the client because this node is leaving, stands by or lacks a disk, and names the
+    /// servers to use instead.
     fn refer_to_another_server(&mut self, client_id: &str) {
         let home = Some(self.broker.shards.home_of(client_id));
         let listener = self.context.peer.listener;
         let instead = self.broker.references.servers_instead(home, listener);
-        metrics::counter!("meridian_connections_refused_total", "reason" => "leaving").increment(1);
-        self.trace("refused", || {
-            "the node is leaving: use another one".to_owned()
-        });
+        let lacks_disk = self.broker.references.lacks_disk();
+        let (label, cause) = match lacks_disk {
+            true => ("disk", "the disk of the node is full or lost"),
+            false => ("leaving", "the node is leaving"),
+        };
+        metrics::counter!("meridian_connections_refused_total", "reason" => label).increment(1);
+        self.trace("refused", || format!("{cause}: use another one"));
         self.context.is_refused = true;
-        self.session.refuse(ReasonCode::UseAnotherServer, instead);
+        // A client that knows no other address must try this one again.
+        let reason = match lacks_disk && instead.is_none() {
+            true => ReasonCode::ServerUnavailable,
+            false => ReasonCode::UseAnotherServer,
+        };
+        self.session.refuse(reason, instead);
     }
 
     /// Waits for earlier CONNECTs of the same client id. Returns `None` if the client hung up

@@ -1,5 +1,6 @@
 //! Handles the mail that the rest of the broker sends to a connection.
 
+use meridian_mqtt::packet::PacketId;
 use meridian_mqtt::reason::ReasonCode;
 use tokio::sync::oneshot;
 
@@ -28,8 +29,12 @@ impl<S: Stream> Connection<S> {
                         self.send(&packet);
                     }
                 }
+                // The flush of this entry may have been the first one to a lost directory.
+                Mail::Published(_) if self.broker.references.space.is_lost() => {
+                    self.send_elsewhere();
+                }
                 Mail::Published(id) => self.committed(id),
-                Mail::Unavailable(id) => self.session.unavailable(id),
+                Mail::Unavailable(id) => self.refuse_for_now(id),
                 Mail::Rerouted { id, shard } => {
                     let known = self
                         .link
@@ -87,8 +92,18 @@ impl<S: Stream> Connection<S> {
         }
     }
 
-    /// Disconnects the client because this node stops. Names another server, if one is known.
-    fn send_elsewhere(&mut self) {
+    /// Refuses a publication that may be accepted later. Many clients do not read the reason in
+    /// PUBACK, so they get none if another node can take the publication when it is sent again.
+    pub(super) fn refuse_for_now(&mut self, id: PacketId) {
+        if self.broker.references.lacks_disk() {
+            self.send_elsewhere();
+        } else {
+            self.session.unavailable(id);
+        }
+    }
+
+    /// Disconnects the client because this node stops serving. Names other servers, if it can.
+    pub(super) fn send_elsewhere(&mut self) {
         let home = self.link.as_ref().map(|link| link.home);
         let instead = self
             .broker

@@ -433,13 +433,17 @@ impl<S: Stream> Connection<S> {
             Refusal::DiskFull => {
                 count_refused();
                 if let Some(id) = id {
-                    self.session.unavailable(*id);
+                    self.refuse_for_now(*id);
                 }
                 return;
             }
             Refusal::DiskFullForResent => {
                 count_refused();
-                self.session.disconnect(ReasonCode::ServerUnavailable, None);
+                if self.broker.references.lacks_disk() {
+                    self.send_elsewhere();
+                } else {
+                    self.session.disconnect(ReasonCode::ServerUnavailable, None);
+                }
                 return;
             }
         };

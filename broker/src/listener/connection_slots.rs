@@ -81,6 +81,8 @@ pub struct ConnectionSlots {
 #[derive(Debug, Default)]
 struct Taken {
     total: u64,
+    /// Connections that found all slots taken.
+    refused: u64,
     of_addresses: HashMap<AddressGroup, AddressUsage>,
 }
 
@@ -88,6 +90,14 @@ struct Taken {
 struct AddressUsage {
     slots: u64,
     rate: Option<Bucket>,
+}
+
+/// The use of all slots.
+pub(super) struct Usage {
+    pub(super) taken: u64,
+    pub(super) max: u64,
+    /// Connections that have found all slots taken.
+    pub(super) refused: u64,
 }
 
 /// One connection's slot. It is free again when this is dropped.
@@ -108,6 +118,15 @@ impl ConnectionSlots {
         })
     }
 
+    pub(super) fn usage(&self) -> Usage {
+        let taken = self.taken.lock();
+        Usage {
+            taken: taken.total,
+            max: self.limits.total_max,
+            refused: taken.refused,
+        }
+    }
+
     /// Takes a slot for a connection whose client address may not be known yet.
     ///
     /// # Errors
@@ -115,6 +134,7 @@ impl ConnectionSlots {
     pub fn take(self: &Arc<Self>) -> Result<ConnectionSlot, LimitReached> {
         let mut taken = self.taken.lock();
         if taken.total >= self.limits.total_max {
+            taken.refused += 1;
             return Err(LimitReached::Total);
         }
         taken.total += 1;

@@ -13,6 +13,7 @@ mod origins;
 mod proxy;
 mod quic;
 mod rejected;
+mod shortage;
 
 use std::io;
 use std::net::SocketAddr;
@@ -31,6 +32,7 @@ use handshakes::Handshakes;
 pub use origins::AllowedOrigins;
 pub(crate) use origins::is_loopback_name;
 use rejected::RejectedClients;
+use shortage::{SpareDescriptor, WithoutDescriptor};
 
 use crate::broker::Broker;
 use crate::client_trace::Subject;
@@ -87,6 +89,7 @@ pub struct SharedLimits {
     slots: Arc<ConnectionSlots>,
     handshakes: Arc<Handshakes>,
     rejected: RejectedClients,
+    without_descriptor: WithoutDescriptor,
 }
 
 impl SharedLimits {
@@ -97,6 +100,7 @@ impl SharedLimits {
             slots: ConnectionSlots::new(limits),
             handshakes: Arc::default(),
             rejected: RejectedClients::default(),
+            without_descriptor: WithoutDescriptor::default(),
         }
     }
 }
@@ -116,7 +120,13 @@ impl Acceptor {
     /// Sends a rejected client the reason, if the transport carries MQTT from the first byte on.
     fn reply_rejected(&self, stream: TcpStream, limit: LimitReached) {
         if matches!(self.transport, Transport::Tcp) {
-            self.shared_limits.rejected.reply(stream, limit);
+            let references = &self.broker.references;
+            // The limits of an address are the same on all nodes.
+            let instead = || match limit {
+                LimitReached::Total => references.servers_instead(None, ListenerKind::Tcp),
+                LimitReached::Address | LimitReached::AddressRate => None,
+            };
+            self.shared_limits.rejected.reply(stream, limit, instead);
         }
     }
 }
@@ -177,6 +187,7 @@ impl Listener {
 
 async fn accept(listener: TcpListener, acceptor: Acceptor) {
     let mut stop = acceptor.stop.clone();
+    let mut spare = SpareDescriptor::new(acceptor.shared_limits.without_descriptor.clone());
     loop {
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
@@ -185,13 +196,18 @@ async fn accept(listener: TcpListener, acceptor: Acceptor) {
         let (stream, address) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
-                tracing::warn!(%error, "Could not accept a connection");
+                if !SpareDescriptor::is_needed(&error) {
+                    tracing::warn!(%error, "Could not accept a connection");
+                } else if spare.close_next(&listener) {
+                    continue;
+                }
                 tokio::select! {
                     () = tokio::time::sleep(ACCEPT_PAUSE) => continue,
                     _ = stop.changed() => return,
                 }
             }
         };
+        spare.renew();
         let since = Instant::now();
         let slot = acceptor.shared_limits.slots.take().and_then(|mut slot| {
             if !acceptor.proxy_protocol {

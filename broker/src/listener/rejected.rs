@@ -12,6 +12,7 @@ use bytes::BytesMut;
 use meridian_mqtt::codec::{self, PACKET_BYTES_MAX, Protocol};
 use meridian_mqtt::packet::{ConnAck, ConnAckProperties, Packet, Version};
 use meridian_mqtt::reason::ReasonCode;
+use meridian_mqtt::text::Text;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
@@ -39,31 +40,49 @@ impl Default for RejectedClients {
 }
 
 impl RejectedClients {
-    /// Sends the client the reason, unless too many replies are already under way.
-    pub(super) fn reply(&self, stream: TcpStream, limit: LimitReached) {
+    /// Sends the client the reason, unless too many replies are already under way. `instead`
+    /// returns the servers that the client should use, if there are any.
+    pub(super) fn reply(
+        &self,
+        stream: TcpStream,
+        limit: LimitReached,
+        instead: impl FnOnce() -> Option<Text>,
+    ) {
         let Ok(turn) = Arc::clone(&self.0).try_acquire_owned() else {
             return;
         };
+        let instead = instead();
         tokio::spawn(async move {
             let _turn = turn;
-            if let Err(error) = send_connack(stream, limit).await {
+            if let Err(error) = send_connack(stream, limit, instead).await {
                 tracing::debug!(%error, "Could not send the reason to a refused client");
             }
         });
     }
 }
 
-async fn send_connack(mut stream: TcpStream, limit: LimitReached) -> io::Result<()> {
+async fn send_connack(
+    mut stream: TcpStream,
+    limit: LimitReached,
+    instead: Option<Text>,
+) -> io::Result<()> {
     let mut start = [0; VERSION_BYTES];
     // No CONNECT is shorter.
     tokio::time::timeout(CONNECT_TIMEOUT, stream.read_exact(&mut start)).await??;
     let Some(version) = version(&start) else {
         return Ok(());
     };
+    let instead = instead.filter(|_| version == Version::V5);
     let connack = Packet::ConnAck(Box::new(ConnAck {
         session_present: false,
-        reason: reason(limit),
-        properties: ConnAckProperties::default(),
+        reason: match instead {
+            Some(_) => ReasonCode::UseAnotherServer,
+            None => reason(limit),
+        },
+        properties: ConnAckProperties {
+            server_reference: instead,
+            ..ConnAckProperties::default()
+        },
     }));
     let mut encoded = BytesMut::new();
     codec::encode(&connack, version, PACKET_BYTES_MAX, &mut encoded).map_err(io::Error::other)?;

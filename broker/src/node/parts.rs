@@ -220,6 +220,7 @@ fn member(options: &NodeOptions, incarnation: u64, replicas: Replicas, meta: Met
     let clocks = Arc::clone(&shared.clocks);
     let tracking = Arc::clone(&replicas.tracking);
     let membership = Membership::default();
+    let vitals = vitals(&replicas.backend, &clocks);
     let references = References {
         id: options.id,
         is_enabled: options.server_reference,
@@ -227,6 +228,8 @@ fn member(options: &NodeOptions, incarnation: u64, replicas: Replicas, meta: Met
         shards: Arc::clone(&replicas.shards),
         transport: transport.clone(),
         is_removed: Arc::clone(&membership.is_removed),
+        space: vitals.space().clone(),
+        other_disks: Mutex::default(),
     };
     let cluster = options.cluster.as_ref();
     Member {
@@ -254,13 +257,14 @@ fn member(options: &NodeOptions, incarnation: u64, replicas: Replicas, meta: Met
         known_addresses: Mutex::default(),
         join_token: cluster.and_then(|cluster| cluster.join_token.clone()),
         member: options.member(incarnation),
-        vitals: vitals(&replicas.backend, &clocks),
+        vitals,
         device_rates: Arc::new(DeviceRates::new(options.device_rate)),
         membership,
         standby: Standby::new(),
         counters: Arc::clone(&replicas.dispatch.counters),
         client_traces: Arc::default(),
         certificates: OnceLock::new(),
+        configured_id: OnceLock::new(),
         audit: Arc::default(),
         problems: Problems::default(),
         started: runtime::now(),

@@ -19,8 +19,8 @@ use super::{Identity, Node, NodeOptions};
 use crate::areas;
 use crate::cluster::{
     Calls, ClusterOptions, FirstStart, MAJORITY_MAX, Newcomer, bootstrap_or_join, role_on_disk,
-    run_exports, run_members, run_new_regions, run_presence, run_readiness, run_region_moves,
-    run_regions, run_removal, run_seeds, run_standby, run_verify, run_vitals,
+    run_exports, run_lost_directory, run_members, run_new_regions, run_presence, run_readiness,
+    run_region_moves, run_regions, run_removal, run_seeds, run_standby, run_verify, run_vitals,
 };
 use crate::delivery::{run_follow_ups, run_purge, run_redeliveries};
 use crate::runtime;
@@ -292,6 +292,7 @@ impl Node {
             self.spawn(run_new_regions(cluster(), stopped.clone()));
             self.spawn(run_exports(cluster(), stopped.clone()));
             self.spawn(run_standby(cluster(), stopped.clone()));
+            self.spawn(run_lost_directory(cluster(), stopped.clone()));
         }
         let observed = Observed {
             topics: Arc::clone(&broker.sys),

@@ -1,5 +1,6 @@
 //! The files that a running node reads again when they change.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use super::SecuredListener;
@@ -7,10 +8,10 @@ use crate::access::Rules;
 use crate::audit::{Entry, Outcome};
 use crate::auth::{Tokens, Users};
 use crate::clock::wall_ms;
-use crate::config::{Config, ConfigFile, environment};
+use crate::config::{Config, ConfigFile, FromFile, environment};
 use crate::ingest::Dtls;
 use crate::node::Node;
-use crate::reload;
+use crate::reload::{self, LastText};
 
 /// Parts of `config` that may change while the node runs.
 pub(super) fn watched(
@@ -23,37 +24,8 @@ pub(super) fn watched(
     if let Some(file) = &config.file {
         sources.push(new_regions(file, node));
     }
-    if let Some(acl) = &config.auth.acl {
-        let (node, path) = (Arc::clone(node), acl.path.clone());
-        sources.push(reload::Source {
-            name: "access rules".into(),
-            files: vec![path.clone()],
-            read: acl.file_states.clone(),
-            reload: Box::new(move || {
-                node.broker
-                    .access
-                    .replace(Rules::load(&path).map_err(|error| error.to_string())?);
-                node.broker.rights_changed();
-                Ok(())
-            }),
-        });
-    }
-    if let Some(users) = &config.auth.users {
-        let (node, path) = (Arc::clone(node), users.path.clone());
-        sources.push(reload::Source {
-            name: "users".into(),
-            files: vec![path.clone()],
-            read: users.file_states.clone(),
-            reload: Box::new(move || {
-                let changes = node.broker.auth.replace_users(Users::load(&path)?);
-                for (action, object) in changes {
-                    record(&node, action, object);
-                }
-                node.broker.rights_changed();
-                Ok(())
-            }),
-        });
-    }
+    sources.extend(config.auth.acl.iter().map(|acl| access_rules(acl, node)));
+    sources.extend(config.auth.users.iter().map(|file| users(file, node)));
     if let Some(keys) = &config.auth.tokens {
         let (node, path) = (Arc::clone(node), keys.path.clone());
         let demands = keys.content.demands().clone();
@@ -73,6 +45,53 @@ pub(super) fn watched(
     sources.extend(secured.iter().map(|listener| certificates(listener, node)));
     sources.extend(dtls.map(device_keys));
     sources
+}
+
+/// An empty file is in force, because operators lock all clients out with it. It may also be an
+/// accident, so the node has a problem until there are rules again.
+fn access_rules(acl: &FromFile<Rules>, node: &Arc<Node>) -> reload::Source {
+    const CODE: &str = "no_access_rules";
+    let (node, file) = (Arc::clone(node), acl.path.display().to_string());
+    let (mut last, mut had_rules) = (LastText::of(&acl.path), !acl.content.is_empty());
+    reload::Source {
+        name: "access rules".into(),
+        files: vec![acl.path.clone()],
+        read: acl.file_states.clone(),
+        reload: Box::new(move || {
+            let load = |path: &Path| Rules::load(path).map_err(|error| error.to_string());
+            let rules = last.load(None, load)?;
+            let problems = &node.cluster.problems;
+            if !rules.is_empty() {
+                had_rules = true;
+                problems.resolve(CODE, "");
+            } else if had_rules {
+                let reason = format!("{file} has no rules any more, so it allows no topic");
+                let next_step = "if its disk was full, write the file again".to_owned();
+                problems.report(CODE, "", reason, next_step);
+            }
+            node.broker.access.replace(rules);
+            node.broker.rights_changed();
+            Ok(())
+        }),
+    }
+}
+
+fn users(users: &FromFile<Users>, node: &Arc<Node>) -> reload::Source {
+    const IF_EMPTIED: &str = "To remove all users, write the line [users] into it";
+    let (node, mut last) = (Arc::clone(node), LastText::of(&users.path));
+    reload::Source {
+        name: "users".into(),
+        files: vec![users.path.clone()],
+        read: users.file_states.clone(),
+        reload: Box::new(move || {
+            let users = last.load(Some(IF_EMPTIED), Users::load)?;
+            for (action, object) in node.broker.auth.replace_users(users) {
+                record(&node, action, object);
+            }
+            node.broker.rights_changed();
+            Ok(())
+        }),
+    }
 }
 
 /// Records a change of the users file, which `meridian user` makes, in the audit log.

@@ -172,7 +172,9 @@ impl Retention {
             self.weight = average(from, next, weigh)?.map(|bytes| (bytes, next));
         }
         let bytes = self.weight.map(|(bytes, _)| bytes);
-        self.kept = kept(self.limits, bytes, !shard.gate.takes_publications());
+        // A shard that takes no commands either gains no space, or has lost its directory.
+        let is_short = !shard.gate.takes_publications() && shard.gate.takes_commands();
+        self.kept = kept(self.limits, bytes, is_short);
         let limits = EventLimits {
             kept: self.kept,
             ..self.limits

@@ -149,7 +149,7 @@ impl EngineWrites {
         self.inner.write(self.batch, &options)?;
         let purged = self
             .purged
-            .filter(|_| self.space.level() > SpaceLevel::Ample);
+            .filter(|_| self.space.level() > SpaceLevel::Ample && !self.space.is_lost());
         if let Some(to) = purged {
             reclaim(&self.inner, numbered(&self.prefix, 0), to);
         }

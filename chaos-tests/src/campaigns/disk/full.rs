@@ -1,5 +1,6 @@
 //! The volume of the leader, or in every second round those of all nodes, are filled to the last
-//! byte. Then space is freed again (P20).
+//! byte. Then space is freed again (P20). The only node with a full disk sends its clients away; if
+//! no node has room, they stay.
 
 use std::time::{Duration, Instant};
 
@@ -17,6 +18,8 @@ use crate::scene::{SHARD, Scene, Work, blocking};
 const FULL_FOR: Duration = Duration::from_secs(8);
 /// Size of a node's volume that is to be filled.
 const VOLUME_BYTES: u64 = 512 << 20;
+/// Time limit for a node to notice that its disk is full.
+const NOTICED_MAX: Duration = Duration::from_secs(60);
 /// Time limit for a node to serve again once there is space.
 const RECOVERY_MAX: Duration = Duration::from_secs(10);
 
@@ -48,6 +51,10 @@ struct Found {
     kept: u64,
     /// Rounds in which all disks were full, and a publication was refused for that reason.
     told_so: u64,
+    /// Rounds in which the only node with a full disk kept a client.
+    clients_kept: u64,
+    /// Publications that the only node with a full disk refused, although other nodes had room.
+    refused: u64,
 }
 
 impl Found {
@@ -66,11 +73,11 @@ impl Found {
         };
         let mqtt = scene.cluster.node(leader).mqtt;
         let (mut guest, _) = Client::connect(mqtt, &Hello::persistent("chaos-guest")).await?;
-        for victim in &victims {
-            blocking(|| scene.cluster.node(*victim).volume()?.fill())?;
-        }
+        fill(scene, &victims, leader).await?;
         let started = Instant::now();
-        let seen = Seen::until(started + FULL_FOR, scene, leader, &mut guest).await;
+        let staying = all_of_them.then_some(&mut guest);
+        let seen = Seen::until(started + FULL_FOR, scene, leader, staying).await;
+        self.clients_kept += u64::from(!all_of_them && ping(&mut guest).await);
         // The guest publishes, because the publishers may have nothing to send: publications from
         // before the disks were full may be in a log, and wait there.
         self.told_so += u64::from(all_of_them && is_refused(&mut guest).await);
@@ -100,7 +107,8 @@ impl Found {
             let waits = published[other].waits(started, freed, now);
             self.elsewhere.extend(waits);
         }
-        let answers = answers(&published[leader], started, freed);
+        let (answers, refused) = answers(&published[leader], started, freed);
+        self.refused += if all_of_them { 0 } else { refused };
         finish_round(
             report,
             format!(
@@ -114,6 +122,14 @@ impl Found {
         report.none(
             "rounds in which the only node with a full disk stayed the leader",
             self.kept,
+        );
+        report.none(
+            "rounds in which the only node with a full disk kept a client",
+            self.clients_kept,
+        );
+        report.none(
+            "publications that a node refused while other nodes had room",
+            self.refused,
         );
         report.at_least(
             "rounds in which all disks were full, and a publication was refused with 0x97",
@@ -136,6 +152,32 @@ impl Found {
     }
 }
 
+/// Fills the volumes of `victims`. That of `last` is filled when the others are known to be full,
+/// so that this node sends its clients away only if it is the only victim.
+async fn fill(scene: &Scene, victims: &[usize], last: usize) -> Result<(), String> {
+    for victim in victims.iter().filter(|victim| **victim != last) {
+        blocking(|| scene.cluster.node(*victim).volume()?.fill())?;
+    }
+    let last = scene.cluster.node(last);
+    let full_disks = || {
+        let nodes = blocking(|| last.get("nodes"))?;
+        let nodes = nodes["data"].as_array()?.iter();
+        Some(
+            nodes
+                .filter(|node| node["disk"]["level"] == "exhausted")
+                .count(),
+        )
+    };
+    let deadline = Instant::now() + NOTICED_MAX;
+    while full_disks() != Some(victims.len() - 1) {
+        if Instant::now() > deadline {
+            return Err("the nodes do not notice that their disks are full".to_owned());
+        }
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    blocking(|| last.volume()?.fill())
+}
+
 /// The reactions of a node with a full disk.
 #[derive(Default)]
 struct Seen {
@@ -148,12 +190,19 @@ struct Seen {
 }
 
 impl Seen {
-    /// Asks the node every second, until `end`.
-    async fn until(end: Instant, scene: &Scene, node: usize, guest: &mut Client) -> Self {
+    /// Asks the node every second, until `end`. `guest` is a client that it should keep.
+    async fn until(
+        end: Instant,
+        scene: &Scene,
+        node: usize,
+        mut guest: Option<&mut Client>,
+    ) -> Self {
         let mut seen = Seen::default();
         while Instant::now() < end {
             tokio::time::sleep(Duration::from_secs(1)).await;
-            seen.unanswered += u64::from(!ping(guest).await);
+            if let Some(guest) = &mut guest {
+                seen.unanswered += u64::from(!ping(guest).await);
+            }
             let node = scene.cluster.node(node);
             seen.unread += u64::from(blocking(|| node.get("shards").is_none()));
             seen.alarmed |= blocking(|| node.metric("meridian_disk_full")) > Some(0.0);
@@ -208,8 +257,9 @@ async fn ping(guest: &mut Client) -> bool {
     matches!(answer, Ok(Ok(Packet::PingResp(_))))
 }
 
-/// Summary of the answers to publications that were sent between two times.
-fn answers(published: &Published, from: Instant, to: Instant) -> String {
+/// Summary of the answers to publications that were sent between two times, and the number of
+/// refusals among them.
+fn answers(published: &Published, from: Instant, to: Instant) -> (String, u64) {
     let sent = published
         .publications
         .iter()
@@ -222,5 +272,6 @@ fn answers(published: &Published, from: Instant, to: Instant) -> String {
             None => open += 1,
         }
     }
-    format!("{acknowledged} acknowledged, {refused} refused, {open} open")
+    let summary = format!("{acknowledged} acknowledged, {refused} refused, {open} open");
+    (summary, refused)
 }
