@@ -17,3 +17,6 @@ mod s3;
 mod support;
 mod timescale;
 mod webhook;
+
+// For the S3 server, which the tests of other crates share.
+use support::process::free_port;

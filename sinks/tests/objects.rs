@@ -271,3 +271,46 @@ async fn a_large_file_goes_in_parts_and_is_read_back_from_a_bucket_and_from_a_fo
     let parts = requests.filter(|of| of.starts_with("PUT /fleet/lake/one/large"));
     assert_eq!(parts.count(), 3);
 }
+
+#[tokio::test]
+async fn uploads_have_checksums_if_and_only_if_the_bucket_has_object_lock() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("large");
+    std::fs::write(&path, vec![7; 9 << 20]).unwrap();
+    for is_locked in [true, false] {
+        let server = S3Server::start(&folder.path().join(format!("objects-{is_locked}")));
+        server.create_bucket("fleet");
+        server.set_locked(is_locked);
+        if !is_locked {
+            server.refuse_checksums();
+        }
+        let open = || Folder::in_bucket(&BucketOptions::new(keys(&server)).unwrap()).unwrap();
+        open().put_file("large", &path).await.unwrap();
+        open().put("small", "content".into()).await.unwrap();
+        let objects = open().objects().await.unwrap();
+        let bytes: u64 = objects.iter().map(|object| object.bytes).sum();
+        assert_eq!(bytes, (9 << 20) + 7);
+        let tested = sink(folder.path(), &server).test().await.unwrap();
+        assert_eq!(tested.contains("object lock"), is_locked, "{tested}");
+    }
+}
+
+#[tokio::test]
+async fn the_token_of_a_temporary_key_is_read_from_its_file_for_each_upload() {
+    let folder = tempfile::tempdir().unwrap();
+    let server = S3Server::start(&folder.path().join("objects"));
+    server.create_bucket("fleet");
+    let file = folder.path().join("token");
+    let options = BucketOptions::new(BucketKeys {
+        session_token_file: Some(file.clone()),
+        ..keys(&server)
+    });
+    let options = options.unwrap();
+    for token in ["first", "second"] {
+        server.require_token(token);
+        std::fs::write(&file, format!("{token}\n")).unwrap();
+        let bucket = Folder::in_bucket(&options).unwrap();
+        bucket.put(token, "content".into()).await.unwrap();
+    }
+    assert_eq!(server.objects(FOLDER).len(), 2);
+}

@@ -137,8 +137,14 @@ impl Sink for BucketSink {
         self.files.test().await?;
         let bucket = Folder::in_bucket(&self.options)?;
         bucket.write_probe().await?;
-        bucket.delete_probe().await?;
         let place = self.options.place();
-        Ok(format!("{place}: a test object was written and deleted"))
+        match bucket.delete_probe().await {
+            Ok(()) => Ok(format!("{place}: a test object was written and deleted")),
+            // The sink deletes nothing, so it works in a bucket with Object Lock.
+            Err(SinkError::Blocked(refusal)) => Ok(format!(
+                "{place}: a test object was written, and stays: {refusal}"
+            )),
+            Err(error) => Err(error),
+        }
     }
 }

@@ -12,6 +12,9 @@ const REDIRECTED: &str = "Received redirect";
 /// Client errors (RFC 9110 §15.5) that can pass by themselves: a timeout, a request that came too
 /// early, and a rate limit.
 const PASSING: [u16; 3] = [408, 425, 429];
+/// Codes of S3 for client errors that can pass by themselves: an upload that stalled or was cut
+/// off, and one that met another operation on the same object.
+const PASSING_CODES: [&str; 3] = ["RequestTimeout", "IncompleteBody", "OperationAborted"];
 
 /// Converts an error of a request about `place`. An error that needs an operator is `Blocked`.
 pub(super) fn failure(place: &str, error: &object_store::Error) -> SinkError {
@@ -36,7 +39,8 @@ pub(super) fn failure(place: &str, error: &object_store::Error) -> SinkError {
         return SinkError::Retry(format!("{place}: {text}"));
     };
     let (status, body) = answer.split_once(": ").unwrap_or((answer, ""));
-    let reason = [element(body, "Code"), element(body, "Message")];
+    let code = element(body, "Code");
+    let reason = [code, element(body, "Message")];
     let reason: String = reason
         .iter()
         .flatten()
@@ -44,12 +48,18 @@ pub(super) fn failure(place: &str, error: &object_store::Error) -> SinkError {
         .collect();
     let message = format!("{place}: the server answered {status}{reason}");
     let number = status.get(..3).and_then(|number| number.parse().ok());
+    let is_passing = number.is_some_and(|number| PASSING.contains(&number))
+        || code.is_some_and(|code| PASSING_CODES.contains(&code));
     match number {
-        Some(300..500) if !PASSING.iter().any(|passing| number == Some(*passing)) => {
-            SinkError::Blocked(message)
-        }
+        Some(300..500) if !is_passing => SinkError::Blocked(message),
         _ => SinkError::Retry(message),
     }
+}
+
+/// Whether the server has refused an upload because it has no checksum, as buckets with Object Lock
+/// do. Amazon, Backblaze and MinIO use different codes, but all name this header.
+pub(super) fn asks_for_checksum(error: &SinkError) -> bool {
+    matches!(error, SinkError::Blocked(text) if text.to_ascii_lowercase().contains("content-md5"))
 }
 
 /// Returns the text of an element of the server's XML.
@@ -85,6 +95,8 @@ mod tests {
         for (status, is_blocked) in [
             ("403 Forbidden: ", true),
             ("307 Temporary Redirect: ", true),
+            ("400 Bad Request: <Code>InvalidRequest</Code>", true),
+            ("400 Bad Request: <Code>RequestTimeout</Code>", false),
             ("429 Too Many Requests: ", false),
             (
                 "507 Insufficient Storage: <Code>XMinioStorageFull</Code>",

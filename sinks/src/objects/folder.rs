@@ -6,11 +6,12 @@ use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path as FilePath, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::TryStreamExt as _;
-use object_store::aws::AmazonS3Builder;
+use object_store::aws::{AmazonS3Builder, Checksum};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::{BackoffConfig, ObjectStore, ObjectStoreExt as _, RetryConfig};
@@ -19,7 +20,8 @@ use tokio::io::AsyncReadExt as _;
 
 use super::BucketOptions;
 use super::client::Client;
-use super::failure::failure;
+use super::failure::{asks_for_checksum, failure};
+use super::options::{NO_TOKEN, fits_header};
 use crate::sink::SinkError;
 
 /// Size of the parts in which a large object is written and read. Servers require at least 5 MiB.
@@ -34,10 +36,20 @@ const PROBE: &str = ".meridian-test";
 #[derive(Clone)]
 pub struct Folder {
     store: Arc<dyn ObjectStore>,
+    /// `None` on this machine.
+    checksums: Option<Checksums>,
     folder: Path,
     place: String,
     /// The folder, if it is on this machine.
     disk: Option<PathBuf>,
+}
+
+/// Uploads with checksums, which buckets with Object Lock require. Some servers refuse that header,
+/// so it is sent only after the server has asked for it.
+#[derive(Clone)]
+struct Checksums {
+    store: Arc<dyn ObjectStore>,
+    are_needed: Arc<AtomicBool>,
 }
 
 /// An object in a folder, or in one below it.
@@ -55,7 +67,7 @@ impl Folder {
     /// A folder of a bucket. Reads the credentials, and sends no request.
     ///
     /// # Errors
-    /// The file of the secret key cannot be read.
+    /// The file of the secret key or of the session token cannot be read.
     pub fn in_bucket(options: &BucketOptions) -> Result<Self, SinkError> {
         let client = Client {
             server: options.server.clone(),
@@ -70,7 +82,7 @@ impl Folder {
             max_retries: 3,
             retry_timeout: options.timeout,
         };
-        let store = AmazonS3Builder::new()
+        let mut builder = AmazonS3Builder::new()
             .with_bucket_name(&options.bucket)
             .with_region(&options.region)
             .with_endpoint(&options.origin)
@@ -79,11 +91,27 @@ impl Folder {
             // Not all servers can delete several objects with one request.
             .with_disable_bulk_delete(true)
             .with_retry(retry)
-            .with_http_connector(client)
-            .build();
+            .with_http_connector(client);
         let place = options.place();
+        if let Some(token) = &options.token {
+            let token = token.read()?;
+            if !fits_header(&token) {
+                let message = format!("{place}: the session token {NO_TOKEN}");
+                return Err(SinkError::Blocked(message));
+            }
+            builder = builder.with_token(token);
+        }
+        let build = |builder: AmazonS3Builder| {
+            let store = builder.build().map_err(|error| failure(&place, &error))?;
+            Ok::<Arc<dyn ObjectStore>, SinkError>(Arc::new(store))
+        };
+        let checksums = Checksums {
+            store: build(builder.clone().with_checksum_algorithm(Checksum::SHA256))?,
+            are_needed: Arc::clone(&options.needs_checksums),
+        };
         Ok(Folder {
-            store: Arc::new(store.map_err(|error| failure(&place, &error))?),
+            store: build(builder)?,
+            checksums: Some(checksums),
             folder: options.folder.clone(),
             place,
             disk: None,
@@ -105,6 +133,7 @@ impl Folder {
                     .with_fsync(true)
                     .with_automatic_cleanup(true),
             ),
+            checksums: None,
             folder: Path::ROOT,
             place,
             disk: Some(path.to_owned()),
@@ -116,6 +145,7 @@ impl Folder {
     pub fn within(&self, name: &str) -> Self {
         Folder {
             store: Arc::clone(&self.store),
+            checksums: self.checksums.clone(),
             folder: self.folder.clone().join(name),
             place: format!("{}/{name}", self.place),
             disk: self.disk.as_ref().map(|path| path.join(name)),
@@ -241,9 +271,31 @@ impl Folder {
     /// # Errors
     /// In the words of the server.
     pub async fn put(&self, name: &str, bytes: Bytes) -> Result<(), SinkError> {
-        let object = self.folder.clone().join(name);
-        let put = self.store.put(&object, bytes.into()).await;
-        put.map(drop).map_err(|error| failure(&self.place, &error))
+        let (object, bytes) = (&self.folder.clone().join(name), &bytes);
+        let put = |store: Arc<dyn ObjectStore>| async move {
+            let put = store.put(object, bytes.clone().into()).await;
+            put.map(drop).map_err(|error| failure(&self.place, &error))
+        };
+        self.upload(put).await
+    }
+
+    /// Runs `send`, and once more with checksums if the server asks for them.
+    async fn upload<F>(&self, send: impl Fn(Arc<dyn ObjectStore>) -> F) -> Result<(), SinkError>
+    where
+        F: Future<Output = Result<(), SinkError>>,
+    {
+        let Some(checksums) = &self.checksums else {
+            return send(Arc::clone(&self.store)).await;
+        };
+        if !checksums.are_needed.load(Ordering::Relaxed) {
+            match send(Arc::clone(&self.store)).await {
+                Err(error) if asks_for_checksum(&error) => {
+                    checksums.are_needed.store(true, Ordering::Relaxed);
+                }
+                sent => return sent,
+            }
+        }
+        send(Arc::clone(&checksums.store)).await
     }
 
     /// The same with the content of a file.
@@ -251,18 +303,28 @@ impl Folder {
     /// # Errors
     /// In the words of the server.
     pub async fn put_file(&self, name: &str, path: &FilePath) -> Result<(), SinkError> {
+        self.upload(|store| self.send_file(store, name, path)).await
+    }
+
+    async fn send_file(
+        &self,
+        store: Arc<dyn ObjectStore>,
+        name: &str,
+        path: &FilePath,
+    ) -> Result<(), SinkError> {
         let unreadable =
             |error: io::Error| SinkError::Retry(format!("{}: {error}", path.display()));
         let failed = |error: object_store::Error| failure(&self.place, &error);
         let mut file = File::open(path).await.map_err(unreadable)?;
         let length = file.metadata().await.map_err(unreadable)?.len();
         let size = PART_BYTES.max(length.div_ceil(PARTS_MAX));
+        let object = self.folder.clone().join(name);
         if length <= size {
             let bytes = next_part(&mut file, size).await.map_err(unreadable)?;
-            return self.put(name, bytes).await;
+            let put = store.put(&object, bytes.into()).await;
+            return put.map(drop).map_err(failed);
         }
-        let object = self.folder.clone().join(name);
-        let upload = self.store.put_multipart(&object).await;
+        let upload = store.put_multipart(&object).await;
         let mut upload = upload.map_err(failed)?;
         let sent = async {
             loop {

@@ -2,6 +2,8 @@
 
 use std::fmt;
 use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use object_store::path::Path;
@@ -16,6 +18,8 @@ const SCHEME: Scheme = Scheme {
 };
 /// Region of the signatures if none is configured. Most servers other than Amazon's accept it.
 const DEFAULT_REGION: &str = "us-east-1";
+/// The mistake of a session token that cannot be sent.
+pub(super) const NO_TOKEN: &str = "has spaces or other characters than ASCII: copy the token again";
 
 /// The settings of a bucket as an operator writes them, by their keys.
 #[derive(Clone, Default)]
@@ -32,6 +36,10 @@ pub struct BucketKeys {
     pub secret_access_key: Option<String>,
     /// `secret_access_key_file`: a file with the secret, which is read at each connect.
     pub secret_access_key_file: Option<PathBuf>,
+    /// `session_token`: the third part of a temporary access key.
+    pub session_token: Option<String>,
+    /// `session_token_file`: a file with that token, which is read at each connect.
+    pub session_token_file: Option<PathBuf>,
     /// `ca`: PEM file of the authorities to trust instead of the system's.
     pub ca: Option<PathBuf>,
     /// `allow_cleartext`: whether `http://` may leave this machine.
@@ -52,6 +60,10 @@ pub struct BucketOptions {
     pub(super) access_key_id: String,
     /// The secret key, which may change between two connects.
     pub(super) secret: ConfiguredSecret,
+    /// The token of a temporary key.
+    pub(super) token: Option<ConfiguredSecret>,
+    /// Set once the server has asked for checksums of uploads. Clones share it.
+    pub(super) needs_checksums: Arc<AtomicBool>,
 }
 
 impl BucketOptions {
@@ -71,8 +83,7 @@ impl BucketOptions {
         let (server, origin) = parse_endpoint(&endpoint, keys.ca, keys.allow_cleartext)
             .map_err(|problem| ("endpoint", problem))?;
         let access_key_id = keys.access_key_id.unwrap_or_default();
-        // It is sent in a header.
-        if access_key_id.is_empty() || !access_key_id.chars().all(|c| c.is_ascii_graphic()) {
+        if access_key_id.is_empty() || !fits_header(&access_key_id) {
             let problem = "is missing or has other characters than ASCII: write the id of an access key. The instance \
                         metadata service is never asked for credentials";
             return Err(("access_key_id", problem.into()));
@@ -89,6 +100,8 @@ impl BucketOptions {
                 return Err(("secret_access_key", problem.into()));
             }
         };
+        let token = parse_token(keys.session_token, keys.session_token_file)
+            .map_err(|problem| ("session_token", problem.to_owned()))?;
         Ok(BucketOptions {
             timeout: Duration::from_secs(30),
             bucket,
@@ -98,6 +111,8 @@ impl BucketOptions {
             server,
             access_key_id,
             secret,
+            token,
+            needs_checksums: Arc::default(),
         })
     }
 
@@ -125,6 +140,25 @@ impl fmt::Debug for BucketOptions {
             .field("timeout", &self.timeout)
             .finish_non_exhaustive()
     }
+}
+
+/// Returns the token of a temporary key, if there is one. An empty text is none, because shells and
+/// templates often set an empty variable.
+fn parse_token(
+    text: Option<String>,
+    file: Option<PathBuf>,
+) -> Result<Option<ConfiguredSecret>, &'static str> {
+    match (text.filter(|text| !text.is_empty()), file) {
+        (Some(_), Some(_)) => Err("is given twice: remove session_token or session_token_file"),
+        (Some(text), None) if !fits_header(&text) => Err(NO_TOKEN),
+        (Some(text), None) => Ok(Some(ConfiguredSecret::Text(text))),
+        (None, file) => Ok(file.map(ConfiguredSecret::File)),
+    }
+}
+
+/// Whether `text` can be sent in a header.
+pub(super) fn fits_header(text: &str) -> bool {
+    text.chars().all(|c| c.is_ascii_graphic())
 }
 
 /// Splits `s3://BUCKET/FOLDER`.
@@ -271,6 +305,24 @@ mod tests {
                 ..good()
             };
             assert_eq!(wrong(keys), "secret_access_key");
+        }
+    }
+
+    #[test]
+    fn a_session_token_is_given_once_and_fits_into_a_header() {
+        for (text, file, is_right) in [
+            ("", None, true),
+            ("IQoJ/b3+=", None, true),
+            ("", Some("token"), true),
+            ("IQoJ", Some("token"), false),
+            ("IQ\noJ", None, false),
+        ] {
+            let options = BucketOptions::new(BucketKeys {
+                session_token: Some(text.to_owned()),
+                session_token_file: file.map(PathBuf::from),
+                ..keys("s3://fleet", None)
+            });
+            assert_eq!(options.is_ok(), is_right, "{text:?}");
         }
     }
 

@@ -7,13 +7,13 @@
 )]
 
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use hyper::StatusCode;
 use hyper::server::conn::http1;
+use hyper::{Method, StatusCode};
 use hyper_util::rt::TokioIo;
 use s3s::access::{S3Access, S3AccessContext};
 use s3s::auth::SimpleAuth;
@@ -22,7 +22,7 @@ use s3s::{S3Error, S3ErrorCode, S3Result};
 use s3s_fs::FileSystem;
 use tokio::runtime::Runtime;
 
-use crate::support::process::free_port;
+use super::free_port;
 
 pub const KEY_ID: &str = "meridian";
 pub const SECRET: &str = "correct horse battery staple";
@@ -38,6 +38,13 @@ pub struct S3Server {
 struct Faults {
     root: PathBuf,
     is_full: Arc<AtomicBool>,
+    is_locked: Arc<AtomicBool>,
+    refuses_checksums: Arc<AtomicBool>,
+    /// Each upload with a multiple of this number stalls; 0 for none.
+    stalls_every: Arc<AtomicUsize>,
+    uploads: Arc<AtomicUsize>,
+    /// The session token, if the access key is a temporary one.
+    token: Arc<Mutex<Option<String>>>,
     /// Methods and paths of all requests so far.
     requests: Arc<Mutex<Vec<String>>>,
 }
@@ -52,6 +59,11 @@ impl S3Server {
             faults: Faults {
                 root: root.to_owned(),
                 is_full: Arc::default(),
+                is_locked: Arc::default(),
+                refuses_checksums: Arc::default(),
+                stalls_every: Arc::default(),
+                uploads: Arc::default(),
+                token: Arc::default(),
                 requests: Arc::default(),
             },
             runtime: None,
@@ -112,6 +124,28 @@ impl S3Server {
         self.faults.is_full.store(is_full, Ordering::Relaxed);
     }
 
+    /// Switches Object Lock with a default retention on or off: uploads need a checksum, and no
+    /// object can be deleted.
+    pub fn set_locked(&self, is_locked: bool) {
+        self.faults.is_locked.store(is_locked, Ordering::Relaxed);
+    }
+
+    /// From now on, the server does not know the headers `x-amz-checksum-…`.
+    pub fn refuse_checksums(&self) {
+        self.faults.refuses_checksums.store(true, Ordering::Relaxed);
+    }
+
+    /// From now on, one of `every` uploads ends with `RequestTimeout`, beginning with the next one.
+    pub fn stall_uploads(&self, every: usize) {
+        self.faults.uploads.store(0, Ordering::Relaxed);
+        self.faults.stalls_every.store(every, Ordering::Relaxed);
+    }
+
+    /// From now on, the access key is a temporary one with this token.
+    pub fn require_token(&self, token: &str) {
+        *self.faults.token.lock().unwrap() = Some(token.to_owned());
+    }
+
     /// Methods and paths of all requests so far.
     pub fn requests(&self) -> Vec<String> {
         self.faults.requests.lock().unwrap().clone()
@@ -136,6 +170,29 @@ impl Drop for S3Server {
     }
 }
 
+impl Faults {
+    /// The refusal of an upload, if any.
+    fn check_upload(&self, context: &S3AccessContext<'_>) -> S3Result<()> {
+        let has_checksum = context.headers().contains_key("x-amz-checksum-sha256");
+        if self.is_locked.load(Ordering::Relaxed) && !has_checksum {
+            let message = "Content-MD5 OR x-amz-checksum- HTTP header is required for Put Object \
+                           requests with Object Lock parameters";
+            return Err(S3Error::with_message(S3ErrorCode::InvalidRequest, message));
+        }
+        if self.refuses_checksums.load(Ordering::Relaxed) && has_checksum {
+            let message = "Unsupported header";
+            return Err(S3Error::with_message(S3ErrorCode::InvalidArgument, message));
+        }
+        let every = self.stalls_every.load(Ordering::Relaxed);
+        let number = self.uploads.fetch_add(1, Ordering::Relaxed);
+        if every > 0 && number.is_multiple_of(every) {
+            let message = "Your socket connection to the server was not read from or written to";
+            return Err(S3Error::with_message(S3ErrorCode::RequestTimeout, message));
+        }
+        Ok(())
+    }
+}
+
 #[async_trait]
 impl S3Access for Faults {
     /// Refuses what a real server refuses, and `s3s-fs` does not.
@@ -152,6 +209,22 @@ impl S3Access for Faults {
             let mut full = S3Error::with_message(code, "Storage backend has reached its limit");
             full.set_status_code(StatusCode::INSUFFICIENT_STORAGE);
             return Err(full);
+        }
+        let sent = context.headers().get("x-amz-security-token");
+        let sent = sent.map(|token| token.to_str().unwrap().to_owned());
+        if sent != *self.token.lock().unwrap() {
+            let message = "The AWS Access Key Id you provided does not exist in our records";
+            return Err(S3Error::with_message(
+                S3ErrorCode::InvalidAccessKeyId,
+                message,
+            ));
+        }
+        if context.method() == Method::PUT {
+            return self.check_upload(context);
+        }
+        if context.s3_op().name() == "DeleteObject" && self.is_locked.load(Ordering::Relaxed) {
+            let message = "Access Denied because object protected by object lock";
+            return Err(S3Error::with_message(S3ErrorCode::AccessDenied, message));
         }
         Ok(())
     }
