@@ -2,17 +2,25 @@
 //!
 //! `running node ─► **export** ─► files ─► **restoration** ─► node of a new cluster`. A file has
 //! the state of one group after one entry of its log, in the format of snapshots. The log begins
-//! behind that entry in the new cluster.
+//! behind that entry in the new cluster, or behind the entries of a [`Replay`].
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Write};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use meridian_proto::raft::v1;
+use openraft::entry::EntryPayload;
+
+use crate::codec::{self, Payload};
 use crate::directory_lock::{self, DirectoryLock, wait_until_free};
-use crate::log_store::records_behind;
+use crate::fingerprint::Fingerprints;
+use crate::log_store::{LogStore, records_behind};
+use crate::machine::{Machine, read_applied};
 use crate::snapshot::{self, Encoder};
+use crate::state_machine::StateMachine;
 use crate::storage::{OpenError, StateReader, StateWrites, Storage, StorageOptions};
 use crate::versions::Versions;
 
@@ -25,7 +33,7 @@ const NO_DATA: [&str; 2] = [directory_lock::NAME, "lost+found"];
 const CLOSE_MAX: Duration = Duration::from_secs(10);
 
 /// Writes the states of `groups`, all of them as they are on this node at one moment. `open`
-/// returns the output for the group that it gets. Blocks.
+/// returns the output for the group that it gets. Returns the last entry in each state. Blocks.
 ///
 /// The output is flushed after each part of a state. Parts without changes are equal in the next
 /// export, wherever they begin there.
@@ -36,8 +44,9 @@ pub fn export<W: Write>(
     storage: &Storage,
     groups: &[String],
     mut open: impl FnMut(&str) -> io::Result<W>,
-) -> io::Result<()> {
+) -> io::Result<BTreeMap<String, v1::LogId>> {
     let moment = storage.inner.db.snapshot();
+    let mut last_entries = BTreeMap::new();
     for group in groups {
         if snapshot::is_installing(storage, &moment, group)? {
             return Err(io::Error::other(format!(
@@ -61,8 +70,9 @@ pub fn export<W: Write>(
         })?;
         written?;
         file.end()?;
+        last_entries.extend(applied.last.map(|last| (group.clone(), last)));
     }
-    Ok(())
+    Ok(last_entries)
 }
 
 /// A new data directory that is filled from a backup. All data are there after
@@ -137,6 +147,21 @@ impl Restoration {
         self.storage.write_blocking(records_behind(group, &last))
     }
 
+    /// Begins to apply later entries to `group` with `machine`. A group that was not added begins
+    /// with its first entry.
+    ///
+    /// # Errors
+    /// The store cannot be read.
+    pub fn replay(&self, group: &str, machine: impl StateMachine + Sync) -> io::Result<Replay<'_>> {
+        let log = LogStore::open(&self.storage, group)?;
+        let (storage, fingerprints) = (self.storage.clone(), Fingerprints::default());
+        Ok(Replay {
+            machine: Machine::open(Box::new(machine), storage, group, log, fingerprints)?,
+            storage: &self.storage,
+            group: group.to_owned(),
+        })
+    }
+
     /// Changes the state of a group that was added.
     ///
     /// # Errors
@@ -165,6 +190,45 @@ impl Restoration {
         } = self;
         drop(storage);
         unfinished.complete()
+    }
+}
+
+/// Applies entries from the copy of a log to a group that is being restored.
+pub struct Replay<'a> {
+    machine: Machine,
+    storage: &'a Storage,
+    group: String,
+}
+
+impl Replay<'_> {
+    /// Applies the next entries, which must follow the state without a gap. Blocks.
+    ///
+    /// # Errors
+    /// An entry is damaged, or the store cannot be written.
+    pub fn apply(&mut self, entries: Vec<v1::Entry>) -> io::Result<()> {
+        let mut batch = Vec::with_capacity(entries.len());
+        for entry in entries {
+            let mut entry = codec::entry_from_disk(entry)?;
+            // No other replica is there to compare with.
+            if matches!(entry.payload, EntryPayload::Normal(Payload::Fingerprint)) {
+                entry.payload = EntryPayload::Blank;
+            }
+            batch.push((entry, None));
+        }
+        self.machine.apply_entries(batch)
+    }
+
+    /// Lets the log of the group begin behind the applied entries. Blocks, so it must not be called
+    /// from async code.
+    ///
+    /// # Errors
+    /// The store cannot be read or written.
+    pub fn finish(self) -> io::Result<()> {
+        let (Some(last), _) = read_applied(self.storage, &self.group)? else {
+            return Ok(());
+        };
+        let records = records_behind(&self.group, &codec::id_to_disk(&last));
+        self.storage.write_blocking(records)
     }
 }
 

@@ -24,6 +24,7 @@ pub use start::{GroupInit, GroupOptions, OpenGroupError};
 
 use crate::codec::{Payload, Types};
 use crate::fingerprint::{FingerprintOf, Fingerprints};
+use crate::log_copy::LogCopy;
 use crate::machine::Machine;
 use crate::members::{self, MembersProgress, TargetMembers};
 use crate::space::{Space, SpaceLevel};
@@ -79,6 +80,7 @@ struct Shared {
     transport: Transport,
     fingerprints: Fingerprints,
     space: Space,
+    log_copy: Option<LogCopy>,
     leader: watch::Receiver<Option<NodeId>>,
     /// See [`members::transfer_leader`].
     transfer_term: AtomicU64,
@@ -325,6 +327,12 @@ impl AnyGroup {
             Backend::Raft(shared) => &shared.name,
             Backend::StandIn(_, name) => name,
         }
+    }
+
+    /// Access to the log for its copy, if [`GroupOptions::uncopied_bytes_max`] is set.
+    #[must_use]
+    pub fn log_copy(&self) -> Option<&LogCopy> {
+        self.raft().ok()?.log_copy.as_ref()
     }
 
     /// The status of the group on this node.

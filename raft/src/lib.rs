@@ -19,6 +19,7 @@ mod flush_times;
 #[doc(hidden)]
 pub mod fuzzing;
 mod group;
+mod log_copy;
 mod log_store;
 mod long_work;
 mod lost_directory;
@@ -46,12 +47,13 @@ mod versions;
 mod watermark;
 mod writer;
 
-pub use backup::{Restoration, export};
+pub use backup::{Replay, Restoration, export};
 pub use cluster_id::{ClusterId, NamedCluster};
 pub use directory_lock::wait_until_free;
 pub use fingerprint::{Fingerprint, FingerprintOf};
 pub use flush_times::FlushTimes;
 pub use group::{AnyGroup, Group, GroupInit, GroupOptions, OpenGroupError, ProposeError};
+pub use log_copy::{LogCopy, LogPart, last_applied};
 pub use long_work::{long_copy, long_work};
 pub use members::MembersProgress;
 pub use recovery::{StoppedGroup, recover_as_only_member, stopped_groups};

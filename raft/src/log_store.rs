@@ -109,14 +109,21 @@ impl LogStore {
     /// opened, because they are applied again. Otherwise the log of a node that crashes often would
     /// grow, and each start would apply more.
     pub(crate) fn count_behind(&self, applied: Option<&Id>) {
-        let from = numbered(&self.prefix, applied.map_or(0, |id| id.index() + 1));
+        let bytes = self.bytes_from(applied.map_or(0, |id| id.index() + 1));
+        self.shared().bytes_since_snapshot = bytes;
+    }
+
+    /// Estimates the disk space of the entries from `index` on. Entries that were appended since
+    /// the last flush of the states may not count.
+    pub(crate) fn bytes_from(&self, index: u64) -> u64 {
+        let from = numbered(&self.prefix, index);
         let to = numbered(&self.prefix, u64::MAX);
         let inner = &self.storage.inner;
         let sizes = (inner.db).get_approximate_sizes_cf(
             &inner.column(Column::Log),
             &[rocksdb::Range::new(&from, &to)],
         );
-        self.shared().bytes_since_snapshot = sizes.iter().sum();
+        sizes.iter().sum()
     }
 
     pub(crate) fn take_bytes_since_snapshot(&self) -> u64 {
@@ -194,7 +201,7 @@ impl LogStore {
 
     /// The available entries from `start` to before `end`, with at most `bytes_max` of commands,
     /// but at least one entry.
-    fn entries(&self, start: u64, end: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
+    pub(crate) fn entries(&self, start: u64, end: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
         let (cached, end) = {
             let shared = self.shared();
             let last = shared.last.map_or(0, |last| last.index() + 1);

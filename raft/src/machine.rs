@@ -99,7 +99,7 @@ impl Machine {
         long_work(bytes, || self.apply_entries(batch))
     }
 
-    fn apply_entries(&mut self, batch: Vec<EntryResponder<Types>>) -> io::Result<()> {
+    pub(crate) fn apply_entries(&mut self, batch: Vec<EntryResponder<Types>>) -> io::Result<()> {
         let mut commands = Vec::with_capacity(batch.len());
         let mut responders = Vec::with_capacity(batch.len());
         let mut fingerprint = None;

@@ -441,3 +441,58 @@ async fn damage_that_only_a_fingerprint_comes_to_read_is_a_failure() {
     let name = table.file_name().expect("a file").to_string_lossy();
     assert!(failures.contains(&*name), "{name}: {failures:?}");
 }
+
+/// Opens a group whose log has a copy, and flushes a state with 100 commands of 10 kB.
+async fn flushed_with_copy(storage: &Storage, uncopied_bytes_max: u64) -> Group<Chain> {
+    let options = GroupOptions {
+        keep_entries: 10,
+        uncopied_bytes_max: Some(uncopied_bytes_max),
+        ..GroupOptions::new(NodeId(1))
+    };
+    let group = open_with(storage, &options).await;
+    // The store must not compress them.
+    let mut random: u64 = 1;
+    let mut next = || {
+        random = random
+            .wrapping_mul(6_364_136_223_846_793_005)
+            .wrapping_add(1);
+        random.to_be_bytes()[0]
+    };
+    for _ in 0..100 {
+        let command: Vec<u8> = (0..10_000).map(|_| next()).collect();
+        group.propose(command.into()).await.expect("applied");
+    }
+    group.snapshot().await.expect("it runs");
+    group
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_log_is_purged_only_as_far_as_its_copy_reaches() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let storage = Storage::open(folder.path(), StorageOptions::default()).expect("opens");
+    let group = flushed_with_copy(&storage, 1 << 30).await;
+    let copy = group.log_copy().expect("the options ask for it");
+    copy.keep_from(40);
+    purged(&group).await;
+    assert_eq!(group.status().purged_index, 39);
+    assert!(copy.read(39, 90, usize::MAX).expect("read").is_none());
+    for (first, bytes_max, count) in [(40, usize::MAX, 51), (50, 25_000, 2), (60, 0, 1)] {
+        let part = copy.read(first, 90, bytes_max).expect("read");
+        let part = part.expect("the entries were kept");
+        assert_eq!(part.previous.map(|id| id.index), Some(first - 1));
+        assert_eq!(part.entries.len(), count);
+    }
+    group.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_copy_that_stands_still_does_not_keep_more_than_its_limit() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let storage = Storage::open(folder.path(), StorageOptions::default()).expect("opens");
+    let group = flushed_with_copy(&storage, 100_000).await;
+    purged(&group).await;
+    assert!(group.status().purged_index >= 80);
+    let copy = group.log_copy().expect("the options ask for it");
+    assert!(copy.read(0, 90, usize::MAX).expect("read").is_none());
+    group.shutdown().await;
+}

@@ -49,6 +49,9 @@ pub struct GroupOptions {
     pub flush_after_bytes: u64,
     /// Number of flushed entries that stay in the log.
     pub keep_entries: u64,
+    /// Set if the log is copied elsewhere: entries stay until the copy has them, or until they need
+    /// more disk space than this. See [`crate::LogCopy`].
+    pub uncopied_bytes_max: Option<u64>,
 }
 
 impl GroupOptions {
@@ -60,6 +63,7 @@ impl GroupOptions {
             flush_after_entries: 20_000,
             flush_after_bytes: 256 << 20,
             keep_entries: 1000,
+            uncopied_bytes_max: None,
         }
     }
 }
@@ -146,6 +150,7 @@ impl AnyGroup {
                 let waiting = wait_to_elect(group, raft.clone(), network(), others, checks);
                 tasks.spawn(waiting);
             }
+            let log_copy = tasks.purge_behind_copy(&raft, &log, storage.space(), options);
             let leader = tasks.start(&raft, log, storage.space(), options.flush_after_bytes);
             Ok(AnyGroup {
                 backend: Backend::Raft(Arc::new(Shared {
@@ -154,6 +159,7 @@ impl AnyGroup {
                     transport: transport.clone(),
                     fingerprints,
                     space: storage.space().clone(),
+                    log_copy,
                     leader,
                     transfer_term: AtomicU64::new(0),
                     refused_leader,
@@ -174,7 +180,11 @@ fn raft_config(name: &str, options: &GroupOptions) -> Config {
         election_timeout_min: ELECTION_MIN_MS,
         election_timeout_max: ELECTION_MAX_MS,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(options.flush_after_entries),
-        max_in_snapshot_log_to_keep: options.keep_entries,
+        max_in_snapshot_log_to_keep: match options.uncopied_bytes_max {
+            // `log_copy` decides when to purge.
+            Some(_) => u64::MAX,
+            None => options.keep_entries,
+        },
         max_payload_entries: 256,
         enable_pre_vote: Some(true),
         // A crash can take entries from a leader that had not flushed them yet, while a majority
@@ -199,7 +209,7 @@ async fn start_raft(
 ) -> Result<Raft<Types, Machine>, String> {
     let config = raft_config(group, options).validate();
     let config = Arc::new(config.map_err(|error| error.to_string())?);
-    let flushed = machine.flushed_index();
+    let flushed = (machine.flushed_index()).filter(|_| options.uncopied_bytes_max.is_none());
     let raft = Raft::new(options.node.0, config, network, log, machine).await;
     let raft = raft.map_err(|error| error.to_string())?;
     // openraft purges after a flush. Without this purge, a node that is killed before each first

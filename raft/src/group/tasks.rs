@@ -10,7 +10,9 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use super::GroupOptions;
 use crate::codec::Types;
+use crate::log_copy::LogCopy;
 use crate::log_store::LogStore;
 use crate::machine::Machine;
 use crate::space::{Space, SpaceLevel};
@@ -38,6 +40,20 @@ impl Tasks {
     pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         let stopped = self.stopped.clone();
         self.tracker.spawn(stopped.run_until_cancelled_owned(task));
+    }
+
+    /// Starts the task that purges a log with a copy, if the options ask for one.
+    pub(super) fn purge_behind_copy(
+        &self,
+        raft: &Raft<Types, Machine>,
+        log: &LogStore,
+        space: &Space,
+        options: &GroupOptions,
+    ) -> Option<LogCopy> {
+        let copy = LogCopy::new(log.clone(), options.uncopied_bytes_max?);
+        let (raft, space) = (raft.clone(), space.clone());
+        self.spawn(copy.clone().purge(raft, space, options.keep_entries));
+        Some(copy)
     }
 
     /// Starts the tasks that each group has, as the last ones. Returns the leader, which one of
