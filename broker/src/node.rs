@@ -61,6 +61,9 @@ pub struct NodeOptions {
     /// Whether there are sinks. If so, the shards keep all events until the sinks report what they
     /// have read.
     pub has_sinks: bool,
+    /// Set if the logs are copied to the backups: the disk space that the entries of one group may
+    /// take while they wait for that.
+    pub uncopied_bytes_max: Option<u64>,
     /// The topics whose messages the sinks get.
     pub sink_topics: Vec<String>,
     /// Authentication of clients.

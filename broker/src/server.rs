@@ -435,7 +435,7 @@ fn auth_paths(config: &Config) -> AuthPaths {
 fn schedule_backups(config: &Config, node: &Arc<Node>) -> Option<Arc<Schedule>> {
     let schedule = Schedule::new(config.backup.clone()?, auth_paths(config));
     let schedule = Arc::new(schedule);
-    node.spawn(Arc::clone(&schedule).run(Arc::clone(node)));
+    schedule.start(node);
     Some(schedule)
 }
 

@@ -13,10 +13,15 @@ use self::s3::S3Server;
 use crate::founding::{knows, retain};
 use crate::membership::lose_data;
 use crate::support::client::{Client, Login};
-use crate::support::{Broker, Cluster, now_ms};
+use crate::support::{Broker, Cluster, free_port, now_ms};
 
 #[path = "../../sinks/tests/support/s3.rs"]
 mod s3;
+
+mod buckets;
+mod clusters;
+mod log;
+mod schedule;
 
 const CONFIG: &str =
     "[sharding]\nregions = [\"hel\"]\ndefault_shards = 2\n[limits]\nmax_queued = 60000\n";
@@ -52,6 +57,63 @@ fn restore(node: &Broker, place: &[&str]) -> (bool, String) {
 fn succeeds((is_done, output): (bool, String)) -> String {
     assert!(is_done, "{output}");
     output
+}
+
+/// The section `[backup]` for a folder, with further lines.
+fn section(folder: &Path, more: &str) -> String {
+    format!("[backup]\npath = {folder:?}\n{more}\n")
+}
+
+/// The rows of `meridian backup list`, oldest first.
+fn listed(place: &[&str]) -> Vec<Value> {
+    let listed = succeeds(backup(&[&["list", "--json"][..], place].concat()));
+    let listed: Value = serde_json::from_str(&listed).unwrap();
+    let mut rows = listed["data"].as_array().unwrap().clone();
+    rows.sort_by_key(|row| row["name"].to_string());
+    rows
+}
+
+/// Waits until a node knows a scheduled backup other than `before`, and returns its name.
+fn scheduled_after(node: &Broker, before: &str) -> String {
+    let last = || node.get("backup")["last_scheduled"].clone();
+    node.until("a scheduled backup", || {
+        last().as_str().is_some_and(|name| name != before)
+    });
+    last().as_str().unwrap().to_owned()
+}
+
+/// Waits for a second that no backup has in its name yet.
+fn next_second() {
+    let left_ms = 1000 - now_ms() % 1000;
+    std::thread::sleep(Duration::from_millis(left_ms));
+}
+
+/// Whether a node reports a problem with this code.
+fn has_problem(node: &Broker, code: &str) -> bool {
+    let metrics = node.metrics();
+    metrics.contains(&format!("meridian_problems{{code=\"{code}\"}} 1"))
+}
+
+/// Whether a node has the message that [`retain`] leaves on `topic`.
+fn has_retained(node: &Broker, topic: &str) -> bool {
+    let mut client = Client::tcp(node.mqtt, Version::V5);
+    client.login(Login::new("reader"));
+    client.subscribe(&[topic], QoS::AtMostOnce);
+    // It follows the retained message, if there is one.
+    client.send(topic, "probe").unwrap();
+    client.messages_until(1)[0].1 == "kept"
+}
+
+/// Ends a node, and deletes its data.
+fn lose(node: &mut Broker) {
+    node.kill();
+    lose_data(node);
+}
+
+/// Starts a stopped node, and waits until it is ready.
+fn start(node: &mut Broker) {
+    node.restart();
+    node.wait_until_ready();
 }
 
 /// Connects a client whose session goes on after its connection.

@@ -372,3 +372,17 @@ tests:
             exp_annotations:
               description: "Add [backup] to the configuration of all nodes, or run `meridian backup create`. If the data may be lost, silence this alert."
               summary: "meridian has no backup"
+
+  - name: The copy of the log is late after a minute.
+    interval: 1m
+    input_series:
+      - { series: 'meridian_backup_log_lag_seconds{job="meridian",instance="node-1"}', values: '90x10' }
+      - { series: 'meridian_backup_log_lag_seconds{job="meridian",instance="node-2"}', values: '4x10' }
+    alert_rule_test:
+      - alertname: MeridianBackupLogLate
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: { instance: node-1, job: meridian, severity: warning }
+            exp_annotations:
+              description: "The loss of all nodes would cost the data since then. `meridian backup schedule` on that node shows the error."
+              summary: "node-1 has not sent its log to the backups for 1m 30s"

@@ -274,3 +274,10 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot complete the scheduled backup"
           description: "`meridian backup schedule` on that node shows the error."
+
+      - alert: MeridianBackupLogLate
+        expr: meridian_backup_log_lag_seconds > 60
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has not sent its log to the backups for {{ $value | humanizeDuration }}"
+          description: "The loss of all nodes would cost the data since then. `meridian backup schedule` on that node shows the error."

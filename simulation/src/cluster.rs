@@ -444,6 +444,7 @@ impl Cluster {
                 unread_age_max: Duration::ZERO,
             },
             has_sinks: false,
+            uncopied_bytes_max: None,
             sink_topics: Vec::new(),
             auth: Auth::new(true, None),
             access: Access::new(None, false),

@@ -25,6 +25,12 @@ pub const ACCEPTED: &str = "\0accepted";
 pub const SINK_TOPICS: &str = "\0sink-topics-";
 /// The time of the data in the last complete backup, epoch seconds.
 pub const BACKUP: &str = "\0backup";
+/// The last scheduled backup, as JSON.
+pub const SCHEDULED_BACKUP: &str = "\0backup-scheduled";
+/// The clusters in the folder of the backups that a restored cluster has replaced, as JSON.
+pub const BACKUP_ANCESTRY: &str = "\0backup-ancestry";
+/// How far a node has copied the logs to the backups, as JSON. The number of the node follows.
+pub const COPIED_LOG: &str = "\0copied-log-";
 /// The keys with which a node signs sessions of the HTTP API. The number of the node follows.
 pub const SESSION_KEYS: &str = "\0session-keys-";
 /// The sessions of the HTTP API that were ended on a node. The number of the node follows.

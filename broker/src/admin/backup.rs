@@ -14,7 +14,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{Shared, request};
-use crate::backup::{self, AuthPaths, ExportError};
+use crate::backup::{self, AuthPaths, ExportError, LastBackup, time_text};
 use crate::clock::wall_ms;
 use crate::http::{Problem, read_body};
 use crate::node::Node;
@@ -83,6 +83,15 @@ pub(super) async fn schedule(State(api): Shared) -> Json<Value> {
         })
     });
     let next = schedule.and_then(|schedule| last?.checked_add(schedule.options.every));
+    let log = schedule.and_then(|schedule| {
+        let (every, sending) = (schedule.options.log_every?, schedule.sending());
+        Some(json!({
+            "every_s": every.as_secs(), "lag_s": sending.lag().as_secs(),
+            "sent_at": sending.sent_ms.map(time_text), "failure": sending.failure,
+        }))
+    });
+    let scheduled = LastBackup::read(&api.node);
+    let verified = scheduled.as_ref().and_then(|last| last.verified_s);
     // Another node has continued since the failure of this one.
     let group = api.node.cluster.meta_group();
     let schedule = schedule.filter(|_| group.is_leader());
@@ -93,6 +102,9 @@ pub(super) async fn schedule(State(api): Shared) -> Json<Value> {
         "next_at": next.and_then(at),
         "leader": group.status().leader,
         "failure": failure,
+        "last_scheduled": scheduled.map(|last| last.name),
+        "verified_at": verified.map(Duration::from_secs).and_then(at),
+        "log": log,
     }))
 }
 

@@ -93,6 +93,10 @@ pub(super) async fn metrics(State(api): Shared) -> impl IntoResponse {
     if let Some(schedule) = &api.schedule {
         let every = schedule.options.every;
         metrics::gauge!("meridian_backup_interval_seconds").set(every.as_secs_f64());
+        if schedule.options.log_every.is_some() {
+            let lag = schedule.sending().lag();
+            metrics::gauge!("meridian_backup_log_lag_seconds").set(lag.as_secs_f64());
+        }
     }
     measure_standby(node);
     let lines_dropped = log_queue::stderr().map_or(0, LogQueue::dropped);

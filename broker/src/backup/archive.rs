@@ -1,9 +1,8 @@
 //! All backups of one folder.
 //!
 //! `NAME/manifest.json` is a backup, and `chunks/NAME/…` are the data that it has added. Later
-//! backups refer to these, so they stay when the backup is deleted.
+//! backups refer to these, so they stay when the backup is deleted. `log/` has the copy of the log.
 
-use std::collections::HashSet;
 use std::fmt;
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -13,11 +12,12 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _, stream};
-use meridian_raft::ExportCheck;
+use meridian_raft::{ExportCheck, long_work};
 use meridian_sinks::SinkError;
 use meridian_sinks::objects::{BucketOptions, Folder, StoredObject};
 
 use super::cipher::Cipher;
+use super::log::LOG;
 use super::manifest::{self, Chunk, Manifest, StoredFile};
 use super::stream::Content;
 
@@ -27,6 +27,8 @@ pub(crate) const CHUNKS: &str = "chunks";
 const READ_AHEAD: usize = 4;
 /// How long a request to a bucket is repeated while the server fails.
 const PATIENCE: Duration = Duration::from_secs(300);
+/// The same for the first request of a command, so that a wrong address is reported soon.
+const FIRST_PATIENCE: Duration = Duration::from_secs(5);
 /// Time between two attempts.
 const AGAIN: Duration = Duration::from_secs(2);
 
@@ -50,11 +52,32 @@ impl fmt::Display for Place {
 
 /// See the module.
 pub(crate) struct Archive {
-    folder: Folder,
+    pub(super) folder: Folder,
     pub(super) cipher: Cipher,
     patience: Duration,
     /// See [`Archive::bytes_read`].
     bytes_read: AtomicU64,
+    /// See [`Archive::log_bytes_read`].
+    pub(super) log_bytes_read: AtomicU64,
+}
+
+/// Why a file of a backup could not be copied.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum CopyError {
+    /// A chunk is missing or has changed.
+    #[error("{0}")]
+    Damaged(String),
+    /// The storage or the output fails.
+    #[error("{0}")]
+    Failed(String),
+}
+
+/// The result of a request to delete an object.
+#[derive(Debug)]
+pub(super) enum Deletion {
+    Done,
+    /// The server keeps the object, as a bucket with Object Lock does for a while. With its words.
+    Refused(String),
 }
 
 /// The complete backups, by their names.
@@ -87,7 +110,21 @@ impl Archive {
             cipher,
             patience,
             bytes_read: AtomicU64::new(0),
+            log_bytes_read: AtomicU64::new(0),
         })
+    }
+
+    /// The same archive for a caller that repeats failed requests itself.
+    pub(super) fn without_patience(self) -> Self {
+        Archive {
+            patience: Duration::ZERO,
+            ..self
+        }
+    }
+
+    /// Whether the key of this archive, or the lack of one, is that of a backup.
+    pub(crate) fn can_read(&self, manifest: &Manifest) -> bool {
+        manifest.key.as_deref() == self.cipher.key_id()
     }
 
     /// Whether a folder of this machine is a single backup, and not a folder of backups.
@@ -100,15 +137,15 @@ impl Archive {
         self.folder.place()
     }
 
-    /// Writes and deletes a small object, which proves that the folder can be written.
+    /// Writes a small object, which proves that the folder can be written, and deletes it if the
+    /// server permits that.
     ///
     /// # Errors
     /// In the words of the server.
     pub(super) async fn probe(&self) -> Result<(), String> {
-        let written = self.folder.write_probe().await;
-        written.map_err(|error| error.to_string())?;
-        let deleted = self.folder.delete_probe().await;
-        deleted.map_err(|error| error.to_string())
+        self.repeat_first(|| self.folder.write_probe()).await?;
+        let deleted = self.remove(|| self.folder.delete_probe()).await;
+        deleted.map(drop)
     }
 
     /// Reads all manifests.
@@ -116,10 +153,10 @@ impl Archive {
     /// # Errors
     /// The folder cannot be listed.
     pub(crate) async fn list(&self) -> Result<Listed, String> {
-        let names = self.folder.folders().await;
+        let names = self.repeat_first(|| self.folder.folders()).await?;
         let mut listed = Listed::default();
-        for name in names.map_err(|error| error.to_string())? {
-            if name == CHUNKS {
+        for name in names {
+            if name == CHUNKS || name == LOG {
                 continue;
             }
             match self.manifest(&name).await? {
@@ -134,12 +171,15 @@ impl Archive {
 
     /// Reads the manifest of the backup `name`; `None` if there is none. The inner error is damage.
     async fn manifest(&self, name: &str) -> Result<Option<Result<Manifest, String>>, String> {
-        let backup = self.folder.within(name);
-        let mut text = Vec::new();
-        let is_there = backup.read(manifest::NAME, &mut text).await;
-        if !is_there.map_err(|error| error.to_string())? {
+        let backup = &self.folder.within(name);
+        let read = || async move {
+            let mut text = Vec::new();
+            let is_there = backup.read(manifest::NAME, &mut text).await;
+            is_there.map(|is_there| is_there.then_some(text))
+        };
+        let Some(text) = self.repeat_first(read).await? else {
             return Ok(None);
-        }
+        };
         let named = |damage| format!("{}/{} {damage}", backup.place(), manifest::NAME);
         Ok(Some(Manifest::parse(&text, &self.cipher).map_err(named)))
     }
@@ -170,11 +210,10 @@ impl Archive {
         let Some((name, manifest)) = found else {
             return Err(self.without_backup(name).await);
         };
-        let own = self.cipher.key_id();
-        if manifest.key.as_deref() == own {
+        if self.can_read(&manifest) {
             return Ok((name, manifest));
         }
-        let mistake = match (manifest.key.is_some(), own) {
+        let mistake = match (manifest.key.is_some(), self.cipher.key_id()) {
             (true, Some(_)) => "is encrypted with another key than that of --key-file",
             (true, None) => "is encrypted: name the file of its key with --key-file",
             (false, _) => {
@@ -214,67 +253,79 @@ impl Archive {
     /// fails: a new backup, which may have taken hours, depends on the answer.
     pub(super) async fn has(&self, name: &str) -> Result<bool, String> {
         let backup = self.folder.within(name);
-        let begun = Instant::now();
-        loop {
-            match backup.has(manifest::NAME).await {
-                Ok(found) => return Ok(found),
-                Err(error) => self.wait_after(error, begun).await?,
-            }
-        }
+        self.repeat(|| backup.has(manifest::NAME)).await
     }
 
     /// Deletes the backup `name`, but not its chunks.
-    pub(super) async fn delete(&self, name: &str) -> Result<(), String> {
-        let deleted = self.folder.within(name).delete(manifest::NAME).await;
-        deleted.map_err(|error| error.to_string())
+    pub(super) async fn delete(&self, name: &str) -> Result<Deletion, String> {
+        let backup = self.folder.within(name);
+        self.remove(|| backup.delete(manifest::NAME)).await
     }
 
     /// All stored chunks, also those that belong to no backup. Their names begin with that of the
     /// backup that has added them.
     pub(super) async fn stored_chunks(&self) -> Result<Vec<StoredObject>, String> {
-        let objects = self.folder.within(CHUNKS).objects().await;
-        objects.map_err(|error| error.to_string())
+        let chunks = self.folder.within(CHUNKS);
+        self.repeat(|| chunks.objects()).await
     }
 
     /// Deletes a stored chunk.
-    pub(super) async fn delete_chunk(&self, chunk: &StoredObject) -> Result<(), String> {
+    pub(super) async fn delete_chunk(&self, chunk: &StoredObject) -> Result<Deletion, String> {
         let (of, name) = chunk.name.split_once('/').unwrap_or(("", &chunk.name));
         let mut folder = self.folder.within(CHUNKS);
         if !of.is_empty() {
             folder = folder.within(of);
         }
-        let deleted = folder.delete(name).await;
-        deleted.map_err(|error| error.to_string())
+        self.remove(|| folder.delete(name)).await
     }
 
     /// Deletes the remains of killed processes that are older than `before_s`, epoch seconds.
     pub(super) async fn delete_unfinished(&self, before_s: i64) -> Result<(), String> {
-        let chunks = self.folder.within(CHUNKS);
-        let deleted = chunks.delete_unfinished(before_s).await;
-        deleted.map_err(|error| error.to_string())
+        for name in [CHUNKS, LOG] {
+            let deleted = self.folder.within(name).delete_unfinished(before_s).await;
+            deleted.map_err(|error| error.to_string())?;
+        }
+        Ok(())
     }
 
-    /// Writes an object. Repeats it for a while if the server fails.
-    async fn put(&self, folder: &Folder, name: &str, content: Bytes) -> Result<(), String> {
-        let begun = Instant::now();
-        loop {
-            match folder.put(name, content.clone()).await {
-                Ok(()) => return Ok(()),
-                Err(error) => self.wait_after(error, begun).await?,
-            }
+    /// Writes an object.
+    pub(super) async fn put(
+        &self,
+        folder: &Folder,
+        name: &str,
+        content: Bytes,
+    ) -> Result<(), String> {
+        self.repeat(|| folder.put(name, content.clone())).await
+    }
+
+    /// Sends a request that deletes an object.
+    pub(super) async fn remove<F>(&self, request: impl Fn() -> F) -> Result<Deletion, String>
+    where
+        F: Future<Output = Result<(), SinkError>>,
+    {
+        match repeat(self.patience, request).await {
+            Ok(()) => Ok(Deletion::Done),
+            Err(SinkError::Blocked(refusal)) => Ok(Deletion::Refused(refusal)),
+            Err(error) => Err(error.to_string()),
         }
     }
 
-    /// Returns when a request that began at `begun` is to be repeated after an error.
-    async fn wait_after(&self, error: SinkError, begun: Instant) -> Result<(), String> {
-        match error {
-            SinkError::Retry(error) if begun.elapsed() < self.patience => {
-                tracing::debug!(error, "The storage of the backups fails; trying again");
-                tokio::time::sleep(AGAIN).await;
-                Ok(())
-            }
-            error => Err(error.to_string()),
-        }
+    /// Sends a request, and repeats it for a while if the server fails.
+    pub(super) async fn repeat<T, F>(&self, request: impl Fn() -> F) -> Result<T, String>
+    where
+        F: Future<Output = Result<T, SinkError>>,
+    {
+        let answer = repeat(self.patience, request).await;
+        answer.map_err(|error| error.to_string())
+    }
+
+    /// The same for a request that may be the first one of a command.
+    async fn repeat_first<T, F>(&self, request: impl Fn() -> F) -> Result<T, String>
+    where
+        F: Future<Output = Result<T, SinkError>>,
+    {
+        let answer = repeat(self.patience.min(FIRST_PATIENCE), request).await;
+        answer.map_err(|error| error.to_string())
     }
 
     /// Stores a chunk.
@@ -291,22 +342,19 @@ impl Archive {
     }
 
     /// Reads a chunk, and checks that it has not changed.
-    async fn read(&self, chunk: &Chunk) -> Result<Vec<u8>, String> {
+    async fn read(&self, chunk: &Chunk) -> Result<Vec<u8>, CopyError> {
         let folder = self.folder.within(CHUNKS).within(&chunk.of);
         let place = format!("{}/{}", folder.place(), chunk.name);
-        let begun = Instant::now();
-        let stored = loop {
-            match folder.get(&chunk.name).await {
-                Ok(stored) => break stored,
-                Err(error) => self.wait_after(error, begun).await?,
-            }
-        };
-        let stored = stored.ok_or_else(|| format!("{place} is missing"))?;
-        let content = self
-            .cipher
-            .open(stored.into())
-            .filter(|content| self.cipher.name(content) == chunk.name)
-            .ok_or_else(|| format!("{place} is damaged: its checksum is wrong"))?;
+        let stored = self.repeat(|| folder.get(&chunk.name)).await;
+        let damaged = |how: &str| CopyError::Damaged(format!("{place} is {how}"));
+        let stored = stored.map_err(CopyError::Failed)?;
+        let stored = stored.ok_or_else(|| damaged("missing"))?;
+        // A node serves clients meanwhile.
+        let content = long_work(stored.len(), || {
+            let content = self.cipher.open(stored.into());
+            content.filter(|content| self.cipher.name(content) == chunk.name)
+        });
+        let content = content.ok_or_else(|| damaged("damaged: its checksum is wrong"))?;
         self.bytes_read.fetch_add(chunk.bytes, Ordering::Relaxed);
         Ok(content)
     }
@@ -316,9 +364,14 @@ impl Archive {
         self.bytes_read.load(Ordering::Relaxed)
     }
 
+    /// Bytes of the copy of the log that were read until now.
+    pub(crate) fn log_bytes_read(&self) -> u64 {
+        self.log_bytes_read.load(Ordering::Relaxed)
+    }
+
     /// The chunks of a file, in their order.
-    fn contents(&self, file: &StoredFile) -> impl Stream<Item = Result<Vec<u8>, String>> {
-        let reads = file.chunks.iter().map(move |chunk| self.read(chunk));
+    fn contents(&self, file: &StoredFile) -> impl Stream<Item = Result<Vec<u8>, CopyError>> {
+        let reads: Vec<_> = file.chunks.iter().map(|chunk| self.read(chunk)).collect();
         stream::iter(reads).buffered(READ_AHEAD)
     }
 
@@ -330,11 +383,11 @@ impl Archive {
         &self,
         file: &StoredFile,
         out: &mut (dyn Write + Send),
-    ) -> Result<(), String> {
+    ) -> Result<(), CopyError> {
         let mut contents = std::pin::pin!(self.contents(file));
         while let Some(content) = contents.next().await {
             let written = out.write_all(&content?);
-            written.map_err(|error| error.to_string())?;
+            written.map_err(|error| CopyError::Failed(error.to_string()))?;
         }
         Ok(())
     }
@@ -342,29 +395,53 @@ impl Archive {
     /// Reads all files of a backup. Returns what is damaged.
     pub(crate) async fn verify(&self, manifest: &Manifest) -> Vec<String> {
         let mut damaged = Vec::new();
-        // Several files can have the same chunk.
-        let mut named = HashSet::new();
         for file in &manifest.files {
-            let part_of = format!("a part of {}", file.content);
-            let mut check = ExportCheck::default();
-            let mut is_read = true;
-            let mut contents = std::pin::pin!(self.contents(file));
-            while let Some(content) = contents.next().await {
-                match content {
-                    Ok(content) => check.add(&content),
-                    Err(error) => {
-                        is_read = false;
-                        if named.insert(error.clone()) {
-                            damaged.push(format!("{error} ({part_of})"));
-                        }
+            damaged.extend(self.verify_file(file).await);
+        }
+        damaged
+    }
+
+    /// Reads one file of a backup. Returns what is damaged.
+    pub(super) async fn verify_file(&self, file: &StoredFile) -> Vec<String> {
+        let mut damaged = Vec::new();
+        let mut check = ExportCheck::default();
+        let mut contents = std::pin::pin!(self.contents(file));
+        while let Some(content) = contents.next().await {
+            match content {
+                Ok(content) => check.add(&content),
+                Err(error) => {
+                    damaged.push(format!("{error} (a part of {})", file.content));
+                    // Each further chunk would take as long to fail.
+                    if matches!(error, CopyError::Failed(_)) {
+                        break;
                     }
                 }
             }
-            if is_read && matches!(file.content, Content::Group(_)) && !check.is_whole() {
-                damaged.push(format!("the parts of {} do not fit together", file.content));
-            }
+        }
+        if damaged.is_empty() && matches!(file.content, Content::Group(_)) && !check.is_whole() {
+            damaged.push(format!("the parts of {} do not fit together", file.content));
         }
         damaged
+    }
+}
+
+/// Sends a request until it succeeds, needs an operator, or has failed for `patience`. A request
+/// that stalls may take longer than that, so the time counts from the first failure.
+async fn repeat<T, F>(patience: Duration, request: impl Fn() -> F) -> Result<T, SinkError>
+where
+    F: Future<Output = Result<T, SinkError>>,
+{
+    let mut failed_at = None;
+    loop {
+        match request().await {
+            Err(SinkError::Retry(error))
+                if failed_at.get_or_insert_with(Instant::now).elapsed() < patience =>
+            {
+                tracing::debug!(error, "The storage of the backups fails; trying again");
+                tokio::time::sleep(AGAIN).await;
+            }
+            answer => return answer,
+        }
     }
 }
 

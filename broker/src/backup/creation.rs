@@ -12,6 +12,7 @@ use futures::stream::BoxStream;
 use meridian_raft::ExportCheck;
 use tokio::task::JoinSet;
 
+use super::ancestry::Backup;
 use super::archive::{Archive, Listed, newest};
 use super::manifest::{Chunk, Manifest, StoredFile};
 use super::stream::{Content, Frame, Note};
@@ -39,6 +40,8 @@ pub(crate) struct Creation {
     base: Option<String>,
     /// Stored chunks, by their names.
     known: HashMap<String, Chunk>,
+    /// The complete backups in the folder.
+    backups: Vec<Backup>,
 }
 
 /// A complete backup.
@@ -58,12 +61,20 @@ impl Creation {
     pub(crate) async fn begin(archive: Arc<Archive>, is_full: bool) -> Result<Self, String> {
         archive.probe().await?;
         let begun = Instant::now();
+        let Listed {
+            backups,
+            unreadable,
+        } = archive.list().await?;
+        for error in unreadable {
+            tracing::warn!(error, "Ignoring a damaged backup");
+        }
         let mut creation = Creation {
             archive,
             begun,
             taken_at: humantime::format_rfc3339_seconds(SystemTime::now()).to_string(),
             base: None,
             known: HashMap::new(),
+            backups,
         };
         if !is_full {
             creation.find_known().await?;
@@ -73,13 +84,7 @@ impl Creation {
 
     /// Finds the chunks of the newest backup, and those of interrupted ones.
     async fn find_known(&mut self) -> Result<(), String> {
-        let Listed {
-            backups,
-            unreadable,
-        } = self.archive.list().await?;
-        for error in unreadable {
-            tracing::warn!(error, "Ignoring a damaged backup");
-        }
+        let backups = &self.backups;
         let stored = self.archive.stored_chunks().await?;
         let cipher = &self.archive.cipher;
         let complete: HashSet<&str> = backups.iter().map(|(name, _)| name.as_str()).collect();
@@ -101,7 +106,7 @@ impl Creation {
             .iter()
             .map(|object| (object.name.as_str(), object.bytes))
             .collect();
-        let Some((name, manifest)) = newest(&backups) else {
+        let Some((name, manifest)) = newest(backups) else {
             return Ok(());
         };
         if manifest.key.as_deref() != cipher.key_id() {
@@ -123,9 +128,10 @@ impl Creation {
     /// The node or the archive fails. What was stored until then is deleted together with old
     /// backups.
     pub(crate) async fn run(self, mut frames: Frames) -> Result<Created, String> {
-        let Frame::Note(Note::Begin(origin)) = next(&mut frames).await? else {
+        let Frame::Note(Note::Begin(mut origin)) = next(&mut frames).await? else {
             return Err(unexpected());
         };
+        origin.inherit(&self.backups);
         let name = format!(
             "{}-node{}",
             self.taken_at.replace(['-', ':'], ""),
@@ -212,7 +218,9 @@ impl Chunks {
                 Note::End {
                     data_version,
                     left_out,
+                    summary,
                 } => {
+                    manifest.summary = summary;
                     manifest.data_version = data_version;
                     manifest.left_out = left_out;
                     return Ok(());
@@ -274,10 +282,14 @@ mod tests {
     use super::*;
     use crate::backup::Place;
     use crate::backup::cipher::Cipher;
-    use crate::backup::retention::prune;
+    use crate::backup::retention::{Rules, prune};
     use crate::backup::stream::Origin;
 
     const DAY: Duration = Duration::from_secs(86_400);
+    const MONTH: Rules<'_> = Rules {
+        keep: Duration::from_secs(30 * 86_400),
+        cluster: None,
+    };
 
     fn open(folder: &Path, key_file: Option<&Path>) -> Arc<Archive> {
         let place = Place::Disk(folder.to_owned());
@@ -291,12 +303,15 @@ mod tests {
             node: NodeId(1),
             cluster_id: String::new(),
             release: "0.1.0".to_owned(),
+            ancestry: Default::default(),
+            last_backup_s: None,
         };
         let begin = [Note::Begin(origin), Note::File(Content::Users)].map(Frame::Note);
         let data = parts.iter().map(|part| Frame::Data((*part).into()));
         let end = Frame::Note(Note::End {
             data_version: 3,
             left_out: Vec::new(),
+            summary: None,
         });
         begin.into_iter().chain(data).chain([end]).map(Ok).collect()
     }
@@ -336,10 +351,10 @@ mod tests {
         assert!(mistaken.contains("name the folder above it"), "{mistaken}");
 
         // The chunks were written today.
-        let today = prune(&archive, SystemTime::now(), 30 * DAY).await.unwrap();
+        let today = prune(&archive, SystemTime::now(), MONTH).await.unwrap();
         assert_eq!((today.backups.len(), today.bytes), (2, 0));
         let later = SystemTime::now() + 3 * DAY;
-        let later = prune(&archive, later, 30 * DAY).await.unwrap();
+        let later = prune(&archive, later, MONTH).await.unwrap();
         assert_eq!((later.backups.len(), later.bytes), (0, 4));
         assert_eq!(archive.verify(&third.manifest).await, [] as [String; 0]);
         assert_eq!(archive.bytes_read(), third.manifest.bytes());
@@ -396,7 +411,7 @@ mod tests {
         let begun = Instant::now();
         while std::fs::read_dir(&chunks).is_ok_and(|mut left| left.next().is_some()) {
             assert!(begun.elapsed() < Duration::from_secs(60), "remains stay");
-            prune(&archive, later, 30 * DAY).await.unwrap();
+            prune(&archive, later, MONTH).await.unwrap();
         }
     }
 

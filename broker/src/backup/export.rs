@@ -11,10 +11,12 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use meridian_raft::Storage;
-use meridian_shard::{fences_revision, label_of, notes};
+use meridian_shard::{fences_revision, label_of};
 use tokio::sync::mpsc;
 
-use super::stream::{Content, DATA_BYTES_MAX, Note, Origin, data_frame};
+use super::entry_id::last_entries;
+use super::records::{ancestry, identity, last_s};
+use super::stream::{Content, DATA_BYTES_MAX, Note, Origin, Summary, data_frame};
 use crate::auth::{read_users, users_to_text};
 use crate::node::Node;
 use crate::shards::Stored;
@@ -58,6 +60,7 @@ pub(crate) async fn export(
     if let Some(region) = moving_region(node) {
         return Err(ExportError::Moving { region });
     }
+    let begun_ms = node.cluster.dispatch.clocks.now_ms();
     if !node.broker.tracking.catch_up_all().await {
         return Err(ExportError::Behind);
     }
@@ -67,26 +70,17 @@ pub(crate) async fn export(
         paths,
         storage,
         frames,
+        begun_ms,
     };
     tokio::task::spawn_blocking(move || export.run());
     Ok(ready)
 }
 
-/// The time of the data in the last complete backup, epoch seconds.
-pub(crate) fn last_s(node: &Node) -> Option<u64> {
-    notes::noted(&node.cluster.meta.lock(), notes::BACKUP)
-        .first()
-        .copied()
-}
-
-/// Tells the cluster that a backup with the data of `taken_s` is complete.
-pub(crate) async fn note(node: &Node, taken_s: u64) -> Result<(), String> {
-    if last_s(node) < Some(taken_s) {
-        let entry = notes::entry(notes::BACKUP, vec![taken_s]);
-        let noted = node.cluster.change(entry).await;
-        noted.map_err(|error| error.to_string())?;
-    }
-    Ok(())
+/// The highest revision of the fences in the shards of a node.
+pub(super) fn newest_fences(node: &Node) -> u64 {
+    let shards = node.shards.iter();
+    let revisions = shards.map(|shard| shard.state.lock().fences().revision);
+    revisions.max().unwrap_or_default()
 }
 
 /// A region whose data are moving between shards, if there is one.
@@ -104,6 +98,8 @@ struct Export {
     paths: AuthPaths,
     storage: Storage,
     frames: mpsc::Sender<Bytes>,
+    /// See [`Summary::begun_ms`].
+    begun_ms: i64,
 }
 
 impl Export {
@@ -121,16 +117,21 @@ impl Export {
         let node = &self.node;
         let origin = Origin {
             node: node.id,
-            cluster_id: node.cluster.cluster_id(),
+            cluster_id: identity(node),
             release: env!("CARGO_PKG_VERSION").to_owned(),
+            ancestry: ancestry(node),
+            last_backup_s: last_s(node),
         };
         self.send(Note::Begin(origin).to_frame())?;
         let groups = node.cluster.group_names();
         let (meta, shards) = groups.split_at(1);
         let begin = |group: &str| self.begin(Content::Group(group.to_owned()));
-        meridian_raft::export(&self.storage, shards, begin)?;
+        let devices = node.shards.iter();
+        let devices = devices.map(|shard| shard.state.lock().positions().len() as u64);
+        let devices = devices.sum();
+        let mut entries = meridian_raft::export(&self.storage, shards, begin)?;
         self.wait_for_fences()?;
-        meridian_raft::export(&self.storage, meta, begin)?;
+        entries.extend(meridian_raft::export(&self.storage, meta, begin)?);
         if node.cluster.group_names() != groups || moving_region(node).is_some() {
             return Err(io::Error::other(
                 "the shard of a region was added, split or removed meanwhile: try again",
@@ -139,14 +140,18 @@ impl Export {
         Ok(Note::End {
             left_out: self.send_files()?,
             data_version: self.storage.version_written(),
+            summary: Some(Summary {
+                devices,
+                begun_ms: self.begun_ms,
+                ended_ms: node.cluster.dispatch.clocks.now_ms(),
+                last_entries: last_entries(entries),
+            }),
         })
     }
 
     /// Waits until the store has all fences of the shards in the meta group, too.
     fn wait_for_fences(&self) -> io::Result<()> {
-        let shards = self.node.shards.iter();
-        let newest = shards.map(|shard| shard.state.lock().fences().revision);
-        let newest = newest.max().unwrap_or_default();
+        let newest = newest_fences(&self.node);
         let begun = Instant::now();
         while fences_revision(&Stored(&self.storage.reader("meta"))) < newest {
             if begun.elapsed() > CATCH_UP_MAX {

@@ -1,14 +1,15 @@
 //! The manifest of a backup: the chunks of each file, in their order. It is written last, so a
 //! backup without one is incomplete and does not count.
 
-use std::time::UNIX_EPOCH;
+use std::collections::BTreeSet;
+use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::cipher::{Cipher, sha256};
-use super::stream::{Content, Origin};
+use super::stream::{Content, Origin, Summary};
 
 /// The name of its file.
 pub(super) const NAME: &str = "manifest.json";
@@ -27,6 +28,8 @@ pub(crate) struct Manifest {
     /// Identifies the key, if the data are encrypted.
     pub(crate) key: Option<String>,
     pub(crate) files: Vec<StoredFile>,
+    #[serde(default)]
+    pub(crate) summary: Option<Summary>,
 }
 
 /// A file of a backup.
@@ -66,6 +69,7 @@ impl Manifest {
             left_out: Vec::new(),
             key: cipher.key_id().map(str::to_owned),
             files: Vec::new(),
+            summary: None,
         }
     }
 
@@ -75,6 +79,29 @@ impl Manifest {
         let since = time.and_then(|time| time.duration_since(UNIX_EPOCH).ok());
         let since = since.ok_or_else(|| format!("the time {} is no RFC 3339 time", self.taken_at));
         Ok(since?.as_secs())
+    }
+
+    /// The backup has all changes from before this time, epoch milliseconds.
+    pub(crate) fn begun_ms(&self) -> i64 {
+        let taken_ms = || i64::try_from(self.taken_s().unwrap_or_default() * 1000).unwrap_or(0);
+        let summary = self.summary.as_ref();
+        summary.map_or_else(taken_ms, |summary| summary.begun_ms)
+    }
+
+    /// It has no change from after this time. Earlier releases recorded only the second in which
+    /// the backup began.
+    pub(super) fn ended_ms(&self) -> i64 {
+        let summary = self.summary.as_ref();
+        summary.map_or_else(|| self.begun_ms() + 1000, |summary| summary.ended_ms)
+    }
+
+    /// The groups whose states it has.
+    pub(crate) fn groups(&self) -> BTreeSet<&str> {
+        let groups = self.files.iter().filter_map(|file| match &file.content {
+            Content::Group(group) => Some(group.as_str()),
+            Content::Users | Content::Rules => None,
+        });
+        groups.collect()
     }
 
     /// Size of all files.
@@ -122,6 +149,14 @@ impl Manifest {
         let text = serde_json::to_vec(&checked).map_err(|error| error.to_string())?;
         Ok(text.into())
     }
+}
+
+/// Formats epoch milliseconds by RFC 3339.
+pub(crate) fn time_text(ms: i64) -> String {
+    /// The end of the year 9999, which is the last one that the format has.
+    const LAST_MS: i64 = 253_402_300_799_999;
+    let since = Duration::from_millis(ms.clamp(0, LAST_MS).unsigned_abs());
+    humantime::format_rfc3339_millis(UNIX_EPOCH + since).to_string()
 }
 
 impl Chunk {

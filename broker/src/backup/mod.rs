@@ -2,13 +2,20 @@
 //!
 //! `store ─► **export** ─► stream ─► **creation** ─► chunks ─► manifest`. A chunk has the rows that
 //! lie next to each other in the store. A chunk that the last backup has is not stored again.
-//! Commands and the schedule of the cluster use the same archive.
+//! Commands and the schedule of the cluster use the same archive. Between two backups, [`log`]
+//! copies the entries of all groups there.
 
+mod ancestry;
 mod archive;
+mod checks;
+mod choice;
 mod cipher;
 mod creation;
+mod entry_id;
 mod export;
+mod log;
 mod manifest;
+mod records;
 mod retention;
 mod schedule;
 mod stream;
@@ -16,10 +23,17 @@ mod stream;
 pub use archive::Place;
 pub use schedule::{Schedule, ScheduleOptions};
 
-pub(crate) use archive::{Archive, CHUNKS};
+pub(crate) use archive::{Archive, CHUNKS, CopyError};
+pub(crate) use choice::{Chosen, choose};
 pub(crate) use cipher::Cipher;
 pub(crate) use creation::{Created, Creation, FRAMES_MAX};
-pub(crate) use export::{AuthPaths, ExportError, export, last_s, note};
-pub(crate) use manifest::{Manifest, StoredFile};
-pub(crate) use retention::{KEEP_MIN, prune};
+pub(crate) use entry_id::last_entries;
+pub(crate) use export::{AuthPaths, ExportError, export};
+pub(crate) use log::{Plan, UNCOPIED_BYTES_MAX, replay};
+pub(crate) use manifest::{Manifest, StoredFile, time_text};
+pub(crate) use records::{LastBackup, ancestry_entry, last_s, note};
+pub(crate) use retention::{KEEP_MIN, Rules, prune};
 pub(crate) use stream::{Content, Frame};
+
+/// The group with the members, the fences and the list of shards.
+pub(crate) const META: &str = "meta";

@@ -11,6 +11,9 @@ use bytes::{BufMut as _, Bytes, BytesMut};
 use meridian_proto::NodeId;
 use serde::{Deserialize, Serialize};
 
+use super::ancestry::Ancestry;
+use super::entry_id::LastEntries;
+
 /// Largest number of bytes of a file in one frame. More than a part of a state mostly has.
 pub(crate) const DATA_BYTES_MAX: usize = 4 << 20;
 
@@ -44,10 +47,28 @@ impl fmt::Display for Content {
 pub(crate) struct Origin {
     /// Its number.
     pub(crate) node: NodeId,
-    /// The identity of its cluster; empty for a node without one.
+    /// The identity of its cluster; empty for a single node of an earlier release.
     pub(crate) cluster_id: String,
     /// Its release.
     pub(crate) release: String,
+    #[serde(default)]
+    pub(super) ancestry: Ancestry,
+    /// The time of the last backup that its cluster knew of, epoch seconds.
+    #[serde(default)]
+    pub(super) last_backup_s: Option<u64>,
+}
+
+/// Describes the data of a backup. Nodes of earlier releases send none.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Summary {
+    /// The devices with a position.
+    pub(crate) devices: u64,
+    /// The backup has all changes from before this time: epoch milliseconds, by the clocks of the
+    /// cluster.
+    pub(super) begun_ms: i64,
+    /// It has no change from after this time.
+    pub(super) ended_ms: i64,
+    pub(crate) last_entries: LastEntries,
 }
 
 /// Separates the files of the stream.
@@ -64,6 +85,8 @@ pub(crate) enum Note {
         data_version: u32,
         /// The files that the backup does not contain, in words.
         left_out: Vec<String>,
+        #[serde(default)]
+        summary: Option<Summary>,
     },
     /// The last frame of an incomplete one, with the reason.
     Failed(String),
@@ -133,6 +156,7 @@ mod tests {
         let end = Note::End {
             data_version: 3,
             left_out: vec!["certificates".to_owned()],
+            summary: None,
         };
         let stream = [begin.to_frame(), data_frame(b"state"), end.to_frame()].concat();
         let mut rest = &stream[..];

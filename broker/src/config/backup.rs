@@ -15,12 +15,16 @@ use crate::backup::{KEEP_MIN, Place, ScheduleOptions};
 ///   none: no backups are scheduled.
 /// - `every`: time from one backup to the next one. Default 1d.
 /// - `keep`: how long backups are kept. The newest one stays, however old it is. Default 30d.
+/// - `log_every`: how often each node sends the new entries of the shards that it leads to the same
+///   folder, or `off`. The loss of all nodes costs up to twice this time. Default 5s.
 /// - `key_file`: file with the key that encrypts the backups, 64 hexadecimal digits. Default none:
 ///   they are readable.
 /// - `endpoint`: URL of the S3-compatible server. Default: Amazon's server of the region.
 /// - `s3_region`: region of the bucket. Default `us-east-1`.
 /// - `access_key_id`: id of the access key for the bucket.
 /// - `secret_access_key`, `secret_access_key_file`: the secret, or a file with it.
+/// - `session_token`, `session_token_file`: the third part of a temporary access key, or a file
+///   with it. Default none.
 /// - `ca`: PEM file of the authorities to trust instead of the system's.
 /// - `allow_cleartext`: allow `http://` to another machine. Default false.
 pub(super) fn read(reader: &mut Reader, base: &Path) -> Option<ScheduleOptions> {
@@ -41,6 +45,12 @@ pub(super) fn read(reader: &mut Reader, base: &Path) -> Option<ScheduleOptions> 
     };
     let every = reader.measured("backup.every", &units::DURATION, SECOND..=30 * DAY);
     let keep = reader.measured("backup.keep", &units::DURATION, KEEP_MIN..=3650 * DAY);
+    let log_every = reader.measured_or_off(
+        "backup.log_every",
+        &units::DURATION,
+        SECOND..=300 * SECOND,
+        Some(5 * SECOND),
+    );
     let key_file = reader.path("backup.key_file", base);
     let place = if is_bucket {
         match BucketOptions::new(keys) {
@@ -69,6 +79,7 @@ pub(super) fn read(reader: &mut Reader, base: &Path) -> Option<ScheduleOptions> 
         every: every.unwrap_or(DAY),
         keep: keep.unwrap_or(30 * DAY),
         key_file,
+        log_every,
     })
 }
 
@@ -81,6 +92,8 @@ pub(crate) fn read_bucket_keys(reader: &mut Reader, base: &Path) -> BucketKeys {
         access_key_id: reader.text("backup.access_key_id"),
         secret_access_key: reader.text("backup.secret_access_key"),
         secret_access_key_file: reader.path("backup.secret_access_key_file", base),
+        session_token: reader.text("backup.session_token"),
+        session_token_file: reader.path("backup.session_token_file", base),
         ca: reader.path("backup.ca", base),
         allow_cleartext: reader.boolean("backup.allow_cleartext", false),
     }

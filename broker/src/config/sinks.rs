@@ -246,6 +246,8 @@ impl Section<'_> {
             access_key_id: self.text("access_key_id"),
             secret_access_key: self.text("secret_access_key"),
             secret_access_key_file: self.path("secret_access_key_file"),
+            session_token: self.text("session_token"),
+            session_token_file: self.path("session_token_file"),
             ca: self.path("ca"),
             allow_cleartext: self.reader.boolean(&allow_cleartext, false),
         };

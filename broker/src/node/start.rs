@@ -110,7 +110,10 @@ impl Node {
         };
         let backend = GroupBackend::Disk {
             storage,
-            options: GroupOptions::new(options.id),
+            options: GroupOptions {
+                uncopied_bytes_max: options.uncopied_bytes_max,
+                ..GroupOptions::new(options.id)
+            },
             init,
         };
         let node = Self::start_on(options, identity, backend, transport, &calls, startup).await?;

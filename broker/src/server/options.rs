@@ -46,6 +46,9 @@ pub(super) fn node_options(config: &Config) -> NodeOptions {
         shared: config.shared.clone(),
         event_limits: limits.events,
         has_sinks: !config.sinks.is_empty(),
+        uncopied_bytes_max: (config.backup.as_ref())
+            .and_then(|schedule| schedule.log_every)
+            .map(|_| crate::backup::UNCOPIED_BYTES_MAX),
         sink_topics: sink_topics(config),
         auth: auth(&config.auth),
         publish_rates: limits.publish_rates,

@@ -44,7 +44,7 @@ pub(super) fn shown(config: &Config, id: NodeId) -> serde_json::Value {
         },
         "backup": config.backup.as_ref().map(|schedule| json!({
             "path": schedule.place.to_string(), "every_s": seconds(schedule.every), "keep_s": seconds(schedule.keep),
-            "key_file": schedule.key_file,
+            "key_file": schedule.key_file, "log_every_s": schedule.log_every.map(seconds),
         })),
         "sinks": config.sinks.keys().collect::<Vec<_>>(),
         "warnings": config.warnings.iter().map(|warning| json!({ "key": warning.key, "detail": warning.what })).collect::<Vec<_>>(),

@@ -3,6 +3,7 @@
 //! `crate::backup` stores and reads them.
 
 mod create;
+mod later;
 mod owner;
 mod place;
 mod restore;
@@ -15,11 +16,12 @@ use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use self::place::{BackupArgs, PlaceArgs};
+use self::restore::RestoreArgs;
 use super::Outcome;
 use super::api::{ApiArgs, table};
 use super::progress::with_progress;
 use super::terminal::{counted, printable};
-use crate::backup::{Archive, KEEP_MIN, Manifest, prune};
+use crate::backup::{Archive, KEEP_MIN, Manifest, Plan, Rules, prune, time_text};
 use crate::config::units;
 
 #[derive(Debug, Subcommand)]
@@ -35,15 +37,20 @@ pub(super) enum BackupCommand {
         #[arg(long)]
         json: bool,
     },
-    /// Read a whole backup, and compare it with its checksums. Exit code 1 if a file is damaged
+    /// Read a whole backup and the copy of the log after it, and compare them with their checksums.
+    /// Exit code 1 if a file is damaged or missing
     Verify(BackupArgs),
-    /// Delete old backups, and the data that no other backup needs. The newest backup stays
+    /// Delete old backups, and the data that no other backup needs. The newest backup of each
+    /// cluster stays
     Prune {
         #[command(flatten)]
         place: PlaceArgs,
         /// Age from which backups are deleted, at least 3d
         #[arg(long, default_value = "30d", value_parser = retention, value_name = "TIME")]
         keep: Duration,
+        /// Instead, delete all backups of the cluster with this identity, however new they are
+        #[arg(long, value_name = "IDENTITY", conflicts_with = "keep")]
+        cluster: Option<String>,
     },
     /// Show the backups that the cluster makes by itself, as [backup] in the configuration says
     Schedule {
@@ -52,7 +59,7 @@ pub(super) enum BackupCommand {
     },
     /// Restore a backup into the empty data directory of a stopped node, which begins a new cluster
     /// with it
-    Restore(BackupArgs),
+    Restore(RestoreArgs),
 }
 
 #[derive(Debug, Args)]
@@ -82,7 +89,14 @@ pub(super) fn run(command: &BackupCommand) -> Outcome {
         BackupCommand::Create(args) => create::run(args),
         BackupCommand::List { place, json } => list(place, *json),
         BackupCommand::Verify(args) => verify(args),
-        BackupCommand::Prune { place, keep } => delete_old(place, *keep),
+        BackupCommand::Prune {
+            place,
+            keep,
+            cluster,
+        } => {
+            let (keep, cluster) = (*keep, cluster.as_deref());
+            delete_old(place, Rules { keep, cluster })
+        }
         BackupCommand::Schedule { api } => schedule::show(api),
         BackupCommand::Restore(args) => restore::run(args),
     }
@@ -95,21 +109,39 @@ fn described(name: &str, manifest: &Manifest) -> Value {
         "name": name, "taken_at": manifest.taken_at, "bytes": manifest.bytes(), "node": origin.node,
         "cluster_id": origin.cluster_id, "release": origin.release, "left_out": manifest.left_out,
         "encrypted": manifest.key.is_some(),
+        "devices": manifest.summary.as_ref().map(|summary| summary.devices),
     })
 }
 
 fn list(place: &PlaceArgs, json: bool) -> Outcome {
     let archive = place.open()?;
     let listed = super::runtime()?.block_on(archive.list())?;
-    let rows = listed.backups.iter();
-    let rows: Vec<Value> = rows
-        .map(|(name, manifest)| described(name, manifest))
-        .collect();
+    let rows = listed.backups.iter().map(|(name, manifest)| {
+        let mut row = described(name, manifest);
+        row["readable"] = archive.can_read(manifest).into();
+        row
+    });
+    let rows: Vec<Value> = rows.collect();
     let answer = json!({ "data": rows, "meta": { "cursor": null } });
     if json {
         print_stdout!("{answer}");
     } else {
-        table(&answer, &["name", "taken_at", "bytes", "release"]);
+        let columns = [
+            "name",
+            "taken_at",
+            "bytes",
+            "release",
+            "cluster_id",
+            "devices",
+            "readable",
+        ];
+        table(&answer, &columns);
+        if (listed.backups.iter()).any(|(_, manifest)| !archive.can_read(manifest)) {
+            print_stderr!(
+                "meridian: backups that are not readable have another key than --key-file, or \
+                 than backup.key_file in --config"
+            );
+        }
     }
     match listed.unreadable.is_empty() {
         true => Ok(()),
@@ -124,7 +156,10 @@ fn while_reading<T>(
     act: impl FnOnce() -> T,
 ) -> T {
     let all = manifest.bytes() >> 20;
-    let state = || format!("{action}: {} of {all} MB read", archive.bytes_read() >> 20);
+    let state = || match archive.log_bytes_read() {
+        0 => format!("{action}: {} of {all} MB read", archive.bytes_read() >> 20),
+        bytes => format!("{action}: {} MB of the log read", bytes >> 20),
+    };
     with_progress(state, act)
 }
 
@@ -148,12 +183,39 @@ fn verify(args: &BackupArgs) -> Outcome {
         counted(manifest.files.len() as u64, "file"),
         counted(manifest.bytes(), "byte")
     );
-    Ok(())
+    let Some(summary) = &manifest.summary else {
+        return Ok(());
+    };
+    let from = (manifest.origin.cluster_id.as_str(), manifest.begun_ms());
+    let plan = while_reading("verifying", (&archive, &manifest), || {
+        runtime.block_on(Plan::read(&archive, from, &summary.last_entries, None))
+    })?;
+    if let Some(reached_ms) = plan.reached_ms {
+        print_stdout!(
+            "The copy of the log continues it until {}",
+            time_text(reached_ms)
+        );
+    }
+    match later::faults(&plan) {
+        Some(faults) => Err(format!(
+            "{faults}\nA newer backup does not need these entries."
+        )),
+        None => Ok(()),
+    }
 }
 
-fn delete_old(place: &PlaceArgs, keep: Duration) -> Outcome {
+fn delete_old(place: &PlaceArgs, rules: Rules<'_>) -> Outcome {
     let archive = place.open()?;
-    let pruned = super::runtime()?.block_on(prune(&archive, SystemTime::now(), keep))?;
+    let pruned = super::runtime()?.block_on(prune(&archive, SystemTime::now(), rules))?;
+    if let Some(id) = rules.cluster
+        && pruned.backups.is_empty()
+        && pruned.refusal.is_none()
+    {
+        return Err(format!(
+            "{} has no backup of cluster {id}: `meridian backup list` shows the identities",
+            archive.place()
+        ));
+    }
     for name in &pruned.backups {
         print_stdout!("Deleted {}/{}", printable(archive.place()), printable(name));
     }
@@ -162,5 +224,11 @@ fn delete_old(place: &PlaceArgs, keep: Duration) -> Outcome {
         counted(pruned.backups.len() as u64, "backup"),
         counted(pruned.bytes, "byte")
     );
+    if let Some(refusal) = &pruned.refusal {
+        print_stdout!(
+            "The storage keeps other old data, perhaps because of Object Lock. Try again later. {}",
+            printable(refusal)
+        );
+    }
     Ok(())
 }

@@ -5,7 +5,7 @@
 
 use std::path::{Path, PathBuf};
 
-use clap::Args;
+use clap::{ArgGroup, Args};
 use meridian_settings::Reader;
 use meridian_sinks::objects::{BucketKeys, BucketOptions};
 
@@ -14,9 +14,10 @@ use crate::config::{environment, read_bucket_keys};
 
 /// The folder of all backups.
 #[derive(Debug, Default, Args)]
+#[command(group(ArgGroup::new("backups").args(["folder", "config"]).required(true).multiple(true)))]
 pub(in crate::cli) struct PlaceArgs {
     /// Folder of the backups: a path, or s3://BUCKET/FOLDER. Default: backup.path of --config
-    #[arg(value_name = "FOLDER", required_unless_present = "config")]
+    #[arg(value_name = "FOLDER")]
     folder: Option<PathBuf>,
     /// Configuration file of the node on this machine. If FOLDER is its backup.path, or missing,
     /// the access keys and the key of the backups come from this file, too
@@ -36,7 +37,8 @@ pub(in crate::cli) struct PlaceArgs {
         value_name = "ID"
     )]
     access_key_id: Option<String>,
-    /// File with the secret access key. Default: the environment variable AWS_SECRET_ACCESS_KEY
+    /// File with the secret access key. Default: the environment variable AWS_SECRET_ACCESS_KEY. A
+    /// temporary key also needs the variable AWS_SESSION_TOKEN
     #[arg(long, value_name = "FILE")]
     secret_access_key_file: Option<PathBuf>,
     /// PEM file of the authorities to trust instead of the system's
@@ -56,7 +58,7 @@ pub(in crate::cli) struct BackupArgs {
     #[command(flatten)]
     pub(super) place: PlaceArgs,
     /// Name of the backup, after its FOLDER. With --config, the name alone is enough for a backup
-    /// in backup.path. Default: the newest one
+    /// in backup.path. `restore` also takes the identity of a cluster. Default: the newest one
     name: Option<String>,
 }
 
@@ -155,12 +157,14 @@ impl PlaceArgs {
             "secret_access_key" => {
                 "set AWS_SECRET_ACCESS_KEY, or --secret-access-key-file".to_owned()
             }
+            "session_token" => format!("the session token {what}"),
             _ => format!("--{} {what}", key.replace('_', "-")),
         })?;
         Ok(Place::Bucket(Box::new(options)))
     }
 
-    /// Replaces the access key if the arguments have one: its id belongs to its secret.
+    /// Replaces the access key if the arguments have one: its id belongs to its secret and to its
+    /// session token.
     fn with_credentials(&self, configured: BucketKeys) -> BucketKeys {
         let has_own = self.access_key_id.is_some() || self.secret_access_key_file.is_some();
         if !has_own && configured.access_key_id.is_some() {
@@ -174,6 +178,8 @@ impl PlaceArgs {
             access_key_id: self.access_key_id.clone().or(configured.access_key_id),
             secret_access_key: secret,
             secret_access_key_file: self.secret_access_key_file.clone(),
+            session_token: std::env::var("AWS_SESSION_TOKEN").ok(),
+            session_token_file: None,
             ..configured
         }
     }

@@ -1,14 +1,15 @@
 //! `meridian backup restore`: a stopped node without data begins a new cluster with a backup.
 //!
-//! `backup ─► **restore** ─► data directory ─► start`. The new cluster has an identity of its own,
-//! so nodes of the old one cannot join it by mistake.
+//! `backup, copy of the log ─► **restore** ─► data directory ─► start`. The new cluster has an
+//! identity of its own, so nodes of the old one cannot join it by mistake.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use clap::Args;
 use meridian_proto::NodeId;
 use meridian_raft::{ClusterId, Restoration, recover_as_only_member};
 use meridian_shard::log::{ClusterNode, MetaEntry, PutNode};
@@ -17,9 +18,12 @@ use prost::Message as _;
 use rustix::process::geteuid;
 use tokio::runtime::Runtime;
 
+use super::later::LaterArgs;
 use super::owner::{give, other_owner};
 use super::place::{BackupArgs, read_config};
-use crate::backup::{Archive, Content, Manifest, StoredFile};
+use crate::backup::{
+    Archive, Chosen, Content, CopyError, META, StoredFile, ancestry_entry, choose, time_text,
+};
 use crate::cli::Outcome;
 use crate::cli::recovery::refuse_other_user;
 use crate::cli::serve::private_files;
@@ -28,26 +32,49 @@ use crate::clock::wall_ms;
 use crate::config::{Config, environment};
 use crate::shards::{Store, Stored};
 
-/// The group with the members, the fences and the list of shards.
-const META: &str = "meta";
+#[derive(Debug, Args)]
+pub(in crate::cli) struct RestoreArgs {
+    #[command(flatten)]
+    backup: BackupArgs,
+    #[command(flatten)]
+    later: LaterArgs,
+    /// Take each shard whose data are damaged in the backup from an older backup
+    #[arg(long)]
+    replace_damaged: bool,
+}
 
-pub(super) fn run(args: &BackupArgs) -> Outcome {
+impl RestoreArgs {
+    /// Chooses the backup, and prints the choice.
+    fn choose(&self, runtime: &Runtime) -> Result<(Archive, Chosen), String> {
+        let (archive, name) = self.backup.open()?;
+        let mut chosen = runtime.block_on(choose(&archive, name, self.later.until_ms()))?;
+        print_stdout!(
+            "Restoring {}/{}",
+            printable(archive.place()),
+            printable(&chosen.name)
+        );
+        if self.replace_damaged {
+            let replaced = runtime.block_on(chosen.replace_damaged(&archive))?;
+            for line in replaced.iter().flat_map(|text| text.lines()) {
+                print_stdout!("{}", printable(line));
+            }
+        }
+        Ok((archive, chosen))
+    }
+}
+
+pub(super) fn run(args: &RestoreArgs) -> Outcome {
     private_files();
-    let config = args.place.config.as_deref();
+    let config = args.backup.place.config.as_deref();
     let runtime = crate::cli::runtime()?;
-    let (archive, name) = args.open()?;
-    let (name, manifest) = runtime.block_on(archive.find(name))?;
-    print_stdout!(
-        "Restoring {}/{}",
-        printable(archive.place()),
-        printable(&name)
-    );
+    let (archive, chosen) = args.choose(&runtime)?;
+    let manifest = &chosen.manifest;
     // The configuration cannot be read without these files.
     let mut auth_files = AuthFiles::default();
-    auth_files.write(&runtime, (&archive, &manifest), config)?;
+    auth_files.write(&runtime, (&archive, &chosen), config)?;
     let config = Config::load(config, environment()?).map_err(|error| error.to_string())?;
-    let (id, node) = super::while_reading("restoring", (&archive, &manifest), || {
-        fill(&runtime, (&archive, &manifest), &config)
+    let (id, node, reached_ms) = super::while_reading("restoring", (&archive, manifest), || {
+        fill(&runtime, (&archive, &chosen), &args.later, &config)
     })?;
     let written = std::mem::take(&mut auth_files.written);
     let data_dir = &config.node.data_dir;
@@ -64,7 +91,7 @@ pub(super) fn run(args: &BackupArgs) -> Outcome {
         let path = printable(&path.display().to_string());
         print_stdout!("{path} exists, so it was not replaced by the one of the backup");
     }
-    let taken_at = printable(&manifest.taken_at);
+    let taken_at = reached_ms.map_or_else(|| printable(&manifest.taken_at), time_text);
     print_stdout!(
         "Node {node} has the data of {taken_at} in {}. Start it.",
         printable(&data_dir.display().to_string())
@@ -87,13 +114,15 @@ pub(super) fn run(args: &BackupArgs) -> Outcome {
     Ok(())
 }
 
-/// Writes the data directory, completely or not at all. Returns the new cluster, and the number of
-/// its node.
+/// Writes the data directory, completely or not at all. Returns the new cluster, the number of its
+/// node, and the time of the last change from the copy of the log.
 fn fill(
     runtime: &Runtime,
-    (archive, manifest): (&Archive, &Manifest),
+    (archive, chosen): (&Archive, &Chosen),
+    later: &LaterArgs,
     config: &Config,
-) -> Result<(ClusterId, NodeId), String> {
+) -> Result<(ClusterId, NodeId, Option<i64>), String> {
+    let manifest = &chosen.manifest;
     let data_dir = &config.node.data_dir;
     if data_dir.exists() && !geteuid().is_root() {
         refuse_other_user(data_dir)?;
@@ -110,7 +139,7 @@ fn fill(
         let release = &manifest.origin.release;
         format!("the backup is of a newer release: {error}; use the release {release}")
     })?;
-    let mut groups = Vec::new();
+    let mut groups = BTreeSet::new();
     for file in &manifest.files {
         let Content::Group(group) = &file.content else {
             continue;
@@ -118,15 +147,18 @@ fn fill(
         let path = data_dir.join("restored-file");
         let failed = |error: std::io::Error| format!("{}: {error}", path.display());
         let mut out = File::create(&path).map_err(failed)?;
-        runtime.block_on(archive.copy(file, &mut out))?;
+        copy(runtime, (archive, chosen), file, &mut out)?;
         let added = restoration.add(group, &path);
         added.map_err(|error| format!("{}: {error}", file.content))?;
         std::fs::remove_file(&path).map_err(failed)?;
-        groups.push(group.as_str());
+        groups.insert(group.clone());
     }
-    if !groups.contains(&META) {
+    if !groups.contains(META) {
         return Err(format!("the backup lacks the group {META}"));
     }
+    let changed = later.apply(runtime, (archive, chosen), &restoration)?;
+    let (reached_ms, changed) = changed.unzip();
+    groups.extend(changed.unwrap_or_default());
     fit_together(&restoration, &groups).map_err(|error| error.to_string())?;
 
     let storage = restoration.storage();
@@ -139,18 +171,35 @@ fn fill(
         let numbered = storage.set_given_number(own);
         numbered.map_err(|error| error.to_string())?;
     }
-    let commands = first_commands(&meta, (own, config.node.standby), manifest)?;
+    let commands = first_commands(&meta, (own, config.node.standby), chosen)?;
     let commands = BTreeMap::from([(META.to_owned(), commands)]);
     let cluster = config.cluster.options.as_ref();
     let address = cluster.map_or("", |cluster| cluster.advertise.as_str());
     let id = runtime.block_on(recover_as_only_member(storage, (own, address), &commands));
     let id = id.map_err(|error| error.to_string())?;
     restoration.finish().map_err(|error| error.to_string())?;
-    Ok((id, own))
+    Ok((id, own, reached_ms))
+}
+
+/// Copies a file of the backup to `out`. If it is damaged, the error names the ways out.
+fn copy(
+    runtime: &Runtime,
+    (archive, chosen): (&Archive, &Chosen),
+    file: &StoredFile,
+    out: &mut File,
+) -> Outcome {
+    let copied = runtime.block_on(archive.copy(file, out));
+    copied.map_err(|error| match error {
+        CopyError::Damaged(damage) => {
+            let advice = runtime.block_on(chosen.advice(archive));
+            format!("{damage} (a part of {})\n{advice}", file.content)
+        }
+        CopyError::Failed(error) => error,
+    })
 }
 
 /// Lets each shard continue behind the events that sessions of other shards have already.
-fn fit_together(restoration: &Restoration, groups: &[&str]) -> std::io::Result<()> {
+fn fit_together(restoration: &Restoration, groups: &BTreeSet<String>) -> std::io::Result<()> {
     let mut ends = BTreeMap::new();
     for group in groups.iter().filter(|group| **group != META) {
         let reader = restoration.storage().reader(group);
@@ -161,7 +210,7 @@ fn fit_together(restoration: &Restoration, groups: &[&str]) -> std::io::Result<(
     }
     for (source, end) in ends {
         // A removed shard has no further events.
-        if groups.contains(&source.as_str()) {
+        if groups.contains(&source) {
             restoration.amend(&source, |reader, writes| {
                 extend_events(&Stored(reader), end, &mut Store(writes));
             })?;
@@ -183,7 +232,7 @@ fn unused_number(meta: &MetaState, configured: NodeId) -> NodeId {
 fn first_commands(
     meta: &MetaState,
     (own, is_standby): (NodeId, bool),
-    manifest: &Manifest,
+    chosen: &Chosen,
 ) -> Result<Vec<Bytes>, String> {
     let others = meta.nodes().keys().filter(|id| **id != own);
     let mut entries: Vec<MetaEntry> = others
@@ -206,7 +255,11 @@ fn first_commands(
     }
     entries.push(notes::entry(notes::ACCEPTED, vec![own.0]));
     entries.push(standby::promotion(is_standby));
-    entries.push(notes::entry(notes::BACKUP, vec![manifest.taken_s()?]));
+    entries.push(notes::entry(
+        notes::BACKUP,
+        vec![chosen.manifest.taken_s()?],
+    ));
+    entries.push(ancestry_entry(&chosen.ancestry));
     let encode = |mut entry: MetaEntry| {
         entry.proposed_at_ms = wall_ms();
         Bytes::from(entry.encode_to_vec())
@@ -228,11 +281,11 @@ impl AuthFiles {
     fn write(
         &mut self,
         runtime: &Runtime,
-        (archive, manifest): (&Archive, &Manifest),
+        (archive, chosen): (&Archive, &Chosen),
         config: Option<&Path>,
     ) -> Outcome {
         for (content, path) in auth_paths(config)? {
-            let mut files = manifest.files.iter();
+            let mut files = chosen.manifest.files.iter();
             let Some(file) = files.find(|file| file.content == content) else {
                 continue;
             };
@@ -245,7 +298,7 @@ impl AuthFiles {
             let unfinished = unfinished(&path);
             let mut out = File::create(&unfinished).map_err(failed)?;
             self.written.push(unfinished.clone());
-            runtime.block_on(archive.copy(file, &mut out))?;
+            copy(runtime, (archive, chosen), file, &mut out)?;
             out.flush().and_then(|()| out.sync_all()).map_err(failed)?;
             std::fs::rename(&unfinished, &path).map_err(failed)?;
             self.written.pop();

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use serde_json::Value;
+
 use crate::cli::Outcome;
 use crate::cli::api::{ApiArgs, display};
 
@@ -29,9 +31,25 @@ pub(super) fn show(api: &ApiArgs) -> Outcome {
     print_stdout!("kept for\t{}", time("keep_s"));
     print_stdout!("last backup\t{}", display(&answer["last_at"]));
     print_stdout!("next backup\t{}", display(&answer["next_at"]));
+    print_stdout!("last verified\t{}", display(&answer["verified_at"]));
     print_stdout!("made by node\t{}", display(&answer["leader"]));
     if !answer["failure"].is_null() {
         print_stdout!("last error\t{}", display(&answer["failure"]));
     }
+    show_log(&answer["log"]);
     Ok(())
+}
+
+/// Shows how the node sends the log of the shards that it leads.
+fn show_log(log: &Value) {
+    if log.is_null() {
+        print_stdout!("log sent every\toff");
+        return;
+    }
+    print_stdout!("log sent every\t{}s", display(&log["every_s"]));
+    print_stdout!("log last sent by this node\t{}", display(&log["sent_at"]));
+    print_stdout!("log waiting for\t{}s", display(&log["lag_s"]));
+    if !log["failure"].is_null() {
+        print_stdout!("last error of the log\t{}", display(&log["failure"]));
+    }
 }
