@@ -7,6 +7,8 @@ mod kafka;
 mod postgres;
 #[path = "../../sinks/tests/support/process.rs"]
 mod process;
+#[path = "../../sinks/tests/support/s3.rs"]
+pub(crate) mod s3;
 
 use std::net::{Ipv4Addr, SocketAddr};
 

@@ -11,6 +11,7 @@ mod partition;
 mod positions;
 mod power;
 mod region;
+mod restore;
 mod rolling;
 mod sessions;
 mod sinks;
@@ -82,6 +83,8 @@ pub enum Campaign {
     /// The region that serves is lost, the other one is promoted, and the first one runs again
     /// (P34, P35)
     Region,
+    /// All nodes are lost with their disks, and the cluster is restored from a bucket (P37)
+    Restore,
     /// Kafka and PostgreSQL are killed, paused and cut off, and leaders are killed meanwhile (P27)
     Sinks,
 }
@@ -159,7 +162,7 @@ impl Campaign {
             Campaign::PowerCutControl => 1,
             Campaign::Sessions => 3,
             Campaign::Rolling => 4,
-            Campaign::Nothing | Campaign::SlowDisk => 5,
+            Campaign::Nothing | Campaign::SlowDisk | Campaign::Restore => 5,
             Campaign::Careless => careless::ROUNDS,
             // 10,000 flows of each kind.
             Campaign::Flows => 10,
@@ -222,6 +225,7 @@ impl Campaign {
             Campaign::Flows => flows::run(options, report).await,
             Campaign::Positions => positions::run(options, report).await,
             Campaign::Region => region::run(options, report).await,
+            Campaign::Restore => restore::run(options, report).await,
             Campaign::Sinks => sinks::run(options, report).await,
         }
     }

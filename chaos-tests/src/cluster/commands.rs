@@ -38,9 +38,21 @@ impl Node {
         self.run(&["promote", "--accept-loss", "--api", &api, "--token", TOKEN])
     }
 
+    /// Runs a command of `meridian backup`, such as `restore`, for the node's configuration.
+    ///
+    /// # Errors
+    /// Returns the message of the command.
+    pub fn backup(&self, command: &str) -> Result<String, String> {
+        self.run_in("backup", &[command, "--config", "meridian.toml"])
+    }
+
     fn run(&self, arguments: &[&str]) -> Result<String, String> {
+        self.run_in("cluster", arguments)
+    }
+
+    fn run_in(&self, group: &str, arguments: &[&str]) -> Result<String, String> {
         let output = Command::new(&self.plan.program)
-            .arg("cluster")
+            .arg(group)
             .args(arguments)
             .current_dir(&self.folder)
             .stdin(Stdio::null())
@@ -51,7 +63,7 @@ impl Node {
             return Ok(text(&output.stdout));
         }
         Err(format!(
-            "meridian cluster {}: {}",
+            "meridian {group} {}: {}",
             arguments[0],
             text(&output.stderr).trim()
         ))
