@@ -331,9 +331,10 @@ fn a_typing_mistake_in_one_file_changes_nothing_and_a_change_of_all_files_does()
     change(&mut cluster.nodes[1], "positon");
     cluster.wait_for_all_replicas();
     cluster.lead(&[("hel", 1)]);
-    for through in 0..3 {
-        assert!(knows(&cluster, &format!("a{through}"), "position", through));
-    }
+    // Node 1 follows, so it may apply a fix after its acknowledgement.
+    cluster.until("the fixes through all nodes to count", |cluster| {
+        (0..3).all(|through| knows(cluster, &format!("a{through}"), "position", through))
+    });
     let status = cluster.nodes[0].get("nodes");
     let own = status["data"]
         .as_array()
