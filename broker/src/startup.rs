@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use meridian_raft::{BindError, OpenError, OpenGroupError};
+use meridian_settings::Mistake;
 use parking_lot::Mutex;
 
 use crate::runtime;
@@ -35,6 +36,9 @@ pub enum StartError {
         /// The answer of that node.
         reason: String,
     },
+    /// The configuration does not fit the data.
+    #[error("{0}")]
+    Configuration(Mistake),
     /// A group found no leader.
     #[error("this node was not elected leader of {group} within {waited_s} s")]
     NoLeader {

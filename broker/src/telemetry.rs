@@ -78,7 +78,7 @@ const METRICS: &[(&str, Kind, &str)] = &[
     ("meridian_messages_redelivered_total", Kind::Counter, "Messages of shared subscriptions that were sent to another member, because the first one had disconnected."),
     ("meridian_messages_sent_total", Kind::Counter, "PUBLISH packets to clients, by QoS."),
     ("meridian_positions_total", Kind::Counter, "Fixes, by result."),
-    ("meridian_not_ready", Kind::Gauge, "1 for the reason why this node is not ready, as in /readyz: removed, newest_data, data_lost, leaving, draining, disk_full, standby or no_leader."),
+    ("meridian_not_ready", Kind::Gauge, "1 for the reason why this node is not ready, as in /readyz: removed, newest_data, data_lost, leaving, draining, disk_full, standby, refused, one_way or no_leader."),
     ("meridian_problems", Kind::Gauge, "Lasting problems of this node that do not make it unready, by code; missing for a code that has not occurred. `meridian cluster status` has the reason and the next step of each."),
     ("meridian_push_messages_total", Kind::Counter, "Notifications for browsers, by result: sent, gone (the browser has unsubscribed), refused by the push service, expired after an hour, or dropped because too many were waiting."),
     (PUBLISH_COMMIT, Kind::Histogram, "Time from the arrival of a publication at its shard until it is committed; one sample for each log entry, for its oldest publication."),

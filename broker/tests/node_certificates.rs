@@ -11,16 +11,16 @@ use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 
 use crate::support::{Broker, Cluster};
 
-const DAY: Duration = Duration::from_secs(86_400);
+pub(crate) const DAY: Duration = Duration::from_secs(86_400);
 
 /// The authority of a cluster named `test`.
-struct Authority {
+pub(crate) struct Authority {
     folder: tempfile::TempDir,
     issuer: Issuer<'static, KeyPair>,
 }
 
 impl Authority {
-    fn new(ends: SystemTime) -> Authority {
+    pub(crate) fn new(ends: SystemTime) -> Authority {
         let folder = tempfile::tempdir().unwrap();
         let mut params = CertificateParams::new(Vec::<String>::new()).unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -33,12 +33,12 @@ impl Authority {
         Authority { folder, issuer }
     }
 
-    fn path(&self, name: &str) -> PathBuf {
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.folder.path().join(name)
     }
 
     /// Writes a certificate for nodes, and its key.
-    fn issue(&self, cert: &Path, ends: SystemTime) {
+    pub(crate) fn issue(&self, cert: &Path, ends: SystemTime) {
         let mut params = CertificateParams::new(vec!["test.meridian".to_owned()]).unwrap();
         params.not_after = ends.into();
         let key = KeyPair::generate().unwrap();
@@ -51,7 +51,7 @@ impl Authority {
     }
 
     /// Lines of `[cluster]`.
-    fn configuration(&self, cert: &Path) -> String {
+    pub(crate) fn configuration(&self, cert: &Path) -> String {
         let key = cert.with_extension("key");
         format!(
             "cert = {cert:?}\nkey = {key:?}\nca = {:?}\n",

@@ -6,7 +6,7 @@
 //! bridge itself, reach every node at any time. A cut sets a wrong hardware address for the other
 //! node. Its packets are lost without an error, as with a broken cable.
 
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::process::{Command, ExitCode};
 
 use crate::authority::Authority;
@@ -137,6 +137,22 @@ impl Network {
             "ip",
             &["-n", &name, "neighbour", "delete", &address, "dev", "eth0"],
         )
+    }
+
+    /// Closes or opens the way from node `from` to the port `to`, as a firewall does. Connections
+    /// in the other direction are not affected.
+    ///
+    /// # Errors
+    /// Returns a description of the failure.
+    pub fn close_port(&self, from: usize, to: SocketAddr, closed: bool) -> Result<(), String> {
+        let (name, ip, port) = (
+            self.namespace(from),
+            to.ip().to_string(),
+            to.port().to_string(),
+        );
+        let change = ["-n", &name, "rule", if closed { "add" } else { "delete" }];
+        let rule = ["to", &ip, "ipproto", "tcp", "dport", &port, "blackhole"];
+        run("ip", &[&change[..], &rule].concat())
     }
 
     /// Cuts or restores all links between node `alone` and the `others`, in both directions.

@@ -108,6 +108,7 @@ fn careless() {
 
 campaigns! { campaign_in_namespaces:
     partition "partition --rounds 1"
+    one_way "one-way --rounds 2"
     members_partition "members-partition --rounds 1"
     full_disk "full-disk --rounds 2"
 }

@@ -128,6 +128,9 @@ impl FirstElection {
             let option = RPCOption::new(ANSWER_MAX);
             if let Ok(answer) = member.pre_vote(question.clone(), option).await {
                 self.record_answer(member.target(), answer.last_log_id);
+            } else if member.is_forked() {
+                // This node would refuse that voter as its leader, however new its log is.
+                self.record_answer(member.target(), None);
             }
             tokio::time::sleep(ASK_AGAIN).await;
         }

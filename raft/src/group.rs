@@ -24,6 +24,7 @@ pub use start::{GroupInit, GroupOptions, OpenGroupError};
 
 use crate::codec::{Payload, Types};
 use crate::fingerprint::{FingerprintOf, Fingerprints};
+use crate::forks::Forks;
 use crate::log_copy::LogCopy;
 use crate::machine::Machine;
 use crate::members::{self, MembersProgress, TargetMembers};
@@ -32,6 +33,7 @@ use crate::stand_in::GroupStandIn;
 use crate::state_machine::{AnyReply, StateMachine};
 use crate::status::{self, GroupStatus};
 use crate::storage::Storage;
+use crate::term_starts::Fork;
 use crate::transport::Transport;
 use tasks::Tasks;
 
@@ -84,8 +86,7 @@ struct Shared {
     leader: watch::Receiver<Option<NodeId>>,
     /// See [`members::transfer_leader`].
     transfer_term: AtomicU64,
-    /// See [`crate::rpc_handler::LeaderChecks::refused_leader`].
-    refused_leader: Arc<AtomicU64>,
+    forks: Forks,
     /// Serialises changes of the members.
     members: tokio::sync::Mutex<()>,
     tasks: Tasks,
@@ -340,11 +341,20 @@ impl AnyGroup {
     pub fn status(&self) -> GroupStatus {
         match &self.backend {
             Backend::Raft(shared) => {
-                let refused = shared.refused_leader.load(Ordering::Relaxed);
-                let refused = Some(refused).filter(|leader| *leader != 0);
+                let refused = shared.forks.refused_leader();
                 GroupStatus::of(&shared.raft.metrics().borrow_watched(), refused)
             }
             Backend::StandIn(group, _) => group.status(),
+        }
+    }
+
+    /// The other nodes whose applied entries contradict those of this node, because one side runs
+    /// on older copies of its disks. They may have left the group since.
+    #[must_use]
+    pub fn forks(&self) -> BTreeMap<NodeId, Fork> {
+        match &self.backend {
+            Backend::Raft(shared) => shared.forks.members(),
+            Backend::StandIn(..) => BTreeMap::new(),
         }
     }
 

@@ -16,6 +16,7 @@ mod directory_lock;
 mod fingerprint;
 mod first_election;
 mod flush_times;
+mod forks;
 #[doc(hidden)]
 pub mod fuzzing;
 mod group;
@@ -64,8 +65,9 @@ pub use status::GroupStatus;
 pub use storage::{OpenError, StateReader, StateWrites, Storage, StorageOptions, all_closed};
 pub use stored_states::{StoredStates, is_of_4864ffe};
 pub use succession::{Lineage, Successor};
+pub use term_starts::Fork;
 pub use transport::{
-    BindError, DIALLED_ITSELF, ExpectedBy, Handler, PeerStatus, RequestError, TlsError, Transport,
-    TransportOptions, TransportTls, pem_mistake,
+    BindError, CertificateFault, DIALLED_ITSELF, ExpectedBy, Handler, PeerStatus, RequestError,
+    TlsError, Transport, TransportOptions, TransportTls, pem_mistake,
 };
 pub use versions::{READ as NEWEST_VERSION, Versions};

@@ -22,6 +22,7 @@ use openraft::raft::{
 };
 
 use crate::codec::{Types, messages};
+use crate::forks::Forks;
 use crate::snapshot::SnapshotData;
 use crate::storage::Storage;
 use crate::transport::{Answer, Lane, Link, Transport};
@@ -34,14 +35,21 @@ pub(crate) struct Network {
     storage: Storage,
     transport: Transport,
     confirmed: AllConfirmed,
+    forks: Forks,
 }
 
 impl Network {
-    pub(crate) fn new(group: Arc<str>, storage: Storage, transport: Transport) -> Self {
+    pub(crate) fn new(
+        group: &Arc<str>,
+        storage: &Storage,
+        transport: &Transport,
+        forks: &Forks,
+    ) -> Self {
         Network {
-            group,
-            storage,
-            transport,
+            group: Arc::clone(group),
+            storage: storage.clone(),
+            transport: transport.clone(),
+            forks: forks.clone(),
             confirmed: AllConfirmed::default(),
         }
     }
@@ -56,6 +64,7 @@ impl RaftNetworkFactory<Types> for Network {
         self.confirmed.lock().remove(&target);
         MemberClient {
             confirmed: Arc::clone(&self.confirmed),
+            forks: self.forks.clone(),
             group: Arc::clone(&self.group),
             storage: self.storage.clone(),
             target,
@@ -71,12 +80,34 @@ pub(crate) struct MemberClient {
     target: u64,
     transport: Transport,
     confirmed: AllConfirmed,
+    forks: Forks,
 }
 
 impl MemberClient {
     /// The id of the member.
     pub(crate) fn target(&self) -> u64 {
         self.target
+    }
+
+    /// Whether the applied entries of the member contradict those of this node.
+    pub(crate) fn is_forked(&self) -> bool {
+        self.forks.has(self.target)
+    }
+
+    /// Adds the history of this node, unless the member is known to continue it.
+    fn append_to_wire(&self, request: &AppendEntriesRequest<Types>) -> v1::Append {
+        let is_in_doubt = !self.has_confirmed(&request.vote) || self.is_forked();
+        v1::Append {
+            history: is_in_doubt.then(|| self.forks.history()),
+            ..messages::append_to_wire(request)
+        }
+    }
+
+    fn ballot_to_wire(&self, request: &VoteRequest<Types>) -> v1::Ballot {
+        v1::Ballot {
+            history: Some(self.forks.history()),
+            ..messages::vote_request_to_wire(request)
+        }
     }
 
     fn unreachable(&self, reason: &str) -> RPCError<Types> {
@@ -123,7 +154,14 @@ impl MemberClient {
         match body {
             v1::frame::Body::GroupResponse(v1::GroupResponse { body: Some(body) }) => match body {
                 v1::group_response::Body::Failed(reason) => Err(self.unreachable(&reason)),
-                body => Ok(body),
+                v1::group_response::Body::Forked(history) => {
+                    self.forks.compare(self.target, &history);
+                    Err(self.unreachable("the node has applied entries that this one lacks"))
+                }
+                body => {
+                    self.forks.forget(self.target);
+                    Ok(body)
+                }
             },
             v1::frame::Body::Refused(refused) => Err(self.unreachable(&refused.reason)),
             _ => Err(self.unreachable("unexpected answer")),
@@ -172,7 +210,7 @@ impl RaftNetworkV2<Types> for MemberClient {
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
         let link = self.link(&option).await?;
-        let append = messages::append_to_wire(&request);
+        let append = self.append_to_wire(&request);
         let mut answer = self.request(&link, v1::group_request::Body::Append(append))?;
         self.appended(&mut answer, option.soft_ttl()).await
     }
@@ -204,7 +242,7 @@ impl RaftNetworkV2<Types> for MemberClient {
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        let ballot = messages::vote_request_to_wire(&request);
+        let ballot = self.ballot_to_wire(&request);
         self.ballot(v1::group_request::Body::Vote(ballot), &option)
             .await
     }
@@ -214,7 +252,7 @@ impl RaftNetworkV2<Types> for MemberClient {
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        let ballot = messages::vote_request_to_wire(&request);
+        let ballot = self.ballot_to_wire(&request);
         self.ballot(v1::group_request::Body::PreVote(ballot), &option)
             .await
     }
@@ -272,6 +310,7 @@ mod tests {
             target: 2,
             transport: Transport::alone(NodeId(1)),
             confirmed: AllConfirmed::default(),
+            forks: Forks::new("g".into(), Arc::default()),
         };
         let option = || RPCOption::new(Duration::from_millis(50));
         let nothing = stream::pending::<AppendEntriesRequest<Types>>();

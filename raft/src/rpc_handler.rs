@@ -1,7 +1,6 @@
 //! Answers the messages that a group receives from its members on other nodes.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures::future::BoxFuture;
 use meridian_proto::raft::v1;
@@ -9,13 +8,14 @@ use meridian_proto::raft::v1::group_request::Body as Request;
 use meridian_proto::raft::v1::group_response::Body as Response;
 use openraft::alias::VoteOf;
 use openraft::entry::RaftEntry as _;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::raft::AppendEntriesResponse;
 use openraft::{Raft, Snapshot, SnapshotMeta};
 use prost::Message as _;
 use tokio::sync::Mutex;
 
 use crate::codec::{self, Types, messages};
 use crate::first_election::FirstElection;
+use crate::forks::Forks;
 use crate::log_store::LogStore;
 use crate::machine::Machine;
 use crate::snapshot::{Incoming, SnapshotData};
@@ -43,10 +43,8 @@ struct Inner {
 #[derive(Clone)]
 pub(crate) struct LeaderChecks {
     pub(crate) log: LogStore,
-    pub(crate) term_starts: Arc<parking_lot::Mutex<TermStarts>>,
+    pub(crate) forks: Forks,
     pub(crate) first_election: FirstElection,
-    /// The leader that this node refuses because it runs on an older disk; 0 if there is none.
-    pub(crate) refused_leader: Arc<AtomicU64>,
 }
 
 impl GroupRpcHandler {
@@ -96,7 +94,13 @@ impl Inner {
             Request::Append(append) if !append.entries.is_empty() && !self.has_room() => {
                 Err(NO_ROOM.into())
             }
-            Request::Append(append) => self.append(messages::append_from_wire(append)?).await,
+            Request::Append(append) => self.append(from, append).await,
+            Request::Vote(ballot) | Request::PreVote(ballot)
+                if self.is_forked(from, ballot.history.as_ref()) =>
+            {
+                first_election.record_answer(from, None);
+                Ok(Response::Forked(self.checks.forks.history()))
+            }
             Request::Vote(ballot) => {
                 let ballot = messages::vote_request_from_wire(&ballot)?;
                 if !first_election.permits(ballot.last_log_id) {
@@ -142,47 +146,54 @@ impl Inner {
         self.storage.space().level() < SpaceLevel::Exhausted
     }
 
-    async fn append(&self, append: AppendEntriesRequest<Types>) -> Result<Response, Failure> {
-        self.check_leader(&append.vote, |applied| {
+    /// Whether the history of node `from` contradicts that of this node. Nodes of earlier releases
+    /// send none.
+    fn is_forked(&self, from: u64, history: Option<&v1::History>) -> bool {
+        history.is_some_and(|history| self.checks.forks.compare(from, history))
+    }
+
+    async fn append(&self, from: u64, append: v1::Append) -> Result<Response, Failure> {
+        let forks = &self.checks.forks;
+        let is_forked = self.is_forked(from, append.history.as_ref());
+        let append = messages::append_from_wire(append)?;
+        let is_former = self.is_former(&append.vote);
+        let is_refused = forks.refuses(&append.vote, |applied| {
             let entries = append.entries.iter().map(|entry| entry.log_id());
-            let mut of_leader = entries
-                .chain(append.prev_log_id)
-                .chain(append.leader_commit);
-            of_leader.any(|entry| applied.contradict(&entry))
-        })?;
+            let sent = entries.chain(append.prev_log_id).filter(|_| !is_former);
+            let mut of_leader = sent.chain(append.leader_commit);
+            is_forked || of_leader.any(|entry| applied.contradict(&entry))
+        });
+        if is_refused {
+            return Ok(Response::Forked(forks.history()));
+        }
         let continues = append.prev_log_id.is_some();
         let appended = self.raft.append_entries(append).await?;
         if !matches!(appended, AppendEntriesResponse::HigherVote(_)) {
             self.checks.first_election.end();
         }
         if continues && matches!(appended, AppendEntriesResponse::Success) {
-            self.checks.refused_leader.store(0, Ordering::Relaxed);
+            forks.follow();
         }
         Ok(messages::append_response_to_wire(&appended))
     }
 
-    /// Refuses a leader that lacks entries that were applied here, before it changes any data.
-    /// `is_older` compares its log with the applied entries.
-    fn check_leader(
+    /// Whether this node knows a later leader or candidate. The log of a former leader may differ
+    /// behind its committed entries, and openraft refuses that leader.
+    fn is_former(&self, vote: &VoteOf<Types>) -> bool {
+        self.checks.log.vote().is_some_and(|newest| *vote < newest)
+    }
+
+    /// Refuses the snapshot of a leader that lacks entries that were applied here, before it
+    /// changes any data. `contradicts` compares the snapshot with the applied entries.
+    fn check_snapshot(
         &self,
         vote: &VoteOf<Types>,
-        is_older: impl FnOnce(&TermStarts) -> bool,
+        contradicts: impl FnOnce(&TermStarts) -> bool,
     ) -> Result<(), Failure> {
-        // The log of a former leader may differ. openraft refuses that leader.
-        let is_former = self.checks.log.vote().is_some_and(|newest| *vote < newest);
-        if is_former || !is_older(&self.checks.term_starts.lock()) {
-            return Ok(());
+        if self.checks.forks.refuses(vote, contradicts) {
+            return Err("this node has applied entries that the leader lacks".into());
         }
-        let leader = vote.leader_id.node_id;
-        if self.checks.refused_leader.swap(leader, Ordering::Relaxed) != leader {
-            tracing::error!(
-                group = self.group,
-                leader,
-                "The leader runs on an older copy of its disk, and lacks entries that this node has applied: this node \
-                 refuses it, and keeps its newer data. /readyz and `meridian cluster status` have the next step"
-            );
-        }
-        Err("this node has newer data, which the leader lacks".into())
+        Ok(())
     }
 
     async fn begin(&self, begin: v1::SnapshotBegin) -> Result<Response, Failure> {
@@ -200,7 +211,7 @@ impl Inner {
             return Err("the snapshot is newer than the term of its sender".into());
         }
         let last_of_leader = codec::id_from_disk(&last);
-        self.check_leader(&codec::vote_from_disk(vote), |applied| {
+        self.check_snapshot(&codec::vote_from_disk(vote), |applied| {
             applied.contradict(&last_of_leader)
         })?;
         tracing::info!(
@@ -219,7 +230,7 @@ impl Inner {
         let mut arriving = take(&mut incoming, chunk.snapshot)?;
         if chunk.number == 0 {
             let of_leader = leaders_in(&chunk, &arriving)?;
-            self.check_leader(&codec::vote_from_disk(&arriving.vote), |applied| {
+            self.check_snapshot(&codec::vote_from_disk(&arriving.vote), |applied| {
                 let applied = applied.applied();
                 applied.is_some_and(|applied| of_leader.contradict(&applied))
             })?;

@@ -2,16 +2,18 @@
 //!
 //! Changes nothing there, so an operator can look before an upgrade, also while the node runs.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 
 use bytes::Bytes;
+use meridian_proto::NodeId;
 use meridian_proto::raft::v1;
 use openraft::entry::EntryPayload;
 use prost::Message as _;
 use rocksdb::{DB, Direction, InfoLogger, IteratorMode, LogLevel};
 
-use crate::codec::{Payload, entry_from_disk};
+use crate::codec::{Entry, Payload, applied_from_disk, entry_from_disk};
 use crate::directory_lock;
 use crate::storage::{
     Column, applied_key, column_of, columns, database_options, numbered, prefix, prefix_end,
@@ -97,11 +99,38 @@ impl StoredStates {
     /// # Errors
     /// The error of RocksDB, or an entry that cannot be read.
     pub fn commands(&self, group: &str, visit: &mut dyn FnMut(&[u8])) -> io::Result<()> {
+        self.unapplied(group, &mut |entry| {
+            if let EntryPayload::Normal(Payload::Command(command)) = entry.payload {
+                visit(&command);
+            }
+        })
+    }
+
+    /// The voters of a group by its last entry.
+    ///
+    /// # Errors
+    /// The error of RocksDB, or an entry that cannot be read.
+    pub fn voters(&self, group: &str) -> io::Result<BTreeSet<NodeId>> {
+        let (_, applied) = applied_from_disk(&self.applied(group)?)?;
+        let mut members = applied.membership().clone();
+        self.unapplied(group, &mut |entry| {
+            if let EntryPayload::Membership(later) = entry.payload {
+                members = later;
+            }
+        })?;
+        Ok(members.voter_ids().map(NodeId).collect())
+    }
+
+    fn applied(&self, group: &str) -> io::Result<v1::Applied> {
         let state = column_of(&self.0, Column::State);
         let applied = self.0.get_cf(&state, applied_key(group));
         let applied = applied.map_err(io::Error::other)?.unwrap_or_default();
-        let applied = v1::Applied::decode(&applied[..]).map_err(io::Error::other)?;
-        let next = applied.last.map_or(0, |last| last.index + 1);
+        v1::Applied::decode(&applied[..]).map_err(io::Error::other)
+    }
+
+    /// Calls `visit` with each entry in the log of a group that its state does not have yet.
+    fn unapplied(&self, group: &str, visit: &mut dyn FnMut(Entry)) -> io::Result<()> {
+        let next = self.applied(group)?.last.map_or(0, |last| last.index + 1);
         let own = prefix(group);
         for row in self.rows(Column::Log, &numbered(&own, next)) {
             let (key, value) = row?;
@@ -109,10 +138,7 @@ impl StoredStates {
                 break;
             }
             let entry = v1::Entry::decode(Bytes::from(value)).map_err(io::Error::other)?;
-            if let EntryPayload::Normal(Payload::Command(command)) = entry_from_disk(entry)?.payload
-            {
-                visit(&command);
-            }
+            visit(entry_from_disk(entry)?);
         }
         Ok(())
     }

@@ -15,6 +15,17 @@ use crate::storage::{Column, Storage, term_starts_key};
 
 /// Maximum of leaders in the list. The oldest ones are forgotten.
 const LEADERS_MAX: usize = 1000;
+/// Maximum of leaders in a message to another node.
+const SENT_LEADERS_MAX: usize = 64;
+
+/// Two replicas of a group that have both applied entries that the other one lacks.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Fork {
+    /// The number of entries that only this node has.
+    pub own: u64,
+    /// The number of entries that only the other node has.
+    pub other: u64,
+}
 
 /// The first applied entry of each leader, and the last applied entry.
 #[derive(Debug, Default, PartialEq)]
@@ -60,6 +71,23 @@ impl TermStarts {
         numbers.flat_map(u64::to_be_bytes).collect()
     }
 
+    /// The latest leaders, for another node.
+    pub(crate) fn to_wire(&self) -> v1::History {
+        let latest = &self.starts[self.starts.len().saturating_sub(SENT_LEADERS_MAX)..];
+        v1::History {
+            starts: latest.iter().map(codec::id_to_disk).collect(),
+            applied: self.applied.as_ref().map(codec::id_to_disk),
+        }
+    }
+
+    pub(crate) fn from_wire(history: &v1::History) -> Self {
+        let starts = history.starts.iter().rev().take(LEADERS_MAX).rev();
+        TermStarts {
+            starts: starts.map(codec::id_from_disk).collect(),
+            applied: history.applied.as_ref().map(codec::id_from_disk),
+        }
+    }
+
     /// Adds the next applied entry. Returns whether the list has changed.
     pub(crate) fn add(&mut self, id: Id) -> bool {
         self.applied = Some(id);
@@ -90,6 +118,42 @@ impl TermStarts {
         let later = (self.starts).partition_point(|start| start.index() <= other.index());
         let start = later.checked_sub(1).map(|at| &self.starts[at]);
         start.is_some_and(|start| leader_of(start) != leader_of(other))
+    }
+
+    /// Compares the applied entries with those of another replica. `None` if one replica has all
+    /// entries of the other one. If they parted before both lists begin, the numbers are too low.
+    pub(crate) fn fork(&self, other: &TermStarts) -> Option<Fork> {
+        let (own_last, other_last) = (self.applied?, other.applied?);
+        let known_from = self.starts.first()?.index();
+        let known_from = known_from.max(other.starts.first()?.index());
+        let shared = self.starts.iter().enumerate().filter_map(|(own_at, own)| {
+            let mut starts = other.starts.iter();
+            let other_at = starts.position(|start| leader_of(start) == leader_of(own))?;
+            Some((own_at, other_at))
+        });
+        let mut is_forked = self.contradict(&other_last) || other.contradict(&own_last);
+        let mut last_common = known_from.saturating_sub(1);
+        for (own_at, other_at) in shared {
+            // Both sides may have elected the same node in the same term, at different entries. The
+            // first entry of a list need not be the first one of its leader.
+            if own_at > 0 && other_at > 0 && self.starts[own_at] != other.starts[other_at] {
+                is_forked = true;
+                break;
+            }
+            last_common = self.end_of(own_at).min(other.end_of(other_at));
+        }
+        is_forked.then(|| Fork {
+            own: own_last.index().saturating_sub(last_common).max(1),
+            other: other_last.index().saturating_sub(last_common).max(1),
+        })
+    }
+
+    /// The index of the last applied entry of the leader at place `at` of the list.
+    fn end_of(&self, at: usize) -> u64 {
+        match self.starts.get(at + 1) {
+            Some(next) => next.index().saturating_sub(1),
+            None => self.applied.map_or(0, |applied| applied.index()),
+        }
     }
 }
 
@@ -135,6 +199,41 @@ mod tests {
             assert!(history.contradict(&entry(other.0, other.1, other.2)));
         }
         assert!(!TermStarts::default().contradict(&entry(1, 1, 1)));
+    }
+
+    /// The history with these first entries of leaders, up to the entry with the index `last`.
+    fn of(starts: &[(u64, u64, u64)], last: u64) -> TermStarts {
+        let mut history = TermStarts::default();
+        for (term, node, index) in starts {
+            history.add(entry(*term, *node, *index));
+            history.applied = Some(entry(*term, *node, last));
+        }
+        TermStarts::from_wire(&history.to_wire())
+    }
+
+    #[test]
+    fn a_fork_counts_the_entries_behind_the_last_common_one() {
+        let table = [
+            (of(&[], 0), None),
+            (of(&[(1, 1, 1), (3, 2, 10)], 12), None),
+            (
+                of(&[(1, 1, 1), (3, 2, 10), (4, 1, 20), (5, 3, 30)], 40),
+                None,
+            ),
+            // Lists that begin in the middle of a term, or behind the other one.
+            (of(&[(3, 2, 15), (4, 1, 20)], 90), None),
+            (of(&[(9, 2, 70)], 90), None),
+            (of(&[(1, 1, 1), (2, 3, 6)], 8), Some((20, 3))),
+            (of(&[(1, 1, 1), (3, 2, 10), (7, 3, 16)], 99), Some((10, 84))),
+            // The same node was elected in the same term on both sides.
+            (of(&[(1, 1, 1), (3, 2, 10), (4, 1, 13)], 23), Some((13, 11))),
+        ];
+        for (other, expected) in table {
+            let counts = |fork: Fork| (fork.own, fork.other);
+            assert_eq!(history().fork(&other).map(counts), expected, "{other:?}");
+            let mirrored = expected.map(|(own, other)| (other, own));
+            assert_eq!(other.fork(&history()).map(counts), mirrored, "{other:?}");
+        }
     }
 
     #[test]

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use meridian_proto::NodeId;
-use meridian_raft::{GroupInit, GroupOptions, GroupStatus, recover_as_only_member};
+use meridian_raft::{Fork, GroupInit, GroupOptions, GroupStatus, recover_as_only_member};
 
 use crate::support::Cluster;
 
@@ -102,6 +102,72 @@ async fn the_newest_disk_refuses_a_snapshot_of_older_ones() {
         ..GroupOptions::new(NodeId(0))
     };
     the_newest_disk_comes_too_late(short_log, 200, 60).await;
+}
+
+async fn until(what: &str, is_so: impl Fn() -> bool) {
+    let started = Instant::now();
+    while !is_so() {
+        assert!(started.elapsed() < Duration::from_secs(30), "{what}");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+/// Node 3 has the highest term, so by the rules of Raft alone it would depose the leader, and win
+/// each election.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_late_disk_with_a_higher_term_leaves_the_lead_to_the_majority_and_counts_the_entries() {
+    let mut cluster = Cluster::start(3).await;
+    cluster.propose("before").await;
+    cluster.agreed().await;
+    let status = |cluster: &Cluster, id| cluster.nodes[&id].group.status();
+    let GroupStatus {
+        applied_index: common,
+        term,
+        ..
+    } = status(&cluster, 1);
+    let older = [1, 2].map(|id| (id, cluster.copy_of(id)));
+    for number in 0..20 {
+        cluster.propose(&format!("acknowledged/{number}")).await;
+    }
+    for _ in 0..10 {
+        let leader = cluster.leader().await;
+        let group = &cluster.nodes[&leader].group;
+        // A successor that lacks the last entry refuses, and an election follows.
+        let _refused = group.transfer_leader(NodeId(leader % 3 + 1)).await;
+    }
+    cluster.propose("in a late term").await;
+    cluster.agreed().await;
+    assert!(status(&cluster, 3).term > term + 4);
+    for id in 1..=3 {
+        cluster.stop(id).await;
+    }
+    cluster.folders.extend(older);
+    for id in [1, 2] {
+        cluster.open(id, GroupInit::Join).await;
+    }
+    cluster.propose("without it").await;
+    for round in ["node 3 starts late", "all nodes start again"] {
+        cluster.open(3, GroupInit::Join).await;
+        let group = &cluster.nodes[&3].group;
+        until(round, || group.forks().len() == 2).await;
+        cluster.propose(round).await;
+        let leader = cluster.leader().await;
+        assert_ne!(leader, 3);
+        let is_counted = || {
+            let [own, other] = [3, leader].map(|id| status(&cluster, id).applied_index - common);
+            group.forks().get(&NodeId(leader)) == Some(&Fork { own, other })
+        };
+        until("the entries of both sides are counted", is_counted).await;
+        assert!(status(&cluster, leader).term < status(&cluster, 3).term);
+        assert_eq!(status(&cluster, 3 - leader).refused_leader, None);
+        for id in 1..=3 {
+            cluster.stop(id).await;
+        }
+        for id in [1, 2] {
+            cluster.open(id, GroupInit::Join).await;
+        }
+    }
+    cluster.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -411,6 +411,8 @@ impl TransportStandIn for NodeTransport {
                 connected: links
                     .get(&(self.node, *node))
                     .is_some_and(|link| link.is_open),
+                calls: incoming.is_some_and(|link| link.is_open),
+                failure: None,
                 heard: Some(sim.instant(self.node, last_message_at)),
             }
         };

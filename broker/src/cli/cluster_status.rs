@@ -161,9 +161,77 @@ pub(super) fn lag(node: &Value, nodes: &[Value]) -> Option<u64> {
     Some(behind.sum())
 }
 
+fn is_down(nodes: &[Value], id: &Value) -> bool {
+    (nodes.iter()).any(|node| node["id"] == *id && node["up"] == false)
+}
+
+/// The names of the groups in which half of the voters or more do not answer.
+fn without_majority(nodes: &[Value], shards: &[Value]) -> Vec<String> {
+    let lacks_majority = |group: &&Value| {
+        let voters = group["voters"].as_object().into_iter().flatten();
+        let ids = voters.filter_map(|(id, _)| id.parse::<u64>().ok());
+        let are_down: Vec<bool> = ids.map(|id| is_down(nodes, &id.into())).collect();
+        let down = are_down.iter().filter(|is_down| **is_down).count();
+        down > 0 && 2 * down >= are_down.len()
+    };
+    let meta = groups(nodes).find(|group| group["group"] == "meta");
+    let meta = meta.filter(lacks_majority).map(|_| "meta".to_owned());
+    let shards = shards.iter().filter(lacks_majority);
+    let shards = shards.map(|shard| display(&shard["shard"]));
+    meta.into_iter().chain(shards).collect()
+}
+
+/// The loss of a majority. Nodes that run but keep the asked one out may still have theirs, so
+/// they do not count as lost.
+fn majority_problem(nodes: &[Value], shards: &[Value]) -> Option<String> {
+    let runs = |node: &&Value| {
+        let code = node["unreachable"]["code"].as_str();
+        !matches!(code, None | Some("not_running" | "silent" | "starting"))
+    };
+    let others: Vec<Value> = nodes.iter().filter(|node| !runs(node)).cloned().collect();
+    let names = without_majority(&others, shards);
+    (!names.is_empty()).then(|| {
+        format!(
+            "no majority for {}: start the nodes that are down; no node can be removed or added until then. If they \
+             are lost for good, see docs/operating/troubleshooting.md, \"No majority\"",
+            names.join(", ")
+        )
+    })
+}
+
+/// The links that work in one direction only. Both ends report them, and a node that does not
+/// answer or is not ready for this reason has its own line.
+fn link_problems(nodes: &[Value]) -> Vec<String> {
+    let has_line = |id: &Value| {
+        let mut nodes = nodes.iter().filter(|node| node["id"] == *id);
+        nodes.any(|node| {
+            [&node["unreachable"], &node["not_ready"]]
+                .iter()
+                .any(|state| state["code"] == "one_way")
+        })
+    };
+    let mut lines = BTreeMap::new();
+    for node in nodes {
+        let links = node["one_way"].as_array().into_iter().flatten();
+        for link in links.filter(|link| !has_line(&link["to"])) {
+            let line = format!(
+                "{}: {}",
+                display(&link["reason"]),
+                display(&link["next_step"])
+            );
+            let ends = (link["from"].as_u64(), link["to"].as_u64());
+            // Only the node that cannot connect knows the error.
+            if link["from"] == node["id"] || !lines.contains_key(&ends) {
+                lines.insert(ends, line);
+            }
+        }
+    }
+    lines.into_values().collect()
+}
+
 /// Why a node does not answer, and the next step. An operator should give up the node's data only
 /// if they are lost: every other fault can be repaired without that.
-fn unreachable(node: &Value, shards: &[Value]) -> String {
+fn unreachable(node: &Value, nodes: &[Value], shards: &[Value]) -> String {
     let id = &node["id"];
     let known = &node["unreachable"];
     let (reason, next_step) = match (known["reason"].as_str(), known["next_step"].as_str()) {
@@ -177,16 +245,20 @@ fn unreachable(node: &Value, shards: &[Value]) -> String {
     };
     let may_be_lost = matches!(
         known["code"].as_str(),
-        None | Some("not_running" | "silent")
+        None | Some("not_running" | "silent" | "wrong_node")
     );
-    let replacement = if may_be_lost {
+    // The removal of a node is an entry in each group.
+    let has_majorities = without_majority(nodes, shards).is_empty();
+    let replacement = if may_be_lost && has_majorities {
         format!(
             ". Only if its data are lost permanently, remove it with `meridian cluster evict {id}`, and start a new node"
         )
     } else {
         String::new()
     };
-    let is_served = !shards.is_empty() && shards.iter().all(|shard| !shard["leader"].is_null());
+    // A node names the last leader that it knew until another one is elected.
+    let is_led = |shard: &Value| !shard["leader"].is_null() && !is_down(nodes, &shard["leader"]);
+    let is_served = has_majorities && !shards.is_empty() && shards.iter().all(is_led);
     let effect = if is_served {
         "; all shards are still available"
     } else {
@@ -203,7 +275,13 @@ fn shard_problems(nodes: &[Value], shards: &[Value]) -> Vec<String> {
         (!names.is_empty()).then(|| names.join(", "))
     };
     let mut problems = Vec::new();
-    if let Some(names) = names(&|shard| shard["leader"].is_null()) {
+    // The lines of the nodes have the reason if a majority is missing, or has other data.
+    let explained = without_majority(nodes, shards);
+    let is_forked = (nodes.iter()).any(|node| node["not_ready"]["code"] == "newest_data");
+    let is_leaderless = |shard: &Value| {
+        shard["leader"].is_null() && !is_forked && !explained.contains(&display(&shard["shard"]))
+    };
+    if let Some(names) = names(&is_leaderless) {
         problems.push(format!(
             "no leader for {names}: start nodes until a majority of the voters is up"
         ));
@@ -337,7 +415,9 @@ fn settings_problems(node: &Value) -> Vec<String> {
 pub(super) fn problems(nodes: &[Value], shards: &[Value]) -> Vec<String> {
     let mut problems = Vec::new();
     let down = nodes.iter().filter(|node| node["up"] == false);
-    problems.extend(down.map(|node| unreachable(node, shards)));
+    problems.extend(majority_problem(nodes, shards));
+    problems.extend(down.map(|node| unreachable(node, nodes, shards)));
+    problems.extend(link_problems(nodes));
     problems.extend(sinks_problem(nodes));
     for node in nodes {
         let not_ready = &node["not_ready"];
@@ -375,7 +455,11 @@ pub(super) fn problems(nodes: &[Value], shards: &[Value]) -> Vec<String> {
             .map(display)
             .collect();
         let code = node["not_ready"]["code"].as_str();
-        if !waiting.is_empty() && !matches!(code, Some("no_leader" | "newest_data")) {
+        let is_explained = matches!(
+            code,
+            Some("no_leader" | "newest_data" | "refused" | "one_way")
+        );
+        if !waiting.is_empty() && !is_explained {
             problems.push(format!(
                 "node {} is waiting for a majority of {}",
                 node["id"],
@@ -504,6 +588,27 @@ mod tests {
                 "node 3: c.pem expires in 3 days",
             ]
         );
+    }
+
+    #[test]
+    fn shards_are_available_and_nodes_can_be_evicted_only_with_a_majority() {
+        let voters = json!({ "1": "a", "2": "b", "3": "c" });
+        let shards = [json!({ "shard": "hel", "leader": 1, "voters": voters })];
+        let text = |codes: [Option<&str>; 2]| {
+            let other = |(id, code): (u64, Option<&str>)| json!({ "id": id, "up": code.is_none(), "unreachable": { "code": code } });
+            let mut nodes = vec![json!({ "id": 1, "up": true })];
+            nodes.extend((2..).zip(codes).map(other));
+            problems(&nodes, &shards).join("\n")
+        };
+        for (codes, expected) in [
+            ([Some("silent"), None], [true, true, false]),
+            ([Some("silent"), Some("not_running")], [false, false, true]),
+            ([Some("refused"), Some("refused")], [false, false, false]),
+        ] {
+            let text = text(codes);
+            let parts = ["still available", "evict", "no majority for hel"];
+            assert_eq!(parts.map(|part| text.contains(part)), expected, "{text}");
+        }
     }
 
     #[test]

@@ -18,6 +18,11 @@ use crate::log_queue::{self, LogQueue};
 /// How long the end of the process waits for lines that standard error has not taken yet.
 const LAST_LINES_MAX: Duration = Duration::from_secs(1);
 
+/// The two modules of openraft log an error for each message that is under way when a group stops
+/// in order. The cause of any other stop is logged by the core of the group.
+const DEFAULT_FILTER: &str =
+    "info,openraft=error,openraft::raft::raft_inner=off,openraft::core::heartbeat::worker=off";
+
 /// Logs what `RUST_LOG` asks for; by default what an operator must know. Panics are logged as well,
 /// because the standard library would write them itself, and might wait for standard error.
 ///
@@ -27,7 +32,7 @@ pub(super) fn log_to_stderr(json: bool) -> Outcome {
     let queue = log_queue::start_stderr()
         .map_err(|error| format!("could not start the thread that writes the log: {error}"))?;
     let filter = tracing_subscriber::EnvFilter::try_from_default_env()
-        .unwrap_or_else(|_| tracing_subscriber::EnvFilter::new("info,openraft=error"));
+        .unwrap_or_else(|_| tracing_subscriber::EnvFilter::new(DEFAULT_FILTER));
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
         // The colours would be escaped by the writer below.
@@ -173,6 +178,15 @@ mod tests {
         };
         lines.write_all(event.as_bytes()).unwrap();
         String::from_utf8(out).unwrap()
+    }
+
+    #[test]
+    fn messages_to_a_group_that_has_stopped_are_no_errors() {
+        let log = tracing_subscriber::fmt().with_env_filter(DEFAULT_FILTER);
+        tracing::subscriber::with_default(log.finish(), || {
+            assert!(!tracing::enabled!(target: "openraft::raft::raft_inner", Level::ERROR));
+            assert!(tracing::enabled!(target: "openraft::core::raft_core", Level::ERROR));
+        });
     }
 
     /// Attack S41.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use meridian_settings::Mistake;
 use rustix::fs::Mode;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -14,7 +15,8 @@ use super::logging::{self, log_to_stderr};
 use super::recovery::finish_promotion;
 use super::terminal::{counted, printable};
 use super::{Outcome, core_dumps};
-use crate::config::{Config, Review, SinkKind, environment};
+use crate::cluster::missing_section;
+use crate::config::{Config, ConfigError, Review, SinkKind, environment};
 use crate::server::{STOP_MAX, Server};
 
 /// How long the store may take to close, beyond the time that the server has to stop.
@@ -145,7 +147,8 @@ fn share_files_of_sinks(config: &mut Config, umask: Mode) {
 
 /// Uses the environment of this process, like [`run`].
 pub(super) fn check(file: &Path) -> Outcome {
-    let (mistakes, warnings) = match Config::load_checked(Some(file), environment()?) {
+    let config = Config::load_checked(Some(file), environment()?);
+    let (mistakes, warnings) = match config.and_then(fits_its_data) {
         Ok(config) => {
             let Review { faults, doubts } = Review::of(&config);
             let mut warnings = [config.warnings, doubts, config.changes].concat();
@@ -188,6 +191,25 @@ fn log_findings(config: &Config) {
             finding.what
         );
     }
+}
+
+/// Refuses a configuration without a cluster for the data of one. A node checks this when it has
+/// opened its data.
+fn fits_its_data(mut config: Config) -> Result<Config, ConfigError> {
+    if config.cluster.options.is_some() {
+        return Ok(config);
+    }
+    match missing_section(&config.node.data_dir) {
+        Ok(Some(mistake)) => return Err(ConfigError(vec![mistake])),
+        Ok(None) => {}
+        // The data belong to the user of the service.
+        Err(error) if error.kind() == std::io::ErrorKind::PermissionDenied => {}
+        Err(error) => {
+            let detail = format!("could not check whether the data belong to a cluster: {error}");
+            config.warnings.push(Mistake::new("node.data_dir", detail));
+        }
+    }
+    Ok(config)
 }
 
 /// Returns when standard input ends. The thread that reads it is never joined, because a read

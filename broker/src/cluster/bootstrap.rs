@@ -21,7 +21,7 @@ use prost::Message as _;
 use serde_json::json;
 
 use super::founding::{FOUNDS, Founding, SeedAnswer};
-use super::unreachable::is_away;
+use super::unreachable::{is_away, step_for_refusal};
 use super::{Calls, ClusterOptions};
 use crate::runtime;
 use crate::startup::{StartError, Startup};
@@ -171,6 +171,7 @@ impl Newcomer<'_> {
 
     /// Reports what this node waits for, and returns when the nodes are to be asked again.
     async fn wait(&self, reason: String, next_step: &'static str, lacks_nodes: bool) {
+        let next_step = step_for_refusal(&reason).unwrap_or(next_step);
         self.calls.answer_with_wait(&reason, next_step);
         self.startup.wait(reason, next_step, lacks_nodes);
         runtime::sleep(ASK_AGAIN).await;

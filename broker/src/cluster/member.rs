@@ -1,16 +1,17 @@
 //! This node as a member of the cluster, with the parts that the other nodes ask about.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use meridian_proto::NodeId;
-use meridian_raft::{Group, Transport};
+use meridian_raft::{AnyGroup, Group, Transport};
 use meridian_shard::{MetaState, log};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use super::links::Links;
 use super::new_regions::ConfiguredRegions;
 use super::removal::Membership;
 use super::standby::Standby;
@@ -84,6 +85,9 @@ pub struct Member {
     /// Its entry in the list of members; `None` without a cluster.
     pub(crate) member: Option<log::ClusterNode>,
     pub(crate) vitals: Vitals,
+    pub(crate) links: Links,
+    /// The nodes whose data contradict those of the majority.
+    pub(crate) forked_nodes: Mutex<BTreeSet<NodeId>>,
     /// Publish rates of devices, over all nodes.
     pub(crate) device_rates: Arc<DeviceRates>,
     pub(crate) membership: Membership,
@@ -106,14 +110,10 @@ pub struct Member {
 }
 
 impl Member {
-    /// The groups whose leader lacks entries that this node has applied.
-    pub(crate) fn groups_with_older_leader(&self) -> Vec<String> {
-        let meta = ("meta", self.meta_group.status());
-        let shards = self.shards.iter();
-        let shards = shards.map(|shard| (shard.name.as_str(), shard.group.status()));
-        let groups = std::iter::once(meta).chain(shards);
-        let refusing = groups.filter(|(_, status)| status.refused_leader.is_some());
-        refusing.map(|(name, _)| name.to_owned()).collect()
+    /// The meta group, and the groups of the shards.
+    pub(super) fn groups(&self) -> impl Iterator<Item = &AnyGroup> {
+        let shards = self.shards.iter().map(|shard| &*shard.group);
+        std::iter::once(&*self.meta_group).chain(shards)
     }
 
     /// The groups that cannot serve now, as this node sees it.
@@ -127,6 +127,8 @@ impl Member {
             Some(leader) if leader == self.id => {
                 status.quorum_acked.is_some_and(|ago| ago < MAJORITY_MAX)
             }
+            // Commands go to the leader over one connection, and entries come over the other one.
+            Some(leader) if self.links.is_one_way(leader) => false,
             Some(leader) => {
                 let mut peers = peers.iter();
                 peers.any(|peer| peer.node == leader && received_within(peer, MAJORITY_MAX))

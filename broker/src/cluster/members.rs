@@ -91,8 +91,16 @@ impl Member {
         at: usize,
         group: &str,
     ) -> Wanted {
-        let unfit = self.vitals.unfit(self.id);
+        let (mut unfit, one_way) = (self.unfit(), self.one_way_counts());
         let meta = self.meta.lock();
+        if !one_way.is_empty() {
+            let voters = self.wanted_voters(&meta, group).into_iter();
+            let is_drained = |id: &NodeId| nodes.get(id).is_none_or(|node| node.draining);
+            let able: Vec<NodeId> = voters
+                .filter(|id| !is_drained(id) && !unfit.contains(id))
+                .collect();
+            unfit.extend(worse_linked(&able, &one_way));
+        }
         let placement = meta.placement(group);
         wanted((at, group), nodes, &self.voting(&meta), &unfit, placement)
     }
@@ -157,6 +165,16 @@ pub(crate) fn wanted(
     Wanted { voters, leader }
 }
 
+/// Returns the nodes of `able` that have more one-way links than another one of them.
+fn worse_linked(able: &[NodeId], one_way: &BTreeMap<NodeId, usize>) -> Vec<NodeId> {
+    let count = |id: &NodeId| one_way.get(id).copied().unwrap_or(0);
+    let fewest = able.iter().map(count).min().unwrap_or(0);
+    able.iter()
+        .copied()
+        .filter(|id| count(id) > fewest)
+        .collect()
+}
+
 /// Returns the weight of a node for a group: the same on every node, and spread evenly.
 fn weight(group: &str, node: NodeId) -> u64 {
     let mut hash = fnv1a(&[group, &node.to_string()]);
@@ -179,10 +197,10 @@ pub(crate) async fn run(node: Arc<Member>, mut stop: watch::Receiver<bool>) {
     while !*stop.borrow() {
         vitals.mark_unchanged();
         let nodes = node.meta.lock().nodes().clone();
-        let unfit = node.vitals.unfit(node.id);
         if nodes.len() > 1 {
+            node.note_forks();
             let wanted = |at, group: &str| node.wanted(&nodes, at, group);
-            if unfit.contains(&node.id) {
+            if node.unfit().contains(&node.id) || !node.links.one_way().is_empty() {
                 give_up_leads(&node, &wanted).await;
             }
             if node.meta_group().is_leader() {
@@ -308,7 +326,12 @@ fn is_ready(node: &Member, group: &AnyGroup, to: NodeId) -> bool {
         .any(|peer| peer.node == to && peer.connected && received_within(peer, SILENCE_MAX));
     let status = group.status();
     let matched = status.matched.get(&to).copied().flatten().unwrap_or(0);
-    is_reachable && node.vitals.has_report(to) && matched + LAG_MAX >= status.last_index
+    // A node that cannot connect to this one sends no reports. If it has taken over already, this
+    // node does not hear of it, and only loses its majority.
+    let leads = status.quorum_acked.is_some_and(|ago| ago < SILENCE_MAX);
+    let is_able = node.vitals.has_report(to) || leads && node.is_better_linked(to, &status);
+    let has_log = matched + LAG_MAX >= status.last_index && !group.forks().contains_key(&to);
+    is_reachable && is_able && has_log
 }
 
 #[cfg(test)]
@@ -443,6 +466,17 @@ mod tests {
         let promoted = wanted((1, "hel"), &nodes, &voting, &BTreeSet::new(), None);
         let expected = BTreeSet::from([4, 5].map(NodeId));
         assert_eq!(BTreeSet::from_iter(promoted.voters), expected);
+    }
+
+    #[test]
+    fn the_nodes_with_the_fewest_one_way_links_lead() {
+        let worse = |counts: &[(u64, usize)]| {
+            let counts = counts.iter().map(|(id, count)| (NodeId(*id), *count));
+            worse_linked(&[1, 2, 3].map(NodeId), &counts.collect())
+        };
+        assert_eq!(worse(&[(1, 1), (2, 1)]), [1, 2].map(NodeId));
+        assert_eq!(worse(&[(1, 1), (2, 1), (3, 2)]), [NodeId(3)]);
+        assert_eq!(worse(&[(1, 1), (2, 1), (3, 1), (4, 3)]), []);
     }
 
     #[test]

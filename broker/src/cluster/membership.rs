@@ -27,7 +27,7 @@ const LOST: Duration = Duration::from_secs(6);
 /// Key in a node's status: the nodes whose messages it received within [`LOST`].
 const LIVE_PEERS: &str = "hears";
 /// Key in a node's status: the nodes that it is connected to.
-const CONNECTED_PEERS: &str = "connected_to";
+pub(super) const CONNECTED_PEERS: &str = "connected_to";
 /// A node that was silent for this long does not count as connected, though its connection is open.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
 /// How often lost nodes are looked for.
@@ -210,7 +210,7 @@ impl Member {
     /// Those with a full or slow disk count only if there are no others.
     fn successors(&self, group: &meridian_raft::GroupStatus) -> Vec<NodeId> {
         let stopping = self.vitals.stopping();
-        let unfit = self.vitals.unfit(self.id);
+        let unfit = self.unfit();
         let answers = |peer: &meridian_raft::PeerStatus| {
             peer.connected && received_within(peer, Duration::from_secs(2))
         };
@@ -255,7 +255,7 @@ impl Member {
             "id": self.id, "disk": {
                 "level": disk_level_name(space.level()), "free_bytes": space.free(), "min_free_bytes": space.min_free(),
                 "slow": self.vitals.is_slow(),
-                "flush_ms": self.vitals.flush_times().recent().map(|flush| flush.as_secs_f64() * 1000.0),
+                "flush_ms": self.vitals.flush_time().map(|flush| flush.as_secs_f64() * 1000.0),
             },
             "regions_unrouted": unrouted, "regions_not_configured": missing, "regions_only_configured": unknown,
             "settings_differ": self.agreed.differences(),
@@ -269,6 +269,7 @@ impl Member {
             "certificates": certificates, "groups": groups, LIVE_PEERS: self.live_peers(),
             CONNECTED_PEERS: self.connected_peers(), "problems": self.problems.to_json(),
             "configured_id": self.configured_id.get(),
+            "one_way": self.one_way_links(),
             "standby_lag_s": standby_lag.map(|lag| lag.as_secs_f64()),
         })
     }

@@ -10,7 +10,9 @@ use meridian_raft::{GroupStatus, SpaceLevel};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
-use super::Member;
+use super::kept_out::NO_MAJORITY;
+use super::unreachable::ONE_WAY_STEP;
+use super::{ForkedGroup, Member};
 use crate::delivery::received_within;
 use crate::runtime;
 use crate::startup::REACH_MAX;
@@ -23,11 +25,11 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 pub enum NotReady {
     /// The node was removed from the cluster.
     Removed,
-    /// The leaders of these groups run on older copies of their disks, and lack entries that this
-    /// node has applied.
-    NewestData {
-        /// Their names.
-        groups: Vec<String>,
+    /// This node and others have applied different entries, because one side has served on older
+    /// copies of its disks.
+    Forked {
+        /// The groups that cannot serve here.
+        groups: Vec<ForkedGroup>,
     },
     /// The data directory was deleted, moved or replaced while the node runs.
     DataLost,
@@ -47,6 +49,18 @@ pub enum NotReady {
         /// How far the node is behind; `None` if it has not caught up since its start.
         lag: Option<Duration>,
     },
+    /// Nodes that this one needs are running, and they refuse each other.
+    Refused {
+        /// The certificates, addresses or names that are wrong.
+        reasons: Vec<String>,
+        /// The next step for the first of them.
+        next_step: &'static str,
+    },
+    /// The links to nodes that this one needs work in one direction only.
+    OneWay {
+        /// The links, in words.
+        links: Vec<String>,
+    },
     /// Groups that have no leader with a majority, or that this node has not caught up with.
     NoLeader {
         /// Their names.
@@ -56,7 +70,7 @@ pub enum NotReady {
 
 impl NotReady {
     /// Every [`NotReady::code`], for the metric.
-    pub const CODES: [&str; 8] = [
+    pub const CODES: [&str; 10] = [
         "removed",
         "newest_data",
         "data_lost",
@@ -64,6 +78,8 @@ impl NotReady {
         "draining",
         "disk_full",
         "standby",
+        "refused",
+        "one_way",
         "no_leader",
     ];
 
@@ -72,12 +88,14 @@ impl NotReady {
     pub fn code(&self) -> &'static str {
         match self {
             NotReady::Removed => "removed",
-            NotReady::NewestData { .. } => "newest_data",
+            NotReady::Forked { .. } => "newest_data",
             NotReady::DataLost => "data_lost",
             NotReady::Leaving => "leaving",
             NotReady::Draining => "draining",
             NotReady::DiskFull { .. } => "disk_full",
             NotReady::Standby { .. } => "standby",
+            NotReady::Refused { .. } => "refused",
+            NotReady::OneWay { .. } => "one_way",
             NotReady::NoLeader { .. } => "no_leader",
         }
     }
@@ -87,10 +105,13 @@ impl NotReady {
     pub fn reason(&self) -> String {
         match self {
             NotReady::Removed => "removed from the cluster".to_owned(),
-            NotReady::NewestData { groups } => format!(
-                "this node has the newest data: the other nodes run on older disks, and lack acknowledged data of {}",
-                groups.join(" ")
-            ),
+            NotReady::Forked { groups } => {
+                let groups: Vec<String> = groups.iter().map(ForkedGroup::to_string).collect();
+                format!(
+                    "the nodes have different data, because one side has served on older disks ({})",
+                    groups.join("; ")
+                )
+            }
             NotReady::DataLost => "the data directory was deleted or replaced".to_owned(),
             NotReady::Leaving => "leaving".to_owned(),
             NotReady::Draining => "draining".to_owned(),
@@ -102,6 +123,8 @@ impl NotReady {
                 "standby: {:.1} s behind the region that serves clients",
                 lag.as_secs_f64()
             ),
+            NotReady::Refused { reasons, .. } => format!("refused: {}", reasons.join("; ")),
+            NotReady::OneWay { links } => links.join("; "),
             NotReady::NoLeader { groups } => format!("no leader: {}", groups.join(" ")),
         }
     }
@@ -113,9 +136,9 @@ impl NotReady {
             NotReady::Removed => {
                 "stop this node; to use its machine again, start it with a new number and an empty data directory"
             }
-            NotReady::NewestData { .. } => {
-                "keep its data directory. To continue with these data, stop all nodes, and run `meridian cluster recover` \
-                 on this one. What the other nodes have acknowledged since is then lost"
+            NotReady::Forked { .. } => {
+                "keep its data directory, and choose one side; the entries that only the other side has are then lost \
+                 (docs/operating/troubleshooting.md, \"Nodes on older disks\")"
             }
             NotReady::DataLost => {
                 "do not stop this node, and make a backup now: `meridian backup create`. If the other nodes have all \
@@ -129,9 +152,9 @@ impl NotReady {
             NotReady::Standby { .. } => {
                 "to let the region of this node serve clients, run `meridian cluster promote`"
             }
-            NotReady::NoLeader { .. } => {
-                "start the nodes that are down, or repair the network to them: a majority is needed"
-            }
+            NotReady::Refused { next_step, .. } => next_step,
+            NotReady::OneWay { .. } => ONE_WAY_STEP,
+            NotReady::NoLeader { .. } => NO_MAJORITY,
         }
     }
 
@@ -164,9 +187,9 @@ impl Member {
         if space.is_lost() {
             return Some(NotReady::DataLost);
         }
-        let groups = self.groups_with_older_leader();
+        let groups = self.forked_groups();
         if !groups.is_empty() {
-            return Some(NotReady::NewestData { groups });
+            return Some(NotReady::Forked { groups });
         }
         if self.references.is_leaving() {
             return Some(NotReady::Leaving);
@@ -182,10 +205,11 @@ impl Member {
         }
         if self.is_standby() {
             let lag = self.standby_lag();
-            return Some(NotReady::Standby { lag });
+            // The region that keeps this node out is not lost, and needs no successor.
+            return Some(self.kept_out().unwrap_or(NotReady::Standby { lag }));
         }
         let groups: Vec<String> = self.waiting_for().into_iter().map(str::to_owned).collect();
-        (!groups.is_empty()).then_some(NotReady::NoLeader { groups })
+        (!groups.is_empty()).then(|| self.kept_out().unwrap_or(NotReady::NoLeader { groups }))
     }
 
     /// Whether a group of this node can have no leader before other nodes are started: half of its
@@ -214,8 +238,8 @@ pub(crate) async fn run(node: Arc<Member>, mut stop: watch::Receiver<bool>) {
     let mut logged: Option<NotReady> = None;
     while !*stop.borrow() {
         let now = node.not_ready();
-        let code = |state: &Option<NotReady>| state.as_ref().map(NotReady::code);
-        if code(&now) != code(&logged) {
+        let kind = |state: &NotReady| (state.code(), state.next_step());
+        if now.as_ref().map(kind) != logged.as_ref().map(kind) {
             match &now {
                 Some(NotReady::Standby { .. }) => {
                     tracing::info!("This node stands by: another region serves the clients");
@@ -244,8 +268,12 @@ mod tests {
     fn every_reason_has_a_code_of_its_own_and_a_next_step() {
         let all = [
             NotReady::Removed,
-            NotReady::NewestData {
-                groups: vec!["hel".to_owned()],
+            NotReady::Forked {
+                groups: vec![ForkedGroup {
+                    name: "hel".to_owned(),
+                    other: NodeId(2),
+                    entries: Some(meridian_raft::Fork { own: 93, other: 4 }),
+                }],
             },
             NotReady::DataLost,
             NotReady::Leaving,
@@ -257,6 +285,13 @@ mod tests {
             NotReady::Standby {
                 lag: Some(Duration::from_millis(420)),
             },
+            NotReady::Refused {
+                reasons: vec!["a".to_owned(), "b".to_owned()],
+                next_step: "replace the file",
+            },
+            NotReady::OneWay {
+                links: vec!["node 1 cannot connect to node 2".to_owned()],
+            },
             NotReady::NoLeader {
                 groups: vec!["meta".to_owned(), "hel".to_owned()],
             },
@@ -266,12 +301,14 @@ mod tests {
             all.each_ref().map(NotReady::reason),
             [
                 "removed from the cluster",
-                "this node has the newest data: the other nodes run on older disks, and lack acknowledged data of hel",
+                "the nodes have different data, because one side has served on older disks (hel: 93 entries only on this node, 4 only on node 2)",
                 "the data directory was deleted or replaced",
                 "leaving",
                 "draining",
                 "disk full: 90 MB are free, 512 MB are required",
                 "standby: 0.4 s behind the region that serves clients",
+                "refused: a; b",
+                "node 1 cannot connect to node 2",
                 "no leader: meta hel",
             ]
         );

@@ -38,8 +38,8 @@ const SLOW_FOR: Duration = Duration::from_secs(10);
 pub(crate) struct Vitals {
     space: Space,
     flush_times: FlushTimes,
-    /// When this node's disk was last slow.
-    slow: Mutex<Option<Instant>>,
+    /// When this node's disk was last slow, and how long its flushes took then.
+    slow: Mutex<Option<(Instant, Duration)>>,
     /// Whether this node is about to stop.
     stopping: AtomicBool,
     clocks: Arc<Clocks>,
@@ -55,6 +55,7 @@ struct NodeReport {
     slow: bool,
     stopping: bool,
     settings: u64,
+    one_way_links: u32,
 }
 
 impl NodeReport {
@@ -98,13 +99,13 @@ impl Vitals {
         well.map(|(node, _)| node).collect()
     }
 
-    /// How long this node's flushes take.
-    pub(crate) fn flush_times(&self) -> &FlushTimes {
-        &self.flush_times
+    /// How long this node's flushes take. While its disk counts as slow, the time that made it so.
+    pub(crate) fn flush_time(&self) -> Option<Duration> {
+        self.slow_flush().or_else(|| self.flush_times.recent())
     }
 
     /// Returns the report of this node.
-    fn own(&self, settings: u64) -> v1::Vitals {
+    fn own(&self, settings: u64, one_way_links: usize) -> v1::Vitals {
         let flush = self.flush_times.recent();
         v1::Vitals {
             disk: disk_to_wire(self.disk()).into(),
@@ -115,7 +116,15 @@ impl Vitals {
             wall_ms: wall_ms(),
             stopping: self.stopping.load(Ordering::Acquire),
             settings,
+            one_way_links: u32::try_from(one_way_links).unwrap_or(u32::MAX),
         }
+    }
+
+    /// The other nodes that report one-way links, with their number.
+    pub(super) fn one_way_counts(&self) -> BTreeMap<NodeId, usize> {
+        let reports = self.reports().into_iter();
+        let counts = reports.map(|(node, report)| (node, report.one_way_links as usize));
+        counts.filter(|(_, count)| *count > 0).collect()
     }
 
     /// Whether another node has reported lately. One that waits to join, because it has lost its
@@ -152,9 +161,12 @@ impl Vitals {
 
     /// Whether this node's disk is slow compared with the others'.
     pub(crate) fn is_slow(&self) -> bool {
-        self.slow
-            .lock()
-            .is_some_and(|last| runtime::since(last) < SLOW_FOR)
+        self.slow_flush().is_some()
+    }
+
+    fn slow_flush(&self) -> Option<Duration> {
+        let (last, flush) = (*self.slow.lock())?;
+        (runtime::since(last) < SLOW_FOR).then_some(flush)
     }
 
     /// Compares the flushes of this node with the others'.
@@ -169,7 +181,7 @@ impl Vitals {
             .collect();
         if is_slow(own, &others) {
             let was_slow = self.is_slow();
-            *self.slow.lock() = Some(runtime::now());
+            *self.slow.lock() = Some((runtime::now(), own));
             if !was_slow {
                 tracing::warn!(
                     flush = ?own,
@@ -189,6 +201,7 @@ impl Vitals {
             slow: vitals.slow,
             stopping: vitals.stopping,
             settings: vitals.settings,
+            one_way_links: vitals.one_way_links,
         };
         let before = self.others.lock().insert(from, report);
         let state = |report: NodeReport| (report.disk, report.slow, report.stopping);
@@ -257,7 +270,7 @@ pub(crate) async fn run(node: Arc<Member>, mut stop: watch::Receiver<bool>) {
         changed.mark_unchanged();
         vitals.compare();
         vitals.clocks.count(node.meta.lock().nodes().len().max(1));
-        let own = vitals.own(node.agreed.fingerprint());
+        let own = vitals.own(node.agreed.fingerprint(), node.links.one_way().len());
         let state = |report: v1::Vitals| (report.disk, report.slow, report.stopping);
         let differs = |last| state(last) != state(own);
         let has_changed = last_report.is_some_and(|(_, last)| differs(last));
@@ -317,6 +330,15 @@ pub(super) fn open_and_close(node: &Member) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_disk_that_still_counts_as_slow_shows_the_time_that_made_it_so() {
+        let vitals = Vitals::new(Space::standing_in(), FlushTimes::default(), Arc::default());
+        assert_eq!(vitals.flush_time(), None);
+        let flush = Duration::from_millis(500);
+        *vitals.slow.lock() = Some((runtime::now(), flush));
+        assert_eq!((vitals.is_slow(), vitals.flush_time()), (true, Some(flush)));
+    }
 
     #[test]
     fn a_disk_is_slow_only_beside_a_faster_one() {

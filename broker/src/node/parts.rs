@@ -17,7 +17,7 @@ use crate::agreed::{Agreed, LogFormat, SinkTopics};
 use crate::areas::{Areas, LocalPositions};
 use crate::broker::Broker;
 use crate::clock::{Clocks, LeaderClock};
-use crate::cluster::{ConfiguredRegions, Member, Membership, Standby, Vitals};
+use crate::cluster::{ConfiguredRegions, Links, Member, Membership, Standby, Vitals};
 use crate::delivery::{
     Dispatch, FollowUp, FollowUps, OfflineQueueLimit, Peers, RedeliveryQueue, ReturnedMessage,
 };
@@ -259,6 +259,8 @@ fn member(options: &NodeOptions, incarnation: u64, replicas: Replicas, meta: Met
         member: options.member(incarnation),
         vitals,
         device_rates: Arc::new(DeviceRates::new(options.device_rate)),
+        links: Links::default(),
+        forked_nodes: Mutex::default(),
         membership,
         standby: Standby::new(),
         counters: Arc::clone(&replicas.dispatch.counters),

@@ -19,13 +19,14 @@ use super::{Identity, Node, NodeOptions};
 use crate::areas;
 use crate::cluster::{
     Calls, ClusterOptions, FirstStart, MAJORITY_MAX, Newcomer, bootstrap_or_join, role_on_disk,
-    run_exports, run_lost_directory, run_members, run_new_regions, run_presence, run_readiness,
-    run_region_moves, run_regions, run_removal, run_seeds, run_standby, run_verify, run_vitals,
+    run_exports, run_links, run_lost_directory, run_members, run_new_regions, run_presence,
+    run_readiness, run_region_moves, run_regions, run_removal, run_seeds, run_standby, run_verify,
+    run_vitals,
 };
 use crate::delivery::{run_follow_ups, run_purge, run_redeliveries};
 use crate::runtime;
 use crate::shards::GroupBackend;
-use crate::startup::{StartError, Startup};
+use crate::startup::{REACH_MAX, StartError, Startup};
 use crate::sys::{self, Observed};
 use crate::tracking::{run_crossings, run_redirects};
 
@@ -33,8 +34,6 @@ use crate::tracking::{run_crossings, run_redirects};
 const ELECTION_MAX: Duration = Duration::from_secs(30);
 /// After this time without a leader, a starting node of a cluster reports what it waits for.
 const ELECTION_USUAL: Duration = Duration::from_secs(3);
-const WITHOUT_MAJORITY: &str =
-    "start the other nodes; only if most of them are lost for good: `meridian cluster recover`";
 
 /// Opens the transport to other nodes. `is_member`: this node has data of its cluster.
 async fn bind(
@@ -155,6 +154,7 @@ impl Node {
         let parts = Parts { base, meta, stop };
         let node = Arc::new(Node::new(options, identity.incarnation, backend, parts));
         let cluster = &node.cluster;
+        node.refuse_missing_section()?;
         cluster.know_members();
         calls.serve(cluster);
         node.run_membership(&stopped);
@@ -165,6 +165,7 @@ impl Node {
         cluster.dispatch.fix_history.set_settings(settings);
         cluster.find_new_regions()?;
         cluster.open_shards().await?;
+        node.refuse_missing_section()?;
         // These publishes go from one shard to any other.
         if purges_retained {
             let (shards, access) = (Arc::clone(&node.shards), Arc::clone(&node.broker.access));
@@ -173,6 +174,23 @@ impl Node {
         node.run_beside(inboxes, verify_every, &stopped);
         node.wait_until_served(startup).await?;
         Ok(node)
+    }
+
+    fn refuse_missing_section(&self) -> Result<(), StartError> {
+        let mistake = self.cluster.missing_section();
+        mistake.map_or(Ok(()), |mistake| Err(StartError::Configuration(mistake)))
+    }
+
+    /// Reports that the start waits for other nodes, with the `effect` of their absence. Returns
+    /// whether they run, and keep this node out.
+    fn report_wait(&self, startup: &Startup, effect: &str) -> bool {
+        let kept_out = self.cluster.kept_out();
+        let (reason, next_step) = match &kept_out {
+            Some(kept_out) => (kept_out.reason(), kept_out.next_step()),
+            None => self.cluster.absent_nodes(effect),
+        };
+        startup.wait(reason, next_step, self.cluster.lacks_nodes());
+        kept_out.is_some()
     }
 
     /// Waits until the meta group has a shard map. The group's first leader creates the map; other
@@ -203,12 +221,8 @@ impl Node {
                 });
             }
             if cluster.member.is_some() && runtime::since(begun) > ELECTION_USUAL {
-                startup.wait(
-                    "a majority of the nodes does not answer, so the list of shards is not known"
-                        .to_owned(),
-                    WITHOUT_MAJORITY,
-                    cluster.lacks_nodes(),
-                );
+                let effect = "the list of shards is not known without a majority of the nodes";
+                self.report_wait(startup, effect);
             }
             runtime::sleep(Duration::from_millis(10)).await;
         }
@@ -223,17 +237,20 @@ impl Node {
         loop {
             let waiting = cluster.waiting_for();
             // A removed node waits for nothing: it reports that it is removed, and refuses clients.
-            // One with newer data than the others waits for an operator, and says so.
+            // One whose data contradict those of the others waits for an operator, and says so.
             if cluster.is_removed()
                 || waiting.is_empty() && !cluster.awaits_membership()
-                || !cluster.groups_with_older_leader().is_empty()
+                || !cluster.forked_groups().is_empty()
             {
                 return Ok(());
             }
             let is_late = cluster.member.is_some() && runtime::since(begun) > ELECTION_USUAL;
             if is_late && !waiting.is_empty() {
-                let reason = format!("no leader yet for {}", waiting.join(", "));
-                startup.wait(reason, WITHOUT_MAJORITY, cluster.lacks_nodes());
+                let effect = format!("no leader yet for {}", waiting.join(", "));
+                // An operator has to act, and needs the API and the metrics of this node.
+                if self.report_wait(startup, &effect) && runtime::since(begun) > REACH_MAX {
+                    return Ok(());
+                }
             }
             if runtime::since(begun) > ELECTION_MAX {
                 if cluster.member.is_none() {
@@ -259,6 +276,7 @@ impl Node {
         self.spawn(run_vitals(cluster(), stopped.clone()));
         self.spawn(run_presence(cluster(), stopped.clone()));
         if self.cluster.member.is_some() && self.cluster.backend.storage().is_some() {
+            self.spawn(run_links(cluster(), stopped.clone()));
             self.spawn(run_members(cluster(), stopped.clone()));
             self.spawn(run_removal(cluster(), stopped.clone()));
             self.spawn(run_seeds(cluster(), stopped.clone()));

@@ -75,7 +75,7 @@ impl Broker {
     }
 
     /// Node `id` of a cluster that the nodes of `addresses` found. Does not wait for it.
-    pub(super) fn start_node(id: usize, addresses: &[String], more: &str) -> Broker {
+    pub fn start_node(id: usize, addresses: &[String], more: &str) -> Broker {
         Broker::start_at(&addresses[id - 1], id, "", addresses, more)
     }
 

@@ -7,6 +7,7 @@ mod disk;
 mod flows;
 mod members;
 mod one_node;
+mod one_way;
 mod partition;
 mod positions;
 mod power;
@@ -56,6 +57,8 @@ pub enum Campaign {
     SlowDisk,
     /// Cut links: leader alone, follower alone, halves, bridge, one way (P5, P6, P7)
     Partition,
+    /// A firewall before the leader that is closed for one other node, or for both (P5, P7)
+    OneWay,
     /// Wrong wall clocks on one node (P18, P16)
     Clocks,
     /// Bits flipped and files cut on one node (P22)
@@ -151,7 +154,10 @@ impl Campaign {
     pub fn needs_namespaces(self) -> bool {
         matches!(
             self,
-            Campaign::Partition | Campaign::FullDisk | Campaign::MembersPartition
+            Campaign::Partition
+                | Campaign::OneWay
+                | Campaign::FullDisk
+                | Campaign::MembersPartition
         )
     }
 
@@ -161,7 +167,7 @@ impl Campaign {
         match self {
             Campaign::PowerCutControl => 1,
             Campaign::Sessions => 3,
-            Campaign::Rolling => 4,
+            Campaign::Rolling | Campaign::OneWay => 4,
             Campaign::Nothing | Campaign::SlowDisk | Campaign::Restore => 5,
             Campaign::Careless => careless::ROUNDS,
             // 10,000 flows of each kind.
@@ -213,6 +219,7 @@ impl Campaign {
             Campaign::FullDisk => disk::full::run(options, report).await,
             Campaign::SlowDisk => disk::slow::run(options, report).await,
             Campaign::Partition => partition::run(options, report).await,
+            Campaign::OneWay => one_way::run(options, report).await,
             Campaign::Clocks => clocks::run(options, report).await,
             Campaign::Damage => damage::run(options, report).await,
             Campaign::Members => members::run(options, report, &members::SCENARIOS).await,

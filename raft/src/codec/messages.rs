@@ -25,6 +25,7 @@ pub(crate) fn append_to_wire(request: &AppendEntriesRequest<Types>) -> v1::Appen
         previous: request.prev_log_id.as_ref().map(id_to_disk),
         entries: request.entries.iter().map(entry_to_disk).collect(),
         committed: request.leader_commit.as_ref().map(id_to_disk),
+        history: None,
     }
 }
 
@@ -92,6 +93,7 @@ pub(crate) fn vote_request_to_wire(request: &VoteRequest<Types>) -> v1::Ballot {
         vote: Some(vote_to_disk(&request.vote)),
         last: request.last_log_id.as_ref().map(id_to_disk),
         transfer: request.leadership_transfer,
+        history: None,
     }
 }
 
@@ -158,6 +160,7 @@ mod tests {
                 committed,
             }),
             previous: previous.map(id),
+            history: None,
             entries: indexes.iter().map(entry).collect(),
             committed: None,
         }

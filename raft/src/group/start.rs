@@ -19,6 +19,7 @@ use super::{AnyGroup, Backend, Shared};
 use crate::codec::Types;
 use crate::fingerprint::Fingerprints;
 use crate::first_election::FirstElection;
+use crate::forks::Forks;
 use crate::log_store::LogStore;
 use crate::machine::Machine;
 use crate::network::Network;
@@ -121,8 +122,8 @@ impl AnyGroup {
                 source,
             })?;
             let name: Arc<str> = name.into();
-            let term_starts = machine.term_starts();
-            let network = || Network::new(Arc::clone(&name), storage.clone(), transport.clone());
+            let forks = Forks::new(Arc::clone(&name), machine.term_starts());
+            let network = || Network::new(&name, storage, transport, &forks);
             let started = start_raft(&name, options, network(), log.clone(), machine).await;
             let raft = started.map_err(|error| failed(&error))?;
             let is_initialized = raft.is_initialized().await;
@@ -131,9 +132,8 @@ impl AnyGroup {
             let voters = others.keys().copied().collect();
             let checks = LeaderChecks {
                 log: log.clone(),
-                term_starts,
+                forks: forks.clone(),
                 first_election: FirstElection::new(transport.clone(), log.last(), voters),
-                refused_leader: Arc::default(),
             };
             raft.runtime_config().elect(others.is_empty());
             // From here on, this node answers other members.
@@ -143,7 +143,6 @@ impl AnyGroup {
             let own = BasicNode::new(transport.advertise());
             let result = initialize_or_elect(&raft, is_initialized, init, own).await;
             result.map_err(|error| failed(&error))?;
-            let refused_leader = Arc::clone(&checks.refused_leader);
             let tasks = Tasks::default();
             if !others.is_empty() {
                 let group = Arc::clone(&name);
@@ -162,7 +161,7 @@ impl AnyGroup {
                     log_copy,
                     leader,
                     transfer_term: AtomicU64::new(0),
-                    refused_leader,
+                    forks,
                     members: tokio::sync::Mutex::new(()),
                     tasks,
                 })),

@@ -13,7 +13,7 @@ use openraft::network::RPCOption;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendResult};
 
 use super::MemberClient;
-use crate::codec::{Id, Types, messages};
+use crate::codec::{Id, Types};
 use crate::transport::{Answer, Link};
 
 /// Maximum of unanswered append messages to one follower of one group.
@@ -100,7 +100,7 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Appends<'_, S> {
                 Arc::clone(self.link.insert(link))
             }
         };
-        let append = messages::append_to_wire(request);
+        let append = self.member.append_to_wire(request);
         let bytes = prost::Message::encoded_len(&append);
         let answer = self
             .member

@@ -73,6 +73,13 @@ impl MemberClient {
         }
     }
 
+    /// Whether the member has confirmed an entry to the leader with `vote`.
+    pub(super) fn has_confirmed(&self, vote: &VoteOf<Types>) -> bool {
+        let all = self.confirmed.lock();
+        all.get(&self.target)
+            .is_some_and(|confirmed| confirmed.to == *vote)
+    }
+
     pub(super) fn record_confirmed(&self, last: &Id, vote: &VoteOf<Types>) {
         let mut all = self.confirmed.lock();
         let before = all.get(&self.target).filter(|before| before.to == *vote);

@@ -17,6 +17,11 @@ pub struct PeerStatus {
     pub addr: String,
     /// Whether this node has a connection to the peer now.
     pub connected: bool,
+    /// Whether the peer has a connection to this node now. Each node sends its requests over its
+    /// own connection, so two nodes need both.
+    pub calls: bool,
+    /// The reason why the last attempt to connect to the peer failed, if it did.
+    pub failure: Option<String>,
     /// Time of the last message from the peer, on a connection of either direction.
     pub heard: Option<Instant>,
 }
@@ -94,6 +99,8 @@ impl Transport {
                 node: NodeId(peer.node),
                 addr: peer.address.borrow().addr.clone(),
                 connected: peer.link().is_some(),
+                calls: callers.contains_key(&peer.node),
+                failure: peer.failure(),
                 heard: peer.last_received.get().max(
                     callers
                         .get(&peer.node)

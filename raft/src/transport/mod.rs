@@ -52,7 +52,7 @@ use refusals::Refusals;
 pub use request::RequestError;
 use serve::Caller;
 use tls::Tls;
-pub use tls::{TlsError, TransportTls, pem_mistake};
+pub use tls::{CertificateFault, TlsError, TransportTls, pem_mistake};
 
 /// Time that [`Transport::shutdown`] waits for running tasks.
 const SHUTDOWN_MAX: Duration = Duration::from_secs(5);
@@ -168,6 +168,12 @@ impl Transport {
     #[must_use]
     pub fn advertise(&self) -> &str {
         &self.shared.advertise
+    }
+
+    /// The reason why other nodes refuse the certificate of this node, if its own files show one.
+    #[must_use]
+    pub fn certificate_fault(&self) -> Option<CertificateFault> {
+        self.shared.tls.as_ref()?.fault()
     }
 
     /// The first member of a cluster that has tried to connect to this node before it was a member

@@ -1,6 +1,7 @@
 //! Another node and the connection to it, which is dialled again after each loss until the peer is
 //! forgotten.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +13,7 @@ use tokio_util::sync::CancellationToken;
 use super::frame::FrameReader;
 use super::hello::{self, HelloError, Identity};
 use super::link::{IDLE_MAX, Link, Stream};
+use super::refusals::without_time;
 use super::tls::Tls;
 use super::{LastReceived, random};
 
@@ -21,6 +23,8 @@ const DIAL_MAX: Duration = Duration::from_secs(2);
 /// with jitter.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// Maximum of different reasons that are logged between two connections to a peer.
+const LOGGED_REASONS_MAX: usize = 16;
 
 /// The address of a peer, and its origin.
 #[derive(Clone, PartialEq, Eq)]
@@ -36,8 +40,8 @@ pub(crate) enum State {
     /// The first attempt is running, after the peer was added or its connection was lost.
     Dialling,
     Up(Arc<Link>),
-    /// The last attempt failed.
-    Down,
+    /// The last attempt failed, for this reason.
+    Down(String),
 }
 
 /// A peer of this node.
@@ -68,6 +72,14 @@ impl Peer {
         }
     }
 
+    /// The reason why the last attempt to connect failed, if it did.
+    pub(crate) fn failure(&self) -> Option<String> {
+        match &*self.state.borrow() {
+            State::Down(reason) => Some(reason.clone()),
+            State::Dialling | State::Up(_) => None,
+        }
+    }
+
     /// The connection, after waiting for a first attempt that is running.
     pub(crate) async fn link_or_dialled(&self) -> Option<Arc<Link>> {
         let mut state = self.state.subscribe();
@@ -83,7 +95,7 @@ impl Peer {
         let mut address = self.address.subscribe();
         let kept = async {
             let mut pause = PAUSE_MIN;
-            let mut last_reason = String::new();
+            let mut logged = BTreeSet::new();
             loop {
                 let addr = address.borrow_and_update().addr.clone();
                 match dial(&own, tls.as_ref(), &addr, self.node, false).await {
@@ -94,7 +106,7 @@ impl Peer {
                         self.state.send_replace(State::Up(link));
                         tracing::info!(peer = self.node, addr, "Connected to another node");
                         pause = PAUSE_MIN;
-                        last_reason.clear();
+                        logged.clear();
                         let ended = tokio::select! {
                             ended = carry => ended.to_string(),
                             _ = address.changed() => "the address of the node has changed".to_owned(),
@@ -108,16 +120,15 @@ impl Peer {
                         );
                     }
                     Err(error) => {
-                        self.state.send_replace(State::Down);
-                        let reason = error.to_string();
-                        if reason != last_reason {
+                        let reason = without_time(&error.to_string()).to_owned();
+                        self.state.send_replace(State::Down(reason.clone()));
+                        if logged.len() < LOGGED_REASONS_MAX && logged.insert(reason.clone()) {
                             tracing::warn!(
                                 peer = self.node,
                                 addr,
                                 reason,
                                 "Cannot connect to another node: retrying"
                             );
-                            last_reason = reason;
                         }
                         tokio::select! {
                             () = tokio::time::sleep(jittered(pause)) => {}
@@ -131,7 +142,8 @@ impl Peer {
             }
         };
         self.forgotten.run_until_cancelled(kept).await;
-        if let State::Up(link) = self.state.send_replace(State::Down) {
+        let forgotten = State::Down("the node is no peer any more".to_owned());
+        if let State::Up(link) = self.state.send_replace(forgotten) {
             link.close();
         }
     }

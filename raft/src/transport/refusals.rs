@@ -22,12 +22,19 @@ impl Refusals {
     pub(crate) fn is_new(&self, from: IpAddr, reason: &str, now: Instant) -> bool {
         let mut reasons = self.0.lock();
         reasons.retain(|_, last| now.saturating_duration_since(*last) < PRESENT_MAX);
-        let key = (from, reason.to_owned());
+        let key = (from, without_time(reason).to_owned());
         if reasons.len() >= REASONS_MAX && !reasons.contains_key(&key) {
             return true;
         }
         reasons.insert(key, now).is_none()
     }
+}
+
+/// The part of a reason that is the same in each attempt. rustls adds the present time if a
+/// certificate has expired, or is not valid yet.
+pub(crate) fn without_time(reason: &str) -> &str {
+    let parts = reason.split_once(": verification time ");
+    parts.map_or(reason, |(lasting, _)| lasting)
 }
 
 #[cfg(test)]

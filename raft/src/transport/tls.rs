@@ -8,10 +8,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use rustls::client::verify_server_name;
+use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
-use rustls::{ClientConfig, RootCertStore, ServerConfig};
+use rustls::{CertificateError, ClientConfig, RootCertStore, ServerConfig};
 use rustls_pki_types::pem::{self, PemObject as _};
-use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 /// PEM files of a node's certificate, its key and the cluster's CA.
@@ -66,8 +67,47 @@ pub enum TlsError {
     },
 }
 
+/// The reason why nodes with the same CA refuse the certificate of this node.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum CertificateFault {
+    /// Its time is over.
+    #[error("cluster.cert ({cert}) has expired")]
+    Expired {
+        /// The file of the certificate.
+        cert: PathBuf,
+    },
+    /// Its time has not begun.
+    #[error("cluster.cert ({cert}) is not valid yet by the clock of this machine")]
+    NotValidYet {
+        /// The file of the certificate.
+        cert: PathBuf,
+    },
+    /// It is not a certificate of this CA for nodes.
+    #[error("cluster.ca ({ca}) has not signed cluster.cert ({cert}) for a node ({reason})")]
+    NotSigned {
+        /// The file of the certificate.
+        cert: PathBuf,
+        /// The file of the CA.
+        ca: PathBuf,
+        /// The error of the library.
+        reason: String,
+    },
+    /// It is for another cluster.
+    #[error("cluster.cert ({cert}) lacks the DNS name {name}")]
+    LacksName {
+        /// The file of the certificate.
+        cert: PathBuf,
+        /// The name that follows from the name of the cluster.
+        name: String,
+    },
+}
+
 #[derive(Clone)]
 pub(crate) struct Tls {
+    files: TransportTls,
+    /// The certificates of this node, as they were read at its start.
+    chain: Vec<CertificateDer<'static>>,
+    verifier: Arc<dyn ClientCertVerifier>,
     pub(crate) acceptor: TlsAcceptor,
     pub(crate) connector: TlsConnector,
     pub(crate) name: ServerName<'static>,
@@ -102,19 +142,49 @@ impl Tls {
         let server = ServerConfig::builder_with_provider(Arc::clone(&provider))
             .with_protocol_versions(&only)
             .map_err(|e| identity(&e))?
-            .with_client_cert_verifier(clients)
+            .with_client_cert_verifier(Arc::clone(&clients))
             .with_single_cert(chain.clone(), key.clone_key())
             .map_err(|e| identity(&e))?;
         let client = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&only)
             .map_err(|e| identity(&e))?
             .with_root_certificates(roots)
-            .with_client_auth_cert(chain, key)
+            .with_client_auth_cert(chain.clone(), key)
             .map_err(|e| identity(&e))?;
         Ok(Tls {
+            files: files.clone(),
+            chain,
+            verifier: clients,
             acceptor: Arc::new(server).into(),
             connector: Arc::new(client).into(),
             name,
+        })
+    }
+
+    /// Checks the certificate of this node as another node with the same CA would do now.
+    pub(crate) fn fault(&self) -> Option<CertificateFault> {
+        use rustls::Error::InvalidCertificate as Invalid;
+
+        let (own, intermediates) = self.chain.split_first()?;
+        let verified = (self.verifier).verify_client_cert(own, intermediates, UnixTime::now());
+        let cert = self.files.cert.clone();
+        Some(match verified {
+            Ok(_) if self.is_ours(Some(&self.chain)) => return None,
+            Ok(_) => CertificateFault::LacksName {
+                cert,
+                name: self.name.to_str().into_owned(),
+            },
+            Err(Invalid(CertificateError::Expired | CertificateError::ExpiredContext { .. })) => {
+                CertificateFault::Expired { cert }
+            }
+            Err(Invalid(
+                CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. },
+            )) => CertificateFault::NotValidYet { cert },
+            Err(error) => CertificateFault::NotSigned {
+                cert,
+                ca: self.files.ca.clone(),
+                reason: error.to_string(),
+            },
         })
     }
 

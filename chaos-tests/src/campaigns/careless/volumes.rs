@@ -106,7 +106,10 @@ pub(super) fn two_set_back_alone(scene: &mut Scene, report: &mut Report) -> Resu
         SET_BACK.iter().all(|at| cluster.node(*at).is_ready())
     })?;
     cluster.restart(&[NEWEST])?;
-    refuses(cluster, NEWEST, "this node has the newest data")?;
+    refuses(cluster, NEWEST, "entries only on this node")?;
+    cluster.wait_until("the nodes that were set back no longer serve", |cluster| {
+        SET_BACK.iter().all(|at| cluster.node(*at).is_ready())
+    })?;
     lists(cluster, SET_BACK[0], "keep its data directory")?;
     let problems = ALL.map(|at| cluster.node(at).problems()).concat();
     let gives_up = |problem: &&String| ["evict", "empty"].iter().any(|word| problem.contains(word));
