@@ -95,6 +95,8 @@ impl Machine {
     }
 
     fn apply_batch(&mut self, batch: Vec<EntryResponder<Types>>) -> io::Result<()> {
+        // Acknowledgements follow, and other nodes can commit entries before this one flushes them.
+        self.storage.space().notice_loss();
         let bytes = batch.iter().map(|(entry, _)| payload_bytes(entry)).sum();
         long_work(bytes, || self.apply_entries(batch))
     }
