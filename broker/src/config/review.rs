@@ -8,10 +8,10 @@ mod certificates;
 mod service_user;
 
 use std::net::{IpAddr, SocketAddr};
-use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use meridian_settings::{Mistake, parse_table};
+use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
 
 use super::Config;
 use crate::backup::Place;
@@ -130,14 +130,10 @@ impl Review {
         let Some(Place::Disk(folder)) = config.backup.as_ref().map(|backup| &backup.place) else {
             return;
         };
-        let volume_of = |path: &Path| {
-            let found = path.ancestors().find_map(|path| path.metadata().ok());
-            found.map(|found| found.dev())
-        };
-        let own_volumes = [Path::new("/"), &config.node.data_dir].map(volume_of);
-        let volume = volume_of(folder);
-        if volume.is_some()
-            && own_volumes.contains(&volume)
+        let own_mounts = [Path::new("/"), &config.node.data_dir].map(mount_of);
+        let mount = mount_of(folder);
+        if mount.is_some()
+            && own_mounts.contains(&mount)
             && !cluster.others().all(is_on_this_machine)
         {
             let detail = format!(
@@ -148,6 +144,14 @@ impl Review {
             self.doubt("backup.path", detail);
         }
     }
+}
+
+/// Identifies the mount that has `path`, or would have it. The device alone does not: the machine
+/// that shares a folder may mount it from its own disk. Linux before 5.8 reports only the device.
+fn mount_of(path: &Path) -> Option<(u32, u32, u64)> {
+    let look_at = |path| statx(CWD, path, AtFlags::empty(), StatxFlags::MNT_ID).ok();
+    let found = path.ancestors().find_map(look_at)?;
+    Some((found.stx_dev_major, found.stx_dev_minor, found.stx_mnt_id))
 }
 
 /// The IP address in `host:port`; `None` for a name.
