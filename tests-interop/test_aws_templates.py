@@ -22,6 +22,8 @@ acl_file = "acl.toml"
 max_keep_alive = "300s"
 """
 WITH_KEYS = "set -a; . /etc/meridian/api.env; set +a"
+# The warnings of `config check` also depend on how far a node has come with its data.
+WITHOUT_DATA = "systemctl stop meridian; find /var/lib/meridian{,-identity} -mindepth 1 -delete"
 
 
 def block(command):
@@ -107,7 +109,8 @@ def test_the_first_boot_makes_a_cluster_that_a_second_region_joins(account):
     standby, code, output = account.boot(second, "Node1")
     assert code == 0, output
     machines[0].wait_until_ready(members=3, standbys=1, before=WITH_KEYS)
-    for machine in (machines[0], standby):
+    for machine in (standby, machines[0]):
+        machine.run(WITHOUT_DATA)
         check = "sudo -u meridian meridian config check /etc/meridian/meridian.toml"
         assert_valid_and_safe(machine.run(f"{WITH_KEYS}\n{check}"))
 
@@ -134,6 +137,7 @@ def test_a_node_takes_the_variables_of_the_bucket_and_the_sinks(account):
     nodes = Stack("region.yaml", "meridian", **NODES)
     machine, code, output = account.boot(nodes, "Node1")
     assert code == 0, output
+    machine.run(WITHOUT_DATA)
     download = block("rds-ca.pem").splitlines()[-1]
     write(account.shared / "web" / download.split("https://")[1], account.authority)
     machine.run(f"cd /etc/meridian\n{download}")
