@@ -2,6 +2,7 @@
 
 mod extensions;
 mod messages;
+mod password;
 mod pooler;
 mod trial;
 

@@ -1,6 +1,7 @@
 //! The webhook sink against a server with programmed answers. OpenSSL checks the signatures.
 
 mod messages;
+mod secret;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};

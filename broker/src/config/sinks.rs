@@ -1,5 +1,6 @@
 //! `[sinks.NAME]`: where events go. One function per `type`, all of one shape.
 
+mod secrets;
 mod tokens;
 
 use std::collections::BTreeMap;
@@ -285,6 +286,7 @@ impl Section<'_> {
     fn timescale(&mut self, timeout: Duration) -> Option<SinkKind> {
         let url = self.needed("url", "postgres://user@host/database");
         let ca = self.path("ca");
+        let password_file = self.path("password_file");
         let ages = 60 * 60 * SECOND..=36_500 * DAY;
         let compress_after = self.duration_or_off("compress_after", ages.clone(), Some(7 * DAY));
         let retention = self.duration_or_off("retention", ages, None);
@@ -298,6 +300,9 @@ impl Section<'_> {
         options.timeout = timeout;
         options.compress_after = compress_after;
         options.retention = retention;
+        if let Some(detail) = password_file.and_then(|path| options.password_file(path).err()) {
+            self.mistake("password_file", detail);
+        }
         Some(SinkKind::Timescale(Box::new(options)))
     }
 
@@ -345,6 +350,7 @@ impl Section<'_> {
                 self.mistake(&format!("properties.{name}"), detail);
             }
         }
+        self.property_files(&mut options);
         Some(SinkKind::Kafka(Box::new(options)))
     }
 
@@ -408,12 +414,13 @@ impl Section<'_> {
 
     fn webhook(&mut self, timeout: Duration) -> Option<SinkKind> {
         let url = self.needed("url", "https://host/path");
-        let secret = self.key("secret");
-        let secret = super::read_secret(self.reader, &secret);
-        let secret = secret.map(|secret| secret.expose().clone());
+        let secret = self.secret("secret", false);
         let ca = self.path("ca");
-        match WebhookOptions::new(&url?, secret, ca.as_deref()) {
+        match WebhookOptions::new(&url?, None, ca.as_deref()) {
             Ok(mut options) => {
+                if let Some(secret) = secret {
+                    options.sign_with(secret);
+                }
                 options.timeout = timeout;
                 Some(SinkKind::Webhook(Box::new(options)))
             }

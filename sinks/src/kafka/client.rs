@@ -1,38 +1,27 @@
 //! The librdkafka clients, configured for the guarantees of this sink.
 
-use std::error::Error;
 use std::sync::Arc;
 
 use rdkafka::ClientConfig;
 use rdkafka::admin::AdminClient;
-use rdkafka::client::{Client, ClientContext, OAuthToken};
+use rdkafka::client::{Client, ClientContext};
 use rdkafka::config::{FromClientConfigAndContext, RDKafkaLogLevel};
 use rdkafka::consumer::{BaseConsumer, Consumer as _, ConsumerContext};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
+use rdkafka::producer::{FutureProducer, Producer as _};
 use tokio::runtime::Handle;
 
 use super::KafkaOptions;
 use super::options::without_value;
-use super::tokens::{Tokens, hand_over};
+use super::tokens::supply;
 use crate::sink::SinkError;
+use crate::stream::read_secret;
 
 /// Logs librdkafka's messages at `debug`. Errors that matter are also returned by a call, and the
 /// pipeline logs those once.
-pub(super) struct Quiet {
-    tokens: Option<Arc<Tokens>>,
-}
-
-impl Quiet {
-    fn new(options: &KafkaOptions) -> Self {
-        Quiet {
-            tokens: options.tokens().cloned(),
-        }
-    }
-}
+pub(super) struct Quiet;
 
 impl ClientContext for Quiet {
-    const ENABLE_REFRESH_OAUTH_TOKEN: bool = true;
-
     fn log(&self, _: RDKafkaLogLevel, facility: &str, message: &str) {
         tracing::debug!(facility, message, "Message of the Kafka client");
     }
@@ -40,25 +29,20 @@ impl ClientContext for Quiet {
     fn error(&self, error: KafkaError, reason: &str) {
         tracing::debug!(%error, reason, "Error of the Kafka client");
     }
-
-    fn generate_oauth_token(&self, _: Option<&str>) -> Result<OAuthToken, Box<dyn Error>> {
-        token(self.tokens.as_ref())
-    }
 }
 
 impl ConsumerContext for Quiet {}
 
-/// Returns the access token for a client that asks for it.
-pub(super) fn token(tokens: Option<&Arc<Tokens>>) -> Result<OAuthToken, Box<dyn Error>> {
-    tokens.ok_or("no source of access tokens")?.current()
-}
-
-/// The settings that all clients share.
-pub(super) fn common(options: &KafkaOptions) -> ClientConfig {
+/// The settings that all clients share. Reads the files with secrets, so that each new client has
+/// the current ones.
+pub(super) fn common(options: &KafkaOptions) -> Result<ClientConfig, SinkError> {
     let mut config = ClientConfig::new();
     config.set("client.id", format!("meridian-{}", options.sink));
     for (name, value) in options.properties() {
         config.set(name, value);
+    }
+    for (name, path) in options.property_files() {
+        config.set(name, read_secret(path)?);
     }
     config.set("bootstrap.servers", &options.bootstrap_servers);
     if options.tokens().is_some() {
@@ -67,7 +51,7 @@ pub(super) fn common(options: &KafkaOptions) -> ClientConfig {
             config.set("security.protocol", "sasl_ssl");
         }
     }
-    config
+    Ok(config)
 }
 
 /// Kafka's default for the longest time limit of a transaction, `transaction.max.timeout.ms`.
@@ -77,12 +61,12 @@ const BATCH_BYTES: usize = 1_000_000;
 
 /// Creates a producer that sends no batch of more than `batch_bytes_max` bytes, except a larger
 /// single record. With `transactional_id`, it fences off other producers with the same id.
-pub(super) fn producer<T: FromClientConfigAndContext<Quiet>>(
+pub(super) fn producer(
     options: &KafkaOptions,
     batch_bytes_max: usize,
     transactional_id: Option<&str>,
-) -> Result<T, SinkError> {
-    let mut config = producer_config(options, batch_bytes_max);
+) -> Result<Arc<FutureProducer<Quiet>>, SinkError> {
+    let mut config = producer_config(options, batch_bytes_max)?;
     if let Some(id) = transactional_id {
         let timeout_ms = message_ms_max(options).min(TRANSACTION_MS_MAX).to_string();
         config
@@ -90,29 +74,29 @@ pub(super) fn producer<T: FromClientConfigAndContext<Quiet>>(
             .set("transaction.timeout.ms", &timeout_ms)
             .set("message.timeout.ms", &timeout_ms);
     }
-    create(&config, Quiet::new(options))
+    create_producer(options, &config, Quiet)
 }
 
 /// Creates a producer that sends each record at once. For cursors, which are written after the
 /// events are acknowledged: with `linger.ms`, each batch would wait a second time.
-pub(super) fn prompt_producer<T: FromClientConfigAndContext<Quiet>>(
+pub(super) fn prompt_producer(
     options: &KafkaOptions,
-) -> Result<T, SinkError> {
-    let mut config = producer_config(options, BATCH_BYTES);
+) -> Result<Arc<FutureProducer<Quiet>>, SinkError> {
+    let mut config = producer_config(options, BATCH_BYTES)?;
     config
         .remove("queue.buffering.max.ms")
         .set("linger.ms", "0");
-    create(&config, Quiet::new(options))
+    create_producer(options, &config, Quiet)
 }
 
 /// Creates a producer whose records no broker stores. They ask for two acknowledgements, a number
 /// that the protocol does not have. Brokers check the right to write before they refuse that.
-pub(super) fn probe<T: FromClientConfigAndContext<Quiet>>(
+pub(super) fn probe(
     options: &KafkaOptions,
-) -> Result<T, SinkError> {
-    let mut config = producer_config(options, BATCH_BYTES);
+) -> Result<Arc<FutureProducer<Quiet>>, SinkError> {
+    let mut config = producer_config(options, BATCH_BYTES)?;
     config.set("enable.idempotence", "false").set("acks", "2");
-    create(&config, Quiet::new(options))
+    create_producer(options, &config, Quiet)
 }
 
 /// The time limit for the acknowledgement of a record, milliseconds.
@@ -121,8 +105,8 @@ fn message_ms_max(options: &KafkaOptions) -> u128 {
 }
 
 /// The settings that all producers share.
-fn producer_config(options: &KafkaOptions, batch_bytes_max: usize) -> ClientConfig {
-    let mut config = common(options);
+fn producer_config(options: &KafkaOptions, batch_bytes_max: usize) -> Result<ClientConfig, SinkError> {
+    let mut config = common(options)?;
     // A broker refuses a batch that is larger than its topic allows, and all records in it.
     let chosen = config.get("batch.size").and_then(|size| size.parse().ok());
     let batch_bytes = chosen.unwrap_or(BATCH_BYTES).min(batch_bytes_max).max(1);
@@ -144,7 +128,7 @@ fn producer_config(options: &KafkaOptions, batch_bytes_max: usize) -> ClientConf
         .set("message.max.bytes", "100000000")
         .set("batch.size", batch_bytes.to_string())
         .set("message.timeout.ms", message_ms_max(options).to_string());
-    config
+    Ok(config)
 }
 
 /// Creates a consumer that commits no offsets. `isolation_level` is `read_committed` or
@@ -152,40 +136,48 @@ fn producer_config(options: &KafkaOptions, batch_bytes_max: usize) -> ClientConf
 pub(super) fn consumer(
     options: &KafkaOptions,
     isolation_level: &str,
-) -> Result<BaseConsumer<Quiet>, SinkError> {
-    let mut config = common(options);
+) -> Result<Arc<BaseConsumer<Quiet>>, SinkError> {
+    let mut config = common(options)?;
     config
         .set("group.id", format!("meridian-{}", options.sink))
         .set("enable.auto.commit", "false")
         .set("enable.partition.eof", "true")
         .set("auto.offset.reset", "earliest")
         .set("isolation.level", isolation_level);
-    let consumer: BaseConsumer<Quiet> = create(&config, Quiet::new(options))?;
-    give_token(options, consumer.client())?;
-    Ok(consumer)
+    create(options, &config, Quiet, BaseConsumer::<Quiet>::client)
 }
 
-pub(super) fn admin(options: &KafkaOptions) -> Result<AdminClient<Quiet>, SinkError> {
-    let admin: AdminClient<Quiet> = create(&common(options), Quiet::new(options))?;
-    give_token(options, admin.inner())?;
-    Ok(admin)
+pub(super) fn admin(options: &KafkaOptions) -> Result<Arc<AdminClient<Quiet>>, SinkError> {
+    create(options, &common(options)?, Quiet, AdminClient::<Quiet>::inner)
 }
 
-/// Gives the access token to a client that would not ask for it in time.
-fn give_token(options: &KafkaOptions, client: &Client<Quiet>) -> Result<(), SinkError> {
-    if options.tokens().is_none() {
-        return Ok(());
-    }
-    let token = token(options.tokens()).map_err(|error| SinkError::Retry(error.to_string()))?;
-    hand_over(client, &token).map_err(SinkError::Blocked)
-}
-
-pub(super) fn create<C: ClientContext, T: FromClientConfigAndContext<C>>(
+pub(super) fn create_producer<C: ClientContext + 'static>(
+    options: &KafkaOptions,
     config: &ClientConfig,
     context: C,
-) -> Result<T, SinkError> {
+) -> Result<Arc<FutureProducer<C>>, SinkError> {
+    create(options, config, context, FutureProducer::<C>::client)
+}
+
+/// Creates a client, which gets access tokens if the brokers require them. `native` returns the
+/// client of librdkafka within it.
+fn create<C, T, N>(
+    options: &KafkaOptions,
+    config: &ClientConfig,
+    context: C,
+    native: fn(&T) -> &Client<N>,
+) -> Result<Arc<T>, SinkError>
+where
+    C: ClientContext,
+    T: FromClientConfigAndContext<C> + Send + Sync + 'static,
+    N: ClientContext + 'static,
+{
     let created = config.create_with_context(context);
-    created.map_err(|error| SinkError::Blocked(without_value(&error)))
+    let client = Arc::new(created.map_err(|error| SinkError::Blocked(without_value(&error)))?);
+    if let Some(tokens) = options.tokens() {
+        supply(tokens, &client, native)?;
+    }
+    Ok(client)
 }
 
 /// Drops clients on a blocking thread, because the drop waits for their threads.

@@ -35,8 +35,8 @@ pub(super) fn value(next_offset: u64) -> String {
 pub(super) fn read(options: &KafkaOptions) -> Result<Cursors, SinkError> {
     let deadline = Instant::now() + options.timeout;
     let topic = options.cursors_topic();
-    let all: BaseConsumer<Quiet> = consumer(options, "read_uncommitted")?;
-    let committed: BaseConsumer<Quiet> = consumer(options, "read_committed")?;
+    let all = consumer(options, "read_uncommitted")?;
+    let committed = consumer(options, "read_committed")?;
     let metadata = all
         .fetch_metadata(Some(&topic), left(deadline))
         .map_err(failed)?;

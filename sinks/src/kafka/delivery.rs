@@ -1,5 +1,6 @@
 //! Sends records, and waits until all replicas have acknowledged them.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
@@ -14,7 +15,7 @@ use crate::sink::SinkError;
 /// Pause before a retry while librdkafka's queue is full.
 const ROOM_PAUSE: Duration = Duration::from_millis(5);
 
-pub(super) type Client = FutureProducer<Quiet>;
+pub(super) type Client = Arc<FutureProducer<Quiet>>;
 
 /// Reasons why records were not acknowledged.
 pub(super) enum Undelivered {
@@ -72,7 +73,7 @@ pub(super) async fn commit(
     timeout: Duration,
     transaction: &str,
 ) -> Result<(), SinkError> {
-    let producer = producer.clone();
+    let producer = Arc::clone(producer);
     let committed = tokio::task::spawn_blocking(move || producer.commit_transaction(timeout));
     let committed = committed
         .await

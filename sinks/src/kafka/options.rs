@@ -1,6 +1,7 @@
 //! Address of the cluster, and settings of topics and records.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -49,7 +50,19 @@ pub struct KafkaOptions {
     tokens: Option<Arc<Tokens>>,
     /// Additional librdkafka properties, for example for TLS and SASL.
     properties: BTreeMap<String, String>,
+    /// Properties whose values are in files.
+    property_files: BTreeMap<String, PathBuf>,
 }
+
+/// Properties whose values may be in files. librdkafka takes any text for them, so that no error of
+/// it quotes one.
+const SECRETS: [&str; 5] = [
+    "sasl.password",
+    "sasl.username",
+    "ssl.key.password",
+    "ssl.key.pem",
+    "ssl.keystore.password",
+];
 
 /// Properties that the sink's guarantees depend on. The configuration cannot set them.
 const OURS: [&str; 12] = [
@@ -85,6 +98,7 @@ impl KafkaOptions {
             message_naming: None,
             tokens: None,
             properties: BTreeMap::new(),
+            property_files: BTreeMap::new(),
         }
     }
 
@@ -157,6 +171,26 @@ impl KafkaOptions {
         Ok(())
     }
 
+    /// Adds a librdkafka property whose value is in a file. The file is read each time the sink
+    /// opens the cluster. To be called after [`KafkaOptions::property`].
+    ///
+    /// # Errors
+    /// A message that says why the property cannot come from a file.
+    pub fn property_file(&mut self, name: &str, path: PathBuf) -> Result<(), String> {
+        if !SECRETS.contains(&name) {
+            return Err(format!("only these properties can come from files: {}", SECRETS.join(", ")));
+        }
+        if self.properties.contains_key(name) {
+            return Err("is given twice: remove it here or in `properties`".into());
+        }
+        self.property_files.insert(name.to_owned(), path);
+        Ok(())
+    }
+
+    pub(super) fn property_files(&self) -> &BTreeMap<String, PathBuf> {
+        &self.property_files
+    }
+
     pub(super) fn properties(&self) -> &BTreeMap<String, String> {
         &self.properties
     }
@@ -225,6 +259,7 @@ impl std::fmt::Debug for KafkaOptions {
             .field("timeout", &self.timeout)
             .field("tokens", &self.tokens.as_ref().map(|of| of.source()))
             .field("properties", &self.properties.keys())
+            .field("property_files", &self.property_files)
             .finish()
     }
 }

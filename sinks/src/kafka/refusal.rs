@@ -4,20 +4,18 @@
 //! out. The clients that request topics do not poll for callbacks. An extra client therefore
 //! listens for them.
 
-use std::error::Error;
 use std::future::Future;
 use std::sync::Arc;
 
-use rdkafka::client::{ClientContext, OAuthToken};
+use rdkafka::client::ClientContext;
 use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::producer::FutureProducer;
 use tokio::sync::watch;
 
 use super::KafkaOptions;
-use super::client::{common, create, end, token};
+use super::client::{common, create_producer, end};
 use super::cluster::check_servers;
-use super::tokens::Tokens;
 use crate::sink::SinkError;
 
 /// Checks the addresses of the cluster and runs `work`. Cancels it once all brokers have rejected
@@ -32,11 +30,8 @@ pub(super) async fn unless_refused<T>(
         tokens.prepare().await?;
     }
     let (sender, mut rejection) = watch::channel(Rejection::default());
-    let context = ErrorContext {
-        rejection: sender,
-        tokens: options.tokens().cloned(),
-    };
-    let _listener = Listener(Some(create(&common(options), context)?));
+    let context = ErrorContext { rejection: sender };
+    let _listener = Listener(Some(create_producer(options, &common(options)?, context)?));
     let reason = tokio::select! {
         done = work => return done,
         Ok(rejection) = rejection.wait_for(|rejection| rejection.by_all) => rejection.reason.clone(),
@@ -48,7 +43,7 @@ pub(super) async fn unless_refused<T>(
 }
 
 /// A producer, because it is the only librdkafka client here that polls for its callbacks.
-struct Listener(Option<FutureProducer<ErrorContext>>);
+struct Listener(Option<Arc<FutureProducer<ErrorContext>>>);
 
 impl Drop for Listener {
     fn drop(&mut self) {
@@ -67,16 +62,9 @@ struct Rejection {
 
 struct ErrorContext {
     rejection: watch::Sender<Rejection>,
-    tokens: Option<Arc<Tokens>>,
 }
 
 impl ClientContext for ErrorContext {
-    const ENABLE_REFRESH_OAUTH_TOKEN: bool = true;
-
-    fn generate_oauth_token(&self, _: Option<&str>) -> Result<OAuthToken, Box<dyn Error>> {
-        token(self.tokens.as_ref())
-    }
-
     /// Logs nothing, because the other clients log the same messages.
     fn log(&self, _: RDKafkaLogLevel, _: &str, _: &str) {}
 
@@ -105,7 +93,6 @@ mod tests {
         let (sender, rejection) = watch::channel(Rejection::default());
         let context = ErrorContext {
             rejection: sender,
-            tokens: None,
         };
         let report = |code, reason| {
             context.error(KafkaError::Global(code), reason);

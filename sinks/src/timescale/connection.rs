@@ -17,7 +17,7 @@ use super::TimescaleOptions;
 use super::failure::sink_error;
 use crate::http::refuse_metadata_address;
 use crate::sink::SinkError;
-use crate::stream::resolve;
+use crate::stream::{read_secret, resolve};
 
 /// Upper limit for the time of a connect.
 const CONNECT_TIMEOUT_MAX: Duration = Duration::from_secs(10);
@@ -79,6 +79,9 @@ pub(super) async fn connect(options: &TimescaleOptions) -> Result<Connection, Si
         .connect_timeout(timeout.min(CONNECT_TIMEOUT_MAX))
         .tcp_user_timeout(timeout)
         .keepalives_idle(timeout);
+    if let Some(path) = &options.password_file {
+        server.password(read_secret(path)?);
+    }
     let tls = options.tls().map_err(SinkError::Blocked)?;
     let mut connected = Err(SinkError::Retry(
         "the host name of the server has no address".into(),

@@ -31,6 +31,7 @@ pub struct TimescaleOptions {
     /// Whether the sink gets messages, too, so that a test also writes one. Default false.
     pub takes_messages: bool,
     pub(super) server: Config,
+    pub(super) password_file: Option<PathBuf>,
     /// PEM file of the certificate authorities to trust; `None` trusts the system's.
     ca: Option<PathBuf>,
 }
@@ -89,8 +90,21 @@ impl TimescaleOptions {
             dead_letters_max: DeadLetters::MAX,
             takes_messages: false,
             server,
+            password_file: None,
             ca: ca.map(Path::to_owned),
         })
+    }
+
+    /// Sets the file with the password, which is read at each connect.
+    ///
+    /// # Errors
+    /// The URL has a password, too.
+    pub fn password_file(&mut self, path: PathBuf) -> Result<(), String> {
+        if self.server.get_password().is_some() {
+            return Err("url has a password, too: remove one of them".into());
+        }
+        self.password_file = Some(path);
+        Ok(())
     }
 
     /// Returns the TLS settings with the certificate authorities; `None` for a connection without

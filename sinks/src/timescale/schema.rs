@@ -286,6 +286,9 @@ fn hypertables(tables: &[&str]) -> String {
 
 /// Enables the compression of the tables, with rows of equal `segment` together. The settings of a
 /// table with compressed chunks stay unchanged.
+///
+/// Only the view `hypertables` says in all versions of TimescaleDB whether compression is enabled:
+/// `compression_settings` is deprecated since 2.24, and its successor lists every hypertable.
 fn compression(tables: &[&str], segment: &str) -> String {
     let compress = |table: &&str| {
         format!(
@@ -295,8 +298,8 @@ fn compression(tables: &[&str], segment: &str) -> String {
     };
     let sql: String = tables.iter().map(compress).collect();
     format!(
-        "do $$ begin if not exists (select from timescaledb_information.compression_settings
-            where hypertable_schema = current_schema() and hypertable_name in ({})) then
+        "do $$ begin if not exists (select from timescaledb_information.hypertables
+            where compression_enabled and hypertable_schema = current_schema() and hypertable_name in ({})) then
          {sql} end if; end $$",
         quoted(tables)
     )

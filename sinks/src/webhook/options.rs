@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use crate::http::HttpTarget;
+use crate::secret::ConfiguredSecret;
 
 /// URL and signature of the requests.
 #[derive(Clone)]
@@ -11,7 +12,7 @@ pub struct WebhookOptions {
     /// Time limit for one request. Default 30s.
     pub timeout: Duration,
     pub(super) target: HttpTarget,
-    pub(super) secret: Option<String>,
+    pub(super) secret: Option<ConfiguredSecret>,
 }
 
 impl WebhookOptions {
@@ -24,8 +25,13 @@ impl WebhookOptions {
         Ok(WebhookOptions {
             timeout: Duration::from_secs(30),
             target: HttpTarget::new(url, ca)?,
-            secret: secret.filter(|secret| !secret.is_empty()),
+            secret: secret.filter(|secret| !secret.is_empty()).map(ConfiguredSecret::Text),
         })
+    }
+
+    /// Signs the requests with `secret`. Its file, if it has one, is read for each request.
+    pub fn sign_with(&mut self, secret: ConfiguredSecret) {
+        self.secret = Some(secret);
     }
 
     pub(super) fn agent(&self) -> Result<ureq::Agent, String> {

@@ -43,12 +43,25 @@ fn with_password(port: u16, authority: &Authority, how: &str, password: &str) ->
     with_tls(port, authority, &more)
 }
 
+fn with_password_file(port: u16, ca: &Authority, file: &Path, password: &str) -> KafkaOptions {
+    let more = [
+        ("security.protocol", "sasl_ssl"),
+        ("sasl.mechanisms", "SCRAM-SHA-512"),
+        ("sasl.username", USER),
+    ];
+    let mut options = with_tls(port, ca, &more);
+    std::fs::write(file, password).unwrap();
+    options.property_file("sasl.password", file.to_owned()).unwrap();
+    options
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn errors_of_tls_and_authentication_are_reported_and_lose_no_event() {
     let folder = tempfile::tempdir().unwrap();
     let [ours, strange] = ["ours", "strange"].map(|name| Authority::new(folder.path(), name));
     let keystore = keystore(folder.path(), &ours);
     let (kafka, ports) = tokio::task::block_in_place(|| Kafka::start_secured(&keystore));
+    let password = folder.path().join("password");
     let logs = Logs::of([("s", 60)]);
     let start = |options| {
         // A refusal must be reported long before this timeout.
@@ -93,5 +106,10 @@ async fn errors_of_tls_and_authentication_are_reported_and_lose_no_event() {
         pipeline.stop().await;
         logs.grow("s", 30);
     }
-    assert_eq!(ids(&consume(&kafka, "secured")), expected("s", 120));
+    let pipeline = start(with_password_file(ports.for_user, &ours, &password, "hunter2"));
+    until(|| pipeline.status().state == SinkState::Blocked).await;
+    std::fs::write(&password, format!("{PASSWORD}\n")).unwrap();
+    until(|| pipeline.status().lag.events == 0).await;
+    pipeline.stop().await;
+    assert_eq!(ids(&consume(&kafka, "secured")), expected("s", 150));
 }

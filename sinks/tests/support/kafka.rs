@@ -78,17 +78,16 @@ impl Kafka {
         kafka
     }
 
-    /// Starts a broker that also listens on the returned port. There, clients need an access token
-    /// for the audience `kafka`, signed by a key of the JWKS file `keys`, and get only the rights
-    /// that are granted. A connection ends with its token, unless the client sends a new one.
-    pub fn start_with_tokens(keys: &Path) -> (Self, u16) {
-        let port = free_port();
-        let at = format!(",TOKENS://127.0.0.1:{port}");
+    /// Starts a broker that also listens on `port`, behind `gateway`. There, clients need an access
+    /// token for the audience `kafka`, signed by a key of the JWKS file `keys`, and get only the
+    /// rights that are granted. A connection ends with its token, unless the client sends a new
+    /// one.
+    pub fn start_with_tokens(keys: &Path, port: u16, gateway: u16) -> Self {
         let url = format!("file://{}", keys.display());
         let modules = "org.apache.kafka.common.security.oauthbearer";
         let of_listener = "listener.name.tokens.oauthbearer";
         let mut kafka = Self::with(&More {
-            listeners: [at.clone(), at],
+            listeners: [port, gateway].map(|port| format!(",TOKENS://127.0.0.1:{port}")),
             properties: format!(
                 "listener.name.tokens.sasl.enabled.mechanisms=OAUTHBEARER\n\
                  {of_listener}.sasl.jaas.config={modules}.OAuthBearerLoginModule required;\n\
@@ -105,7 +104,7 @@ impl Kafka {
             ..More::default()
         });
         kafka.run();
-        (kafka, port)
+        kafka
     }
 
     /// Returns a handle to a running server. Dropping the handle does not stop the server.

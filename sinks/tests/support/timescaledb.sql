@@ -12,9 +12,13 @@ create table timescaledb_information.jobs (
     hypertable_schema name     not null default 'public',
     hypertable_name   name
 );
-create table timescaledb_information.hypertables (hypertable_schema name, hypertable_name name);
-create table timescaledb_information.compression_settings (hypertable_schema name, hypertable_name name);
-insert into timescaledb_information.compression_settings values ('public', 'positions');
+-- The view compression_settings is missing, as it will be in the extension. PostgreSQL itself
+-- refuses the parameters that enable compression, so the tables begin with it.
+create table timescaledb_information.hypertables (
+    hypertable_schema   name,
+    hypertable_name     name,
+    compression_enabled boolean not null default true
+);
 create view timescaledb_information.continuous_aggregates as
     select 'public'::name as view_schema, 'positions_hourly'::name as view_name,
         '_materialized_hypertable_3'::name as materialization_hypertable_name;

@@ -272,3 +272,19 @@ async fn policies_are_changed_only_where_they_differ_and_off_removes_them() {
     open(&options).await;
     assert!(!jobs().contains("policy_compression"), "{}", jobs());
 }
+
+/// PostgreSQL logs the parameters of TimescaleDB as unknown, which shows that the sink sets them.
+#[tokio::test]
+async fn compression_is_enabled_once_without_the_deprecated_view_of_its_settings() {
+    if has_timescaledb() {
+        return;
+    }
+    let postgres = with_policies();
+    let attempts = || postgres.log().matches("unrecognized parameter namespace").count();
+    sink(&postgres).open(&[]).await.unwrap();
+    assert_eq!(attempts(), 0, "existing settings stay");
+    postgres.query("update timescaledb_information.hypertables set compression_enabled = false");
+    sink(&postgres).open(&[]).await.unwrap();
+    assert_eq!(attempts(), 1, "{}", postgres.log());
+    assert!(!postgres.log().contains("compression_settings"), "{}", postgres.log());
+}

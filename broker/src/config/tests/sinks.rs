@@ -199,6 +199,37 @@ fn access_tokens_for_kafka_need_a_complete_section_and_their_secret_is_not_shown
 }
 
 #[test]
+fn secrets_of_sinks_come_from_files_or_the_configuration_but_not_from_both() {
+    let kafka = "type = \"kafka\"\nbootstrap_servers = \"h:1\"\n";
+    let oauth = "oauth = { token_url = \"https://id.example/t\", client_id = \"m\", \
+                 client_secret_file = \"f\", audience = \"lake\", extensions = { NAME = \"7\" } }";
+    let password = "property_files.\"sasl.password\" = \"the.file\"\n";
+    let database = "type = \"timescale\"\npassword_file = \"the.file\"\nurl = ";
+    let webhook = "type = \"webhook\"\nurl = \"https://h/\"\nsecret_file = \"the.file\"\n";
+    let read = |keys: &str| load(&format!("[sinks.x]\n{keys}"), &[]);
+    for (keys, shown) in [
+        (format!("{kafka}{password}"), "the.file"),
+        (format!("{kafka}{oauth}"), "Some(\"lake\"), extensions: [(\"NAME\", \"7\")]"),
+        (format!("{database}\"postgres://m@127.0.0.1/m\""), "the.file"),
+        (webhook.to_owned(), "signed: true"),
+    ] {
+        let config = format!("{:?}", read(&keys).unwrap().sinks);
+        assert!(config.contains(shown), "{config}");
+    }
+    for (keys, key) in [
+        (format!("{kafka}{password}properties.\"sasl.password\" = \"p\""), "property_files.sasl.password"),
+        (format!("{kafka}property_files.acks = \"f\""), "property_files.acks"),
+        (format!("{kafka}{}", oauth.replace("NAME", "auth")), "oauth.extensions.auth"),
+        (format!("{kafka}{}", oauth.replace("NAME", "a_b")), "oauth.extensions.a_b"),
+        (format!("{database}\"postgres://m:p@127.0.0.1/m\""), "password_file"),
+        (format!("{webhook}secret = \"s\""), "secret"),
+    ] {
+        let mistakes = read(&keys).unwrap_err();
+        assert!(mistakes[0].starts_with(&format!("sinks.x.{key}: ")), "{mistakes:?}");
+    }
+}
+
+#[test]
 fn a_sinks_filter_and_patience_are_read() {
     let text = "[sinks.x]\ntype = \"timescale\"\nurl = \"postgres://m@127.0.0.1/m\"\ntimeout = \"3s\"\n\
                 retention = \"90d\"\nevents = [\"alert\"]\ndevices = [\"truck-*\"]";

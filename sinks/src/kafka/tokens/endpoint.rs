@@ -28,6 +28,10 @@ const LIFETIME_S: i64 = 300;
 pub struct ClientCredentials {
     /// `scope` of the request. Default none.
     pub scope: Option<String>,
+    /// `audience` of the request, by which some identity providers choose the service that the
+    /// token is for. Default none.
+    pub audience: Option<String>,
+    pub(super) extensions: Vec<(String, String)>,
     target: HttpTarget,
     client_id: String,
     client_secret: ConfiguredSecret,
@@ -58,10 +62,27 @@ impl ClientCredentials {
     ) -> Result<Self, String> {
         Ok(ClientCredentials {
             scope: None,
+            audience: None,
+            extensions: Vec::new(),
             target: HttpTarget::new(token_url, ca)?.with_cleartext_on_loopback()?,
             client_id: client_id.to_owned(),
             client_secret,
         })
+    }
+
+    /// Adds a SASL extension, which the brokers get with each token (RFC 7628 §3.1).
+    ///
+    /// # Errors
+    /// A message that says why the name or the value is not valid.
+    pub fn extension(&mut self, name: &str, value: &str) -> Result<(), String> {
+        if name.is_empty() || name == "auth" || !name.bytes().all(|b| b.is_ascii_alphabetic()) {
+            return Err("the name must have only the letters A to Z, and must not be `auth`".into());
+        }
+        if !value.bytes().all(|b| b.is_ascii_graphic() || b == b' ') {
+            return Err("the value must have only printable ASCII characters".into());
+        }
+        self.extensions.push((name.to_owned(), value.to_owned()));
+        Ok(())
     }
 
     /// Requests a token. Blocks.
@@ -70,8 +91,10 @@ impl ClientCredentials {
         let agent = self.target.agent(TIMEOUT, 0).map_err(SinkError::Blocked)?;
         let credentials = [&*self.client_id, &*secret].map(percent_encoded).join(":");
         let mut form = "grant_type=client_credentials".to_owned();
-        if let Some(scope) = &self.scope {
-            form = format!("{form}&scope={}", percent_encoded(scope));
+        for (name, value) in [("scope", &self.scope), ("audience", &self.audience)] {
+            if let Some(value) = value {
+                form = format!("{form}&{name}={}", percent_encoded(value));
+            }
         }
         let begins_ms = now_ms();
         let sent = agent
@@ -139,7 +162,7 @@ fn refused(place: &str, status: StatusCode, reasons: &str) -> SinkError {
         return SinkError::Retry(message);
     }
     SinkError::Blocked(format!(
-        "{message}; check token_url, client_id, client_secret and scope"
+        "{message}; check token_url, client_id, client_secret, scope and audience"
     ))
 }
 

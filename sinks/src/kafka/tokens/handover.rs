@@ -1,32 +1,85 @@
-//! Gives an access token to a client of librdkafka.
+//! Gives access tokens to the clients of librdkafka.
+//!
+//! The callback that rdkafka offers for this cannot pass SASL extensions. It also needs a client
+//! that is polled, and an administrative client never is. So a thread supplies each client.
 
-use std::ffi::{CString, c_char};
+use std::ffi::{CString, NulError, c_char};
+use std::sync::Arc;
+use std::time::Duration;
 
 use rdkafka::bindings::rd_kafka_oauthbearer_set_token;
 use rdkafka::client::{Client, ClientContext, OAuthToken};
 use rdkafka::types::RDKafkaRespErr;
 
-/// Gives a token to `client`. Other clients ask for it when they are polled, but an administrative
-/// client is never polled, and a consumer only after its first requests.
+use super::Tokens;
+use crate::clock::now_ms;
+use crate::sink::SinkError;
+
+/// Interval at which the thread of a client looks whether the client is gone or needs a token.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Pause after an attempt that found no token, milliseconds.
+const AGAIN_MS: i64 = 5000;
+
+/// Gives the current token to `client`, and the following ones until `client` is dropped. `native`
+/// returns the client of librdkafka within it.
+pub(in crate::kafka) fn supply<T: Send + Sync + 'static, C: ClientContext + 'static>(
+    tokens: &Arc<Tokens>,
+    client: &Arc<T>,
+    native: fn(&T) -> &Client<C>,
+) -> Result<(), SinkError> {
+    let mut due_ms = give(tokens, native(client))?;
+    let (tokens, client) = (Arc::clone(tokens), Arc::downgrade(client));
+    std::thread::spawn(move || {
+        loop {
+            std::thread::sleep(POLL_INTERVAL);
+            let Some(client) = client.upgrade() else {
+                return;
+            };
+            if now_ms() >= due_ms {
+                due_ms = give(&tokens, native(&client)).unwrap_or_else(|error| {
+                    // The reason is logged where the token is fetched.
+                    tracing::debug!(%error, "A Kafka client got no new access token");
+                    now_ms() + AGAIN_MS
+                });
+            }
+        }
+    });
+    Ok(())
+}
+
+/// Gives the current token to `client`. Returns the time for the next one, epoch milliseconds.
+fn give<C: ClientContext>(tokens: &Arc<Tokens>, client: &Client<C>) -> Result<i64, SinkError> {
+    let token = tokens.current();
+    let token = token.map_err(|error| SinkError::Retry(error.to_string()))?;
+    hand_over(client, &token, tokens.source().extensions()).map_err(SinkError::Blocked)?;
+    let now_ms = now_ms();
+    Ok(now_ms + (token.lifetime_ms - now_ms) / 2)
+}
+
 #[allow(unsafe_code, reason = "rdkafka has no safe call for it")]
-pub(in crate::kafka) fn hand_over<C: ClientContext>(
+fn hand_over<C: ClientContext>(
     client: &Client<C>,
     token: &OAuthToken,
+    extensions: &[(String, String)],
 ) -> Result<(), String> {
-    let value = CString::new(&*token.token).map_err(|error| error.to_string())?;
-    let principal = CString::new(&*token.principal_name).map_err(|error| error.to_string())?;
+    let text = |text: &str| CString::new(text).map_err(|error: NulError| error.to_string());
+    let (value, principal) = (text(&token.token)?, text(&token.principal_name)?);
+    let extensions = extensions.iter();
+    let extensions = extensions.flat_map(|(name, value)| [text(name), text(value)]);
+    let extensions: Vec<CString> = extensions.collect::<Result<_, _>>()?;
+    let mut pointers: Vec<*const c_char> = extensions.iter().map(|text| text.as_ptr()).collect();
     let mut message: [c_char; 512] = [0; 512];
-    // SAFETY: `client` and both texts live until the call returns, and librdkafka copies the texts.
-    // There are no extensions. librdkafka writes at most `message.len()` bytes to `message`, with a
-    // NUL at the end.
+    // SAFETY: `client` and all texts live until the call returns, and librdkafka copies the texts.
+    // It reads `pointers.len()` pointers, and writes at most `message.len()` bytes to `message`,
+    // with a NUL at the end.
     let code = unsafe {
         rd_kafka_oauthbearer_set_token(
             client.native_ptr(),
             value.as_ptr(),
             token.lifetime_ms,
             principal.as_ptr(),
-            std::ptr::null_mut(),
-            0,
+            pointers.as_mut_ptr(),
+            pointers.len(),
             message.as_mut_ptr(),
             message.len(),
         )
@@ -59,7 +112,7 @@ mod tests {
             principal_name: "p".to_owned(),
             lifetime_ms: i64::MAX / 2000,
         };
-        hand_over(client.inner(), &token)
+        hand_over(client.inner(), &token, &[("pool".into(), "7".into())])
     }
 
     #[test]

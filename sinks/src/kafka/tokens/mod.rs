@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use rdkafka::client::OAuthToken;
 
 pub use endpoint::ClientCredentials;
-pub(super) use handover::hand_over;
+pub(super) use handover::supply;
 pub use msk::AwsKeys;
 
 use crate::clock::now_ms;
@@ -31,6 +31,14 @@ pub enum TokenSource {
 }
 
 impl TokenSource {
+    /// The SASL extensions that are sent with each token.
+    fn extensions(&self) -> &[(String, String)] {
+        match self {
+            TokenSource::Endpoint(client) => &client.extensions,
+            TokenSource::Aws(_) => &[],
+        }
+    }
+
     /// Blocks while the token endpoint is asked.
     fn fetch(&self) -> Result<Token, SinkError> {
         match self {
@@ -100,7 +108,7 @@ impl Tokens {
     }
 
     /// Returns the token for a client, and begins to renew it if it is due.
-    pub(super) fn current(self: &Arc<Self>) -> Result<OAuthToken, Box<dyn Error>> {
+    fn current(self: &Arc<Self>) -> Result<OAuthToken, Box<dyn Error>> {
         let now_ms = now_ms();
         let mut state = self.state();
         let token = state.token.clone().filter(|token| token.ends_ms > now_ms);
@@ -113,7 +121,7 @@ impl Tokens {
         let token =
             token.ok_or("the access token has expired, and the next one is not there yet")?;
         Ok(OAuthToken {
-            // librdkafka asks again after 80 % of this time. Because the time is short, it gets the
+            // The client is supplied again within this time. Because the time is short, it gets the
             // next token long before this one ends.
             lifetime_ms: now_ms + ((token.ends_ms - now_ms) / 2).max(1000),
             token: token.value,
@@ -168,7 +176,7 @@ mod tests {
     fn tokens(begins_ms: i64, ends_ms: i64) -> Arc<Tokens> {
         let keys = AwsKeys::new(
             "eu-north-1",
-            "id",
+            crate::ConfiguredSecret::Text("id".into()),
             crate::ConfiguredSecret::File("/nonexistent".into()),
         );
         let tokens = Tokens::new(TokenSource::Aws(keys.unwrap()));

@@ -20,7 +20,7 @@ const SERVICE: &str = "kafka-cluster";
 #[derive(Debug, Clone)]
 pub struct AwsKeys {
     region: String,
-    access_key_id: String,
+    access_key_id: ConfiguredSecret,
     secret_access_key: ConfiguredSecret,
 }
 
@@ -31,7 +31,7 @@ impl AwsKeys {
     /// A message that says which text is not valid.
     pub fn new(
         region: &str,
-        access_key_id: &str,
+        access_key_id: ConfiguredSecret,
         secret_access_key: ConfiguredSecret,
     ) -> Result<Self, String> {
         let is_plain = |c: char| c.is_ascii_alphanumeric() || c == '-';
@@ -40,7 +40,7 @@ impl AwsKeys {
         }
         Ok(AwsKeys {
             region: region.to_owned(),
-            access_key_id: access_key_id.to_owned(),
+            access_key_id,
             secret_access_key,
         })
     }
@@ -48,23 +48,24 @@ impl AwsKeys {
     /// Makes a token that is valid from `now_ms` on.
     pub(super) fn sign(&self, now_ms: i64) -> Result<Token, SinkError> {
         let secret = self.secret_access_key.read()?;
-        let url = self.signed_url(&secret, now_ms)?;
+        let access_key_id = self.access_key_id.read()?;
+        let url = self.signed_url(&access_key_id, &secret, now_ms)?;
         Ok(Token {
             value: BASE64_URL_SAFE_NO_PAD.encode(url),
-            principal: self.access_key_id.clone(),
+            principal: access_key_id,
             begins_ms: now_ms,
             ends_ms: now_ms + LIFETIME_S * 1000,
         })
     }
 
-    fn signed_url(&self, secret: &str, now_ms: i64) -> Result<String, SinkError> {
+    fn signed_url(&self, access_key_id: &str, secret: &str, now_ms: i64) -> Result<String, SinkError> {
         let now = jiff::Timestamp::from_millisecond(now_ms);
         let now = now.map_err(|error| SinkError::Retry(error.to_string()))?;
         let time = now.strftime("%Y%m%dT%H%M%SZ").to_string();
         let (day, region) = (&time[..8], &*self.region);
         let scope = format!("{day}/{region}/{SERVICE}/aws4_request");
         let host = format!("kafka.{region}.amazonaws.com");
-        let credential = percent_encoded(&format!("{}/{scope}", self.access_key_id));
+        let credential = percent_encoded(&format!("{access_key_id}/{scope}"));
         // In alphabetical order, which the signature requires.
         let query = format!(
             "Action=kafka-cluster%3AConnect&X-Amz-Algorithm=AWS4-HMAC-SHA256&X-Amz-Credential={credential}\
@@ -97,9 +98,18 @@ mod tests {
     /// The URL that Amazon's signer for Python makes of these keys at this time.
     #[test]
     fn the_signature_is_that_of_amazons_own_signer() {
-        let secret = ConfiguredSecret::Text("a secret key".into());
-        let keys = AwsKeys::new("eu-north-1", "AKID", secret).unwrap();
+        let folder = tempfile::tempdir().unwrap();
+        let file = |name: &str, text: &str| {
+            let path = folder.path().join(name);
+            std::fs::write(&path, text).unwrap();
+            ConfiguredSecret::File(path)
+        };
+        let keys = AwsKeys::new("eu-north-1", file("id", "OLD"), file("secret", "old")).unwrap();
         let now_ms = 1_795_536_005_000;
+        assert_eq!(keys.sign(now_ms).unwrap().principal, "OLD");
+        // A new access key has another id, too.
+        file("id", "AKID\n");
+        file("secret", "a secret key\n");
         let token = keys.sign(now_ms).unwrap();
         let url = BASE64_URL_SAFE_NO_PAD.decode(&token.value).unwrap();
         assert_eq!(
@@ -110,6 +120,8 @@ mod tests {
              &X-Amz-Signature=d29c87ba99ef41e6bc7a33745e3b3617c9e11435aee94148df94ab35192a1597&User-Agent=meridian"
         );
         assert_eq!(token.ends_ms, now_ms + 900_000);
+        let secret = || ConfiguredSecret::Text("a secret key".into());
+        let keys = AwsKeys::new("eu-north-1", secret(), secret()).unwrap();
         assert!(!format!("{keys:?}").contains("a secret"));
     }
 
@@ -117,7 +129,7 @@ mod tests {
     fn a_region_cannot_lead_to_another_host() {
         for region in ["", "eu/north", "x.example/?"] {
             let secret = ConfiguredSecret::Text("s".into());
-            assert!(AwsKeys::new(region, "AKID", secret).is_err(), "{region}");
+            assert!(AwsKeys::new(region, secret.clone(), secret).is_err(), "{region}");
         }
     }
 }
