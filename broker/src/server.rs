@@ -38,7 +38,7 @@ use crate::telemetry;
 use crate::tls::{Tls, TlsError};
 use options::node_options;
 use shown::shown;
-use watched::watched;
+use watched::{refresh_token_keys, watched};
 
 /// How long a start waits for the previous process, which may still be stopping.
 const STOPPING_MAX: Duration = Duration::from_secs(10);
@@ -123,6 +123,7 @@ impl Server {
         let node = Node::start(node_options(config), &startup).await?;
         node.cluster.configured_id.get_or_init(|| config.node.id);
         trace_publications(config, node.id);
+        refresh_token_keys(config, &node);
         let certificates = Arc::new(certificates);
         node.cluster
             .certificates

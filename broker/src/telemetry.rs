@@ -107,6 +107,7 @@ const METRICS: &[(&str, Kind, &str)] = &[
     ("meridian_standby_lag_seconds", Kind::Gauge, "Time since the last moment whose acknowledged messages are all on this node, while it stands by for another region; 0 on nodes that serve clients."),
     ("meridian_subscriptions", Kind::Gauge, "Subscriptions of the sessions on this node."),
     ("meridian_subscriptions_refused_total", Kind::Counter, "Refused subscriptions, by reason."),
+    ("meridian_token_key_fetches_total", Kind::Counter, "Attempts to fetch the keys of the identity provider, by result: done or failed."),
 ];
 
 /// Results of fixes.

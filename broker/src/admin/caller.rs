@@ -179,6 +179,11 @@ pub(super) fn wrong_host() -> Problem {
 /// Finds the caller that `credentials` prove.
 async fn find(api: &Api, client: &Client, credentials: Credentials) -> Result<Caller, Problem> {
     if sessions::is_token(&credentials.password) {
+        let session = sessions::read(&credentials.password);
+        if let Some(key) = session.as_ref().and_then(|session| session.token_key()) {
+            let auth = &api.node.broker.auth;
+            auth.look_for_token_key(key, Instant::now() + TURN_MAX).await;
+        }
         let ended = || {
             Err(Problem::not_authenticated(
                 "the session has ended: sign in again",
@@ -250,7 +255,7 @@ pub(super) async fn prove(
         log_refusal(api, client, name.as_deref(), error);
         match error {
             SignInError::Wrong => Problem::not_authenticated(error.to_string()),
-            SignInError::Busy => Problem::unavailable(error.to_string()),
+            SignInError::Busy | SignInError::NoKeys => Problem::unavailable(error.to_string()),
         }
     })?;
     let ApiUser { name, grant, proof } = user;

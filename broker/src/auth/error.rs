@@ -20,6 +20,23 @@ pub enum LoginError {
     /// The password is a token that is not valid.
     #[error("the token in the password is refused: {0}")]
     Token(String),
+    /// The key of the token is not known, and its provider does not answer.
+    #[error("the key of the token (kid) is not known, and the identity provider's keys cannot be fetched")]
+    NoKeys,
+    /// The token is valid for another client id only.
+    #[error(
+        "the credentials belong to another client id: the claim {claim} of the token is {bound:?}; if that is the name \
+         of an OAuth application, set auth.jwt_client_id_claim to another claim"
+    )]
+    TokenOfOtherClient {
+        /// Name of the claim.
+        claim: String,
+        /// Its value.
+        bound: String,
+    },
+    /// The client id is not the name of the user.
+    #[error("the credentials belong to another client id: auth.bind_client_id requires the name of the user")]
+    ClientIdOfOtherUser,
     /// The token is of another user.
     #[error("the user name is not the subject of the token in the password")]
     OtherSubject,
@@ -51,6 +68,8 @@ impl LoginError {
             LoginError::Anonymous
             | LoginError::Changed
             | LoginError::Denied
+            | LoginError::TokenOfOtherClient { .. }
+            | LoginError::ClientIdOfOtherUser
             | LoginError::ExpiredAnswer => ReasonCode::NotAuthorized,
             LoginError::NoUsers
             | LoginError::UnknownUser
@@ -58,7 +77,7 @@ impl LoginError {
             | LoginError::Token(_)
             | LoginError::OtherSubject
             | LoginError::Expired => ReasonCode::BadUserNameOrPassword,
-            LoginError::NoAnswer => ReasonCode::ServerUnavailable,
+            LoginError::NoAnswer | LoginError::NoKeys => ReasonCode::ServerUnavailable,
             LoginError::Busy => ReasonCode::ServerBusy,
         }
     }

@@ -9,18 +9,18 @@ mod error;
 mod http;
 mod roles;
 mod sign_in;
+mod token_keys;
 mod tokens;
 mod turns;
 mod users;
 
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
 use meridian_mqtt::packet::Version;
-use meridian_mqtt::reason::ReasonCode;
 use meridian_mqtt::text::Text;
 use parking_lot::RwLock;
 
@@ -31,7 +31,8 @@ use http::{Answer, Granted, Question};
 pub use http::{HttpAuth, HttpOptions};
 pub use roles::{Grant, Regions, Role};
 pub use sign_in::{ApiProof, ApiUser, SignInError};
-pub use tokens::{Demands, GrantClaims, Tokens};
+pub use tokens::{Demands, GrantClaims, KeyAddress, KeyProvider, KeyRefresh, Tokens};
+use tokens::{Fetches, Proved, TokenError};
 use turns::Turns;
 pub use users::Users;
 pub(crate) use users::{UserRecord, read_users, users_to_text};
@@ -84,7 +85,7 @@ enum Proof {
     /// Certificate, checked in the TLS handshake.
     Certificate,
     /// Token, valid until this time.
-    Token(Box<tokens::Proved>, Instant),
+    Token(Box<Proved>, Instant),
     /// Decision of the operator's service, valid until this time if there is one.
     Service(Option<Instant>),
 }
@@ -118,8 +119,10 @@ pub struct Auth {
     had_roles: AtomicBool,
     /// Turns for verifying passwords.
     turns: Turns,
-    /// `None` without a file.
+    /// `None` without a file or a provider of keys.
     tokens: RwLock<Option<Arc<Tokens>>>,
+    /// Set if the keys come from a provider.
+    fetches: OnceLock<Fetches>,
     /// `None` without a service.
     service: Option<Arc<HttpAuth>>,
     bind_client_id: bool,
@@ -136,6 +139,7 @@ impl Auth {
             had_roles: AtomicBool::new(false),
             turns: Turns::default(),
             tokens: RwLock::default(),
+            fetches: OnceLock::new(),
             service: None,
             bind_client_id: false,
         }
@@ -215,7 +219,8 @@ impl Auth {
             });
         }
         if let Some((tokens, token)) = self.token_in(credentials.password) {
-            return by_token(&tokens, credentials.username, token);
+            let verified = self.verify_token(tokens, token, attempt.until).await;
+            return by_token(verified, credentials.username);
         }
         let Some(username) = credentials.username else {
             return if self.allow_anonymous {
@@ -258,7 +263,8 @@ impl Auth {
             return Ok(());
         }
         if let Some((tokens, token)) = self.token_in(Some(password)) {
-            return by_token(&tokens, Some(username), token).map(|_| ());
+            let verified = self.verify_token(tokens, token, attempt.until).await;
+            return by_token(verified, Some(username)).map(|_| ());
         }
         let users = self.users.read().clone();
         match users.filter(|users| users.hash(username).is_some()) {
@@ -321,19 +327,22 @@ impl Auth {
     /// Returns the client id that `identity` is bound to, if it is bound.
     ///
     /// # Errors
-    /// The reason code for CONNACK, if the client `asked` for another id, or has no proved user.
-    pub fn client_id(&self, asked: &Text, identity: &Identity) -> Result<Option<Text>, ReasonCode> {
+    /// The client `asked` for another id, or has no proved user.
+    pub fn client_id(&self, asked: &Text, identity: &Identity) -> Result<Option<Text>, LoginError> {
         match &identity.user {
             // A token may be valid for one client id only.
             _ if let Proof::Token(proved, _) = &identity.proof
                 && let Some(bound) = proved.client_id.as_ref().filter(|id| *id != asked) =>
             {
-                tracing::debug!(%bound, %asked, "Client refused: its token is bound to another client id (auth.jwt_client_id_claim)");
-                Err(ReasonCode::NotAuthorized)
+                let tokens = self.tokens.read().clone().unwrap_or_default();
+                Err(LoginError::TokenOfOtherClient {
+                    claim: tokens.demands().binding_claim().to_owned(),
+                    bound: bound.to_string(),
+                })
             }
             _ if !self.bind_client_id => Ok(None),
             Some(user) if asked.is_empty() || asked == user => Ok(Some(user.clone())),
-            Some(_) | None => Err(ReasonCode::NotAuthorized),
+            Some(_) | None => Err(LoginError::ClientIdOfOtherUser),
         }
     }
 
@@ -356,14 +365,15 @@ impl Auth {
     }
 }
 
-/// Verifies a token. A user name in CONNECT must be the token's subject.
+/// The identity by a verified token. A user name in CONNECT must be the token's subject.
 fn by_token(
-    tokens: &Tokens,
+    verified: Result<Proved, TokenError>,
     username: Option<&Text>,
-    token: &[u8],
 ) -> Result<Identity, LoginError> {
-    let proved = tokens.verify(token);
-    let proved = proved.map_err(|error| LoginError::Token(error.to_string()))?;
+    let proved = verified.map_err(|error| match error {
+        TokenError::NoKeys => LoginError::NoKeys,
+        error => LoginError::Token(error.to_string()),
+    })?;
     if username.is_some_and(|username| !username.is_empty() && *username != proved.user) {
         return Err(LoginError::OtherSubject);
     }

@@ -10,6 +10,7 @@ use std::time::{Instant, SystemTime};
 
 use bytes::Bytes;
 
+use super::tokens::{Proved, TokenError};
 use super::{Auth, Grant, Tokens};
 use crate::peer::AddressGroup;
 
@@ -47,6 +48,9 @@ pub enum SignInError {
     /// Too many passwords are being verified.
     #[error("too many passwords are being verified: try again in a moment")]
     Busy,
+    /// The key of the token is not known, and its provider does not answer.
+    #[error("the key of the token is not known, and the identity provider's keys cannot be fetched")]
+    NoKeys,
 }
 
 impl Auth {
@@ -94,7 +98,7 @@ impl Auth {
         if let Some(tokens) = tokens
             && Tokens::looks_like_one(&password)
         {
-            return by_token(&tokens, name, &password);
+            return by_token(self.verify_token(tokens, &password, until).await, name);
         }
         let (Some(users), Some(name)) = (users, name) else {
             return Err(SignInError::Wrong);
@@ -115,10 +119,13 @@ impl Auth {
     }
 }
 
-fn by_token(tokens: &Tokens, name: Option<&str>, token: &[u8]) -> Result<ApiUser, SignInError> {
-    let proved = tokens.verify(token).map_err(|error| {
+fn by_token(verified: Result<Proved, TokenError>, name: Option<&str>) -> Result<ApiUser, SignInError> {
+    let proved = verified.map_err(|error| {
         tracing::debug!(%error, "Token refused");
-        SignInError::Wrong
+        match error {
+            TokenError::NoKeys => SignInError::NoKeys,
+            _ => SignInError::Wrong,
+        }
     })?;
     let user = proved.user.as_str();
     if name.is_some_and(|name| !name.is_empty() && name != user) {

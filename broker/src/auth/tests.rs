@@ -1,5 +1,6 @@
 use argon2::Argon2;
 use argon2::password_hash::PasswordHasher as _;
+use meridian_mqtt::reason::ReasonCode;
 
 use super::*;
 
@@ -145,7 +146,7 @@ fn a_bound_client_id_is_the_user_name_and_is_refused_to_other_users() {
     for stranger in [named("truck-8"), named("truck"), Identity::default()] {
         assert_eq!(
             bound.client_id(&id, &stranger),
-            Err(ReasonCode::NotAuthorized)
+            Err(LoginError::ClientIdOfOtherUser)
         );
     }
     assert_eq!(Auth::default().client_id(&id, &named("truck-8")), Ok(None));

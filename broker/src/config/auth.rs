@@ -2,14 +2,18 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use meridian_settings::Reader;
 
 use super::from_file::{FromFile, read_file};
-use super::{auth_http, read_secret};
+use super::{DAY, SECOND, auth_http, read_secret, units};
 use crate::access::{ResponseTopics, Rules};
-use crate::auth::{Demands, GrantClaims, HttpAuth, Tokens, Users};
+use crate::auth::{Demands, GrantClaims, HttpAuth, KeyAddress, KeyProvider, Tokens, Users};
 use crate::secret::Secret;
+
+/// Default of `jwt_keys_refresh`.
+const KEYS_REFRESH: Duration = Duration::from_secs(15 * 60);
 
 /// `[auth]`: authentication and access rules.
 #[derive(Debug, Clone)]
@@ -22,6 +26,13 @@ pub struct AuthConfig {
     pub users: Option<FromFile<Users>>,
     /// - `jwt_keys`: a JSON Web Key Set. A password that is a token signed by one of its keys
     ///   proves the token's subject. Default none.
+    /// - `jwt_keys_url`: the address of an identity provider's key set, in place of `jwt_keys`.
+    ///   Requires `jwt_issuer`. Default none.
+    /// - `jwt_discovery`: whether that address is taken from the OpenID Connect description of
+    ///   `jwt_issuer`. Default false.
+    /// - `jwt_keys_refresh`: interval at which the provider's keys are fetched; a withdrawn key
+    ///   counts until then. A token with an unknown key has them fetched at once. Default 15m.
+    /// - `jwt_ca`: PEM; the authorities that are trusted for the provider instead of the system's.
     /// - `jwt_issuer`, `jwt_audience`: if they are set, the token must match them. Default none.
     /// - `jwt_client_id_claim`: the claim with the only client id that may use the token. Default
     ///   `client_id`. Many identity providers set that claim to the name of an application.
@@ -32,7 +43,7 @@ pub struct AuthConfig {
     ///   }`. Default: the values are the roles: viewer, dispatcher, operator or admin.
     /// - `jwt_regions_claim`: the claim with the regions that the subject sees in the HTTP API; `*`
     ///   stands for all. Default none: all regions.
-    pub tokens: Option<FromFile<Tokens>>,
+    pub tokens: Option<TokenKeys>,
     /// `[auth.http]`: a service that is asked before all these methods. Default none.
     pub http: Option<Arc<HttpAuth>>,
     /// `acl_file`: access rules for topics. Default none: all clients may use all topics, except
@@ -54,6 +65,35 @@ pub struct AuthConfig {
     /// `api_token`: a token for the HTTP API with the role admin. If there is no token and no user
     /// with a role, the API serves loopback only, and each client there is an admin.
     pub api_token: Option<Secret<String>>,
+}
+
+/// Where the keys that verify tokens come from.
+#[derive(Debug, Clone)]
+pub enum TokenKeys {
+    /// A file.
+    File(FromFile<Tokens>),
+    /// An identity provider.
+    Provider(Arc<KeyProvider>),
+}
+
+impl TokenKeys {
+    /// Values of claims that a token must have.
+    #[must_use]
+    pub fn demands(&self) -> &Demands {
+        match self {
+            TokenKeys::File(file) => file.content.demands(),
+            TokenKeys::Provider(provider) => &provider.demands,
+        }
+    }
+
+    /// The keys at the start of the node.
+    #[must_use]
+    pub fn first(&self) -> Arc<Tokens> {
+        match self {
+            TokenKeys::File(file) => Arc::clone(&file.content),
+            TokenKeys::Provider(provider) => Arc::new(provider.without_keys()),
+        }
+    }
 }
 
 /// With `is_private`, only clients of this machine can reach the listeners.
@@ -82,15 +122,51 @@ pub(super) fn read(reader: &mut Reader, base: &Path, is_private: bool) -> AuthCo
     auth
 }
 
-fn read_tokens(reader: &mut Reader, base: &Path) -> Option<FromFile<Tokens>> {
+fn read_tokens(reader: &mut Reader, base: &Path) -> Option<TokenKeys> {
     let demands = Demands {
         issuer: reader.text("auth.jwt_issuer"),
         audience: reader.text("auth.jwt_audience"),
         client_id_claim: reader.text("auth.jwt_client_id_claim"),
         grants: read_grant_claims(reader),
     };
-    read_file(reader, base, "auth.jwt_keys", |path| {
+    let provider = read_key_provider(reader, base, &demands);
+    let file = read_file(reader, base, "auth.jwt_keys", |path| {
         Tokens::load(path, demands)
+    });
+    if provider.is_some() && file.is_some() {
+        let detail = "cannot be combined with the keys of a provider (jwt_keys_url, jwt_discovery): remove one of them";
+        reader.mistake("auth.jwt_keys", detail.to_owned());
+    }
+    let provider = provider.map(|provider| TokenKeys::Provider(Arc::new(provider)));
+    provider.or(file.map(TokenKeys::File))
+}
+
+fn read_key_provider(reader: &mut Reader, base: &Path, demands: &Demands) -> Option<KeyProvider> {
+    let url = reader.text("auth.jwt_keys_url");
+    let discovers = reader.boolean("auth.jwt_discovery", false);
+    let refresh = reader.measured("auth.jwt_keys_refresh", &units::DURATION, SECOND..=DAY);
+    let ca = reader.path("auth.jwt_ca", base);
+    let (key, address) = match (url, discovers, &demands.issuer) {
+        (None, false, _) => return None,
+        (Some(_), true, _) => {
+            let detail = "cannot be combined with jwt_keys_url: remove one of them";
+            ("auth.jwt_discovery", Err(detail.to_owned()))
+        }
+        (_, _, None) => {
+            let detail = "is missing: a provider may sign for several issuers with the same keys; write the claim iss of your tokens";
+            ("auth.jwt_issuer", Err(detail.to_owned()))
+        }
+        (Some(url), false, Some(_)) => ("auth.jwt_keys_url", KeyAddress::key_set(&url, ca.as_deref())),
+        (None, true, Some(issuer)) => ("auth.jwt_issuer", KeyAddress::discovery(issuer, ca.as_deref())),
+    };
+    let address = address.map_err(|detail| reader.mistake(key, detail)).ok()?;
+    if let Err(detail) = address.target().check_ca() {
+        reader.mistake("auth.jwt_ca", detail);
+    }
+    Some(KeyProvider {
+        address,
+        refresh: refresh.unwrap_or(KEYS_REFRESH),
+        demands: demands.clone(),
     })
 }
 

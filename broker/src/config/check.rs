@@ -416,7 +416,7 @@ impl Findings<'_> {
         if auth
             .tokens
             .as_ref()
-            .is_some_and(|tokens| tokens.content.demands().audience.is_none())
+            .is_some_and(|tokens| tokens.demands().audience.is_none())
         {
             let detail =
                 "is not set, so tokens that were issued for other services are accepted too";
@@ -477,7 +477,7 @@ impl Findings<'_> {
         }
         let (users, tokens) = (config.auth.users.as_ref(), config.auth.tokens.as_ref());
         let gives_roles = users.is_some_and(|users| users.content.has_grants())
-            || tokens.is_some_and(|tokens| tokens.content.demands().grants.role.is_some());
+            || tokens.is_some_and(|tokens| tokens.demands().grants.role.is_some());
         if token.is_none() && !gives_roles {
             let detail = format!(
                 "is not set, and no user has a role, so the HTTP API on {bind} serves only /healthz and /readyz"

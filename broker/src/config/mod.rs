@@ -38,7 +38,7 @@ use crate::reload::{self, FileStates};
 use crate::router::Sharding;
 use crate::secret::Secret;
 use crate::session::SharedStrategy;
-pub use auth::AuthConfig;
+pub use auth::{AuthConfig, TokenKeys};
 pub(crate) use backup::read_bucket_keys;
 pub use cluster::ClusterConfig;
 pub use coap::{CoapListeners, PlainCoap, SecuredCoap};

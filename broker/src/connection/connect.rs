@@ -69,7 +69,7 @@ impl<S: Stream> Connection<S> {
             Ok(Some(bound)) => (bound, connect.client_id.is_empty()),
             Ok(None) if connect.client_id.is_empty() => (self.broker.assign_client_id(), true),
             Ok(None) => (connect.client_id.detach(), false),
-            Err(reason) => return self.refuse(&connect, reason, Refusal::ClientId),
+            Err(error) => return self.refuse_client_id(&connect, &error),
         };
         if !self
             .broker

@@ -122,6 +122,18 @@ impl Backend {
         (may_connect && !self.belongs_to_another(&client_id, identity)).then_some(client_id)
     }
 
+    /// Tells the operator if the credentials of a client are bound to another id than `asked`.
+    pub(super) fn log_binding(
+        &self,
+        from: (SocketAddr, ListenerKind),
+        asked: &Text,
+        identity: &Identity,
+    ) {
+        if let Err(error) = self.broker.auth.client_id(asked, identity) {
+            self.log_refused(from, (asked, identity.user.as_ref()), &error);
+        }
+    }
+
     /// Whether a client id has a session of another user.
     pub(super) fn belongs_to_another(&self, client_id: &Text, identity: &Identity) -> bool {
         let user = identity.user.as_deref();

@@ -324,6 +324,7 @@ impl Login {
         }
         let allowed = |id: &Text| backend.client_id(id, &self.identity);
         let Some(client_id) = wanted.iter().find_map(allowed) else {
+            backend.log_binding(self.from, &wanted[0], &self.identity);
             let detail =
                 "the credentials belong to another client id: name it with the parameter client_id";
             return Err(Problem::forbidden(detail).at("client_id"));

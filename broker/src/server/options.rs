@@ -10,7 +10,7 @@ use meridian_shard::{log, standby};
 
 use crate::access::Access;
 use crate::auth::Auth;
-use crate::config::{AuthConfig, Config, GeoConfig, LimitsConfig};
+use crate::config::{AuthConfig, Config, GeoConfig, LimitsConfig, TokenKeys};
 use crate::memory::Memory;
 use crate::node::NodeOptions;
 use crate::session::{MailboxLimits, SessionQuota};
@@ -131,7 +131,7 @@ fn auth(config: &AuthConfig) -> Auth {
             .as_ref()
             .map(|users| Arc::clone(&users.content)),
     )
-    .with_tokens(config.tokens.as_ref().map(|keys| Arc::clone(&keys.content)))
+    .with_tokens(config.tokens.as_ref().map(TokenKeys::first))
     .with_service(config.http.clone())
     .with_bound_client_ids(config.bind_client_id)
 }

@@ -1,4 +1,4 @@
-//! The files that a running node reads again when they change.
+//! The files that a running node reads again when they change, and the keys that it fetches again.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -6,9 +6,9 @@ use std::sync::Arc;
 use super::SecuredListener;
 use crate::access::Rules;
 use crate::audit::{Entry, Outcome};
-use crate::auth::{Tokens, Users};
+use crate::auth::{KeyRefresh, Tokens, Users};
 use crate::clock::wall_ms;
-use crate::config::{Config, ConfigFile, FromFile, environment};
+use crate::config::{Config, ConfigFile, FromFile, TokenKeys, environment};
 use crate::ingest::Dtls;
 use crate::node::Node;
 use crate::reload::{self, LastText};
@@ -26,7 +26,7 @@ pub(super) fn watched(
     }
     sources.extend(config.auth.acl.iter().map(|acl| access_rules(acl, node)));
     sources.extend(config.auth.users.iter().map(|file| users(file, node)));
-    if let Some(keys) = &config.auth.tokens {
+    if let Some(TokenKeys::File(keys)) = &config.auth.tokens {
         let (node, path) = (Arc::clone(node), keys.path.clone());
         let demands = keys.content.demands().clone();
         sources.push(reload::Source {
@@ -92,6 +92,20 @@ fn users(users: &FromFile<Users>, node: &Arc<Node>) -> reload::Source {
             Ok(())
         }),
     }
+}
+
+/// Keeps the keys of the identity provider current, if there is one.
+pub(super) fn refresh_token_keys(config: &Config, node: &Arc<Node>) {
+    let Some(TokenKeys::Provider(provider)) = &config.auth.tokens else {
+        return;
+    };
+    let refresh = KeyRefresh::new(Arc::clone(provider), &config.node.data_dir);
+    node.broker.auth.fetch_keys_with(&refresh);
+    let broker = Arc::clone(&node.broker);
+    node.spawn(refresh.run(move |tokens| {
+        broker.auth.replace_tokens(tokens);
+        broker.rights_changed();
+    }));
 }
 
 /// Records a change of the users file, which `meridian user` makes, in the audit log.

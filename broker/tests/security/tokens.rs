@@ -1,5 +1,7 @@
 //! Tokens as passwords, signed here with ring and checked by the broker.
 
+mod provider;
+
 use std::time::{Duration, SystemTime};
 
 use base64::Engine as _;
@@ -32,9 +34,11 @@ impl Issuer {
         Issuer(EcdsaKeyPair::from_pkcs8(algorithm, key.as_ref(), &random).unwrap())
     }
     fn keys(&self) -> String {
+        json!({ "keys": [self.key("k")] }).to_string()
+    }
+    fn key(&self, id: &str) -> Value {
         let point = self.0.public_key().as_ref();
-        let key = json!({"kty": "EC", "crv": "P-256", "kid": "k", "x": encoded(&point[1..33]), "y": encoded(&point[33..])});
-        json!({ "keys": [key] }).to_string()
+        json!({"kty": "EC", "crv": "P-256", "kid": id, "x": encoded(&point[1..33]), "y": encoded(&point[33..])})
     }
     fn token(&self, claims: &Value) -> String {
         self.token_by(&json!({"alg": "ES256", "kid": "k"}), claims)

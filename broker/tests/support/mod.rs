@@ -4,6 +4,7 @@
 mod broker;
 pub mod client;
 mod cluster;
+pub mod http_server;
 mod oracle;
 #[path = "../../../sinks/tests/support/process.rs"]
 pub mod process;

@@ -81,6 +81,17 @@ impl HttpTarget {
         self.ca.as_deref()
     }
 
+    /// Reads the PEM file of certificate authorities, if there is one.
+    ///
+    /// # Errors
+    /// A message that names the file and its fault.
+    pub fn check_ca(&self) -> Result<(), String> {
+        match self.ca {
+            Some(_) => self.agent(Duration::ZERO, 0).map(drop),
+            None => Ok(()),
+        }
+    }
+
     /// Creates the HTTP client. Each request may take `timeout` in total. Up to `idle_max`
     /// connections are kept for later requests.
     ///

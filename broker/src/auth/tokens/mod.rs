@@ -5,6 +5,8 @@
 //! signed with a public key as the secret (CVE-2015-9235). A key id is only a name in the set.
 
 mod grants;
+mod provider;
+mod refresh;
 mod verifier;
 
 use std::path::Path;
@@ -23,6 +25,9 @@ use serde_json::{Map, Value};
 
 use super::Grant;
 pub use grants::GrantClaims;
+pub use provider::{KeyAddress, KeyProvider};
+pub(super) use refresh::Fetches;
+pub use refresh::KeyRefresh;
 
 /// Maximum size of a token, bytes: that of a password.
 const TOKEN_BYTES_MAX: usize = u16::MAX as usize;
@@ -51,6 +56,13 @@ pub struct Demands {
     pub client_id_claim: Option<String>,
     /// Claims that give a role in the HTTP API.
     pub grants: GrantClaims,
+}
+
+impl Demands {
+    /// Name of the claim that binds a token to a client id.
+    pub(super) fn binding_claim(&self) -> &str {
+        self.client_id_claim.as_deref().unwrap_or(CLIENT_ID_CLAIM)
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -96,6 +108,8 @@ pub(super) enum TokenError {
     Invalid(#[from] jsonwebtoken::errors::Error),
     #[error("no key has the id of the token (kid)")]
     UnknownKey,
+    #[error("the keys of the identity provider cannot be fetched")]
+    NoKeys,
     #[error("the algorithm of the token is not that of its key")]
     Algorithm,
     #[error("the token is not valid yet (nbf)")]
@@ -255,8 +269,7 @@ impl Tokens {
         {
             return Err(TokenError::TooEarly);
         }
-        let client_id = self.demands.client_id_claim.as_deref();
-        let client_id = claims.get(client_id.unwrap_or(CLIENT_ID_CLAIM));
+        let client_id = claims.get(self.demands.binding_claim());
         // Some issuers write an absent value as null.
         let client_id = client_id.filter(|id| !id.is_null());
         let expires = claims.get("exp").map(seconds).transpose()?;
@@ -272,9 +285,10 @@ impl Tokens {
         })
     }
 
-    /// Whether the set still has the same key.
+    /// Whether the set still has the same key. Its other members, such as its certificates, may
+    /// have changed.
     pub(super) fn has(&self, ProvedBy(source): &ProvedBy) -> bool {
-        self.keys.iter().any(|key| key.source == *source)
+        self.keys.iter().any(|key| key.source.algorithm == source.algorithm)
     }
 
     /// Whether the set has the key with this fingerprint.

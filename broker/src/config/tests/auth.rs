@@ -85,3 +85,25 @@ fn a_service_that_is_asked_for_clients_is_told_what_it_lacks() {
     let far = "[auth.http]\nurl = \"http://auth.example/\"\nallow_cleartext = true";
     assert!(load(far, &[]).unwrap().auth.http.is_some());
 }
+
+#[test]
+fn keys_of_a_provider_need_one_encrypted_address_and_the_issuer() {
+    let (url, issuer) = ("jwt_keys_url = \"https://id.example/k\"\n", "jwt_issuer = \"https://id.example\"\n");
+    let discovery = "jwt_discovery = true\n";
+    let read = |keys: &[&str]| load(&format!("[auth]\n{}", keys.concat()), &[]);
+    for keys in [[url, issuer], [discovery, issuer]] {
+        let tokens = read(&keys).unwrap().auth.tokens;
+        assert!(matches!(tokens, Some(TokenKeys::Provider(_))), "{keys:?}");
+    }
+    for (keys, expected) in [
+        (&[url][..], "auth.jwt_issuer: is missing"),
+        (&[discovery], "auth.jwt_issuer: is missing"),
+        (&[url, discovery, issuer], "auth.jwt_discovery: cannot be combined"),
+        (&[&url.replace("https", "http"), issuer], "auth.jwt_keys_url: must begin with https://"),
+        (&[discovery, "jwt_issuer = \"fleet\""], "auth.jwt_issuer: "),
+        (&[url, issuer, "jwt_ca = \"missing.pem\""], "auth.jwt_ca: "),
+    ] {
+        let mistakes = read(keys).unwrap_err();
+        assert!(mistakes[0].starts_with(expected), "{mistakes:?}");
+    }
+}
