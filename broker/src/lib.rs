@@ -41,6 +41,7 @@ pub mod push;
 pub mod references;
 pub mod reload;
 mod replicas;
+pub mod request_headers;
 pub mod router;
 pub mod runtime;
 pub mod secret;

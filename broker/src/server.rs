@@ -409,7 +409,7 @@ fn trace_publications(config: &Config, node: NodeId) {
     let Some(receiver) = &options.endpoint else {
         return;
     };
-    if let Err(error) = spans::install(receiver, options.ratio, node) {
+    if let Err(error) = spans::install(receiver, &options.headers, options.ratio, node) {
         tracing::error!(%error, "Could not begin to trace publications");
     }
 }

@@ -1,8 +1,8 @@
 //! Traces of publications, as a receiver of OpenTelemetry gets them.
 
+mod failures;
+
 use std::collections::BTreeSet;
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -13,8 +13,8 @@ use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
 use opentelemetry_proto::tonic::trace::v1::Span;
 use prost::Message as _;
 
-use crate::support::Broker;
 use crate::support::client::{Client, Login, Received, WAIT, publication};
+use crate::support::{Broker, http_server};
 
 const TRACE: u128 = 0x4bf9_2f35_77b3_4da6_a3ce_929d_0e0e_4736;
 const CLIENT_SPAN: u64 = 0x00f0_67aa_0ba9_02b7;
@@ -23,45 +23,20 @@ type Spans = Arc<Mutex<Vec<Span>>>;
 
 /// Listens for OTLP over HTTP. Ends with the test's process.
 fn receiver() -> (u16, Spans) {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let port = listener.local_addr().unwrap().port();
     let spans = Spans::default();
     let received = Arc::clone(&spans);
-    std::thread::spawn(move || {
-        for stream in listener.incoming() {
-            let received = Arc::clone(&received);
-            // The broker may close the connection at any time.
-            std::thread::spawn(move || drop(serve(stream.unwrap(), &received)));
-        }
+    let port = http_server::serve(move |request| {
+        received.lock().unwrap().extend(spans_in(&request.body));
+        ("200 OK", Vec::new())
     });
     (port, spans)
 }
 
-fn serve(stream: TcpStream, received: &Spans) -> std::io::Result<()> {
-    let mut reader = BufReader::new(stream);
-    loop {
-        let (mut length, mut line) = (0, String::new());
-        while reader.read_line(&mut line)? > 2 {
-            if let Some((name, value)) = line.split_once(':')
-                && name.eq_ignore_ascii_case("content-length")
-            {
-                length = value.trim().parse().unwrap();
-            }
-            line.clear();
-        }
-        if line.is_empty() {
-            return Ok(());
-        }
-        let mut body = vec![0; length];
-        reader.read_exact(&mut body)?;
-        let request = ExportTraceServiceRequest::decode(&body[..]).unwrap();
-        let scopes = request.resource_spans.into_iter();
-        let scopes = scopes.flat_map(|resource| resource.scope_spans);
-        let spans = scopes.flat_map(|scope| scope.spans);
-        received.lock().unwrap().extend(spans);
-        let answer = b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n";
-        reader.get_mut().write_all(answer)?;
-    }
+fn spans_in(body: &[u8]) -> Vec<Span> {
+    let request = ExportTraceServiceRequest::decode(body).unwrap();
+    let scopes = request.resource_spans.into_iter();
+    let scopes = scopes.flat_map(|resource| resource.scope_spans);
+    scopes.flat_map(|scope| scope.spans).collect()
 }
 
 #[test]

@@ -7,7 +7,7 @@ use std::time::Duration;
 use meridian_settings::Reader;
 use meridian_sinks::http::HttpTarget;
 
-use super::{SECOND, units};
+use super::{SECOND, read_headers, units};
 use crate::auth::{HttpAuth, HttpOptions};
 
 const SECTION: &str = "auth.http";
@@ -34,7 +34,7 @@ pub(super) fn read(reader: &mut Reader, base: &Path) -> Option<Arc<HttpAuth>> {
     );
     let calls_max = reader.number(&key("max_calls"), 64, 1, 256);
     let allow_cleartext = reader.boolean(&key("allow_cleartext"), false);
-    let headers = reader.texts_below(&key("headers"));
+    let headers = read_headers(reader, &key("headers"));
     let Some(url) = url else {
         reader.mistake(&key("url"), "is missing: write https://host/path".into());
         return None;
@@ -57,17 +57,12 @@ pub(super) fn read(reader: &mut Reader, base: &Path) -> Option<Arc<HttpAuth>> {
             return None;
         }
     };
-    let mut options = HttpOptions {
+    let options = HttpOptions {
         target,
         timeout: timeout.unwrap_or(5 * SECOND),
         calls_max: usize::try_from(calls_max).unwrap_or(usize::MAX),
-        headers: Vec::new(),
+        headers,
     };
-    for (name, value) in headers {
-        if let Err(detail) = options.header(&name, &value) {
-            reader.mistake(&format!("{SECTION}.headers.{name}"), detail);
-        }
-    }
     match HttpAuth::new(options) {
         Ok(service) => Some(Arc::new(service)),
         Err(detail) => {

@@ -35,6 +35,7 @@ use std::time::Duration;
 use crate::backup::ScheduleOptions;
 use crate::push::PushOptions;
 use crate::reload::{self, FileStates};
+use crate::request_headers::{self, RequestHeader};
 use crate::router::Sharding;
 use crate::secret::Secret;
 use crate::session::SharedStrategy;
@@ -250,7 +251,7 @@ fn read(reader: &mut Reader, base: &Path) -> Config {
         fsync: reader.boolean("durability.fsync", true),
         min_free: reader.measured("durability.min_free", &units::BYTES, 1 << 20..=1 << 45),
         geo: geo::read(reader, regions),
-        tracing: spans::read(reader),
+        tracing: spans::read(reader, base),
         backup: backup::read(reader, base),
     };
     if config.cluster.options.is_some() && config.limits.max_packet > CLUSTER_PACKET_MAX {
@@ -288,6 +289,18 @@ fn read_secret(reader: &mut Reader, key: &str) -> Option<Secret<String>> {
         return None;
     }
     Some(Secret::new(text))
+}
+
+/// Reads the section with the headers of requests to a service.
+fn read_headers(reader: &mut Reader, section: &str) -> Vec<RequestHeader> {
+    let mut headers = Vec::new();
+    for (name, value) in reader.texts_below(section) {
+        match request_headers::parse(&name, &value) {
+            Ok(header) => headers.push(header),
+            Err(detail) => reader.mistake(&format!("{section}.{name}"), detail.to_owned()),
+        }
+    }
+    headers
 }
 
 /// Whether `address` can be reached from this machine only.

@@ -23,6 +23,7 @@ use opentelemetry_proto::tonic::trace::v1::span::SpanKind;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
+use crate::request_headers::RequestHeader;
 use crate::router::Outgoing;
 use crate::runtime;
 use events::TracedEvents;
@@ -62,8 +63,8 @@ struct Spans {
 ///
 /// # Errors
 /// Says why no requests to the receiver are possible.
-pub(crate) fn install(receiver: &HttpTarget, ratio: f64, node: NodeId) -> Result<(), String> {
-    let exporter = export::Exporter::new(receiver, node)?;
+pub(crate) fn install(receiver: &HttpTarget, headers: &[RequestHeader], ratio: f64, node: NodeId) -> Result<(), String> {
+    let exporter = export::Exporter::new(receiver, headers, node)?;
     let (queue, spans) = mpsc::channel(WAITING_MAX);
     let first_id = runtime::wall_ms().unsigned_abs() << 20;
     let new = Spans {

@@ -14,9 +14,10 @@ use std::time::{Duration, Instant};
 
 use meridian_sinks::http::HttpTarget;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use ureq::http::{HeaderName, HeaderValue, StatusCode, header};
+use ureq::http::{StatusCode, header};
 
 use crate::log_pace::LogPace;
+use crate::request_headers::RequestHeader;
 use crate::secret::Secret;
 use crate::telemetry;
 pub(super) use answer::{Answer, Granted};
@@ -24,14 +25,6 @@ pub(super) use question::Question;
 
 /// Maximum size of an answer, bytes.
 const ANSWER_BYTES_MAX: u64 = 64 << 10;
-/// Headers that the request itself sets.
-const OWN_HEADERS: [HeaderName; 5] = [
-    header::CONNECTION,
-    header::CONTENT_LENGTH,
-    header::CONTENT_TYPE,
-    header::HOST,
-    header::TRANSFER_ENCODING,
-];
 /// Maximum number of failed calls that are logged each second. The others are counted.
 const LOGGED_PER_S: u32 = 1;
 
@@ -45,26 +38,7 @@ pub struct HttpOptions {
     /// Maximum number of simultaneous calls.
     pub calls_max: usize,
     /// Headers of every call.
-    pub headers: Vec<(HeaderName, Secret<HeaderValue>)>,
-}
-
-impl HttpOptions {
-    /// Adds a header to every call.
-    ///
-    /// # Errors
-    /// Says what is wrong with the header, and never quotes its value.
-    pub fn header(&mut self, name: &str, value: &str) -> Result<(), String> {
-        let name: HeaderName = name.parse().map_err(|_| "is not a valid header name")?;
-        if OWN_HEADERS.contains(&name) {
-            return Err("cannot be configured: the broker sets this header".into());
-        }
-        let mut value: HeaderValue = value
-            .parse()
-            .map_err(|_| "has characters that a header must not contain")?;
-        value.set_sensitive(true);
-        self.headers.push((name, Secret::new(value)));
-        Ok(())
-    }
+    pub headers: Vec<RequestHeader>,
 }
 
 /// The service, and the calls to it.

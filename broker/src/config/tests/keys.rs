@@ -246,6 +246,7 @@ const NOT_MEASURED: &[&str] = &[
     "sinks.w.type",
     "sinks.w.url",
     "subscriptions.shared",
+    "tracing.ca",
     "tracing.endpoint",
 ];
 
