@@ -121,13 +121,14 @@ const RESULTS: [&str; 7] = [
     "suppressed",
 ];
 /// The reasons for dropped messages.
-const REASONS: [&str; 16] = [
+const REASONS: [&str; 17] = [
     "closed",
     "disk_full",
     "expired",
     "member_moved",
     "no_member",
     "node_stopping",
+    "not_acceptable",
     "not_authorized",
     "not_logged",
     "outbox",

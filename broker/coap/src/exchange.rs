@@ -325,10 +325,10 @@ impl Exchange {
         });
     }
 
-    /// Tells the client that no more notifications come for `token` (RFC 7641 §4.2).
-    pub fn end_notifications(&mut self, token: &[u8], now: Instant) {
+    /// Tells the client that no more notifications come for `token`, and why (RFC 7641 §4.2).
+    pub fn end_notifications(&mut self, token: &[u8], status: Status, now: Instant) {
         let id = self.new_id();
-        let response = Response::new(Status::ServiceUnavailable);
+        let response = Response::new(status);
         let datagram = encode(&response.packet(MessageType::Confirmable, id, token));
         self.outbox.add(id, Kind::Answer, datagram.clone(), now);
         self.send(datagram);
@@ -466,11 +466,10 @@ impl Open {
 fn content(notification: &Notification, block: Block) -> (Response, bool) {
     let whole = (block, &notification.payload[..]);
     let (block, part) = block.of(&notification.payload).unwrap_or(whole);
-    let mut response = Response::new(Status::Content);
+    let mut response = Response::new(Status::Content)
+        .content_format(notification.content_format)
+        .max_age(notification.max_age_s);
     response.payload = part.to_vec();
-    if let Some(format) = notification.content_format {
-        response = response.number(CoapOption::ContentFormat, format);
-    }
     if block.more || block.number > 0 {
         response = response
             .number(CoapOption::ETag, notification.number)

@@ -23,6 +23,8 @@ pub struct Request {
     pub query: Vec<String>,
     /// The format of the payload, by its number in the registry.
     pub content_format: Option<u32>,
+    /// The only format that the client takes in the answer (RFC 7252 §5.10.4).
+    pub accept: Option<u32>,
     /// For GET: `Some(true)` asks for notifications, `Some(false)` for no more (RFC 7641 §2).
     pub observe: Option<bool>,
     /// The token, by which the client recognises notifications.
@@ -61,6 +63,15 @@ impl Response {
     #[must_use]
     pub fn max_age(self, seconds: u32) -> Self {
         self.number(CoapOption::MaxAge, seconds)
+    }
+
+    /// Names the format of the payload, if it is known.
+    #[must_use]
+    pub fn content_format(self, format: Option<u32>) -> Self {
+        match format {
+            Some(format) => self.number(CoapOption::ContentFormat, format),
+            None => self,
+        }
     }
 
     /// Confirms that notifications follow.
@@ -110,6 +121,8 @@ pub struct Notification {
     pub number: u32,
     /// The format of the payload.
     pub content_format: Option<u32>,
+    /// How long the client need not register again, seconds (RFC 7641 §4.3.1).
+    pub max_age_s: u32,
     /// The message.
     pub payload: Vec<u8>,
 }
@@ -204,6 +217,7 @@ pub(crate) fn request(packet: &Packet, method: Method) -> Result<Request, Respon
         path: texts(packet, CoapOption::UriPath)?,
         query: texts(packet, CoapOption::UriQuery)?,
         content_format: number_in(packet, CoapOption::ContentFormat)?,
+        accept: number_in(packet, CoapOption::Accept)?,
         observe: observe
             .filter(|number| *number < 2)
             .map(|number| number == 0),

@@ -160,6 +160,7 @@ fn notification(payload: &[u8]) -> Notification {
         path: vec!["a".to_owned(), "b".to_owned()],
         number: 70_000,
         content_format: Some(50),
+        max_age_s: 300,
         payload: payload.to_vec(),
     }
 }

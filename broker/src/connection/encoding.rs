@@ -69,7 +69,7 @@ pub(super) fn wants_protobuf(connect: &Connect) -> bool {
 }
 
 /// Returns the message with its payload in protobuf, if it is a position or an alert of the broker.
-pub(super) fn in_protobuf(publish: &Publish) -> Option<Publish> {
+pub(crate) fn in_protobuf(publish: &Publish) -> Option<Publish> {
     schema_of(&publish.payload)?;
     let payload = CONVERTED.with_borrow_mut(|known| known.payload_of(&publish.payload))?;
     let properties = publish.properties.0.as_deref().cloned();

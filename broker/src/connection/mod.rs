@@ -33,6 +33,7 @@ mod unsent_retained;
 
 use deliver::count_dropped;
 use devices::Devices;
+pub(crate) use encoding::in_protobuf;
 pub(crate) use refusals::{NothingSent, explained, handshake_failed, log as log_refused};
 use rights::ClientContext;
 pub use stream::Stream;

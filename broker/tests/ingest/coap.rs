@@ -1,6 +1,7 @@
 //! Devices over CoAP, with and without DTLS.
 
 pub(super) mod device;
+mod options;
 
 use std::time::Duration;
 

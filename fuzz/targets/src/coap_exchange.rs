@@ -39,6 +39,7 @@ impl Client {
                 path: vec!["a".to_owned()],
                 number: self.sent as u32,
                 content_format: Some(50),
+                max_age_s: 300,
                 payload: vec![action; usize::from(action) * 20],
             };
             self.exchange.notify(notification, self.now);

@@ -1,5 +1,10 @@
 //! The content formats of CoAP, which are numbers, and the content types of MQTT and HTTP.
 
+use bytes::Bytes;
+use meridian_mqtt::packet::Publish;
+use meridian_mqtt::topic::TopicName;
+
+use crate::connection::in_protobuf;
 use crate::http::Problem;
 
 /// Content formats (RFC 7252 §12.3) with their content types.
@@ -9,12 +14,13 @@ const FORMATS: [(u32, &str); 10] = [
     (41, "application/xml"),
     (OCTETS, "application/octet-stream"),
     (47, "application/exi"),
-    (50, "application/json"),
+    (JSON, "application/json"),
     (60, "application/cbor"),
     (110, "application/senml+json"),
     (112, "application/senml+cbor"),
     (11542, "application/vnd.oma.lwm2m+tlv"),
 ];
+const JSON: u32 = 50;
 /// Any bytes. Protobuf has no format of its own.
 const OCTETS: u32 = 42;
 
@@ -27,7 +33,7 @@ pub(super) fn content_type(
     match format {
         None => Ok(None),
         Some(OCTETS) if is_fixes => Ok(Some("application/x-protobuf")),
-        Some(50) if is_fixes => Ok(Some("application/json")),
+        Some(JSON) if is_fixes => Ok(Some("application/json")),
         Some(_) if is_fixes => Err(Problem::unsupported(
             "Content-Format",
             "fixes must have the content format 50 (JSON) or 42 (protobuf)",
@@ -43,8 +49,29 @@ pub(super) fn content_type(
     }
 }
 
+/// Whether the messages on `topic` can have the format that a client accepts. Those of the broker
+/// are JSON or protobuf.
+pub(super) fn can_have(topic: &TopicName, accept: u32) -> bool {
+    topic.levels().next() != Some("geo") || [JSON, OCTETS].contains(&accept)
+}
+
+/// The payload of a message with its format, for a client that may `accept` only one; `None` if the
+/// message has another. A message that names no format counts as the accepted one.
+pub(super) fn payload_for(message: &Publish, accept: Option<u32>) -> Option<(Bytes, Option<u32>)> {
+    if accept == Some(OCTETS)
+        && let Some(converted) = in_protobuf(message)
+    {
+        return Some((converted.payload, accept));
+    }
+    let properties = message.properties.0.as_deref();
+    let named = properties.and_then(|properties| properties.content_type.as_ref());
+    let format = named.and_then(|name| content_format(name.as_str()));
+    let fits = accept.is_none() || format.is_none() || format == accept;
+    fits.then(|| (message.payload.clone(), accept.or(format)))
+}
+
 /// The format of a payload with this content type, if it has one.
-pub(super) fn content_format(content_type: &str) -> Option<u32> {
+fn content_format(content_type: &str) -> Option<u32> {
     let essence = |content_type: &str| {
         let essence = content_type.split(';').next().unwrap_or_default();
         essence.trim().to_ascii_lowercase()

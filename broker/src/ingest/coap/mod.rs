@@ -285,6 +285,11 @@ impl Session {
     }
 
     fn observe(&mut self, id: RequestId, observation: Observation, subscriber: Subscriber) {
+        if observation.accept.is_some_and(|accept| !formats::can_have(&observation.topic, accept)) {
+            let reason = "this topic has the formats 50 (JSON) and 42 (protobuf)";
+            let refused = Response::new(Status::NotAcceptable).text(reason);
+            return self.done(Done::Answered(id, refused));
+        }
         let ended = |observer: &Observer| observer.commands.is_closed();
         if self.observer.as_ref().is_none_or(ended) {
             let broker = Arc::clone(&self.coap.broker);
@@ -327,7 +332,7 @@ impl Session {
         let now = runtime::now();
         match notice {
             Some(Notice::Message(notification)) => self.exchange.notify(notification, now),
-            Some(Notice::Ended(token)) => self.exchange.end_notifications(&token, now),
+            Some(Notice::Ended(token, status)) => self.exchange.end_notifications(&token, status, now),
             None => self.observer = None,
         }
     }
@@ -362,6 +367,7 @@ async fn may_observe(
         topic,
         path: request.path.clone(),
         token: request.token.clone(),
+        accept: request.accept,
     };
     Ok((observation, subscriber))
 }

@@ -30,7 +30,7 @@ use tokio::io::{
 };
 use tokio::sync::{mpsc, oneshot};
 
-use super::formats::content_format;
+use super::formats::payload_for;
 use super::origin::Origin;
 use crate::broker::Broker;
 use crate::connection::{self, Stream};
@@ -59,6 +59,8 @@ pub(super) struct Observation {
     /// The same topic as the client has written it.
     pub(super) path: Vec<String>,
     pub(super) token: Vec<u8>,
+    /// The only format that the client takes.
+    pub(super) accept: Option<u32>,
 }
 
 /// A wish of the client.
@@ -72,8 +74,8 @@ pub(super) enum Command {
 /// Something that the client is told.
 pub(super) enum Notice {
     Message(Notification),
-    /// No more messages come for this token.
-    Ended(Vec<u8>),
+    /// No more messages come for this token, for this reason.
+    Ended(Vec<u8>, Status),
 }
 
 /// The caller's end. The session is left when it is dropped, and keeps its messages.
@@ -94,6 +96,9 @@ impl Observer {
         let mut peer = Box::new(origin.peer());
         peer.since = runtime::now();
         let number = broker.dispatch.clocks.message_ms() / 10;
+        // The broker asks for a client only after one and a half times as long. So a client that
+        // registers again is never woken in between.
+        let max_age_s = broker.session_limits.server_keep_alive_max_s.into();
         runtime::spawn(connection::serve(stream, peer, broker));
         let (commands, receiver) = mpsc::unbounded_channel();
         let (sender, notices) = mpsc::unbounded_channel();
@@ -109,6 +114,7 @@ impl Observer {
             waiting: VecDeque::new(),
             sent: None,
             ping_every: None,
+            max_age_s,
         };
         let client_id = subscriber.client_id.clone();
         runtime::spawn(session.run(subscriber, receiver, sender));
@@ -160,6 +166,8 @@ struct Session {
     /// The message that the client has not acknowledged yet.
     sent: Option<Sent>,
     ping_every: Option<Duration>,
+    /// How long the client need not register again, seconds.
+    max_age_s: u32,
 }
 
 impl Session {
@@ -177,7 +185,7 @@ impl Session {
         tracing::debug!(%reason, "The session of an observing client has ended");
         for observation in self.observed {
             // The receiver is gone if the client is.
-            let _told = notices.send(Notice::Ended(observation.token));
+            let _told = notices.send(Notice::Ended(observation.token, Status::ServiceUnavailable));
         }
         commands.close();
         let asked = self.asked.into_iter().map(|asked| asked.reply);
@@ -229,8 +237,13 @@ impl Session {
     ) -> Result<(), Closed> {
         let mut ping_at = self.next_ping();
         loop {
-            if let Some(notification) = self.next_notification() {
-                let _told = notices.send(Notice::Message(notification));
+            while let Some(notice) = self.next_notice() {
+                let is_dropped = matches!(notice, Notice::Ended(..));
+                let _told = notices.send(notice);
+                if is_dropped {
+                    // In the queue, the message would end each further observation, too.
+                    self.command(Command::Notified).await?;
+                }
             }
             tokio::select! {
                 command = commands.recv() => match command {
@@ -353,8 +366,9 @@ impl Session {
             (_, Some(observation)) => {
                 self.observed
                     .retain(|known| known.topic != observation.topic);
+                let response = Response::new(Status::Content).content_format(observation.accept);
                 self.observed.push(observation);
-                Response::new(Status::Content).observed(self.next_number())
+                response.max_age(self.max_age_s).observed(self.next_number())
             }
             (_, None) => Response::new(Status::Content),
         };
@@ -362,8 +376,9 @@ impl Session {
         let _told = reply.send(response);
     }
 
-    /// The next message for the client, if it has acknowledged the last one.
-    fn next_notification(&mut self) -> Option<Notification> {
+    /// The next message for the client, if it has acknowledged the last one. A message in a format
+    /// that the client does not accept ends the observation instead (RFC 7641 §4.2).
+    fn next_notice(&mut self) -> Option<Notice> {
         if self.sent.is_some() {
             return None;
         }
@@ -379,15 +394,20 @@ impl Session {
             qos: publish.qos,
             packet_id: publish.packet_id,
         });
-        let properties = publish.properties.0.as_deref();
-        let content_type = properties.and_then(|properties| properties.content_type.as_ref());
-        Some(Notification {
+        let Some((payload, content_format)) = payload_for(&publish, observation.accept) else {
+            metrics::counter!("meridian_messages_dropped_total", "reason" => "not_acceptable")
+                .increment(1);
+            self.observed.retain(|known| known.topic != observation.topic);
+            return Some(Notice::Ended(observation.token, Status::NotAcceptable));
+        };
+        Some(Notice::Message(Notification {
             token: observation.token,
             path: observation.path,
             number: self.next_number(),
-            content_format: content_type.and_then(|name| content_format(name.as_str())),
-            payload: publish.payload.to_vec(),
-        })
+            content_format,
+            max_age_s: self.max_age_s,
+            payload: payload.to_vec(),
+        }))
     }
 
     fn next_number(&mut self) -> u32 {

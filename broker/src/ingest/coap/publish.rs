@@ -46,7 +46,10 @@ pub(super) fn claim_of(request: &Request) -> Result<Claim, Problem> {
 
 /// Serves a request to publish.
 pub(super) async fn publish(publisher: &Publisher, client: &Client, request: Request) -> Response {
+    // An answer without a payload fits each format.
+    let takes_text = request.accept.is_none_or(|format| format == 0);
     match published(publisher, client, request).await {
+        Ok(_) if !takes_text => Response::new(Status::Changed),
         Ok(answer) => {
             let reasons = answer["unreadable"].as_array().into_iter().flatten();
             let reasons: Vec<&str> = reasons.filter_map(Value::as_str).collect();

@@ -78,7 +78,9 @@ fn to(topic: &str, method: RequestType) -> Packet {
 /// Answers to requests that were repeated in vain may come at any time.
 fn is_notification(packet: &Packet) -> bool {
     let is_observed = packet.get_option(CoapOption::Observe).is_some();
-    is_observed && packet.header.get_type() == MessageType::Confirmable
+    // The last one has no number.
+    let is_last = packet.header.get_code() == "4.06";
+    (is_observed || is_last) && packet.header.get_type() == MessageType::Confirmable
 }
 
 fn connected(port: u16) -> Datagrams {
@@ -217,7 +219,11 @@ impl Device {
 
     /// Observes a topic, after the broker has asked for a proof of the address.
     pub(super) fn observe(&mut self, topic: &str) -> Packet {
-        let mut request = get(topic);
+        self.observe_with(get(topic))
+    }
+
+    /// The same with a request that has further options.
+    pub(super) fn observe_with(&mut self, mut request: Packet) -> Packet {
         request.add_option(CoapOption::Observe, Vec::new());
         let refused = self.request(request.clone());
         assert_eq!(refused.header.get_code(), "4.01");
