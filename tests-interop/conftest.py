@@ -2,6 +2,7 @@
 
 import json
 import os
+import shutil
 import socket
 import subprocess
 import time
@@ -9,6 +10,10 @@ import urllib.request
 from dataclasses import dataclass
 
 import pytest
+from playwright.sync_api import expect, sync_playwright
+
+# A busy machine draws the map slowly, because the tests have no graphics card.
+PATIENCE_MS = 120_000
 
 
 def free_ports():
@@ -163,3 +168,37 @@ def own_broker(tmp_path):
 def unique(request):
     """Returns a name that no other test uses."""
     return "".join(c if c.isalnum() else "-" for c in request.node.name)
+
+
+@pytest.fixture(scope="module")
+def browser():
+    with sync_playwright() as playwright:
+        program = shutil.which("chromium")
+        assert program, "chromium is missing: run scripts/setup --tests"
+        software = ["--use-angle=swiftshader", "--enable-unsafe-swiftshader"]
+        quiet = ["--disable-quic", "--disable-background-networking",
+                 "--disable-component-update", "--disable-sync"]
+        browser = playwright.chromium.launch(executable_path=program, args=[*software, *quiet])
+        yield browser
+        browser.close()
+
+
+@pytest.fixture
+def open_page(browser):
+    """Returns a function that opens pages. An error in one of them fails the test."""
+    errors, contexts = [], []
+
+    def open_page(url, **options):
+        context = browser.new_context(locale="en-IE", **options)
+        contexts.append(context)
+        page = context.new_page()
+        page.set_default_timeout(PATIENCE_MS)
+        page.on("pageerror", lambda error: errors.append(str(error)))
+        page.goto(url)
+        return page
+
+    expect.set_options(timeout=PATIENCE_MS)
+    yield open_page
+    for context in contexts:
+        context.close()
+    assert errors == []

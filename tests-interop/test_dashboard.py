@@ -6,7 +6,6 @@ MERIDIAN_PICTURES names the folder for the pictures. Without it, they go to a te
 import json
 import os
 import re
-import shutil
 import signal
 import subprocess
 import time
@@ -17,26 +16,11 @@ from pathlib import Path
 
 import pytest
 from conftest import Broker, free_port
-from playwright.sync_api import expect, sync_playwright
+from playwright.sync_api import expect
 
-# A busy machine draws the map slowly, because the tests have no graphics card.
-PATIENCE_MS = 120_000
 NAME = "Truck <img src=x onerror=alert(1)>"
 TOKEN = "0123456789abcdef"
 ROOT = Path(__file__).resolve().parent.parent
-
-
-@pytest.fixture(scope="module")
-def browser():
-    with sync_playwright() as playwright:
-        program = shutil.which("chromium")
-        assert program, "chromium is missing: run scripts/setup --tests"
-        software = ["--use-angle=swiftshader", "--enable-unsafe-swiftshader"]
-        quiet = ["--disable-quic", "--disable-background-networking",
-                 "--disable-component-update", "--disable-sync"]
-        browser = playwright.chromium.launch(executable_path=program, args=[*software, *quiet])
-        yield browser
-        browser.close()
 
 
 @pytest.fixture(scope="module")
@@ -55,27 +39,6 @@ bind = "127.0.0.1:{broker.http}"
     broker.start()
     yield broker
     broker.kill()
-
-
-@pytest.fixture
-def open_page(browser):
-    """Returns a function that opens pages. An error in one of them fails the test."""
-    errors, contexts = [], []
-
-    def open_page(url, **options):
-        context = browser.new_context(locale="en-IE", **options)
-        contexts.append(context)
-        page = context.new_page()
-        page.set_default_timeout(PATIENCE_MS)
-        page.on("pageerror", lambda error: errors.append(str(error)))
-        page.goto(url)
-        return page
-
-    expect.set_options(timeout=PATIENCE_MS)
-    yield open_page
-    for context in contexts:
-        context.close()
-    assert errors == []
 
 
 def publish(broker, device, seconds_ago, lat, lon):
@@ -230,6 +193,31 @@ def test_a_draft_that_began_on_a_lost_node_is_saved_on_the_next_one(node, open_p
     page = open_page(f"http://127.0.0.1:{node.http}/#/fences?draft={carried}")
     page.get_by_role("button", name="Save").click()
     expect(page.get_by_role("option", name="Quay")).to_be_visible()
+
+
+def test_the_credit_of_the_map_links_to_its_owner(tmp_path, open_page):
+    broker = Broker(tmp_path, *(free_port() for _ in range(5)))
+    home = f"http://127.0.0.1:{broker.http}"
+    (tmp_path / "meridian.toml").write_text(f"""
+[node]
+data_dir = "{tmp_path}/data"
+[listeners.tcp]
+bind = "127.0.0.1:{broker.tcp}"
+[listeners.http]
+bind = "127.0.0.1:{broker.http}"
+[dashboard]
+tiles = "{home}/tiles/{{z}}/{{x}}/{{y}}.png"
+tiles_credit = "© The surveyors"
+tiles_credit_url = "{home}/healthz"
+""")
+    broker.start()
+    try:
+        page = open_page(f"{home}/#/fleet")
+        with page.expect_popup() as opened:
+            page.get_by_role("link", name="© The surveyors").click()
+        expect(opened.value).to_have_url(f"{home}/healthz")
+    finally:
+        broker.kill()
 
 
 def test_the_page_signs_in_with_the_token(tmp_path, open_page):

@@ -14,6 +14,9 @@ pub struct DashboardConfig {
     pub tiles: Option<String>,
     /// `tiles_credit`: the text that the owner of `tiles` requires on the map. Default none.
     pub tiles_credit: Option<String>,
+    /// `tiles_credit_url`: the page that this text links to, such as
+    /// `https://www.openstreetmap.org/copyright`. Default none.
+    pub tiles_credit_url: Option<String>,
 }
 
 pub(super) fn read(reader: &mut Reader) -> DashboardConfig {
@@ -28,7 +31,13 @@ pub(super) fn read(reader: &mut Reader) -> DashboardConfig {
         nodes,
         tiles: reader.parsed("dashboard.tiles", tiles),
         tiles_credit: reader.text("dashboard.tiles_credit"),
+        tiles_credit_url: reader.parsed("dashboard.tiles_credit_url", link),
     }
+}
+
+fn link(text: &str) -> Result<String, String> {
+    let wrong = || format!("`{text}` is not the address of a page: write https://host/path");
+    origin_of(text).map(|_| text.to_owned()).ok_or_else(wrong)
 }
 
 fn tiles(text: &str) -> Result<String, String> {

@@ -224,4 +224,6 @@ export interface DashboardConfig {
   nodes: string[];
   tiles: string | null;
   tiles_credit: string | null;
+  /** Missing on nodes of earlier releases. */
+  tiles_credit_url?: string | null;
 }

@@ -73,13 +73,31 @@ export function MapPane({ theme, reach, onChange }: Props) {
   useEffect(() => map?.setFences(fences), [map, fences]);
   useEffect(() => map?.show(session.fleet), [map, session]);
   useFirstView();
-  const credit = tilesOf(config)?.credit ?? 'GeoNames';
   return (
     <div className="map" hidden={page === 'operations'}>
       <div ref={container} className="canvas" />
-      <small className="credit">{[credit, 'Natural Earth'].filter(Boolean).join(' · ')}</small>
+      <Credit config={config} />
       {isMapMissing && <p className="no-map">{t('map.missing')}</p>}
     </div>
+  );
+}
+
+/** The owners of the map's data. */
+function Credit({ config }: { config: Config | null }) {
+  const tiles = tilesOf(config);
+  const credit = tiles?.credit ?? 'GeoNames';
+  const url = tiles && config?.dashboard?.tiles_credit_url;
+  return (
+    <small className="credit">
+      {credit && url ? (
+        <a href={url} target="_blank" rel="noreferrer">
+          {credit}
+        </a>
+      ) : (
+        credit
+      )}
+      {credit && ' · '}Natural Earth
+    </small>
   );
 }
 

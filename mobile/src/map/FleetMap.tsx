@@ -16,7 +16,7 @@ import {
 import { useAssets } from 'expo-asset';
 import type { Feature, FeatureCollection, Point } from 'geojson';
 import { memo, useCallback, useEffect, useMemo, useRef, useState } from 'react';
-import { type NativeSyntheticEvent, Pressable, StyleSheet, View } from 'react-native';
+import { Linking, type NativeSyntheticEvent, Pressable, StyleSheet, View } from 'react-native';
 
 import type { TrailPoint } from '@dashboard/fleet/trail';
 import type { Box } from '@dashboard/geo/geo';
@@ -61,7 +61,7 @@ export function FleetMap({ area, areaLabel, chosen = null, trail = NO_TRAIL, ...
   const theme = useTheme();
   const camera = useRef<CameraRef>(null);
   const zoom = useRef(0);
-  const { ground, credit, data, onZoom } = useMapData(zoom, chosen, trail);
+  const { ground, credit, creditUrl, data, onZoom } = useMapData(zoom, chosen, trail);
   const sources = useMemo(() => sourcesOf(theme), [theme]);
   const [start] = useState(() => ({ bounds: around(area()), padding: PADDING }));
   const [lon, lat] = followed ?? [];
@@ -104,7 +104,12 @@ export function FleetMap({ area, areaLabel, chosen = null, trail = NO_TRAIL, ...
           return shown && <Source key={one.id} {...one} data={shown} onFeature={onFeature} />;
         })}
       </Map>
-      <Text look="quiet" style={own.credit}>
+      <Text
+        look="quiet"
+        style={own.credit}
+        role={creditUrl ? 'link' : undefined}
+        onPress={creditUrl ? () => void Linking.openURL(creditUrl) : undefined}
+      >
         {credit}
       </Text>
       <AreaButton
@@ -144,7 +149,7 @@ function useMapData(zoom: { current: number }, chosen: string | null, trail: Tra
   const session = useSession();
   const theme = useTheme();
   const { server } = useValue(account)!;
-  const { tiles, tiles_credit } = useValue(session.config)?.dashboard ?? {};
+  const { tiles, tiles_credit, tiles_credit_url } = useValue(session.config)?.dashboard ?? {};
   const fences = useValue(session.fences);
   const base = useBaseMap(server, Boolean(tiles));
   const { drawn, onZoom } = useVehicles(session.fleet, zoom, chosen);
@@ -162,7 +167,7 @@ function useMapData(zoom: { current: number }, chosen: string | null, trail: Tra
   const way = useMemo(() => trailShapes(trail), [trail]);
   const data: Record<string, FeatureCollection | string> = { ...base, ...shapes, ...way, ...drawn };
   const credit = tiles ? (tiles_credit ?? '') : 'GeoNames · Natural Earth';
-  return { ground, credit, data, onZoom };
+  return { ground, credit, creditUrl: tiles && tiles_credit_url, data, onZoom };
 }
 
 function AreaButton({ label, onPress }: { label: string; onPress: () => void }) {

@@ -30,9 +30,11 @@ impl PageServers {
             nodes,
             tiles,
             tiles_credit,
+            tiles_credit_url,
         } = &self.config;
         json!({
             "ws": self.ws, "wss": self.wss, "nodes": nodes, "tiles": tiles, "tiles_credit": tiles_credit,
+            "tiles_credit_url": tiles_credit_url,
         })
     }
 

@@ -64,6 +64,7 @@ const NOT_MEASURED: &[&str] = &[
     "dashboard.nodes",
     "dashboard.tiles",
     "dashboard.tiles_credit",
+    "dashboard.tiles_credit_url",
     "durability.fsync",
     "geo.device_scope",
     "geo.ignition_alerts",
