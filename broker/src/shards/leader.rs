@@ -33,7 +33,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// lengthen a log that may be truncated.
 const MAJORITY_MAX: Duration = Duration::from_secs(2);
 /// A leader may decide alone for this long after an answer from a majority, because no other node
-/// can become leader before, unless this one transfers its leadership.
+/// can become leader before, unless this one transfers its leadership. A voter that restarts within
+/// this time is not covered: openraft forgets its promise, so it may vote for another node at once.
 const LEASE: Duration = Duration::from_millis(700);
 
 /// Why an entry is not known to be in the log.
