@@ -4,6 +4,7 @@ mod acknowledgements;
 mod attacks;
 mod changes;
 mod lists;
+mod media_types;
 mod mistakes;
 mod programs;
 mod promises;

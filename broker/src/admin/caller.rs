@@ -182,7 +182,8 @@ async fn find(api: &Api, client: &Client, credentials: Credentials) -> Result<Ca
         let session = sessions::read(&credentials.password);
         if let Some(key) = session.as_ref().and_then(|session| session.token_key()) {
             let auth = &api.node.broker.auth;
-            auth.look_for_token_key(key, Instant::now() + TURN_MAX).await;
+            auth.look_for_token_key(key, Instant::now() + TURN_MAX)
+                .await;
         }
         let ended = || {
             Err(Problem::not_authenticated(

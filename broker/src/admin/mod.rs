@@ -5,6 +5,7 @@
 //! needs. Never on the message path. Lists answer
 //! `{"data":[…],"meta":{"cursor":…}}`; errors are RFC 9457 problem documents.
 
+mod accept;
 mod acknowledgements;
 mod alerts;
 mod audit;

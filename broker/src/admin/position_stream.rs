@@ -11,15 +11,15 @@ use std::time::Duration;
 use axum::Extension;
 use axum::body::Body;
 use axum::extract::State;
-use axum::http::{HeaderMap, HeaderValue, Uri, header};
-use axum::response::Response;
+use axum::http::{HeaderMap, Uri, header};
+use axum::response::{IntoResponse as _, Response};
 use futures::StreamExt as _;
 use serde_json::json;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 
 use super::caller::{Caller, Proof};
 use super::request::Parameters;
-use super::{Api, Shared, fences};
+use super::{Api, Shared, accept, fences};
 use crate::areas::{
     AreaFilter, AreaSubscription, Place, Progress, Start, all_positions, position_topics,
     too_many_devices,
@@ -28,6 +28,7 @@ use crate::auth::Regions;
 use crate::descriptors;
 use crate::http::Problem;
 
+const EVENT_STREAM: &str = "text/event-stream";
 /// Interval of comments without news, which keep proxies from closing the connection.
 const HEARTBEAT: Duration = Duration::from_secs(15);
 /// Size at which a part of the response is closed, bytes.
@@ -36,7 +37,7 @@ const PART_BYTES_MAX: usize = 64 << 10;
 const STREAMS_MAX: u64 = 256;
 /// How long a client waits before it connects again.
 const RETRY: Duration = Duration::from_secs(1);
-/// The same after the client has asked for an area with too many devices.
+/// The same after a refusal.
 const RETRY_REFUSED: Duration = Duration::from_secs(60);
 
 /// One permit for each stream that may still begin. A process that may open few files has few
@@ -65,6 +66,10 @@ pub(super) async fn follow(
     let Ok(permit) = Arc::clone(&STREAMS).try_acquire_owned() else {
         let detail =
             "this node has the maximum number of streams: use another node, or close other streams";
+        // After another status than 200, an `EventSource` never connects again.
+        if accept::weight(&headers, EVENT_STREAM) > 0.0 {
+            return Ok(response(refusal(detail).into()));
+        }
         return Err(Problem::unavailable(detail).retry_after(HEARTBEAT));
     };
     let seen = headers.get("last-event-id");
@@ -97,10 +102,13 @@ pub(super) async fn follow(
         Some((Ok::<_, Infallible>(part), stream))
     });
     let parts = parts.take_until(proof.lapsed(api, caller.grant));
-    let mut response = Response::new(Body::from_stream(parts));
-    let kind = HeaderValue::from_static("text/event-stream");
-    response.headers_mut().insert(header::CONTENT_TYPE, kind);
-    Ok(response)
+    Ok(response(Body::from_stream(parts)))
+}
+
+fn response(events: Body) -> Response {
+    // nginx would keep the events back until its buffer is full.
+    let unbuffered = [("x-accel-buffering", "no")];
+    ([(header::CONTENT_TYPE, EVENT_STREAM)], unbuffered, events).into_response()
 }
 
 fn place(api: &Api, regions: &Regions, parameters: &Parameters) -> Result<Place, Problem> {
@@ -149,7 +157,7 @@ impl PositionStream {
         loop {
             if self.subscription.is_over() {
                 let was_reported = std::mem::replace(&mut self.is_over, true);
-                return (!was_reported).then(refusal);
+                return (!was_reported).then(|| refusal(&too_many_devices()));
             }
             let events = self.events();
             if !events.is_empty() {
@@ -207,9 +215,9 @@ impl PositionStream {
     }
 }
 
-/// The last event of a stream whose area has too many devices.
-fn refusal() -> Vec<u8> {
-    let data = json!({ "detail": too_many_devices() });
+/// The last event of a stream that is refused for this reason.
+fn refusal(detail: &str) -> Vec<u8> {
+    let data = json!({ "detail": detail });
     let retry_ms = RETRY_REFUSED.as_millis();
     format!("retry: {retry_ms}\nevent: refused\ndata: {data}\n\n").into_bytes()
 }

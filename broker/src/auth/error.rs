@@ -21,7 +21,9 @@ pub enum LoginError {
     #[error("the token in the password is refused: {0}")]
     Token(String),
     /// The key of the token is not known, and its provider does not answer.
-    #[error("the key of the token (kid) is not known, and the identity provider's keys cannot be fetched")]
+    #[error(
+        "the key of the token (kid) is not known, and the identity provider's keys cannot be fetched"
+    )]
     NoKeys,
     /// The token is valid for another client id only.
     #[error(
@@ -35,7 +37,9 @@ pub enum LoginError {
         bound: String,
     },
     /// The client id is not the name of the user.
-    #[error("the credentials belong to another client id: auth.bind_client_id requires the name of the user")]
+    #[error(
+        "the credentials belong to another client id: auth.bind_client_id requires the name of the user"
+    )]
     ClientIdOfOtherUser,
     /// The token is of another user.
     #[error("the user name is not the subject of the token in the password")]

@@ -49,7 +49,9 @@ pub enum SignInError {
     #[error("too many passwords are being verified: try again in a moment")]
     Busy,
     /// The key of the token is not known, and its provider does not answer.
-    #[error("the key of the token is not known, and the identity provider's keys cannot be fetched")]
+    #[error(
+        "the key of the token is not known, and the identity provider's keys cannot be fetched"
+    )]
     NoKeys,
 }
 
@@ -119,7 +121,10 @@ impl Auth {
     }
 }
 
-fn by_token(verified: Result<Proved, TokenError>, name: Option<&str>) -> Result<ApiUser, SignInError> {
+fn by_token(
+    verified: Result<Proved, TokenError>,
+    name: Option<&str>,
+) -> Result<ApiUser, SignInError> {
     let proved = verified.map_err(|error| {
         tracing::debug!(%error, "Token refused");
         match error {

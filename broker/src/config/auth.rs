@@ -156,8 +156,14 @@ fn read_key_provider(reader: &mut Reader, base: &Path, demands: &Demands) -> Opt
             let detail = "is missing: a provider may sign for several issuers with the same keys; write the claim iss of your tokens";
             ("auth.jwt_issuer", Err(detail.to_owned()))
         }
-        (Some(url), false, Some(_)) => ("auth.jwt_keys_url", KeyAddress::key_set(&url, ca.as_deref())),
-        (None, true, Some(issuer)) => ("auth.jwt_issuer", KeyAddress::discovery(issuer, ca.as_deref())),
+        (Some(url), false, Some(_)) => (
+            "auth.jwt_keys_url",
+            KeyAddress::key_set(&url, ca.as_deref()),
+        ),
+        (None, true, Some(issuer)) => (
+            "auth.jwt_issuer",
+            KeyAddress::discovery(issuer, ca.as_deref()),
+        ),
     };
     let address = address.map_err(|detail| reader.mistake(key, detail)).ok()?;
     if let Err(detail) = address.target().check_ca() {

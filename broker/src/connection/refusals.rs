@@ -100,7 +100,12 @@ impl<S: Stream> Connection<S> {
 
     /// Refuses a client whose credentials are bound to another client id.
     pub(super) fn refuse_client_id(&mut self, connect: &Connect, error: &LoginError) {
-        self.refuse_because(connect, error.reason(), Refusal::ClientId, &error.to_string());
+        self.refuse_because(
+            connect,
+            error.reason(),
+            Refusal::ClientId,
+            &error.to_string(),
+        );
     }
 
     fn refuse_because(

@@ -1,14 +1,16 @@
 //! Sends spans to a receiver of OTLP over HTTP, in batches.
 //!
-//! A request is repeated after the failures that OTLP calls retryable. New spans wait meanwhile, and
-//! are dropped when their queue is full.
+//! A request is repeated after the failures that OTLP calls retryable. New spans wait meanwhile,
+//! and are dropped when their queue is full.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use meridian_proto::NodeId;
 use meridian_sinks::http::{HttpTarget, reason, retry_after};
-use opentelemetry_proto::tonic::collector::trace::v1::{ExportTraceServiceRequest, ExportTraceServiceResponse};
+use opentelemetry_proto::tonic::collector::trace::v1::{
+    ExportTraceServiceRequest, ExportTraceServiceResponse,
+};
 use opentelemetry_proto::tonic::common::v1::InstrumentationScope;
 use opentelemetry_proto::tonic::resource::v1::Resource;
 use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span};
@@ -57,7 +59,11 @@ enum Outcome {
 }
 
 impl Exporter {
-    pub(super) fn new(receiver: &HttpTarget, headers: &[RequestHeader], node: NodeId) -> Result<Self, String> {
+    pub(super) fn new(
+        receiver: &HttpTarget,
+        headers: &[RequestHeader],
+        node: NodeId,
+    ) -> Result<Self, String> {
         let attributes = [
             ("service.name", "meridian".to_owned()),
             ("service.version", env!("CARGO_PKG_VERSION").to_owned()),
@@ -121,7 +127,10 @@ impl Exporter {
         match answer.and_then(|answer| answer.partial_success) {
             Some(partial) if partial.rejected_spans > 0 => {
                 let rejected = usize::try_from(partial.rejected_spans).unwrap_or(count);
-                Outcome::Rejected(rejected.min(count), format!("{status}{}", reason(&partial.error_message)))
+                Outcome::Rejected(
+                    rejected.min(count),
+                    format!("{status}{}", reason(&partial.error_message)),
+                )
             }
             _ => Outcome::Taken,
         }
@@ -161,7 +170,12 @@ impl Exporter {
     fn log(&self, failure: &str, consequence: &str) {
         if let Some(left_out) = self.failures.take() {
             let receiver = self.target.place();
-            tracing::warn!(receiver, failure, left_out, "Could not send spans: {consequence}");
+            tracing::warn!(
+                receiver,
+                failure,
+                left_out,
+                "Could not send spans: {consequence}"
+            );
         }
     }
 }

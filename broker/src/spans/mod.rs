@@ -63,7 +63,12 @@ struct Spans {
 ///
 /// # Errors
 /// Says why no requests to the receiver are possible.
-pub(crate) fn install(receiver: &HttpTarget, headers: &[RequestHeader], ratio: f64, node: NodeId) -> Result<(), String> {
+pub(crate) fn install(
+    receiver: &HttpTarget,
+    headers: &[RequestHeader],
+    ratio: f64,
+    node: NodeId,
+) -> Result<(), String> {
     let exporter = export::Exporter::new(receiver, headers, node)?;
     let (queue, spans) = mpsc::channel(WAITING_MAX);
     let first_id = runtime::wall_ms().unsigned_abs() << 20;

@@ -56,7 +56,10 @@ fn dropped(broker: &Broker) -> usize {
 
 #[test]
 fn a_busy_receiver_gets_the_same_spans_again_and_not_before_its_time() {
-    let busy = ["503 Service Unavailable\r\nRetry-After: 3", "429 Too Many Requests"];
+    let busy = [
+        "503 Service Unavailable\r\nRetry-After: 3",
+        "429 Too Many Requests",
+    ];
     let (broker, requests) = start(busy.map(|status| (status, Vec::new())).into());
     publish_until(&broker, &requests, 4);
     let requests = requests.lock().unwrap().clone();
@@ -76,11 +79,16 @@ fn rejected_spans_are_counted_and_not_sent_again() {
             error_message: "too many attributes".to_owned(),
         }),
     };
-    let answers = vec![("200 OK", partial.encode_to_vec()), ("400 Bad Request", Vec::new())];
+    let answers = vec![
+        ("200 OK", partial.encode_to_vec()),
+        ("400 Bad Request", Vec::new()),
+    ];
     let (broker, requests) = start(answers);
     publish_until(&broker, &requests, 3);
     let requests = requests.lock().unwrap().clone();
     assert!(requests[0].0 != requests[1].0 && requests[1].0 != requests[2].0);
     assert_eq!(dropped(&broker), 1 + spans_in(&requests[1].0).len());
-    broker.until("the reason", || broker.log().contains("too many attributes"));
+    broker.until("the reason", || {
+        broker.log().contains("too many attributes")
+    });
 }

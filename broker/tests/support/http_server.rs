@@ -44,7 +44,12 @@ fn serve_connection(stream: TcpStream, answer: &impl Fn(&Request) -> Answer) -> 
         let mut body = vec![0; length.map_or(0, |length| length.parse().unwrap())];
         reader.read_exact(&mut body)?;
         let (status, body) = answer(&Request { head, body });
-        let head = format!("HTTP/1.1 {status}\r\nContent-Length: {}\r\n\r\n", body.len());
-        reader.get_mut().write_all(&[head.as_bytes(), &body].concat())?;
+        let head = format!(
+            "HTTP/1.1 {status}\r\nContent-Length: {}\r\n\r\n",
+            body.len()
+        );
+        reader
+            .get_mut()
+            .write_all(&[head.as_bytes(), &body].concat())?;
     }
 }

@@ -91,9 +91,7 @@ pub(super) fn prompt_producer(
 
 /// Creates a producer whose records no broker stores. They ask for two acknowledgements, a number
 /// that the protocol does not have. Brokers check the right to write before they refuse that.
-pub(super) fn probe(
-    options: &KafkaOptions,
-) -> Result<Arc<FutureProducer<Quiet>>, SinkError> {
+pub(super) fn probe(options: &KafkaOptions) -> Result<Arc<FutureProducer<Quiet>>, SinkError> {
     let mut config = producer_config(options, BATCH_BYTES)?;
     config.set("enable.idempotence", "false").set("acks", "2");
     create_producer(options, &config, Quiet)
@@ -105,7 +103,10 @@ fn message_ms_max(options: &KafkaOptions) -> u128 {
 }
 
 /// The settings that all producers share.
-fn producer_config(options: &KafkaOptions, batch_bytes_max: usize) -> Result<ClientConfig, SinkError> {
+fn producer_config(
+    options: &KafkaOptions,
+    batch_bytes_max: usize,
+) -> Result<ClientConfig, SinkError> {
     let mut config = common(options)?;
     // A broker refuses a batch that is larger than its topic allows, and all records in it.
     let chosen = config.get("batch.size").and_then(|size| size.parse().ok());
@@ -148,7 +149,12 @@ pub(super) fn consumer(
 }
 
 pub(super) fn admin(options: &KafkaOptions) -> Result<Arc<AdminClient<Quiet>>, SinkError> {
-    create(options, &common(options)?, Quiet, AdminClient::<Quiet>::inner)
+    create(
+        options,
+        &common(options)?,
+        Quiet,
+        AdminClient::<Quiet>::inner,
+    )
 }
 
 pub(super) fn create_producer<C: ClientContext + 'static>(

@@ -178,7 +178,10 @@ impl KafkaOptions {
     /// A message that says why the property cannot come from a file.
     pub fn property_file(&mut self, name: &str, path: PathBuf) -> Result<(), String> {
         if !SECRETS.contains(&name) {
-            return Err(format!("only these properties can come from files: {}", SECRETS.join(", ")));
+            return Err(format!(
+                "only these properties can come from files: {}",
+                SECRETS.join(", ")
+            ));
         }
         if self.properties.contains_key(name) {
             return Err("is given twice: remove it here or in `properties`".into());

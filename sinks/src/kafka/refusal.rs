@@ -91,9 +91,7 @@ mod tests {
     #[test]
     fn a_rejection_counts_only_if_no_broker_accepts_the_sink() {
         let (sender, rejection) = watch::channel(Rejection::default());
-        let context = ErrorContext {
-            rejection: sender,
-        };
+        let context = ErrorContext { rejection: sender };
         let report = |code, reason| {
             context.error(KafkaError::Global(code), reason);
             let rejection = rejection.borrow();

@@ -25,7 +25,9 @@ impl WebhookOptions {
         Ok(WebhookOptions {
             timeout: Duration::from_secs(30),
             target: HttpTarget::new(url, ca)?,
-            secret: secret.filter(|secret| !secret.is_empty()).map(ConfiguredSecret::Text),
+            secret: secret
+                .filter(|secret| !secret.is_empty())
+                .map(ConfiguredSecret::Text),
         })
     }
 

@@ -135,7 +135,10 @@ impl WebhookSink {
             .header(DELIVERY, delivery)
             .header(DELIVERY_ID, delivery_id);
         if let Some(secret) = &self.options.secret {
-            request = request.header(SIGNATURE, signature(&secret.read()?, now_ms() / 1000, &body));
+            request = request.header(
+                SIGNATURE,
+                signature(&secret.read()?, now_ms() / 1000, &body),
+            );
         }
         let send = move || {
             let mut response = request.send(&body[..])?;

@@ -51,7 +51,9 @@ fn with_password_file(port: u16, ca: &Authority, file: &Path, password: &str) ->
     ];
     let mut options = with_tls(port, ca, &more);
     std::fs::write(file, password).unwrap();
-    options.property_file("sasl.password", file.to_owned()).unwrap();
+    options
+        .property_file("sasl.password", file.to_owned())
+        .unwrap();
     options
 }
 
@@ -106,7 +108,12 @@ async fn errors_of_tls_and_authentication_are_reported_and_lose_no_event() {
         pipeline.stop().await;
         logs.grow("s", 30);
     }
-    let pipeline = start(with_password_file(ports.for_user, &ours, &password, "hunter2"));
+    let pipeline = start(with_password_file(
+        ports.for_user,
+        &ours,
+        &password,
+        "hunter2",
+    ));
     until(|| pipeline.status().state == SinkState::Blocked).await;
     std::fs::write(&password, format!("{PASSWORD}\n")).unwrap();
     until(|| pipeline.status().lag.events == 0).await;

@@ -101,7 +101,11 @@ async fn access_tokens_are_renewed_before_they_end_and_refusals_name_their_reaso
     pipeline.stop().await;
     let form = "grant_type=client_credentials&scope=write%20lake&audience=urn%3Akafka";
     assert!(endpoint.requests().iter().all(|request| request == form));
-    assert_eq!(gateway.refused(), 0, "renewed tokens have the extensions, too");
+    assert_eq!(
+        gateway.refused(),
+        0,
+        "renewed tokens have the extensions, too"
+    );
     let consumed = consume(&kafka, "tokens");
     let mut there = ids(&consumed);
     there.dedup();

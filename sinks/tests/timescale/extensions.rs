@@ -280,11 +280,20 @@ async fn compression_is_enabled_once_without_the_deprecated_view_of_its_settings
         return;
     }
     let postgres = with_policies();
-    let attempts = || postgres.log().matches("unrecognized parameter namespace").count();
+    let attempts = || {
+        postgres
+            .log()
+            .matches("unrecognized parameter namespace")
+            .count()
+    };
     sink(&postgres).open(&[]).await.unwrap();
     assert_eq!(attempts(), 0, "existing settings stay");
     postgres.query("update timescaledb_information.hypertables set compression_enabled = false");
     sink(&postgres).open(&[]).await.unwrap();
     assert_eq!(attempts(), 1, "{}", postgres.log());
-    assert!(!postgres.log().contains("compression_settings"), "{}", postgres.log());
+    assert!(
+        !postgres.log().contains("compression_settings"),
+        "{}",
+        postgres.log()
+    );
 }

@@ -28,11 +28,16 @@ async fn a_running_sink_reads_a_changed_password_from_its_file() {
     until(|| pipeline.status().written == 9).await;
 
     postgres.query("alter user lake password 'the second one'");
-    postgres.query("select pg_terminate_backend(pid, 30000) from pg_stat_activity where usename = 'lake'");
+    postgres.query(
+        "select pg_terminate_backend(pid, 30000) from pg_stat_activity where usename = 'lake'",
+    );
     logs.grow("s", 9);
     until(|| pipeline.status().state == SinkState::Blocked).await;
     let error = pipeline.status().last_error.unwrap();
-    assert!(error.contains("password") && !error.contains("first one"), "{error}");
+    assert!(
+        error.contains("password") && !error.contains("first one"),
+        "{error}"
+    );
     std::fs::write(&file, "the second one\n").unwrap();
     until(|| pipeline.status().written == 18).await;
     pipeline.stop().await;

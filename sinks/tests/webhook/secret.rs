@@ -36,6 +36,13 @@ async fn each_request_is_signed_with_the_present_content_of_the_file() {
     }
     std::fs::write(&file, "").unwrap();
     let unsigned = sink.write(&records("s", 2, 3), &cursors(3)).await;
-    assert!(matches!(unsigned, Err(SinkError::Blocked(_))), "{unsigned:?}");
-    assert_eq!(server.requests().len(), 2, "no request leaves without a signature");
+    assert!(
+        matches!(unsigned, Err(SinkError::Blocked(_))),
+        "{unsigned:?}"
+    );
+    assert_eq!(
+        server.requests().len(),
+        2,
+        "no request leaves without a signature"
+    );
 }

@@ -11,6 +11,7 @@
 mod device_changes;
 mod fence_changes;
 mod live;
+mod media_type;
 mod mutation;
 mod pings;
 mod query;
@@ -23,11 +24,11 @@ use std::sync::{Arc, LazyLock};
 use async_graphql::{
     Context, Error, ErrorExtensionValues, Request, Result, SDLExportOptions, Schema, Value as Input,
 };
+use axum::Extension;
 use axum::body::Body;
 use axum::extract::State;
-use axum::http::header;
+use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse as _, Response};
-use axum::{Extension, Json};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -82,13 +83,14 @@ pub(super) async fn answer(
     State(api): Shared,
     caller: Caller,
     Extension(client): Extension<Arc<Client>>,
+    headers: HeaderMap,
     body: Body,
 ) -> Result<Response, Problem> {
     let body = read_body(body, BODY_MAX).await?;
     let request: Request = request::object(&body)?;
     let request = request.data(api).data(caller).data(client);
     let response = Box::pin(SCHEMA.execute(request)).await;
-    Ok(Json(response).into_response())
+    Ok(media_type::respond(&headers, response))
 }
 
 /// `GET graphql`: a WebSocket for subscriptions, or else the text of the schema.

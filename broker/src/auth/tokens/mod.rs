@@ -288,7 +288,9 @@ impl Tokens {
     /// Whether the set still has the same key. Its other members, such as its certificates, may
     /// have changed.
     pub(super) fn has(&self, ProvedBy(source): &ProvedBy) -> bool {
-        self.keys.iter().any(|key| key.source.algorithm == source.algorithm)
+        self.keys
+            .iter()
+            .any(|key| key.source.algorithm == source.algorithm)
     }
 
     /// Whether the set has the key with this fingerprint.

@@ -113,9 +113,12 @@ impl KeyProvider {
 }
 
 fn target(url: &str, ca: Option<&Path>) -> Result<HttpTarget, String> {
-    HttpTarget::new(url, ca)?.with_cleartext_on_loopback().map_err(|_| {
-        "must begin with https://, because keys that are replaced on the way prove any user".into()
-    })
+    HttpTarget::new(url, ca)?
+        .with_cleartext_on_loopback()
+        .map_err(|_| {
+            "must begin with https://, because keys that are replaced on the way prove any user"
+                .into()
+        })
 }
 
 fn get(target: &HttpTarget) -> Result<String, String> {
@@ -154,7 +157,10 @@ mod tests {
             },
         };
         let from = provider.address.target();
-        assert_eq!(from.place(), format!("https://id.example/fleet{DISCOVERY_PATH}"));
+        assert_eq!(
+            from.place(),
+            format!("https://id.example/fleet{DISCOVERY_PATH}")
+        );
         let read = |issuer: &str, keys: &str| {
             let description = json!({ "issuer": issuer, "jwks_uri": keys }).to_string();
             let key_set = provider.key_set_in(&description, from);

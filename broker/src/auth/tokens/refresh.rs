@@ -42,7 +42,9 @@ struct Progress {
 impl Progress {
     /// Begins a fetch for a client, if one may begin.
     fn ask(&mut self, now: Instant) -> bool {
-        let is_early = self.asked_at.is_some_and(|at| now < at + ASKED_INTERVAL_MIN);
+        let is_early = self
+            .asked_at
+            .is_some_and(|at| now < at + ASKED_INTERVAL_MIN);
         if self.is_running || is_early {
             return false;
         }
@@ -111,7 +113,8 @@ impl KeyRefresh {
             Err(error) => Err(error.to_string()),
         };
         let file = self.file.display();
-        let unusable = |error: &String| tracing::warn!(%file, error, "Ignored the saved keys of tokens");
+        let unusable =
+            |error: &String| tracing::warn!(%file, error, "Ignored the saved keys of tokens");
         saved.inspect_err(unusable).ok()
     }
 
@@ -132,7 +135,10 @@ impl KeyRefresh {
                     self.provider.refresh
                 }
                 Err(error) => {
-                    tracing::warn!(?error, "Could not fetch the keys of tokens: keeping the previous ones");
+                    tracing::warn!(
+                        ?error,
+                        "Could not fetch the keys of tokens: keeping the previous ones"
+                    );
                     let pause = retry.min(self.provider.refresh);
                     retry = (2 * retry).min(RETRY_MAX);
                     pause
@@ -140,7 +146,9 @@ impl KeyRefresh {
             };
             let is_asked = asked.wait_for(|progress| progress.is_running);
             if tokio::time::timeout(pause, is_asked).await.is_err() {
-                self.fetches.0.send_modify(|progress| progress.is_running = true);
+                self.fetches
+                    .0
+                    .send_modify(|progress| progress.is_running = true);
             }
         }
     }

@@ -88,7 +88,10 @@ fn a_service_that_is_asked_for_clients_is_told_what_it_lacks() {
 
 #[test]
 fn keys_of_a_provider_need_one_encrypted_address_and_the_issuer() {
-    let (url, issuer) = ("jwt_keys_url = \"https://id.example/k\"\n", "jwt_issuer = \"https://id.example\"\n");
+    let (url, issuer) = (
+        "jwt_keys_url = \"https://id.example/k\"\n",
+        "jwt_issuer = \"https://id.example\"\n",
+    );
     let discovery = "jwt_discovery = true\n";
     let read = |keys: &[&str]| load(&format!("[auth]\n{}", keys.concat()), &[]);
     for keys in [[url, issuer], [discovery, issuer]] {
@@ -98,8 +101,14 @@ fn keys_of_a_provider_need_one_encrypted_address_and_the_issuer() {
     for (keys, expected) in [
         (&[url][..], "auth.jwt_issuer: is missing"),
         (&[discovery], "auth.jwt_issuer: is missing"),
-        (&[url, discovery, issuer], "auth.jwt_discovery: cannot be combined"),
-        (&[&url.replace("https", "http"), issuer], "auth.jwt_keys_url: must begin with https://"),
+        (
+            &[url, discovery, issuer],
+            "auth.jwt_discovery: cannot be combined",
+        ),
+        (
+            &[&url.replace("https", "http"), issuer],
+            "auth.jwt_keys_url: must begin with https://",
+        ),
         (&[discovery, "jwt_issuer = \"fleet\""], "auth.jwt_issuer: "),
         (&[url, issuer, "jwt_ca = \"missing.pem\""], "auth.jwt_ca: "),
     ] {

@@ -209,23 +209,47 @@ fn secrets_of_sinks_come_from_files_or_the_configuration_but_not_from_both() {
     let read = |keys: &str| load(&format!("[sinks.x]\n{keys}"), &[]);
     for (keys, shown) in [
         (format!("{kafka}{password}"), "the.file"),
-        (format!("{kafka}{oauth}"), "Some(\"lake\"), extensions: [(\"NAME\", \"7\")]"),
-        (format!("{database}\"postgres://m@127.0.0.1/m\""), "the.file"),
+        (
+            format!("{kafka}{oauth}"),
+            "Some(\"lake\"), extensions: [(\"NAME\", \"7\")]",
+        ),
+        (
+            format!("{database}\"postgres://m@127.0.0.1/m\""),
+            "the.file",
+        ),
         (webhook.to_owned(), "signed: true"),
     ] {
         let config = format!("{:?}", read(&keys).unwrap().sinks);
         assert!(config.contains(shown), "{config}");
     }
     for (keys, key) in [
-        (format!("{kafka}{password}properties.\"sasl.password\" = \"p\""), "property_files.sasl.password"),
-        (format!("{kafka}property_files.acks = \"f\""), "property_files.acks"),
-        (format!("{kafka}{}", oauth.replace("NAME", "auth")), "oauth.extensions.auth"),
-        (format!("{kafka}{}", oauth.replace("NAME", "a_b")), "oauth.extensions.a_b"),
-        (format!("{database}\"postgres://m:p@127.0.0.1/m\""), "password_file"),
+        (
+            format!("{kafka}{password}properties.\"sasl.password\" = \"p\""),
+            "property_files.sasl.password",
+        ),
+        (
+            format!("{kafka}property_files.acks = \"f\""),
+            "property_files.acks",
+        ),
+        (
+            format!("{kafka}{}", oauth.replace("NAME", "auth")),
+            "oauth.extensions.auth",
+        ),
+        (
+            format!("{kafka}{}", oauth.replace("NAME", "a_b")),
+            "oauth.extensions.a_b",
+        ),
+        (
+            format!("{database}\"postgres://m:p@127.0.0.1/m\""),
+            "password_file",
+        ),
         (format!("{webhook}secret = \"s\""), "secret"),
     ] {
         let mistakes = read(&keys).unwrap_err();
-        assert!(mistakes[0].starts_with(&format!("sinks.x.{key}: ")), "{mistakes:?}");
+        assert!(
+            mistakes[0].starts_with(&format!("sinks.x.{key}: ")),
+            "{mistakes:?}"
+        );
     }
 }
 

@@ -285,7 +285,10 @@ impl Session {
     }
 
     fn observe(&mut self, id: RequestId, observation: Observation, subscriber: Subscriber) {
-        if observation.accept.is_some_and(|accept| !formats::can_have(&observation.topic, accept)) {
+        if observation
+            .accept
+            .is_some_and(|accept| !formats::can_have(&observation.topic, accept))
+        {
             let reason = "this topic has the formats 50 (JSON) and 42 (protobuf)";
             let refused = Response::new(Status::NotAcceptable).text(reason);
             return self.done(Done::Answered(id, refused));
@@ -332,7 +335,9 @@ impl Session {
         let now = runtime::now();
         match notice {
             Some(Notice::Message(notification)) => self.exchange.notify(notification, now),
-            Some(Notice::Ended(token, status)) => self.exchange.end_notifications(&token, status, now),
+            Some(Notice::Ended(token, status)) => {
+                self.exchange.end_notifications(&token, status, now)
+            }
             None => self.observer = None,
         }
     }

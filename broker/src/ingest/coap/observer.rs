@@ -368,7 +368,9 @@ impl Session {
                     .retain(|known| known.topic != observation.topic);
                 let response = Response::new(Status::Content).content_format(observation.accept);
                 self.observed.push(observation);
-                response.max_age(self.max_age_s).observed(self.next_number())
+                response
+                    .max_age(self.max_age_s)
+                    .observed(self.next_number())
             }
             (_, None) => Response::new(Status::Content),
         };
@@ -397,7 +399,8 @@ impl Session {
         let Some((payload, content_format)) = payload_for(&publish, observation.accept) else {
             metrics::counter!("meridian_messages_dropped_total", "reason" => "not_acceptable")
                 .increment(1);
-            self.observed.retain(|known| known.topic != observation.topic);
+            self.observed
+                .retain(|known| known.topic != observation.topic);
             return Some(Notice::Ended(observation.token, Status::NotAcceptable));
         };
         Some(Notice::Message(Notification {

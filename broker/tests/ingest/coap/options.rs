@@ -18,7 +18,10 @@ fn option(packet: &Packet, option: CoapOption) -> Option<&[u8]> {
 /// A new device that observes `topic` as `client_id`, and the answer to it.
 fn observing(port: u16, client_id: &str, topic: &str, accept: u8) -> (Device, Packet) {
     let mut request = get(topic);
-    request.add_option(CoapOption::UriQuery, format!("client_id={client_id}").into_bytes());
+    request.add_option(
+        CoapOption::UriQuery,
+        format!("client_id={client_id}").into_bytes(),
+    );
     request.add_option(CoapOption::Accept, vec![accept]);
     let mut device = Device::plain(port);
     let answer = device.observe_with(request);
@@ -32,7 +35,10 @@ fn answers_and_notifications_hold_as_long_as_a_client_may_be_silent() {
     let answer = truck.observe("notes/truck");
     Device::plain(port).request(post("notes/truck", JSON, b"{}"));
     for packet in [answer, truck.notification()] {
-        assert_eq!(option(&packet, CoapOption::MaxAge), Some(&300_u16.to_be_bytes()[..]));
+        assert_eq!(
+            option(&packet, CoapOption::MaxAge),
+            Some(&300_u16.to_be_bytes()[..])
+        );
     }
 }
 
@@ -43,7 +49,10 @@ fn positions_come_in_the_accepted_format_or_not_at_all() {
     assert_eq!(status(&observing(port, "c", topic, CBOR).1), "4.06");
     let mut observers = [("j", JSON), ("p", PROTOBUF)].map(|(id, format)| {
         let (device, answer) = observing(port, id, topic, format);
-        assert_eq!(option(&answer, CoapOption::ContentFormat), Some(&[format][..]));
+        assert_eq!(
+            option(&answer, CoapOption::ContentFormat),
+            Some(&[format][..])
+        );
         (device, format)
     });
     let mut position = post(POSITION, JSON, fix(10, 60.15).to_string().as_bytes());
@@ -51,12 +60,18 @@ fn positions_come_in_the_accepted_format_or_not_at_all() {
     assert_eq!(status(&Device::plain(port).request(position)), "2.04");
     let [json, protobuf] = observers.each_mut().map(|(device, format)| {
         let notification = device.notification();
-        assert_eq!(option(&notification, CoapOption::ContentFormat), Some(&[*format][..]));
+        assert_eq!(
+            option(&notification, CoapOption::ContentFormat),
+            Some(&[*format][..])
+        );
         notification.payload
     });
     let json: serde_json::Value = serde_json::from_slice(&json).unwrap();
     assert_eq!(json["device"], "truck");
-    assert_eq!(EnrichedPosition::decode(&protobuf[..]).unwrap().device, "truck");
+    assert_eq!(
+        EnrichedPosition::decode(&protobuf[..]).unwrap().device,
+        "truck"
+    );
 }
 
 #[test]

@@ -66,7 +66,8 @@ impl Provider {
     }
 
     fn token(&self, signer: &Issuer, key_id: &str) -> String {
-        let claims = json!({"iss": self.issuer, "sub": "ann", "exp": in_seconds(3600), "role": "admin"});
+        let claims =
+            json!({"iss": self.issuer, "sub": "ann", "exp": in_seconds(3600), "role": "admin"});
         signer.token_by(&json!({"alg": "ES256", "kid": key_id}), &claims)
     }
 }
@@ -78,7 +79,9 @@ fn login(broker: &Broker, id: &str, token: &str) -> (ReasonCode, Client) {
 
 /// Waits until `token` is accepted, and returns its client.
 fn connected(broker: &Broker, id: &str, token: &str) -> Client {
-    broker.until("the keys", || login(broker, "probe", token).0 == ReasonCode::Success);
+    broker.until("the keys", || {
+        login(broker, "probe", token).0 == ReasonCode::Success
+    });
     let (reason, client) = login(broker, id, token);
     assert_eq!(reason, ReasonCode::Success);
     client
@@ -104,7 +107,11 @@ fn a_new_key_is_fetched_for_its_first_token_and_unknown_keys_do_not_flood_the_pr
     provider.state().keys = vec![renewed, second.key("second")];
     let (begun, before) = (Instant::now(), provider.state().fetches);
     // On a busy machine, the client may give up before the answer of the provider.
-    drop(connected(&broker, "late", &provider.token(&second, "second")));
+    drop(connected(
+        &broker,
+        "late",
+        &provider.token(&second, "second"),
+    ));
     for number in 0..30 {
         let token = provider.token(&second, &format!("unknown-{number}"));
         assert!(login(&broker, "stranger", &token).0.is_error());
@@ -119,13 +126,18 @@ fn a_new_key_is_fetched_for_its_first_token_and_unknown_keys_do_not_flood_the_pr
 fn a_key_that_the_provider_withdraws_ends_its_connections() {
     let first = Issuer::new();
     let provider = Provider::start(&first);
-    let keys = format!("jwt_keys_url = \"{}/certs\"\njwt_keys_refresh = \"1s\"", provider.issuer);
+    let keys = format!(
+        "jwt_keys_url = \"{}/certs\"\njwt_keys_refresh = \"1s\"",
+        provider.issuer
+    );
     let broker = Broker::start(&provider.config(&keys));
     let token = provider.token(&first, "first");
     let mut client = connected(&broker, "a", &token);
     // A set that cannot be used changes nothing.
     provider.state().keys.clear();
-    broker.until("a failure", || broker.log().contains("Could not fetch the keys"));
+    broker.until("a failure", || {
+        broker.log().contains("Could not fetch the keys")
+    });
     assert_eq!(login(&broker, "b", &token).0, ReasonCode::Success);
     provider.state().keys = vec![Issuer::new().key("second")];
     let gone = client.wait_for_disconnect(3 * WAIT);
@@ -138,11 +150,14 @@ fn a_provider_that_is_down_stops_no_start_and_no_token_of_a_known_key() {
     let first = Issuer::new();
     let provider = Provider::start(&first);
     provider.state().is_down = true;
-    let mut broker = Broker::start(&provider.config("jwt_discovery = true\njwt_role_claim = \"role\""));
+    let mut broker =
+        Broker::start(&provider.config("jwt_discovery = true\njwt_role_claim = \"role\""));
     let token = provider.token(&first, "first");
     assert_eq!(login(&broker, "a", &token).0, ReasonCode::ServerUnavailable);
     assert_eq!(status(&broker, &token), 503);
-    broker.until("the reason", || broker.log().contains("openid-configuration answered 503"));
+    broker.until("the reason", || {
+        broker.log().contains("openid-configuration answered 503")
+    });
     provider.state().is_down = false;
     drop(connected(&broker, "a", &token));
 
@@ -151,7 +166,10 @@ fn a_provider_that_is_down_stops_no_start_and_no_token_of_a_known_key() {
     assert_eq!(login(&broker, "a", &token).0, ReasonCode::Success);
     assert_eq!(status(&broker, &token), 200);
     let unknown = provider.token(&first, "second");
-    assert_eq!(login(&broker, "b", &unknown).0, ReasonCode::ServerUnavailable);
+    assert_eq!(
+        login(&broker, "b", &unknown).0,
+        ReasonCode::ServerUnavailable
+    );
 
     // The saved keys are not those of another provider.
     let file = broker.folder.path().join("meridian.toml");
@@ -166,7 +184,17 @@ fn a_provider_that_is_down_stops_no_start_and_no_token_of_a_known_key() {
 fn a_session_by_a_new_key_is_valid_on_a_node_that_has_not_seen_the_key() {
     let (first, second) = (Issuer::new(), Issuer::new());
     let provider = Provider::start(&first);
-    let cluster = Cluster::start(3, &provider.config("jwt_discovery = true\njwt_role_claim = \"role\""));
+    let mut cluster = Cluster::start(2, &provider.config("jwt_discovery = true"));
+    // The roles come only now, because the start above asks the API without a token.
+    for node in &mut cluster.nodes {
+        node.kill();
+        let file = node.folder.path().join("meridian.toml");
+        let config = std::fs::read_to_string(&file).unwrap();
+        std::fs::write(&file, config + "jwt_role_claim = \"role\"\n").unwrap();
+        std::fs::remove_file(node.folder.path().join("log")).unwrap();
+        node.restart();
+    }
+    cluster.nodes.iter().for_each(Broker::wait_until_ready);
     let (one, other) = (&cluster.nodes[0], &cluster.nodes[1]);
     other.until("the keys", || other.log().contains("Fetched the keys"));
     provider.state().keys.push(second.key("second"));
@@ -188,17 +216,28 @@ fn the_refusal_of_an_oauth_token_for_its_claim_client_id_names_the_setting() {
     let broker = Broker::start(&(provider.config("jwt_discovery = true") + &listener));
     let claims = json!({"iss": provider.issuer, "sub": "ann", "exp": in_seconds(3600), "client_id": "fleet-app"});
     let token = signer.token_by(&json!({"alg": "ES256", "kid": "first"}), &claims);
-    drop(connected(&broker, "probe", &provider.token(&signer, "first")));
+    drop(connected(
+        &broker,
+        "probe",
+        &provider.token(&signer, "first"),
+    ));
     assert_eq!(login(&broker, "phone", &token).0, ReasonCode::NotAuthorized);
     let url = format!("http://127.0.0.1:{ingest}/?id=tracker&lat=60.1&lon=24.9");
     let request = ureq::get(url).header("Authorization", format!("Bearer {token}"));
     assert!(matches!(request.call(), Err(ureq::Error::StatusCode(403))));
     for client in ["phone", "tracker"] {
         let refused = broker.get(&format!("clients/{client}"))["refused"].to_string();
-        let names_both = refused.contains("auth.jwt_client_id_claim") && refused.contains("fleet-app");
+        let names_both =
+            refused.contains("auth.jwt_client_id_claim") && refused.contains("fleet-app");
         assert!(names_both, "{refused}");
     }
-    broker.until("the warning", || broker.log().contains("auth.jwt_client_id_claim"));
+    broker.until("the warning", || {
+        broker.log().contains("auth.jwt_client_id_claim")
+    });
     let claim = "jwt_discovery = true\njwt_client_id_claim = \"mqtt_client_id\"";
-    drop(connected(&Broker::start(&provider.config(claim)), "phone", &token));
+    drop(connected(
+        &Broker::start(&provider.config(claim)),
+        "phone",
+        &token,
+    ));
 }

@@ -76,7 +76,9 @@ impl ClientCredentials {
     /// A message that says why the name or the value is not valid.
     pub fn extension(&mut self, name: &str, value: &str) -> Result<(), String> {
         if name.is_empty() || name == "auth" || !name.bytes().all(|b| b.is_ascii_alphabetic()) {
-            return Err("the name must have only the letters A to Z, and must not be `auth`".into());
+            return Err(
+                "the name must have only the letters A to Z, and must not be `auth`".into(),
+            );
         }
         if !value.bytes().all(|b| b.is_ascii_graphic() || b == b' ') {
             return Err("the value must have only printable ASCII characters".into());

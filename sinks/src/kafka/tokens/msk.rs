@@ -58,7 +58,12 @@ impl AwsKeys {
         })
     }
 
-    fn signed_url(&self, access_key_id: &str, secret: &str, now_ms: i64) -> Result<String, SinkError> {
+    fn signed_url(
+        &self,
+        access_key_id: &str,
+        secret: &str,
+        now_ms: i64,
+    ) -> Result<String, SinkError> {
         let now = jiff::Timestamp::from_millisecond(now_ms);
         let now = now.map_err(|error| SinkError::Retry(error.to_string()))?;
         let time = now.strftime("%Y%m%dT%H%M%SZ").to_string();
@@ -129,7 +134,10 @@ mod tests {
     fn a_region_cannot_lead_to_another_host() {
         for region in ["", "eu/north", "x.example/?"] {
             let secret = ConfiguredSecret::Text("s".into());
-            assert!(AwsKeys::new(region, secret.clone(), secret).is_err(), "{region}");
+            assert!(
+                AwsKeys::new(region, secret.clone(), secret).is_err(),
+                "{region}"
+            );
         }
     }
 }
