@@ -102,7 +102,7 @@ pub(super) fn refresh_token_keys(config: &Config, node: &Arc<Node>) {
     let refresh = KeyRefresh::new(Arc::clone(provider), &config.node.data_dir);
     node.broker.auth.fetch_keys_with(&refresh);
     let broker = Arc::clone(&node.broker);
-    node.spawn(refresh.run(move |tokens| {
+    node.spawn(refresh.run(node.cluster.problems.clone(), move |tokens| {
         broker.auth.replace_tokens(tokens);
         broker.rights_changed();
     }));

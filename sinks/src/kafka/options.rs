@@ -54,16 +54,6 @@ pub struct KafkaOptions {
     property_files: BTreeMap<String, PathBuf>,
 }
 
-/// Properties whose values may be in files. librdkafka takes any text for them, so that no error of
-/// it quotes one.
-const SECRETS: [&str; 5] = [
-    "sasl.password",
-    "sasl.username",
-    "ssl.key.password",
-    "ssl.key.pem",
-    "ssl.keystore.password",
-];
-
 /// Properties that the sink's guarantees depend on. The configuration cannot set them.
 const OURS: [&str; 12] = [
     "acks",
@@ -81,6 +71,16 @@ const OURS: [&str; 12] = [
 ];
 
 impl KafkaOptions {
+    /// Properties whose values may be in files. librdkafka takes any text for them, so that no
+    /// error of it quotes one.
+    pub const SECRETS: [&str; 5] = [
+        "sasl.password",
+        "sasl.username",
+        "ssl.key.password",
+        "ssl.key.pem",
+        "ssl.keystore.password",
+    ];
+
     /// Options for the cluster at `bootstrap_servers`, with default values.
     #[must_use]
     pub fn new(sink: &str, bootstrap_servers: &str) -> Self {
@@ -177,10 +177,10 @@ impl KafkaOptions {
     /// # Errors
     /// A message that says why the property cannot come from a file.
     pub fn property_file(&mut self, name: &str, path: PathBuf) -> Result<(), String> {
-        if !SECRETS.contains(&name) {
+        if !Self::SECRETS.contains(&name) {
             return Err(format!(
                 "only these properties can come from files: {}",
-                SECRETS.join(", ")
+                Self::SECRETS.join(", ")
             ));
         }
         if self.properties.contains_key(name) {

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use super::{KeyProvider, Tokens};
+use crate::problems::Problems;
 
 /// Shortest time between two fetches that clients cause. Any client can send an unknown key id.
 const ASKED_INTERVAL_MIN: Duration = Duration::from_secs(10);
@@ -22,6 +23,8 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 const RETRY_MIN: Duration = Duration::from_secs(1);
 /// Longest pause after a failure.
 const RETRY_MAX: Duration = Duration::from_secs(60);
+/// Code of the problem while fetches fail.
+const PROBLEM: &str = "token_keys";
 /// Name of the file with the last key set.
 const SAVED: &str = "token-keys.json";
 
@@ -119,7 +122,7 @@ impl KeyRefresh {
     }
 
     /// Fetches the keys for ever, and calls `replace` with each new set.
-    pub async fn run(mut self, replace: impl Fn(Tokens)) {
+    pub async fn run(mut self, problems: Problems, replace: impl Fn(Tokens)) {
         let mut asked = self.fetches.0.subscribe();
         let mut retry = RETRY_MIN;
         loop {
@@ -131,14 +134,16 @@ impl KeyRefresh {
             metrics::counter!("meridian_token_key_fetches_total", "result" => result).increment(1);
             let pause = match fetched {
                 Ok(_) => {
+                    problems.resolve(PROBLEM, "");
                     retry = RETRY_MIN;
                     self.provider.refresh
                 }
                 Err(error) => {
-                    tracing::warn!(
-                        ?error,
-                        "Could not fetch the keys of tokens: keeping the previous ones"
+                    let reason = format!(
+                        "could not fetch the keys of tokens, so only known keys count: {error}"
                     );
+                    let next_step = "check the identity provider, and its address in [auth]";
+                    problems.report(PROBLEM, "", reason, next_step.to_owned());
                     let pause = retry.min(self.provider.refresh);
                     retry = (2 * retry).min(RETRY_MAX);
                     pause

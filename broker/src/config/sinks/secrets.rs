@@ -32,14 +32,11 @@ impl Section<'_> {
 
     /// `[sinks.NAME.property_files]`: files with the secret properties of a Kafka client.
     pub(super) fn property_files(&mut self, options: &mut KafkaOptions) {
-        let section = self.key("property_files");
-        for (name, path) in self.reader.texts_below(&section) {
-            let added = match &*path {
-                "" => Err("is empty: write the path of the file".to_owned()),
-                path => options.property_file(&name, self.base.join(path)),
-            };
-            if let Err(detail) = added {
-                self.mistake(&format!("property_files.{name}"), detail);
+        for name in KafkaOptions::SECRETS {
+            let key = format!("property_files.{name}");
+            let path = self.path(&key);
+            if let Some(detail) = path.and_then(|path| options.property_file(name, path).err()) {
+                self.mistake(&key, detail);
             }
         }
     }

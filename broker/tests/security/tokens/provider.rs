@@ -136,10 +136,15 @@ fn a_key_that_the_provider_withdraws_ends_its_connections() {
     // A set that cannot be used changes nothing.
     provider.state().keys.clear();
     broker.until("a failure", || {
-        broker.log().contains("Could not fetch the keys")
+        broker
+            .get("nodes")
+            .to_string()
+            .contains("could not fetch the keys")
     });
     assert_eq!(login(&broker, "b", &token).0, ReasonCode::Success);
     provider.state().keys = vec![Issuer::new().key("second")];
+    let is_resolved = || !broker.get("nodes").to_string().contains("token_keys");
+    broker.until("the end of the problem", is_resolved);
     let gone = client.wait_for_disconnect(3 * WAIT);
     assert_eq!(gone, Some(Some(ReasonCode::NotAuthorized)));
     assert!(login(&broker, "a", &token).0.is_error());
