@@ -113,6 +113,7 @@ export interface Node {
   accepted?: boolean;
   not_ready?: Remedy | null;
   unreachable?: Remedy;
+  problems?: Remedy[];
   waiting_for?: string[];
   certificates?: { listener: string; warning: string | null }[] | null;
   regions_not_configured?: string[];

@@ -426,6 +426,7 @@ export const en = {
   'problem.draining': 'Node {node} is drained, and leads no shard',
   'problem.draining.next': 'Stop it and do your work, or use it again.',
   'problem.notReady': 'Node {node} is not ready: {reason}',
+  'problem.node': 'Node {node} has a problem: {reason}',
   'problem.certificate': 'A certificate of node {node} ({listener}) expires',
   'problem.disk': 'Node {node} has {free} of free disk space, and needs {wanted}',
   'problem.disk.next': 'Free space on the volume of its data directory.',

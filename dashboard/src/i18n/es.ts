@@ -435,6 +435,7 @@ export const es: Record<keyof typeof en, string> = {
   'problem.draining': 'El nodo {node} está vaciado, y no lidera ninguna partición',
   'problem.draining.next': 'Detenlo y haz tu trabajo, o úsalo de nuevo.',
   'problem.notReady': 'El nodo {node} no está listo: {reason}',
+  'problem.node': 'El nodo {node} tiene un problema: {reason}',
   'problem.certificate': 'Un certificado del nodo {node} ({listener}) caduca',
   'problem.disk': 'El nodo {node} tiene {free} libres en el disco, y necesita {wanted}',
   'problem.disk.next': 'Libera espacio en el volumen de su directorio de datos.',

@@ -47,6 +47,13 @@ const sink = (more: Partial<Sink>): Sink => ({
   ...more,
 });
 
+it('a lasting problem of a ready node is shown with its next step', () => {
+  const problem = { code: 'file_refused', reason: 'users.toml is empty', next_step: 'correct it' };
+  expect(find({ nodes: [node(2, { problems: [problem] })] })).toMatchObject([
+    { severity: 'risk', what: 'Node 2 has a problem: users.toml is empty', next: 'correct it' },
+  ]);
+});
+
 it('a healthy cluster has no problems', () => {
   expect(find({ nodes: [node(1), node(2)], shards: [shard('hel')], sinks: [sink({})] })).toEqual(
     [],

@@ -115,6 +115,10 @@ function nodeProblems(node: Node, { shards }: Cluster, t: Translate): Problem[] 
       ...(code === 'draining' && { remedy: { do: 'undrain', node: node.id } }),
     });
   }
+  for (const [at, { code, reason, next_step }] of (node.problems ?? []).entries()) {
+    const what = t('problem.node', { ...named, reason });
+    found.push({ severity: 'risk', id: `${code} ${node.id} ${at}`, what, next: next_step });
+  }
   for (const { listener, warning } of node.certificates ?? []) {
     if (!warning) continue;
     const what = t('problem.certificate', { ...named, listener });
