@@ -60,7 +60,11 @@ impl Connection {
         }
         let request = request.body(Full::new(Bytes::from(body))).unwrap();
         let answer = match self {
-            Connection::Http1(requests) => requests.send_request(request).await,
+            Connection::Http1(requests) => {
+                // The task of the connection may not have finished the last answer yet.
+                requests.ready().await.unwrap();
+                requests.send_request(request).await
+            }
             Connection::Http2(requests) => requests.send_request(request).await,
         };
         let answer = answer.unwrap();
