@@ -49,6 +49,7 @@ pub mod server;
 pub mod session;
 pub mod shards;
 pub mod sinks;
+mod small_file;
 mod spans;
 pub mod startup;
 pub mod sys;

@@ -2,6 +2,7 @@
 //! reverse. `parts.rs` builds it, and `start.rs` starts it.
 
 mod parts;
+mod right_to_serve;
 mod start;
 
 use std::collections::BTreeMap;
@@ -19,7 +20,7 @@ use crate::access::Access;
 use crate::agreed::SharedSettings;
 use crate::auth::Auth;
 use crate::broker::Broker;
-use crate::cluster::{ClusterOptions, Member};
+use crate::cluster::{ClusterOptions, IdentityFile, Member};
 use crate::geo::{DeviceRegions, InputPattern};
 use crate::memory::Memory;
 use crate::router::Sharding;
@@ -34,6 +35,8 @@ pub struct NodeOptions {
     pub id: NodeId,
     /// Directory of all data.
     pub data_dir: PathBuf,
+    /// The file outside that directory which names the cluster, if there is one.
+    pub identity_file: Option<IdentityFile>,
     /// Flush before acknowledging.
     pub fsync: bool,
     /// Bytes to keep free on the volume of `data_dir`; `None`: by the size of the volume.

@@ -6,6 +6,7 @@
 mod options;
 mod shown;
 mod watched;
+mod witness;
 
 use std::io;
 use std::net::SocketAddr;
@@ -39,6 +40,7 @@ use crate::tls::{Tls, TlsError};
 use options::node_options;
 use shown::shown;
 use watched::{refresh_token_keys, watched};
+pub use witness::serve_as_witness;
 
 /// How long a start waits for the previous process, which may still be stopping.
 const STOPPING_MAX: Duration = Duration::from_secs(10);

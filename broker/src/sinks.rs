@@ -9,7 +9,6 @@ mod cursors;
 mod event_log;
 
 use std::collections::BTreeMap;
-use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -36,6 +35,7 @@ use crate::dead_letters::{DEAD_LETTERS, SINKS_FOLDER};
 use crate::node::Node;
 use crate::push::PushSink;
 use crate::shards::Shards;
+use crate::small_file;
 use crate::telemetry;
 use cursors::SinkCursors;
 pub(crate) use event_log::ShardEvents;
@@ -236,13 +236,7 @@ fn marker(folder: &Path, name: &str) -> PathBuf {
 /// Replaces the file completely or not at all: also an empty one would pause the sink at the next
 /// start, although the operator was told that the disk is full.
 fn write_marker(marker: &Path, cursors: &Cursors) -> io::Result<()> {
-    let partial = PathBuf::from(format!("{}.partial", marker.display()));
-    let mut file = File::create(&partial)?;
-    serde_json::to_writer(&mut file, cursors)?;
-    file.sync_all()?;
-    std::fs::rename(partial, marker)?;
-    let folder = marker.parent().unwrap_or(Path::new("."));
-    File::open(folder)?.sync_all()
+    small_file::write(marker, &serde_json::to_string(cursors)?)
 }
 
 /// The cursors that a paused sink had. Without them, as in the empty files of earlier releases, all

@@ -30,6 +30,21 @@ pub enum StartError {
     /// The transport to other nodes.
     #[error(transparent)]
     Bind(#[from] BindError),
+    /// A file beside the store. The error names it.
+    #[error(transparent)]
+    File(#[from] std::io::Error),
+    /// A node without a cluster has lost its data.
+    #[error(
+        "{reason}: mount the volume of the data directory, or restore a backup; only to begin without these data: \
+         `meridian cluster found`"
+    )]
+    LostData {
+        /// The evidence.
+        reason: String,
+    },
+    /// The cluster of the node was replaced, so the process has to start again in another role.
+    #[error("the cluster of this node was replaced: start the node again")]
+    Replaced,
     /// No node of the cluster took this one in.
     #[error("the cluster refused this node: {reason}")]
     NotAdmitted {

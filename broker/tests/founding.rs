@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 use meridian_mqtt::packet::{QoS, Version};
 use meridian_mqtt::reason::ReasonCode;
 
-use crate::membership::{configure, lose_data, members, readiness};
+use crate::membership::{configure, lose_data, lose_volume, members, readiness, try_readiness};
 use crate::support::client::{Client, Login};
-use crate::support::{Broker, Cluster, free_port};
+use crate::support::{Broker, Cluster, free_port, now_ms};
 
 const CONFIG: &str = "[sharding]\nregions = [\"hel\"]\ndefault_shards = 2\n";
 
@@ -29,13 +29,11 @@ pub(crate) fn knows(node: &Broker, topic: &str) -> bool {
     client.messages_until(1)[0].1 == "kept"
 }
 
-fn waits_for(cluster: &Cluster, at: usize, reason: &str) {
+pub(crate) fn waits_for(cluster: &Cluster, at: usize, reason: &str) {
     cluster.until(reason, |cluster| {
-        let http = cluster.nodes[at].http;
-        let answers = ureq::get(format!("http://127.0.0.1:{http}/healthz")).call();
-        answers.is_ok() && readiness(&cluster.nodes[at]).1.contains(reason)
+        let readiness = try_readiness(&cluster.nodes[at]);
+        readiness.is_some_and(|(status, text)| status == 503 && text.contains(reason))
     });
-    assert_eq!(readiness(&cluster.nodes[at]).0, 503);
 }
 
 #[test]
@@ -43,7 +41,7 @@ fn a_founder_without_data_waits_while_the_others_are_silent_and_is_replaced_then
     let mut cluster = Cluster::start(3, CONFIG);
     retain(&cluster.nodes[1], "cmd/hel/a");
     cluster.nodes[0].kill();
-    lose_data(&cluster.nodes[0]);
+    lose_volume(&cluster.nodes[0]);
     cluster.nodes[1].pause(true);
     cluster.nodes[2].pause(true);
     cluster.nodes[0].restart();
@@ -79,26 +77,40 @@ fn the_first_node_to_start_waits_for_the_data_of_the_others() {
     assert!(cluster.nodes.iter().all(|node| knows(node, "cmd/hel/a")));
 }
 
-/// Runs `meridian cluster COMMAND` for a node's configuration, and types `confirmation` at the
-/// prompt.
-fn decide(node: &Broker, command: &str, confirmation: &str) -> String {
-    let mut program = Command::new(env!("CARGO_BIN_EXE_meridian"));
-    let mut child = program
-        .args(["cluster", command, "--config"])
-        .arg(node.folder.path().join("meridian.toml"))
+/// Runs `meridian` with `arguments`, and types `confirmation` if it asks. Returns its output, as an
+/// error if the command has refused.
+pub(crate) fn typed(arguments: &[&str], confirmation: &str) -> Result<String, String> {
+    let mut child = Command::new(env!("CARGO_BIN_EXE_meridian"))
+        .args(arguments)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
         .unwrap();
     let mut input = child.stdin.take().unwrap();
-    writeln!(input, "{confirmation}").unwrap();
+    // The command does not read it if it has nothing to ask.
+    let _unread = writeln!(input, "{confirmation}");
     drop(input);
     let output = child.wait_with_output().unwrap();
-    let stdout = String::from_utf8(output.stdout).unwrap();
-    let errors = String::from_utf8(output.stderr).unwrap();
-    assert!(output.status.success(), "{stdout}{errors}");
-    stdout
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    match output.status.code() {
+        Some(0) => Ok(text),
+        Some(1) => Err(text),
+        code => panic!("{arguments:?} ended with {code:?}: {text}"),
+    }
+}
+
+/// The same with the configuration of `node`.
+pub(crate) fn typed_at(node: &Broker, command: &str, confirmation: &str) -> Result<String, String> {
+    let file = node.folder.path().join("meridian.toml");
+    let arguments = command
+        .split(' ')
+        .chain(["--config", file.to_str().unwrap()]);
+    typed(&arguments.collect::<Vec<_>>(), confirmation)
+}
+
+fn decide(node: &Broker, command: &str, confirmation: &str) -> String {
+    typed_at(node, &format!("cluster {command}"), confirmation).unwrap()
 }
 
 #[test]
@@ -125,17 +137,13 @@ fn a_survivor_goes_on_alone_by_one_command_and_its_old_cluster_stays_apart() {
     cluster.nodes[2].wait_until_ready();
     assert!(knows(&cluster.nodes[2], "cmd/hel/a"));
     retain(&cluster.nodes[2], "cmd/hel/b");
-    // The second old node still has its data; the new cluster refuses it.
+    // The second old node still has its data.
     cluster.nodes[1].restart();
-    cluster.until("the old node to be refused", |cluster| {
-        cluster.nodes[1]
-            .log()
-            .contains("different clusters with the name")
-    });
+    waits_for(&cluster, 1, "was replaced by the cluster");
     assert!(!members(&cluster.nodes[2]).contains(&2));
     // Without its data the cluster accepts it, like the first one, which has waited.
     cluster.nodes[1].kill();
-    lose_data(&cluster.nodes[1]);
+    lose_volume(&cluster.nodes[1]);
     cluster.nodes[1].restart();
     cluster.wait_for_all_replicas();
     for topic in ["cmd/hel/a", "cmd/hel/b"] {
@@ -317,8 +325,15 @@ fn a_typing_mistake_in_one_file_changes_nothing_and_a_change_of_all_files_does()
         let fix = format!("{{\"ts\":{now},\"lat\":60.0,\"lon\":24.0}}");
         let sent = client.publish(&format!("gps/hel/{device}/{topic}"), &fix, QoS::AtLeastOnce);
         assert!(!sent.is_error(), "{sent:?}");
-        let url = cluster.nodes[0].api(&format!("positions/{device}"));
-        ureq::get(url).call().is_ok()
+        // The copy of this node may lag behind the acknowledgement of another one.
+        let url = cluster.nodes[0].api(&format!("positions/{device}?consistency=linearizable"));
+        loop {
+            // 503: the leader is changing.
+            match ureq::get(&url).call() {
+                Err(ureq::Error::StatusCode(503)) if now + 60 > now_ms() / 1000 => {}
+                answer => return answer.is_ok(),
+            }
+        }
     };
     let change = |node: &mut Broker, topic: &str| {
         node.kill();
@@ -331,10 +346,9 @@ fn a_typing_mistake_in_one_file_changes_nothing_and_a_change_of_all_files_does()
     change(&mut cluster.nodes[1], "positon");
     cluster.wait_for_all_replicas();
     cluster.lead(&[("hel", 1)]);
-    // Node 1 follows, so it may apply a fix after its acknowledgement.
-    cluster.until("the fixes through all nodes to count", |cluster| {
-        (0..3).all(|through| knows(cluster, &format!("a{through}"), "position", through))
-    });
+    for through in 0..3 {
+        assert!(knows(&cluster, &format!("a{through}"), "position", through));
+    }
     let status = cluster.nodes[0].get("nodes");
     let own = status["data"]
         .as_array()

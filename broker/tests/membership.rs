@@ -12,8 +12,18 @@ use serde_json::Value;
 
 const CONFIG: &str = "[sharding]\nregions = [\"hel\"]\ndefault_shards = 2\n";
 
-pub(crate) fn lose_data(node: &Broker) {
+/// Deletes the data directory. The identity file stays.
+pub(crate) fn lose_volume(node: &Broker) {
     std::fs::remove_dir_all(node.folder.path().join("data")).unwrap();
+}
+
+/// Deletes all that the node has written, as if it had a new machine.
+pub(crate) fn lose_data(node: &Broker) {
+    lose_volume(node);
+    let identity = node.folder.path().join("data.identity");
+    if identity.exists() {
+        std::fs::remove_file(identity).unwrap();
+    }
 }
 
 /// Rewrites each line of the configuration.
@@ -36,11 +46,16 @@ pub(crate) fn members(node: &Broker) -> Vec<u64> {
 
 /// The status and the body of `/readyz`.
 pub(crate) fn readiness(node: &Broker) -> (u16, String) {
+    try_readiness(node).expect("an answer")
+}
+
+/// The same for a node that may be starting, and may not listen yet.
+pub(crate) fn try_readiness(node: &Broker) -> Option<(u16, String)> {
     let url = format!("http://127.0.0.1:{}/readyz", node.http);
     let request = ureq::get(url).config().http_status_as_error(false).build();
-    let mut answer = request.call().unwrap();
-    let body = answer.body_mut().read_to_string().unwrap();
-    (answer.status().as_u16(), body)
+    let mut answer = request.call().ok()?;
+    let body = answer.body_mut().read_to_string().ok()?;
+    Some((answer.status().as_u16(), body))
 }
 
 /// Replaces `from` by `to`, which has the same length, in all applied data of the node. Returns the

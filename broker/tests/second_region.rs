@@ -1,63 +1,61 @@
 //! A second region stands by: it has all data, serves no clients, and takes over with one command.
 
-use std::io::Write as _;
-use std::process::{Command, Stdio};
-
 use meridian_mqtt::packet::{QoS, Version};
 use meridian_mqtt::reason::ReasonCode;
 
-use crate::founding::{knows, retain};
-use crate::membership::readiness;
+use crate::founding::{knows, retain, typed, waits_for};
+use crate::membership::{configure, lose_volume, members, try_readiness};
+use crate::succession::{REPLACED, lists, never_serves};
 use crate::support::client::{Client, Login};
 use crate::support::{Broker, Cluster};
 
 const CONFIG: &str = "[sharding]\nregions = [\"hel\"]\ndefault_shards = 2\n";
-/// The place of the standby node.
+/// The place of the first standby node.
 const STANDBY: usize = 3;
 
 /// Runs `meridian cluster promote` for the region of `node`, and types `confirmation` if it asks.
-fn promote(node: &Broker, confirmation: &str) -> String {
-    let mut child = Command::new(env!("CARGO_BIN_EXE_meridian"))
-        .args(["cluster", "promote", "--api"])
-        .arg(format!("http://127.0.0.1:{}", node.http))
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap();
-    let mut input = child.stdin.take().unwrap();
-    // The command does not read it if it has nothing to ask.
-    let _unread = writeln!(input, "{confirmation}");
-    drop(input);
-    let output = child.wait_with_output().unwrap();
-    let stdout = String::from_utf8(output.stdout).unwrap();
-    let errors = String::from_utf8(output.stderr).unwrap();
-    assert!(output.status.success(), "{stdout}{errors}{}", node.log());
-    stdout
+pub(crate) fn promote(node: &Broker, flags: &[&str], confirmation: &str) -> Result<String, String> {
+    let api = format!("http://127.0.0.1:{}", node.http);
+    typed(
+        &[&["cluster", "promote", "--api", &api], flags].concat(),
+        confirmation,
+    )
 }
 
-fn stands_by(cluster: &Cluster, at: usize) {
+pub(crate) fn stands_by(cluster: &Cluster, at: usize) {
     cluster.until("the region to stand by without a lag", |cluster| {
-        let (status, reason) = readiness(&cluster.nodes[at]);
-        status == 503 && reason.starts_with("standby: ") && reason.contains(" s behind")
+        try_readiness(&cluster.nodes[at]).is_some_and(|(status, reason)| {
+            status == 503 && reason.starts_with("standby: ") && reason.contains(" s behind")
+        })
     });
+}
+
+/// Nodes that serve, and nodes that stand by. From its next start on, each one has all others as
+/// its seeds. `keys` are added to the section `cluster`.
+pub(crate) fn regions_of(serving: usize, standby: usize, keys: &str) -> Cluster {
+    let config = format!("{keys}{CONFIG}");
+    let mut cluster = Cluster::start(serving, &config);
+    let addresses = |cluster: &Cluster| cluster.nodes.iter().map(Broker::address).collect();
+    for at in serving..serving + standby {
+        let seeds: Vec<String> = addresses(&cluster);
+        cluster
+            .nodes
+            .push(Broker::join_standby(at + 1, &seeds, &config));
+        stands_by(&cluster, at);
+    }
+    let seeds: Vec<String> = addresses(&cluster);
+    for node in &cluster.nodes {
+        configure(node, |line| match line.starts_with("seeds = ") {
+            true => format!("seeds = {seeds:?}"),
+            false => line.to_owned(),
+        });
+    }
+    cluster
 }
 
 /// Three nodes that serve, and one that stands by.
 fn regions() -> Cluster {
-    let mut cluster = Cluster::start(3, CONFIG);
-    let nodes = cluster.nodes[0].get("nodes");
-    let nodes = nodes["data"].as_array().unwrap().iter();
-    let seeds: Vec<String> = nodes
-        .map(|node| node["address"].as_str().unwrap().to_owned())
-        .collect();
-    cluster.nodes.push(Broker::join_standby(4, &seeds, CONFIG));
-    cluster.until("the new node to answer", |cluster| {
-        let url = format!("http://127.0.0.1:{}/healthz", cluster.nodes[STANDBY].http);
-        ureq::get(url).call().is_ok()
-    });
-    stands_by(&cluster, STANDBY);
-    cluster
+    regions_of(STANDBY, 1, "")
 }
 
 fn has_position(node: &Broker) -> bool {
@@ -83,7 +81,7 @@ fn a_standby_region_has_all_data_and_continues_when_the_other_region_is_lost() {
     });
     cluster.nodes[..STANDBY].iter_mut().for_each(Broker::kill);
 
-    let stdout = promote(&cluster.nodes[STANDBY], "promote node 4");
+    let stdout = promote(&cluster.nodes[STANDBY], &[], "promote node 4").unwrap();
     assert!(
         stdout.contains("everything that was acknowledged until"),
         "{stdout}"
@@ -91,18 +89,57 @@ fn a_standby_region_has_all_data_and_continues_when_the_other_region_is_lost() {
     let promoted = &cluster.nodes[STANDBY];
     assert!(has_position(promoted) && knows(promoted, "cmd/hel/a"));
     retain(promoted, "cmd/hel/b");
+    // The power returns.
+    cluster.nodes[..STANDBY]
+        .iter_mut()
+        .for_each(Broker::restart);
+    never_serves(&cluster, &[0, 1, 2]);
+
+    cluster.nodes[0].kill();
+    lose_volume(&cluster.nodes[0]);
     cluster.nodes[0].restart();
-    cluster.until("the lost region to be refused", |cluster| {
-        let log = cluster.nodes[0].log();
-        log.contains("different clusters with the name")
-    });
+    stands_by(&cluster, 0);
+}
+
+#[test]
+fn a_region_that_was_cut_off_stops_serving_and_the_other_standby_node_follows_the_promoted_one() {
+    let cluster = regions_of(1, 2, "");
+    let mut device = Client::tcp(cluster.nodes[0].mqtt, Version::V5);
+    device.login(Login::new("bus-1"));
+    cluster.nodes[0].pause(true);
+    promote(&cluster.nodes[1], &["--accept-loss"], "").unwrap();
+    retain(&cluster.nodes[1], "cmd/hel/b");
+    cluster.nodes[2].wait_until_ready();
+    assert!(knows(&cluster.nodes[2], "cmd/hel/b"));
+    assert_eq!(members(&cluster.nodes[1]).len(), 2);
+    lists(
+        &cluster.nodes[1],
+        "has the data of a cluster that was replaced",
+    );
+
+    cluster.nodes[0].pause(false);
+    waits_for(&cluster, 0, REPLACED);
+    assert!(std::net::TcpStream::connect(("127.0.0.1", cluster.nodes[0].mqtt)).is_err());
+}
+
+#[test]
+fn a_forced_promotion_is_refused_while_the_other_region_serves_unless_it_is_to_replace_it() {
+    let cluster = regions_of(1, 1, "");
+    assert_eq!(cluster.nodes[1].post("cluster/promote?forced=true"), 409);
+    retain(&cluster.nodes[0], "cmd/hel/a");
+    assert_eq!(
+        cluster.nodes[1].post("cluster/promote?forced=true&replace=true"),
+        202
+    );
+    waits_for(&cluster, 0, REPLACED);
+    cluster.nodes[1].wait_until_ready();
 }
 
 #[test]
 fn two_regions_exchange_their_places_without_a_loss() {
     let cluster = regions();
     retain(&cluster.nodes[0], "cmd/hel/a");
-    promote(&cluster.nodes[STANDBY], "");
+    promote(&cluster.nodes[STANDBY], &[], "").unwrap();
     let promoted = &cluster.nodes[STANDBY];
     promoted.wait_until_ready();
     assert!(knows(promoted, "cmd/hel/a"));
@@ -111,7 +148,7 @@ fn two_regions_exchange_their_places_without_a_loss() {
     assert!(leaders.values().all(|leader| *leader == 4), "{leaders:?}");
     (0..STANDBY).for_each(|at| stands_by(&cluster, at));
 
-    promote(&cluster.nodes[0], "");
+    promote(&cluster.nodes[0], &[], "").unwrap();
     stands_by(&cluster, STANDBY);
     cluster.nodes[0].wait_until_ready();
     for topic in ["cmd/hel/a", "cmd/hel/b"] {

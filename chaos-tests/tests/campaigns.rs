@@ -89,6 +89,7 @@ campaigns! { campaign:
     members "members --rounds 3"
     positions "positions --rounds 2"
     region "region --rounds 1"
+    takeover "takeover --rounds 1"
     restore "restore --rounds 1"
     rolling "rolling --rounds 1"
     sessions "sessions --rounds 2 --clients 500"

@@ -9,7 +9,7 @@ use rocksdb::WriteOptions;
 use crate::cluster_id::{self, ClusterId};
 use crate::storage::{Inner, OpenError, Storage};
 
-/// Two lines of ids: [`Lineage::predecessors`], and [`Lineage::replaced`].
+/// The result of [`Lineage::encode`].
 const LINEAGE_KEY: &[u8] = b"\0lineage";
 /// The id of the cluster that has replaced this one; empty while only a witness has reported it.
 const SUCCESSOR_KEY: &[u8] = b"\0successor";
@@ -22,6 +22,8 @@ const IDS_MAX: usize = 64;
 pub struct Lineage {
     predecessors: Vec<ClusterId>,
     replaced: Vec<ClusterId>,
+    /// The cluster name whose nodes were asked before the present cluster began; empty for none.
+    asked: String,
 }
 
 impl Lineage {
@@ -31,11 +33,24 @@ impl Lineage {
         &self.predecessors
     }
 
-    /// The clusters that must not serve any more: the predecessors, and clusters whose data were
-    /// given up.
+    /// The clusters named `name` that must not serve any more: the predecessors, and clusters whose
+    /// data were given up.
+    ///
+    /// Empty unless the nodes of that name were asked. A backup that was restored for a trial,
+    /// under another name or none, must not stop the original when its configuration is changed
+    /// later.
     #[must_use]
-    pub fn replaced(&self) -> &[ClusterId] {
-        &self.replaced
+    pub fn replaced(&self, name: &str) -> &[ClusterId] {
+        if self.asked == name {
+            &self.replaced
+        } else {
+            &[]
+        }
+    }
+
+    /// Records that the nodes of the clusters named `name` were asked before this one began.
+    pub fn set_asked(&mut self, name: &str) {
+        name.clone_into(&mut self.asked);
     }
 
     /// Adds a cluster whose data this one continues.
@@ -56,7 +71,12 @@ impl Lineage {
             let ids: Vec<String> = ids.iter().map(ClusterId::to_string).collect();
             ids.join(" ")
         };
-        format!("{}\n{}", line(&self.predecessors), line(&self.replaced))
+        [
+            line(&self.predecessors),
+            line(&self.replaced),
+            self.asked.clone(),
+        ]
+        .join("\n")
     }
 
     /// Reads the result of [`Lineage::encode`].
@@ -64,13 +84,15 @@ impl Lineage {
     /// # Errors
     /// A message, if the text has a word that is no id.
     pub fn decode(text: &str) -> Result<Lineage, String> {
-        let (predecessors, replaced) = text.split_once('\n').unwrap_or((text, ""));
+        let mut lines = text.splitn(3, '\n');
+        let [predecessors, replaced, asked] = [(); 3].map(|()| lines.next().unwrap_or_default());
         let ids = |line: &str| -> Result<Vec<ClusterId>, String> {
             line.split_whitespace().map(str::parse).collect()
         };
         Ok(Lineage {
             predecessors: ids(predecessors)?,
             replaced: ids(replaced)?,
+            asked: asked.to_owned(),
         })
     }
 }
@@ -279,7 +301,7 @@ mod tests {
         storage.begin_new_cluster().expect("written");
         let lineage = storage.lineage().expect("readable");
         assert_eq!(lineage.predecessors(), [first]);
-        assert_eq!(lineage.replaced(), [first, second]);
+        assert_eq!(lineage.replaced, [first, second]);
         assert_eq!(storage.successor().expect("readable"), None);
     }
 
@@ -288,7 +310,9 @@ mod tests {
         let ids: Vec<ClusterId> = (0..100).map(|_| ClusterId::draw()).collect();
         let mut lineage = Lineage::default();
         ids.iter().for_each(|id| lineage.continue_from(*id));
-        assert_eq!(lineage.replaced(), &ids[100 - IDS_MAX..]);
+        lineage.set_asked("prod");
+        assert_eq!(lineage.replaced("prod"), &ids[100 - IDS_MAX..]);
+        assert_eq!(lineage.replaced("trial"), []);
         assert_eq!(Lineage::decode(&lineage.encode()), Ok(lineage));
         const { assert!(IDS_MAX * 34 + 1024 < crate::transport::frame::HELLO_BYTES_MAX) };
     }

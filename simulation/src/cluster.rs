@@ -414,6 +414,7 @@ impl Cluster {
         NodeOptions {
             id: NodeId(id),
             data_dir: "/nowhere".into(),
+            identity_file: None,
             fsync: true,
             min_free: None,
             sharding: self.sharding.clone(),
@@ -466,6 +467,7 @@ impl Cluster {
                 bootstrap: true,
                 verify_every: None,
                 join_token: None,
+                witness: None,
                 tls: None,
             }),
             client_addresses: BTreeMap::new(),

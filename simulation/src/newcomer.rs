@@ -52,7 +52,7 @@ pub(crate) async fn wait_until_it_founds(
         match decided {
             Founding::Founds => return Reason::Seeds,
             Founding::Joins => std::future::pending().await,
-            Founding::Waits(_) => runtime::sleep(ASK_AGAIN).await,
+            Founding::Waits(_) | Founding::LostData(_) => runtime::sleep(ASK_AGAIN).await,
         }
     }
 }

@@ -15,11 +15,26 @@ use crate::notes;
 /// Marks a node of the second region, among its addresses for clients. Members of the previous
 /// release keep that list whole, and would lose a new field of the node.
 const MARK: &str = "standby";
+/// Names the witness of a node, in the same list.
+const WITNESS: &str = "witness";
 
 /// The entry among the addresses of a node that marks it as one of the second region.
 #[must_use]
 pub fn mark() -> (String, String) {
     (MARK.to_owned(), "true".to_owned())
+}
+
+/// The entry among the addresses of a node that serves only with a lease of the witness at
+/// `address`, or of the other region.
+#[must_use]
+pub fn witness_mark(address: &str) -> (String, String) {
+    (WITNESS.to_owned(), address.to_owned())
+}
+
+/// The address in the [`witness_mark`] of a node, if it has one.
+#[must_use]
+pub fn witness_of(node: &log::ClusterNode) -> Option<&str> {
+    node.client_addresses.get(WITNESS).map(String::as_str)
 }
 
 /// The nodes that stand by. None if no other node is there.

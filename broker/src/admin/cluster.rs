@@ -222,18 +222,20 @@ pub(super) async fn rebalance(State(api): Shared) -> Result<StatusCode, Problem>
 
 /// `POST cluster/promote`: lets the region of this node serve clients, and the other one stand by.
 /// With `forced=true`, this node begins a new cluster with its data, and starts again for that.
+/// With `replace=true`, it does so although other nodes answer.
 pub(super) async fn promote(State(api): Shared, uri: Uri) -> Result<StatusCode, Problem> {
-    let parameters = Parameters::read(&uri, &["forced"])?;
+    let parameters = Parameters::read(&uri, &["forced", "replace"])?;
     let is_forced = parameters.boolean("forced")?.unwrap_or(false);
     refuse_alone(&api.node)?;
     let promoted = if is_forced {
-        api.node.cluster.promote_alone()
+        let replaces = parameters.boolean("replace")?.unwrap_or(false);
+        api.node.cluster.promote_alone(replaces).await
     } else {
         api.node.cluster.promote().await
     };
     match promoted {
         Ok(()) => Ok(StatusCode::ACCEPTED),
-        Err(error @ (NotPromoted::Serves | NotPromoted::Answers)) => {
+        Err(error @ (NotPromoted::Serves | NotPromoted::Answers(_))) => {
             Err(Problem::conflict(error.to_string()))
         }
         Err(error) => Err(Problem::unavailable(error.to_string())),

@@ -40,6 +40,7 @@ mod journal;
 mod logging;
 mod manual;
 mod messages;
+mod new_cluster;
 mod packets;
 mod progress;
 mod promotion;

@@ -9,6 +9,7 @@ use serde_json::Value;
 
 use super::Outcome;
 use super::api::{ApiArgs, called, display, list};
+use super::new_cluster::{FORCED_LOSS, Force};
 use super::recovery::confirm;
 use super::terminal::printable;
 use super::wait::Wait;
@@ -26,6 +27,8 @@ pub(super) struct PromoteArgs {
     /// If the other region does not answer, go on without asking. Acknowledged messages may be lost
     #[arg(long)]
     accept_loss: bool,
+    #[command(flatten)]
+    force: Force,
     #[command(flatten)]
     wait: Wait,
     #[command(flatten)]
@@ -73,19 +76,28 @@ fn wait_for_leaders(args: &PromoteArgs, id: u64) -> Outcome {
 
 /// Lets one node begin a new cluster with its data.
 fn promote_alone(args: &PromoteArgs, id: u64) -> Outcome {
+    // The answer takes seconds when nodes are silent, and has the lag at its beginning.
+    let asked = SystemTime::now();
     let nodes = nodes(&args.api)?;
-    if let Some(answering) = nodes.iter().find(|node| serves(node)) {
+    let replaces = args.force.force;
+    if let Some(answering) = nodes.iter().find(|node| serves(node) && !replaces) {
         return Err(format!(
             "node {} of the other region still answers, but node {id} is too far behind to take over without a loss: \
-             wait until it has caught up; only if the other region is lost, stop all its nodes",
+             wait until it has caught up; only if the other region is lost, stop all its nodes, or use --force",
             answering["id"]
         ));
     }
-    print_stdout!("{}", possible_loss(id, &nodes, SystemTime::now()));
+    print_stdout!("{}", possible_loss(id, &nodes, asked));
+    if replaces {
+        print_stdout!("{FORCED_LOSS}\n");
+    }
     if !args.accept_loss {
         confirm(&format!("promote node {id}"))?;
     }
-    let path = "/api/v1/cluster/promote?forced=true";
+    let path = match replaces {
+        true => "/api/v1/cluster/promote?forced=true&replace=true",
+        false => "/api/v1/cluster/promote?forced=true",
+    };
     args.api.send("POST", path, None)?;
     let done = format!("node {id} serves the clients, as the only member of a new cluster");
     args.wait.until(&args.api, &done, |api| {
@@ -93,8 +105,8 @@ fn promote_alone(args: &PromoteArgs, id: u64) -> Outcome {
         Ok((!api.is_ready()).then(waits))
     })?;
     print_stdout!(
-        "Now stop the other nodes of its region one after the other, delete their data directories, and\n\
-         start them: each joins the new cluster and gets a copy of all data."
+        "The other nodes of its region join it by themselves. The nodes of the lost region stop serving\n\
+         when they reach it: empty their data directories then, and start them."
     );
     Ok(())
 }
@@ -165,8 +177,8 @@ fn possible_loss(id: u64, nodes: &[Value], now: SystemTime) -> String {
         }
     }
     text.push_str(
-        "What the other region still accepts will be lost, too: first stop its nodes, or keep clients\n\
-         away from them.\n",
+        "Messages that the other region accepts until it reaches this one will be lost, too: stop its\n\
+         nodes if you can, or keep clients away from them.\n",
     );
     text
 }

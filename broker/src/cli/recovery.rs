@@ -18,16 +18,20 @@ use meridian_raft::{
 use meridian_shard::log::MetaEntry;
 use meridian_shard::{notes, standby};
 use prost::Message as _;
+use rustix::fs::Mode;
 use tokio::runtime::Runtime;
 
 use super::Outcome;
+use super::new_cluster::{Force, Known};
 use super::terminal::printable;
 use crate::clock::wall_ms;
-use crate::cluster::{ClusterOptions, founding_marker, promotion_marker};
+use crate::cluster::{Beginning, ClusterOptions, Replacement, founding_marker, promotion_marker};
 use crate::config::{Config, environment};
 
 /// How long the store of this process or of the previous one may take to close.
 const CLOSE_MAX: Duration = Duration::from_secs(10);
+const NO_CLUSTER: &str =
+    "cluster.bind is not set: give the configuration file of a cluster node with --config";
 
 #[derive(Debug, Args)]
 pub(super) struct LocalNode {
@@ -37,17 +41,13 @@ pub(super) struct LocalNode {
     /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
+    #[command(flatten)]
+    force: Force,
 }
 
 impl LocalNode {
-    fn load(&self) -> Result<(Config, ClusterOptions), String> {
-        let config = Config::load(self.config.as_deref(), environment()?);
-        let config = config.map_err(|error| error.to_string())?;
-        let cluster = config.cluster.options.clone();
-        let cluster = cluster.ok_or(
-            "cluster.bind is not set: give the configuration file of a cluster node with --config",
-        )?;
-        Ok((config, cluster))
+    fn load(&self) -> Result<Config, String> {
+        Config::load(self.config.as_deref(), environment()?).map_err(|error| error.to_string())
     }
 
     /// Asks for a confirmation, unless the arguments give it.
@@ -73,42 +73,52 @@ pub(super) fn confirm(word: &str) -> Outcome {
 
 /// Lets the waiting node found a cluster.
 pub(super) fn found(node: &LocalNode) -> Outcome {
-    let (config, cluster) = node.load()?;
-    let name = &cluster.name;
-    if !cluster.bootstrap {
-        return Err(format!(
-            "this node is not the first one in cluster.bootstrap: run this command on {}",
-            cluster
-                .seeds
-                .first()
-                .map_or("that node", |seed| seed.as_str())
-        ));
-    }
+    let config = node.load()?;
+    let name = match &config.cluster.options {
+        Some(cluster) if cluster.bootstrap => cluster.name.as_str(),
+        Some(cluster) => {
+            let first = cluster.seeds.first().map_or("that node", String::as_str);
+            return Err(format!(
+                "this node is not the first one in cluster.bootstrap: run this command on {first}"
+            ));
+        }
+        None if config.node.identity_file.is_some() => "meridian",
+        None => return Err(NO_CLUSTER.to_owned()),
+    };
+    let (runtime, known) = (super::runtime()?, Known::default());
+    let replacement = (node.force).ask_nodes(&runtime, &config, known, Beginning::WithoutLog)?;
     print_stdout!(
-        "Node {} will create a new, empty cluster {:?}. A cluster of this name that exists already\n\
-         stays separate, with its nodes and clients. If another node still has data, start that node\n\
-         instead.",
+        "Node {} will create a new, empty cluster {:?}. If this node was in a cluster before, the\n\
+         nodes of that one stop serving when they return. If another node still has data, start that\n\
+         node instead.",
         config.node.id,
         printable(name)
     );
     node.confirm(name)?;
-    let marker = founding_marker(&config.node.data_dir);
-    let written = std::fs::create_dir_all(&config.node.data_dir)
-        .and_then(|()| std::fs::File::create(&marker)?.sync_all());
-    written.map_err(|error| format!("{}: {error}", marker.display()))?;
+    let data_dir = &config.node.data_dir;
+    let marker = founding_marker(data_dir);
+    std::fs::create_dir_all(data_dir)
+        .map_err(|error| format!("{}: {error}", data_dir.display()))?;
+    // The node may run as another user, and the file holds no secret.
+    rustix::process::umask(Mode::WGRP | Mode::WOTH);
+    replacement
+        .write_to(&marker)
+        .map_err(|error| error.to_string())?;
     print_stdout!("The node creates the cluster now, or at its next start, if it has no data.");
     Ok(())
 }
 
 /// Makes the stopped node the only member of a new cluster, with the data that it has.
 pub(super) fn recover(node: &LocalNode) -> Outcome {
-    let (config, cluster) = node.load()?;
+    let config = node.load()?;
+    let cluster = config.cluster.options.clone().ok_or(NO_CLUSTER)?;
     let runtime = super::runtime()?;
     let survivor = Survivor::open(&runtime, &config)?;
+    let replacement = survivor.ask_nodes(&runtime, &config, &node.force)?;
     show(&survivor.groups, survivor.own, &survivor.others);
     node.confirm(&format!("recover {}", cluster.name))?;
     let own = survivor.own;
-    let id = survivor.continue_alone(&runtime, &config, &cluster)?;
+    let id = survivor.continue_alone(&runtime, (&config, &cluster), replacement)?;
     print_stdout!(
         "Node {own} is now the only member of the new cluster {id}. Start it. Then start other nodes\n\
          with unused numbers and empty data directories, and with this node in their cluster.seeds."
@@ -116,11 +126,11 @@ pub(super) fn recover(node: &LocalNode) -> Outcome {
     Ok(())
 }
 
-/// Does the same for a node that stood by, if an operator has promoted it. The rest of its start
-/// follows.
+/// Does the same for a node that stood by, if it was promoted. The rest of its start follows.
 pub(super) fn finish_promotion(config: &Config) -> Outcome {
     let marker = promotion_marker(&config.node.data_dir);
-    let Some(cluster) = config.cluster.options.as_ref().filter(|_| marker.exists()) else {
+    let replacement = Replacement::read_from(&marker).map_err(|error| error.to_string())?;
+    let Some((cluster, replacement)) = config.cluster.options.as_ref().zip(replacement) else {
         return Ok(());
     };
     let failed = |error: &dyn std::fmt::Display| {
@@ -133,7 +143,7 @@ pub(super) fn finish_promotion(config: &Config) -> Outcome {
     let versions = survivor.storage.versions();
     let raised = versions.raise(NEWEST_VERSION);
     raised.map_err(|error| failed(&error))?;
-    let id = survivor.continue_alone(&runtime, config, cluster);
+    let id = survivor.continue_alone(&runtime, (config, cluster), replacement);
     let id = id.map_err(|error| failed(&error))?;
     if !all_closed(CLOSE_MAX) {
         return Err(failed(&"the store did not close in time"));
@@ -181,13 +191,50 @@ impl Survivor {
         })
     }
 
+    /// The addresses of the other members.
+    fn addresses(&self) -> BTreeSet<String> {
+        let members = self.groups.iter().flat_map(|group| &group.members);
+        let others = members.filter(|(id, _)| **id != self.own);
+        others.map(|(_, address)| address.clone()).collect()
+    }
+
+    fn ask_nodes(
+        &self,
+        runtime: &Runtime,
+        config: &Config,
+        force: &Force,
+    ) -> Result<Replacement, String> {
+        let successor = self
+            .storage
+            .successor()
+            .map_err(|error| error.to_string())?;
+        let replaced = successor.map(|_| {
+            "another cluster has replaced the data of this node: join it with an empty data directory".to_owned()
+        });
+        let known = Known {
+            members: self.addresses(),
+            objections: replaced.into_iter().collect(),
+            ..Known::default()
+        };
+        let beginning = Beginning::Recovery {
+            own: self.own,
+            cluster: self
+                .storage
+                .cluster_id()
+                .map_err(|error| error.to_string())?,
+            groups: &self.groups,
+        };
+        force.ask_nodes(runtime, config, known, beginning)
+    }
+
     /// Begins a new cluster with the data of this node, whose region serves from then on.
     fn continue_alone(
         self,
         runtime: &Runtime,
-        config: &Config,
-        cluster: &ClusterOptions,
+        (config, cluster): (&Config, &ClusterOptions),
+        mut replacement: Replacement,
     ) -> Result<ClusterId, String> {
+        replacement.addresses.extend(self.addresses());
         let removed = self.others.iter().map(|id| MetaEntry {
             remove_node: id.0,
             ..Default::default()
@@ -205,6 +252,9 @@ impl Survivor {
         let own = (self.own, cluster.advertise.as_str());
         let alone = recover_as_only_member(&self.storage, own, &commands);
         let id = runtime.block_on(alone).map_err(|error| error.to_string())?;
+        // Afterwards, because the replacement may name the cluster that the data belonged to.
+        let recorded = replacement.record(&self.storage, &config.node.data_dir, &cluster.name);
+        recorded.map_err(|error| error.to_string())?;
         self.storage.close();
         Ok(id)
     }

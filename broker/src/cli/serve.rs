@@ -15,9 +15,10 @@ use super::logging::{self, log_to_stderr};
 use super::recovery::finish_promotion;
 use super::terminal::{counted, printable};
 use super::{Outcome, core_dumps};
-use crate::cluster::missing_section;
+use crate::cluster::{Restart, missing_section, move_data_aside};
 use crate::config::{Config, ConfigError, Review, SinkKind, environment};
-use crate::server::{STOP_MAX, Server};
+use crate::server::{STOP_MAX, ServeError, Server, serve_as_witness};
+use crate::startup::StartError;
 
 /// How long the store may take to close, beyond the time that the server has to stop.
 const CLOSE_MAX: Duration = Duration::from_secs(1);
@@ -56,26 +57,31 @@ pub(super) fn run(args: &ServeArgs) -> Outcome {
         .map_err(|error| error.to_string())?;
     share_files_of_sinks(&mut config, umask);
     log_findings(&config);
-    finish_promotion(&config)?;
     let runtime = super::runtime()?;
+    if let Some(cluster) = config
+        .cluster
+        .options
+        .as_ref()
+        .filter(|_| config.node.witness)
+    {
+        let served = runtime.block_on(serve_as_witness(&config, cluster, ended(args)));
+        return served.map_err(|error| error.to_string());
+    }
+    move_data_aside(&config.node.data_dir).map_err(|error| error.to_string())?;
+    finish_promotion(&config)?;
     let mut restarts = false;
     // Returns the deadline until which the node may take to end.
     let outcome: Result<Instant, String> = runtime.block_on(async {
-        let orphaned = async {
-            if args.until_stdin_ends {
-                stdin_ended().await;
-            } else {
-                std::future::pending::<()>().await;
-            }
-        };
         // One future for the whole run: a signal that comes between two of them would be lost.
-        let stopped = stopped();
-        tokio::pin!(orphaned, stopped);
+        let ended = ended(args);
+        tokio::pin!(ended);
         // A node of a cluster may wait for the other nodes for ever.
         let server = tokio::select! {
-            started = Server::start(&config) => started.map_err(|error| error.to_string())?,
-            () = &mut orphaned => return Ok(Instant::now() + STOP_MAX),
-            () = &mut stopped => return Ok(Instant::now() + STOP_MAX),
+            started = Server::start(&config) => match started {
+                Err(ServeError::Node(StartError::Replaced)) => return Err(start_again(umask)),
+                started => started.map_err(|error| error.to_string())?,
+            },
+            () = &mut ended => return Ok(Instant::now() + STOP_MAX),
         };
         log_start(&server, &config);
         if args.undrain {
@@ -83,9 +89,11 @@ pub(super) fn run(args: &ServeArgs) -> Outcome {
             server.node.spawn(async move { cluster.end_drain().await });
         }
         tokio::select! {
-            () = &mut stopped => {}
-            () = &mut orphaned => {}
-            () = server.node.cluster.restart_requested() => restarts = true,
+            () = &mut ended => {}
+            restart = server.node.cluster.restart_requested() => match restart {
+                Restart::InOrder => restarts = true,
+                Restart::AtOnce => return Err(start_again(umask)),
+            },
         }
         tracing::info!("Stopping");
         let deadline = Instant::now() + STOP_MAX;
@@ -122,6 +130,7 @@ fn log_start(server: &Server, config: &Config) {
 
 /// Replaces this process by a new one with the same arguments. Returns only if that fails.
 fn start_again(umask: Mode) -> String {
+    tracing::warn!("Starting this process again");
     logging::finish();
     rustix::process::umask(umask);
     let mut arguments = std::env::args_os();
@@ -210,6 +219,14 @@ fn fits_its_data(mut config: Config) -> Result<Config, ConfigError> {
         }
     }
     Ok(config)
+}
+
+/// Returns when the node is to stop.
+async fn ended(args: &ServeArgs) {
+    tokio::select! {
+        () = stopped() => {}
+        () = stdin_ended(), if args.until_stdin_ends => {}
+    }
 }
 
 /// Returns when standard input ends. The thread that reads it is never joined, because a read

@@ -3,28 +3,26 @@
 //! No group is opened before that is clear. A node that has lost its data must not vote with what
 //! is left of them, and a second cluster beside an existing one would take its clients. So a node
 //! founds a cluster only when every other node has said that it is in none (`founding`), and no
-//! member of a cluster has tried to connect to it; until then it waits. Only an operator can
-//! overrule that.
+//! member of a cluster has tried to connect to it, and its identity file names none; until then it
+//! waits. Only an operator can overrule that.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures::future::join_all;
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1::{self, reply, request};
-use meridian_raft::{
-    ClusterId, DIALLED_ITSELF, GroupInit, OpenError, RequestError, Storage, Transport,
-};
+use meridian_raft::{ClusterId, DIALLED_ITSELF, GroupInit, OpenError, Storage, Transport};
 use meridian_shard::log;
-use prost::Message as _;
 use serde_json::json;
 
-use super::founding::{FOUNDS, Founding, SeedAnswer};
+use super::founding::{FOUNDS, Founding, LOST_DATA, SeedAnswer};
+use super::replacement::Replacement;
+use super::survey::ask;
 use super::unreachable::{is_away, step_for_refusal};
 use super::{Calls, ClusterOptions};
-use crate::runtime;
 use crate::startup::{StartError, Startup};
+use crate::{runtime, small_file};
 
 /// How long a seed may take to admit a node.
 const ADMIT_MAX: Duration = Duration::from_secs(15);
@@ -43,10 +41,16 @@ const ASK_OTHERS: &str = "start or repair these nodes, or correct cluster.seeds;
 const REJOIN: &str = "to rejoin that cluster, add one of its nodes to cluster.seeds of the waiting node, and restart it; \
                       only for a new, empty cluster beside it: `meridian cluster found`";
 
+/// The next step if nodes have lost their data, and no other one has any.
+const FIND_DATA: &str = "mount the volumes of the data directories and restart the nodes, or restore a backup; only for \
+                         a new, empty cluster: `meridian cluster found`";
+
 /// A node without data that looks for its cluster.
 pub(crate) struct Newcomer<'a> {
     pub(crate) storage: &'a Storage,
     pub(crate) data_dir: &'a Path,
+    /// The evidence that the node had data, if it had.
+    pub(crate) lost_data: Option<&'a str>,
     pub(crate) transport: &'a Transport,
     pub(crate) options: &'a ClusterOptions,
     pub(crate) member: &'a log::ClusterNode,
@@ -95,7 +99,7 @@ pub(crate) async fn bootstrap_or_join(newcomer: &Newcomer<'_>) -> Result<FirstSt
         ..
     } = newcomer;
     let founds = storage.group_init()?.is_none() && options.bootstrap;
-    calls.answer_as_new(json!({ FOUNDS: founds }));
+    calls.answer_only_with(json!({ FOUNDS: founds, LOST_DATA: newcomer.lost_data.is_some() }));
     let init = if founds && newcomer.may_found().await? {
         let id = ClusterId::draw();
         storage.set_cluster_id(id)?;
@@ -117,18 +121,15 @@ pub(crate) async fn bootstrap_or_join(newcomer: &Newcomer<'_>) -> Result<FirstSt
 impl Newcomer<'_> {
     /// Waits until it is certain whether there is a cluster. Returns `false` if there is one to
     /// join.
-    async fn may_found(&self) -> Result<bool, OpenError> {
+    async fn may_found(&self) -> Result<bool, StartError> {
         let begun = runtime::now();
         loop {
             let marker = founding_marker(self.data_dir);
-            if marker.exists() {
+            if let Some(replacement) = Replacement::read_from(&marker)? {
                 tracing::warn!("Creating the cluster on request of an operator (cluster found)");
-                return std::fs::remove_file(&marker)
-                    .map(|()| true)
-                    .map_err(|error| OpenError::Engine {
-                        path: marker,
-                        message: format!("could not remove the file: {error}"),
-                    });
+                replacement.record(self.storage, self.data_dir, &self.options.name)?;
+                small_file::remove(&marker)?;
+                return Ok(true);
             }
             let others = self.options.others();
             let answers = join_all(others.map(|other| self.ask_about_cluster(other))).await;
@@ -141,7 +142,10 @@ impl Newcomer<'_> {
             let (mut doubts, next_step) = match Founding::decide(answers) {
                 Founding::Joins => return Ok(false),
                 Founding::Waits(doubts) => (doubts, ASK_OTHERS),
+                Founding::LostData(doubts) if expected.is_some() => (doubts, REJOIN),
                 Founding::Founds if expected.is_some() => (Vec::new(), REJOIN),
+                Founding::LostData(doubts) => (doubts, FIND_DATA),
+                Founding::Founds if self.lost_data.is_some() => (Vec::new(), FIND_DATA),
                 Founding::Founds if runtime::since(begun) >= LISTEN => return Ok(true),
                 Founding::Founds => {
                     runtime::sleep(LISTEN.saturating_sub(runtime::since(begun))).await;
@@ -149,6 +153,7 @@ impl Newcomer<'_> {
                 }
             };
             doubts.extend(expected);
+            doubts.extend(self.lost_data.map(str::to_owned));
             let doubts = doubts.join("; ");
             let reason =
                 format!("a node without data must first confirm that no cluster exists: {doubts}");
@@ -179,7 +184,7 @@ impl Newcomer<'_> {
 
     async fn ask_about_cluster(&self, address: &str) -> (String, SeedAnswer) {
         let request = request::Body::Status(v1::Status {});
-        let reply = self.ask(address, request, ANSWER_MAX).await;
+        let reply = ask(self.transport, address, request, ANSWER_MAX).await;
         (address.to_owned(), SeedAnswer::read(address, reply))
     }
 
@@ -192,7 +197,7 @@ impl Newcomer<'_> {
                     node: Some(self.member.clone()),
                     token: self.options.join_token_text(),
                 });
-                match self.ask(seed, request, ADMIT_MAX).await {
+                match ask(self.transport, seed, request, ADMIT_MAX).await {
                     Ok(reply::Body::Welcome(welcome)) => {
                         self.enter(&welcome)?;
                         let nodes = welcome.nodes.len();
@@ -227,8 +232,17 @@ impl Newcomer<'_> {
             if reasons.is_empty() {
                 reasons.push("cluster.seeds has no other node".to_owned());
             }
+            reasons.extend(self.lost_data.map(str::to_owned));
             let reason = format!("joining the cluster failed: {}", reasons.join("; "));
-            let next_step = "start the first node of cluster.bootstrap, or add a running member to cluster.seeds";
+            let next_step = match self.lost_data {
+                None => {
+                    "start the first node of cluster.bootstrap, or add a running member to cluster.seeds"
+                }
+                Some(_) => {
+                    "mount the volume of the data directory and restart this node, or start the other nodes: a node \
+                     without data joins the members in cluster.seeds"
+                }
+            };
             self.wait(reason, next_step, lacks_nodes).await;
         }
     }
@@ -245,25 +259,5 @@ impl Newcomer<'_> {
             }
         }
         Ok(())
-    }
-
-    async fn ask(
-        &self,
-        address: &str,
-        body: request::Body,
-        patience: Duration,
-    ) -> Result<reply::Body, String> {
-        let request = v1::Request { body: Some(body) };
-        let request = Bytes::from(request.encode_to_vec());
-        let reply = self
-            .transport
-            .request_addr(address, request, patience)
-            .await;
-        let reply = reply.map_err(|error| match error {
-            RequestError::Unsent { reason } | RequestError::Unknown { reason } => reason,
-        })?;
-        let reply = v1::Reply::decode(reply);
-        let body = reply.ok().and_then(|reply| reply.body);
-        body.ok_or_else(|| format!("{address} sent an answer that this release does not know"))
     }
 }

@@ -32,7 +32,7 @@ const APPLIED_MAX: Duration = Duration::from_millis(500);
 #[derive(Default)]
 pub struct Calls {
     node: OnceLock<Weak<Member>>,
-    /// The status of this node while it has no data and is in no cluster.
+    /// The status of this node while it has no data and is in no cluster, or was replaced.
     new: Mutex<Option<Value>>,
 }
 
@@ -43,8 +43,9 @@ impl Calls {
         let _set = self.node.set(Arc::downgrade(node));
     }
 
-    /// Until [`Calls::start_on_data`], this node has no data, and only answers with `status`.
-    pub(super) fn answer_as_new(&self, status: Value) {
+    /// Until [`Calls::start_on_data`], this node has no open groups, and only answers with
+    /// `status`.
+    pub(super) fn answer_only_with(&self, status: Value) {
         *self.new.lock() = Some(status);
     }
 
@@ -99,7 +100,7 @@ impl Handler for Calls {
 }
 
 /// Refuses a request. `leader`: the node that can grant it, if it is known.
-fn refuse(reason: &str, leader: Option<NodeId>) -> reply::Body {
+pub(super) fn refuse(reason: &str, leader: Option<NodeId>) -> reply::Body {
     reply::Body::Refusal(v1::Refusal {
         reason: reason.to_owned(),
         leader: leader.map_or(0, |leader| leader.0),
@@ -159,9 +160,7 @@ async fn answer(node: &Arc<Member>, from: NodeId, request: request::Body) -> Opt
             let entries = json!(node.audit.newest(limit));
             reply::Body::Audit(entries.to_string().into())
         }
-        request::Body::Status(_) => {
-            reply::Body::Status(node.own_status().to_string().into_bytes().into())
-        }
+        request::Body::Status(_) => reply::Body::Status(node.own_status().to_string().into()),
         request::Body::ReadIndex(shard) => read_index(node, &shard).await,
         request::Body::Hear(client_id) => {
             if let Some(session) = node.registry.get(&client_id) {
@@ -186,9 +185,8 @@ async fn answer(node: &Arc<Member>, from: NodeId, request: request::Body) -> Opt
             reply::Body::RegionStanding(node.region_standing(&region))
         }
         request::Body::Transfer(transfer) => transfer_leadership(node, from, transfer).await,
-        request::Body::Lease(_) | request::Body::Takeover(_) => {
-            refuse("this node is no witness", None)
-        }
+        request::Body::Lease(lease) => reply::Body::Verdict(node.answer_lease(&lease)),
+        request::Body::Takeover(asked) => reply::Body::Verdict(node.answer_takeover(from, &asked)),
     })
 }
 

@@ -7,10 +7,13 @@ use meridian_proto::cluster::v1::reply;
 use meridian_raft::DIALLED_ITSELF;
 use serde_json::Value;
 
+use super::replaced::REPLACED_BY;
 use super::unreachable::is_away;
 
 /// Key in the status of a node without data: whether its configuration has it found the cluster.
 pub(super) const FOUNDS: &str = "founds";
+/// Key in the same status: whether the identity file of the node names a cluster.
+pub(super) const LOST_DATA: &str = "lost_data";
 
 /// The answer of a seed to the question whether it is in a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -22,6 +25,8 @@ pub enum SeedAnswer {
         /// Whether it is to found the cluster, too.
         founds: bool,
     },
+    /// It has no data, but had some.
+    LostData,
     /// The address is that of the node that asks.
     Itself,
     /// It gives no clear answer, for this reason.
@@ -45,6 +50,10 @@ impl SeedAnswer {
                 };
                 if groups.any(has_voters) {
                     SeedAnswer::Member
+                } else if status[LOST_DATA] == true && status[FOUNDS] != true {
+                    SeedAnswer::LostData
+                } else if status.get(REPLACED_BY).is_some() {
+                    SeedAnswer::Unclear(format!("{address} was replaced by another cluster"))
                 } else if is_new(&status) {
                     SeedAnswer::New {
                         founds: status[FOUNDS] == true,
@@ -80,13 +89,15 @@ pub enum Founding {
     Joins,
     /// It asks again, because there may be a cluster, for these reasons.
     Waits(Vec<String>),
+    /// It asks again, because no node has data now, but these reasons show that there were some.
+    LostData(Vec<String>),
 }
 
 impl Founding {
     /// Decides by the answers of all other seeds, each with its address.
     #[must_use]
     pub fn decide(answers: Vec<(String, SeedAnswer)>) -> Founding {
-        let mut doubts = Vec::new();
+        let (mut doubts, mut losses) = (Vec::new(), Vec::new());
         for (address, answer) in answers {
             match answer {
                 SeedAnswer::Member => return Founding::Joins,
@@ -94,13 +105,16 @@ impl Founding {
                 SeedAnswer::New { founds: true } => doubts.push(format!(
                     "{address} would also create the cluster: cluster.bootstrap must be the same on all nodes"
                 )),
+                SeedAnswer::LostData => losses.push(format!("{address} has lost its data")),
                 SeedAnswer::Unclear(reason) | SeedAnswer::Silent(reason) => doubts.push(reason),
             }
         }
-        if doubts.is_empty() {
-            Founding::Founds
+        if !doubts.is_empty() {
+            Founding::Waits([doubts, losses].concat())
+        } else if !losses.is_empty() {
+            Founding::LostData(losses)
         } else {
-            Founding::Waits(doubts)
+            Founding::Founds
         }
     }
 }
@@ -125,6 +139,9 @@ mod tests {
             (vec![new(false), unclear()], "waits"),
             (vec![new(false), new(true)], "waits"),
             (vec![silent(), silent()], "waits"),
+            (vec![SeedAnswer::LostData, silent()], "waits"),
+            (vec![SeedAnswer::LostData, new(false)], "lost data"),
+            (vec![SeedAnswer::LostData, SeedAnswer::Member], "joins"),
             (vec![silent(), SeedAnswer::Member], "joins"),
             (vec![new(true), SeedAnswer::Member], "joins"),
         ];
@@ -134,6 +151,7 @@ mod tests {
                 Founding::Founds => "founds",
                 Founding::Joins => "joins",
                 Founding::Waits(_) => "waits",
+                Founding::LostData(_) => "lost data",
             };
             assert_eq!(decided, expected);
         }

@@ -1,10 +1,10 @@
 //! The cluster's identity: the meta group agrees on one, and each member keeps it in its own store.
 //!
 //! `founder, or the first leader after an upgrade ─► meta group ─► **identity** ─► store ─►
-//! handshakes`.
+//! handshakes`. The clusters that it has replaced reach each member in the same way.
 
-use meridian_raft::{ClusterId, OpenError};
-use meridian_shard::notes;
+use meridian_raft::{ClusterId, Lineage, OpenError, Storage};
+use meridian_shard::{MetaState, notes};
 
 use super::Member;
 
@@ -34,7 +34,9 @@ impl Member {
         let noted = ClusterId::from_halves(notes::noted(&self.meta.lock(), notes::CLUSTER_ID));
         let own = self.backend.cluster_id()?;
         match (own, noted) {
-            (Some(own), Some(noted)) if own == noted => {}
+            (Some(own), Some(noted)) if own == noted => {
+                self.agree_on_lineage(own, drawn.is_some()).await?;
+            }
             (None, Some(noted)) => self.backend.set_cluster_id(noted)?,
             // The leader's identity counts: after a recovery it has a new one.
             _ => {
@@ -48,4 +50,43 @@ impl Member {
         }
         Ok(())
     }
+
+    /// The first node of a cluster knows its lineage. It notes it for the nodes that join.
+    async fn agree_on_lineage(&self, own: ClusterId, leads: bool) -> Result<(), OpenError> {
+        let Some(storage) = self.backend.storage() else {
+            return Ok(());
+        };
+        let stored = storage.lineage()?;
+        let noted = noted_lineage(&self.meta.lock(), own);
+        match noted {
+            Some(noted) if noted != stored => storage.set_lineage(&noted)?,
+            None if leads && stored != Lineage::default() => {
+                let text = format!("{own}\n{}", stored.encode());
+                let entry = notes::entry(notes::LINEAGE, notes::from_bytes(text.as_bytes()));
+                if let Err(error) = self.change_here(entry).await {
+                    tracing::debug!(%error, "Could not save the lineage of the cluster yet");
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+/// The lineage that the meta group has noted for `cluster`. The note of a predecessor does not
+/// count.
+fn noted_lineage(meta: &MetaState, cluster: ClusterId) -> Option<Lineage> {
+    let text = String::from_utf8(notes::to_bytes(notes::noted(meta, notes::LINEAGE))?).ok()?;
+    Lineage::decode(text.strip_prefix(&format!("{cluster}\n"))?).ok()
+}
+
+/// Gives restored data the identity and the lineage that their meta group has noted.
+pub(crate) fn adopt_identity(storage: &Storage, meta: &MetaState) -> Result<(), OpenError> {
+    let Some(id) = ClusterId::from_halves(notes::noted(meta, notes::CLUSTER_ID)) else {
+        return Ok(());
+    };
+    let mut lineage = noted_lineage(meta, id).unwrap_or_default();
+    lineage.set_asked("");
+    storage.set_lineage(&lineage)?;
+    storage.set_cluster_id(id)
 }

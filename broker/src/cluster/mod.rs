@@ -15,7 +15,9 @@ mod exports;
 mod forks;
 mod founding;
 mod identity;
+mod identity_file;
 mod kept_out;
+mod lease;
 mod leaving;
 mod links;
 mod lost_directory;
@@ -31,17 +33,26 @@ mod region_moves;
 mod region_removal;
 mod regions;
 mod removal;
+mod replaced;
+mod replacement;
 mod seeds;
 mod settings;
+mod silence;
 mod sink_topics;
 mod standby;
+mod succession;
+mod survey;
+mod takeover;
 mod unreachable;
 mod verify;
 mod vitals;
+mod witness;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
+
+use meridian_raft::TransportTls;
 
 use crate::secret::Secret;
 
@@ -51,6 +62,10 @@ pub use calls::Calls;
 pub(crate) use exports::run as run_exports;
 pub use forks::ForkedGroup;
 pub use founding::{Founding, SeedAnswer};
+pub(crate) use identity::adopt_identity;
+pub use identity_file::{IdentityFile, Remembered};
+pub use lease::WitnessOptions;
+pub(crate) use lease::{run as run_lease, watch_lease};
 pub(crate) use links::{Links, run as run_links};
 pub(crate) use lost_directory::run as run_lost_directory;
 pub(crate) use member::MAJORITY_MAX;
@@ -68,12 +83,18 @@ pub(crate) use region_moves::run as run_region_moves;
 pub use region_removal::NotRemoved;
 pub(crate) use regions::run as run_regions;
 pub(crate) use removal::{Membership, run as run_removal};
+pub(crate) use replaced::{Replaced, move_data_aside};
+pub use replacement::Replacement;
 pub(crate) use seeds::run as run_seeds;
-pub use standby::{NotPromoted, promotion_marker};
+pub use standby::{NotPromoted, Restart, promotion_marker};
 pub(crate) use standby::{Standby, run as run_standby};
+pub(crate) use succession::Succession;
+pub use survey::{Beginning, Survey};
+pub(crate) use takeover::run as run_takeover;
 pub use verify::Comparison;
 pub(crate) use verify::run as run_verify;
 pub(crate) use vitals::{Vitals, run as run_vitals};
+pub use witness::start_witness;
 
 /// `[cluster]`: how this node finds the others.
 #[derive(Debug, Clone)]
@@ -95,9 +116,18 @@ pub struct ClusterOptions {
     pub verify_every: Option<Duration>,
     /// Certificate, key and authority, PEM.
     pub tls: Option<(PathBuf, PathBuf, PathBuf)>,
+    /// The witness with whose consent the region that stands by takes over, if there is one.
+    pub witness: Option<WitnessOptions>,
 }
 
 impl ClusterOptions {
+    /// The certificates for the connections between nodes.
+    #[must_use]
+    pub fn transport_tls(&self) -> Option<TransportTls> {
+        let tls = self.tls.clone();
+        tls.map(|(cert, key, ca)| TransportTls { cert, key, ca })
+    }
+
     /// Returns the token that this node sends to be admitted; empty for none.
     fn join_token_text(&self) -> String {
         let token = self.join_token.as_ref();

@@ -3,10 +3,9 @@
 //! `leaders ─► lag ─► /readyz, metrics`; `operator ─► **promotion** ─► meta group`. If a majority
 //! answers, the promotion is an entry in the meta group. The leaders then move the votes
 //! (`members`), and nothing is lost. Otherwise the node starts again as the only member of a new
-//! cluster, as after `meridian cluster recover`.
+//! cluster, as after `meridian cluster recover`. With a witness, `takeover` does that by itself.
 
 use std::collections::BTreeSet;
-use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -14,12 +13,15 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1::{reply, request};
-use meridian_raft::PeerStatus;
 use meridian_shard::{MetaReply, standby};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::Member;
+use super::lease::WitnessOptions;
+use super::replacement::Replacement;
+use super::survey::{Beginning, Survey};
+use super::takeover::Consent;
 use crate::delivery::received_within;
 use crate::runtime;
 use crate::shards::{Refused, Shard};
@@ -41,17 +43,33 @@ const SILENCE_MIN: Duration = Duration::from_secs(3);
 pub(crate) struct Standby {
     /// The last moment whose acknowledged messages are all on this node.
     complete: Mutex<Option<Instant>>,
-    /// Whether this process has to start again, as the only member of a new cluster.
-    restarts: watch::Sender<bool>,
+    /// Whether this process has to start again.
+    restarts: watch::Sender<Option<Restart>>,
+    pub(super) witness: Option<WitnessOptions>,
+    /// Why the last request to the witness has failed.
+    pub(super) witness_error: Mutex<Option<String>>,
+    pub(super) consent: Mutex<Consent>,
 }
 
 impl Standby {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(data_dir: &Path, witness: Option<WitnessOptions>) -> Self {
         Standby {
             complete: Mutex::default(),
-            restarts: watch::Sender::new(false),
+            restarts: watch::Sender::new(None),
+            witness,
+            witness_error: Mutex::default(),
+            consent: Mutex::new(Consent::new(data_dir)),
         }
     }
+}
+
+/// How a process has to start again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Restart {
+    /// After it has stopped in order.
+    InOrder,
+    /// Without finishing any work, because another cluster may serve already.
+    AtOnce,
 }
 
 /// The reason why a region does not take over.
@@ -60,11 +78,12 @@ pub enum NotPromoted {
     /// The region serves clients already.
     #[error("this node does not stand by: run this command on a node of the other region")]
     Serves,
-    /// The other region answers, so nothing needs to be lost.
+    /// Other nodes answer, for which these objections name a way without a loss.
     #[error(
-        "a node of the region that serves clients still answers: promote this region without `forced`, or stop that node"
+        "only one cluster of a name may serve, and {}; `--force` makes that cluster stop, and loses its newer data",
+        .0.join("; ")
     )]
-    Answers,
+    Answers(Vec<String>),
     /// This node lacks data.
     #[error(
         "the region that serves clients does not answer, or this node is too far behind it to take over without a loss"
@@ -74,13 +93,8 @@ pub enum NotPromoted {
     #[error("could not record the promotion: {0}; try again")]
     Change(#[from] Refused),
     /// The data directory cannot be written.
-    #[error("{}: {source}", .path.display())]
-    Marker {
-        /// The file.
-        path: PathBuf,
-        /// The error of the system.
-        source: std::io::Error,
-    },
+    #[error(transparent)]
+    Marker(#[from] std::io::Error),
 }
 
 /// The file that makes a node begin a new cluster with its data at its next start.
@@ -131,34 +145,67 @@ impl Member {
     }
 
     /// Makes this process start again, as the only member of a new cluster with the data of this
-    /// node.
+    /// node. Asks all known nodes first; `replaces_running` overrules their answers.
     ///
     /// # Errors
     /// [`NotPromoted`]; nothing has changed then.
-    pub fn promote_alone(&self) -> Result<(), NotPromoted> {
+    pub async fn promote_alone(&self, replaces_running: bool) -> Result<(), NotPromoted> {
         if !self.is_standby() {
             return Err(NotPromoted::Serves);
         }
-        let standbys = self.standbys();
-        let answers = |peer: &PeerStatus| {
-            !standbys.contains(&peer.node) && received_within(peer, SILENCE_MIN)
-        };
-        if self.transport.peers().iter().any(answers) {
-            return Err(NotPromoted::Answers);
+        let mut addresses = self.member_addresses();
+        addresses.extend(self.seeds.iter().cloned());
+        addresses.extend(
+            self.standby
+                .witness
+                .iter()
+                .map(|witness| witness.address.clone()),
+        );
+        let survey = Survey::of(&self.transport.as_stranger(), &addresses).await;
+        let standbys = &self.standbys();
+        let cluster = self.cluster_id().parse().ok();
+        let mut objections = survey.objections(Beginning::Promotion { cluster, standbys });
+        // The network may be broken in one direction only.
+        let mut peers = self.transport.peers().into_iter();
+        let heard =
+            peers.find(|peer| !standbys.contains(&peer.node) && received_within(peer, SILENCE_MIN));
+        if let Some(heard) = heard.filter(|_| objections.is_empty()) {
+            let node = heard.node;
+            objections.push(format!(
+                "node {node} of the region that serves clients still reaches this one: repair the network to it"
+            ));
         }
-        let path = promotion_marker(&self.data_dir);
-        let written = File::create(&path).and_then(|marker| marker.sync_all());
-        written.map_err(|source| NotPromoted::Marker { path, source })?;
-        tracing::warn!("Starting again as the only member of a new cluster (cluster promote)");
-        self.standby.restarts.send_replace(true);
+        if !objections.is_empty() && !replaces_running {
+            return Err(NotPromoted::Answers(objections));
+        }
+        Ok(self.start_again_alone(&survey.replacement())?)
+    }
+
+    pub(super) fn start_again_alone(&self, replacement: &Replacement) -> std::io::Result<()> {
+        replacement.write_to(&promotion_marker(&self.data_dir))?;
+        tracing::warn!("Starting again as the only member of a new cluster");
+        self.request_restart(Restart::InOrder);
         Ok(())
     }
 
-    /// Returns when this process has to start again.
-    pub async fn restart_requested(&self) {
+    pub(super) fn request_restart(&self, restart: Restart) {
+        self.standby.restarts.send_replace(Some(restart));
+    }
+
+    /// Returns when this process has to start again: it was promoted, its cluster was replaced, or
+    /// its lease has ended.
+    pub async fn restart_requested(&self) -> Restart {
         let mut restarts = self.standby.restarts.subscribe();
-        // The sender is a part of this node.
-        let _requested = restarts.wait_for(|restarts| *restarts).await;
+        let requested = async {
+            // The sender is a part of this node.
+            let restart = restarts.wait_for(Option::is_some).await;
+            restart.ok().and_then(|restart| *restart)
+        };
+        let replaced = async { Some(self.backend.storage()?.replaced().await) };
+        tokio::select! {
+            Some(_) = replaced => Restart::AtOnce,
+            restart = requested => restart.unwrap_or(Restart::InOrder),
+        }
     }
 
     /// Finds out whether this node has everything that was acknowledged until now.

@@ -197,7 +197,7 @@ impl Findings<'_> {
         {
             return;
         }
-        if cluster.others().next().is_none() {
+        if cluster.others().next().is_none() && !config.node.witness {
             self.warn(
                 "cluster.seeds",
                 "names no other node, so this node cannot rejoin its cluster by itself if it loses its data, and creates a \

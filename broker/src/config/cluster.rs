@@ -8,10 +8,12 @@ use meridian_settings::{Reader, units};
 
 use super::address::{host_port_mistake, read_bind};
 use super::read_secret;
-use crate::cluster::ClusterOptions;
+use crate::cluster::{ClusterOptions, WitnessOptions};
 
 /// Default interval at which replicas are compared. Each comparison reads all data of a node once.
 const VERIFY_EVERY: Duration = Duration::from_secs(6 * 3600);
+/// Default silence of the region that serves, after which the other one takes over.
+const TAKEOVER_AFTER: Duration = Duration::from_secs(20);
 /// An address of a node, as messages show it.
 const ADDRESS_EXAMPLE: &str = "10.0.0.1:7883";
 
@@ -42,6 +44,11 @@ pub struct ClusterConfig {
 /// - `verify`: how often the replicas are compared, or `off`. Default 6h.
 /// - `cert`, `key`, `ca`: PEM; the certificate of this node, its key, and the authority of all
 ///   nodes. Required unless all nodes are on loopback.
+/// - `witness`: the node with `node.witness`, `host:port`; the same on all nodes of both regions.
+///   With its consent, the region that stands by takes over by itself. Default none.
+/// - `takeover_after`: the silence of the region that serves before such a takeover, 6s…1h. That
+///   region stops after half of it if it reaches neither the witness nor the other one. Default
+///   20s.
 pub(super) fn read(reader: &mut Reader, base: &Path) -> ClusterConfig {
     let name = reader
         .text("cluster.name")
@@ -60,8 +67,9 @@ pub(super) fn read(reader: &mut Reader, base: &Path) -> ClusterConfig {
         Some(VERIFY_EVERY),
     );
     let tls = read_tls(reader, base);
+    let witness = read_witness(reader);
     let Some(bind) = bind else {
-        if !seeds.is_empty() || !bootstrap.is_empty() || advertise.is_some() {
+        if !seeds.is_empty() || !bootstrap.is_empty() || advertise.is_some() || witness.is_some() {
             reader.mistake(
                 "cluster.bind",
                 "is missing: write the address for connections between nodes, such as 0.0.0.0:7883"
@@ -102,8 +110,22 @@ pub(super) fn read(reader: &mut Reader, base: &Path) -> ClusterConfig {
             verify_every,
             join_token,
             tls,
+            witness,
         }),
     }
+}
+
+fn read_witness(reader: &mut Reader) -> Option<WitnessOptions> {
+    let range = Duration::from_secs(6)..=Duration::from_secs(3600);
+    let takeover_after = reader.measured("cluster.takeover_after", &units::DURATION, range);
+    let address = reader.text("cluster.witness")?;
+    if let Some(mistake) = host_port_mistake(&address, ADDRESS_EXAMPLE) {
+        reader.mistake("cluster.witness", mistake);
+    }
+    Some(WitnessOptions {
+        address,
+        takeover_after: takeover_after.unwrap_or(TAKEOVER_AFTER),
+    })
 }
 
 /// Reads a list of nodes, `host:port` each.

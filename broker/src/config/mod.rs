@@ -228,7 +228,7 @@ fn read(reader: &mut Reader, base: &Path) -> Config {
     let regions = geo::read_device_regions(reader, "geo");
     let listeners = listeners::read(reader, base, regions.as_ref());
     let cluster = cluster::read(reader, base);
-    let node = node::read(reader);
+    let node = node::read(reader, base, &cluster);
     let sharding = sharding::read(reader);
     let regions = regions.unwrap_or_else(|| geo::default_regions(&listeners, &sharding));
     let mut sinks = read_sinks(reader, base, node.id);

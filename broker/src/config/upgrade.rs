@@ -1,4 +1,4 @@
-//! Changes of this release for a set-up of release 4864ffe, reported before its first start.
+//! Changes of this release for a set-up of an earlier one, reported before its first start.
 //!
 //! `configuration, data directory ─► **upgrade** ─► config check, log`. The data directory shows
 //! whether a later release has run already: then these changes are in force, and nothing is
@@ -45,6 +45,28 @@ impl Undecided {
 
 /// The changes that concern `config` and the data of its node, by key. Empty after the first start.
 pub(super) fn changes(config: &Config) -> Vec<Mistake> {
+    let mut changes = changes_since_4864ffe(config);
+    changes.extend(identity_file(config));
+    changes
+}
+
+/// Scripts that begin a new cluster by emptying the data directories.
+fn identity_file(config: &Config) -> Option<Mistake> {
+    let file = config.node.identity_file.as_ref()?;
+    let folder = std::path::absolute(file.path.with_file_name(".")).ok()?;
+    let is_writable = rustix::fs::access(folder, rustix::fs::Access::WRITE_OK).is_ok();
+    let has_data = config.node.data_dir.join("CURRENT").exists();
+    (has_data && is_writable && !file.is_configured && !file.path.exists()).then(|| {
+        let detail = format!(
+            "is not set, so the node notes its cluster in {}: an empty data directory then begins no new cluster \
+             without `meridian cluster found`; write identity_file = \"off\" for the behaviour of release 56a3658",
+            file.path.display()
+        );
+        Mistake::new("node.identity_file", detail)
+    })
+}
+
+fn changes_since_4864ffe(config: &Config) -> Vec<Mistake> {
     if !is_of_4864ffe(&config.node.data_dir) {
         return Vec::new();
     }

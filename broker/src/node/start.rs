@@ -10,18 +10,19 @@ use meridian_proto::NodeId;
 use meridian_raft::stand_in::NodeStandIn;
 use meridian_raft::{
     BindError, GroupInit, GroupOptions, Handler, Storage, StorageOptions, Transport,
-    TransportOptions, TransportTls,
+    TransportOptions,
 };
 use tokio::sync::watch;
 
 use super::parts::{Inboxes, Meta, Parts, base};
+use super::right_to_serve::{lost_data, refuse_replaced};
 use super::{Identity, Node, NodeOptions};
 use crate::areas;
 use crate::cluster::{
     Calls, ClusterOptions, FirstStart, MAJORITY_MAX, Newcomer, bootstrap_or_join, role_on_disk,
     run_exports, run_links, run_lost_directory, run_members, run_new_regions, run_presence,
     run_readiness, run_region_moves, run_regions, run_removal, run_seeds, run_standby, run_verify,
-    run_vitals,
+    run_vitals, watch_lease,
 };
 use crate::delivery::{run_follow_ups, run_purge, run_redeliveries};
 use crate::runtime;
@@ -36,20 +37,19 @@ const ELECTION_MAX: Duration = Duration::from_secs(30);
 const ELECTION_USUAL: Duration = Duration::from_secs(3);
 
 /// Opens the transport to other nodes. `is_member`: this node has data of its cluster.
-async fn bind(
+pub(super) async fn bind(
     node: NodeId,
     cluster: &ClusterOptions,
     storage: &Storage,
     calls: &Arc<Calls>,
     is_member: bool,
 ) -> Result<Transport, BindError> {
-    let tls = cluster.tls.clone();
     let options = TransportOptions {
         node,
         cluster: cluster.name.clone(),
         bind: cluster.bind,
         advertise: cluster.advertise.clone(),
-        tls: tls.map(|(cert, key, ca)| TransportTls { cert, key, ca }),
+        tls: cluster.transport_tls(),
         versions: storage.versions(),
         is_member,
     };
@@ -68,6 +68,7 @@ impl Node {
         mut options: NodeOptions,
         startup: &Startup,
     ) -> Result<Arc<Node>, StartError> {
+        let lost_data = lost_data(&options)?;
         let storage = Storage::open(
             &options.data_dir,
             StorageOptions {
@@ -77,6 +78,7 @@ impl Node {
             },
         )?;
         let incarnation = storage.identify(options.id)?;
+        refuse_replaced(&options, &storage, startup).await?;
         let (transport, calls, init) = loop {
             options.id = storage.given_number()?.unwrap_or(options.id);
             let calls = Arc::new(Calls::default());
@@ -92,6 +94,7 @@ impl Node {
             let newcomer = Newcomer {
                 storage: &storage,
                 data_dir: &options.data_dir,
+                lost_data: lost_data.as_deref(),
                 transport: &transport,
                 options: cluster,
                 member: &member,
@@ -108,16 +111,21 @@ impl Node {
             incarnation,
         };
         let backend = GroupBackend::Disk {
-            storage,
+            storage: storage.clone(),
             options: GroupOptions {
                 uncopied_bytes_max: options.uncopied_bytes_max,
                 ..GroupOptions::new(options.id)
             },
             init,
         };
-        let node = Self::start_on(options, identity, backend, transport, &calls, startup).await?;
+        let node = tokio::select! {
+            biased;
+            _ = storage.replaced() => return Err(StartError::Replaced),
+            node = Box::pin(Self::start_on(options, identity, backend, transport, &calls, startup)) => node?,
+        };
         let cluster = Arc::clone(&node.cluster);
         node.spawn(run_readiness(cluster, node.stop.subscribe()));
+        node.spawn(watch_lease(Arc::clone(&node.cluster)));
         Ok(node)
     }
 
@@ -148,6 +156,7 @@ impl Node {
     ) -> Result<Arc<Node>, StartError> {
         let purges_retained = options.purge_retained;
         let verify_every = (options.cluster.as_ref()).and_then(|cluster| cluster.verify_every);
+        let identity_file = options.identity_file.take();
         let (stop, stopped) = watch::channel(false);
         let (base, inboxes) = base(&mut options, identity.boot, transport, stopped.clone());
         let meta = Meta::open(&backend, &base.shared).await?;
@@ -158,6 +167,7 @@ impl Node {
         cluster.know_members();
         calls.serve(cluster);
         node.run_membership(&stopped);
+        let asked = node.ask_for_right_to_serve(identity_file)?;
         node.wait_for_map(startup).await?;
         cluster.adopt_settings();
         cluster.adopt_sink_topics();
@@ -172,6 +182,7 @@ impl Node {
             node.spawn(run_purge(shards, access, stopped.clone()));
         }
         node.run_beside(inboxes, verify_every, &stopped);
+        node.wait_for_right_to_serve(asked, startup).await?;
         node.wait_until_served(startup).await?;
         Ok(node)
     }

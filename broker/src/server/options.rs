@@ -30,6 +30,7 @@ pub(super) fn node_options(config: &Config) -> NodeOptions {
     NodeOptions {
         id: config.node.id,
         data_dir: config.node.data_dir.clone(),
+        identity_file: config.node.identity_file.clone(),
         fsync: config.fsync,
         min_free: config.min_free,
         sharding: config.sharding.clone(),
@@ -73,11 +74,17 @@ pub(super) fn node_options(config: &Config) -> NodeOptions {
             .iter()
             .map(|(listener, address)| ((*listener).to_owned(), address.clone()))
             .chain(config.node.standby.then(standby::mark))
+            .chain(witness_mark(config))
             .collect(),
         server_reference: config.cluster.server_reference,
         replication: config.cluster.replication,
         zone: config.node.zone.clone().unwrap_or_default(),
     }
+}
+
+fn witness_mark(config: &Config) -> Option<(String, String)> {
+    let witness = config.cluster.options.as_ref()?.witness.as_ref()?;
+    Some(standby::witness_mark(&witness.address))
 }
 
 fn sink_topics(config: &Config) -> Vec<String> {

@@ -20,6 +20,7 @@ use prost::Message as _;
 use tokio::sync::watch;
 
 use super::machine::ShardMachine;
+use super::serving_lease::ServingLease;
 use crate::clock::LeaderClock;
 use crate::runtime;
 
@@ -53,6 +54,7 @@ pub(crate) struct Leader {
     group: Group<ShardMachine>,
     clock: Arc<Mutex<LeaderClock>>,
     transport: Transport,
+    serving: Arc<ServingLease>,
     watch: watch::Receiver<Option<NodeId>>,
 }
 
@@ -62,6 +64,7 @@ impl Leader {
         group: Group<ShardMachine>,
         clock: Arc<Mutex<LeaderClock>>,
         transport: Transport,
+        serving: Arc<ServingLease>,
     ) -> Self {
         Leader {
             shard: shard.into(),
@@ -69,6 +72,7 @@ impl Leader {
             group,
             clock,
             transport,
+            serving,
         }
     }
 
@@ -85,7 +89,8 @@ impl Leader {
     /// Appends an entry as the leader. Entries from other nodes come here, too.
     pub(crate) async fn append_here(&self, entry: Bytes) -> Result<(), AppendError> {
         let has_majority = |ago: Duration| ago < MAJORITY_MAX;
-        if !self.group.quorum_acked().is_some_and(has_majority) || !self.knows_time() {
+        let leads = self.group.quorum_acked().is_some_and(has_majority);
+        if !leads || !self.knows_time() || !self.serving.permits() {
             return Err(AppendError::NotNow);
         }
         let now_ms = self.clock.lock().stamp();

@@ -23,6 +23,7 @@ mod queue;
 mod redirect;
 mod retained_quota;
 mod retention;
+mod serving_lease;
 mod tail;
 mod unapplied;
 mod upkeep;
@@ -58,6 +59,7 @@ pub(crate) use redirect::{Redirected, Redirects};
 pub use retained_quota::RetainedQuota;
 pub(crate) use retained_quota::{OverQuota, Reserved};
 pub use retention::EventLimits;
+pub(crate) use serving_lease::ServingLease;
 pub use tail::EventTail;
 pub(crate) use upkeep::run as run_upkeep;
 

@@ -15,6 +15,7 @@ use super::machine::{EffectSink, ShardMachine};
 use super::pipeline::{QUEUE_BYTES_MAX, QUEUE_MAX, run as run_pipeline};
 use super::queue::{Queued, queue};
 use super::redirect::Redirects;
+use super::serving_lease::ServingLease;
 use super::unapplied::Unapplied;
 use super::{EventTail, Exports, Proposal, Shard};
 use crate::clock::{Clocks, LeaderClock};
@@ -28,6 +29,7 @@ pub(crate) struct Shared {
     /// This run of this node.
     pub(crate) run: NodeRun,
     pub(crate) transport: Transport,
+    pub(crate) lease: Arc<ServingLease>,
     pub(crate) catalog: FenceCatalog,
     pub(crate) redirects: Redirects,
     pub(crate) stopped: watch::Receiver<bool>,
@@ -90,6 +92,7 @@ impl Shared {
             group.clone(),
             Arc::clone(&core.clock),
             self.transport.clone(),
+            Arc::clone(&self.lease),
         );
         let (proposals, commands) = queue(QUEUE_MAX, QUEUE_BYTES_MAX);
         let (fixes, fixes_queue) = queue(QUEUE_MAX, QUEUE_BYTES_MAX);

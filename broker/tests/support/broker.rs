@@ -90,6 +90,23 @@ impl Broker {
         Broker::start_at(&own, id, "standby = true\n", seeds, more)
     }
 
+    /// The witness of a cluster, at `address`.
+    pub fn witness(address: &str) -> Broker {
+        let witness = Broker::start_at(address, 1, "witness = true\n", &[address.to_owned()], "");
+        witness.wait_until_ready();
+        witness
+    }
+
+    /// The address at which other nodes reach this one.
+    pub fn address(&self) -> String {
+        let config = std::fs::read_to_string(self.folder.path().join("meridian.toml")).unwrap();
+        let (_, cluster) = config.split_once("[cluster]").unwrap();
+        let bind = cluster
+            .lines()
+            .find_map(|line| line.strip_prefix("bind = "));
+        bind.unwrap().trim_matches('"').to_owned()
+    }
+
     /// `node` is added to the section `node` of the configuration.
     fn start_at(own: &str, id: usize, node: &str, addresses: &[String], more: &str) -> Broker {
         let folder = tempfile::tempdir().unwrap();

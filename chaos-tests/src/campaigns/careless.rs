@@ -67,9 +67,10 @@ static MISTAKES: [Mistake; ROUNDS as usize] = [
     Mistake::in_operation("removed node returns", foreign_nodes::removed_node),
     Mistake::in_operation("two nodes set back", volumes::two_set_back),
     Mistake::in_operation("two set back, third late", volumes::two_set_back_alone),
+    Mistake::in_operation("volumes not mounted", volumes::not_mounted),
 ];
 
-pub(super) const ROUNDS: u32 = 22;
+pub(super) const ROUNDS: u32 = 23;
 
 pub(super) async fn run(options: &Options, report: &mut Report) -> Result<(), String> {
     let mut published = Vec::new();

@@ -86,6 +86,8 @@ pub enum Campaign {
     /// The region that serves is lost, the other one is promoted, and the first one runs again
     /// (P34, P35)
     Region,
+    /// The same without a command: a witness agrees. The region is killed or paused (P34, P35)
+    Takeover,
     /// All nodes are lost with their disks, and the cluster is restored from a bucket (P37)
     Restore,
     /// Kafka and PostgreSQL are killed, paused and cut off, and leaders are killed meanwhile (P27)
@@ -199,6 +201,7 @@ impl Campaign {
     async fn carry_out(self, options: &Options, report: &mut Report) -> Result<(), String> {
         use one_node::{Fault, Role};
         use power::Cut;
+        use region::Decider;
         match self {
             Campaign::Nothing => one_node::run(options, report, Fault::Nothing, Role::Leader).await,
             Campaign::KillLeader => one_node::run(options, report, Fault::Kill, Role::Leader).await,
@@ -231,7 +234,8 @@ impl Campaign {
             Campaign::Sessions => sessions::run(options, report).await,
             Campaign::Flows => flows::run(options, report).await,
             Campaign::Positions => positions::run(options, report).await,
-            Campaign::Region => region::run(options, report).await,
+            Campaign::Region => region::run(options, report, Decider::Operator).await,
+            Campaign::Takeover => region::run(options, report, Decider::Witness).await,
             Campaign::Restore => restore::run(options, report).await,
             Campaign::Sinks => sinks::run(options, report).await,
         }

@@ -1,12 +1,13 @@
 //! The region that serves is lost under load, and the one that stands by is promoted (P34). Then
-//! the lost region runs again with its data, and must not disturb the sinks of the other one (P35).
+//! the lost region runs again with its data, and must acknowledge nothing, and not disturb the
+//! sinks of the other one (P35).
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use super::{Options, finish_round, require_acknowledged};
-use crate::cluster::{Cluster, Node};
-use crate::destinations::Database;
+use crate::cluster::{Cluster, Node, Setup};
+use crate::destinations::{Database, free_port};
 use crate::fixes::Fix;
 use crate::history::{End, Published, gaps};
 use crate::publisher::{Content, Publisher, Task};
@@ -30,21 +31,39 @@ const LOSS_MAX: Duration = Duration::from_secs(60);
 /// Time limit for the first acknowledgement of the promoted region.
 const SERVED_MAX: Duration = Duration::from_secs(15 * 60);
 
-pub(super) async fn run(options: &Options, report: &mut Report) -> Result<(), String> {
+/// The source of the decision that the second region takes over.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Decider {
+    Operator,
+    Witness,
+}
+
+pub(super) async fn run(
+    options: &Options,
+    report: &mut Report,
+    decider: Decider,
+) -> Result<(), String> {
     let database = blocking(Database::start);
     let mut random = Random::new(options.seed);
     let (mut losses, mut outages, mut published) = (Vec::new(), Vec::new(), Vec::new());
     for round in 0..options.rounds {
         let load = LOAD_MIN + Duration::from_millis(random.below(2000));
         let number = usize::try_from(round).unwrap_or(0);
-        let round = lose_region(options, &database, number, load).await?;
+        let round = lose_region(options, &database, (number, decider), load).await?;
         let outage = gaps(&[round.lost_at], &round.published.acknowledgements());
         let outage = outage.first().copied().unwrap_or_default();
-        let missing = round.missing(&database);
+        let missing = round.missing(&database, round.number, &round.published);
+        let after_return = round.missing(&database, round.number + 1, &round.after_return);
         report.none(
-            "fixes that the promoted region acknowledged, without a row",
-            missing.after_loss,
+            "fixes that were acknowledged after the loss, without a row",
+            missing.after_loss + after_return.count,
         );
+        report.none(
+            "nodes of the lost region that were ready again",
+            round.ready_again,
+        );
+        let acknowledged = round.after_return.acknowledgements().len() as u64;
+        report.at_least("acknowledged after its return", acknowledged, 1);
         finish_round(
             report,
             format!(
@@ -87,25 +106,30 @@ struct Lost {
     number: usize,
     lost_at: Instant,
     published: Published,
+    /// The publications of the publisher with the next number, which tries the lost region first
+    /// when that returns.
+    after_return: Published,
+    /// Nodes of the lost region that were ready after a restart.
+    ready_again: u64,
 }
 
 /// Acknowledged fixes without a row in the database.
 #[derive(Default)]
 struct Missing {
     count: u64,
-    /// Those that the promoted region has acknowledged.
+    /// Those that were acknowledged after the loss of the region.
     after_loss: u64,
     /// From the acknowledgement of the first one to the loss of the region.
     loss: Duration,
 }
 
 impl Lost {
-    fn missing(&self, database: &Database) -> Missing {
+    fn missing(&self, database: &Database, publisher: usize, published: &Published) -> Missing {
         let rows: BTreeSet<(String, u64)> = blocking(|| database.positions()).into_iter().collect();
         let mut missing = Missing::default();
-        for (number, publication) in (0..).zip(&self.published.publications) {
+        for (number, publication) in (0..).zip(&published.publications) {
             let fix = Fix {
-                publisher: self.number,
+                publisher,
                 number,
                 devices: DEVICES,
             };
@@ -126,62 +150,114 @@ impl Lost {
     }
 }
 
-/// Loses a region after some time under load, promotes the other one, and lets the first one run
-/// again.
+/// Starts both regions. Returns the place of the node that stands by.
+fn start_regions(setup: Setup<'_>, decider: Decider) -> Result<(Cluster, usize), String> {
+    let mut cluster = Cluster::start(setup)?;
+    let mut keys = "[cluster]\n".to_owned();
+    if decider == Decider::Witness {
+        let address = format!("\"127.0.0.1:{}\"", free_port());
+        let witness = format!("[cluster]\nname = \"chaos\"\nbind = {address}\n");
+        cluster.add_with(|_| format!("[node]\nwitness = true\ndata_dir = \"data\"\n{witness}[listeners.http]\nbind = \"127.0.0.1:0\"\n"))?;
+        keys.push_str(&format!("witness = {address}\n"));
+        cluster.kill(&FIRST)?;
+        for node in FIRST.map(|at| cluster.node(at)) {
+            node.configure(|config| config.replacen("[cluster]\n", &keys, 1))?;
+        }
+        cluster.restart(&FIRST)?;
+        cluster.wait_for_all_replicas(&FIRST)?;
+    }
+    let standby = cluster.add_with(|config| {
+        let config = config.replacen("[cluster]\n", &keys, 1);
+        config.replacen("[node]\n", "[node]\nstandby = true\n", 1)
+    })?;
+    cluster.put_fence()?;
+    cluster.wait_until("the second region does not stand by", |cluster| {
+        stands_by(cluster.node(standby))
+    })?;
+    Ok((cluster, standby))
+}
+
+/// Loses a region after some time under load, waits for the other one or promotes it, and lets the
+/// first one run again.
 async fn lose_region(
     options: &Options,
     database: &Database,
-    number: usize,
+    (round, decider): (usize, Decider),
     load: Duration,
 ) -> Result<Lost, String> {
     let mut setup = options.setup(FIRST.len(), None);
-    setup.more = database.section(&format!("history-{number}"));
-    let mut cluster = blocking(|| Cluster::start(setup))?;
-    let standby =
-        cluster.add_with(|config| config.replacen("[node]\n", "[node]\nstandby = true\n", 1))?;
-    blocking(|| {
-        cluster.put_fence()?;
-        cluster.wait_until("the second region does not stand by", |cluster| {
-            stands_by(cluster.node(standby))
+    setup.more = database.section(&format!("history-{round}"));
+    let (mut cluster, standby) = blocking(|| start_regions(setup, decider))?;
+    let places = FIRST.into_iter().chain([standby]);
+    let addresses: Vec<_> = places.map(|at| cluster.node(at).mqtt).collect();
+    let publish = |number| {
+        Publisher::start(Task {
+            number,
+            addresses: addresses.clone(),
+            content: Content::Fixes {
+                devices: DEVICES,
+                has_border: false,
+            },
+            rate: options.rate,
         })
-    })?;
-    let publisher = Publisher::start(Task {
-        number,
-        addresses: cluster.mqtt(),
-        content: Content::Fixes {
-            devices: DEVICES,
-            has_border: false,
-        },
-        rate: options.rate,
-    });
+    };
+    let number = 2 * round;
+    let publisher = publish(number);
     tokio::time::sleep(load).await;
-    cluster.kill(&FIRST)?;
+    // Without a witness, a region that continues serves until it reaches the other one.
+    let pauses = decider == Decider::Witness && round % 2 == 1;
+    match pauses {
+        true => FIRST
+            .iter()
+            .try_for_each(|at| cluster.node(*at).pause(true))?,
+        false => cluster.kill(&FIRST)?,
+    }
     let lost_at = Instant::now();
-    blocking(|| cluster.node(standby).promote())?;
+    if decider == Decider::Operator {
+        blocking(|| cluster.node(standby).promote())?;
+    }
+    let is_served = |cluster: &Cluster| cluster.node(standby).is_ready();
+    blocking(|| cluster.wait_until("the second region does not take over", is_served))?;
     let before = publisher.acknowledged();
-    blocking(|| {
-        cluster.wait_until("the promoted region acknowledges nothing", |_| {
-            publisher.acknowledged() > before
-        })
-    })?;
-    cluster.restart(&FIRST)?;
-    blocking(|| {
-        cluster.wait_until("the lost region does not run again", |cluster| {
-            FIRST.iter().all(|at| cluster.node(*at).is_ready())
-        })
-    })?;
+    let is_served = |_: &Cluster| publisher.acknowledged() > before;
+    blocking(|| cluster.wait_until("the promoted region acknowledges nothing", is_served))?;
+    let returning = publish(number + 1);
+    match pauses {
+        true => FIRST
+            .iter()
+            .try_for_each(|at| cluster.node(*at).pause(false))?,
+        false => cluster.restart(&FIRST)?,
+    }
+    let ready_again = blocking(|| wait_until_replaced(&cluster))?;
     tokio::time::sleep(BESIDE).await;
     let published = publisher.finish(FINISH_MAX).await?;
-    blocking(|| {
-        cluster.wait_until("the sink of the promoted region is behind", |cluster| {
-            has_written_all(cluster.node(standby))
-        })
-    })?;
+    let after_return = returning.finish(FINISH_MAX).await?;
+    let has_written = |cluster: &Cluster| has_written_all(cluster.node(standby));
+    blocking(|| cluster.wait_until("the sink of the promoted region is behind", has_written))?;
     Ok(Lost {
         number,
         lost_at,
         published,
+        after_return,
+        ready_again,
     })
+}
+
+/// Waits until each node of the lost region says that it was replaced. Returns how many of them
+/// were ready before.
+fn wait_until_replaced(cluster: &Cluster) -> Result<u64, String> {
+    let mut ready = BTreeSet::new();
+    cluster.wait_until(
+        "the lost region does not learn that it was replaced",
+        |cluster| {
+            let answers = FIRST.map(|at| cluster.node(at).readiness().unwrap_or_default());
+            ready.extend(FIRST.into_iter().filter(|at| answers[*at].0 == 200));
+            answers
+                .iter()
+                .all(|(_, text)| text.contains("was replaced by"))
+        },
+    )?;
+    Ok(ready.len() as u64)
 }
 
 fn stands_by(node: &Node) -> bool {

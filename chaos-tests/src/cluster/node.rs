@@ -41,6 +41,17 @@ impl Node {
         std::fs::remove_dir_all(&self.data).map_err(|error| error.to_string())
     }
 
+    /// Deletes the node's data and its identity file, as if it had a new machine. The node must be
+    /// stopped.
+    ///
+    /// # Errors
+    /// Returns the operating system's error.
+    pub fn lose_machine(&self) -> Result<(), String> {
+        self.lose_data()?;
+        std::fs::remove_file(self.data.with_extension("identity"))
+            .map_err(|error| error.to_string())
+    }
+
     /// Rewrites the node's configuration, which takes effect at its next start.
     ///
     /// # Errors

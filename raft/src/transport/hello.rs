@@ -36,7 +36,11 @@ impl Identity {
             return Ok(Vec::new());
         };
         let lineage = succession::lineage(&store).map_err(io::Error::other)?;
-        Ok(lineage.replaced().iter().map(ToString::to_string).collect())
+        Ok(lineage
+            .replaced(&self.cluster)
+            .iter()
+            .map(ToString::to_string)
+            .collect())
     }
 
     fn successor(&self) -> io::Result<Option<Successor>> {

@@ -158,6 +158,12 @@ impl Transport {
         NodeId(self.shared.own.node)
     }
 
+    /// The name of this node's cluster; empty without one.
+    #[must_use]
+    pub fn cluster_name(&self) -> &str {
+        &self.shared.own.cluster
+    }
+
     /// The address on which this node listens; `None` without a listener.
     #[must_use]
     pub fn local_addr(&self) -> Option<SocketAddr> {

@@ -29,6 +29,7 @@ use crate::cli::recovery::refuse_other_user;
 use crate::cli::serve::private_files;
 use crate::cli::terminal::printable;
 use crate::clock::wall_ms;
+use crate::cluster::adopt_identity;
 use crate::config::{Config, environment};
 use crate::shards::{Store, Stored};
 
@@ -171,6 +172,7 @@ fn fill(
         let numbered = storage.set_given_number(own);
         numbered.map_err(|error| error.to_string())?;
     }
+    adopt_identity(storage, &meta).map_err(|error| error.to_string())?;
     let commands = first_commands(&meta, (own, config.node.standby), chosen)?;
     let commands = BTreeMap::from([(META.to_owned(), commands)]);
     let cluster = config.cluster.options.as_ref();

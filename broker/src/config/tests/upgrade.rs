@@ -152,3 +152,19 @@ fn a_device_counts_as_shared_only_if_its_regions_differ() {
         .collect();
     assert_eq!(regions, [("1", 3)]);
 }
+
+#[test]
+fn a_node_of_a_cluster_is_told_of_its_identity_file_until_it_has_one() {
+    let folder = stored_by("56a3658/clean-stop");
+    let cluster = "cluster.bind = \"127.0.0.1:7883\"\n";
+    let told = changes(folder.path(), cluster);
+    assert!(
+        told.len() == 1 && told[0].contains("data.identity"),
+        "{told:?}"
+    );
+    let off = format!("{cluster}node.identity_file = \"off\"\n");
+    assert_eq!(changes(folder.path(), &off), [""; 0]);
+    assert_eq!(changes(folder.path(), ""), [""; 0]);
+    std::fs::write(folder.path().join("data.identity"), "{}").unwrap();
+    assert_eq!(changes(folder.path(), cluster), [""; 0]);
+}

@@ -157,7 +157,7 @@ fn begin_anew(
     cluster.kill(&ALL)?;
     let mut right = Vec::new();
     for at in ALL {
-        cluster.node(at).lose_data()?;
+        cluster.node(at).lose_machine()?;
         let own = format!("[\"{}\"]", cluster.address(at));
         cluster.node(at).configure(|config| {
             right.push(config.to_owned());

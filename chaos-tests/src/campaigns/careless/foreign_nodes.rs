@@ -36,12 +36,8 @@ pub(super) fn begun_anew(cluster: &mut Cluster, _report: &mut Report) -> Result<
 pub(super) fn forgotten_node(scene: &mut Scene, report: &mut Report) -> Result<(), String> {
     let (kept, forgotten) = ([0, 1], 2);
     let cluster = &mut scene.cluster;
-    let log_bytes = cluster.node(forgotten).log_since(0).0;
     cluster.restart(&[forgotten])?;
-    cluster.wait_until("the old node is not refused", |cluster| {
-        let (_, log) = cluster.node(forgotten).log_since(log_bytes);
-        log.contains("different clusters with the name")
-    })?;
+    refuses(cluster, forgotten, "was replaced by the cluster")?;
     for at in kept {
         cluster.kill(&[at])?;
         cluster.restart(&[at])?;

@@ -59,6 +59,25 @@ pub(super) fn empty_founder_first(scene: &mut Scene, report: &mut Report) -> Res
     cluster.restart(&[1, 2])
 }
 
+/// All nodes start before their volumes are mounted.
+pub(super) fn not_mounted(scene: &mut Scene, report: &mut Report) -> Result<(), String> {
+    let cluster = &mut scene.cluster;
+    let rename =
+        |from: &Path, to: &Path| std::fs::rename(from, to).map_err(|error| error.to_string());
+    cluster.kill(&ALL)?;
+    for node in ALL.map(|at| cluster.node(at)) {
+        rename(&node.data(), &node.folder().join("unmounted"))?;
+    }
+    cluster.restart(&ALL)?;
+    waits(cluster, 0, "mount the volumes", report)?;
+    cluster.kill(&ALL)?;
+    for node in ALL.map(|at| cluster.node(at)) {
+        node.lose_data()?;
+        rename(&node.folder().join("unmounted"), &node.data())?;
+    }
+    cluster.restart(&ALL)
+}
+
 /// A node returns under its number with an empty volume.
 pub(super) fn one_empty(scene: &mut Scene, _report: &mut Report) -> Result<(), String> {
     replace(&mut scene.cluster, 1)

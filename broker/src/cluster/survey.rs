@@ -1,0 +1,334 @@
+//! Asks the known nodes before a new cluster begins, because only one cluster of a name may serve.
+//!
+//! `found, recover, restore, promote ─► **survey** ─► objections, replacement`.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::join_all;
+use meridian_proto::NodeId;
+use meridian_proto::cluster::v1::{self, reply, request};
+use meridian_raft::{ClusterId, RequestError, StoppedGroup, Transport};
+use prost::Message as _;
+use serde_json::Value;
+
+use super::founding::is_new;
+use super::replaced::REPLACED_BY;
+use super::replacement::Replacement;
+use super::unreachable::is_away;
+use super::witness::SERVING;
+
+/// How long a node may take to answer.
+const ANSWER_MAX: Duration = Duration::from_secs(3);
+
+/// Sends a request to the node at `address`, over a connection of its own. An error is in words.
+pub(super) async fn ask(
+    transport: &Transport,
+    address: &str,
+    body: request::Body,
+    patience: Duration,
+) -> Result<reply::Body, String> {
+    let request = Bytes::from(v1::Request { body: Some(body) }.encode_to_vec());
+    let reply = transport.request_addr(address, request, patience).await;
+    let reply = reply.map_err(|error| match error {
+        RequestError::Unsent { reason } | RequestError::Unknown { reason } => reason,
+    })?;
+    let body = v1::Reply::decode(reply).ok().and_then(|reply| reply.body);
+    body.ok_or_else(|| format!("{address} sent an answer that this release does not know"))
+}
+
+/// The answer at one address.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Answer {
+    /// No node answers, or one without data that count.
+    Nothing,
+    /// A node with data of a cluster.
+    Member {
+        node: NodeId,
+        cluster: Option<ClusterId>,
+        /// Whether one of its groups has a leader.
+        serves: bool,
+    },
+    /// A node whose `cluster` was replaced.
+    Replaced {
+        cluster: Option<ClusterId>,
+        successor: Option<ClusterId>,
+    },
+    /// A witness, with the clusters that have served a moment ago.
+    Witness(Vec<ClusterId>),
+    /// A node that gives no clear answer, for this reason.
+    Unclear(String),
+}
+
+impl Answer {
+    /// Asks the node at `address`. The `stranger` is answered by each cluster of the name.
+    pub(super) async fn at(stranger: &Transport, address: &str) -> Answer {
+        let question = request::Body::Status(v1::Status {});
+        match ask(stranger, address, question, ANSWER_MAX).await {
+            Ok(reply::Body::Status(status)) => {
+                Answer::of(&serde_json::from_slice(&status).unwrap_or_default())
+            }
+            Ok(reply::Body::Refusal(refusal)) => {
+                Answer::Unclear(format!("{address}: {}", refusal.reason))
+            }
+            Ok(_) => Answer::Unclear(format!("{address} sent an unexpected answer")),
+            Err(reason) if is_away(&reason) => Answer::Nothing,
+            Err(reason) => Answer::Unclear(reason),
+        }
+    }
+
+    fn of(status: &Value) -> Answer {
+        let id = |id: &Value| id.as_str()?.parse::<ClusterId>().ok();
+        let cluster = id(&status["cluster_id"]);
+        if let Some(serving) = status[SERVING].as_array() {
+            return Answer::Witness(serving.iter().filter_map(id).collect());
+        }
+        if let Some(successor) = status.get(REPLACED_BY) {
+            let successor = id(successor);
+            return Answer::Replaced { cluster, successor };
+        }
+        if is_new(status) || status["not_ready"]["code"] == "removed" {
+            return Answer::Nothing;
+        }
+        let waits = status["waiting_for"].as_array();
+        let is_led = |group: &Value| {
+            !group["leader"].is_null() && waits.is_none_or(|waits| !waits.contains(&group["group"]))
+        };
+        let mut groups = status["groups"].as_array().into_iter().flatten();
+        Answer::Member {
+            node: NodeId(status["id"].as_u64().unwrap_or_default()),
+            cluster,
+            serves: groups.any(is_led),
+        }
+    }
+}
+
+/// The data with which a new cluster is to begin.
+#[derive(Debug, Clone, Copy)]
+pub enum Beginning<'a> {
+    /// None, or a backup. Each node that has data has newer ones.
+    WithoutLog,
+    /// Those of a stopped node.
+    Recovery {
+        /// The node.
+        own: NodeId,
+        /// Its cluster.
+        cluster: Option<ClusterId>,
+        /// Its groups.
+        groups: &'a [StoppedGroup],
+    },
+    /// Those of a node that stands by.
+    Promotion {
+        /// Its cluster.
+        cluster: Option<ClusterId>,
+        /// The nodes of its region.
+        standbys: &'a BTreeSet<NodeId>,
+    },
+}
+
+impl Beginning<'_> {
+    fn continues(&self, other: Option<ClusterId>) -> bool {
+        match self {
+            Beginning::WithoutLog => false,
+            Beginning::Recovery { cluster, .. } | Beginning::Promotion { cluster, .. } => {
+                *cluster == other
+            }
+        }
+    }
+}
+
+/// The answers of the known nodes, by address.
+#[derive(Debug, Default)]
+pub struct Survey(Vec<(String, Answer)>);
+
+impl Survey {
+    /// Asks all `addresses` at the same time. The `stranger` is answered by each cluster of the
+    /// name.
+    pub async fn of(stranger: &Transport, addresses: &BTreeSet<String>) -> Survey {
+        let asked = addresses.iter();
+        let asked =
+            asked.map(|address| async { (address.clone(), Answer::at(stranger, address).await) });
+        Survey(join_all(asked).await)
+    }
+
+    /// Disregards refusals at `addresses`, which may belong to a cluster with another name.
+    pub fn disregard_refusals(&mut self, addresses: &BTreeSet<String>) {
+        self.0.retain(|(address, answer)| {
+            !(matches!(answer, Answer::Unclear(_)) && addresses.contains(address))
+        });
+    }
+
+    /// The reasons against a new cluster, each with the next step.
+    #[must_use]
+    pub fn objections(&self, beginning: Beginning<'_>) -> Vec<String> {
+        let answers = self.0.iter();
+        let mut objections: Vec<String> = answers
+            .filter_map(|(address, answer)| objection(address, answer, beginning))
+            .collect();
+        if objections.is_empty() && self.completes_majority(beginning) {
+            objections.push(
+                "the nodes that answer have a majority together with this one: start this node instead".to_owned(),
+            );
+        }
+        objections
+    }
+
+    fn completes_majority(&self, beginning: Beginning<'_>) -> bool {
+        let Beginning::Recovery { own, groups, .. } = beginning else {
+            return false;
+        };
+        let others = self.0.iter().filter_map(|(_, answer)| match answer {
+            Answer::Member { node, cluster, .. } if beginning.continues(*cluster) => Some(*node),
+            _ => None,
+        });
+        let there: BTreeSet<NodeId> = others.chain([own]).collect();
+        let has_majority = |group: &StoppedGroup| {
+            2 * group.voters.intersection(&there).count() > group.voters.len()
+        };
+        there.len() > 1 && groups.iter().all(has_majority)
+    }
+
+    /// All clusters that the answers name, and all addresses that were asked.
+    #[must_use]
+    pub fn replacement(&self) -> Replacement {
+        let mut clusters = Vec::new();
+        for (_, answer) in &self.0 {
+            match answer {
+                Answer::Member { cluster, .. } => clusters.extend(*cluster),
+                Answer::Replaced { successor, .. } => clusters.extend(*successor),
+                Answer::Witness(serving) => clusters.extend(serving.iter().copied()),
+                Answer::Nothing | Answer::Unclear(_) => {}
+            }
+        }
+        Replacement {
+            clusters,
+            addresses: self.0.iter().map(|(address, _)| address.clone()).collect(),
+        }
+    }
+}
+
+fn objection(address: &str, answer: &Answer, beginning: Beginning<'_>) -> Option<String> {
+    let named = |cluster: &Option<ClusterId>| match cluster {
+        Some(id) => format!("the cluster {id}"),
+        None => "a cluster of this name".to_owned(),
+    };
+    Some(match answer {
+        Answer::Nothing => return None,
+        Answer::Unclear(reason) => format!(
+            "a node answers, but not whether it serves ({reason}): correct this, and start the node"
+        ),
+        Answer::Witness(serving) => format!(
+            "the witness at {address} has just heard from the cluster {}, which serves clients: repair the network to it",
+            serving.first()?
+        ),
+        Answer::Replaced { cluster, successor } if beginning.continues(*cluster) => format!(
+            "the node at {address} knows that {} has replaced the data of this node: join that cluster with an empty \
+             data directory",
+            named(successor)
+        ),
+        Answer::Replaced { successor, .. }
+            if successor.is_some() && !beginning.continues(*successor) =>
+        {
+            format!(
+                "the node at {address} was replaced by {}, which may still serve: name a node of it in cluster.seeds",
+                named(successor)
+            )
+        }
+        Answer::Replaced { .. } => return None,
+        Answer::Member {
+            node,
+            cluster,
+            serves: true,
+        } => format!(
+            "node {node} at {address} serves {}: a node with an empty data directory joins it, and gets all its data",
+            named(cluster)
+        ),
+        Answer::Member { node, cluster, .. } if !beginning.continues(*cluster) => format!(
+            "node {node} at {address} has data of {}, and waits for a majority: start the other nodes, or continue \
+             with the data of that node",
+            named(cluster)
+        ),
+        Answer::Member { node, .. } => match beginning {
+            Beginning::Promotion { standbys, .. } if !standbys.contains(node) => format!(
+                "node {node} of the other region still answers at {address}: start the other nodes of that region, or \
+                 stop this one"
+            ),
+            _ => return None,
+        },
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_node_serves_if_it_has_a_group_with_a_leader_that_it_does_not_wait_for() {
+        let serves = |leader: Value, waiting_for: Value| {
+            let groups = json!([{ "group": "meta", "leader": leader }]);
+            match Answer::of(&json!({ "id": 2, "groups": groups, "waiting_for": waiting_for })) {
+                Answer::Member { serves, .. } => serves,
+                other => panic!("{other:?}"),
+            }
+        };
+        assert!(serves(json!(1), json!([])));
+        assert!(!serves(json!(1), json!(["meta"])));
+        assert!(!serves(json!(null), json!([])));
+        assert_eq!(Answer::of(&json!({ "founds": true })), Answer::Nothing);
+    }
+
+    #[test]
+    fn a_new_cluster_begins_only_if_no_answer_shows_a_way_without_a_loss() {
+        let [own, other] = [(); 2].map(|()| Some(ClusterId::draw()));
+        let groups = [StoppedGroup {
+            name: "meta".to_owned(),
+            last_index: 1,
+            committed_index: 1,
+            voters: [1, 2, 3].map(NodeId).into(),
+            members: BTreeMap::new(),
+        }];
+        let standbys = [4, 5].map(NodeId).into();
+        let beginnings = [
+            Beginning::WithoutLog,
+            Beginning::Recovery {
+                own: NodeId(1),
+                cluster: own,
+                groups: &groups,
+            },
+            Beginning::Promotion {
+                cluster: own,
+                standbys: &standbys,
+            },
+        ];
+        let member = |node, cluster, serves| Answer::Member {
+            node: NodeId(node),
+            cluster,
+            serves,
+        };
+        let replaced = |cluster, successor| Answer::Replaced { cluster, successor };
+        // Whether a backup, a recovery and a promotion are refused.
+        let table = [
+            (Answer::Nothing, [false; 3]),
+            (Answer::Witness(Vec::new()), [false; 3]),
+            (Answer::Witness(own.into_iter().collect()), [true; 3]),
+            (Answer::Unclear("UnknownIssuer".to_owned()), [true; 3]),
+            (member(5, own, true), [true; 3]),
+            (member(5, other, false), [true; 3]),
+            (member(2, own, false), [true; 3]),
+            (member(5, own, false), [true, false, false]),
+            (replaced(own, None), [false, true, true]),
+            (replaced(other, own), [true, false, false]),
+            (replaced(other, None), [false; 3]),
+        ];
+        for (answer, expected) in table {
+            let survey = Survey(vec![("n:1".to_owned(), answer)]);
+            let refused = beginnings.map(|beginning| !survey.objections(beginning).is_empty());
+            assert_eq!(refused, expected, "{survey:?}");
+        }
+    }
+}

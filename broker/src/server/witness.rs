@@ -1,0 +1,48 @@
+//! The server of a node with `node.witness`: it answers other nodes and health checks, no clients.
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::routing::get;
+
+use super::{ServeError, load_certificates, start_http};
+use crate::cluster::{ClusterOptions, start_witness};
+use crate::config::Config;
+use crate::http::Problem;
+use crate::startup::Startup;
+
+/// Serves as the witness of `cluster` until `stopped` returns.
+///
+/// # Errors
+/// [`ServeError`].
+pub async fn serve_as_witness(
+    config: &Config,
+    cluster: &ClusterOptions,
+    stopped: impl Future<Output = ()>,
+) -> Result<(), ServeError> {
+    let (secured, _) = load_certificates(config)?;
+    let transport = start_witness(cluster, &config.node.data_dir).await?;
+    let http = match config.listeners.http {
+        None => None,
+        Some(bind) => Some(start_http(bind, &secured, &Arc::new(Startup::default())).await?),
+    };
+    if let Some(http) = &http {
+        let no_api = || async {
+            Problem::not_found(
+                "this node is a witness, and has no data: call a node of the cluster",
+            )
+        };
+        let routes = Router::new()
+            .route("/healthz", get(|| async { "ok\n" }))
+            .route("/readyz", get(|| async { "ready\nwitness\n" }));
+        http.serve(routes.fallback(no_api));
+    }
+    tracing::info!(address = %cluster.bind, "The witness is ready");
+    stopped.await;
+    tracing::info!("Stopping");
+    transport.shutdown().await;
+    if let Some(http) = http {
+        http.stop().await;
+    }
+    Ok(())
+}
