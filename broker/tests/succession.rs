@@ -152,6 +152,63 @@ fn a_recovery_is_refused_while_other_nodes_serve_and_stops_them_if_it_is_forced(
     never_serves(&cluster, &[0]);
 }
 
+/// Three nodes, the first one stopped and without data, and the command that restores their backup.
+fn cluster_with_backup(folder: &str) -> (Cluster, String) {
+    let mut cluster = Cluster::start(3, CONFIG);
+    let api = format!("http://127.0.0.1:{}", cluster.nodes[0].http);
+    typed(&["backup", "create", folder, "--api", &api], "").unwrap();
+    cluster.nodes[0].kill();
+    lose_data(&cluster.nodes[0]);
+    (cluster, format!("backup restore {folder}"))
+}
+
+#[test]
+fn a_restoration_is_refused_while_other_nodes_serve_and_stops_them_if_it_is_forced() {
+    let folder = tempfile::tempdir().unwrap();
+    let (mut cluster, restore) = cluster_with_backup(folder.path().to_str().unwrap());
+    // Without seeds, only the backup names the other nodes.
+    for seeds in [
+        format!("[{:?}]", cluster.nodes[1].address()),
+        "[]".to_owned(),
+    ] {
+        set(&cluster.nodes[0], "seeds", &seeds);
+        let refused = typed_at(&cluster.nodes[0], &restore, "").unwrap_err();
+        assert!(refused.contains("only one cluster of a name"), "{refused}");
+        assert!(!cluster.nodes[0].folder.path().join("data/CURRENT").exists());
+    }
+    let forced = typed_at(&cluster.nodes[0], &format!("{restore} --force"), "").unwrap();
+    assert!(forced.contains("is lost for the new cluster"), "{forced}");
+    cluster.nodes[0].restart();
+    cluster.nodes[0].wait_until_ready();
+    (1..3).for_each(|at| waits_for(&cluster, at, REPLACED));
+}
+
+#[test]
+fn a_backup_that_was_tried_under_another_name_never_stops_the_original() {
+    let folder = tempfile::tempdir().unwrap();
+    let (mut cluster, restore) = cluster_with_backup(folder.path().to_str().unwrap());
+    let trial = &mut cluster.nodes[0];
+    let (old, new) = (trial.address(), format!("127.0.0.1:{}", free_port()));
+    configure(trial, |line| {
+        line.replace(&format!("{old:?}"), &format!("{new:?}"))
+    });
+    set(trial, "seeds", "[]");
+    set(trial, "name", "\"trial\"");
+    typed_at(trial, &restore, "").unwrap();
+    set(trial, "name", "\"test\"");
+    trial.restart();
+    trial.wait_until_ready();
+    trial.kill();
+    set(
+        &cluster.nodes[0],
+        "seeds",
+        &format!("[{:?}]", cluster.nodes[1].address()),
+    );
+    cluster.nodes[0].restart();
+    lists(&cluster.nodes[0], "serves another cluster of the same name");
+    retain(&cluster.nodes[1], "cmd/hel/a");
+}
+
 #[test]
 fn a_recovery_is_refused_if_nodes_refuse_this_one_or_would_have_a_majority_with_it() {
     let mut cluster = Cluster::start(3, CONFIG);

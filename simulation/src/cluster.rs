@@ -459,22 +459,26 @@ impl Cluster {
                 total_max: 10_000,
                 per_user_max: PerUser::default(),
             },
-            cluster: Some(ClusterOptions {
-                name: "simulated".to_owned(),
-                bind: SocketAddr::from((Ipv4Addr::LOCALHOST, 1)),
-                advertise: format!("node-{id}"),
-                seeds: Vec::new(),
-                bootstrap: true,
-                verify_every: None,
-                join_token: None,
-                witness: None,
-                tls: None,
-            }),
+            cluster: Some(cluster_options(id)),
             client_addresses: BTreeMap::new(),
             server_reference: false,
             replication,
             zone: String::new(),
         }
+    }
+}
+
+fn cluster_options(id: u64) -> ClusterOptions {
+    ClusterOptions {
+        name: "simulated".to_owned(),
+        bind: SocketAddr::from((Ipv4Addr::LOCALHOST, 1)),
+        advertise: format!("node-{id}"),
+        seeds: Vec::new(),
+        bootstrap: true,
+        verify_every: None,
+        join_token: None,
+        witness: None,
+        tls: None,
     }
 }
 

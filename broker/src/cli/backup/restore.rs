@@ -1,7 +1,7 @@
 //! `meridian backup restore`: a stopped node without data begins a new cluster with a backup.
 //!
 //! `backup, copy of the log ─► **restore** ─► data directory ─► start`. The new cluster has an
-//! identity of its own, so nodes of the old one cannot join it by mistake.
+//! identity of its own, and replaces the old one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use clap::Args;
 use meridian_proto::NodeId;
-use meridian_raft::{ClusterId, Restoration, recover_as_only_member};
+use meridian_raft::{ClusterId, Restoration, Storage, recover_as_only_member};
 use meridian_shard::log::{ClusterNode, MetaEntry, PutNode};
 use meridian_shard::{FenceCatalog, MetaState, extend_events, notes, standby, taken_events};
 use prost::Message as _;
@@ -25,11 +25,12 @@ use crate::backup::{
     Archive, Chosen, Content, CopyError, META, StoredFile, ancestry_entry, choose, time_text,
 };
 use crate::cli::Outcome;
+use crate::cli::new_cluster::{Force, Known};
 use crate::cli::recovery::refuse_other_user;
 use crate::cli::serve::private_files;
 use crate::cli::terminal::printable;
 use crate::clock::wall_ms;
-use crate::cluster::adopt_identity;
+use crate::cluster::{Beginning, adopt_identity};
 use crate::config::{Config, environment};
 use crate::shards::{Store, Stored};
 
@@ -42,6 +43,8 @@ pub(in crate::cli) struct RestoreArgs {
     /// Take each shard whose data are damaged in the backup from an older backup
     #[arg(long)]
     replace_damaged: bool,
+    #[command(flatten)]
+    force: Force,
 }
 
 impl RestoreArgs {
@@ -74,8 +77,12 @@ pub(super) fn run(args: &RestoreArgs) -> Outcome {
     let mut auth_files = AuthFiles::default();
     auth_files.write(&runtime, (&archive, &chosen), config)?;
     let config = Config::load(config, environment()?).map_err(|error| error.to_string())?;
+    // The nodes are asked again at the end, but an operator should not wait so long for a refusal.
+    if !args.force.force {
+        (args.force).ask_nodes(&runtime, &config, Known::default(), Beginning::WithoutLog)?;
+    }
     let (id, node, reached_ms) = super::while_reading("restoring", (&archive, manifest), || {
-        fill(&runtime, (&archive, &chosen), &args.later, &config)
+        fill(&runtime, (&archive, &chosen), args, &config)
     })?;
     let written = std::mem::take(&mut auth_files.written);
     let data_dir = &config.node.data_dir;
@@ -120,7 +127,7 @@ pub(super) fn run(args: &RestoreArgs) -> Outcome {
 fn fill(
     runtime: &Runtime,
     (archive, chosen): (&Archive, &Chosen),
-    later: &LaterArgs,
+    args: &RestoreArgs,
     config: &Config,
 ) -> Result<(ClusterId, NodeId, Option<i64>), String> {
     let manifest = &chosen.manifest;
@@ -157,13 +164,33 @@ fn fill(
     if !groups.contains(META) {
         return Err(format!("the backup lacks the group {META}"));
     }
-    let changed = later.apply(runtime, (archive, chosen), &restoration)?;
+    let changed = args.later.apply(runtime, (archive, chosen), &restoration)?;
     let (reached_ms, changed) = changed.unzip();
     groups.extend(changed.unwrap_or_default());
     fit_together(&restoration, &groups).map_err(|error| error.to_string())?;
-
     let storage = restoration.storage();
+    let (id, own) = begin_cluster(runtime, (storage, chosen), &args.force, config)?;
+    restoration.finish().map_err(|error| error.to_string())?;
+    Ok((id, own, reached_ms))
+}
+
+/// Makes the restored data those of a new cluster. Returns it, and the number of its node.
+fn begin_cluster(
+    runtime: &Runtime,
+    (storage, chosen): (&Storage, &Chosen),
+    force: &Force,
+    config: &Config,
+) -> Result<(ClusterId, NodeId), String> {
     let meta = MetaState::restore(&Stored(&storage.reader(META)), FenceCatalog::default());
+    let known = Known {
+        possible: meta
+            .nodes()
+            .values()
+            .map(|node| node.address.clone())
+            .collect(),
+        ..Known::default()
+    };
+    let replacement = force.ask_nodes(runtime, config, known, Beginning::WithoutLog)?;
     let configured = config.node.id;
     let identified = storage.identify(configured);
     identified.map_err(|error| error.to_string())?;
@@ -179,8 +206,11 @@ fn fill(
     let address = cluster.map_or("", |cluster| cluster.advertise.as_str());
     let id = runtime.block_on(recover_as_only_member(storage, (own, address), &commands));
     let id = id.map_err(|error| error.to_string())?;
-    restoration.finish().map_err(|error| error.to_string())?;
-    Ok((id, own, reached_ms))
+    if let Some(cluster) = cluster {
+        let recorded = replacement.record(storage, &config.node.data_dir, &cluster.name);
+        recorded.map_err(|error| error.to_string())?;
+    }
+    Ok((id, own))
 }
 
 /// Copies a file of the backup to `out`. If it is damaged, the error names the ways out.
