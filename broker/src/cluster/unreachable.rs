@@ -5,14 +5,13 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1::{self, reply, request};
 use meridian_raft::DIALLED_ITSELF;
-use prost::Message as _;
 use serde_json::{Value, json};
 
 use super::Member;
+use super::survey::ask;
 
 /// The answer of a node to others while it starts.
 pub(super) const STARTING: &str = "this node is starting";
@@ -236,18 +235,11 @@ impl Member {
         address: &str,
         patience: Duration,
     ) -> Result<Value, String> {
-        let request = v1::Request {
-            body: Some(request::Body::Status(v1::Status {})),
-        };
-        let request = Bytes::from(request.encode_to_vec());
-        let answered = self.transport.request_addr(address, request, patience);
-        let reply = v1::Reply::decode(answered.await.map_err(|error| error.to_string())?);
+        let question = request::Body::Status(v1::Status {});
         let unknown = || format!("{address} sent an answer that this release does not know");
-        match reply.map(|reply| reply.body) {
-            Ok(Some(reply::Body::Status(status))) => {
-                serde_json::from_slice(&status).map_err(|_| unknown())
-            }
-            Ok(Some(reply::Body::Refusal(refusal))) => Err(refusal.reason),
+        match ask(&self.transport, address, question, patience).await? {
+            reply::Body::Status(status) => serde_json::from_slice(&status).map_err(|_| unknown()),
+            reply::Body::Refusal(refusal) => Err(refusal.reason),
             _ => Err(unknown()),
         }
     }

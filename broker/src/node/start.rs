@@ -9,7 +9,7 @@ use std::time::Duration;
 use meridian_proto::NodeId;
 use meridian_raft::stand_in::NodeStandIn;
 use meridian_raft::{
-    BindError, GroupInit, GroupOptions, Handler, Storage, StorageOptions, Transport,
+    BindError, GroupInit, GroupOptions, Handler, SpaceLevel, Storage, StorageOptions, Transport,
     TransportOptions,
 };
 use tokio::sync::watch;
@@ -256,6 +256,10 @@ impl Node {
                 return Ok(());
             }
             let is_late = cluster.member.is_some() && runtime::since(begun) > ELECTION_USUAL;
+            // Replicas on a full disk cannot catch up. The node refers its clients to the others.
+            if is_late && cluster.vitals.space().level() == SpaceLevel::Exhausted {
+                return Ok(());
+            }
             if is_late && !waiting.is_empty() {
                 let effect = format!("no leader yet for {}", waiting.join(", "));
                 // An operator has to act, and needs the API and the metrics of this node.

@@ -130,6 +130,13 @@ fn a_node_with_a_full_disk_refers_clients_to_the_nodes_with_room() {
     let mut cluster = Cluster::start(3, CONFIG);
     let with_room = advertise(&mut cluster.nodes[0], "");
     cluster.wait_for_all_replicas();
+    // With a full disk, node 2 could not store the address of node 1 any more.
+    cluster.lead(&[("default-0", 0), ("default-1", 0)]);
+    cluster.until("node 2 to know the address", |cluster| {
+        let mut client = Client::tcp(cluster.nodes[1].mqtt, Version::V5);
+        let connack = client.login(Login::new("probe"));
+        connack.properties.server_reference.as_deref() == Some(&*with_room)
+    });
     let volume = rustix::fs::statvfs(std::env::temp_dir()).unwrap();
     let free_mb = (volume.f_bavail * volume.f_frsize) >> 20;
     let full = format!("[durability]\nmin_free = \"{}MB\"\n", 4 * free_mb);
