@@ -94,6 +94,10 @@ fn a_standby_region_has_all_data_and_continues_when_the_other_region_is_lost() {
         .iter_mut()
         .for_each(Broker::restart);
     never_serves(&cluster, &[0, 1, 2]);
+    lists(
+        &cluster.nodes[STANDBY],
+        "belongs to a cluster that was replaced",
+    );
 
     cluster.nodes[0].kill();
     lose_volume(&cluster.nodes[0]);

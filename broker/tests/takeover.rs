@@ -15,6 +15,7 @@ const TAKEOVER_AFTER: Duration = Duration::from_secs(10);
 fn regions(standby: usize) -> (Cluster, Broker) {
     let address = format!("127.0.0.1:{}", free_port());
     let witness = Broker::witness(&address);
+    witness.signal("HUP");
     let after_s = TAKEOVER_AFTER.as_secs();
     let keys = format!("witness = {address:?}\ntakeover_after = \"{after_s}s\"\n");
     (regions_of(1, standby, &keys), witness)

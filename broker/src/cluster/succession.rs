@@ -20,7 +20,7 @@ use super::identity_file::{IdentityFile, Remembered};
 use super::replaced::{folders_aside, standby_marker};
 use super::replacement::former_nodes;
 use super::survey::{Answer, ask};
-use super::unreachable::is_away;
+use super::unreachable::{Cause, is_away};
 use crate::{runtime, small_file};
 
 /// Interval between two rounds.
@@ -154,7 +154,7 @@ impl Member {
     }
 
     /// Has a handshake at `addresses`, and at each known address that no member has. `met` are the
-    /// addresses at which another cluster has served in the last round.
+    /// addresses at which another cluster has answered in the last round.
     async fn meet(&self, addresses: &BTreeSet<String>, met: &mut BTreeSet<String>) {
         if self.is_alone() {
             return;
@@ -169,13 +169,11 @@ impl Member {
         let all: Vec<&String> = others.union(addresses).collect();
         let answers = join_all(all.iter().map(|address| self.other_cluster_at(address))).await;
         let before = std::mem::take(met);
-        for (address, reason) in all.into_iter().zip(answers) {
+        for (address, found) in all.into_iter().zip(answers) {
             // The status of a member shows another cluster at its address.
-            let Some(reason) = reason.filter(|_| others.contains(address)) else {
+            let Some((reason, next_step)) = found.filter(|_| others.contains(address)) else {
                 continue;
             };
-            let next_step = "one cluster of a name should serve: stop the nodes of the one whose data you do not need, \
-                             empty their data directories, and start them with the other one in cluster.seeds";
             self.problems
                 .report("other_cluster", address, reason, next_step.to_owned());
             met.insert(address.clone());
@@ -185,8 +183,9 @@ impl Member {
         }
     }
 
-    /// Describes the node at `address` if it serves another cluster with the name of this one.
-    async fn other_cluster_at(&self, address: &str) -> Option<String> {
+    /// Describes the node at `address`, with the next step, if it belongs to another cluster with
+    /// the name of this one.
+    async fn other_cluster_at(&self, address: &str) -> Option<(String, &'static str)> {
         let question = request::Body::Status(v1::Status {});
         let answer = ask(&self.transport, address, question, ANSWER_MAX).await;
         answer.err().filter(|reason| !is_away(reason))?;
@@ -195,8 +194,17 @@ impl Member {
                 node,
                 cluster: Some(id),
                 serves: true,
-            } if id.to_string() != self.cluster_id() => Some(format!(
-                "node {node} at {address} serves another cluster of the same name, with the identity {id}"
+            } if id.to_string() != self.cluster_id() => {
+                let reason = format!(
+                    "node {node} at {address} serves another cluster of the same name, with the identity {id}"
+                );
+                Some((reason, Cause::OtherCluster.next_step()))
+            }
+            Answer::Replaced { .. } => Some((
+                format!(
+                    "the node at {address} belongs to a cluster that was replaced, and serves no clients"
+                ),
+                "stop it; to let it join, start it with an empty data directory",
             )),
             _ => None,
         }

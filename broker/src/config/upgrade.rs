@@ -55,8 +55,12 @@ fn identity_file(config: &Config) -> Option<Mistake> {
     let file = config.node.identity_file.as_ref()?;
     let folder = std::path::absolute(file.path.with_file_name(".")).ok()?;
     let is_writable = rustix::fs::access(folder, rustix::fs::Access::WRITE_OK).is_ok();
-    let has_data = config.node.data_dir.join("CURRENT").exists();
-    (has_data && is_writable && !file.is_configured && !file.path.exists()).then(|| {
+    // A new node that waits for its cluster has a store, but no groups.
+    let has_data = || {
+        let groups = StoredStates::open(&config.node.data_dir).and_then(|states| states.groups());
+        groups.is_ok_and(|groups| !groups.is_empty())
+    };
+    (is_writable && !file.is_configured && !file.path.exists() && has_data()).then(|| {
         let detail = format!(
             "is not set, so the node notes its cluster in {}: an empty data directory then begins no new cluster \
              without `meridian cluster found`; write identity_file = \"off\" for the behaviour of release 56a3658",

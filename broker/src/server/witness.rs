@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::routing::get;
+use tokio::signal::unix::{SignalKind, signal};
 
 use super::{ServeError, load_certificates, start_http};
 use crate::cluster::{ClusterOptions, start_witness};
@@ -20,6 +21,8 @@ pub async fn serve_as_witness(
     cluster: &ClusterOptions,
     stopped: impl Future<Output = ()>,
 ) -> Result<(), ServeError> {
+    // `systemctl reload` would end a process without a handler. A witness reads no files again.
+    let _hangup = signal(SignalKind::hangup()).map_err(ServeError::Signals)?;
     let (secured, _) = load_certificates(config)?;
     let transport = start_witness(cluster, &config.node.data_dir).await?;
     let http = match config.listeners.http {
