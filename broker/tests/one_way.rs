@@ -5,6 +5,7 @@ use std::io::{self, Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 use std::thread;
+use std::time::Duration;
 
 use meridian_mqtt::packet::{QoS, Version};
 use meridian_mqtt::reason::ReasonCode;
@@ -133,12 +134,17 @@ fn all_nodes_serve_if_one_cannot_connect_to_another_and_each_status_names_the_li
 }
 
 #[test]
-fn a_node_that_no_other_one_can_connect_to_gives_up_its_shards_and_is_not_ready() {
+fn a_node_that_no_other_one_can_connect_to_gives_up_its_shards_and_its_clients() {
     let (cluster, closed, relay) = behind_firewall();
+    let mut subscriber = Client::tcp(cluster.nodes[2].mqtt, Version::V5);
+    subscriber.login(Login::new("subscriber"));
+    subscriber.subscribe(&["#"], QoS::AtLeastOnce);
     closed.lock().unwrap().extend([1, 2]);
     let link = format!("cannot connect to node 3 at {relay}");
     is_not_ready_with(&cluster.nodes[2], &[&link, "open the firewall"]);
     serve(&cluster, &[0, 1], &[1, 2]);
+    let ended = subscriber.wait_for_disconnect(Duration::from_secs(60));
+    assert!(ended.is_some(), "{}", cluster.nodes[2].log());
     closed.lock().unwrap().clear();
     cluster.wait_for_all_replicas();
     are_spread(&cluster);

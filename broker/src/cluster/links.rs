@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
+use meridian_mqtt::reason::ReasonCode;
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1::{self, reply, request};
 use meridian_raft::{GroupStatus, PeerStatus};
@@ -16,9 +17,9 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
-use super::Member;
 use super::membership::CONNECTED_PEERS;
 use super::unreachable::{ONE_WAY_STEP, is_away};
+use super::{Member, NotReady};
 use crate::runtime;
 
 /// Interval between two checks.
@@ -26,6 +27,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A link counts as one-way after this time with one connection. After a start or an outage, the
 /// two connections are opened up to 3 s apart.
 const ONE_WAY_AFTER: Duration = Duration::from_secs(4);
+/// How long the leaders may take to move, before a node that cannot serve disconnects its clients.
+const MOVE_MAX: Duration = Duration::from_secs(5);
 /// How long another node may take to report its status.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 
@@ -185,9 +188,25 @@ pub(super) fn has_majority(group: &GroupStatus, counts: impl Fn(NodeId) -> bool)
     2 * group.voters.keys().filter(|id| counts(**id)).count() > group.voters.len()
 }
 
+/// Ends the connections of clients if one-way links have kept this node from serving `since` long
+/// enough. Subscribers would otherwise stay, and receive nothing. Returns the new `since`.
+fn send_clients_away(node: &Member, since: Option<Instant>) -> Option<Instant> {
+    if node.links.one_way().is_empty() || !matches!(node.kept_out(), Some(NotReady::OneWay { .. }))
+    {
+        return None;
+    }
+    let since = since.unwrap_or_else(runtime::now);
+    if runtime::since(since) > MOVE_MAX {
+        for session in node.registry.all() {
+            session.end(ReasonCode::ServerShuttingDown);
+        }
+    }
+    Some(since)
+}
+
 /// Watches the links, and logs their changes, until `stop` is set.
 pub(crate) async fn run(node: Arc<Member>, mut stop: watch::Receiver<bool>) {
-    let mut logged = BTreeSet::new();
+    let (mut logged, mut kept_out_since) = (BTreeSet::new(), None);
     while !*stop.borrow() {
         let peers = node.transport.peers();
         let found = join_all(peers.iter().map(|peer| node.half_link(peer))).await;
@@ -207,6 +226,7 @@ pub(crate) async fn run(node: Arc<Member>, mut stop: watch::Receiver<bool>) {
                 Some(_) | None => {}
             }
         }
+        kept_out_since = send_clients_away(&node, kept_out_since);
         tokio::select! {
             () = runtime::sleep(POLL_INTERVAL) => {}
             _ = stop.changed() => {}
