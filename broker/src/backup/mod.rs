@@ -2,7 +2,7 @@
 //!
 //! `store ─► **export** ─► stream ─► **creation** ─► chunks ─► manifest`. A chunk has the rows that
 //! lie next to each other in the store. A chunk that the last backup has is not stored again.
-//! Commands and the schedule of the cluster use the same archive. Between two backups, [`log`]
+//! Commands and the schedule of the cluster use the same archive. Between two backups, `log`
 //! copies the entries of all groups there.
 
 mod ancestry;
