@@ -62,16 +62,8 @@ impl LogFormat {
             return true;
         }
         let versions = storage.versions();
-        let members: Vec<NodeId> = self.meta.lock().nodes().keys().copied().collect();
-        let others = members.into_iter().filter(|member| *member != self.id);
-        let others: Vec<NodeId> = others.collect();
-        let reads = |member: &NodeId| {
-            versions
-                .read_by(*member)
-                .is_some_and(|read| read >= NEWEST_VERSION)
-        };
-        // Once this node writes them, all members have been asked, or learn it when they connect.
-        if !self.writes_newest() && !others.iter().all(reads) {
+        let others = self.others();
+        if self.may_have_previous_release() {
             tracing::debug!("A node may run the previous release: keeping the old log format");
             return false;
         }
@@ -91,6 +83,24 @@ impl LogFormat {
             );
         }
         true
+    }
+
+    fn others(&self) -> Vec<NodeId> {
+        let meta = self.meta.lock();
+        let members = meta.nodes().keys().copied();
+        members.filter(|member| *member != self.id).collect()
+    }
+
+    /// Whether a member runs the previous release, or has not connected since the start.
+    pub(crate) fn may_have_previous_release(&self) -> bool {
+        // Once this node writes the new format, all members have been asked, or learn it when they
+        // connect.
+        let Some(storage) = self.storage.as_ref().filter(|_| !self.writes_newest()) else {
+            return false;
+        };
+        let versions = storage.versions();
+        let is_older = |member: &NodeId| versions.read_by(*member) < Some(NEWEST_VERSION);
+        self.others().iter().any(is_older)
     }
 
     /// Whether the log may already hold such entries.

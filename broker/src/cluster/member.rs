@@ -116,6 +116,13 @@ impl Member {
         std::iter::once(&*self.meta_group).chain(shards)
     }
 
+    /// Whether the log of `shard` has the settings of the cluster, as far as it may have them.
+    pub(super) fn has_settings(&self, shard: &Shard) -> bool {
+        let logged = *shard.state.lock().settings();
+        let is_mixed = self.log_format.may_have_previous_release();
+        self.agreed.settings().are_logged(&logged, is_mixed)
+    }
+
     /// The groups that cannot serve now, as this node sees it.
     #[must_use]
     pub fn waiting_for(&self) -> Vec<&str> {
@@ -142,10 +149,7 @@ impl Member {
                 return false;
             }
             let status = shard.group.status();
-            let has_settings = || {
-                shard.leading.leads()
-                    && *shard.state.lock().settings() == self.agreed.settings().in_log()
-            };
+            let has_settings = || shard.leading.leads() && self.has_settings(shard);
             !is_led(&status)
                 || !shard.leading.has_caught_up()
                 || status.leader == Some(self.id) && !has_settings()

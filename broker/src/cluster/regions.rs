@@ -365,11 +365,8 @@ impl Member {
         let open = match shard.group.status().leader {
             Some(leader) if leader == self.id => {
                 let revision = self.meta.lock().fences().revision;
-                let has_all = {
-                    let state = shard.state.lock();
-                    *state.settings() == self.agreed.settings().in_log()
-                        && state.fences().revision >= revision
-                };
+                let has_all =
+                    self.has_settings(shard) && shard.state.lock().fences().revision >= revision;
                 shard.leading.leads() && has_all && self.stays_leader(shard)
             }
             leader => leader.is_some(),
