@@ -67,6 +67,17 @@ describe('a node that does not answer', () => {
     expect(found?.what).toContain('All shards are still available');
   });
 
+  it('stops the shards with a second one, and is not to be given up then', () => {
+    const nodes = [node(1), node(2, { up: false }), node(3, { up: false })];
+    const found = find({ nodes, shards: [shard('hel')] });
+    expect(found.map(({ id, severity }) => [id, severity])).toEqual([
+      ['no leader', 'stopped'],
+      ['down 2', 'stopped'],
+      ['down 3', 'stopped'],
+    ]);
+    expect(JSON.stringify(found)).not.toMatch(/still available|give it up/);
+  });
+
   it('is the worst problem if a shard has no leader, beside that shard', () => {
     const found = find({
       nodes: [

@@ -49,6 +49,12 @@ export function problems(cluster: Cluster, t: Translate, format: Format): Proble
   return found.sort((a, b) => SEVERITIES.indexOf(a.severity) - SEVERITIES.indexOf(b.severity));
 }
 
+/** Whether half of the voters are down. The node that was asked may still name the last leader. */
+function lacksMajority(shard: Shard, nodes: Node[]): boolean {
+  const down = nodes.filter((node) => !node.up && node.id in shard.voters).length;
+  return down > 0 && 2 * down >= Object.keys(shard.voters).length;
+}
+
 function shardProblems({ nodes, shards }: Cluster, t: Translate): Problem[] {
   const named = (is: (shard: Shard) => boolean) =>
     shards
@@ -56,7 +62,7 @@ function shardProblems({ nodes, shards }: Cluster, t: Translate): Problem[] {
       .map((shard) => shard.shard)
       .join(', ');
   const found: Problem[] = [];
-  const leaderless = named((shard) => shard.leader === null);
+  const leaderless = named((shard) => shard.leader === null || lacksMajority(shard, nodes));
   if (leaderless) {
     const what = t('problem.noLeader', { shards: leaderless });
     found.push({ severity: 'stopped', id: 'no leader', what, next: t('problem.noLeader.next') });
@@ -82,10 +88,12 @@ function shardProblems({ nodes, shards }: Cluster, t: Translate): Problem[] {
   return found;
 }
 
-function nodeProblems(node: Node, { shards }: Cluster, t: Translate): Problem[] {
+function nodeProblems(node: Node, { nodes, shards }: Cluster, t: Translate): Problem[] {
   const named = { node: node.id };
   if (!node.up) {
-    const isServed = shards.length > 0 && shards.every((shard) => shard.leader !== null);
+    const hasMajority = !shards.some((shard) => lacksMajority(shard, nodes));
+    const isServed =
+      hasMajority && shards.length > 0 && shards.every((shard) => shard.leader !== null);
     const { code, reason, next_step } = node.unreachable ?? {};
     const mayBeLost = code === undefined || code === 'not_running' || code === 'silent';
     return [
@@ -95,7 +103,7 @@ function nodeProblems(node: Node, { shards }: Cluster, t: Translate): Problem[] 
         what: `${t('problem.down', named)}${reason ? ` (${reason})` : ''}${isServed ? ` ${t('problem.down.served')}` : ''}`,
         next:
           (next_step ?? t('problem.down.next')) +
-          (mayBeLost ? `. ${t('problem.down.lost', named)}` : ''),
+          (mayBeLost && hasMajority ? `. ${t('problem.down.lost', named)}` : ''),
       },
     ];
   }
