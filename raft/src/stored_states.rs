@@ -36,8 +36,10 @@ impl StoredStates {
     /// Opens the data directory `path` read-only.
     ///
     /// # Errors
-    /// The error of RocksDB.
+    /// `NotFound` if there is no store, or the error of RocksDB.
     pub fn open(path: &Path) -> io::Result<Self> {
+        // The library creates a missing directory even for reading.
+        std::fs::metadata(path.join("CURRENT"))?;
         let mut options = database_options();
         options.create_if_missing(false);
         options.create_missing_column_families(false);

@@ -114,6 +114,7 @@ fn assert_found(folder: &Path, code: i32, cases: &[Case<'_>]) {
 fn a_node_that_the_others_would_refuse_fails_the_check() {
     let folder = files();
     assert_eq!(findings(folder.path(), "", ""), (Some(0), Vec::new()));
+    assert!(!folder.path().join("data").exists(), "a check only reads");
     #[rustfmt::skip]
     assert_found(folder.path(), 1, &[
         ("node.pem", "expired.pem", "cluster.cert: ", "expired.pem expired at 2"),
