@@ -227,7 +227,7 @@ fn nothing_is_open_when_the_last_user_with_a_role_is_removed() {
     let broker = Broker::start(&format!("[auth]\nusers_file = {file:?}\n"));
     let ann = password("ann");
     assert_eq!(get(&broker, "session", &ann).0, 200);
-    std::fs::write(&file, "").unwrap();
+    std::fs::write(&file, "[users]\n").unwrap();
     until_status(&broker, &ann, 401);
     assert_eq!(get(&broker, "session", "").0, 401);
 }
