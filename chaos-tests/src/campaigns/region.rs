@@ -156,8 +156,13 @@ fn start_regions(setup: Setup<'_>, decider: Decider) -> Result<(Cluster, usize),
     let mut keys = "[cluster]\n".to_owned();
     if decider == Decider::Witness {
         let address = format!("\"127.0.0.1:{}\"", free_port());
-        let witness = format!("[cluster]\nname = \"chaos\"\nbind = {address}\n");
-        cluster.add_with(|_| format!("[node]\nwitness = true\ndata_dir = \"data\"\n{witness}[listeners.http]\nbind = \"127.0.0.1:0\"\n"))?;
+        cluster.add_with(|config| {
+            let (node, _) = config.split_once("[cluster]").unwrap_or_default();
+            format!(
+                "{node}witness = true\n[cluster]\nname = \"chaos\"\nbind = {address}\n\
+                 [listeners.http]\nbind = \"127.0.0.1:0\"\n"
+            )
+        })?;
         keys.push_str(&format!("witness = {address}\n"));
         cluster.kill(&FIRST)?;
         for node in FIRST.map(|at| cluster.node(at)) {
