@@ -14,8 +14,7 @@ STATEMENTS = "scripts/mqtt-statements/5.0.txt"
 @pytest.fixture
 def checkout(tmp_path):
     """Returns a copy of the files that the script reads, for the tests to damage."""
-    for folder in ["broker/mqtt/src", "broker/mqtt/tests", "broker/shard", "broker/src",
-                   "broker/tests", "broker/websocket", "tests-interop", "scripts/mqtt-statements"]:
+    for folder in ["broker", "tests-interop", "scripts/mqtt-statements"]:
         shutil.copytree(ROOT / folder, tmp_path / folder,
                         ignore=shutil.ignore_patterns("target", "node_modules"))
     (tmp_path / "docs/reference").mkdir(parents=True)

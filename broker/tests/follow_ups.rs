@@ -3,9 +3,9 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use meridian::config::Config;
 use meridian::server::Server;
-use meridian::shards::Shards;
+use meridian_config::Config;
+use meridian_core::shards::Shards;
 use meridian_shard::log::{self, command::Body};
 use meridian_shard::{OpenedSession, Reply};
 

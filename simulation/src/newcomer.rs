@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use meridian::cluster::{Founding, SeedAnswer};
-use meridian::runtime;
+use meridian_base::runtime;
+use meridian_cluster::{Founding, SeedAnswer};
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1::{self, reply, request};
 use meridian_raft::stand_in::TransportStandIn as _;

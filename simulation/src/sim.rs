@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 
 use fastrand::Rng;
 use futures::future::BoxFuture;
-use meridian::runtime;
+use meridian_base::runtime;
 use parking_lot::Mutex;
 
 /// Nanoseconds of true time since the simulation began.

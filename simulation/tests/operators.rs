@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures::FutureExt as _;
-use meridian::cluster::Member;
+use meridian_cluster::Member;
 use meridian_proto::NodeId;
 use meridian_shard::log::ClusterNode;
 use meridian_simulation::cluster::{Cluster, NODES};

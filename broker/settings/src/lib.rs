@@ -3,7 +3,7 @@
 //!
 //! Exactly one call of [`Reader`] reads each key. A key that was not read at the end is reported as
 //! a mistake, together with the most similar key. This crate knows no key itself:
-//! `broker/src/config` asks for them.
+//! `broker/config/src` asks for them.
 #![forbid(unsafe_code)]
 
 mod reader;

@@ -14,7 +14,7 @@ use ureq::{Body, BodyReader};
 use super::Outcome;
 use super::terminal::{printable, printable_json};
 use super::tls::api_tls;
-use crate::listener::is_loopback_name;
+use meridian_gateways::listener::is_loopback_name;
 
 /// Time limit for an answer. The longest one is that of `shard verify`, which reads all data of the
 /// nodes.

@@ -24,7 +24,7 @@ use super::packets;
 use super::terminal::printable;
 pub(super) use super::tls::Tls;
 use super::tls::handshake_error;
-use crate::connection::Stream;
+use meridian_gateways::connection::Stream;
 
 /// Address of a broker, and the credentials for it.
 #[derive(Debug, Clone)]

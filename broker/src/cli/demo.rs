@@ -17,7 +17,7 @@ use super::api::ApiArgs;
 use super::client::{Client, Options};
 use super::demo_nodes::{DemoNodes, Ports};
 use super::terminal::{counted, write_output};
-use crate::clock::wall_ms;
+use meridian_base::clock::wall_ms;
 
 const TRACE: &[u8] = include_bytes!("../../../testdata/geo/traces/helsinki_quick.csv.gz");
 const FENCES: &str = include_str!("../../../testdata/geo/fences/helsinki.geojson");

@@ -184,7 +184,7 @@ mod tests {
             dup: false,
             qos: QoS::AtLeastOnce,
             retain: true,
-            topic: crate::router::topic(topic),
+            topic: meridian_core::router::topic(topic),
             packet_id: PacketId::new(7),
             topic_alias: None,
             subscription_ids: Vec::new(),

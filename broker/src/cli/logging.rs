@@ -13,7 +13,7 @@ use tracing_subscriber::fmt::MakeWriter;
 
 use super::terminal::{printable, printable_json, printable_lines};
 use super::{Outcome, journal};
-use crate::log_queue::{self, LogQueue};
+use meridian_base::log_queue::{self, LogQueue};
 
 /// How long the end of the process waits for lines that standard error has not taken yet.
 const LAST_LINES_MAX: Duration = Duration::from_secs(1);

@@ -482,7 +482,7 @@ impl ConnectArgs {
             "{}-{}-{}",
             address.username.as_deref().unwrap_or("meridian"),
             std::process::id(),
-            crate::clock::wall_ms()
+            meridian_base::clock::wall_ms()
         );
         Ok(Options {
             host: address.host,

@@ -179,7 +179,7 @@ pub fn run() -> ExitCode {
         Command::Sub(args) => return ended(messages::subscribe(args)),
         Command::Completions { shell } => manual::completions(shell),
         Command::GraphqlSchema => {
-            print_stdout!("{}", crate::admin::graphql_schema().trim_end());
+            print_stdout!("{}", meridian_api::graphql_schema().trim_end());
             Ok(())
         }
         Command::ManPages { folder } => manual::pages(&folder),

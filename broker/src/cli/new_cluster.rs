@@ -7,8 +7,8 @@ use meridian_raft::Transport;
 use tokio::runtime::Runtime;
 
 use super::terminal::printable;
-use crate::cluster::{Beginning, Replacement, Survey};
-use crate::config::Config;
+use meridian_cluster::{Beginning, Replacement, Survey};
+use meridian_config::Config;
 
 /// The loss by `--force`.
 pub(super) const FORCED_LOSS: &str = "Everything that the other nodes have acknowledged and this node lacks is lost for the \

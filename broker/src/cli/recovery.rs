@@ -24,9 +24,9 @@ use tokio::runtime::Runtime;
 use super::Outcome;
 use super::new_cluster::{Force, Known};
 use super::terminal::printable;
-use crate::clock::wall_ms;
-use crate::cluster::{Beginning, ClusterOptions, Replacement, founding_marker, promotion_marker};
-use crate::config::{Config, environment};
+use meridian_base::clock::wall_ms;
+use meridian_cluster::{Beginning, ClusterOptions, Replacement, founding_marker, promotion_marker};
+use meridian_config::{Config, environment};
 
 /// How long the store of this process or of the previous one may take to close.
 const CLOSE_MAX: Duration = Duration::from_secs(10);

@@ -15,10 +15,10 @@ use super::logging::{self, log_to_stderr};
 use super::recovery::finish_promotion;
 use super::terminal::{counted, printable};
 use super::{Outcome, core_dumps};
-use crate::cluster::{Restart, missing_section, move_data_aside};
-use crate::config::{Config, ConfigError, Review, SinkKind, environment};
 use crate::server::{STOP_MAX, ServeError, Server, serve_as_witness};
-use crate::startup::StartError;
+use meridian_base::startup::StartError;
+use meridian_cluster::{Restart, missing_section, move_data_aside};
+use meridian_config::{Config, ConfigError, Review, SinkKind, environment};
 
 /// How long the store may take to close, beyond the time that the server has to stop.
 const CLOSE_MAX: Duration = Duration::from_secs(1);

@@ -13,7 +13,7 @@ use meridian_settings::Reader;
 
 use super::terminal::printable;
 use super::{Outcome, wrong_usage};
-use crate::auth::{Grant, Regions, UserRecord, read_users, users_to_text};
+use meridian_auth::{Grant, Regions, UserRecord, read_users, users_to_text};
 
 /// The file without `--file`, in the working directory.
 const DEFAULT_FILE: &str = "users.toml";

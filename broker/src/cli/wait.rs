@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use super::Outcome;
 use super::api::ApiArgs;
 use super::terminal::printable;
-use crate::config::units;
+use meridian_config::units;
 
 /// How long to wait for a change that the cluster makes step by step.
 #[derive(Debug, clap::Args)]

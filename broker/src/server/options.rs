@@ -8,12 +8,12 @@ use std::time::Duration;
 use meridian_mqtt::session::Limits;
 use meridian_shard::{log, standby};
 
-use crate::access::Access;
-use crate::auth::Auth;
-use crate::config::{AuthConfig, Config, GeoConfig, LimitsConfig, TokenKeys};
-use crate::memory::Memory;
-use crate::node::NodeOptions;
-use crate::session::{MailboxLimits, SessionQuota};
+use meridian_access::Access;
+use meridian_auth::Auth;
+use meridian_base::memory::Memory;
+use meridian_config::{AuthConfig, Config, GeoConfig, LimitsConfig, TokenKeys};
+use meridian_core::session::{MailboxLimits, SessionQuota};
+use meridian_node::node::NodeOptions;
 
 /// Messages that wait for one connection, in memory.
 const MAILBOX_MESSAGES_MAX: usize = 100_000;
@@ -49,7 +49,7 @@ pub(super) fn node_options(config: &Config) -> NodeOptions {
         has_sinks: !config.sinks.is_empty(),
         uncopied_bytes_max: (config.backup.as_ref())
             .and_then(|schedule| schedule.log_every)
-            .map(|_| crate::backup::UNCOPIED_BYTES_MAX),
+            .map(|_| meridian_node::backup::UNCOPIED_BYTES_MAX),
         sink_topics: sink_topics(config),
         auth: auth(&config.auth),
         publish_rates: limits.publish_rates,

@@ -4,8 +4,8 @@ use meridian_proto::NodeId;
 use meridian_sinks::http::HttpTarget;
 use serde_json::json;
 
-use crate::auth::HttpOptions;
-use crate::config::Config;
+use meridian_auth::HttpOptions;
+use meridian_config::Config;
 
 /// Returns the configuration without hashes and tokens. `id` is the number of the node, which the
 /// cluster may have assigned.

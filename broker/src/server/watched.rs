@@ -4,14 +4,14 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::SecuredListener;
-use crate::access::Rules;
-use crate::audit::{Entry, Outcome};
-use crate::auth::{KeyRefresh, Tokens, Users};
-use crate::clock::wall_ms;
-use crate::config::{Config, ConfigFile, FromFile, TokenKeys, environment};
-use crate::ingest::Dtls;
-use crate::node::Node;
-use crate::reload::{self, LastText};
+use meridian_access::Rules;
+use meridian_auth::{KeyRefresh, Tokens, Users};
+use meridian_base::audit::{Entry, Outcome};
+use meridian_base::clock::wall_ms;
+use meridian_base::reload::{self, LastText};
+use meridian_config::{Config, ConfigFile, FromFile, TokenKeys, environment};
+use meridian_gateways::ingest::Dtls;
+use meridian_node::node::Node;
 
 /// Parts of `config` that may change while the node runs.
 pub(super) fn watched(

@@ -7,10 +7,10 @@ use axum::routing::get;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::{ServeError, load_certificates, start_http};
-use crate::cluster::{ClusterOptions, start_witness};
-use crate::config::Config;
-use crate::http::Problem;
-use crate::startup::Startup;
+use meridian_base::startup::Startup;
+use meridian_cluster::{ClusterOptions, start_witness};
+use meridian_config::Config;
+use meridian_gateways::http::Problem;
 
 /// Serves as the witness of `cluster` until `stopped` returns.
 ///

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use meridian::node::Node;
+use meridian_node::node::Node;
 use meridian_proto::log::v1::{Entry, command, event};
 use meridian_shard::{Effect, FenceCatalog, MemoryStore, ShardState, fix_to_log, log};
 use prost::Message as _;

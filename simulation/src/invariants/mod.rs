@@ -12,10 +12,10 @@ mod shared_messages_have_one_member;
 mod there_is_one_cluster;
 mod wills_come_once;
 
-use meridian::node::Node;
-use meridian::router::Stage;
+use meridian_core::router::Stage;
 use meridian_mqtt::packet::QoS;
 use meridian_mqtt::topic::{TopicFilter, TopicName};
+use meridian_node::node::Node;
 
 use crate::cluster::{Cluster, NODES};
 use crate::history::{History, Published, Subscriber};

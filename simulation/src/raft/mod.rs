@@ -24,7 +24,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use fastrand::Rng;
-use meridian::runtime;
+use meridian_base::runtime;
 use meridian_raft::stand_in::AnyMachine;
 use meridian_raft::{Committed, StateReader, StateWrites};
 use meridian_shard::{log as records, notes};

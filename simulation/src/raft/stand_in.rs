@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use meridian::runtime;
+use meridian_base::runtime;
 use meridian_proto::NodeId;
 use meridian_raft::stand_in::{AnyReply, GroupStandIn};
 use meridian_raft::{GroupStatus, ProposeError};

@@ -13,12 +13,12 @@ use tokio::sync::mpsc;
 
 use super::CreateArgs;
 use super::owner::{give, other_owner};
-use crate::backup::{Archive, CHUNKS, Created, Creation, FRAMES_MAX, Frame, Place};
 use crate::cli::Outcome;
 use crate::cli::api::ApiArgs;
 use crate::cli::progress::with_progress;
 use crate::cli::serve::private_files;
 use crate::cli::terminal::{counted, printable};
+use meridian_node::backup::{Archive, CHUNKS, Created, Creation, FRAMES_MAX, Frame, Place};
 
 pub(super) fn run(args: &CreateArgs) -> Outcome {
     private_files();

@@ -1,6 +1,6 @@
 //! `meridian backup`: copies of a running cluster, in a folder or in S3-compatible object storage.
 //!
-//! `crate::backup` stores and reads them.
+//! `meridian_node::backup` stores and reads them.
 
 mod create;
 mod later;
@@ -21,8 +21,8 @@ use super::Outcome;
 use super::api::{ApiArgs, table};
 use super::progress::with_progress;
 use super::terminal::{counted, printable};
-use crate::backup::{Archive, KEEP_MIN, Manifest, Plan, Rules, prune, time_text};
-use crate::config::units;
+use meridian_config::units;
+use meridian_node::backup::{Archive, KEEP_MIN, Manifest, Plan, Rules, prune, time_text};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum BackupCommand {

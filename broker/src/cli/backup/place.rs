@@ -9,8 +9,8 @@ use clap::{ArgGroup, Args};
 use meridian_settings::Reader;
 use meridian_sinks::objects::{BucketKeys, BucketOptions};
 
-use crate::backup::{Archive, Cipher, Place};
-use crate::config::{environment, read_bucket_keys};
+use meridian_config::{environment, read_bucket_keys};
+use meridian_node::backup::{Archive, Cipher, Place};
 
 /// The folder of all backups.
 #[derive(Debug, Default, Args)]

@@ -21,18 +21,18 @@ use tokio::runtime::Runtime;
 use super::later::LaterArgs;
 use super::owner::{give, other_owner};
 use super::place::{BackupArgs, read_config};
-use crate::backup::{
-    Archive, Chosen, Content, CopyError, META, StoredFile, ancestry_entry, choose, time_text,
-};
 use crate::cli::Outcome;
 use crate::cli::new_cluster::{Force, Known};
 use crate::cli::recovery::refuse_other_user;
 use crate::cli::serve::private_files;
 use crate::cli::terminal::printable;
-use crate::clock::wall_ms;
-use crate::cluster::{Beginning, adopt_identity};
-use crate::config::{Config, environment};
-use crate::shards::{Store, Stored};
+use meridian_base::clock::wall_ms;
+use meridian_cluster::{Beginning, adopt_identity};
+use meridian_config::{Config, environment};
+use meridian_core::shards::{Store, Stored};
+use meridian_node::backup::{
+    Archive, Chosen, Content, CopyError, META, StoredFile, ancestry_entry, choose, time_text,
+};
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct RestoreArgs {

@@ -1,0 +1,184 @@
+//! The fences for subscriptions: first the present ones, then their changes.
+//!
+//! `meta group ─► **fence changes** ─► subscription ─► WebSocket`. When the client has taken all
+//! changes, the fences that it knows are compared with the present ones. So a slow client gets the
+//! newest version of each fence, and this node keeps no list of changes for it.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use async_graphql::Result;
+use futures::StreamExt as _;
+use futures::stream::{self, BoxStream};
+use meridian_geo_engine::Fence;
+use meridian_raft::long_copy;
+use meridian_shard::FenceStore;
+use tokio::sync::{SemaphorePermit, watch};
+
+use super::live::GATHER;
+use super::query::{fence, long};
+use super::types::FenceChange;
+use crate::fences;
+use meridian_auth::Regions;
+use meridian_node::node::Node;
+
+/// A subscription with the changes that its client has not taken yet.
+struct Subscriber {
+    node: Arc<Node>,
+    /// The regions that the caller sees.
+    regions: Regions,
+    /// Notified of each change of the meta group's state.
+    changed: watch::Receiver<u64>,
+    /// The fences that the client knows when it has taken `waiting`.
+    fences: FenceStore,
+    /// The fences that were added, changed or removed.
+    waiting: VecDeque<Arc<Fence>>,
+    /// Limits the subscriptions.
+    _place: SemaphorePermit<'static>,
+}
+
+/// The ids of the present fences that a caller with these regions sees, these fences, and then each
+/// change.
+pub(super) fn follow(
+    node: &Arc<Node>,
+    place: SemaphorePermit<'static>,
+    regions: Regions,
+) -> BoxStream<'static, Result<FenceChange>> {
+    // Before the fences are read, so that no change is between both.
+    let changed = node.cluster.meta_changed();
+    let fences = node.cluster.meta.lock().fences().clone();
+    let waiting = long_copy(fences.bytes(), || {
+        differences(&FenceStore::default(), &fences, &regions)
+    });
+    let ids = waiting.iter().map(|fence| fence.id().to_owned());
+    let first = FenceChange {
+        revision: long(fences.revision),
+        keep: Some(ids.collect()),
+        fence: None,
+        removed: None,
+    };
+    let subscriber = Subscriber {
+        node: Arc::clone(node),
+        regions,
+        changed,
+        fences,
+        waiting,
+        _place: place,
+    };
+    let next = |mut subscriber: Subscriber| async move {
+        let change = subscriber.next().await?;
+        Some((change, subscriber))
+    };
+    let changes = stream::unfold(subscriber, next);
+    stream::iter([Ok(first)]).chain(changes).boxed()
+}
+
+impl Subscriber {
+    /// Waits for the next change. `None` when the node stops.
+    async fn next(&mut self) -> Option<Result<FenceChange>> {
+        loop {
+            if let Some(changed) = self.waiting.pop_front() {
+                return Some(self.change_of(changed.id()));
+            }
+            self.changed.changed().await.ok()?;
+            tokio::time::sleep(GATHER).await;
+            let present = self.node.cluster.meta.lock().fences().clone();
+            if present.revision != self.fences.revision {
+                self.compare(present);
+            }
+        }
+    }
+
+    /// Finds the changes between the fences that the client knows and the present ones.
+    fn compare(&mut self, present: FenceStore) {
+        let bytes = present.bytes().max(self.fences.bytes());
+        // If there are many fences, it also takes long to free the former ones.
+        long_copy(bytes, || {
+            let former = std::mem::replace(&mut self.fences, present);
+            self.waiting = differences(&former, &self.fences, &self.regions);
+        });
+    }
+
+    /// The present version of the fence `id`, or its removal.
+    fn change_of(&self, id: &str) -> Result<FenceChange> {
+        let present = fences::find(&self.fences, &self.regions, id).ok();
+        Ok(FenceChange {
+            revision: long(self.fences.revision),
+            keep: None,
+            removed: present.is_none().then(|| id.to_owned()),
+            fence: present.map(fence).transpose()?,
+        })
+    }
+}
+
+/// The fences that a caller with these regions saw `before` and no longer sees `after`, and those
+/// that were added or changed. Unchanged fences are the same objects in both.
+fn differences(before: &FenceStore, after: &FenceStore, regions: &Regions) -> VecDeque<Arc<Fence>> {
+    let seen_in = |fences: &FenceStore, id: &str| {
+        let found = fences.get(id).map(|(_, fence)| Arc::clone(fence));
+        found.filter(|fence| fences::is_seen(fence, regions))
+    };
+    let seen_before = before
+        .iter()
+        .filter(|fence| fences::is_seen(fence, regions));
+    let removed = seen_before.filter(|fence| seen_in(after, fence.id()).is_none());
+    let seen_after = after.iter().filter(|fence| fences::is_seen(fence, regions));
+    let changed = seen_after.filter(|fence| {
+        seen_in(before, fence.id()).is_none_or(|known| !Arc::ptr_eq(&known, fence))
+    });
+    removed.chain(changed).cloned().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use meridian_shard::{MemoryStore, MetaState, log};
+    use serde_json::json;
+
+    use super::*;
+
+    fn record(id: &str, region: &str) -> log::FenceRecord {
+        let feature = json!({
+            "type": "Feature", "id": id, "properties": { "radius_m": 100, "regions": [region] },
+            "geometry": { "type": "Point", "coordinates": [24.9, 60.2] },
+        });
+        log::FenceRecord {
+            id: id.to_owned(),
+            feature_json: feature.to_string(),
+            extended: true,
+            ..Default::default()
+        }
+    }
+
+    #[test]
+    fn a_caller_learns_only_of_changes_of_fences_that_it_sees_or_has_seen() {
+        let (mut meta, mut store) = (MetaState::default(), MemoryStore::default());
+        let mut put = |upserts: &[(&str, &str)], removes: &[&str]| {
+            let put = log::PutFences {
+                upserts: upserts.iter().map(|(id, of)| record(id, of)).collect(),
+                removes: removes.iter().map(|id| (*id).to_owned()).collect(),
+                ..Default::default()
+            };
+            let entry = log::MetaEntry {
+                put_fences: Some(put),
+                ..Default::default()
+            };
+            meta.apply(&entry, &mut store);
+            meta.fences().clone()
+        };
+        let all = [("left", "hel"), ("other", "oulu"), ("same", "hel")];
+        let first = put(
+            &[&all[..], &[("gone", "hel"), ("far", "oulu")]].concat(),
+            &[],
+        );
+        let second = put(&[("left", "oulu"), ("new", "hel")], &["gone", "far"]);
+        let changed = |regions: &Regions| {
+            let fences = differences(&first, &second, regions);
+            let mut ids: Vec<String> = fences.iter().map(|fence| fence.id().to_owned()).collect();
+            ids.sort_unstable();
+            ids
+        };
+        let hel = Regions::only(["hel".to_owned()]);
+        assert_eq!(changed(&hel), ["gone", "left", "new"]);
+        assert_eq!(changed(&Regions::default()), ["far", "gone", "left", "new"]);
+    }
+}

@@ -1,0 +1,103 @@
+//! The mutations: changes of fences, with the checks of `PUT` and `DELETE fences`.
+
+use std::sync::Arc;
+
+use async_graphql::{Context, Object, Result};
+use axum::body::Bytes;
+use axum::http::Method;
+use serde_json::Value;
+
+use super::query::long;
+use super::types::{Long, StoredFence, StoredFences};
+use super::{api, caller, refused};
+use crate::client::Client;
+use crate::condition::Condition;
+use crate::{fences, guard};
+use meridian_gateways::http::Problem;
+
+/// The REST routes with the same changes.
+const FENCES: &str = "/api/v1/fences";
+const FENCE: &str = "/api/v1/fences/{id}";
+
+pub(super) struct Mutation;
+
+#[Object(rename_fields = "snake_case", rename_args = "snake_case")]
+impl Mutation {
+    /// Adds or replaces one fence. With if_rev, only if this is still its revision
+    async fn put_fence(
+        &self,
+        ctx: &Context<'_>,
+        id: String,
+        feature: Value,
+        if_rev: Option<Long>,
+    ) -> Result<Option<StoredFence>> {
+        let (api, regions) = (api(ctx), caller(ctx).regions());
+        let change = async {
+            let condition = condition(if_rev)?;
+            let body = feature.to_string();
+            fences::store(api, regions, &id, body.as_bytes(), &condition).await
+        };
+        let stored = changed(ctx, (&Method::PUT, FENCE), &id, change).await?;
+        Ok(Some(StoredFence {
+            rev: long(stored.revision),
+            warnings: stored.warnings,
+        }))
+    }
+
+    /// Adds or replaces the fences of a FeatureCollection, or changes nothing
+    async fn put_fences(
+        &self,
+        ctx: &Context<'_>,
+        collection: Value,
+        #[graphql(default = false)] replace_all: bool,
+    ) -> Result<Option<StoredFences>> {
+        let body = Bytes::from(collection.to_string());
+        let change = fences::store_all(api(ctx), caller(ctx).regions(), body, replace_all);
+        let method = match replace_all {
+            true => Method::PUT,
+            false => Method::POST,
+        };
+        let (count, warnings) = changed(ctx, (&method, FENCES), "", change).await?;
+        Ok(Some(StoredFences {
+            fences: long(count as u64),
+            warnings,
+        }))
+    }
+
+    /// Removes one fence, and returns its id. With if_rev, only if this is still its revision
+    async fn remove_fence(
+        &self,
+        ctx: &Context<'_>,
+        id: String,
+        if_rev: Option<Long>,
+    ) -> Result<Option<String>> {
+        let (api, regions) = (api(ctx), caller(ctx).regions());
+        let change = async {
+            let condition = condition(if_rev)?;
+            fences::remove_one(api, regions, &id, &condition).await
+        };
+        changed(ctx, (&Method::DELETE, FENCE), &id, change).await?;
+        Ok(Some(id))
+    }
+}
+
+/// Makes a change that `route` makes, too, for callers with the role for that route.
+async fn changed<T>(
+    ctx: &Context<'_>,
+    route: (&Method, &str),
+    object: &str,
+    change: impl Future<Output = Result<T, Problem>> + Send,
+) -> Result<T> {
+    let client: &Client = ctx.data_unchecked::<Arc<Client>>();
+    let changed = guard::change(api(ctx), (caller(ctx), client), route, object, change);
+    changed.await.map_err(refused)
+}
+
+fn condition(if_rev: Option<Long>) -> Result<Condition, Problem> {
+    let revision = if_rev.map(|Long(revision)| u64::try_from(revision));
+    let revision = revision.transpose().map_err(|_| {
+        let detail = "must be the revision of the fence, which is not negative";
+        Problem::invalid("if_rev", detail)
+    })?;
+    Ok(Condition::revision(revision))
+}

@@ -1,0 +1,93 @@
+//! The subscriptions: positions and alerts from now on; devices and fences with their changes.
+
+use async_graphql::{Context, Result, Subscription as Subscriptions};
+use futures::stream::BoxStream;
+use meridian_shard::log::event::Body;
+use serde_json::{Value, json};
+
+use super::live::follow;
+use super::socket::take_place;
+use super::types::{Alert, Device, FenceChange, ReportedPosition};
+use super::{api, caller, device_changes, fence_changes, parameters, refused, typed};
+use crate::{alerts, devices};
+use meridian_gateways::http::Problem;
+
+pub(super) struct Subscription;
+
+#[Subscriptions(rename_fields = "snake_case", rename_args = "snake_case")]
+impl Subscription {
+    /// Positions that pass the movement filter, from now on
+    async fn positions(
+        &self,
+        ctx: &Context<'_>,
+        device: Option<String>,
+        region: Option<String>,
+        fence: Option<String>,
+    ) -> Result<BoxStream<'static, Result<ReportedPosition>>> {
+        let place = take_place()?;
+        let regions = caller(ctx).regions().clone();
+        let is = |wanted: &Option<String>, value: &str| {
+            wanted.as_ref().is_none_or(|wanted| wanted == value)
+        };
+        let pick = move |event: &Body| match event {
+            Body::Position(position)
+                if regions.has(&position.region)
+                    && is(&device, &position.device)
+                    && is(&region, &position.region)
+                    && (fence.as_ref()).is_none_or(|fence| position.fences.contains(fence)) =>
+            {
+                Some(converted(devices::as_json(position)))
+            }
+            _ => None,
+        };
+        Ok(follow(api(ctx), place, pick))
+    }
+
+    /// Alerts from now on
+    async fn alerts(
+        &self,
+        ctx: &Context<'_>,
+        device: Option<String>,
+        region: Option<String>,
+        fence: Option<String>,
+        #[graphql(name = "type")] kind: Option<String>,
+    ) -> Result<BoxStream<'static, Result<Alert>>> {
+        let place = take_place()?;
+        let others = json!({ "device": device, "region": region, "fence": fence, "type": kind });
+        let parameters = parameters(&Value::Null, &others);
+        let filter = alerts::Filter::read(&parameters, caller(ctx).regions()).map_err(refused)?;
+        let pick = move |event: &Body| match event {
+            Body::Alert(alert) if filter.has(alert) => Some(converted(alerts::as_json(alert))),
+            _ => None,
+        };
+        Ok(follow(api(ctx), place, pick))
+    }
+
+    /// The present devices, then each whose state, region or fences have changed
+    async fn devices(
+        &self,
+        ctx: &Context<'_>,
+        q: Option<String>,
+        region: Option<String>,
+        fence: Option<String>,
+        state: Option<String>,
+    ) -> Result<BoxStream<'static, Result<Device>>> {
+        let place = take_place()?;
+        let others = json!({ "q": q, "region": region, "fence": fence, "state": state });
+        let parameters = parameters(&Value::Null, &others);
+        let filter = devices::Filter::read(&parameters, caller(ctx).regions()).map_err(refused)?;
+        Ok(device_changes::follow(api(ctx), place, filter))
+    }
+
+    /// The present fences, then each that is added, changed or removed
+    async fn fences(&self, ctx: &Context<'_>) -> Result<BoxStream<'static, Result<FenceChange>>> {
+        let place = take_place()?;
+        let regions = caller(ctx).regions().clone();
+        Ok(fence_changes::follow(&api(ctx).node, place, regions))
+    }
+}
+
+fn converted<T: serde::de::DeserializeOwned>(event: Option<Value>) -> Result<T> {
+    let unreadable = || Problem::unavailable("this node could not convert an event");
+    typed(event.ok_or_else(unreadable))
+}

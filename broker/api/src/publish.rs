@@ -1,0 +1,181 @@
+//! Publishes a message of the API, with the same limits as for clients.
+
+use axum::Extension;
+use axum::body::Body;
+use axum::extract::State;
+use axum::http::StatusCode;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use meridian_mqtt::packet::{MessageProperties, PublishProperties, QoS};
+use meridian_mqtt::text::Text;
+use meridian_mqtt::topic::TopicName;
+use serde::Deserialize;
+
+use super::Shared;
+use super::caller::Caller;
+use super::recording::Object;
+use super::request;
+use meridian_base::clock::wall_ms;
+use meridian_core::router::{Outgoing, Owner};
+use meridian_gateways::http::{Problem, read_body};
+
+/// Room for the JSON around a payload, bytes: more than the longest topic needs.
+const FRAME_BYTES_MAX: usize = 512 << 10;
+
+/// The body of `POST publish`.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Publish {
+    topic: String,
+    payload: Option<String>,
+    payload_base64: Option<String>,
+    content_type: Option<String>,
+    #[serde(default)]
+    qos: u8,
+    #[serde(default)]
+    retain: bool,
+}
+
+/// `{"topic":…,"payload":…|"payload_base64":…,"content_type":…,"qos":0|1,"retain":false}`: returns
+/// when the message is durable.
+pub(super) async fn publish(
+    State(api): Shared,
+    caller: Caller,
+    body: Body,
+) -> Result<(Extension<Object>, StatusCode), Problem> {
+    let packet_max = api.node.broker.session_limits.max_packet as usize;
+    // Base64 makes four characters of three bytes; JSON text seldom needs more.
+    let body = read_body(body, 2 * packet_max + FRAME_BYTES_MAX).await?;
+    let message = message(request::object(&body)?, packet_max)?;
+    if !api.node.broker.access.open().may_publish(&message.topic) {
+        return Err(Problem::forbidden("only the broker publishes to this topic").at("/topic"));
+    }
+    if !is_in_regions(
+        message.topic.as_str(),
+        &api.node.cluster.sharding.roots,
+        &caller,
+    ) {
+        return Err(Problem::forbidden("the topic is not in one of your regions").at("/topic"));
+    }
+    let object = Object(message.topic.as_str().to_owned());
+    let published = api.node.broker.publish(message).await;
+    published
+        .map(|()| (Extension(object), StatusCode::NO_CONTENT))
+        .map_err(|error| Problem::unavailable(error.to_string()))
+}
+
+/// Whether the caller may publish to a topic: a caller that is limited to regions only to topics
+/// whose second level is one of them.
+fn is_in_regions(topic: &str, roots: &[String], caller: &Caller) -> bool {
+    let mut levels = topic.split('/');
+    let (root, region) = (levels.next(), levels.next());
+    caller.regions().names().is_none()
+        || roots.iter().any(|known| Some(known.as_str()) == root)
+            && region.is_some_and(|region| caller.regions().has(region))
+}
+
+fn message(publish: Publish, packet_max: usize) -> Result<Outgoing, Problem> {
+    let topic = Text::new(Bytes::from(publish.topic))
+        .map_err(|error| Problem::invalid("/topic", error.to_string()))?;
+    let topic =
+        TopicName::new(topic).map_err(|error| Problem::invalid("/topic", error.to_string()))?;
+    let (field, payload) = match (publish.payload, publish.payload_base64) {
+        (payload, None) => ("/payload", payload.unwrap_or_default().into_bytes()),
+        (None, Some(encoded)) => {
+            let decoded = STANDARD.decode(encoded);
+            let decoded =
+                decoded.map_err(|error| Problem::invalid("/payload_base64", error.to_string()))?;
+            ("/payload_base64", decoded)
+        }
+        (Some(_), Some(_)) => {
+            return Err(Problem::invalid(
+                "/payload",
+                "use either payload or payload_base64, not both",
+            ));
+        }
+    };
+    let content_type = publish
+        .content_type
+        .map(|name| Text::new(Bytes::from(name)))
+        .transpose()
+        .map_err(|error| Problem::invalid("/content_type", error.to_string()))?;
+    // An identifier and a length come before it [MQTT-3.3.2.3.9].
+    let properties = content_type.as_ref().map_or(0, |name| 3 + name.len());
+    let packet = packet_bytes(topic.as_str().len(), properties, payload.len());
+    if packet > packet_max {
+        let detail = format!(
+            "the message needs a packet of {packet} bytes; the limit is {packet_max} (limits.max_packet)"
+        );
+        return Err(Problem::too_large(field, detail));
+    }
+    let qos = match publish.qos {
+        0 => QoS::AtMostOnce,
+        1 => QoS::AtLeastOnce,
+        other => {
+            return Err(Problem::invalid(
+                "/qos",
+                format!(
+                    "must be 0 or 1, not {other}: repeated HTTP requests cannot be detected, so QoS 2 is not possible"
+                ),
+            ));
+        }
+    };
+    Ok(Outgoing {
+        topic,
+        payload: payload.into(),
+        qos,
+        retain: publish.retain,
+        properties: PublishProperties(content_type.map(|content_type| {
+            Box::new(MessageProperties {
+                content_type: Some(content_type),
+                ..Default::default()
+            })
+        })),
+        publisher: Text::from_static(""),
+        owner: Owner::default(),
+        received_ms: wall_ms(),
+    })
+}
+
+/// The size of a client's QoS 1 PUBLISH; `properties` is the size of its properties [MQTT-3.3].
+fn packet_bytes(topic: usize, properties: usize, payload: usize) -> usize {
+    let remaining = 2 + topic + 2 + length_bytes(properties) + properties + payload;
+    1 + length_bytes(remaining) + remaining
+}
+
+/// A length takes a byte for each seven bits [MQTT-1.5.5].
+fn length_bytes(length: usize) -> usize {
+    (1..4).find(|bytes| length < 1 << (7 * bytes)).unwrap_or(4)
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::BytesMut;
+    use meridian_mqtt::codec::{PACKET_BYTES_MAX, encode};
+    use meridian_mqtt::packet::{Packet, PacketId, Publish as PublishPacket, Version};
+
+    use super::*;
+
+    #[test]
+    fn a_message_counts_as_the_packet_that_it_would_be() {
+        for payload in [
+            0, 1, 121, 122, 123, 16_000, 16_375, 16_376, 16_377, 2_097_200,
+        ] {
+            let packet = Packet::Publish(PublishPacket {
+                dup: false,
+                qos: QoS::AtLeastOnce,
+                retain: false,
+                topic: meridian_core::router::topic("a"),
+                packet_id: PacketId::new(1),
+                topic_alias: None,
+                subscription_ids: Vec::new(),
+                properties: PublishProperties::default(),
+                payload: Bytes::from(vec![0; payload]),
+            });
+            let mut out = BytesMut::new();
+            encode(&packet, Version::V5, PACKET_BYTES_MAX, &mut out).unwrap();
+            assert_eq!(packet_bytes(1, 0, payload), out.len(), "{payload}");
+        }
+    }
+}

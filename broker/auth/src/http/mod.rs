@@ -1,0 +1,198 @@
+//! Asks an HTTP service of the operator for the identity and the rights of a client.
+//!
+//! `CONNECT ─► **question ─► POST ─► answer** ─► allow, deny or ignore`. After `ignore`, the next
+//! method decides. Only an answer can allow: a client is refused if none arrives in time. The
+//! number of simultaneous calls is limited, and each runs on a thread that may block. Further
+//! clients wait for a place as long as CONNECT may take.
+
+mod answer;
+mod question;
+
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use meridian_sinks::http::HttpTarget;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use ureq::http::{StatusCode, header};
+
+pub(super) use answer::{Answer, Granted};
+use meridian_base::log_pace::LogPace;
+use meridian_base::request_headers::RequestHeader;
+use meridian_base::secret::Secret;
+use meridian_base::telemetry;
+pub(super) use question::Question;
+
+/// Maximum size of an answer, bytes.
+const ANSWER_BYTES_MAX: u64 = 64 << 10;
+/// Maximum number of failed calls that are logged each second. The others are counted.
+const LOGGED_PER_S: u32 = 1;
+
+/// Settings for calls to the service.
+#[derive(Debug)]
+pub struct HttpOptions {
+    /// Address of the service.
+    pub target: HttpTarget,
+    /// Longest time for an answer.
+    pub timeout: Duration,
+    /// Maximum number of simultaneous calls.
+    pub calls_max: usize,
+    /// Headers of every call.
+    pub headers: Vec<RequestHeader>,
+}
+
+/// The service, and the calls to it.
+#[derive(Debug)]
+pub struct HttpAuth {
+    options: HttpOptions,
+    agent: ureq::Agent,
+    turns: Arc<Semaphore>,
+    failure_log: LogPace,
+}
+
+/// Reason why there is no answer. Each label is a value of
+/// `meridian_auth_http_requests_total{result}`.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Failure {
+    #[error("too many requests to the authentication service were running until CONNECT timed out")]
+    Busy,
+    #[error("the authentication service timed out")]
+    Timeout,
+    #[error("{0}")]
+    Unreachable(String),
+    #[error("the authentication service answered {0} instead of 200{redirect}", redirect = if .0.is_redirection() { "; redirects are not followed" } else { "" })]
+    Status(StatusCode),
+    #[error("the answer of the authentication service is invalid: {0}")]
+    Invalid(String),
+}
+
+impl Failure {
+    fn label(&self) -> &'static str {
+        match self {
+            Failure::Busy => "busy",
+            Failure::Timeout => "timeout",
+            Failure::Unreachable(_) => "unreachable",
+            Failure::Status(_) => "status",
+            Failure::Invalid(_) => "invalid",
+        }
+    }
+}
+
+impl From<ureq::Error> for Failure {
+    fn from(error: ureq::Error) -> Self {
+        match &error {
+            ureq::Error::Timeout(_) => Failure::Timeout,
+            ureq::Error::Io(io) if io.kind() == io::ErrorKind::TimedOut => Failure::Timeout,
+            ureq::Error::BodyExceedsLimit(_) => {
+                Failure::Invalid(format!("larger than {ANSWER_BYTES_MAX} bytes"))
+            }
+            _ => Failure::Unreachable(error.to_string()),
+        }
+    }
+}
+
+impl HttpAuth {
+    /// Prepares calls to the service, and makes none yet.
+    ///
+    /// # Errors
+    /// Names the file of certificate authorities, and its mistake.
+    pub fn new(options: HttpOptions) -> Result<Self, String> {
+        Ok(HttpAuth {
+            agent: options.target.agent(options.timeout, options.calls_max)?,
+            turns: Arc::new(Semaphore::new(options.calls_max)),
+            failure_log: LogPace::new(LOGGED_PER_S),
+            options,
+        })
+    }
+
+    /// Settings for calls to the service.
+    #[must_use]
+    pub fn options(&self) -> &HttpOptions {
+        &self.options
+    }
+
+    /// Asks the service. If too many calls are running, waits for a place until `until`.
+    pub(super) async fn ask(
+        self: &Arc<Self>,
+        question: &Question<'_>,
+        until: Instant,
+    ) -> Result<Answer, Failure> {
+        let answer = match tokio::time::timeout_at(until.into(), self.turn()).await {
+            Ok(turn) => {
+                let (service, body) = (Arc::clone(self), question.to_body());
+                let call = move || {
+                    let answer = service.call(&body);
+                    // The place stays taken until the call ends, even if the client no longer waits
+                    // for it.
+                    drop(turn);
+                    answer
+                };
+                let called = tokio::task::spawn_blocking(call).await;
+                called.unwrap_or_else(|error| Err(Failure::Unreachable(error.to_string())))
+            }
+            Err(_) => Err(Failure::Busy),
+        };
+        let result = match &answer {
+            Ok(answer) => answer.label(),
+            Err(failure) => failure.label(),
+        };
+        metrics::counter!("meridian_auth_http_requests_total", "result" => result).increment(1);
+        if let Err(failure) = &answer {
+            self.log_failure(failure);
+        }
+        answer
+    }
+
+    async fn turn(&self) -> OwnedSemaphorePermit {
+        let turn = Arc::clone(&self.turns).acquire_owned().await;
+        turn.expect("the semaphore is never closed")
+    }
+
+    fn call(&self, body: &Secret<Vec<u8>>) -> Result<Answer, Failure> {
+        let began = Instant::now();
+        let mut answer = self.post(body, self.options.timeout);
+        // The service may have closed a kept connection at the moment of its use. Asking twice does
+        // no harm.
+        if let Err(Failure::Unreachable(_)) = answer {
+            let left = self.options.timeout.checked_sub(began.elapsed());
+            if let Some(left) = left.filter(|left| !left.is_zero()) {
+                answer = self.post(body, left);
+            }
+        }
+        telemetry::auth_http_request().record(began.elapsed());
+        answer
+    }
+
+    fn post(&self, body: &Secret<Vec<u8>>, timeout: Duration) -> Result<Answer, Failure> {
+        let mut request = self
+            .agent
+            .post(self.options.target.url())
+            .config()
+            .timeout_global(Some(timeout))
+            .build()
+            .header(header::CONTENT_TYPE, "application/json")
+            .header(header::ACCEPT, "application/json");
+        for (name, value) in &self.options.headers {
+            request = request.header(name, value.expose());
+        }
+        let mut response = request.send(&body.expose()[..])?;
+        if response.status() != StatusCode::OK {
+            return Err(Failure::Status(response.status()));
+        }
+        let body = response.body_mut().with_config().limit(ANSWER_BYTES_MAX);
+        Answer::parse(&body.read_to_vec()?).map_err(Failure::Invalid)
+    }
+
+    /// Logs the failure, unless another one was logged a moment ago.
+    fn log_failure(&self, failure: &Failure) {
+        let Some(left_out) = self.failure_log.take() else {
+            return;
+        };
+        // The text may come from the service or a client, so it is escaped.
+        tracing::warn!(
+            error = ?failure.to_string(),
+            left_out,
+            "Client refused: the authentication service failed"
+        );
+    }
+}

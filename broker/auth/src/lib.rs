@@ -1,0 +1,420 @@
+//! Authentication: turns the credentials of a client into an identity, or refuses them.
+//!
+//! `CONNECT ─► **identity** ─► rights, owner of the session`. The first method that decides is
+//! final: the operator's service, if there is one; then the certificate; then the token or the
+//! password. An unverified user name is no identity: rules for users do not apply to it, and it
+//! owns no session.
+
+pub mod certificates;
+mod error;
+mod http;
+pub mod peer;
+mod roles;
+mod sign_in;
+pub mod tls;
+mod token_keys;
+mod tokens;
+mod turns;
+mod users;
+
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant, SystemTime};
+
+use bytes::Bytes;
+use meridian_mqtt::packet::Version;
+use meridian_mqtt::text::Text;
+use parking_lot::RwLock;
+
+use crate::peer::AddressGroup;
+pub use error::LoginError;
+use http::{Answer, Granted, Question};
+pub use http::{HttpAuth, HttpOptions};
+use meridian_access::OwnRules;
+pub use roles::{Grant, Regions, Role};
+pub use sign_in::{ApiProof, ApiUser, SignInError};
+pub use tokens::{Demands, GrantClaims, KeyAddress, KeyProvider, KeyRefresh, Tokens};
+use tokens::{Fetches, Proved, TokenError};
+use turns::Turns;
+pub use users::Users;
+pub use users::{UserRecord, read_users, users_to_text};
+
+/// Longest time that a connection lasts on one credential.
+const CREDENTIAL_MAX: Duration = Duration::from_secs(365 * 86_400);
+
+/// Credentials in CONNECT and in the TLS handshake.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Credentials<'a> {
+    /// The user that a client certificate names, or a key of DTLS.
+    pub certificate: Option<&'a Text>,
+    /// The user name.
+    pub username: Option<&'a Text>,
+    /// The password.
+    pub password: Option<&'a Bytes>,
+}
+
+/// Connection attempt of a client that is not identified yet.
+#[derive(Debug, Clone, Copy)]
+pub struct Attempt<'a> {
+    /// Client id, which may be empty.
+    pub client_id: &'a Text,
+    /// Protocol version.
+    pub version: Version,
+    /// Address of the client.
+    pub peer: SocketAddr,
+    /// Listener: `tcp`, `tls`, `ws`, `wss`, `http_ingest`, `coap` or `coaps`.
+    pub listener: &'static str,
+    /// Time until which the decision may wait for its turn.
+    pub until: Instant,
+}
+
+/// Identity of a client, and its proof.
+#[derive(Debug, Clone, Default)]
+pub struct Identity {
+    /// The user, if one was proved.
+    pub user: Option<Text>,
+    /// Access rules that came with the proof, if any.
+    pub rules: Option<Arc<OwnRules>>,
+    proof: Proof,
+}
+
+#[derive(Debug, Clone, Default)]
+enum Proof {
+    #[default]
+    None,
+    /// Password with this hash.
+    Password(Arc<str>),
+    /// Certificate, checked in the TLS handshake.
+    Certificate,
+    /// Token, valid until this time.
+    Token(Box<Proved>, Instant),
+    /// Decision of the operator's service, valid until this time if there is one.
+    Service(Option<Instant>),
+}
+
+impl Identity {
+    /// Whether the client proved its identity, or the service vouched for it.
+    #[must_use]
+    pub fn is_proved(&self) -> bool {
+        !matches!(self.proof, Proof::None)
+    }
+
+    /// Time at which the proof expires by itself.
+    #[must_use]
+    pub fn expires(&self) -> Option<Instant> {
+        match &self.proof {
+            Proof::Token(_, expires) => Some(*expires),
+            Proof::Service(expires) => *expires,
+            Proof::None | Proof::Password(_) | Proof::Certificate => None,
+        }
+    }
+}
+
+/// Decides which clients may connect.
+#[derive(Debug, Default)]
+pub struct Auth {
+    /// Whether clients without a user name may connect.
+    allow_anonymous: bool,
+    /// `None` without a file.
+    users: RwLock<Option<Arc<Users>>>,
+    /// Whether an earlier version of the users file had a user with a role in the HTTP API.
+    had_roles: AtomicBool,
+    /// Turns for verifying passwords.
+    turns: Turns,
+    /// `None` without a file or a provider of keys.
+    tokens: RwLock<Option<Arc<Tokens>>>,
+    /// Set if the keys come from a provider.
+    fetches: OnceLock<Fetches>,
+    /// `None` without a service.
+    service: Option<Arc<HttpAuth>>,
+    bind_client_id: bool,
+}
+
+impl Auth {
+    /// Creates the authentication. Without a users file, any user name is accepted unverified if
+    /// anonymous clients are allowed.
+    #[must_use]
+    pub fn new(allow_anonymous: bool, users: Option<Arc<Users>>) -> Self {
+        Auth {
+            allow_anonymous,
+            users: RwLock::new(users),
+            had_roles: AtomicBool::new(false),
+            turns: Turns::default(),
+            tokens: RwLock::default(),
+            fetches: OnceLock::new(),
+            service: None,
+            bind_client_id: false,
+        }
+    }
+
+    /// Accepts tokens as passwords, if there is a key set.
+    #[must_use]
+    pub fn with_tokens(self, tokens: Option<Arc<Tokens>>) -> Self {
+        *self.tokens.write() = tokens;
+        self
+    }
+
+    /// Sets the service that is asked first, if there is one.
+    #[must_use]
+    pub fn with_service(mut self, service: Option<Arc<HttpAuth>>) -> Self {
+        self.service = service;
+        self
+    }
+
+    /// Replaces the keys for tokens. Connections check theirs with [`Auth::holds`].
+    pub fn replace_tokens(&self, tokens: Tokens) {
+        *self.tokens.write() = Some(Arc::new(tokens));
+    }
+
+    /// Binds client ids to credentials: a client's id is its user's name.
+    #[must_use]
+    pub fn with_bound_client_ids(mut self, bound: bool) -> Self {
+        self.bind_client_id = bound;
+        self
+    }
+
+    /// Replaces the users. Connections check theirs with [`Auth::holds`]. Returns the changes of
+    /// users of the HTTP API, for the audit log: the action and its object.
+    pub fn replace_users(&self, users: Users) -> Vec<(&'static str, String)> {
+        let mut current = self.users.write();
+        let before = current.take().unwrap_or_default();
+        if before.has_grants() {
+            self.had_roles.store(true, Ordering::Relaxed);
+        }
+        let changes = users.changes_since(&before);
+        *current = Some(Arc::new(users));
+        changes
+    }
+
+    /// Checks credentials. An unknown user takes as long as a wrong password, and an empty password
+    /// is wrong.
+    ///
+    /// The user of a certificate is always the one that it names. Libraries and devices that were
+    /// made for other services send further user names, which prove nothing. Such a name is refused
+    /// only if its password can be checked, and is wrong.
+    ///
+    /// # Errors
+    /// [`LoginError`], with the reason code for CONNACK.
+    pub async fn check(
+        &self,
+        mut credentials: Credentials<'_>,
+        attempt: Attempt<'_>,
+    ) -> Result<Identity, LoginError> {
+        if let (Some(named), Some(username)) = (credentials.certificate, credentials.username)
+            && named != username
+        {
+            let password = credentials.password.filter(|password| !password.is_empty());
+            if let Some(password) = password {
+                self.check_other_user(username, password, &attempt).await?;
+            }
+            // The service might take a name beside a certificate for proved.
+            (credentials.username, credentials.password) = (None, None);
+        }
+        if let Some(identity) = self.ask_service(&credentials, &attempt).await? {
+            return Ok(identity);
+        }
+        if let Some(named) = credentials.certificate {
+            return Ok(Identity {
+                user: Some(named.clone()),
+                rules: None,
+                proof: Proof::Certificate,
+            });
+        }
+        if let Some((tokens, token)) = self.token_in(credentials.password) {
+            let verified = self.verify_token(tokens, token, attempt.until).await;
+            return by_token(verified, credentials.username);
+        }
+        let Some(username) = credentials.username else {
+            return if self.allow_anonymous {
+                Ok(Identity::default())
+            } else {
+                Err(LoginError::Anonymous)
+            };
+        };
+        let Some(users) = self.users.read().clone() else {
+            return if self.allow_anonymous {
+                // Without a users file, the user name is not verified.
+                Ok(Identity::default())
+            } else {
+                Err(LoginError::NoUsers)
+            };
+        };
+        let password = credentials.password.cloned().unwrap_or_default();
+        let hash = self.verify(&users, username, &password, &attempt).await?;
+        Ok(Identity {
+            user: Some(username.detach()),
+            rules: None,
+            proof: Proof::Password(hash),
+        })
+    }
+
+    /// Checks the password of a user that the certificate of the client does not name. The password
+    /// counts as right if no method knows the user.
+    async fn check_other_user(
+        &self,
+        username: &Text,
+        password: &Bytes,
+        attempt: &Attempt<'_>,
+    ) -> Result<(), LoginError> {
+        let credentials = Credentials {
+            certificate: None,
+            username: Some(username),
+            password: Some(password),
+        };
+        if self.ask_service(&credentials, attempt).await?.is_some() {
+            return Ok(());
+        }
+        if let Some((tokens, token)) = self.token_in(Some(password)) {
+            let verified = self.verify_token(tokens, token, attempt.until).await;
+            return by_token(verified, Some(username)).map(|_| ());
+        }
+        let users = self.users.read().clone();
+        match users.filter(|users| users.hash(username).is_some()) {
+            Some(users) => {
+                let verified = self.verify(&users, username, password, attempt);
+                verified.await.map(|_| ())
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Asks the operator's service. Returns `None` if there is none, or if it leaves the decision
+    /// to the other methods.
+    async fn ask_service(
+        &self,
+        credentials: &Credentials<'_>,
+        attempt: &Attempt<'_>,
+    ) -> Result<Option<Identity>, LoginError> {
+        let Some(service) = &self.service else {
+            return Ok(None);
+        };
+        let question = Question::new(credentials, attempt);
+        match service.ask(&question, attempt.until).await {
+            Ok(Answer::Allow(granted)) => by_service(*granted, credentials).map(Some),
+            Ok(Answer::Deny) => Err(LoginError::Denied),
+            Ok(Answer::Ignore) => Ok(None),
+            // The failure is already logged. The client may try again when the service answers.
+            Err(_) => Err(LoginError::NoAnswer),
+        }
+    }
+
+    /// The password as a token, with the keys for tokens, if it looks like one.
+    fn token_in<'a>(&self, password: Option<&'a Bytes>) -> Option<(Arc<Tokens>, &'a Bytes)> {
+        let password = password.filter(|password| Tokens::looks_like_one(password))?;
+        let tokens = self.tokens.read().clone()?;
+        Some((tokens, password))
+    }
+
+    /// Verifies a password by the users file. Returns its hash.
+    async fn verify(
+        &self,
+        users: &Users,
+        username: &Text,
+        password: &Bytes,
+        attempt: &Attempt<'_>,
+    ) -> Result<Arc<str>, LoginError> {
+        if let Some(hash) = users.known(username, password) {
+            return Ok(hash);
+        }
+        let origin = AddressGroup::of(attempt.peer.ip());
+        let turn = self.turns.take(origin, attempt.until).await;
+        let turn = turn.ok_or(LoginError::Busy)?;
+        let hash = users.verify(username, password.clone(), turn).await;
+        hash.ok_or_else(|| match users.hash(username) {
+            Some(_) => LoginError::Password,
+            None => LoginError::UnknownUser,
+        })
+    }
+
+    /// Returns the client id that `identity` is bound to, if it is bound.
+    ///
+    /// # Errors
+    /// The client `asked` for another id, or has no proved user.
+    pub fn client_id(&self, asked: &Text, identity: &Identity) -> Result<Option<Text>, LoginError> {
+        match &identity.user {
+            // A token may be valid for one client id only.
+            _ if let Proof::Token(proved, _) = &identity.proof
+                && let Some(bound) = proved.client_id.as_ref().filter(|id| *id != asked) =>
+            {
+                let tokens = self.tokens.read().clone().unwrap_or_default();
+                Err(LoginError::TokenOfOtherClient {
+                    claim: tokens.demands().binding_claim().to_owned(),
+                    bound: bound.to_string(),
+                })
+            }
+            _ if !self.bind_client_id => Ok(None),
+            Some(user) if asked.is_empty() || asked == user => Ok(Some(user.clone())),
+            Some(_) | None => Err(LoginError::ClientIdOfOtherUser),
+        }
+    }
+
+    /// Whether the proof of `identity` is still valid.
+    #[must_use]
+    pub fn holds(&self, identity: &Identity) -> bool {
+        match (&identity.proof, &identity.user) {
+            (Proof::Password(hash), Some(user)) => {
+                let users = self.users.read();
+                users.as_ref().is_some_and(|users| users.has(user, hash))
+            }
+            (Proof::Token(proved, _), _) => {
+                let tokens = self.tokens.read();
+                tokens
+                    .as_ref()
+                    .is_some_and(|tokens| tokens.has(&proved.key))
+            }
+            _ => true,
+        }
+    }
+}
+
+/// The identity by a verified token. A user name in CONNECT must be the token's subject.
+fn by_token(
+    verified: Result<Proved, TokenError>,
+    username: Option<&Text>,
+) -> Result<Identity, LoginError> {
+    let proved = verified.map_err(|error| match error {
+        TokenError::NoKeys => LoginError::NoKeys,
+        error => LoginError::Token(error.to_string()),
+    })?;
+    if username.is_some_and(|username| !username.is_empty() && *username != proved.user) {
+        return Err(LoginError::OtherSubject);
+    }
+    let expires = end_of(proved.expires).ok_or(LoginError::Expired)?;
+    Ok(Identity {
+        user: Some(proved.user.clone()),
+        rules: None,
+        proof: Proof::Token(Box::new(proved), expires),
+    })
+}
+
+/// Creates the identity of a client that the service allows. The user name from the service counts.
+/// Without one, it is that of the certificate, or else that of CONNECT, which the service has
+/// accepted.
+fn by_service(granted: Granted, credentials: &Credentials<'_>) -> Result<Identity, LoginError> {
+    let username = || credentials.username.filter(|name| !name.is_empty());
+    let user = match (granted.user, credentials.certificate) {
+        (Some(user), _) => Some(user),
+        (None, Some(named)) => Some(named.clone()),
+        (None, None) => username().map(Text::detach),
+    };
+    let expires = match granted.expires {
+        None => None,
+        Some(at) => Some(end_of(at).ok_or(LoginError::ExpiredAnswer)?),
+    };
+    Ok(Identity {
+        user,
+        rules: granted.rules.map(Arc::new),
+        proof: Proof::Service(expires),
+    })
+}
+
+/// Converts `at` to the monotonic clock. Returns `None` if it has passed. Later changes of the
+/// system clock have no effect.
+fn end_of(at: SystemTime) -> Option<Instant> {
+    let left = at.duration_since(SystemTime::now()).ok()?;
+    Some(Instant::now() + left.min(CREDENTIAL_MAX))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,83 @@
+//! The other end of a client's connection, as its listener found it.
+
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::time::Instant;
+
+use meridian_mqtt::text::Text;
+
+use crate::tls::CertificateCheck;
+
+/// The origin of a connection.
+#[derive(Debug)]
+pub struct Peer {
+    /// Address of the client itself, not of a proxy in between.
+    pub address: SocketAddr,
+    /// When its socket was accepted. The time limit for CONNECT begins here.
+    pub since: Instant,
+    /// The listener that accepted it.
+    pub listener: ListenerKind,
+    /// The user that its certificate names.
+    pub user: Option<Text>,
+    /// The check that its certificate has passed. It is repeated when the trusted files change.
+    pub certificate_check: Option<CertificateCheck>,
+    /// Whether the client is a web page of a foreign origin. A browser connects for any page that
+    /// it shows, so such a page must prove a user.
+    pub is_foreign_page: bool,
+}
+
+/// The kind of listener that accepted a client.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ListenerKind {
+    /// TCP.
+    Tcp,
+    /// TLS.
+    Tls,
+    /// WebSocket.
+    WebSocket,
+    /// WebSocket over TLS.
+    SecureWebSocket,
+    /// QUIC.
+    Quic,
+    /// HTTP for devices.
+    HttpIngest,
+    /// CoAP over UDP.
+    Coap,
+    /// CoAP over DTLS.
+    SecureCoap,
+}
+
+impl ListenerKind {
+    /// Returns its name in the configuration.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            ListenerKind::Tcp => "tcp",
+            ListenerKind::Tls => "tls",
+            ListenerKind::WebSocket => "ws",
+            ListenerKind::SecureWebSocket => "wss",
+            ListenerKind::Quic => "quic",
+            ListenerKind::HttpIngest => "http_ingest",
+            ListenerKind::Coap => "coap",
+            ListenerKind::SecureCoap => "coaps",
+        }
+    }
+}
+
+/// Addresses that count as one: an IPv4 address, or the /64 network of an IPv6 address, since a
+/// customer has one of these.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub struct AddressGroup(IpAddr);
+
+impl AddressGroup {
+    /// The origin of `address`.
+    #[must_use]
+    pub fn of(address: IpAddr) -> Self {
+        AddressGroup(match address.to_canonical() {
+            IpAddr::V6(v6) if !v6.is_loopback() => {
+                let [a, b, c, d, ..] = v6.segments();
+                IpAddr::V6(Ipv6Addr::new(a, b, c, d, 0, 0, 0, 0))
+            }
+            other => other,
+        })
+    }
+}

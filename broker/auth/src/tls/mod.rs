@@ -1,0 +1,377 @@
+//! Accepts TLS connections with the certificates in files. TLS 1.3; TLS 1.2 only if it is
+//! configured.
+//!
+//! The files may change while the node runs. New connections then use the new files. Existing ones
+//! stay as long as their clients would still be accepted. Files that do not make a certificate
+//! change nothing.
+
+mod hello;
+mod identity;
+mod trust;
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use meridian_mqtt::text::Text;
+use meridian_raft::pem_mistake;
+use parking_lot::RwLock;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
+use rustls::server::WebPkiClientVerifier;
+use rustls::{RootCertStore, ServerConfig};
+use tokio::net::TcpStream;
+use tokio_rustls::server::TlsStream;
+use x509_parser::certificate::X509Certificate;
+
+pub use identity::IdentityField;
+use identity::NamedClients;
+use meridian_base::reload::{self, FileStates};
+pub use trust::CertificateCheck;
+use trust::{Narrowed, Trust};
+
+/// The protocol inside TLS, by its ALPN names. A client that offers names, and none of these, is
+/// refused (RFC 7301 §3.2), so that no attacker can make a browser speak with the wrong service
+/// (the ALPACA attack). A client that offers no names is accepted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AlpnProtocol {
+    /// MQTT. Clients made for another broker offer `x-amzn-mqtt-ca`.
+    Mqtt,
+    /// WebSocket.
+    WebSocket,
+    /// HTTP/1.1.
+    Http1,
+    /// Both versions of HTTP. A client that offers both gets HTTP/2.
+    Http,
+    /// CoAP. Its clients offer no names.
+    Coap,
+}
+
+/// The files of one listener, PEM.
+#[derive(Debug, Clone)]
+pub struct TlsFiles {
+    /// The chain, leaf first.
+    pub cert: PathBuf,
+    /// The key.
+    pub key: PathBuf,
+    /// Authority for client certificates. With it, clients need a certificate that it signed.
+    pub client_ca: Option<PathBuf>,
+    /// Revoked client certificates. With it, a certificate whose issuer has no list here is
+    /// refused.
+    pub client_crl: Option<PathBuf>,
+    /// The field of a client certificate that names the user.
+    pub identity: IdentityField,
+    /// Whether TLS 1.2 is offered too.
+    pub tls12: bool,
+    /// The protocol inside TLS.
+    pub protocol: AlpnProtocol,
+}
+
+impl TlsFiles {
+    /// Their paths.
+    pub fn all(&self) -> Vec<PathBuf> {
+        [&self.cert, &self.key]
+            .into_iter()
+            .chain(&self.client_ca)
+            .chain(&self.client_crl)
+            .cloned()
+            .collect()
+    }
+}
+
+/// Why a listener has no certificate.
+#[derive(Debug, thiserror::Error)]
+pub enum TlsError {
+    /// A file cannot be used.
+    #[error("{path}: {message}")]
+    File {
+        /// The file.
+        path: PathBuf,
+        /// The reason.
+        message: String,
+    },
+    /// The certificate and the key do not fit together.
+    #[error("the certificate {cert} and the private key {key} do not match: {message}")]
+    Pair {
+        /// The chain.
+        cert: PathBuf,
+        /// The key.
+        key: PathBuf,
+        /// The reason.
+        message: String,
+    },
+}
+
+/// Validity period of a certificate, in epoch seconds (RFC 5280 §4.1.2.5).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Validity {
+    /// The first second.
+    pub from_s: i64,
+    /// The last second.
+    pub until_s: i64,
+}
+
+impl Validity {
+    /// Returns the validity period of `certificate`.
+    #[must_use]
+    pub fn of(certificate: &X509Certificate<'_>) -> Self {
+        let validity = certificate.validity();
+        Validity {
+            from_s: validity.not_before.timestamp(),
+            until_s: validity.not_after.timestamp(),
+        }
+    }
+}
+
+/// One listener's TLS, by the current content of its files.
+pub struct Tls {
+    files: TlsFiles,
+    file_states: FileStates,
+    current: RwLock<Current>,
+    /// Generation of `current`, for frequent checks without its lock.
+    generation: AtomicU64,
+}
+
+/// The result of one reading of the files.
+struct Current {
+    config: Arc<ServerConfig>,
+    /// Validity period of the leaf.
+    validity: Validity,
+    /// The trust that checks client certificates, if clients need one.
+    trust: Option<Trust>,
+    /// Rises whenever certificates that were accepted may be so no longer.
+    generation: u64,
+    /// The last generation in which an authority was removed.
+    authority_gone: u64,
+}
+
+impl Current {
+    fn read(files: &TlsFiles) -> Result<Self, TlsError> {
+        let chain = certificates(&files.cert)?;
+        let (_, leaf) = x509_parser::parse_x509_certificate(&chain[0])
+            .map_err(|error| failed(&files.cert, &error))?;
+        let validity = Validity::of(&leaf);
+        let trust = trust(files)?;
+        Ok(Current {
+            validity,
+            config: server_config(files, chain, trust.as_ref())?,
+            trust,
+            generation: 0,
+            authority_gone: 0,
+        })
+    }
+}
+
+impl Tls {
+    /// Reads `files`.
+    ///
+    /// # Errors
+    /// [`TlsError`] names the file.
+    pub fn load(files: TlsFiles) -> Result<Self, TlsError> {
+        let file_states = reload::file_states(&files.all());
+        let current = RwLock::new(Current::read(&files)?);
+        Ok(Tls {
+            files,
+            file_states,
+            current,
+            generation: AtomicU64::new(0),
+        })
+    }
+
+    /// State of the files before [`Tls::load`] read them.
+    #[must_use]
+    pub fn file_states(&self) -> &FileStates {
+        &self.file_states
+    }
+
+    /// Reads the files anew, for connections to come. Returns whether existing connections have to
+    /// check their certificates again.
+    ///
+    /// # Errors
+    /// [`TlsError`]; then everything stays as it was.
+    pub fn reload(&self) -> Result<bool, TlsError> {
+        let mut new = Current::read(&self.files)?;
+        let mut current = self.current.write();
+        let narrowed = match (&current.trust, &new.trust) {
+            (Some(old), Some(new)) => old.narrowed_by(new),
+            _ => Narrowed::No,
+        };
+        new.generation = current.generation + u64::from(narrowed != Narrowed::No);
+        new.authority_gone = if narrowed == Narrowed::Authorities {
+            new.generation
+        } else {
+            current.authority_gone
+        };
+        self.generation.store(new.generation, Ordering::Release);
+        *current = new;
+        Ok(narrowed != Narrowed::No)
+    }
+
+    /// Rises whenever a certificate that was accepted may be so no longer.
+    fn trust_generation(&self) -> u64 {
+        self.generation.load(Ordering::Acquire)
+    }
+
+    /// Whether a client that has shown `chain`, and was accepted in generation `since`, is still
+    /// accepted. Also returns the generation for which this holds.
+    fn still_takes(&self, chain: &[CertificateDer<'_>], since: u64) -> (bool, u64) {
+        let current = self.current.read();
+        let authority_is_gone = current.authority_gone > since;
+        let takes = |trust: &Trust| trust.still_takes(chain, authority_is_gone);
+        (current.trust.as_ref().is_none_or(takes), current.generation)
+    }
+
+    /// Checks the certificates that a client has shown in another handshake than that of rustls.
+    /// Returns the generation of the trust that accepts them; `None` if they are refused.
+    pub fn admit(&self, chain: &[CertificateDer<'_>]) -> Option<u64> {
+        let current = self.current.read();
+        let trust = current.trust.as_ref()?;
+        trust.takes(chain).then_some(current.generation)
+    }
+
+    /// The user that a certificate names.
+    pub fn user_in(&self, certificate: &CertificateDer<'_>) -> Option<Text> {
+        self.files.identity.read(certificate)
+    }
+
+    /// The files that [`Tls::reload`] reads.
+    #[must_use]
+    pub fn files(&self) -> Vec<PathBuf> {
+        self.files.all()
+    }
+
+    /// Does the handshake of a connection. If clients need a certificate, also returns the
+    /// generation of the trust that has checked it.
+    pub async fn accept(
+        &self,
+        stream: TcpStream,
+    ) -> io::Result<(TlsStream<TcpStream>, Option<u64>)> {
+        let (config, generation) = self.current();
+        let stream = hello::accept(stream, config).await?;
+        Ok((stream, generation))
+    }
+
+    /// Returns the settings for the next connection. If clients need a certificate, also returns
+    /// the generation of the trust that checks it.
+    pub fn current(&self) -> (Arc<ServerConfig>, Option<u64>) {
+        let current = self.current.read();
+        let generation = current.trust.as_ref().map(|_| current.generation);
+        (Arc::clone(&current.config), generation)
+    }
+
+    /// Validity period of the leaf that is in use now.
+    #[must_use]
+    pub fn validity(&self) -> Validity {
+        self.current.read().validity
+    }
+
+    /// The file with the certificate chain.
+    #[must_use]
+    pub fn cert_file(&self) -> &Path {
+        &self.files.cert
+    }
+
+    /// The user that the certificate of a client names. `chain`: what the client has shown, its own
+    /// certificate first.
+    pub fn user(&self, chain: &[CertificateDer<'_>]) -> Option<Text> {
+        self.files.identity.read(chain.first()?)
+    }
+}
+
+/// Reads the trust that checks client certificates, if clients need one.
+fn trust(files: &TlsFiles) -> Result<Option<Trust>, TlsError> {
+    let Some(path) = &files.client_ca else {
+        return Ok(None);
+    };
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let authorities = certificates(path)?;
+    let mut roots = RootCertStore::empty();
+    for certificate in &authorities {
+        roots
+            .add(certificate.clone())
+            .map_err(|error| failed(path, &error))?;
+    }
+    let mut verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
+    let mut lists = Vec::new();
+    if let Some(path) = &files.client_crl {
+        lists = revocations(path)?;
+        verifier = verifier.with_crls(lists.iter().cloned());
+    }
+    let verifier = Arc::new(NamedClients {
+        inner: verifier.build().map_err(|error| failed(path, &error))?,
+        field: files.identity,
+    });
+    Ok(Some(Trust::new(verifier, authorities, &lists)))
+}
+
+fn server_config(
+    files: &TlsFiles,
+    chain: Vec<CertificateDer<'static>>,
+    trust: Option<&Trust>,
+) -> Result<Arc<ServerConfig>, TlsError> {
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let key = PrivateKeyDer::from_pem_file(&files.key)
+        .map_err(|error| failed(&files.key, &pem_mistake(&error, "private key")))?;
+    let pair = |error: rustls::Error| TlsError::Pair {
+        cert: files.cert.clone(),
+        key: files.key.clone(),
+        message: error.to_string(),
+    };
+    let versions: &[&rustls::SupportedProtocolVersion] = if files.tls12 {
+        &[&rustls::version::TLS13, &rustls::version::TLS12]
+    } else {
+        &[&rustls::version::TLS13]
+    };
+    let builder = ServerConfig::builder_with_provider(provider)
+        .with_protocol_versions(versions)
+        .map_err(pair)?;
+    let builder = match trust {
+        None => builder.with_no_client_auth(),
+        Some(trust) => builder.with_client_cert_verifier(trust.verifier()),
+    };
+    let mut config = builder.with_single_cert(chain, key).map_err(pair)?;
+    config.alpn_protocols = match files.protocol {
+        AlpnProtocol::Mqtt => vec![b"mqtt".to_vec(), b"x-amzn-mqtt-ca".to_vec()],
+        AlpnProtocol::WebSocket | AlpnProtocol::Http1 => vec![b"http/1.1".to_vec()],
+        AlpnProtocol::Http => vec![b"h2".to_vec(), b"http/1.1".to_vec()],
+        AlpnProtocol::Coap => Vec::new(),
+    };
+    // Browsers have larger buffers than devices.
+    if files.protocol != AlpnProtocol::Http1 {
+        config.max_fragment_size = Some(hello::max_fragment_size(hello::RECORD_BYTES_MAX));
+    }
+    Ok(Arc::new(config))
+}
+
+fn revocations(path: &Path) -> Result<Vec<CertificateRevocationListDer<'static>>, TlsError> {
+    let wrong = |error| failed(path, &pem_mistake(&error, "revocation list"));
+    let read = CertificateRevocationListDer::pem_file_iter(path).map_err(wrong)?;
+    let lists: Vec<_> = read.collect::<Result<_, _>>().map_err(wrong)?;
+    if lists.is_empty() {
+        Err(failed(
+            path,
+            &"the file has no revocation list in PEM format",
+        ))
+    } else {
+        Ok(lists)
+    }
+}
+
+fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    let wrong = |error| failed(path, &pem_mistake(&error, "certificate"));
+    let read = CertificateDer::pem_file_iter(path).map_err(wrong)?;
+    let chain: Vec<_> = read.collect::<Result<_, _>>().map_err(wrong)?;
+    if chain.is_empty() {
+        Err(failed(path, &"the file has no certificate in PEM format"))
+    } else {
+        Ok(chain)
+    }
+}
+
+fn failed(path: &Path, message: &dyn ToString) -> TlsError {
+    TlsError::File {
+        path: path.to_owned(),
+        message: message.to_string(),
+    }
+}

@@ -1,0 +1,360 @@
+//! Answers the requests of other nodes.
+
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use meridian_mqtt::packet::QoS;
+use meridian_mqtt::reason::ReasonCode;
+use meridian_proto::NodeId;
+use meridian_proto::cluster::v1::{self, notice, reply, request};
+use meridian_raft::{Handler, long_copy};
+use meridian_shard::{MetaReply, log};
+use parking_lot::Mutex;
+use prost::Message as _;
+use serde_json::{Value, json};
+
+use super::Member;
+use super::unreachable::{STARTING, WAITS};
+use meridian_base::runtime;
+use meridian_core::router::{Outgoing, qos};
+use meridian_core::session::{PREDECESSOR_WAIT, Recipient, SharedDelivery, Source};
+use meridian_core::shards::{FixesItem, Refused};
+
+/// How long a leader may take to apply its committed entries, before fixes are returned to the node
+/// that sent them.
+const APPLIED_MAX: Duration = Duration::from_millis(500);
+
+/// Handles the requests of other nodes. Made before the node, because the groups of the node need
+/// the transport.
+#[derive(Default)]
+pub struct Calls {
+    node: OnceLock<Weak<Member>>,
+    /// The status of this node while it has no data and is in no cluster, or was replaced.
+    new: Mutex<Option<Value>>,
+}
+
+impl Calls {
+    /// Lets `node` answer from now on.
+    pub fn serve(&self, node: &Arc<Member>) {
+        // Set once, by the node's start.
+        let _set = self.node.set(Arc::downgrade(node));
+    }
+
+    /// Until [`Calls::start_on_data`], this node has no open groups, and only answers with
+    /// `status`.
+    pub(super) fn answer_only_with(&self, status: Value) {
+        *self.new.lock() = Some(status);
+    }
+
+    /// Adds to that status the reason why this node waits, and the next step.
+    pub(super) fn answer_with_wait(&self, reason: &str, next_step: &str) {
+        if let Some(status) = self.new.lock().as_mut() {
+            status[WAITS] = json!({ "reason": reason, "next_step": next_step });
+        }
+    }
+
+    /// From now on, this node is in a cluster, and starts.
+    pub(super) fn start_on_data(&self) {
+        *self.new.lock() = None;
+    }
+
+    fn node(&self) -> Option<Arc<Member>> {
+        self.node.get().and_then(Weak::upgrade)
+    }
+}
+
+impl Handler for Calls {
+    fn request(&self, from: NodeId, body: Bytes) -> BoxFuture<'static, Bytes> {
+        let node = self.node();
+        let new = self.new.lock().clone();
+        async move {
+            let request = long_copy(body.len(), || v1::Request::decode(body));
+            let request = request.map(|request| request.body);
+            let body = match (node, new, request) {
+                (Some(node), _, Ok(Some(request))) => answer(&node, from, request).await,
+                (None, Some(new), Ok(Some(request::Body::Status(_)))) => {
+                    Some(reply::Body::Status(new.to_string().into()))
+                }
+                (None, ..) => Some(refuse(STARTING, None)),
+                (.., Ok(None)) => Some(refuse("this release does not support the request", None)),
+                (.., Err(error)) => Some(refuse(&error.to_string(), None)),
+            };
+            Bytes::from(v1::Reply { body }.encode_to_vec())
+        }
+        .boxed()
+    }
+
+    fn notify(&self, from: NodeId, body: Bytes) {
+        let Some(node) = self.node() else { return };
+        match v1::Notice::decode(body).map(|notice| notice.body) {
+            Ok(Some(notice)) => handle_notice(&node, from, notice),
+            Ok(None) => {}
+            Err(error) => {
+                tracing::warn!(from = from.0, %error, "Could not decode a message of another node")
+            }
+        }
+    }
+}
+
+/// Refuses a request. `leader`: the node that can grant it, if it is known.
+pub(super) fn refuse(reason: &str, leader: Option<NodeId>) -> reply::Body {
+    reply::Body::Refusal(v1::Refusal {
+        reason: reason.to_owned(),
+        leader: leader.map_or(0, |leader| leader.0),
+        r#final: false,
+        free_number: 0,
+    })
+}
+
+/// Refuses a request that will never be granted.
+fn refuse_for_good(reason: String) -> reply::Body {
+    reply::Body::Refusal(v1::Refusal {
+        reason,
+        leader: 0,
+        r#final: true,
+        free_number: 0,
+    })
+}
+
+/// Returns `None` if the outcome of the request is unknown.
+async fn answer(node: &Arc<Member>, from: NodeId, request: request::Body) -> Option<reply::Body> {
+    Some(match request {
+        request::Body::Append(append) => append_entry(node, append).await,
+        request::Body::Fixes(fixes) => judge_fixes(node, fixes).await,
+        request::Body::Change(entry) => {
+            let changed = node.change_here(entry).await;
+            return reply_to_change(changed, node.meta_group().status().leader);
+        }
+        request::Body::Join(join) => join_cluster(node, join).await,
+        request::Body::Membership(_) if node.meta.lock().is_removed(from) => {
+            refuse_for_good(format!("node {from} was removed from the cluster"))
+        }
+        request::Body::Membership(_) => reply::Body::Done(true),
+        request::Body::Version(version) => reply::Body::Done(node.log_format.be_ready_for(version)),
+        request::Body::ReleaseDevice(release) => match node.tracking.release_here(release).await {
+            Ok(index) => reply::Body::Index(index),
+            Err(error) => refuse(&error.to_string(), None),
+        },
+        request::Body::Explain(device) => {
+            let explained = serde_json::Value::Array(node.dispatch.fix_history.explain(&device));
+            reply::Body::Explanation(explained.to_string().into())
+        }
+        request::Body::EraseDeadLetters(erase) => {
+            match node.erase_own_dead_letters(erase.devices).await {
+                Ok(erased) => reply::Body::DeadLetters(erased),
+                Err(error) => refuse(&error.to_string(), None),
+            }
+        }
+        request::Body::AskClients(asked) => {
+            reply::Body::Clients(node.own_clients(&asked).to_string().into())
+        }
+        request::Body::TraceClients(asked) => match node.trace_clients(asked) {
+            Ok(lines) => reply::Body::ClientLines(lines.to_string().into()),
+            Err(error) => refuse(&error.to_string(), None),
+        },
+        request::Body::Audit(limit) => {
+            let limit = usize::try_from(limit).unwrap_or(usize::MAX);
+            let entries = json!(node.audit.newest(limit));
+            reply::Body::Audit(entries.to_string().into())
+        }
+        request::Body::Status(_) => reply::Body::Status(node.own_status().to_string().into()),
+        request::Body::ReadIndex(shard) => read_index(node, &shard).await,
+        request::Body::Hear(client_id) => {
+            if let Some(session) = node.registry.get(&client_id) {
+                session.drain_connection(PREDECESSOR_WAIT).await;
+            }
+            reply::Body::Done(true)
+        }
+        request::Body::TakeFingerprints(group) => match node.take_fingerprints(&group).await {
+            Ok(index) => reply::Body::Index(index),
+            Err(reason) => refuse(&reason, None),
+        },
+        request::Body::Fingerprint(at) => node.answer_fingerprint(&at),
+        request::Body::Diverged(diverged) => {
+            node.stop_if_diverged(&diverged);
+            reply::Body::Done(true)
+        }
+        request::Body::ReadPosition(read) => match node.answer_position(&read).await {
+            Ok(read) => reply::Body::PositionRead(read),
+            Err(reason) => refuse(&reason, None),
+        },
+        request::Body::RegionStanding(region) => {
+            reply::Body::RegionStanding(node.region_standing(&region))
+        }
+        request::Body::Transfer(transfer) => transfer_leadership(node, from, transfer).await,
+        request::Body::Lease(lease) => reply::Body::Verdict(node.answer_lease(&lease)),
+        request::Body::Takeover(asked) => reply::Body::Verdict(node.answer_takeover(from, &asked)),
+    })
+}
+
+async fn transfer_leadership(node: &Member, from: NodeId, transfer: v1::Transfer) -> reply::Body {
+    match node.transfer(&transfer.group, NodeId(transfer.to)).await {
+        Ok(()) => reply::Body::Done(true),
+        Err(reason) => {
+            tracing::debug!(
+                from = from.0,
+                group = transfer.group,
+                reason,
+                "Could not transfer the leadership"
+            );
+            refuse(&reason, None)
+        }
+    }
+}
+
+async fn append_entry(node: &Member, append: v1::Append) -> reply::Body {
+    let Some(shard) = node.shards.named(&append.shard) else {
+        return refuse("this node does not have the shard", None);
+    };
+    match shard.leader.append_here(append.entry).await {
+        Ok(()) => reply::Body::Done(true),
+        Err(_) => refuse(
+            "this node is not the leader, or cannot confirm it",
+            shard.group.status().leader,
+        ),
+    }
+}
+
+async fn read_index(node: &Member, shard: &str) -> reply::Body {
+    let Some(shard) = node.shards.named(shard) else {
+        return refuse("this node does not have the shard", None);
+    };
+    match shard.leader.read_index(&shard.leading).await {
+        Some(index) => reply::Body::Index(index),
+        None => refuse("this node is not the leader, or cannot confirm it", None),
+    }
+}
+
+/// Judges fixes that another node has received, as the leader of their shard.
+async fn judge_fixes(node: &Member, fixes: v1::Fixes) -> reply::Body {
+    let Some(shard) = node.shards.named(&fixes.shard) else {
+        return refuse("this node does not have the shard", None);
+    };
+    if !shard.leading.leads() {
+        return refuse(
+            "this node is not the leader of the shard",
+            shard.group.status().leader,
+        );
+    }
+    // The node that asks may have written earlier fixes to the log itself, when it led. The new
+    // fixes are judged by the state that those have produced.
+    let committed = shard.group.status().committed_index;
+    if !shard.has_applied(committed, APPLIED_MAX).await {
+        return refuse("the leader has not applied its log yet", None);
+    }
+    let items = fixes.items.into_iter().filter_map(|item| {
+        let item = FixesItem {
+            message: Outgoing::from_message(&item.message?)?,
+            once: item.once,
+            resend: item.resend,
+            connection: item.connection,
+            carrier: item.carrier,
+            part: item.part,
+        };
+        Some((item, None))
+    });
+    let results = node.tracking.take_fixes(shard.index, items.collect()).await;
+    let is_refused = |result: &Result<(), Refused>| *result == Err(Refused::Unavailable);
+    let is_moved = |result: &Result<(), Refused>| *result == Err(Refused::Moved);
+    reply::Body::Fixes(v1::FixesReply {
+        accepted: results.iter().map(Result::is_ok).collect(),
+        refused: results.iter().map(is_refused).collect(),
+        moved: results.iter().map(is_moved).collect(),
+        applied_index: shard.group.status().applied_index,
+    })
+}
+
+/// The reply to a node that has sent a change of the meta group's state to its `leader`. It is
+/// `None` if the outcome is unknown: after a refusal, the node would make the change again.
+pub(super) fn reply_to_change(
+    changed: Result<MetaReply, Refused>,
+    leader: Option<NodeId>,
+) -> Option<reply::Body> {
+    Some(match changed {
+        Ok(MetaReply::Fences(revision)) => reply::Body::Fences(log::PutFences {
+            revision,
+            ..Default::default()
+        }),
+        Ok(MetaReply::Done) => reply::Body::Done(true),
+        Ok(MetaReply::Overtaken) => reply::Body::Done(false),
+        Ok(MetaReply::NoMap) => refuse("the cluster has no shard map yet", None),
+        Ok(MetaReply::Removed) => {
+            refuse_for_good("a node with this number was removed: use a new number".to_owned())
+        }
+        Err(Refused::Unknown) => return None,
+        Err(_) => refuse("this node is not the leader of the meta group", leader),
+    })
+}
+
+async fn join_cluster(node: &Member, join: v1::Join) -> reply::Body {
+    let Some(member) = join.node else {
+        return refuse("the request does not describe the node", None);
+    };
+    match node.admit(member, &join.token).await {
+        Ok(nodes) => reply::Body::Welcome(v1::Welcome {
+            nodes,
+            cluster_id: node.cluster_id(),
+        }),
+        Err(refusal) => reply::Body::Refusal(refusal),
+    }
+}
+
+fn handle_notice(node: &Member, from: NodeId, notice: notice::Body) {
+    match notice {
+        notice::Body::Vitals(vitals) => node.vitals.record(from, &vitals),
+        notice::Body::BusyDevices(busy) => {
+            let now = runtime::now();
+            for busy in &busy.devices {
+                let rates = &node.device_rates;
+                rates.taken_elsewhere(&busy.device, busy.messages, now);
+            }
+        }
+        notice::Body::Live(live) => {
+            if let Some(seen) = live.seen {
+                node.tracking.update_last_seen(&seen);
+            }
+            if let Some(message) = live.message.as_ref().and_then(Outgoing::from_message) {
+                node.dispatch.live(&message, Source::Relayed);
+            }
+        }
+        notice::Body::Kick(kick) => {
+            if let Some(session) = node.registry.get(&kick.client_id) {
+                session.end(ReasonCode::AdministrativeAction);
+            }
+        }
+        notice::Body::Deliver(deliver) => {
+            let Some(queued) = deliver.queued else { return };
+            let message = queued.message.as_ref().and_then(Outgoing::from_message);
+            let session = node.registry.get(&deliver.client_id);
+            if session
+                .as_ref()
+                .is_none_or(|session| session.away().is_some())
+            {
+                // The client has disconnected, or moved to another node, since it was chosen. The
+                // message goes to another member.
+                let shared_delivery = SharedDelivery::from_queued(&queued);
+                if let Some(shared_delivery) =
+                    shared_delivery.filter(|shared_delivery| shared_delivery.qos > QoS::AtMostOnce)
+                {
+                    return node.dispatch.redeliveries.try_requeue(shared_delivery);
+                }
+                metrics::counter!("meridian_messages_dropped_total", "reason" => "member_moved")
+                    .increment(1);
+            } else if let (Some(message), Some(session)) = (message, session) {
+                let to = Recipient {
+                    session,
+                    qos: qos(queued.qos),
+                    retain: queued.retain,
+                    subscription_ids: queued.subscription_ids,
+                    groups: (queued.groups.iter())
+                        .filter_map(|group| group.parse().ok())
+                        .collect(),
+                };
+                node.dispatch.send(&message, to);
+            }
+        }
+    }
+}

@@ -1,0 +1,230 @@
+//! Changes the state of the meta group: the fences and the members.
+//!
+//! `API, membership ─► **change** ─► the meta group's leader`. Any node takes a change, and sends
+//! it to the leader. If a change follows from the present record, the leader makes it only while it
+//! has the same record: another change may have come first, and the replica of the node that takes
+//! the change may lag behind.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use meridian_proto::NodeId;
+use meridian_proto::cluster::v1;
+use meridian_raft::{ProposeError, long_copy};
+use meridian_shard::{MetaReply, MetaState, log, notes, replacing, still_replaces};
+use prost::Message as _;
+use tokio::sync::MutexGuard;
+
+use super::Member;
+use meridian_base::runtime;
+use meridian_core::shards::{Refused, Shard};
+
+/// How long a change may take.
+const CHANGE_MAX: Duration = Duration::from_secs(10);
+/// How long this node waits for its own copy of a new note.
+const NOTED_MAX: Duration = Duration::from_secs(5);
+/// Pause before a change is tried again that another one has overtaken. This node learns of the
+/// other one meanwhile.
+const TRY_AGAIN: Duration = Duration::from_millis(20);
+/// How long a change may wait for the ones before it, and for each step of the comparison.
+const TURN_MAX: Duration = Duration::from_secs(2);
+
+impl Member {
+    /// Changes the fences in the meta group, and then in every shard. Returns their revision when
+    /// all shards judge by them, as far as this node's replicas show. Returns `None`, and changes
+    /// nothing, if the change names its revision and another change has made that one first.
+    ///
+    /// # Errors
+    /// [`Refused`]; a shard that was missed is given all fences as soon as it can take them.
+    pub async fn change_fences(&self, mut change: log::PutFences) -> Result<Option<u64>, Refused> {
+        change.seed = true;
+        let entry = log::MetaEntry {
+            put_fences: Some(change),
+            ..Default::default()
+        };
+        let revision = match self.change(entry).await? {
+            MetaReply::Fences(revision) => revision,
+            MetaReply::Overtaken => return Ok(None),
+            _ => return Err(Refused::Unknown),
+        };
+        let deadline = runtime::now() + Duration::from_secs(10);
+        let behind = |shard: &Shard| shard.state.lock().fences().revision < revision;
+        while self.shards.iter().any(behind) {
+            if runtime::now() > deadline {
+                return Err(Refused::Unknown);
+            }
+            runtime::sleep(Duration::from_millis(1)).await;
+        }
+        Ok(Some(revision))
+    }
+
+    /// Notes `numbers` under `name` in the meta group, and waits for this node's copy.
+    ///
+    /// # Errors
+    /// [`Refused`].
+    pub async fn note(&self, name: &str, numbers: Vec<u64>) -> Result<(), Refused> {
+        self.separate_notes().await?;
+        self.change(notes::entry(name, numbers.clone())).await?;
+        let begun = runtime::now();
+        while notes::noted(&self.meta.lock(), name) != numbers {
+            if runtime::since(begun) > NOTED_MAX {
+                return Err(Refused::Unknown);
+            }
+            runtime::sleep(Duration::from_millis(5)).await;
+        }
+        Ok(())
+    }
+
+    /// Gives each note a record of its own, so that a change writes only its note.
+    async fn separate_notes(&self) -> Result<(), Refused> {
+        let are_separate = notes::are_separate(&self.meta.lock());
+        if !are_separate {
+            self.change(notes::separation()).await?;
+        }
+        Ok(())
+    }
+
+    /// Makes a change that follows from the present record, such as a further mark of a member.
+    /// `plan` returns the entry for a state of the meta group, which is locked meanwhile. It is
+    /// called again if another change of the record came first. Its error ends the attempts, and is
+    /// the inner result.
+    ///
+    /// # Errors
+    /// [`Refused`].
+    pub async fn update<E>(
+        &self,
+        plan: impl Fn(&MetaState) -> Result<log::MetaEntry, E>,
+    ) -> Result<Result<MetaReply, E>, Refused> {
+        let deadline = runtime::now() + CHANGE_MAX;
+        loop {
+            let planned = {
+                let meta = self.meta.lock();
+                plan(&meta).map(|entry| replacing(&meta, entry))
+            };
+            let entry = match planned {
+                Ok(entry) => entry,
+                Err(error) => return Ok(Err(error)),
+            };
+            match self.change(entry).await? {
+                MetaReply::Overtaken if runtime::now() < deadline => {
+                    runtime::sleep(TRY_AGAIN).await;
+                }
+                MetaReply::Overtaken => return Err(Refused::Unavailable),
+                reply => return Ok(Ok(reply)),
+            }
+        }
+    }
+
+    /// Changes the state of the meta group, on whichever node leads it.
+    ///
+    /// # Errors
+    /// [`Refused`].
+    pub async fn change(&self, entry: log::MetaEntry) -> Result<MetaReply, Refused> {
+        let deadline = runtime::now() + CHANGE_MAX;
+        let bytes = entry.encoded_len();
+        let copy = || long_copy(bytes, || entry.clone());
+        let changed = loop {
+            let tried = match self.meta_group().status().leader {
+                Some(leader) if leader == self.id => self.change_here(copy()).await,
+                Some(leader) => self.change_at(leader, copy()).await,
+                None => Err(Refused::Unavailable),
+            };
+            match tried {
+                Err(Refused::Unavailable) if runtime::now() < deadline => {
+                    runtime::sleep(Duration::from_millis(50)).await;
+                }
+                done => break done,
+            }
+        };
+        long_copy(bytes, || drop(entry));
+        changed
+    }
+
+    /// Changes the meta group's state as its leader.
+    ///
+    /// # Errors
+    /// [`Refused`].
+    pub async fn change_here(&self, mut entry: log::MetaEntry) -> Result<MetaReply, Refused> {
+        // Kept until the change is applied, so that the next one is compared with its result.
+        let _turn = match entry.replaces {
+            Some(_) => Some(self.turn_to_replace().await?),
+            None => None,
+        };
+        if !still_replaces(&self.meta.lock(), &mut entry) {
+            return Ok(MetaReply::Overtaken);
+        }
+        entry.proposed_at_ms = self.meta_clock.lock().stamp();
+        let bytes = entry.encoded_len();
+        let command = long_copy(bytes, move || Bytes::from(entry.encode_to_vec()));
+        let proposed = self.meta_group().propose(command);
+        match runtime::timeout(CHANGE_MAX, proposed).await {
+            Ok(Ok(reply)) => reply.ok_or(Refused::Unknown),
+            Ok(Err(ProposeError::NotLeader { .. } | ProposeError::NoSpace)) => {
+                Err(Refused::Unavailable)
+            }
+            Ok(Err(_)) | Err(_) => Err(Refused::Unknown),
+        }
+    }
+
+    /// Waits until this node leads the meta group, has applied its whole log, and makes no other
+    /// change that follows from a record. No such change begins while the result is kept.
+    async fn turn_to_replace(&self) -> Result<MutexGuard<'_, ()>, Refused> {
+        let turn = runtime::timeout(TURN_MAX, self.replacement_turn.lock()).await;
+        let turn = turn.map_err(|_| Refused::Unavailable)?;
+        let group = self.meta_group();
+        let confirmed = group.linearize(TURN_MAX).await;
+        confirmed.map_err(|_| Refused::Unavailable)?;
+        // An earlier change of unknown outcome may still be on its way.
+        let last = group.status().last_index;
+        let begun = runtime::now();
+        while group.status().applied_index < last {
+            if runtime::since(begun) > TURN_MAX {
+                return Err(Refused::Unavailable);
+            }
+            runtime::sleep(Duration::from_millis(1)).await;
+        }
+        Ok(turn)
+    }
+
+    async fn change_at(&self, leader: NodeId, entry: log::MetaEntry) -> Result<MetaReply, Refused> {
+        let request = v1::request::Body::Change(entry);
+        outcome(self.dispatch.peers.ask(leader, request, CHANGE_MAX).await?)
+    }
+}
+
+/// Reads the reply of the leader to a change.
+fn outcome(reply: v1::reply::Body) -> Result<MetaReply, Refused> {
+    use v1::reply::Body;
+    match reply {
+        Body::Fences(put) => Ok(MetaReply::Fences(put.revision)),
+        Body::Done(true) => Ok(MetaReply::Done),
+        Body::Done(false) => Ok(MetaReply::Overtaken),
+        Body::Refusal(refusal) if refusal.r#final => Ok(MetaReply::Removed),
+        Body::Refusal(_) => Err(Refused::Unavailable),
+        _ => Err(Refused::Unknown),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::calls::reply_to_change;
+    use super::*;
+
+    /// A change that may have been made must not be made again: it could undo a later one.
+    #[test]
+    fn a_node_learns_the_outcome_of_a_change_that_it_sent_to_the_leader() {
+        for changed in [
+            Ok(MetaReply::Fences(7)),
+            Ok(MetaReply::Overtaken),
+            Ok(MetaReply::Done),
+            Ok(MetaReply::Removed),
+            Err(Refused::Unavailable),
+            Err(Refused::Unknown),
+        ] {
+            let reply = reply_to_change(changed.clone(), Some(NodeId(2)));
+            // `Peers::ask` reads a reply without content in the same way.
+            let learnt = reply.ok_or(Refused::Unknown).and_then(outcome);
+            assert_eq!(learnt, changed);
+        }
+    }
+}

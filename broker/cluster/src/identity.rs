@@ -1,0 +1,92 @@
+//! The cluster's identity: the meta group agrees on one, and each member keeps it in its own store.
+//!
+//! `founder, or the first leader after an upgrade ─► meta group ─► **identity** ─► store ─►
+//! handshakes`. The clusters that it has replaced reach each member in the same way.
+
+use meridian_raft::{ClusterId, Lineage, OpenError, Storage};
+use meridian_shard::{MetaState, notes};
+
+use super::Member;
+
+impl Member {
+    /// The identity of this node's cluster as text; empty while there is none.
+    #[must_use]
+    pub fn cluster_id(&self) -> String {
+        let id = self.backend.cluster_id().ok().flatten();
+        id.map(|id| id.to_string()).unwrap_or_default()
+    }
+
+    /// Makes sure that the cluster has an identity, and that this node has the same.
+    ///
+    /// `drawn` is the identity for a cluster that has none yet. It is given if this node leads the
+    /// meta group and knows all that the group has noted. It must be the same in each call, because
+    /// an earlier attempt to note it may succeed late.
+    pub(crate) async fn keep_cluster_id(&self, drawn: Option<ClusterId>) {
+        if self.member.is_none() {
+            return;
+        }
+        if let Err(error) = self.agree_on_cluster_id(drawn).await {
+            tracing::error!(%error, "Could not save the identity of the cluster");
+        }
+    }
+
+    async fn agree_on_cluster_id(&self, drawn: Option<ClusterId>) -> Result<(), OpenError> {
+        let noted = ClusterId::from_halves(notes::noted(&self.meta.lock(), notes::CLUSTER_ID));
+        let own = self.backend.cluster_id()?;
+        match (own, noted) {
+            (Some(own), Some(noted)) if own == noted => {
+                self.agree_on_lineage(own, drawn.is_some()).await?;
+            }
+            (None, Some(noted)) => self.backend.set_cluster_id(noted)?,
+            // The leader's identity counts: after a recovery it has a new one.
+            _ => {
+                let Some(drawn) = drawn else { return Ok(()) };
+                let id = own.unwrap_or(drawn);
+                let entry = notes::entry(notes::CLUSTER_ID, id.to_halves().to_vec());
+                if let Err(error) = self.change_here(entry).await {
+                    tracing::debug!(%error, "Could not save the identity of the cluster yet");
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The first node of a cluster knows its lineage. It notes it for the nodes that join.
+    async fn agree_on_lineage(&self, own: ClusterId, leads: bool) -> Result<(), OpenError> {
+        let Some(storage) = self.backend.storage() else {
+            return Ok(());
+        };
+        let stored = storage.lineage()?;
+        let noted = noted_lineage(&self.meta.lock(), own);
+        match noted {
+            Some(noted) if noted != stored => storage.set_lineage(&noted)?,
+            None if leads && stored != Lineage::default() => {
+                let text = format!("{own}\n{}", stored.encode());
+                let entry = notes::entry(notes::LINEAGE, notes::from_bytes(text.as_bytes()));
+                if let Err(error) = self.change_here(entry).await {
+                    tracing::debug!(%error, "Could not save the lineage of the cluster yet");
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+/// The lineage that the meta group has noted for `cluster`. The note of a predecessor does not
+/// count.
+fn noted_lineage(meta: &MetaState, cluster: ClusterId) -> Option<Lineage> {
+    let text = String::from_utf8(notes::to_bytes(notes::noted(meta, notes::LINEAGE))?).ok()?;
+    Lineage::decode(text.strip_prefix(&format!("{cluster}\n"))?).ok()
+}
+
+/// Gives restored data the identity and the lineage that their meta group has noted.
+pub fn adopt_identity(storage: &Storage, meta: &MetaState) -> Result<(), OpenError> {
+    let Some(id) = ClusterId::from_halves(notes::noted(meta, notes::CLUSTER_ID)) else {
+        return Ok(());
+    };
+    let mut lineage = noted_lineage(meta, id).unwrap_or_default();
+    lineage.set_asked("");
+    storage.set_lineage(&lineage)?;
+    storage.set_cluster_id(id)
+}

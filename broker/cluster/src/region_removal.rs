@@ -1,0 +1,508 @@
+//! Removes the shard of a region that holds nothing. The region's topics return to the shards that
+//! have them without it.
+//!
+//! `API ─► the region's shard: **close** ─► the other shards: take back ─► every node's map ─► the
+//! group is deleted`. The shard's own log decides whether the shard is empty, and accepts nothing
+//! more of the region behind that entry. From then on the removal goes on by itself, like the move
+//! of a region: the leader of the meta group looks at the state of the shards, and repeats each
+//! step as often as needed.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use meridian_proto::NodeId;
+use meridian_proto::cluster::v1;
+use meridian_shard::{Contents, Offset, Reply, Unremovable, log, region_of};
+
+use super::Member;
+use super::region_moves::{import, standings};
+use super::regions::{POLL_INTERVAL, is_drained};
+use meridian_base::runtime;
+use meridian_core::delivery::end_subscribers;
+use meridian_core::router::Stage;
+use meridian_core::shards::{Refused, Shard};
+
+/// A shard that was asked to close and has not done so within this time stays.
+const CLOSE_MAX: Duration = Duration::from_secs(60);
+/// How long this node waits for its own copy of the meta group and of the region's shard.
+const CATCH_UP_MAX: Duration = Duration::from_secs(5);
+/// Events read from the disk at a time.
+const EVENTS_READ: usize = 512;
+
+type Standings = BTreeMap<NodeId, Option<v1::RegionStanding>>;
+
+/// Why a region keeps its shard.
+#[derive(Debug, thiserror::Error)]
+pub enum NotRemoved {
+    /// The shard can never be removed, or not now.
+    #[error(transparent)]
+    Unremovable(#[from] Unremovable),
+    /// A node would add the region again.
+    #[error(
+        "`sharding.regions` of {nodes} has region {region}, which would add it again: remove it there first; running nodes \
+         notice the change within seconds"
+    )]
+    Configured {
+        /// The region.
+        region: String,
+        /// The nodes.
+        nodes: String,
+    },
+    /// The shard holds something that would be lost.
+    #[error("region {region} still has {}", describe(.contents))]
+    NotEmpty {
+        /// The region.
+        region: String,
+        /// The data of the shard.
+        contents: Contents,
+    },
+    /// A sink would lose events.
+    #[error("region {region} still has positions or alerts: {needed}")]
+    Unwritten {
+        /// The region.
+        region: String,
+        /// The sinks that need them.
+        needed: NeededBySinks,
+    },
+    /// The outcome is not known, or nothing was done.
+    #[error("it is unknown whether region {region} was removed ({source}): repeat the command")]
+    Unconfirmed {
+        /// The region.
+        region: String,
+        /// The answer of the meta group or of the region's shard.
+        #[source]
+        source: Refused,
+    },
+}
+
+/// The node whose sinks may not have written all positions and alerts of a shard.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum NeededBySinks {
+    /// The node answers.
+    #[error("a sink on node {0} has not written all of them: see `meridian sink list`")]
+    Behind(NodeId),
+    /// The node does not answer.
+    #[error(
+        "node {0} does not answer, and its sinks may not have written all of them: start it, or remove it from the cluster \
+         (`meridian cluster evict {0}`)"
+    )]
+    Away(NodeId),
+}
+
+/// Lists the contents of a shard, each with the way to remove it.
+fn describe(contents: &Contents) -> String {
+    let Contents {
+        devices,
+        sessions,
+        queued,
+        retained,
+        unfinished,
+    } = *contents;
+    let parts = [
+        (
+            devices,
+            "device",
+            "let it publish to another region, or use `meridian device forget`",
+        ),
+        (
+            sessions,
+            "session",
+            "end it with `meridian client kick --end-session`",
+        ),
+        (queued, "queued message", "they end with their sessions"),
+        (
+            retained,
+            "retained message",
+            "clear each with an empty retained message; positions go with their devices",
+        ),
+        (
+            unfinished,
+            "unfinished publication",
+            "of QoS 2 or a will: wait until the clients have completed them",
+        ),
+    ];
+    let parts = parts.into_iter().filter(|(count, ..)| *count > 0);
+    let parts = parts.map(|(count, what, next_step)| {
+        let plural = if count == 1 { "" } else { "s" };
+        format!("{count} {what}{plural} ({next_step})")
+    });
+    parts.collect::<Vec<_>>().join(", ")
+}
+
+impl Member {
+    /// Removes the shard of a region if it holds nothing. Returns when that is certain; the rest
+    /// happens by itself. The call may be repeated.
+    ///
+    /// # Errors
+    /// [`NotRemoved`].
+    pub async fn remove_region(&self, name: &str) -> Result<(), NotRemoved> {
+        let found = self.meta.lock().removable(name)?.clone();
+        let region = region_of(&found).to_owned();
+        let unconfirmed = |source| NotRemoved::Unconfirmed {
+            region: region.clone(),
+            source,
+        };
+        let shard = self.shards.named(&found.name);
+        let shard = shard.ok_or_else(|| unconfirmed(Refused::Unavailable))?;
+        let not_empty = |contents| NotRemoved::NotEmpty {
+            region: region.clone(),
+            contents,
+        };
+        // The shard's log has the last word. This look spares the cluster the steps before that.
+        let contents = shard.state.lock().contents();
+        if !contents.is_empty() {
+            return Err(not_empty(contents));
+        }
+        let standings = standings(self, &found.name).await;
+        let configured = standings.iter().filter(|(_, standing)| {
+            let standing = standing.as_ref();
+            standing.is_some_and(|standing| standing.configured)
+        });
+        let nodes: Vec<String> = configured.map(|(node, _)| format!("node {node}")).collect();
+        if !nodes.is_empty() {
+            let nodes = nodes.join(", ");
+            return Err(NotRemoved::Configured {
+                region: region.clone(),
+                nodes,
+            });
+        }
+        if let Some(needed) = self.needed_by_sinks(shard, &standings).await {
+            return Err(NotRemoved::Unwritten {
+                region: region.clone(),
+                needed,
+            });
+        }
+        // From now on the shard is not split, and no other region comes from it.
+        let announced = self.step_removal(&found.name, false).await;
+        announced.map_err(unconfirmed)?;
+        let begun = runtime::now();
+        while !self.meta.lock().removable(name)?.removing {
+            if runtime::since(begun) > CATCH_UP_MAX {
+                return Err(unconfirmed(Refused::Unavailable));
+            }
+            runtime::sleep(Duration::from_millis(10)).await;
+        }
+        // If the outcome is unknown, the shard may still close. If it does not, the leader of the
+        // meta group notices.
+        let closed = shard.propose(self.close_command(&found)).await;
+        let Reply::NotEmpty(contents) = closed.map_err(unconfirmed)? else {
+            return Ok(());
+        };
+        if let Err(error) = self.step_removal(&found.name, true).await {
+            tracing::debug!(region, %error, "Could not record yet that the region keeps its shard");
+        }
+        Err(not_empty(*contents))
+    }
+
+    fn close_command(&self, region: &log::Region) -> log::command::Body {
+        let meta = self.meta.lock();
+        log::command::Body::CloseRegion(log::CloseRegion {
+            roots: meta.map().map(|map| map.roots.clone()).unwrap_or_default(),
+            part: region.part.clone(),
+        })
+    }
+
+    /// Notes in the meta group that a shard is being removed, or that it stays.
+    async fn step_removal(&self, shard: &str, cancelled: bool) -> Result<(), Refused> {
+        let entry = log::MetaEntry {
+            remove_region: Some(log::RemoveRegion {
+                name: shard.to_owned(),
+                cancelled,
+                done: false,
+            }),
+            ..Default::default()
+        };
+        self.change(entry).await.map(|_| ())
+    }
+
+    /// Returns a node whose sinks may still need events of the shard.
+    async fn needed_by_sinks(&self, shard: &Shard, standings: &Standings) -> Option<NeededBySinks> {
+        // Other nodes usually have the same sinks.
+        let has_own_sinks = self.shards.has_own_sinks.load(Ordering::Acquire);
+        for (node, standing) in standings {
+            let (written, needed) = match standing {
+                Some(standing) => (standing.written, NeededBySinks::Behind(*node)),
+                None if has_own_sinks => (0, NeededBySinks::Away(*node)),
+                None => continue,
+            };
+            if has_events_for_sinks(shard, Offset(written)).await {
+                return Some(needed);
+            }
+        }
+        None
+    }
+
+    /// Whether the region's own shard takes nothing more of it, as far as this node's copies show.
+    pub(super) fn is_leaving_region(&self, region: &log::Region) -> bool {
+        let shard = self.shards.named(&region.name);
+        shard.is_some_and(|shard| shard.state.lock().is_closed()) || self.has_returned(region)
+    }
+
+    /// Whether the other shards accept the region's topics again, as far as this node's copies
+    /// show.
+    fn has_returned(&self, region: &log::Region) -> bool {
+        let to = self.meta.lock().shards_after(region);
+        to.iter().all(|name| {
+            let shard = self.shards.named(name);
+            shard.is_some_and(|shard| shard.state.lock().taken_back().contains(&region.name))
+        })
+    }
+
+    /// Whether no other node uses the shard of the region any more.
+    fn is_region_gone(&self, region: &log::Region) -> bool {
+        let meta = self.meta.lock();
+        let mut regions = meta.regions();
+        regions.all(|known| known.name != region.name)
+    }
+}
+
+/// Whether the event log of a shard has positions or alerts from offset `from` on.
+async fn has_events_for_sinks(shard: &Shard, from: Offset) -> bool {
+    let (first, end) = {
+        let state = shard.state.lock();
+        (state.first_offset(), state.next_offset())
+    };
+    let mut next = from.max(first);
+    while next < end {
+        let events = match shard.events(next, EVENTS_READ) {
+            Ok(events) => events,
+            Err(error) => {
+                tracing::error!(shard = shard.name, %error, "Could not read the event log");
+                return true;
+            }
+        };
+        let is_for_sinks = |event: &log::Event| {
+            use log::event::Body::{Alert, Position};
+            matches!(event.body, Some(Position(_) | Alert(_)))
+        };
+        if events.iter().any(|(_, event)| is_for_sinks(event)) {
+            return true;
+        }
+        let Some((last, _)) = events.last() else {
+            return false;
+        };
+        next = last.next();
+        // There may be many events: other tasks have their turn.
+        tokio::task::yield_now().await;
+    }
+    false
+}
+
+/// Does this node's part of the removals: sends the topics to other shards, and deletes the copies
+/// of removed shards.
+pub(super) async fn follow_removals(node: &Member) {
+    let regions: Vec<log::Region> = {
+        let meta = node.meta.lock();
+        let regions = meta.map().into_iter().flat_map(|map| &map.regions);
+        let leaving = regions.filter(|region| region.removing || region.removed);
+        leaving.cloned().collect()
+    };
+    for region in regions {
+        let Some(shard) = node.shards.named(&region.name) else {
+            continue;
+        };
+        let is_closed = shard.state.lock().is_closed();
+        if !is_closed && !region.removed {
+            continue;
+        }
+        let map = node.shards.map();
+        if map.stage(&region.name) == Some(Stage::Routed) {
+            // New publications wait. The change also wakes the handover, which then gives all
+            // sessions the last messages.
+            let closing = map.with_stage(shard.index, Stage::Closing);
+            node.shards.current_map.replace(closing);
+        }
+        drop(map);
+        if region.removed || node.has_returned(&region) {
+            leave(node, &region, shard, is_closed).await;
+        }
+        if !region.removed {
+            continue;
+        }
+        match node.replicas.delete(shard).await {
+            Ok(()) => tracing::info!(
+                region = region_of(&region),
+                "Removed the shard of the region"
+            ),
+            Err(error) => {
+                tracing::error!(shard = region.name, %error, "Could not delete the data of a removed shard: the next start tries again");
+            }
+        }
+    }
+}
+
+/// Sends the region's topics to other shards from now on, behind all publications that this node
+/// has on their way.
+async fn leave(node: &Member, region: &log::Region, shard: &Shard, is_closed: bool) {
+    let current_map = &node.shards.current_map;
+    if node.shards.map().stage(&region.name).is_none() {
+        return;
+    }
+    while !current_map.is_followed() {
+        runtime::sleep(Duration::from_millis(1)).await;
+    }
+    let has_clients = node.counters.connections() > 0;
+    // If this node was away, the group has no other members any more, and gives no answers. Its
+    // publishers are told so within the time of one attempt.
+    let may_be_under_way = has_clients || !region.removed;
+    while may_be_under_way && !is_drained(shard).await && !node.is_region_gone(region) {
+        runtime::sleep(POLL_INTERVAL).await;
+    }
+    let redirected = node.tracking.redirects.queued();
+    while !node.tracking.redirects.are_done(redirected) {
+        // Redirected publications wait until a shard accepts them.
+        current_map.notify();
+        runtime::sleep(Duration::from_millis(10)).await;
+    }
+    let map = node.shards.map();
+    if has_clients && !is_closed {
+        let before = map.with_stage(shard.index, Stage::Routed);
+        end_subscribers(&node.registry, |filter| {
+            before.of_filter(filter).shards().contains(&shard.index)
+        });
+    }
+    let without = map.without_region(shard.index);
+    drop(map);
+    current_map.replace(without);
+}
+
+/// Pursues the removals, on the leader of the meta group.
+#[derive(Default)]
+pub(super) struct Removals {
+    /// Shards that were asked to close, and the time at which this node first saw that.
+    unclosed: BTreeMap<String, Instant>,
+    reported: String,
+}
+
+impl Removals {
+    /// Does one round. Returns whether any region is being removed.
+    pub(super) async fn advance(&mut self, node: &Member) -> bool {
+        let regions: Vec<log::Region> = node.meta.lock().regions().cloned().collect();
+        let mut is_any = false;
+        for region in regions {
+            let shard = node.shards.named(&region.name);
+            let is_closed = shard.is_some_and(|shard| shard.state.lock().is_closed());
+            is_any |= region.removing || is_closed;
+            let done = match (region.removing, is_closed) {
+                (false, false) => {
+                    self.unclosed.remove(&region.name);
+                    continue;
+                }
+                (true, true) => advance(node, &region).await,
+                (true, false) => {
+                    let name = region.name.clone();
+                    let since = *self.unclosed.entry(name).or_insert_with(runtime::now);
+                    if runtime::since(since) < CLOSE_MAX {
+                        continue;
+                    }
+                    self.unclosed.remove(&region.name);
+                    let kept = node.step_removal(&region.name, true).await;
+                    kept.map_err(|error| error.to_string())
+                }
+                // It closed after all.
+                (false, true) => {
+                    let noted = node.step_removal(&region.name, false).await;
+                    noted.map_err(|error| error.to_string())
+                }
+            };
+            if let Err(reason) = done
+                && reason != self.reported
+            {
+                tracing::info!(
+                    region = region_of(&region),
+                    reason,
+                    "Removing the shard of a region"
+                );
+                self.reported = reason;
+            }
+        }
+        is_any
+    }
+}
+
+/// Takes the next steps of one removal. An error names the condition that is waited for.
+async fn advance(node: &Member, region: &log::Region) -> Result<(), String> {
+    let (to, is_needed) = {
+        let meta = node.meta.lock();
+        let comes_from_it =
+            |later: &log::Region| !later.settled && later.sources.contains(&region.name);
+        (meta.shards_after(region), meta.regions().any(comes_from_it))
+    };
+    if is_needed {
+        return Err("another region is still moving out of its shard".to_owned());
+    }
+    let shard = node.shards.named(&region.name);
+    let shard = shard.ok_or("its shard is starting")?;
+    let end = shard.state.lock().closed_at();
+    let end = end.ok_or("its shard has not closed yet")?;
+    // Live subscribers must have its messages before those that come from other shards.
+    let standings_now = standings(node, &region.name).await;
+    let lacks = |is_so: fn(&v1::RegionStanding) -> bool, all: &Standings| {
+        let mut there = all.iter().filter_map(|(id, of)| Some((*id, of.as_ref()?)));
+        there.find(|(_, of)| !is_so(of)).map(|(id, _)| id)
+    };
+    if let Some(id) = lacks(|standing| standing.closed, &standings_now) {
+        return Err(format!("node {id} does not hold its messages back yet"));
+    }
+    let has_all = |home: &&Shard| home.state.lock().handed(&region.name) >= end;
+    if let Some(home) = node.shards.iter().find(|home| !has_all(home)) {
+        return Err(format!(
+            "the sessions of {} still receive its last messages",
+            home.name
+        ));
+    }
+    for name in &to {
+        let to = node.shards.named(name);
+        let to = to.ok_or_else(|| format!("{name} is starting"))?;
+        import(to, shard, region, true).await?;
+    }
+    let standings_now = standings(node, &region.name).await;
+    if let Some(id) = lacks(|standing| standing.returned, &standings_now) {
+        return Err(format!(
+            "node {id} does not route its topics to other shards yet"
+        ));
+    }
+    // Events may have come between the first look and the end of the log.
+    if let Some(needed) = node.needed_by_sinks(shard, &standings_now).await {
+        return Err(needed.to_string());
+    }
+    let entry = log::MetaEntry {
+        remove_region: Some(log::RemoveRegion {
+            name: region.name.clone(),
+            cancelled: false,
+            done: true,
+        }),
+        ..Default::default()
+    };
+    let removed = node.change_here(entry).await;
+    removed.map(|_| ()).map_err(|error| error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_counts_what_is_left_and_names_the_next_step() {
+        let refused = |contents| {
+            let region = "olu".to_owned();
+            NotRemoved::NotEmpty { region, contents }.to_string()
+        };
+        let text = refused(Contents {
+            devices: 1,
+            retained: 2,
+            queued: 3,
+            ..Default::default()
+        });
+        for part in [
+            "region olu still has 1 device (",
+            "device forget",
+            ", 2 retained messages (",
+            ", 3 queued messages (",
+        ] {
+            assert!(text.contains(part), "{part} in {text}");
+        }
+        assert!(!text.contains("kick"), "{text}");
+    }
+}

@@ -1,0 +1,509 @@
+//! A region gets a shard of its own while nodes run. Each node opens the shard, and sends the
+//! region's topics there from one moment on.
+//!
+//! `meta group: shard map ─► **regions** ─► shards, the map in force`. Each node has its own
+//! moment: its copy of the region's shard has everything, and its copies of the region's earlier
+//! shards take nothing more of it. Until then, publications go to the earlier shards. If they come
+//! too late, the log refuses them there, and they follow the region. `region_moves` brings the
+//! shards to that state.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use meridian_proto::NodeId;
+use meridian_proto::cluster::v1;
+use meridian_raft::OpenGroupError;
+use meridian_shard::{MetaReply, MetaState, is_whole, log, region_of};
+use tokio::sync::watch;
+
+use super::Member;
+use super::members::{voters, wanted};
+use super::region_removal::follow_removals;
+use super::vitals::open_and_close;
+use meridian_base::runtime;
+use meridian_core::delivery::received_within;
+use meridian_core::replicas::IdleShard;
+use meridian_core::router::{SHARDS_MAX, ShardIndex, ShardMap, Stage};
+use meridian_core::shards::{Refused, Shard};
+
+/// Interval between two checks while a region is moving.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Interval otherwise, in addition to the changes of the map.
+const POLL_INTERVAL_IDLE: Duration = Duration::from_secs(2);
+/// A voter of a new group founds it if the voters before it in the list have not. Each waits this
+/// much longer than the one before it.
+const FOUND_EVERY: Duration = Duration::from_secs(3);
+/// A node may be given the leadership if a message of it arrived within this time.
+const SILENCE_MAX: Duration = Duration::from_secs(2);
+/// How long one attempt to wait for commands on their way may take.
+const DRAIN_MAX: Duration = Duration::from_secs(5);
+
+/// Keeps this node's shards and its map as the meta group's map wants them, until `stop` is set.
+pub async fn run(node: Arc<Member>, mut stop: watch::Receiver<bool>) {
+    let mut changed = node.meta_changed();
+    while !*stop.borrow() {
+        changed.mark_unchanged();
+        if let Err(error) = node.open_shards().await {
+            tracing::error!(%error, "Could not start the shard of a region yet");
+        }
+        follow_removals(&node).await;
+        let unrouted = node.unrouted();
+        // One after the other: a later one may come from an earlier one's shard.
+        if let Some(region) = unrouted.first()
+            && node.has_arrived(region)
+        {
+            route(&node, region).await;
+            continue;
+        }
+        let is_removing = node.meta.lock().regions().any(|region| region.removing);
+        let is_idle = unrouted.is_empty() && !is_removing;
+        let pause = if is_idle {
+            POLL_INTERVAL_IDLE
+        } else {
+            POLL_INTERVAL
+        };
+        tokio::select! {
+            biased;
+            () = runtime::sleep(pause) => {}
+            _ = changed.changed() => {}
+            _ = stop.changed() => {}
+        }
+    }
+}
+
+/// Sends the region's topics to its shard from now on, behind all publications that this node has
+/// on their way.
+async fn route(node: &Member, region: &log::Region) {
+    let map = node.shards.map();
+    let Some(shard) = map.named(&region.name) else {
+        return;
+    };
+    let current_map = &node.shards.current_map;
+    current_map.replace(map.with_stage(shard, Stage::Held));
+    drop(map);
+    let begun = runtime::now();
+    // A publication that was routed by an earlier map waits for room, or for its device, and not
+    // for long.
+    while !current_map.is_followed() {
+        runtime::sleep(Duration::from_millis(1)).await;
+    }
+    for source in region
+        .sources
+        .iter()
+        .filter_map(|name| node.shards.named(name))
+    {
+        while !is_drained(source).await {
+            tracing::debug!(
+                region = region.name,
+                source = source.name,
+                "Waiting for commands that are still being processed"
+            );
+            runtime::sleep(POLL_INTERVAL).await;
+        }
+    }
+    let redirected = node.tracking.redirects.queued();
+    while !node.tracking.redirects.are_done(redirected) {
+        runtime::sleep(Duration::from_millis(1)).await;
+    }
+    let map = node.shards.map().with_stage(shard, Stage::Routed);
+    node.shards.current_map.replace(map);
+    tracing::info!(
+        region = region.name,
+        held_ms = u64::try_from(runtime::since(begun).as_millis()).unwrap_or(u64::MAX),
+        "The region has its own shard"
+    );
+}
+
+/// Whether all commands that this node had under way to a shard have an outcome by now. Waits for
+/// that, but not for long.
+pub(super) async fn is_drained(source: &Shard) -> bool {
+    let drained = runtime::timeout(DRAIN_MAX, source.drained()).await;
+    drained.is_ok_and(|drained| drained.is_ok())
+}
+
+impl Member {
+    /// Opens the shards that the cluster has and this node does not have.
+    ///
+    /// # Errors
+    /// [`OpenGroupError`]; it may be tried again.
+    pub async fn open_shards(self: &Arc<Self>) -> Result<(), OpenGroupError> {
+        let Some(map) = self.meta.lock().map().cloned() else {
+            return Ok(());
+        };
+        let is_first = self.shards.iter().next().is_none();
+        // At the start, no shard runs before all are open: it would find no sessions in the others.
+        let mut opened = Vec::new();
+        if is_first {
+            let first = self.initial_map(&map);
+            self.shards.current_map.replace(first.clone());
+            for (at, name) in first.names().iter().enumerate() {
+                if first.has_removed(name) {
+                    self.forget_removed(name).await;
+                    continue;
+                }
+                let index = ShardIndex(u16::try_from(at).unwrap_or(u16::MAX));
+                opened.push(
+                    self.replicas
+                        .open(index, name, &[], self.backend.group_init())
+                        .await?,
+                );
+            }
+        }
+        for region in map
+            .regions
+            .iter()
+            .filter(|region| !region.sources.is_empty())
+        {
+            let is_open = self.shards.named(&region.name).is_some();
+            if region.removed || !is_open && self.replicas.has_deleted(&region.name) {
+                self.skip_removed(region).await;
+                continue;
+            }
+            if !is_open {
+                opened.extend(self.open_region(region).await?);
+            }
+            if !is_first {
+                opened.drain(..).for_each(|shard| self.replicas.run(shard));
+            }
+            // Nothing is on its way yet, so no publication has to be waited for.
+            if is_first && self.has_arrived(region) && self.unrouted().first() == Some(region) {
+                let map = self.shards.map();
+                if let Some(shard) = map.named(&region.name) {
+                    let routed = map.with_stage(shard, Stage::Routed);
+                    self.shards.current_map.replace(routed);
+                }
+            }
+        }
+        opened
+            .into_iter()
+            .for_each(|shard| self.replicas.run(shard));
+        if is_first {
+            self.log_differences(&map);
+        }
+        // Before any client publishes.
+        open_and_close(self);
+        Ok(())
+    }
+
+    /// Returns the map of the shards that the cluster began with.
+    fn initial_map(&self, map: &log::ShardMap) -> ShardMap {
+        let regions = map.regions.iter();
+        let first = regions.filter(|region| region.sources.is_empty());
+        let names: Vec<String> = first.clone().map(|region| region.name.clone()).collect();
+        let whole = ShardMap::new(
+            map.roots.clone(),
+            &names,
+            u16::try_from(map.default_shards).unwrap_or(u16::MAX).max(1),
+            self.sharding.client_region.clone(),
+        );
+        let removed =
+            first.filter(|region| region.removed || self.replicas.has_deleted(&region.name));
+        let removed = removed.filter_map(|region| whole.named(&region.name));
+        removed.fold(whole.clone(), |map, shard| map.without_region(shard))
+    }
+
+    /// Leaves the place of a removed shard empty that this node has not opened.
+    async fn skip_removed(&self, region: &log::Region) {
+        let map = self.shards.map();
+        if map.place_of(&region.name).is_some() {
+            return;
+        }
+        let place = ShardIndex(u16::try_from(map.names().len()).unwrap_or(u16::MAX));
+        let without = map.with_region(region).without_region(place);
+        drop(map);
+        self.shards.current_map.replace(without);
+        self.forget_removed(&region.name).await;
+    }
+
+    /// Deletes what this node still has of a removed shard that it has not opened.
+    async fn forget_removed(&self, shard: &str) {
+        if let Err(error) = self.replicas.delete_data(shard).await {
+            tracing::error!(shard, %error, "Could not delete the data of a removed shard: the next start tries again");
+        }
+    }
+
+    async fn open_region(
+        self: &Arc<Self>,
+        region: &log::Region,
+    ) -> Result<Option<IdleShard>, OpenGroupError> {
+        let next = self.shards.map().with_region(region);
+        let Some(index) = next.named(&region.name) else {
+            return Ok(None);
+        };
+        let opened = self
+            .replicas
+            .open(
+                index,
+                &region.name,
+                &region.sources,
+                meridian_raft::GroupInit::Join,
+            )
+            .await?;
+        self.shards.current_map.replace(next);
+        let founders: BTreeMap<NodeId, String> = region
+            .founders
+            .iter()
+            .map(|node| (NodeId(node.id), node.address.clone()))
+            .collect();
+        if let Some(rank) = founders.keys().position(|id| *id == self.id) {
+            let node = Arc::clone(self);
+            let rank = u32::try_from(rank).unwrap_or(u32::MAX);
+            self.tasks.spawn(async move {
+                runtime::sleep(FOUND_EVERY.saturating_mul(rank)).await;
+                found(node.shards.get(index), &founders).await;
+            });
+        }
+        Ok(Some(opened))
+    }
+
+    /// Logs the differences between the cluster's map, which is in force, and this node's
+    /// configuration.
+    fn log_differences(&self, map: &log::ShardMap) {
+        let (missing, mut unknown) = self.region_differences();
+        // This node adds these itself.
+        let unadded = self.configured_regions.lock().unadded.clone();
+        unknown.retain(|region| !unadded.contains(region));
+        if !missing.is_empty() {
+            tracing::warn!(
+                regions = missing.join(", "),
+                "sharding.regions of this node lacks regions of the cluster; they are served anyway"
+            );
+        }
+        if !unknown.is_empty() {
+            tracing::warn!(
+                regions = unknown.join(", "),
+                "sharding.regions has regions that the cluster lacks: add them with `meridian region add`"
+            );
+        }
+        if map.roots != self.sharding.roots
+            || map.default_shards != u32::from(self.sharding.default_shards)
+        {
+            tracing::warn!(
+                roots = map.roots.join(", "),
+                default_shards = map.default_shards,
+                "sharding.roots or default_shards of this node differ from the cluster, whose values apply"
+            );
+        }
+    }
+
+    /// Returns the regions of the cluster that this node's configuration does not name, and those
+    /// that only the configuration names.
+    #[must_use]
+    pub fn region_differences(&self) -> (Vec<String>, Vec<String>) {
+        let configured = self.configured_regions.lock().names.clone();
+        let meta = self.meta.lock();
+        let known = meta.regions().filter(|region| is_whole(region));
+        let known: Vec<String> = known.map(|region| region_of(region).to_owned()).collect();
+        drop(meta);
+        let missing = known.iter().filter(|name| !configured.contains(name));
+        let unknown = configured.iter().filter(|name| !known.contains(name));
+        (missing.cloned().collect(), unknown.cloned().collect())
+    }
+
+    /// The regions whose topics this node does not send to their shards yet.
+    pub(crate) fn unrouted(&self) -> Vec<log::Region> {
+        let map = self.shards.map();
+        let is_routed = |region: &&log::Region| map.stage(&region.name) == Some(Stage::Routed);
+        let regions: Vec<log::Region> = {
+            let meta = self.meta.lock();
+            let unrouted = meta.regions().filter(|region| !is_routed(region));
+            let unrouted = unrouted.filter(|region| !map.has_removed(&region.name));
+            unrouted.cloned().collect()
+        };
+        let stays = |region: &log::Region| !region.removing || !self.is_leaving_region(region);
+        regions.into_iter().filter(stays).collect()
+    }
+
+    /// Whether this node's copies show that the region's shard serves it, and no other shard does.
+    fn has_arrived(&self, region: &log::Region) -> bool {
+        let is_open = |shard: &Shard| shard.state.lock().is_open();
+        self.shards.named(&region.name).is_some_and(is_open) && self.has_left(region)
+    }
+
+    /// Whether this node's copies of the shards that a region comes from take nothing more of it.
+    fn has_left(&self, region: &log::Region) -> bool {
+        let map = self.shards.map();
+        let mut sources = region
+            .sources
+            .iter()
+            .filter(|source| !map.has_removed(source));
+        sources.all(|source| {
+            let source = self.shards.named(source);
+            source.is_some_and(|source| source.state.lock().sealed_at(&region.name).is_some())
+        })
+    }
+
+    /// Whether this node will keep the leadership of a shard. A transfer would make publishers send
+    /// again.
+    fn stays_leader(&self, shard: &Shard) -> bool {
+        let meta = self.meta.lock();
+        let group = (shard.index.at() + 1, shard.name.as_str());
+        let placement = meta.placement(&shard.name);
+        let unfit = self.vitals.unfit(self.id);
+        let wanted = wanted(group, meta.nodes(), &self.voting(&meta), &unfit, placement).leader;
+        let peers = self.transport.peers();
+        let is_there = |id: NodeId| {
+            let peer = peers.iter().find(|peer| peer.node == id);
+            peer.is_some_and(|peer| peer.connected && received_within(peer, SILENCE_MAX))
+        };
+        // In a simulation, no leadership is handed over.
+        let stays = self.is_alone() || self.backend.storage().is_none();
+        stays || wanted.is_none_or(|wanted| wanted == self.id || !is_there(wanted))
+    }
+
+    /// Returns this node's progress with a region.
+    pub fn region_standing(&self, name: &str) -> v1::RegionStanding {
+        let region = {
+            let meta = self.meta.lock();
+            let mut regions = meta.regions();
+            regions.find(|region| region.name == name).cloned()
+        };
+        let (Some(region), Some(shard)) = (region, self.shards.named(name)) else {
+            return v1::RegionStanding::default();
+        };
+        let open = match shard.group.status().leader {
+            Some(leader) if leader == self.id => {
+                let revision = self.meta.lock().fences().revision;
+                let has_all =
+                    self.has_settings(shard) && shard.state.lock().fences().revision >= revision;
+                shard.leading.leads() && has_all && self.stays_leader(shard)
+            }
+            leader => leader.is_some(),
+        };
+        let stage = self.shards.map().stage(name);
+        let configured = self.configured_regions.lock();
+        v1::RegionStanding {
+            open,
+            sealed: self.has_left(&region),
+            routed: stage == Some(Stage::Routed),
+            closed: stage != Some(Stage::Routed) && shard.state.lock().is_closed(),
+            returned: stage.is_none(),
+            written: shard.written.load().map_or(u64::MAX, |written| written.0),
+            configured: (configured.names.iter()).any(|name| name == region_of(&region)),
+        }
+    }
+
+    /// Gives a region a shard of its own. The move then goes on by itself. Returns whether the
+    /// region is new. The call may be repeated.
+    ///
+    /// # Errors
+    /// [`Refused`].
+    pub async fn add_region(&self, name: &str) -> Result<bool, Refused> {
+        let founders = {
+            let meta = self.meta.lock();
+            if meta.region(name).is_some() {
+                return Ok(false);
+            }
+            self.founders(&meta, &meta.next_shard_of(name))
+        };
+        let entry = log::MetaEntry {
+            add_region: Some(log::Region {
+                name: name.to_owned(),
+                founders,
+                ..Default::default()
+            }),
+            ..Default::default()
+        };
+        match self.change(entry).await? {
+            MetaReply::Done => Ok(true),
+            _ => Err(Refused::Unavailable),
+        }
+    }
+
+    /// Has the shard of a region, or of a part of one, give half of its devices to a new shard. The
+    /// move then goes on by itself. Returns the new part, or `None` if there is nothing to give.
+    /// The call may be repeated while the move is under way, as far as this node knows.
+    ///
+    /// # Errors
+    /// [`Refused`].
+    pub async fn split_shard(&self, name: &str) -> Result<Option<log::Region>, Refused> {
+        let Some(part) = self.meta.lock().next_part(name) else {
+            return Ok(None);
+        };
+        let split = self.update(|meta| {
+            let next = meta.next_part(name);
+            if next.is_none_or(|next| next.name != part.name) {
+                return Err(());
+            }
+            Ok(log::MetaEntry {
+                split_shard: Some(log::SplitShard {
+                    name: name.to_owned(),
+                    founders: self.founders(meta, &part.name),
+                }),
+                ..Default::default()
+            })
+        });
+        match split.await? {
+            Ok(MetaReply::Done) => Ok(Some(part)),
+            Ok(_) => Err(Refused::Unavailable),
+            // The part has its shard by now. The next one would be a second split.
+            Err(()) => {
+                let meta = self.meta.lock();
+                let mut regions = meta.regions();
+                Ok(regions.find(|region| region.name == part.name).cloned())
+            }
+        }
+    }
+
+    /// Returns the first voters in the group of shard `name`.
+    fn founders(&self, meta: &MetaState, name: &str) -> Vec<log::ClusterNode> {
+        if self.is_alone() {
+            let address = self.transport.advertise().to_owned();
+            vec![log::ClusterNode {
+                id: self.id.0,
+                address,
+                ..Default::default()
+            }]
+        } else {
+            let members = meta.nodes();
+            let voting = voters(name, members, &self.voting(meta));
+            let mut voting: Vec<log::ClusterNode> =
+                voting.iter().map(|id| members[id].clone()).collect();
+            voting.sort_by_key(|node| node.id);
+            voting
+        }
+    }
+
+    /// Whether the map has room for one shard more.
+    #[must_use]
+    pub fn has_room_for_shards(&self) -> bool {
+        self.shards.map().names().len() < SHARDS_MAX
+    }
+
+    /// Records the shard map, as the first leader of a meta group that has none. Its shards are
+    /// those of this configuration, which hold the data of an older version.
+    pub async fn found_map(&self) -> Result<(), Refused> {
+        let region = |name: &String| log::Region {
+            name: name.clone(),
+            settled: true,
+            ..Default::default()
+        };
+        let entry = log::MetaEntry {
+            found_map: Some(log::ShardMap {
+                roots: self.sharding.roots.clone(),
+                default_shards: u32::from(self.sharding.default_shards),
+                regions: self.sharding.regions.iter().map(region).collect(),
+            }),
+            ..Default::default()
+        };
+        self.change_here(entry).await.map(|_| ())
+    }
+}
+
+/// Founds the group, unless another node has.
+async fn found(shard: &Shard, voters: &BTreeMap<NodeId, String>) {
+    loop {
+        let status = shard.group.status();
+        if status.leader.is_some() || !status.voters.is_empty() {
+            return;
+        }
+        match shard.group.initialize(voters).await {
+            Ok(()) | Err(meridian_raft::ProposeError::Stopped) => return,
+            Err(error) => {
+                tracing::warn!(shard = shard.name, %error, "Could not create the Raft group of a shard yet");
+                runtime::sleep(FOUND_EVERY).await;
+            }
+        }
+    }
+}

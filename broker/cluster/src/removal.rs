@@ -1,0 +1,98 @@
+//! A node that was removed from the cluster while it was away: the other nodes tell it.
+//!
+//! Its own copy of the log ends before its removal, and no leader sends it any more entries.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use meridian_proto::cluster::v1::{reply, request};
+use tokio::sync::watch;
+
+use super::Member;
+use meridian_base::runtime;
+use meridian_core::delivery::received_within;
+
+/// Interval between two questions, once a node has answered.
+const ASK_AGAIN: Duration = Duration::from_secs(5);
+/// Interval between two questions until then.
+const ASK_FIRST: Duration = Duration::from_millis(250);
+/// How long a start waits for an answer. Nodes of an earlier release do not know the question.
+const FIRST_ANSWER_MAX: Duration = Duration::from_secs(3);
+/// How long another node may take to answer.
+const ANSWER_MAX: Duration = Duration::from_secs(1);
+
+/// Membership of this node, as the other nodes report it.
+#[derive(Default)]
+pub struct Membership {
+    pub is_removed: Arc<AtomicBool>,
+    /// Whether another node has answered since the start.
+    is_known: AtomicBool,
+}
+
+impl Member {
+    /// Whether this node was removed from the cluster. Its data are not used again.
+    #[must_use]
+    pub fn is_removed(&self) -> bool {
+        self.membership.is_removed.load(Ordering::Acquire)
+    }
+
+    /// Whether this node has just started, and another one may still say that it was removed.
+    pub fn awaits_membership(&self) -> bool {
+        let answers = |peer: &meridian_raft::PeerStatus| peer.connected;
+        self.uptime() < FIRST_ANSWER_MAX
+            && self.backend.storage().is_some()
+            && !self.membership.is_known.load(Ordering::Acquire)
+            && self.transport.peers().iter().any(answers)
+    }
+
+    /// Asks the nodes that are connected, one after the other, until one says whether this node was
+    /// removed. `None` if none does.
+    async fn ask_whether_removed(&self) -> Option<bool> {
+        if self.meta.lock().is_removed(self.id) {
+            return Some(true);
+        }
+        for peer in self.transport.peers() {
+            if !peer.connected || !received_within(&peer, ANSWER_MAX * 2) {
+                continue;
+            }
+            let question = request::Body::Membership(true);
+            match self
+                .dispatch
+                .peers
+                .ask(peer.node, question, ANSWER_MAX)
+                .await
+            {
+                Ok(reply::Body::Refusal(refusal)) if refusal.r#final => return Some(true),
+                Ok(reply::Body::Done(_)) => return Some(false),
+                Ok(_) => tracing::debug!(
+                    peer = peer.node.0,
+                    "The node runs an earlier release, which does not report removed nodes"
+                ),
+                Err(error) => tracing::debug!(peer = peer.node.0, %error, "No answer"),
+            }
+        }
+        None
+    }
+}
+
+/// Asks again and again, until `stop` is set or this node is known to be removed.
+pub async fn run(node: Arc<Member>, mut stop: watch::Receiver<bool>) {
+    while !*stop.borrow() {
+        let answer = node.ask_whether_removed().await;
+        if let Some(is_removed) = answer {
+            let membership = &node.membership;
+            membership.is_removed.store(is_removed, Ordering::Release);
+            membership.is_known.store(true, Ordering::Release);
+        }
+        let pause = match answer {
+            Some(true) => return,
+            Some(false) => ASK_AGAIN,
+            None => ASK_FIRST,
+        };
+        tokio::select! {
+            () = runtime::sleep(pause) => {}
+            _ = stop.changed() => {}
+        }
+    }
+}

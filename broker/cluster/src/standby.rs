@@ -1,0 +1,259 @@
+//! The region that stands by: how far this node is behind, and how its region takes over.
+//!
+//! `leaders ─► lag ─► /readyz, metrics`; `operator ─► **promotion** ─► meta group`. If a majority
+//! answers, the promotion is an entry in the meta group. The leaders then move the votes
+//! (`members`), and nothing is lost. Otherwise the node starts again as the only member of a new
+//! cluster, as after `meridian cluster recover`. With a witness, `takeover` does that by itself.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::future::join_all;
+use meridian_proto::NodeId;
+use meridian_proto::cluster::v1::{reply, request};
+use meridian_shard::{MetaReply, standby};
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+use super::Member;
+use super::lease::WitnessOptions;
+use super::replacement::Replacement;
+use super::survey::{Beginning, Survey};
+use super::takeover::Consent;
+use meridian_base::runtime;
+use meridian_core::delivery::received_within;
+use meridian_core::shards::{Refused, Shard};
+
+/// Interval between two measurements.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Interval between two checks of a shard that lacks entries.
+const SHARD_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// How long a leader may take to say where its log ends.
+const ANSWER_MAX: Duration = Duration::from_secs(2);
+/// Limit for the wait until a shard has these entries. A longer lag is reported as too long.
+const CATCH_UP_MAX: Duration = Duration::from_secs(60);
+/// Largest lag of a node whose region can take over without a loss.
+const PROMOTED_LAG_MAX: Duration = Duration::from_secs(10);
+/// A node of the other region does not answer if no message of it arrived for so long.
+const SILENCE_MIN: Duration = Duration::from_secs(3);
+
+/// The state of this node in the region that stands by.
+pub struct Standby {
+    /// The last moment whose acknowledged messages are all on this node.
+    complete: Mutex<Option<Instant>>,
+    /// Whether this process has to start again.
+    restarts: watch::Sender<Option<Restart>>,
+    pub(super) witness: Option<WitnessOptions>,
+    /// Why the last request to the witness has failed.
+    pub(super) witness_error: Mutex<Option<String>>,
+    pub(super) consent: Mutex<Consent>,
+}
+
+impl Standby {
+    pub fn new(data_dir: &Path, witness: Option<WitnessOptions>) -> Self {
+        Standby {
+            complete: Mutex::default(),
+            restarts: watch::Sender::new(None),
+            witness,
+            witness_error: Mutex::default(),
+            consent: Mutex::new(Consent::new(data_dir)),
+        }
+    }
+}
+
+/// How a process has to start again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Restart {
+    /// After it has stopped in order.
+    InOrder,
+    /// Without finishing any work, because another cluster may serve already.
+    AtOnce,
+}
+
+/// The reason why a region does not take over.
+#[derive(Debug, thiserror::Error)]
+pub enum NotPromoted {
+    /// The region serves clients already.
+    #[error("this node does not stand by: run this command on a node of the other region")]
+    Serves,
+    /// Other nodes answer, for which these objections name a way without a loss.
+    #[error(
+        "only one cluster of a name may serve, and {}; `--force` makes that cluster stop, and loses its newer data",
+        .0.join("; ")
+    )]
+    Answers(Vec<String>),
+    /// This node lacks data.
+    #[error(
+        "the region that serves clients does not answer, or this node is too far behind it to take over without a loss"
+    )]
+    Behind,
+    /// The change was not recorded.
+    #[error("could not record the promotion: {0}; try again")]
+    Change(#[from] Refused),
+    /// The data directory cannot be written.
+    #[error(transparent)]
+    Marker(#[from] std::io::Error),
+}
+
+/// The file that makes a node begin a new cluster with its data at its next start.
+#[must_use]
+pub fn promotion_marker(data_dir: &Path) -> PathBuf {
+    data_dir.join("promote-node")
+}
+
+impl Member {
+    /// The nodes that stand by.
+    #[must_use]
+    pub fn standbys(&self) -> BTreeSet<NodeId> {
+        standby::standbys(&self.meta.lock())
+    }
+
+    /// Whether this node stands by.
+    #[must_use]
+    pub fn is_standby(&self) -> bool {
+        self.standbys().contains(&self.id)
+    }
+
+    /// How long ago the last moment was whose acknowledged messages are all on this node. `None`
+    /// if the node has not caught up since its start.
+    #[must_use]
+    pub fn standby_lag(&self) -> Option<Duration> {
+        let complete = *self.standby.complete.lock();
+        complete.map(runtime::since)
+    }
+
+    /// Lets the region of this node serve clients, and the other one stand by. The leaders change
+    /// afterwards.
+    ///
+    /// # Errors
+    /// [`NotPromoted`]; nothing has changed then, or will unless the change was under way.
+    pub async fn promote(&self) -> Result<(), NotPromoted> {
+        if !self.is_standby() {
+            return Err(NotPromoted::Serves);
+        }
+        let lag = self.standby_lag();
+        if lag.is_none_or(|lag| lag > PROMOTED_LAG_MAX) {
+            return Err(NotPromoted::Behind);
+        }
+        let entry = standby::promotion(!standby::is_promoted(&self.meta.lock()));
+        match self.change(entry).await? {
+            MetaReply::Done => Ok(()),
+            _ => Err(NotPromoted::Change(Refused::Unknown)),
+        }
+    }
+
+    /// Makes this process start again, as the only member of a new cluster with the data of this
+    /// node. Asks all known nodes first; `replaces_running` overrules their answers.
+    ///
+    /// # Errors
+    /// [`NotPromoted`]; nothing has changed then.
+    pub async fn promote_alone(&self, replaces_running: bool) -> Result<(), NotPromoted> {
+        if !self.is_standby() {
+            return Err(NotPromoted::Serves);
+        }
+        let mut addresses = self.member_addresses();
+        addresses.extend(self.seeds.iter().cloned());
+        addresses.extend(
+            self.standby
+                .witness
+                .iter()
+                .map(|witness| witness.address.clone()),
+        );
+        let survey = Survey::of(&self.transport.as_stranger(), &addresses).await;
+        let standbys = &self.standbys();
+        let cluster = self.cluster_id().parse().ok();
+        let mut objections = survey.objections(Beginning::Promotion { cluster, standbys });
+        // The network may be broken in one direction only.
+        let mut peers = self.transport.peers().into_iter();
+        let heard =
+            peers.find(|peer| !standbys.contains(&peer.node) && received_within(peer, SILENCE_MIN));
+        if let Some(heard) = heard.filter(|_| objections.is_empty()) {
+            let node = heard.node;
+            objections.push(format!(
+                "node {node} of the region that serves clients still reaches this one: repair the network to it"
+            ));
+        }
+        if !objections.is_empty() && !replaces_running {
+            return Err(NotPromoted::Answers(objections));
+        }
+        Ok(self.start_again_alone(&survey.replacement())?)
+    }
+
+    pub(super) fn start_again_alone(&self, replacement: &Replacement) -> std::io::Result<()> {
+        replacement.write_to(&promotion_marker(&self.data_dir))?;
+        tracing::warn!("Starting again as the only member of a new cluster");
+        self.request_restart(Restart::InOrder);
+        Ok(())
+    }
+
+    pub(super) fn request_restart(&self, restart: Restart) {
+        self.standby.restarts.send_replace(Some(restart));
+    }
+
+    /// Returns when this process has to start again: it was promoted, its cluster was replaced, or
+    /// its lease has ended.
+    pub async fn restart_requested(&self) -> Restart {
+        let mut restarts = self.standby.restarts.subscribe();
+        let requested = async {
+            // The sender is a part of this node.
+            let restart = restarts.wait_for(Option::is_some).await;
+            restart.ok().and_then(|restart| *restart)
+        };
+        let replaced = async { Some(self.backend.storage()?.replaced().await) };
+        tokio::select! {
+            Some(_) = replaced => Restart::AtOnce,
+            restart = requested => restart.unwrap_or(Restart::InOrder),
+        }
+    }
+
+    /// Finds out whether this node has everything that was acknowledged until now.
+    async fn measure_lag(&self) {
+        let asked = runtime::now();
+        let shards = self.shards.iter().map(|shard| self.reaches_leader(shard));
+        let shards: Vec<_> = shards.collect();
+        let are_complete = join_all(shards).await;
+        if are_complete.into_iter().all(|is_complete| is_complete) {
+            *self.standby.complete.lock() = Some(asked);
+        }
+    }
+
+    /// Waits until this replica has the present log of the shard's leader.
+    async fn reaches_leader(&self, shard: &Shard) -> bool {
+        let Some(leader) = shard.group.status().leader else {
+            return false;
+        };
+        let question = request::Body::ReadIndex(shard.name.clone());
+        let answer = self.dispatch.peers.ask(leader, question, ANSWER_MAX).await;
+        let Ok(reply::Body::Index(index)) = answer else {
+            return false;
+        };
+        let begun = runtime::now();
+        while shard.group.status().applied_index < index {
+            if runtime::since(begun) > CATCH_UP_MAX {
+                return false;
+            }
+            runtime::sleep(SHARD_POLL_INTERVAL).await;
+        }
+        true
+    }
+}
+
+/// Measures the lag of this node while it stands by, until `stop` is set.
+pub async fn run(node: Arc<Member>, mut stop: watch::Receiver<bool>) {
+    while !*stop.borrow() {
+        let measured = async {
+            if node.is_standby() {
+                node.measure_lag().await;
+            } else {
+                *node.standby.complete.lock() = None;
+            }
+            runtime::sleep(POLL_INTERVAL).await;
+        };
+        tokio::select! {
+            () = measured => {}
+            _ = stop.changed() => {}
+        }
+    }
+}

@@ -1,0 +1,213 @@
+//! Keeps a running node informed about other clusters of its name, and notes its own one on disk.
+//!
+//! `**succession** ─► handshakes ─► store ─► restart as a replaced node`. A handshake shows both
+//! nodes whether one cluster has replaced the other. The transport repeats it with members; this
+//! task adds the seeds and the nodes of replaced clusters. A start waits for the first round, so a
+//! replaced node that reaches its successor serves no client.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use meridian_proto::cluster::v1::{self, request};
+use tokio::sync::{oneshot, watch};
+
+use super::Member;
+use super::identity_file::{IdentityFile, Remembered};
+use super::replaced::{folders_aside, standby_marker};
+use super::replacement::former_nodes;
+use super::survey::{Answer, ask};
+use super::unreachable::{Cause, is_away};
+use meridian_base::runtime;
+use meridian_base::small_file;
+
+/// Interval between two rounds.
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// How long another node may take to answer.
+const ANSWER_MAX: Duration = Duration::from_secs(2);
+
+/// The task, with the state that it has written last.
+pub struct Succession {
+    node: Arc<Member>,
+    identity_file: Option<IdentityFile>,
+    remembered: Option<Remembered>,
+    stands_by: Option<bool>,
+    aside: Vec<PathBuf>,
+}
+
+impl Succession {
+    pub fn new(node: Arc<Member>, identity_file: Option<IdentityFile>) -> io::Result<Self> {
+        Ok(Succession {
+            aside: folders_aside(&node.data_dir)?,
+            node,
+            identity_file,
+            remembered: None,
+            stands_by: None,
+        })
+    }
+
+    /// Runs until `stop` is set. Reports the end of the first round to `asked`.
+    pub async fn run(mut self, asked: oneshot::Sender<()>, mut stop: watch::Receiver<bool>) {
+        let node = Arc::clone(&self.node);
+        let mut changed = node.meta_changed();
+        let noting = async {
+            loop {
+                changed.mark_unchanged();
+                self.note_on_disk();
+                let _timed_out = runtime::timeout(POLL_INTERVAL, changed.changed()).await;
+            }
+        };
+        let asking = async {
+            let mut met = BTreeSet::new();
+            node.meet(&node.member_addresses(), &mut met).await;
+            // The start may have been cancelled.
+            let _gone = asked.send(());
+            loop {
+                runtime::sleep(POLL_INTERVAL).await;
+                node.meet(&BTreeSet::new(), &mut met).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            _ = stop.wait_for(|stop| *stop) => {}
+            () = noting => {}
+            () = asking => {}
+        }
+    }
+
+    fn note_on_disk(&mut self) {
+        self.note_identity();
+        let node = &self.node;
+        let stands_by = node.is_standby();
+        if self.stands_by != Some(stands_by) {
+            let marker = standby_marker(&node.data_dir);
+            let noted = match stands_by {
+                true => small_file::write(&marker, ""),
+                false => small_file::remove(&marker),
+            };
+            match noted {
+                Ok(()) => self.stands_by = Some(stands_by),
+                Err(error) => tracing::warn!(%error, "Could not note whether this node stands by"),
+            }
+        }
+        self.aside.retain(|folder| {
+            let (path, exists) = (folder.display().to_string(), folder.exists());
+            if exists {
+                let reason = format!("{path} has the data of a cluster that was replaced");
+                let next_step = "delete this folder to free its space".to_owned();
+                node.problems
+                    .report("replaced_data", &path, reason, next_step);
+            } else {
+                node.problems.resolve("replaced_data", &path);
+            }
+            exists
+        });
+    }
+
+    fn note_identity(&mut self) {
+        let (Some(file), node) = (&self.identity_file, &self.node) else {
+            return;
+        };
+        // The machine of a removed node is free for another cluster.
+        let cluster = (!node.is_removed()).then(|| Remembered {
+            name: (!node.is_alone()).then(|| node.transport.cluster_name().to_owned()),
+            id: node.cluster_id().parse().ok(),
+            nodes: node.member_addresses().into_iter().collect(),
+        });
+        if cluster == self.remembered {
+            return;
+        }
+        let noted = match &cluster {
+            Some(cluster) => file.write(cluster),
+            None => small_file::remove(&file.path),
+        };
+        let next_step = "set node.identity_file to a file that the node can write, on another volume than its data";
+        match noted {
+            Ok(()) => {
+                self.remembered = cluster;
+                node.problems.resolve("identity_file", "");
+            }
+            Err(error) if file.is_configured => {
+                let reason = format!("could not note the cluster of this node: {error}");
+                node.problems
+                    .report("identity_file", "", reason, next_step.to_owned());
+            }
+            Err(error) => {
+                tracing::info!(%error, next_step, "The cluster of this node is noted only in its data directory");
+                self.identity_file = None;
+            }
+        }
+    }
+}
+
+impl Member {
+    /// The addresses of the other members.
+    pub(super) fn member_addresses(&self) -> BTreeSet<String> {
+        let peers = self.transport.peers().into_iter();
+        let mut addresses: BTreeSet<String> = peers.map(|peer| peer.addr).collect();
+        let meta = self.meta.lock();
+        let others = meta.nodes().iter().filter(|(id, _)| **id != self.id);
+        addresses.extend(others.map(|(_, node)| node.address.clone()));
+        addresses
+    }
+
+    /// Has a handshake at `addresses`, and at each known address that no member has. `met` are the
+    /// addresses at which another cluster has answered in the last round.
+    async fn meet(&self, addresses: &BTreeSet<String>, met: &mut BTreeSet<String>) {
+        if self.is_alone() {
+            return;
+        }
+        let mut others = former_nodes(&self.data_dir).unwrap_or_else(|error| {
+            tracing::warn!(%error, "Could not read the addresses of the replaced cluster");
+            BTreeSet::new()
+        });
+        others.extend(self.seeds.iter().cloned());
+        others.remove(self.transport.advertise());
+        let others = &others - &self.member_addresses();
+        let all: Vec<&String> = others.union(addresses).collect();
+        let answers = join_all(all.iter().map(|address| self.other_cluster_at(address))).await;
+        let before = std::mem::take(met);
+        for (address, found) in all.into_iter().zip(answers) {
+            // The status of a member shows another cluster at its address.
+            let Some((reason, next_step)) = found.filter(|_| others.contains(address)) else {
+                continue;
+            };
+            self.problems
+                .report("other_cluster", address, reason, next_step.to_owned());
+            met.insert(address.clone());
+        }
+        for address in before.difference(met) {
+            self.problems.resolve("other_cluster", address);
+        }
+    }
+
+    /// Describes the node at `address`, with the next step, if it belongs to another cluster with
+    /// the name of this one.
+    async fn other_cluster_at(&self, address: &str) -> Option<(String, &'static str)> {
+        let question = request::Body::Status(v1::Status {});
+        let answer = ask(&self.transport, address, question, ANSWER_MAX).await;
+        answer.err().filter(|reason| !is_away(reason))?;
+        match Answer::at(&self.transport.as_stranger(), address).await {
+            Answer::Member {
+                node,
+                cluster: Some(id),
+                serves: true,
+            } if id.to_string() != self.cluster_id() => {
+                let reason = format!(
+                    "node {node} at {address} serves another cluster of the same name, with the identity {id}"
+                );
+                Some((reason, Cause::OtherCluster.next_step()))
+            }
+            Answer::Replaced { .. } => Some((
+                format!(
+                    "the node at {address} belongs to a cluster that was replaced, and serves no clients"
+                ),
+                "stop it; to let it join, start it with an empty data directory",
+            )),
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,308 @@
+//! The reason why another node does not answer, and the next step.
+//!
+//! The node that is refused and the nodes that refuse it both use these texts, so they name nodes
+//! by their numbers.
+
+use std::time::Duration;
+
+use meridian_proto::NodeId;
+use meridian_proto::cluster::v1::{self, reply, request};
+use meridian_raft::DIALLED_ITSELF;
+use serde_json::{Value, json};
+
+use super::Member;
+use super::survey::ask;
+
+/// The answer of a node to others while it starts.
+pub(super) const STARTING: &str = "this node is starting";
+/// Key in the status of a node without data: the reason why it waits, and the next step.
+pub(super) const WAITS: &str = "waits";
+
+/// The next step for a link that works in one direction only.
+pub(super) const ONE_WAY_STEP: &str = "open the firewall for this direction; if the node has another address or port \
+                                       now, write it into its cluster.advertise and into cluster.seeds of all nodes, and \
+                                       restart them; if its machine was copied, stop the copy";
+
+/// The cause why a node does not answer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Cause {
+    /// The certificate that it shows has expired.
+    ItsCertificateExpired,
+    /// It does not accept the certificate of the node that asks, because that has expired.
+    OwnCertificateExpired,
+    /// The CA of the node that asks has not signed its certificate.
+    ItsCertificateUnsigned,
+    /// Its CA has not signed the certificate of the node that asks.
+    OwnCertificateUnsigned,
+    /// A certificate lacks the name of the cluster.
+    CertificateName,
+    /// A certificate is refused for another reason.
+    Certificate,
+    /// Only one of the two nodes uses TLS, or another program has the address.
+    OtherProtocol,
+    /// It belongs to a cluster with another name.
+    OtherName,
+    /// It belongs to another cluster with the same name.
+    OtherCluster,
+    /// Two processes run with the number of one node.
+    Twin,
+    /// Another node of the cluster has its address.
+    WrongNode,
+    /// It refuses the node that asks for another reason, which it names.
+    Refused,
+    /// It reads its data, or waits to be taken into the cluster.
+    Starting,
+    /// Its process does not run.
+    NotRunning,
+    /// Nothing answers at its address.
+    Silent,
+}
+
+/// Parts of the errors of TLS, of the system and of the handshake. The first match counts.
+const CAUSES: [(&str, Cause); 20] = [
+    ("alert: CertificateExpired", Cause::OwnCertificateExpired),
+    ("certificate expired", Cause::ItsCertificateExpired),
+    ("UnknownIssuer", Cause::ItsCertificateUnsigned),
+    ("alert: UnknownCA", Cause::OwnCertificateUnsigned),
+    // Two authorities with the same name.
+    ("BadSignature", Cause::ItsCertificateUnsigned),
+    ("alert: DecryptError", Cause::OwnCertificateUnsigned),
+    ("not valid for name", Cause::CertificateName),
+    ("certificate", Cause::Certificate),
+    ("received fatal alert", Cause::Certificate),
+    ("received corrupt message", Cause::OtherProtocol),
+    ("bytes; the limit is", Cause::OtherProtocol),
+    ("different clusters with the name", Cause::OtherCluster),
+    ("different clusters", Cause::OtherName),
+    ("each node needs its own id", Cause::Twin),
+    ("the address belongs to node", Cause::WrongNode),
+    (DIALLED_ITSELF, Cause::WrongNode),
+    (STARTING, Cause::Starting),
+    ("has no data yet", Cause::Starting),
+    ("refused this node", Cause::Refused),
+    ("Connection refused", Cause::NotRunning),
+];
+
+impl Cause {
+    /// Finds the cause in the transport's error text.
+    pub(super) fn of(reason: &str) -> Cause {
+        let found = CAUSES.iter().find(|(part, _)| reason.contains(part));
+        found.map_or(Cause::Silent, |(_, cause)| *cause)
+    }
+
+    /// Whether a process runs at the address, and will not work with the node that asks.
+    pub(super) fn is_refusal(self) -> bool {
+        !matches!(self, Cause::Starting | Cause::NotRunning | Cause::Silent)
+    }
+
+    /// Adds the setting that is wrong to the `failure` of node `own` to reach node `other`.
+    pub(super) fn explain(self, own: NodeId, other: NodeId, failure: &str) -> String {
+        let setting = match self {
+            Cause::ItsCertificateExpired => format!("cluster.cert of node {other} has expired"),
+            Cause::OwnCertificateExpired => format!("cluster.cert of node {own} has expired"),
+            Cause::ItsCertificateUnsigned => {
+                format!("cluster.ca of node {own} has not signed cluster.cert of node {other}")
+            }
+            Cause::OwnCertificateUnsigned => {
+                format!("cluster.ca of node {other} has not signed cluster.cert of node {own}")
+            }
+            Cause::CertificateName => {
+                format!("cluster.cert of node {other} does not fit cluster.name of node {own}")
+            }
+            _ => return failure.to_owned(),
+        };
+        format!("{setting}: {failure}")
+    }
+
+    fn code(self) -> &'static str {
+        match self {
+            Cause::ItsCertificateExpired => "certificate_expired",
+            Cause::OwnCertificateExpired => "own_certificate_expired",
+            Cause::WrongNode => "wrong_node",
+            Cause::Starting => "starting",
+            Cause::NotRunning => "not_running",
+            Cause::Silent => "silent",
+            _ => "refused",
+        }
+    }
+
+    pub(super) fn next_step(self) -> &'static str {
+        match self {
+            Cause::ItsCertificateExpired | Cause::OwnCertificateExpired => {
+                "replace cluster.cert on each node whose certificate has expired, and restart that node"
+            }
+            Cause::ItsCertificateUnsigned | Cause::OwnCertificateUnsigned => {
+                "give all nodes the same cluster.ca, and each one a cluster.cert that this authority has signed; restart \
+                 the nodes whose files have changed"
+            }
+            Cause::CertificateName => {
+                "give all nodes the same cluster.name, and each one a cluster.cert with the DNS name NAME.meridian; \
+                 restart the nodes whose files have changed"
+            }
+            Cause::Certificate => {
+                "check the clocks of both machines, and run `meridian config check` on them; replace the cluster.cert \
+                 that is wrong, and restart its node"
+            }
+            Cause::OtherProtocol => {
+                "set cluster.cert, cluster.key and cluster.ca on all nodes or on none, and check that the address is that \
+                 of cluster.bind; restart the nodes whose files have changed"
+            }
+            Cause::OtherName => {
+                "give all nodes the same cluster.name; if the address belongs to another cluster now, write the present \
+                 addresses into cluster.seeds; restart the nodes whose files have changed"
+            }
+            Cause::OtherCluster => {
+                "two clusters have this name, and their data cannot be merged: keep the one that serves the clients. Stop \
+                 each node of the other one, move its data directory away, and start it with its own node.id and with \
+                 the nodes of the kept cluster in cluster.seeds (docs/operating/troubleshooting.md, \"Two clusters with one name\")"
+            }
+            Cause::Twin => {
+                "two processes run as one node: if a machine was copied, stop the copy; start a new node with its own \
+                 node.id and an empty data directory"
+            }
+            Cause::WrongNode => {
+                "if the node has another address now, write it into its cluster.advertise and into cluster.seeds of all \
+                 nodes, and restart them"
+            }
+            Cause::Refused => {
+                "remove the cause that the reason names; the nodes keep their data, and try again"
+            }
+            Cause::Starting => "wait until it has started; its log has the reason if it waits",
+            Cause::NotRunning => "start it again",
+            Cause::Silent => "start its machine, or repair the network between the nodes",
+        }
+    }
+}
+
+/// Whether a request has failed because no node runs at the address, or none can be reached.
+pub(super) fn is_away(reason: &str) -> bool {
+    matches!(Cause::of(reason), Cause::NotRunning | Cause::Silent)
+}
+
+/// The next step for a node without data, if `reasons` show that a setting keeps it from its seeds.
+pub(super) fn step_for_refusal(reasons: &str) -> Option<&'static str> {
+    let cause = Cause::of(reasons);
+    (cause.is_refusal() && cause != Cause::Refused).then(|| cause.next_step())
+}
+
+/// Describes a node that has no data and is in no cluster, by the status that it reports. Once it
+/// waits, the status has the reason.
+fn without_data(status: &Value) -> Value {
+    let waits = &status[WAITS];
+    let cause = Cause::Starting;
+    json!({
+        "code": cause.code(),
+        "reason": waits["reason"].as_str().unwrap_or(STARTING),
+        "next_step": waits["next_step"].as_str().unwrap_or(cause.next_step()),
+    })
+}
+
+impl Member {
+    /// Asks a member for its status over a connection of its own. If that fails, the reason and the
+    /// next step are in `unreachable`.
+    pub async fn probe(&self, id: NodeId, patience: Duration) -> Value {
+        let address = (self.meta.lock().nodes().get(&id)).map(|member| member.address.clone());
+        let Some(address) = address else {
+            return json!({ "id": id });
+        };
+        let reason = match self.ask_status(&address, patience).await {
+            Ok(status) if status["id"] == id.0 => return status,
+            Ok(status) if status["id"].is_null() => {
+                return json!({ "id": id, "unreachable": without_data(&status) });
+            }
+            Ok(status) => format!("{address}: the address belongs to node {}", status["id"]),
+            Err(reason) => reason,
+        };
+        let cause = Cause::of(&reason);
+        let peers = self.transport.peers();
+        let peer = peers.iter().find(|peer| peer.node == id);
+        let unreachable = match peer.and_then(|peer| self.one_way_link(peer)) {
+            Some(link) => {
+                json!({ "code": "one_way", "reason": link.reason(), "next_step": ONE_WAY_STEP })
+            }
+            None => {
+                let reason = cause.explain(self.id, id, &reason);
+                json!({ "code": cause.code(), "reason": reason, "next_step": cause.next_step() })
+            }
+        };
+        json!({ "id": id, "unreachable": unreachable })
+    }
+
+    /// Asks the node at `address` for its status over a connection of its own. An error is in
+    /// words.
+    pub(super) async fn ask_status(
+        &self,
+        address: &str,
+        patience: Duration,
+    ) -> Result<Value, String> {
+        let question = request::Body::Status(v1::Status {});
+        let unknown = || format!("{address} sent an answer that this release does not know");
+        match ask(&self.transport, address, question, patience).await? {
+            reply::Body::Status(status) => serde_json::from_slice(&status).map_err(|_| unknown()),
+            reply::Body::Refusal(refusal) => Err(refusal.reason),
+            _ => Err(unknown()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_without_data_reports_what_it_waits_for() {
+        let waits = json!({ "reason": "n:1 is silent", "next_step": "start n:1" });
+        let result = without_data(&json!({ "founds": true, WAITS: waits }));
+        assert_eq!(
+            (&result["code"], &result["reason"], &result["next_step"]),
+            (
+                &"starting".into(),
+                &"n:1 is silent".into(),
+                &"start n:1".into()
+            )
+        );
+        assert_eq!(without_data(&json!({}))["reason"], STARTING);
+    }
+
+    #[test]
+    fn the_cause_is_found_in_the_words_of_tls_and_of_the_system() {
+        for (reason, cause) in [
+            (
+                "the request was not handled: 10.0.0.2:7883: invalid peer certificate: certificate expired: \
+                 verification time 1766261000 (UNIX), but certificate is not valid after 1766260000 (1000 seconds ago)",
+                Cause::ItsCertificateExpired,
+            ),
+            (
+                "the request was not handled: received fatal alert: CertificateExpired",
+                Cause::OwnCertificateExpired,
+            ),
+            (STARTING, Cause::Starting),
+            ("Connection refused (os error 111)", Cause::NotRunning),
+            (
+                "the other node refused this node: the nodes belong to different clusters",
+                Cause::OtherName,
+            ),
+            (
+                "the other node refused this node: it is too old",
+                Cause::Refused,
+            ),
+            (
+                "invalid peer certificate: UnknownIssuer",
+                Cause::ItsCertificateUnsigned,
+            ),
+            (
+                "received fatal alert: UnknownCA",
+                Cause::OwnCertificateUnsigned,
+            ),
+            ("received fatal alert: BadCertificate", Cause::Certificate),
+            (
+                "a message has 352518912 bytes; the limit is 4096",
+                Cause::OtherProtocol,
+            ),
+            ("No route to host (os error 113)", Cause::Silent),
+            ("no answer", Cause::Silent),
+        ] {
+            assert_eq!(Cause::of(reason), cause, "{reason}");
+        }
+    }
+}

@@ -1,0 +1,144 @@
+//! Decides whether the log may hold entries that release 56a3658 cannot read.
+//!
+//! It may once all members can read them. They then agree on it, and a node of that release can no
+//! longer join. So a node can go back for as long as one member runs that release.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use meridian_proto::NodeId;
+use meridian_proto::cluster::v1::{reply, request};
+use meridian_raft::{NEWEST_VERSION, Storage, Transport};
+use meridian_shard::MetaState;
+use parking_lot::Mutex;
+
+use crate::delivery::{Peers, received_within};
+use crate::shards::Refused;
+
+/// How long one member may take to answer.
+const ANSWER_MAX: Duration = Duration::from_secs(2);
+/// A member must answer if a message of it arrived within this time. Another one gets the version
+/// when it connects.
+const SILENCE_MAX: Duration = Duration::from_secs(3);
+
+/// The format of the entries that this node writes.
+pub struct LogFormat {
+    id: NodeId,
+    /// `None` in a simulation, whose nodes are of one release.
+    storage: Option<Storage>,
+    meta: Arc<Mutex<MetaState>>,
+    transport: Transport,
+    peers: Peers,
+    /// Whether all members are known to be ready. Once they are, they stay so.
+    are_ready: AtomicBool,
+}
+
+impl LogFormat {
+    pub fn new(
+        storage: Option<Storage>,
+        meta: Arc<Mutex<MetaState>>,
+        transport: Transport,
+        peers: Peers,
+    ) -> Self {
+        LogFormat {
+            id: transport.node(),
+            storage,
+            meta,
+            transport,
+            peers,
+            are_ready: AtomicBool::new(false),
+        }
+    }
+
+    /// Makes sure that the log may hold entries that only this release can read. Returns false
+    /// while a member of the previous release is there, or cannot be asked.
+    pub(crate) async fn may_write_newest(&self) -> bool {
+        // The nodes of a simulation are of one release.
+        let Some(storage) = &self.storage else {
+            return true;
+        };
+        if self.are_ready.load(Ordering::Acquire) {
+            return true;
+        }
+        let versions = storage.versions();
+        let others = self.others();
+        if self.may_have_previous_release() {
+            tracing::debug!("A node may run the previous release: keeping the old log format");
+            return false;
+        }
+        if let Err(error) = versions.raise(NEWEST_VERSION) {
+            tracing::warn!(error, "Could not record the new log format");
+            return false;
+        }
+        let announcements = others.iter().map(|member| self.announce_newest(*member));
+        let are_ready = futures::future::join_all(announcements).await;
+        if !are_ready.into_iter().all(|is_ready| is_ready) {
+            return false;
+        }
+        if !self.are_ready.swap(true, Ordering::AcqRel) {
+            tracing::info!(
+                version = NEWEST_VERSION,
+                "Switched to the new log format: nodes of the previous release can no longer join"
+            );
+        }
+        true
+    }
+
+    fn others(&self) -> Vec<NodeId> {
+        let meta = self.meta.lock();
+        let members = meta.nodes().keys().copied();
+        members.filter(|member| *member != self.id).collect()
+    }
+
+    /// Whether a member runs the previous release, or has not connected since the start.
+    pub fn may_have_previous_release(&self) -> bool {
+        // Once this node writes the new format, all members have been asked, or learn it when they
+        // connect.
+        let Some(storage) = self.storage.as_ref().filter(|_| !self.writes_newest()) else {
+            return false;
+        };
+        let versions = storage.versions();
+        let is_older = |member: &NodeId| versions.read_by(*member) < Some(NEWEST_VERSION);
+        self.others().iter().any(is_older)
+    }
+
+    /// Whether the log may already hold such entries.
+    pub(crate) fn writes_newest(&self) -> bool {
+        let storage = self.storage.as_ref();
+        storage.is_none_or(|storage| storage.version_written() >= NEWEST_VERSION)
+    }
+
+    async fn announce_newest(&self, member: NodeId) -> bool {
+        let request = request::Body::Version(NEWEST_VERSION);
+        match self.peers.ask(member, request, ANSWER_MAX).await {
+            Ok(reply::Body::Done(is_done)) => is_done,
+            // The first message of the member's next connection has the version.
+            Err(Refused::Unavailable) => {
+                let peers = self.transport.peers();
+                let mut peers = peers.iter().filter(|peer| peer.node == member);
+                !peers.any(|peer| received_within(peer, SILENCE_MAX))
+            }
+            Ok(_) | Err(_) => false,
+        }
+    }
+
+    /// Prepares this node for `version`, which another member is about to write.
+    pub fn be_ready_for(&self, version: u32) -> bool {
+        let raised = self
+            .storage
+            .as_ref()
+            .map(|storage| storage.versions().raise(version));
+        match raised {
+            None | Some(Ok(())) => true,
+            Some(Err(error)) => {
+                tracing::warn!(
+                    error,
+                    version,
+                    "Could not prepare this node for the new log format"
+                );
+                false
+            }
+        }
+    }
+}

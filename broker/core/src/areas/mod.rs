@@ -1,0 +1,30 @@
+//! Geo-subscriptions: the devices in a box, a circle or a fence, and how they change.
+//!
+//! `event logs ─► **areas** ─► connections, HTTP streams`. A client first gets the last reported
+//! position of each device in its area, then each further one, and a notice when a device leaves.
+//!
+//! The members of a group (`$share/…`) divide the devices. Each node knows the connected members,
+//! and selects the same one for a device.
+//!
+//! - `filter` reads the filters of clients.
+//! - `members` calculates which devices entered, moved and left; pure code.
+//! - `subscription` is the view of one client; `follower` keeps all of them up to date.
+//! - `remembered` limits the devices in the areas of one client.
+//! - `position_log` is the interface to the shards, which another node could serve.
+
+#[cfg(test)]
+mod fake_positions;
+mod filter;
+mod follower;
+mod members;
+mod position_log;
+mod remembered;
+mod subscription;
+
+pub use filter::{AreaError, AreaFilter, GroupMember, Place, all_positions, position_topics};
+pub use follower::Areas;
+pub use follower::run;
+pub use members::Change;
+pub use position_log::{Events, Found, LastPosition, LocalPositions, PositionLog, Successor};
+pub use remembered::{Remembered, too_many_devices};
+pub use subscription::{AreaSubscription, DeviceChange, Progress, Start};

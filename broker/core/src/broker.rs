@@ -1,0 +1,342 @@
+//! The parts of a node that one client's connection may use.
+//!
+//! `listener ─► connection ─► **broker** ─► shards, delivery, tracking`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use meridian_mqtt::packet::QoS;
+use meridian_mqtt::session::Limits;
+use meridian_mqtt::text::Text;
+use meridian_mqtt::topic::TopicName;
+use meridian_proto::NodeId;
+use meridian_shard::Reply;
+
+use crate::areas::Areas;
+use crate::delivery::Dispatch;
+use crate::references::References;
+use crate::router::{Outgoing, text};
+use crate::session::{ConnectionId, ConnectionIds, Registry, SessionQuota};
+use crate::shards::{FixesItem, Refused, RetainedQuota, Shards};
+use crate::sys::SysTopics;
+use crate::tracking::Tracking;
+use meridian_access::{Access, Client, OwnRules, Rights, Wanted};
+use meridian_auth::Auth;
+use meridian_base::client_trace::ClientTraces;
+use meridian_base::clock::wall_ms;
+use meridian_base::counters::Counters;
+use meridian_base::device_rates::DeviceRates;
+use meridian_base::limit_log::LimitLog;
+use meridian_base::log_pace::LogPace;
+use meridian_base::memory::Memory;
+use meridian_base::runtime;
+use meridian_base::throttle::{SharedRates, try_take};
+
+/// How long a publish waits for the new shard of its region.
+const MOVED_MAX: Duration = Duration::from_secs(5);
+
+/// See the module.
+pub struct Broker {
+    /// Number of the node.
+    pub id: NodeId,
+    /// Number of this run of the node.
+    pub boot: u64,
+    /// Whether the node is a cluster of one that no other node can join.
+    pub is_alone: bool,
+    /// The shards of the node.
+    pub shards: Arc<Shards>,
+    /// Live delivery.
+    pub dispatch: Arc<Dispatch>,
+    /// The sessions that the node knows.
+    pub registry: Arc<Registry>,
+    /// Geo-subscriptions.
+    pub areas: Arc<Areas>,
+    /// The fixes of devices.
+    pub tracking: Arc<Tracking>,
+    /// The nodes that clients may use instead of this one.
+    pub references: Arc<References>,
+    /// Limits of a session.
+    pub session_limits: Arc<Limits>,
+    /// Subscriptions of one session.
+    pub subscriptions_max: usize,
+    /// Authentication of clients.
+    pub auth: Auth,
+    /// Topics to which clients may publish and subscribe.
+    pub access: Arc<Access>,
+    /// `$SYS`.
+    pub sys: Arc<SysTopics>,
+    /// Counters of the message path.
+    pub counters: Arc<Counters>,
+    /// Publish rates of each client.
+    pub client_rates: SharedRates,
+    /// Publish rates of each user, over all its clients on this node.
+    pub user_rates: SharedRates,
+    /// Publish rates of each device, over all protocols and nodes.
+    pub device_rates: Arc<DeviceRates>,
+    /// Limits how often refused clients are logged.
+    pub refusals: LogPace,
+    /// The same for connections that end before their client has named itself. Scanners of ports
+    /// cause many of them, which must not hide refused clients.
+    pub failed_handshakes: LogPace,
+    /// Reports refusals by limits.
+    pub limit_log: LimitLog,
+    /// Number of sessions that may outlive their connections.
+    pub session_quota: SessionQuota,
+    /// Number of retained messages that each user may have.
+    pub retained_quota: Arc<RetainedQuota>,
+    /// Memory use of the process.
+    pub memory: Arc<Memory>,
+    /// Gives the connections their ids.
+    pub connection_ids: ConnectionIds,
+    /// Traces of clients, for operators.
+    pub client_traces: Arc<ClientTraces>,
+}
+
+impl Broker {
+    /// The rights of a client, and the generation of the rules that grant them.
+    #[must_use]
+    pub fn rights(
+        &self,
+        client_id: &str,
+        user: Option<&str>,
+        own: Option<&OwnRules>,
+    ) -> (Arc<Rights>, u64) {
+        self.access.rights(Client {
+            id: client_id,
+            user,
+            region: self.shards.map().client_region(client_id),
+            own,
+        })
+    }
+
+    /// Whether the access rules let `user` connect as `client_id`.
+    #[must_use]
+    pub fn may_connect(&self, client_id: &str, user: Option<&str>) -> bool {
+        let client = Client {
+            id: client_id,
+            user,
+            region: None,
+            own: None,
+        };
+        is_assigned_client_id(client_id) || self.access.may_connect(client)
+    }
+
+    /// Whether the client id has a session of another user than `user`. No other user may have that
+    /// client id.
+    #[must_use]
+    pub fn belongs_to_another(&self, client_id: &str, user: Option<&str>) -> bool {
+        let is_other = |owner: &str| !owner.is_empty() && Some(owner) != user;
+        let known = self.registry.get(client_id);
+        let owner = known.as_ref().and_then(|session| session.owner.get());
+        if owner.is_some_and(|owner| is_other(owner)) {
+            return true;
+        }
+        let state = self.shards.get(self.shards.home_of(client_id)).state.lock();
+        let session = state.session(client_id);
+        session.is_some_and(|session| is_other(&session.record.owner))
+    }
+
+    /// Says why the client may not have `wanted`, with the access rule that decides.
+    #[must_use]
+    pub fn why_refused(
+        &self,
+        client_id: &str,
+        user: Option<&str>,
+        own: Option<&OwnRules>,
+        wanted: Wanted<'_>,
+    ) -> String {
+        let client = Client {
+            id: client_id,
+            user,
+            region: self.shards.map().client_region(client_id),
+            own,
+        };
+        self.access.why_refused(client, wanted)
+    }
+
+    /// The topic below which a client may receive responses, with its `rights`.
+    #[must_use]
+    pub fn response_topic(
+        &self,
+        client_id: &str,
+        user: Option<&str>,
+        rights: &Rights,
+    ) -> Option<TopicName> {
+        let client = Client {
+            id: client_id,
+            user,
+            region: self.shards.map().client_region(client_id),
+            own: None,
+        };
+        self.access.response_topic(client, rights)
+    }
+
+    /// Rules or users have changed: all connections check their rights again.
+    pub fn rights_changed(&self) {
+        self.access.changed();
+        self.ask_again();
+    }
+
+    /// Certificates may have become invalid: all connections check theirs again.
+    pub fn ask_again(&self) {
+        for session in self.registry.all() {
+            session.notify_rights_changed();
+        }
+    }
+
+    /// Returns the id of a new connection.
+    #[must_use]
+    pub fn assign_connection_id(&self) -> ConnectionId {
+        self.connection_ids.assign()
+    }
+
+    /// A new, unique identifier for a client that has sent none.
+    #[must_use]
+    pub fn assign_client_id(&self) -> Text {
+        let moment = u128::from(self.assign_connection_id().get()) | (u128::from(self.id.0) << 112);
+        let wall = u128::from(wall_ms().unsigned_abs());
+        assigned_client_id(moment | (wall << 40))
+    }
+
+    /// Counts a publication of `bytes` bytes about `device`, which may also be the id of a client
+    /// that sends about no device. This is the limit for all protocols whose clients can be told to
+    /// send again later. If the device or its user publishes too fast, the publication is not
+    /// counted, and must not be accepted.
+    ///
+    /// # Errors
+    /// The time until the next publication may be accepted.
+    pub fn take_rate(
+        &self,
+        device: &str,
+        user: Option<&str>,
+        bytes: usize,
+    ) -> Result<(), Duration> {
+        let now = runtime::now();
+        let of_client = self.client_rates.share_of(device, now);
+        let of_user = user.and_then(|user| self.user_rates.share_of(user, now));
+        let shares: Vec<_> = of_client.into_iter().chain(of_user).collect();
+        let of_device = self.device_rates.ready(device, now);
+        let taken = of_device.map_or(Ok(()), Err);
+        let taken = taken.and_then(|()| try_take(&shares, bytes as u64, now));
+        match taken {
+            Ok(()) => {
+                self.device_rates.take(device, now);
+                Ok(())
+            }
+            Err(ready) => {
+                metrics::counter!("meridian_publish_refused_total").increment(1);
+                Err(ready.saturating_duration_since(now))
+            }
+        }
+    }
+
+    /// Publishes a message of the broker itself or of the HTTP API. Returns when the message is
+    /// durable, if it must be.
+    ///
+    /// # Errors
+    /// [`Refused`].
+    pub async fn publish(&self, message: Outgoing) -> Result<(), Refused> {
+        self.publish_again(message, false).await
+    }
+
+    /// Does the same as [`Broker::publish`]. With `resend`, the message may have been published
+    /// before, so fixes that their device has sent already are duplicates.
+    ///
+    /// # Errors
+    /// [`Refused`].
+    pub async fn publish_again(&self, message: Outgoing, resend: bool) -> Result<(), Refused> {
+        let reports = match self.tracking.geo.is_feed(&message.topic) {
+            true => self.tracking.reports(&message),
+            false => Vec::new(),
+        };
+        self.publish_one(message, resend).await?;
+        for report in reports {
+            self.publish_one(report, resend).await?;
+        }
+        // Its flush may have been the first one to a lost directory.
+        if self.references.space.is_lost() {
+            return Err(Refused::Unknown);
+        }
+        Ok(())
+    }
+
+    async fn publish_one(&self, message: Outgoing, resend: bool) -> Result<(), Refused> {
+        let map = self.shards.map_without_hold(&message.topic).await;
+        let shard = self.shards.get(map.of_topic(&message.topic));
+        // The region may move on while the message is proposed: a message that comes too late for
+        // one shard is sent to the next one, below.
+        drop(map);
+        let tracking = &self.tracking;
+        if let Some((region, device)) = tracking.geo.input(&message.topic) {
+            if !tracking.is_at_home(shard, region, device)
+                || !tracking.is_newest_in(shard.index, device)
+            {
+                let brought = tracking.bring(device, region, shard.index).await;
+                if !matches!(brought, Ok(()) | Err(Refused::Moved)) {
+                    return brought;
+                }
+            }
+            let device = tracking.device_key(region, device).into_owned();
+            let item = FixesItem {
+                message,
+                once: None,
+                resend,
+                connection: None,
+                carrier: None,
+                part: None,
+            };
+            return tracking.publish_fixes(shard.index, device, item).await;
+        }
+        let is_for_sinks = tracking.sink_topics.wants(&message.topic);
+        if message.qos == QoS::AtMostOnce && !message.retain && !is_for_sinks {
+            self.dispatch.everywhere(&message, None);
+            return Ok(());
+        }
+        if !shard.gate.takes_publications() {
+            return Err(Refused::Unavailable);
+        }
+        match shard.propose(message.to_command(None)).await? {
+            // The region is just moving to a shard of its own.
+            Reply::Moved(_) => {
+                let redirected = self.publish_to_next(&message).await;
+                redirected.map(|_| ())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Proposes the message to the shard to which its region moves, and waits for that shard.
+    async fn publish_to_next(&self, message: &Outgoing) -> Result<Reply, Refused> {
+        let mut changed = self.shards.current_map.watch();
+        let routed = async {
+            loop {
+                let shard = self
+                    .shards
+                    .get(self.shards.map().next_of_topic(&message.topic));
+                match shard.propose(message.to_command(None)).await {
+                    Ok(Reply::Moved(_)) => {}
+                    done => return done,
+                }
+                if changed.changed().await.is_err() {
+                    return Err(Refused::Unavailable);
+                }
+            }
+        };
+        let routed = runtime::timeout(MOVED_MAX, routed).await;
+        routed.unwrap_or(Err(Refused::Moved))
+    }
+}
+
+/// An identifier for a client that brought none [MQTT-3.1.3-6].
+fn assigned_client_id(number: u128) -> Text {
+    text(&format!("auto-{number:032x}")).unwrap_or_else(|| Text::from_static("auto"))
+}
+
+/// Whether `client_id` is one that [`assigned_client_id`] makes: it names the client that it was
+/// given to, and no device.
+fn is_assigned_client_id(client_id: &str) -> bool {
+    let number = client_id.strip_prefix("auto-");
+    number.is_some_and(|number| {
+        number.len() == 32 && number.bytes().all(|byte| byte.is_ascii_hexdigit())
+    })
+}

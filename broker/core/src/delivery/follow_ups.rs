@@ -1,0 +1,375 @@
+//! Follow-ups: work that follows from an applied entry but needs another log. The leader publishes
+//! wills in the shards of their topics, and deletes the exactly-once ids of ended sessions from all
+//! shards.
+//!
+//! `apply ─► **follow_ups** ─► other shards' logs`.
+//!
+//! A follow-up is only a hint. The shard states say whether there is still work to do, and are
+//! checked right before it is done. A follow-up may therefore arrive twice, late, or not at all if
+//! the queue is full. A periodic scan of the states finds the work that is left.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use meridian_mqtt::topic::TopicName;
+use meridian_shard::{Reply, SessionEpoch, ShardState, log};
+use tokio::sync::{mpsc, watch};
+
+use super::lanes::Lanes;
+use crate::bridge_state;
+use crate::router::{Outgoing, ShardIndex};
+use crate::shards::{OverQuota, RetainedQuota, Shard, Shards};
+use meridian_access::{Access, Client, OwnRules};
+use meridian_base::clock::Clocks;
+use meridian_base::limit_log::Limit;
+use meridian_base::runtime;
+
+/// Maximum number of waiting follow-ups. The next scan finds any further work.
+const FOLLOW_UPS_MAX: usize = 4096;
+/// Interval between two scans for unfinished work.
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Work to do in a shard.
+#[derive(Debug, PartialEq, Eq)]
+pub enum FollowUp {
+    /// Publish a will in its topic's shard, then confirm it in its home.
+    PublishWill {
+        /// The home shard of the will's session.
+        home: ShardIndex,
+        /// The exactly-once id of the will.
+        once: log::Once,
+    },
+    /// Delete the exactly-once id of a will that is published and confirmed.
+    Release {
+        /// The shard of the will's topic.
+        shard: ShardIndex,
+        /// The exactly-once id.
+        once: log::Once,
+    },
+    /// Delete the exactly-once ids of an ended session in all shards.
+    Forget {
+        /// The client id of the session.
+        client_id: String,
+        /// The epoch of the latest ended session.
+        epoch: SessionEpoch,
+    },
+}
+
+/// Sender of the queue of follow-ups.
+#[derive(Debug, Clone)]
+pub struct FollowUps(mpsc::Sender<FollowUp>);
+
+impl FollowUps {
+    /// Creates the queue; `run` takes the receiver.
+    #[must_use]
+    pub fn channel() -> (FollowUps, mpsc::Receiver<FollowUp>) {
+        let (sender, receiver) = mpsc::channel(FOLLOW_UPS_MAX);
+        (FollowUps(sender), receiver)
+    }
+
+    /// Queues a follow-up. Does not wait, because it is called while entries are applied.
+    pub fn submit(&self, follow_up: FollowUp) {
+        // If the queue is full, the next scan finds the work. If it is closed, the node is
+        // stopping, and the first scan after the restart finds it.
+        let _left_to_a_look = self.0.try_send(follow_up);
+    }
+}
+
+/// Runs the follow-ups of the shards that this node leads, until `stop` is set. Follow-ups that
+/// write to the same shard run one after the other.
+pub async fn run(
+    shards: Arc<Shards>,
+    access: Arc<Access>,
+    quota: Arc<RetainedQuota>,
+    clocks: Arc<Clocks>,
+    mut queue: mpsc::Receiver<FollowUp>,
+    mut stop: watch::Receiver<bool>,
+) {
+    let (shards, access, quota, clocks) = (&*shards, &*access, &*quota, &*clocks);
+    let mut lanes = Lanes::new(1, |_, follow_ups: Vec<FollowUp>| {
+        async move {
+            for follow_up in follow_ups {
+                perform(shards, access, (quota, clocks), follow_up).await;
+            }
+        }
+        .boxed()
+    });
+    // The first scan is due at once.
+    let mut poll_at = runtime::now();
+    loop {
+        tokio::select! {
+            biased;
+            () = runtime::sleep_until(poll_at) => {
+                let busy = lanes.busy();
+                for follow_up in left_over(shards) {
+                    let to = follow_up.leads_to(shards);
+                    if !busy.contains(&to) {
+                        // If there is no room, the next scan finds the work again.
+                        let _left = lanes.add(to, follow_up);
+                    }
+                }
+                poll_at = runtime::now() + POLL_INTERVAL;
+            }
+            follow_up = queue.recv() => match follow_up {
+                Some(follow_up) => {
+                    let _left = lanes.add(follow_up.leads_to(shards), follow_up);
+                }
+                None => return,
+            },
+            () = lanes.work() => {}
+            _ = stop.changed() => return,
+        }
+    }
+}
+
+impl FollowUp {
+    /// The shard that the follow-up writes to.
+    fn leads_to(&self, shards: &Shards) -> ShardIndex {
+        match self {
+            FollowUp::PublishWill { home, once } => {
+                let topic = {
+                    let state = shards.get(*home).state.lock();
+                    let will = state.leaving_will(once);
+                    will.and_then(|message| crate::router::topic(&message.topic))
+                };
+                topic.map_or(*home, |topic| shards.map().of_topic(&topic))
+            }
+            FollowUp::Release { shard, .. } => *shard,
+            FollowUp::Forget { client_id, .. } => shards.home_of(client_id),
+        }
+    }
+}
+
+/// Scans the shard states for unfinished work.
+fn left_over(shards: &Shards) -> Vec<FollowUp> {
+    let mut follow_ups = Vec::new();
+    let mut ended: BTreeMap<String, u64> = BTreeMap::new();
+    for shard in shards.iter().filter(|shard| shard.leading.leads()) {
+        let (names, connections): (Vec<log::Once>, Vec<log::Connection>) = {
+            let state = shard.state.lock();
+            follow_ups.extend(state.leaving_wills().map(|once| FollowUp::PublishWill {
+                home: shard.index,
+                once,
+            }));
+            (
+                state.names().collect(),
+                state.connections().cloned().collect(),
+            )
+        };
+        for of in connections {
+            let home = shards.get(shards.home_of(&of.client_id));
+            let lives = |state: &ShardState| {
+                let session = state.session(&of.client_id);
+                session.is_some_and(|session| session.record.epoch <= of.session_epoch)
+            };
+            if home.leading.leads() && !lives(&home.state.lock()) {
+                let epoch = ended.entry(of.client_id).or_default();
+                *epoch = of.session_epoch.max(*epoch);
+            }
+        }
+        // An exactly-once id is in use while its will is being published, or while its session
+        // exists. All others can be deleted.
+        for once in names {
+            let home = shards.get(shards.home_of(&once.client_id));
+            // Another node leads this shard, and may be ahead of this replica.
+            if !home.leading.leads() {
+                continue;
+            }
+            let is_will = once.packet_id == 0;
+            // The session may have ended in its former home shard, before its region got its own.
+            let is_leaving = |of: &Shard| of.state.lock().leaving_will(&once).is_some();
+            if is_will && shards.iter().any(is_leaving) {
+                continue;
+            }
+            let state = home.state.lock();
+            if is_will {
+                follow_ups.push(FollowUp::Release {
+                    shard: shard.index,
+                    once,
+                });
+            } else if state
+                .session(&once.client_id)
+                .is_none_or(|session| session.record.epoch > once.epoch)
+            {
+                let epoch = ended.entry(once.client_id).or_default();
+                *epoch = once.epoch.max(*epoch);
+            }
+        }
+    }
+    let forget = |(client_id, epoch)| FollowUp::Forget {
+        client_id,
+        epoch: SessionEpoch(epoch),
+    };
+    follow_ups.extend(ended.into_iter().map(forget));
+    follow_ups
+}
+
+async fn perform(
+    shards: &Shards,
+    access: &Access,
+    retention: (&RetainedQuota, &Clocks),
+    follow_up: FollowUp,
+) {
+    match follow_up {
+        FollowUp::PublishWill { home, once } => {
+            publish_will(shards, access, retention, home, once).await
+        }
+        FollowUp::Release { shard, once } => {
+            let home = shards.home_of(&once.client_id);
+            release(shards, shard, (home, None), once).await;
+        }
+        FollowUp::Forget { client_id, epoch } => {
+            for shard in shards.iter() {
+                if shard.state.lock().knows_client(&client_id) {
+                    let forget = log::Forget {
+                        client_id: client_id.clone(),
+                        epoch: epoch.0,
+                    };
+                    shard.submit(log::command::Body::Forget(forget)).await;
+                }
+            }
+        }
+    }
+}
+
+/// Publishes a will under its exactly-once id, confirms it, and deletes the id, in this order.
+/// After a crash at any point, the id or the confirmation shows which steps were done. A will that
+/// its client may no longer publish is only confirmed.
+async fn publish_will(
+    shards: &Shards,
+    access: &Access,
+    (quota, clocks): (&RetainedQuota, &Clocks),
+    home: ShardIndex,
+    once: log::Once,
+) {
+    // Another follow-up, or a former leader, may concern the same will. Without its id, only the
+    // term in the command prevents a second publication.
+    let Some(term) = shards.get(home).leading.term() else {
+        return;
+    };
+    let leaving = shards.get(home).state.lock().leaving_will(&once).cloned();
+    let Some(mut message) = leaving else { return };
+    let Some(topic) = crate::router::topic(&message.topic) else {
+        return;
+    };
+    let confirm = log::command::Body::WillPublished(log::WillPublished {
+        client_id: once.client_id.clone(),
+        connection_epoch: once.epoch,
+    });
+    let region = shards.map().client_region(&once.client_id);
+    if !may_still_publish(access, &message, (&once.client_id, region), &topic) {
+        metrics::counter!("meridian_messages_dropped_total", "reason" => "not_authorized")
+            .increment(1);
+        shards.get(home).submit(confirm).await;
+        return;
+    }
+    let outgoing = Outgoing::from_message(&message);
+    let has_rules = message.publisher_rules.take().is_some();
+    let index = shards.map().of_topic(&topic);
+    message.received_ms = clocks.message_ms();
+    let mut reserved = None;
+    if message.retain {
+        match outgoing.map(|outgoing| quota.reserve(&outgoing, shards)) {
+            Some(Ok(room)) => reserved = room,
+            // Subscribers still get the will, but it is not retained.
+            Some(Err(OverQuota)) => {
+                metrics::counter!("meridian_messages_dropped_total", "reason" => "retained_quota")
+                    .increment(1);
+                Limit::Retained.count();
+                message.retain = false;
+            }
+            None => {}
+        }
+    }
+    if message.retain {
+        message.publisher_rules = has_rules.then(Box::default);
+    }
+    let publish = log::command::Body::Publish(log::Publish {
+        message: Some(message),
+        once: Some(once.clone()),
+        lead: Some(log::Lead {
+            shard: shards.get(home).name.clone(),
+            term,
+        }),
+    });
+    let published = shards.get(index).propose(publish).await;
+    drop(reserved);
+    // Publishing fails while the region is being moved; the next scan tries again.
+    if !matches!(published, Ok(Reply::Done | Reply::Duplicate)) {
+        tracing::warn!(client = once.client_id, "Could not publish a will yet");
+        return;
+    }
+    if shards.get(home).propose(confirm).await.is_ok() {
+        release(shards, index, (home, Some(term)), once).await;
+    }
+}
+
+/// Whether the client may publish its will. Rights may have been taken away since CONNECT.
+fn may_still_publish(
+    access: &Access,
+    will: &log::Message,
+    (client_id, region): (&str, Option<&str>),
+    topic: &TopicName,
+) -> bool {
+    let own = will.publisher_rules.as_ref();
+    let own = own.map(|own| OwnRules::parse(&own.json));
+    // The rules were valid when they were stored. Rules that cannot be parsed now allow nothing.
+    let Ok(own) = own.transpose() else {
+        return false;
+    };
+    let client = Client {
+        id: client_id,
+        user: Some(will.publisher_user.as_str()).filter(|user| !user.is_empty()),
+        region,
+        own: own.as_ref(),
+    };
+    let (rights, _) = access.rights(client);
+    bridge_state::may_publish(&rights, client_id, topic, &will.payload)
+}
+
+/// Deletes the exactly-once id of a will that is published and confirmed. `shard` has the id, and
+/// knows the leader of `home` in the term `known`.
+///
+/// A former leader of the home may have read the will before it was confirmed, and its publication
+/// may still be on the way. Without the id, `shard` rejects it only if it knows a later term. So
+/// the present leader deletes the id, after `shard` knows its term.
+async fn release(
+    shards: &Shards,
+    shard: ShardIndex,
+    (home, known): (ShardIndex, Option<u64>),
+    once: log::Once,
+) {
+    let home = shards.get(home);
+    // Without the lease, there may be a later leader. The next scan finds the id again.
+    let Some(term) = home
+        .leading
+        .term()
+        .filter(|_| home.leading.has_lease(&home.group))
+    else {
+        return;
+    };
+    if home.state.lock().leaving_will(&once).is_some() {
+        return;
+    }
+    if known != Some(term) {
+        let lead = log::Lead {
+            shard: home.name.clone(),
+            term,
+        };
+        let without_message = log::command::Body::Publish(log::Publish {
+            lead: Some(lead),
+            ..Default::default()
+        });
+        let reply = shards.get(shard).propose(without_message).await;
+        if !matches!(reply, Ok(Reply::Done)) {
+            return;
+        }
+    }
+    let release = log::Release { once: Some(once) };
+    shards
+        .get(shard)
+        .submit(log::command::Body::Release(release))
+        .await;
+}

@@ -1,0 +1,398 @@
+//! Copies a shard's events into the queues of persistent sessions, which live in their own home
+//! shards.
+//!
+//! `event log ─► **handover** ─► the log of each session's home`.
+//!
+//! The handover of a shard runs on its leader. `choices.rs` selects the queue for shared
+//! subscriptions.
+//!
+//! Each home shard owns its cursor: it stores the offset up to which it has the source's messages
+//! in the same log entry as the messages. It accepts only an entry that begins at this offset. It
+//! also rejects an entry if it has a newer subscription that the source did not know. After a crash
+//! or a change of leader, the handover asks each home where to continue, so no message is lost or
+//! arrives twice. A home that has no leader does not delay the others; it gets the rest from its
+//! own cursor once it accepts commands again.
+//!
+//! Messages that a region published before it got its own shard come first: every home confirms
+//! them from the region's old shards before the handover of its own shard begins.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
+use meridian_shard::{Offset, log};
+use tokio::sync::watch;
+
+use super::choices;
+use super::dispatch::Dispatch;
+use super::homes::{CATCH_UP, Home, RETRY, position_of, transfer};
+use super::parts::{Items, parts, place_of, unshared_place};
+use crate::router::ShardIndex;
+use crate::session::{Audience, Source};
+use crate::shards::{Shard, Shards};
+use meridian_base::runtime;
+
+/// Maximum number of events in one round.
+const EVENTS_MAX: usize = 512;
+/// A round takes no more events once their messages for sessions have this many bytes.
+const ROUND_BYTES_MAX: usize = 16 << 20;
+/// A home without new messages has its cursor advanced after this many events, so that a restart
+/// need not read them again.
+const SILENT_MAX: u64 = 4096;
+/// Maximum time for which the next round waits for a home.
+const ROUND_MAX: Duration = Duration::from_millis(200);
+
+/// Runs the handover of shard `source` while this node leads it, until `stop` is set.
+pub async fn run(
+    source: ShardIndex,
+    shards: Arc<Shards>,
+    dispatch: Arc<Dispatch>,
+    mut stop: watch::Receiver<bool>,
+) {
+    let mut leads = shards.get(source).leading.watch();
+    while !*stop.borrow() {
+        if *leads.borrow_and_update() {
+            hand_over(source, (&shards, &dispatch), &mut stop).await;
+        }
+        tokio::select! {
+            biased;
+            changed = leads.changed() => if changed.is_err() { return },
+            _ = stop.changed() => return,
+        }
+    }
+}
+
+async fn hand_over(
+    source: ShardIndex,
+    (shards, dispatch): (&Shards, &Dispatch),
+    stop: &mut watch::Receiver<bool>,
+) {
+    let shard = shards.get(source);
+    let mut head = shard.tail.watch();
+    let mut leads = shard.leading.watch();
+    // This node's map changes when a region that moved away is served by its new shard.
+    let mut map = shards.current_map.watch();
+    let mut handover = Handover::new(shards, dispatch, shard);
+    let mut is_behind = false;
+    let mut known = dispatch.subscriptions.known();
+    while !*stop.borrow() && *leads.borrow_and_update() && !shard.is_removed() {
+        handover.forget_removed_homes();
+        handover.go_back_for_new_subscriptions(&mut known);
+        handover.report_progress();
+        // Read before the subscriptions are checked: one that is added later gets no events below
+        // this offset.
+        let latest = shard.tail.head();
+        handover.add_new_homes();
+        handover.left = last_left(shard, shards);
+        if handover.next >= latest && handover.is_confirmed() {
+            tokio::select! {
+                biased;
+                Some((home, at)) = handover.transfers.next() => {
+                    if !handover.transferred(home, at) {
+                        return;
+                    }
+                }
+                changed = head.changed() => if changed.is_err() { return },
+                _ = leads.changed() => {}
+                changed = known.changed() => if changed.is_err() { return },
+                changed = map.changed() => if changed.is_err() { return },
+                _ = stop.changed() => {}
+            }
+            continue;
+        }
+        if !is_behind {
+            tokio::select! {
+                biased;
+                () = wait_for_sources(shard, shards) => is_behind = true,
+                _ = leads.changed() => {}
+                _ = stop.changed() => {}
+            }
+            continue;
+        }
+        if !handover.round(latest, stop).await {
+            return;
+        }
+    }
+}
+
+/// The handover of one shard, for as long as this node leads it.
+struct Handover<'a> {
+    shards: &'a Shards,
+    dispatch: &'a Dispatch,
+    source: &'a Shard,
+    /// The first event that was not processed yet.
+    next: Offset,
+    homes: BTreeMap<ShardIndex, Home>,
+    /// The homes that have a transfer in progress.
+    busy: BTreeSet<ShardIndex>,
+    /// Transfers in progress, one for each busy home.
+    transfers: FuturesUnordered<BoxFuture<'a, (ShardIndex, Option<Home>)>>,
+    /// See [`last_left`].
+    left: Option<(ShardIndex, Offset)>,
+}
+
+impl<'a> Handover<'a> {
+    fn new(shards: &'a Shards, dispatch: &'a Dispatch, source: &'a Shard) -> Self {
+        let homes: BTreeMap<ShardIndex, Home> = shards
+            .iter()
+            .map(|home| (home.index, position_of(source, home)))
+            .collect();
+        Handover {
+            shards,
+            dispatch,
+            source,
+            next: start(shards, &homes, source.tail.head()),
+            homes,
+            busy: BTreeSet::new(),
+            transfers: FuturesUnordered::new(),
+            left: None,
+        }
+    }
+
+    fn forget_removed_homes(&mut self) {
+        let shards = self.shards;
+        self.homes.retain(|home, _| !shards.get(*home).is_removed());
+        self.busy.retain(|home| self.homes.contains_key(home));
+    }
+
+    /// New shards may have been added, and sessions may live there.
+    fn add_new_homes(&mut self) {
+        if self.shards.iter().count() > self.homes.len() {
+            for home in self.shards.iter() {
+                let position = || position_of(self.source, home);
+                self.homes.entry(home.index).or_insert_with(position);
+            }
+        }
+    }
+
+    /// A subscription that became known here only now may match events that were processed without
+    /// it. They are processed again. `known` has the revisions of the subscriptions, by home.
+    fn go_back_for_new_subscriptions(&mut self, known: &mut watch::Receiver<Vec<u64>>) {
+        let (shards, shard) = (self.shards, self.source);
+        let taken_back = shard.state.lock().taken_back().to_vec();
+        let revisions = known.borrow_and_update().clone();
+        let busy = &self.busy;
+        let idle = self.homes.iter_mut();
+        for (index, at) in idle.filter(|(home, _)| !busy.contains(*home)) {
+            let revision = revisions.get(index.at()).copied().unwrap_or(0);
+            if at.handed < self.next && at.revision < revision {
+                let home = shards.get(*index).state.lock();
+                let source = (shard.name.as_str(), u32::from(shard.index.0));
+                let since = home.newer_since(source, &taken_back, at.revision);
+                self.next = self.next.min(since.unwrap_or(self.next).max(at.handed));
+            }
+            at.revision = revision;
+        }
+    }
+
+    /// Records below which offset all homes have their messages.
+    fn report_progress(&self) {
+        let of_busy = self.busy.iter().filter_map(|home| self.homes.get(home));
+        let slowest = of_busy.map(|at| at.handed).min();
+        let handed_over = slowest.unwrap_or(self.next).min(self.next);
+        self.source
+            .handed_over
+            .store(handed_over.0, Ordering::Release);
+    }
+
+    /// Whether a home must record that it has all events below `upto`, though it gets no message:
+    /// those of a region that has left are complete then.
+    fn must_confirm(&self, home: ShardIndex, at: &Home, upto: Offset) -> bool {
+        let left = self.left;
+        left.is_some_and(|(region, end)| home < region && at.handed < end && end <= upto)
+    }
+
+    /// Whether no idle home has to confirm anything.
+    fn is_confirmed(&self) -> bool {
+        self.homes
+            .iter()
+            .all(|(home, at)| self.busy.contains(home) || !self.must_confirm(*home, at, self.next))
+    }
+
+    /// Notes the end of the transfer to a home, which is at `at` now. Returns false if this node
+    /// stops.
+    fn transferred(&mut self, home: ShardIndex, at: Option<Home>) -> bool {
+        self.busy.remove(&home);
+        match at {
+            Some(at) => {
+                self.next = self.next.min(at.handed);
+                self.homes.insert(home, at);
+                true
+            }
+            None => self.shards.get(home).is_removed(),
+        }
+    }
+
+    /// Processes the next events, and waits a moment for the homes that get messages. `latest` is
+    /// the offset after the last event. Returns false if this node stops.
+    async fn round(&mut self, latest: Offset, stop: &mut watch::Receiver<bool>) -> bool {
+        let (shards, shard) = (self.shards, self.source);
+        let subscriptions = &self.dispatch.subscriptions;
+        if self.next < latest && !subscriptions.any_queued() && !subscriptions.any_shared() {
+            self.next = latest;
+            return true;
+        }
+        let events = match shard.events(self.next, EVENTS_MAX) {
+            Ok(events) => events,
+            Err(error) => {
+                tracing::error!(shard = shard.name, %error, "Could not read the event log");
+                runtime::sleep(RETRY).await;
+                return true;
+            }
+        };
+        choices::choose((shards, self.dispatch), shard, &events, &self.homes, stop).await;
+        let Some((items, upto)) = self.collect(&events, latest) else {
+            // The events were purged, or cannot be read from disk yet.
+            self.next = self.next.max(shard.state.lock().first_offset());
+            runtime::sleep(Duration::from_millis(1)).await;
+            return true;
+        };
+        self.next = upto;
+        let mut round = self.transfer_to_idle(items, upto, stop);
+        let mut patience = std::pin::pin!(runtime::sleep(ROUND_MAX));
+        while !round.is_empty() {
+            tokio::select! {
+                biased;
+                Some((home, at)) = self.transfers.next() => {
+                    round.remove(&home);
+                    if !self.transferred(home, at) {
+                        return false;
+                    }
+                }
+                () = &mut patience => break,
+            }
+        }
+        true
+    }
+
+    /// Collects the messages that homes do not have yet. Returns them with the offset after the
+    /// last event that was looked at, or `None` if there is no event.
+    fn collect(
+        &self,
+        events: &[(Offset, Arc<log::Event>)],
+        latest: Offset,
+    ) -> Option<(Items, Offset)> {
+        let mut items = Items::default();
+        let mut upto = (self.next >= latest).then_some(self.next);
+        let subscriptions = &self.dispatch.subscriptions;
+        for (offset, event) in events {
+            self.collect_queued(*offset, event, &mut items);
+            for (home, item) in choices::items(subscriptions, self.source, *offset, event) {
+                let has_it = |at: &Home| at.has(*offset, &place_of(&item));
+                if !self.homes.get(&home).is_some_and(has_it) {
+                    items.add(home, *offset, item);
+                }
+            }
+            upto = Some(offset.next());
+            if items.bytes >= ROUND_BYTES_MAX {
+                break;
+            }
+        }
+        Some((items, upto?))
+    }
+
+    /// Collects the messages of an event for subscriptions that are not shared.
+    fn collect_queued(&self, offset: Offset, event: &log::Event, items: &mut Items) {
+        let subscriptions = &self.dispatch.subscriptions;
+        let from = Source::Event {
+            shard: self.source.index,
+            offset,
+        };
+        for message in subscriptions.wanted(event) {
+            subscriptions.recipients(&message, from, Audience::Queued, |to| {
+                let Some(home) = to.session.queue_home() else {
+                    return;
+                };
+                let place = unshared_place(&to.session.client_id, message.topic.as_str());
+                let has_it = |at: &Home| at.has(offset, &place);
+                if self.homes.get(&home.shard).is_some_and(has_it) {
+                    return;
+                }
+                let item = log::EnqueueItem {
+                    client_id: to.session.client_id.to_string(),
+                    session_epoch: home.epoch.0,
+                    queued: Some(to.queued(&message)),
+                };
+                items.add(home.shard, offset, item);
+            });
+        }
+    }
+
+    /// Begins to send the items, which are from events below `upto`, to the idle homes. Returns the
+    /// homes that are busy with it.
+    fn transfer_to_idle(
+        &mut self,
+        mut items: Items,
+        upto: Offset,
+        stop: &watch::Receiver<bool>,
+    ) -> BTreeSet<ShardIndex> {
+        let (shards, shard) = (self.shards, self.source);
+        let mut round = BTreeSet::new();
+        for (&home, at) in &self.homes {
+            let mut items = items.by_home.remove(&home).unwrap_or_default();
+            if self.busy.contains(&home) {
+                continue;
+            }
+            let to = shards.get(home);
+            let admitted = self.dispatch.offline_queue.fit(shard, to, &mut items, upto);
+            self.dispatch.count_queue_full(admitted.left_out);
+            let is_silent = items.is_empty() && upto.0.saturating_sub(at.handed.0) < SILENT_MAX;
+            if at.handed >= upto || is_silent && !self.must_confirm(home, at, upto) {
+                continue;
+            }
+            let (at, stop) = (at.clone(), stop.clone());
+            let transfer = transfer(shard, to, at, parts(items, upto), admitted, stop);
+            self.transfers
+                .push(transfer.map(move |at| (home, at)).boxed());
+            round.insert(home);
+        }
+        self.busy.extend(&round);
+        round
+    }
+}
+
+/// Returns the shard of the region that left `shard` last, and the offset at which the region's
+/// events here end. Homes created after that shard have only sessions that began after this offset.
+/// If `shard` itself is being removed, all homes must have all its events.
+fn last_left(shard: &Shard, shards: &Shards) -> Option<(ShardIndex, Offset)> {
+    let state = shard.state.lock();
+    if let Some(end) = state.closed_at() {
+        return Some((ShardIndex(u16::MAX), end));
+    }
+    let seal = state.last_seal()?;
+    Some((shards.named(&seal.region)?.index, Offset(seal.offset)))
+}
+
+/// Waits until all sessions have the messages that the region of `shard` published before it had
+/// this shard.
+async fn wait_for_sources(shard: &Shard, shards: &Shards) {
+    // Does not hold the map itself: moving a region waits for the users of the old map.
+    let sources = shards.map().sources(shard.index);
+    for source in sources {
+        let source = shards.get(source);
+        let is_handed = |home: &Shard| {
+            let sealed_at = source.state.lock().sealed_at(&shard.name);
+            sealed_at.is_some_and(|offset| home.state.lock().handed(&source.name) >= offset)
+        };
+        for home in shards.iter().filter(|home| home.index < shard.index) {
+            // A shard is removed only when all homes have everything.
+            let is_over = || [shard, source, home].iter().any(|one| one.is_removed());
+            while !is_handed(home) && !is_over() {
+                runtime::sleep(CATCH_UP).await;
+            }
+        }
+    }
+}
+
+/// Returns the position of the slowest home that has sessions. Homes without sessions need only new
+/// events.
+fn start(shards: &Shards, homes: &BTreeMap<ShardIndex, Home>, head: Offset) -> Offset {
+    let waiting = homes
+        .iter()
+        .filter(|(home, _)| shards.get(**home).state.lock().sessions().next().is_some());
+    waiting.map(|(_, at)| at.handed).min().unwrap_or(head)
+}

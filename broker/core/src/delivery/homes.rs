@@ -1,0 +1,149 @@
+//! One home shard in the handover of another shard: its position, and the transfer of messages to
+//! it.
+//!
+//! `handover ─► **homes** ─► the log of the home shard`.
+
+use std::time::Duration;
+
+use meridian_shard::{Offset, Reply, log};
+use tokio::sync::watch;
+
+use super::offline_queue::Admitted;
+use super::parts::Part;
+use crate::shards::Shard;
+use meridian_base::runtime;
+
+/// Delay between two attempts while a home shard cannot take commands.
+pub(super) const RETRY: Duration = Duration::from_millis(200);
+/// Polling interval while the local replica of a home shard catches up.
+pub(super) const CATCH_UP: Duration = Duration::from_millis(5);
+/// Maximum duration of one attempt to bring the local replica of the source shard up to date.
+const CATCH_UP_MAX: Duration = Duration::from_secs(1);
+
+/// Handover position of one home shard.
+#[derive(Debug, Clone)]
+pub(super) struct Home {
+    /// The first offset that the home does not have completely.
+    pub(super) handed: Offset,
+    /// The last [`place`](super::parts::place) that it has of the event at `handed`; empty if none.
+    client: String,
+    /// The revision of the subscriptions that the following events were matched against.
+    pub(super) revision: u64,
+    /// Same as in [`log::Enqueue`].
+    erasures: u64,
+}
+
+impl Home {
+    /// Whether the home has this event's message for `place`. For a message without a shared
+    /// subscription, the place is the client id.
+    pub(super) fn has(&self, offset: Offset, place: &str) -> bool {
+        (offset, place) <= (self.handed, self.client.as_str())
+    }
+}
+
+/// Returns the position of `home`, as far as this node's replica knows.
+pub(super) fn position_of(source: &Shard, home: &Shard) -> Home {
+    let home = home.state.lock();
+    Home {
+        handed: home.handed(&source.name),
+        client: home.handed_client(&source.name).to_owned(),
+        revision: home.subscriptions_revision(),
+        erasures: home.erasures(),
+    }
+}
+
+/// Sends a home its parts in order, and retries for as long as the home takes none. Returns the
+/// home's new position, or `None` if this node stops or the home was removed.
+pub(super) async fn transfer(
+    source: &Shard,
+    home: &Shard,
+    mut at: Home,
+    parts: Vec<Part>,
+    admitted: Admitted<'_>,
+    mut stop: watch::Receiver<bool>,
+) -> Option<Home> {
+    let Admitted {
+        expired,
+        counted: _until_it_is_there,
+        ..
+    } = admitted;
+    for settle in expired {
+        let count = settle.settled.len() as u64;
+        metrics::counter!("meridian_messages_dropped_total", "reason" => "expired")
+            .increment(count);
+        home.submit(log::command::Body::Settle(settle)).await;
+    }
+    let taken_back = source.state.lock().taken_back().to_vec();
+    for part in parts {
+        let enqueue = log::Enqueue {
+            source: source.name.clone(),
+            upto: part.upto.0,
+            upto_client: part.upto_client.clone(),
+            items: part.items,
+            from: at.handed.0,
+            from_client: at.client.clone(),
+            revision: at.revision,
+            erasures: at.erasures,
+            source_at: u32::from(source.index.0),
+            taken_back: taken_back.clone(),
+        };
+        let enqueue = log::command::Body::Enqueue(enqueue);
+        if let Reply::Stale = propose(home, enqueue, &mut stop).await? {
+            return Some(catch_up(source, home, &at, &mut stop).await);
+        }
+        at.handed = part.upto;
+        at.client = part.upto_client;
+    }
+    Some(at)
+}
+
+/// The home is ahead of its replica on this node. Waits until the replica has advanced, and returns
+/// the home's new position.
+async fn catch_up(
+    source: &Shard,
+    home: &Shard,
+    before: &Home,
+    stop: &mut watch::Receiver<bool>,
+) -> Home {
+    loop {
+        let now = position_of(source, home);
+        let has_moved = now.handed != before.handed || now.client != before.client;
+        // Messages of forgotten devices were erased from the queues, and before that from the
+        // events. This replica of the source must have erased them, too, before it is read again.
+        let is_erased = now.erasures > before.erasures;
+        let is_ready = match is_erased {
+            true => source.catch_up(CATCH_UP_MAX).await,
+            false => has_moved || now.revision > before.revision,
+        };
+        if is_ready || *stop.borrow() || home.is_removed() {
+            return now;
+        }
+        tokio::select! {
+            biased;
+            () = runtime::sleep(CATCH_UP) => {}
+            _ = stop.changed() => {}
+        }
+    }
+}
+
+/// Proposes a command that may safely be in the log twice, until the shard answers. Returns `None`
+/// if this node stops or the shard was removed.
+pub(super) async fn propose(
+    shard: &Shard,
+    command: log::command::Body,
+    stop: &mut watch::Receiver<bool>,
+) -> Option<Reply> {
+    loop {
+        match shard.propose(command.clone()).await {
+            Ok(reply) => return Some(reply),
+            // An unknown outcome is retried like a refusal: if the entry was committed, the
+            // repetition changes nothing.
+            Err(_) if *stop.borrow() || shard.is_removed() => return None,
+            Err(_) => tokio::select! {
+                biased;
+                () = runtime::sleep(RETRY) => {}
+                _ = stop.changed() => {}
+            },
+        }
+    }
+}

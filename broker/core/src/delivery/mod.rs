@@ -1,0 +1,35 @@
+//! Delivers committed events to subscribers.
+//!
+//! `apply ─► **effects** ─► **dispatch** ─► mailboxes`, on each node, for live subscribers.
+//! `event log ─► **handover** ─► home shards`, on the leader, for queues of persistent sessions.
+//!
+//! - `peers` sends messages that are in no log to the other nodes.
+//! - `choices` and `redelivery` choose the members of shared subscriptions.
+//! - `routes` keeps the subscriptions of this node equal to those in the state of the shards.
+//! - `follow_ups` does the work that `apply` leaves for the leader, such as publishing a will.
+
+mod choices;
+mod dispatch;
+mod effects;
+mod follow_ups;
+mod handover;
+mod homes;
+mod lanes;
+mod offline_queue;
+mod parts;
+mod peers;
+mod purge;
+mod redelivery;
+mod routes;
+
+pub use dispatch::Dispatch;
+pub use effects::ShardEffects;
+pub use effects::end_subscribers;
+pub use follow_ups::run as run_follow_ups;
+pub use follow_ups::{FollowUp, FollowUps};
+pub use handover::run as run_handover;
+pub use offline_queue::OfflineQueueLimit;
+pub use peers::{Peers, received_within};
+pub use purge::run as run_purge;
+pub use redelivery::{RedeliveryQueue, ReturnedMessage, run as run_redeliveries};
+pub use routes::SessionRoutes;

@@ -1,0 +1,202 @@
+//! Limits the queues of offline clients to `limits.max_queued` messages, and stops their growth
+//! while memory is short.
+//!
+//! `events ─► handover ─► **offline_queue** ─► Enqueue`.
+//!
+//! A connected client works its queue off, so it must not lose messages in a burst. Its queue has
+//! only the general limit, which is in the log (`Settings`) and is enforced by `apply`. The lower
+//! limit for offline clients is enforced here, before the log, so replicas need not agree on it. If
+//! several nodes hand over to one queue at the same moment, the queue may exceed the limit
+//! slightly. While memory is short, a connected client whose queue is too long counts as offline.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use meridian_shard::{Offset, Session, ShardState, log};
+use parking_lot::Mutex;
+
+use crate::router::ShardIndex;
+use crate::shards::Shard;
+use meridian_base::memory::Memory;
+
+/// Maximum queue length of a connected client that keeps up, in messages.
+const KEEPS_UP: usize = 1000;
+
+/// Enforces the queue limit of offline clients.
+#[derive(Debug)]
+pub struct OfflineQueueLimit {
+    /// Maximum number of messages in one queue.
+    messages_max: u64,
+    memory: Arc<Memory>,
+    under_way: Mutex<Vec<UnderWay>>,
+}
+
+/// Messages that one shard is currently adding to the queues of a home shard.
+#[derive(Debug)]
+struct UnderWay {
+    source: String,
+    home: ShardIndex,
+    /// The messages have arrived once the home has the events below this offset.
+    upto: Offset,
+    messages: HashMap<String, QueueUsage>,
+}
+
+/// Queue usage of an offline client.
+#[derive(Debug)]
+struct QueueUsage {
+    /// Messages that are in the queue, or that other shards are about to add.
+    queued: u64,
+    /// Messages that are being added now.
+    taken: u64,
+    /// Whether the queue was already searched for expired messages.
+    is_searched: bool,
+}
+
+impl QueueUsage {
+    fn is_full(&self, messages_max: u64) -> bool {
+        self.queued + self.taken >= messages_max
+    }
+}
+
+/// Result of applying the limit to the items for one home.
+#[derive(Debug, Default)]
+pub(super) struct Admitted<'a> {
+    /// Number of messages dropped for lack of room.
+    pub(super) left_out: usize,
+    /// Commands that remove expired messages from the queues. They must be in the log before the
+    /// items that use the room.
+    pub(super) expired: Vec<log::Settle>,
+    /// Guard to drop once the home has the items.
+    pub(super) counted: Option<InFlightGuard<'a>>,
+}
+
+/// Counts messages in flight until it is dropped.
+#[derive(Debug)]
+pub(super) struct InFlightGuard<'a> {
+    offline_queue: &'a OfflineQueueLimit,
+    source: &'a str,
+    home: ShardIndex,
+}
+
+impl OfflineQueueLimit {
+    /// `messages_max` is the limit for each offline client.
+    #[must_use]
+    pub fn new(messages_max: u64, memory: Arc<Memory>) -> Self {
+        OfflineQueueLimit {
+            messages_max,
+            memory,
+            under_way: Mutex::default(),
+        }
+    }
+
+    /// Maximum number of messages in the queue of an offline client.
+    #[must_use]
+    pub fn messages_max(&self) -> u64 {
+        self.messages_max
+    }
+
+    /// Removes from `items` the messages for offline clients of `home` whose queues are full. The
+    /// items are from events of `source` below `upto`.
+    pub(super) fn fit<'a>(
+        &'a self,
+        source: &'a Shard,
+        home: &Shard,
+        items: &mut Vec<(Offset, log::EnqueueItem)>,
+        upto: Offset,
+    ) -> Admitted<'a> {
+        if items.is_empty() {
+            return Admitted::default();
+        }
+        let before = items.len();
+        let (counts, expired) = {
+            let mut state = home.state.lock();
+            let place = (source.name.as_str(), home.index);
+            self.leave_out(&mut state, place, items, upto)
+        };
+        let counted = counts.then_some(InFlightGuard {
+            offline_queue: self,
+            source: &source.name,
+            home: home.index,
+        });
+        Admitted {
+            left_out: before - items.len(),
+            expired,
+            counted,
+        }
+    }
+
+    /// Returns whether any message for an offline client is left, and the expired messages of full
+    /// queues, which are removed to make room [MQTT-3.3.2-5].
+    fn leave_out(
+        &self,
+        state: &mut ShardState,
+        (source, home): (&str, ShardIndex),
+        items: &mut Vec<(Offset, log::EnqueueItem)>,
+        upto: Offset,
+    ) -> (bool, Vec<log::Settle>) {
+        let is_short = self.memory.is_short();
+        let mut under_way = self.under_way.lock();
+        let mut rooms: HashMap<String, QueueUsage> = HashMap::new();
+        let mut expired = Vec::new();
+        items.retain(|(_, item)| {
+            let client_id = &item.client_id;
+            let session = state.session(client_id);
+            let is_away = |session: &&Session| {
+                let is_stuck = is_short && session.queue.len() > KEEPS_UP;
+                let record = &session.record;
+                (!record.connected || is_stuck) && record.epoch == item.session_epoch
+            };
+            let Some(session) = session.filter(is_away) else {
+                return true;
+            };
+            let queued = session.queue.len() as u64;
+            let room = rooms.entry(client_id.clone()).or_insert_with(|| {
+                // Messages in flight are already in the queue if the home has their events.
+                let is_coming = |other: &&UnderWay| {
+                    other.home == home && state.handed(&other.source) < other.upto
+                };
+                let coming = under_way.iter().filter(is_coming);
+                let coming = coming.filter_map(|other| other.messages.get(client_id));
+                let queued = queued + coming.map(|room| room.taken).sum::<u64>();
+                QueueUsage {
+                    queued,
+                    taken: 0,
+                    is_searched: false,
+                }
+            });
+            if room.is_full(self.messages_max) && !room.is_searched {
+                room.is_searched = true;
+                let settled = state.expired_of(client_id);
+                room.queued -= settled.len() as u64;
+                if !settled.is_empty() {
+                    expired.push(log::Settle {
+                        client_id: client_id.clone(),
+                        session_epoch: item.session_epoch,
+                        settled,
+                        received: Vec::new(),
+                    });
+                }
+            }
+            let fits = !room.is_full(self.messages_max) && !is_short;
+            room.taken += u64::from(fits);
+            fits
+        });
+        let counts = rooms.values().any(|room| room.taken > 0);
+        if counts {
+            under_way.push(UnderWay {
+                source: source.to_owned(),
+                home,
+                upto,
+                messages: rooms,
+            });
+        }
+        (counts, expired)
+    }
+}
+
+impl Drop for InFlightGuard<'_> {
+    fn drop(&mut self) {
+        let mut under_way = self.offline_queue.under_way.lock();
+        under_way.retain(|other| other.home != self.home || other.source != self.source);
+    }
+}

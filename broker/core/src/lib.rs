@@ -1,0 +1,23 @@
+//! The path of a message inside a node, without sockets.
+//!
+//! `router ─► tracking ─► shards (the log) ─► delivery ─► session`. It never turns back.
+
+// Most public fields are handles whose type says all, so a comment could only repeat their name.
+#![allow(missing_docs)]
+
+pub mod agreed;
+pub mod areas;
+pub mod bridge_state;
+pub mod broker;
+pub mod dead_letters;
+pub mod delivery;
+pub mod geo;
+mod offset;
+pub mod references;
+pub mod replicas;
+pub mod router;
+pub mod session;
+pub mod shards;
+pub mod spans;
+pub mod sys;
+pub mod tracking;

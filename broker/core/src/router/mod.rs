@@ -1,0 +1,14 @@
+//! Maps topics to shards.
+
+mod current_map;
+mod outgoing;
+mod protobuf;
+mod shard_map;
+mod sharding;
+
+pub use current_map::CurrentMap;
+pub use outgoing::{Outgoing, Owner, alert_topic, position_topic};
+pub use outgoing::{fence_id, qos, text, topic};
+pub use shard_map::fnv1a;
+pub use shard_map::{Reach, SHARDS_MAX, ShardIndex, ShardMap, Stage};
+pub use sharding::Sharding;

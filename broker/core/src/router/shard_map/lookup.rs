@@ -1,0 +1,224 @@
+//! Finds the shards of a topic, of a topic filter, and of a client.
+
+use std::collections::BTreeSet;
+
+use meridian_mqtt::topic::{PROTOBUF, TopicFilter, TopicName};
+use meridian_shard::{covers, hash_of};
+
+use super::{Region, ShardIndex, ShardMap, Stage, index};
+
+/// The shards that a filter can match.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Reach {
+    /// Exactly this one.
+    One(ShardIndex),
+    /// Any of these.
+    Many(Vec<ShardIndex>),
+}
+
+impl Reach {
+    /// The shards, in order.
+    #[must_use]
+    pub fn shards(&self) -> &[ShardIndex] {
+        match self {
+            Reach::One(shard) => std::slice::from_ref(shard),
+            Reach::Many(shards) => shards,
+        }
+    }
+}
+
+impl ShardMap {
+    /// The one shard that a topic belongs to.
+    #[must_use]
+    pub fn of_topic(&self, topic: &TopicName) -> ShardIndex {
+        self.topic_shard(topic, |stage| {
+            matches!(stage, Stage::Routed | Stage::Closing)
+        })
+    }
+
+    /// Returns the shard that a topic belongs to or, if its messages are held back, will belong to.
+    #[must_use]
+    pub fn next_of_topic(&self, topic: &TopicName) -> ShardIndex {
+        self.topic_shard(topic, |stage| matches!(stage, Stage::Held | Stage::Routed))
+    }
+
+    /// Whether publishes to `topic` must wait.
+    #[must_use]
+    pub fn holds(&self, topic: &TopicName) -> bool {
+        let is_held = |region: &Region| matches!(region.stage, Stage::Held | Stage::Closing);
+        self.regions.iter().any(is_held) && self.next_of_topic(topic) != self.of_topic(topic)
+    }
+
+    fn topic_shard(&self, topic: &TopicName, counts: impl Fn(Stage) -> bool) -> ShardIndex {
+        let topic = without_protobuf(topic.as_str());
+        let mut levels = topic.splitn(4, '/');
+        let root = levels.next().unwrap_or_default();
+        if !self.is_root(root) {
+            return self.by_hash(&[topic]);
+        }
+        match (levels.next(), levels.next()) {
+            (Some(region), device) => {
+                let device = device.unwrap_or_default();
+                match self.region(region, device, |region| counts(region.stage)) {
+                    Some(region) => region.shard,
+                    None => self.by_hash(&[region, device]),
+                }
+            }
+            (None, _) => self.by_hash(&[topic]),
+        }
+    }
+
+    /// Returns the shards whose topics `filter` can match. There are several only if a wildcard
+    /// comes before the shard key, or if a region has got its own shard: its older messages may
+    /// still be in flight in the former shards.
+    #[must_use]
+    pub fn of_filter(&self, filter: &TopicFilter) -> Reach {
+        let pattern = without_protobuf(filter.pattern());
+        let mut levels = pattern.splitn(4, '/');
+        let root = levels.next().unwrap_or_default();
+        if root == "#" || root == "+" {
+            return Reach::Many(self.all().collect());
+        }
+        if !self.is_root(root) {
+            return if filter.has_wildcard() {
+                Reach::Many(self.defaults().collect())
+            } else {
+                Reach::One(self.by_hash(&[pattern]))
+            };
+        }
+        match (levels.next(), levels.next()) {
+            // `gps/#` matches `gps` as well.
+            (Some("#" | "+"), _) => Reach::Many(self.all().collect()),
+            (Some(name), device) => {
+                let is_any = matches!(device, Some("#" | "+"));
+                let device = device.unwrap_or_default();
+                match self.routed(name, device) {
+                    // All parts of the region.
+                    Some(region) if is_any => {
+                        let parts = self.regions.iter();
+                        let parts = parts.filter(|part| part.name == region.name);
+                        self.reach_of(parts.filter(|part| part.stage == Stage::Routed))
+                    }
+                    Some(region) => self.reach_of(std::iter::once(region)),
+                    None if is_any => Reach::Many(self.defaults().collect()),
+                    None => Reach::One(self.by_hash(&[name, device])),
+                }
+            }
+            (None, _) => Reach::One(self.by_hash(&[pattern])),
+        }
+    }
+
+    /// The home shard of a client's new session: the shard of its region, if the client id names
+    /// one.
+    #[must_use]
+    pub fn of_client(&self, client_id: &str) -> ShardIndex {
+        let region = self.client_region(client_id);
+        let region = region.and_then(|region| self.routed(region, client_id));
+        region.map_or_else(|| self.by_hash(&[client_id]), |region| region.shard)
+    }
+
+    /// Returns former home shards, latest first, where the client may have a session that began
+    /// before its region got its own shard.
+    #[must_use]
+    pub fn former_homes(&self, client_id: &str) -> Vec<ShardIndex> {
+        let mut homes = Vec::new();
+        let Some(name) = self.client_region(client_id) else {
+            return homes;
+        };
+        let mut region = self.routed(name, client_id);
+        while let Some(later) = region.filter(|region| !region.sources.is_empty()) {
+            let is_earlier = |of: &Region| of.stage == Stage::Routed && of.shard < later.shard;
+            region = self.region(name, client_id, is_earlier);
+            let home = region.map(|region| region.shard);
+            homes.push(home.unwrap_or_else(|| self.by_hash(&[client_id])));
+        }
+        homes
+    }
+
+    /// The region that a client id names, with or without a shard of its own.
+    #[must_use]
+    pub fn client_region<'a>(&self, client_id: &'a str) -> Option<&'a str> {
+        let found = self.client_region.as_ref()?.captures(client_id)?;
+        Some(found.name("region")?.as_str())
+    }
+
+    /// Whether the data that `shard` has of a device were left behind when the device's region got
+    /// its own shard.
+    #[must_use]
+    pub fn has_left(&self, shard: ShardIndex, region: &str, device: &str) -> bool {
+        let is_elsewhere = |region: &Region| region.shard != shard && !region.sources.is_empty();
+        self.routed(region, device).is_some_and(is_elsewhere)
+    }
+
+    /// Whether the message that `shard` retains under `topic` was left behind in the same way.
+    #[must_use]
+    pub fn topic_has_left(&self, shard: ShardIndex, topic: &TopicName) -> bool {
+        let mut levels = topic.as_str().splitn(4, '/');
+        let root = levels.next().unwrap_or_default();
+        let region = levels.next().filter(|_| self.is_root(root));
+        let device = levels.next().unwrap_or_default();
+        region.is_some_and(|region| self.has_left(shard, region, device))
+    }
+
+    fn routed(&self, region: &str, device: &str) -> Option<&Region> {
+        self.region(region, device, |region| region.stage == Stage::Routed)
+    }
+
+    /// The longest matching name wins, then the smallest part that has the device.
+    fn region(
+        &self,
+        name: &str,
+        device: &str,
+        counts: impl Fn(&Region) -> bool,
+    ) -> Option<&Region> {
+        let has_device = |region: &Region| {
+            let hashes = region.hashes.as_ref();
+            hashes.is_none_or(|hashes| hashes.contains(&hash_of(device)))
+        };
+        let mut regions = self.regions.iter();
+        regions.find(|region| counts(region) && covers(&region.name, name) && has_device(region))
+    }
+
+    /// Returns the present and former shards of `regions`; messages may still be in flight in the
+    /// former ones.
+    fn reach_of<'a>(&self, regions: impl Iterator<Item = &'a Region>) -> Reach {
+        let shards = regions.flat_map(|region| region.sources.iter().chain([&region.shard]));
+        let shards = shards.filter(|shard| !self.removed.contains(shard));
+        let shards: BTreeSet<ShardIndex> = shards.copied().collect();
+        match shards.into_iter().collect::<Vec<_>>()[..] {
+            [shard] => Reach::One(shard),
+            ref shards => Reach::Many(shards.to_vec()),
+        }
+    }
+
+    fn is_root(&self, level: &str) -> bool {
+        self.roots.iter().any(|root| root == level)
+    }
+
+    fn defaults(&self) -> impl Iterator<Item = ShardIndex> + use<> {
+        self.defaults.clone().map(index)
+    }
+
+    pub(super) fn by_hash(&self, parts: &[&str]) -> ShardIndex {
+        let hash = usize::try_from(fnv1a(parts) % self.defaults.len() as u64)
+            .expect("less than the number of shards");
+        index(self.defaults.start + hash)
+    }
+}
+
+/// The messages of a topic below `$protobuf/` come from the shard of the topic without that.
+fn without_protobuf(topic: &str) -> &str {
+    topic.strip_prefix(PROTOBUF).unwrap_or(topic)
+}
+
+/// FNV-1a, 64 bits. The result must be the same on every node and in every version, because it
+/// determines where data are stored.
+pub fn fnv1a(parts: &[&str]) -> u64 {
+    let mut hash = 0xcbf2_9ce4_8422_2325_u64;
+    for part in parts {
+        for byte in part.bytes().chain([b'/']) {
+            hash = (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
+        }
+    }
+    hash
+}

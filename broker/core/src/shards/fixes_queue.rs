@@ -1,0 +1,126 @@
+//! Publishes with fixes that wait for the leader of their shard.
+
+use std::sync::Arc;
+
+use meridian_mqtt::packet::PacketId;
+use meridian_mqtt::reason::ReasonCode;
+use meridian_proto::cluster::v1::FixesPart;
+use meridian_shard::log;
+use prost::Message as _;
+use tokio::sync::{mpsc, oneshot};
+
+use super::Refused;
+use super::proposal::Publisher;
+use super::queue::Queued;
+use crate::router::Outgoing;
+use crate::session::{ConnectionId, Mail, SessionHandle};
+
+/// A publish of fixes, as it is sent to the leader.
+#[derive(Debug, Clone)]
+pub struct FixesItem {
+    /// The original publish.
+    pub message: Outgoing,
+    /// Its exactly-once id, if it needs one.
+    pub once: Option<log::Once>,
+    /// Whether the leader may have received it before.
+    pub resend: bool,
+    /// The client's connection that it comes from, if it must not be applied after commands of a
+    /// newer one.
+    pub connection: Option<log::Connection>,
+    /// The connection that the device publishes through, if there is one.
+    pub carrier: Option<log::Carrier>,
+    /// The fixes to judge, if the message has so many that they are sent in parts.
+    pub part: Option<FixesPart>,
+}
+
+impl FixesItem {
+    /// Approximate size in memory, in bytes.
+    pub(crate) fn bytes(&self) -> usize {
+        let part = self.part.as_ref().map_or(0, |part| part.encoded_len());
+        self.message.bytes() + part
+    }
+
+    /// Whether the message itself is delivered with these fixes.
+    pub(crate) fn has_message(&self) -> bool {
+        self.part.as_ref().is_none_or(|part| part.last)
+    }
+}
+
+/// A publish of fixes, and the waiter for its outcome.
+pub struct FixesPublish {
+    /// The key of the device.
+    pub device: String,
+    pub item: FixesItem,
+    /// Another shard has refused it. It goes ahead of publishes that arrived later.
+    pub is_redirected: bool,
+    pub waiter: FixesWaiter,
+}
+
+/// The receiving side of a shard's queue of fixes.
+pub type FixesQueue = mpsc::Receiver<Queued<Box<FixesPublish>>>;
+
+pub enum FixesWaiter {
+    /// The outcome is not reported.
+    None,
+    Publisher {
+        session: Arc<SessionHandle>,
+        connection: ConnectionId,
+        id: PacketId,
+    },
+    Reply(oneshot::Sender<Result<(), Refused>>),
+    /// The sender of the next part of the message. Has the publisher, if that waits for an answer
+    /// to the message.
+    Part {
+        publisher: Option<Publisher>,
+        done: oneshot::Sender<Result<(), Refused>>,
+    },
+}
+
+impl FixesPublish {
+    pub fn send_result(self, result: Result<(), Refused>) {
+        match self.waiter {
+            FixesWaiter::None => {}
+            FixesWaiter::Reply(sender) | FixesWaiter::Part { done: sender, .. } => {
+                // The caller may have stopped waiting.
+                let _gone = sender.send(result);
+            }
+            FixesWaiter::Publisher {
+                session,
+                connection,
+                id,
+            } => match result {
+                Ok(()) => session.notify(connection, Mail::Published(id)),
+                Err(refused) => {
+                    // The publish is certainly in no log, unless it was sent before. The client may
+                    // then be told.
+                    if refused != Refused::Unknown && !self.item.resend {
+                        session.notify(connection, Mail::Unavailable(id));
+                    }
+                    session.refuse(connection, ReasonCode::ServerUnavailable);
+                }
+            },
+        }
+    }
+
+    /// The connection of this node that waits for the outcome, by its session's mailbox.
+    pub(crate) fn publisher(&self) -> Option<(&Arc<SessionHandle>, ConnectionId)> {
+        match &self.waiter {
+            FixesWaiter::Publisher {
+                session,
+                connection,
+                ..
+            }
+            | FixesWaiter::Part {
+                publisher: Some((session, connection)),
+                ..
+            } => Some((session, *connection)),
+            FixesWaiter::None | FixesWaiter::Reply(_) | FixesWaiter::Part { .. } => None,
+        }
+    }
+
+    /// Whether its connection sent it after a publish that was refused.
+    pub fn is_refused(&self) -> bool {
+        let publisher = self.publisher();
+        publisher.is_some_and(|(session, connection)| session.is_refused(connection))
+    }
+}

@@ -1,0 +1,404 @@
+//! Access to the leader of a shard's log, which is this node or another one.
+//!
+//! `pipeline ─► **leader** ─► log`.
+//!
+//! If this node is the leader, it adds a timestamp to each entry and appends it. Otherwise it sends
+//! the entry to the leader. [`Leading`] says which decisions this node may take alone as the
+//! leader.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use bytes::{Bytes, BytesMut};
+use meridian_proto::NodeId;
+use meridian_proto::cluster::v1;
+use meridian_raft::{AnyGroup, Group, ProposeError, Transport, long_copy};
+use meridian_shard::{Admission, log};
+use parking_lot::Mutex;
+use prost::Message as _;
+use tokio::sync::watch;
+
+use super::machine::ShardMachine;
+use super::serving_lease::ServingLease;
+use meridian_base::clock::LeaderClock;
+use meridian_base::runtime;
+
+/// Maximum time for appending an entry. After it, the outcome counts as unknown.
+const APPEND_MAX: Duration = Duration::from_secs(2);
+/// Maximum time for which a reader waits for its replica to catch up.
+const READ_MAX: Duration = Duration::from_secs(1);
+/// Interval at which a leader checks that it still has a majority.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// A leader without answers from a majority for this long appends nothing: each attempt would
+/// lengthen a log that may be truncated.
+const MAJORITY_MAX: Duration = Duration::from_secs(2);
+/// A leader may decide alone for this long after an answer from a majority, because no other node
+/// can become leader before, unless this one transfers its leadership. A voter that restarts within
+/// this time is not covered: openraft forgets its promise, so it may vote for another node at once.
+const LEASE: Duration = Duration::from_millis(700);
+
+/// Why an entry is not known to be in the log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AppendError {
+    /// The entry may be in the log or not; try again.
+    NotNow,
+    /// This node is stopping.
+    Stopped,
+}
+
+/// Access to the leader of one shard.
+#[derive(Clone)]
+pub struct Leader {
+    shard: Arc<str>,
+    group: Group<ShardMachine>,
+    clock: Arc<Mutex<LeaderClock>>,
+    transport: Transport,
+    serving: Arc<ServingLease>,
+    watch: watch::Receiver<Option<NodeId>>,
+}
+
+impl Leader {
+    pub(crate) fn new(
+        shard: &str,
+        group: Group<ShardMachine>,
+        clock: Arc<Mutex<LeaderClock>>,
+        transport: Transport,
+        serving: Arc<ServingLease>,
+    ) -> Self {
+        Leader {
+            shard: shard.into(),
+            watch: group.leader_watch(),
+            group,
+            clock,
+            transport,
+            serving,
+        }
+    }
+
+    /// Appends an entry, and returns when it is committed.
+    pub(crate) async fn append(&self, entry: Bytes) -> Result<(), AppendError> {
+        let leader = *self.watch.borrow();
+        match leader {
+            Some(leader) if leader == self.transport.node() => self.append_here(entry).await,
+            Some(leader) => self.append_at(leader, entry).await,
+            None => Err(AppendError::NotNow),
+        }
+    }
+
+    /// Appends an entry as the leader. Entries from other nodes come here, too.
+    pub async fn append_here(&self, entry: Bytes) -> Result<(), AppendError> {
+        let has_majority = |ago: Duration| ago < MAJORITY_MAX;
+        let leads = self.group.quorum_acked().is_some_and(has_majority);
+        if !leads || !self.knows_time() || !self.serving.permits() {
+            return Err(AppendError::NotNow);
+        }
+        let now_ms = self.clock.lock().stamp();
+        let stamped = long_copy(entry.len(), || stamp(entry, now_ms));
+        metrics::counter!("meridian_shard_entries_total").increment(1);
+        match runtime::timeout(APPEND_MAX, self.group.propose(stamped)).await {
+            Ok(Ok(())) => Ok(()),
+            Ok(Err(ProposeError::Stopped)) => Err(AppendError::Stopped),
+            Ok(Err(_)) | Err(_) => Err(AppendError::NotNow),
+        }
+    }
+
+    fn knows_time(&self) -> bool {
+        self.clock.lock().knows_time()
+    }
+
+    /// Returns the time of the shard on its leader, epoch milliseconds; `None` if it is not known
+    /// yet.
+    pub(crate) fn now_ms(&self) -> Option<i64> {
+        let mut clock = self.clock.lock();
+        clock.knows_time().then(|| clock.stamp())
+    }
+
+    async fn append_at(&self, leader: NodeId, entry: Bytes) -> Result<(), AppendError> {
+        let bytes = entry.len();
+        let request = v1::Request {
+            body: Some(v1::request::Body::Append(v1::Append {
+                shard: self.shard.to_string(),
+                entry,
+            })),
+        };
+        let request = long_copy(bytes, || Bytes::from(request.encode_to_vec()));
+        let reply = self
+            .transport
+            .request(leader, request, APPEND_MAX)
+            .await
+            .map_err(|_| AppendError::NotNow)?;
+        match v1::Reply::decode(reply).map(|reply| reply.body) {
+            Ok(Some(v1::reply::Body::Done(true))) => Ok(()),
+            _ => Err(AppendError::NotNow),
+        }
+    }
+
+    /// Returns the time of the log, as far as this node knows it, epoch milliseconds.
+    pub fn log_ms(&self) -> i64 {
+        self.clock.lock().log_ms()
+    }
+
+    /// Returns the last index of the log if this node is certainly still the leader.
+    pub async fn read_index(&self, leading: &Leading) -> Option<u64> {
+        if !leading.has_lease(&self.group) && self.group.linearize(READ_MAX).await.is_err() {
+            return None;
+        }
+        // An acknowledged entry may be committed a moment before the status shows it, but it was
+        // certainly appended before.
+        Some(self.group.status().last_index)
+    }
+
+    /// Waits until this node's replica has applied everything that was acknowledged before on any
+    /// node. Returns whether it has.
+    pub(crate) async fn catch_up(&self, leading: &Leading) -> bool {
+        let leader = *self.watch.borrow();
+        let index = match leader {
+            Some(leader) if leader == self.transport.node() => self.read_index(leading).await,
+            Some(leader) => self.ask_index(leader).await,
+            None => None,
+        };
+        let Some(index) = index else { return false };
+        let deadline = runtime::now() + READ_MAX;
+        while self.group.status().applied_index < index {
+            if runtime::now() > deadline {
+                return false;
+            }
+            runtime::sleep(Duration::from_millis(1)).await;
+        }
+        true
+    }
+
+    async fn ask_index(&self, leader: NodeId) -> Option<u64> {
+        let request = v1::Request {
+            body: Some(v1::request::Body::ReadIndex(self.shard.to_string())),
+        };
+        let request = Bytes::from(request.encode_to_vec());
+        let reply = self.transport.request(leader, request, READ_MAX).await;
+        match v1::Reply::decode(reply.ok()?).ok()?.body? {
+            v1::reply::Body::Index(index) => Some(index),
+            _ => None,
+        }
+    }
+
+    /// Waits until the leader changes.
+    pub(crate) async fn changed(&self) {
+        let mut watch = self.watch.clone();
+        watch.mark_unchanged();
+        if watch.changed().await.is_err() {
+            std::future::pending::<()>().await;
+        }
+    }
+}
+
+/// Adds the time of the proposal to an encoded entry without decoding it: in protobuf, the last
+/// value of a field counts.
+fn stamp(entry: Bytes, proposed_at_ms: i64) -> Bytes {
+    let time = log::Entry {
+        proposed_at_ms,
+        ..Default::default()
+    };
+    let mut stamped = BytesMut::with_capacity(entry.len() + 16);
+    stamped.extend_from_slice(&entry);
+    stamped.extend_from_slice(&time.encode_to_vec());
+    stamped.freeze()
+}
+
+/// The decisions that this node may take as the leader of a shard.
+#[derive(Debug)]
+pub struct Leading {
+    /// The term in which this node leads and has applied all entries committed before; 0 if it does
+    /// not.
+    term: AtomicU64,
+    /// End of the lease, within which this node may decide alone, in milliseconds after `since`.
+    lease_ms: AtomicI64,
+    since: Instant,
+    changed: watch::Sender<bool>,
+    /// Whether this replica has caught up with a leader since the start.
+    caught_up: AtomicBool,
+}
+
+impl Leading {
+    pub(crate) fn new() -> Self {
+        Leading {
+            term: AtomicU64::new(0),
+            lease_ms: AtomicI64::new(-1),
+            since: runtime::now(),
+            changed: watch::channel(false).0,
+            caught_up: AtomicBool::new(false),
+        }
+    }
+
+    /// Whether this node leads and has caught up.
+    pub fn leads(&self) -> bool {
+        self.term().is_some()
+    }
+
+    /// The term in which this node leads, if it does and has caught up.
+    pub(crate) fn term(&self) -> Option<u64> {
+        Some(self.term.load(Ordering::Acquire)).filter(|term| *term != 0)
+    }
+
+    /// Whether this node certainly has the newest state: no other node can have committed an entry
+    /// since.
+    pub fn has_lease(&self, group: &AnyGroup) -> bool {
+        let now = i64::try_from(runtime::since(self.since).as_millis()).unwrap_or(i64::MAX);
+        let leads_alone = self.term().is_some_and(|term| !group.is_transferring(term));
+        leads_alone && now <= self.lease_ms.load(Ordering::Acquire)
+    }
+
+    /// Whether this replica has caught up with a leader since the start.
+    pub fn has_caught_up(&self) -> bool {
+        self.caught_up.load(Ordering::Acquire)
+    }
+
+    /// Watches the value of [`Leading::leads`].
+    pub fn watch(&self) -> watch::Receiver<bool> {
+        self.changed.subscribe()
+    }
+
+    fn set(&self, term: Option<u64>) {
+        let before = self.term.swap(term.unwrap_or(0), Ordering::AcqRel);
+        if (before != 0) != term.is_some() {
+            self.changed.send_replace(term.is_some());
+        }
+    }
+
+    fn renew(&self, acked: Option<Duration>) {
+        let until = acked.map_or(-1, |ago| {
+            let now = i64::try_from(runtime::since(self.since).as_millis()).unwrap_or(i64::MAX);
+            let ago = i64::try_from(ago.as_millis()).unwrap_or(i64::MAX);
+            now.saturating_sub(ago)
+                .saturating_add(i64::try_from(LEASE.as_millis()).unwrap_or(0))
+        });
+        self.lease_ms.store(until, Ordering::Release);
+    }
+}
+
+/// Keeps `leading` up to date with the group, until `stop` is set.
+pub(crate) async fn follow(
+    leader: Leader,
+    leading: Arc<Leading>,
+    admission: Arc<Mutex<Admission>>,
+    clock: Arc<Mutex<LeaderClock>>,
+    mut stop: watch::Receiver<bool>,
+) {
+    let (group, node) = (leader.group.clone(), leader.transport.node());
+    let mut watch = group.leader_watch();
+    let mut follows = false;
+    while !*stop.borrow() {
+        let leads = *watch.borrow_and_update() == Some(node);
+        // This node may have lost the leadership and regained it since.
+        let term = leads
+            .then(|| group.status())
+            .filter(|status| status.leader == Some(node));
+        let term = term.map(|status| status.term);
+        let leads = term.is_some();
+        if leading.leads() && term != leading.term() {
+            leading.set(None);
+            // The next leader does not know the fixes suppressed here; it compares with the
+            // committed ones.
+            admission.lock().forget_pending();
+        }
+        let follower = watch.borrow().is_some_and(|leader| leader != node);
+        if !leads && !follows && follower {
+            let status = group.status();
+            if status.applied_index >= status.committed_index {
+                clock.lock().follow();
+                follows = true;
+            }
+        }
+        if leads && !leading.leads() && group.linearize(APPEND_MAX).await.is_ok() {
+            admission.lock().forget_pending();
+            leading.renew(group.quorum_acked());
+            leading.set(term);
+        }
+        if leads {
+            follows = false;
+            clock.lock().lead();
+            leading.renew(group.quorum_acked());
+        }
+        if !leading.has_caught_up() && leader.catch_up(&leading).await {
+            leading.caught_up.store(true, Ordering::Release);
+        }
+        // A follower that has caught up only waits for a change of the leader.
+        let rests = follows && follower && leading.has_caught_up();
+        tokio::select! {
+            biased;
+            () = runtime::sleep(POLL_INTERVAL), if !rests => {}
+            changed = watch.changed() => if changed.is_err() { return },
+            _ = stop.changed() => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::future::BoxFuture;
+    use meridian_raft::GroupStatus;
+    use meridian_raft::stand_in::{AnyReply, GroupStandIn};
+
+    use super::*;
+
+    /// A group that transfers its leadership in the term `left`.
+    #[derive(Default)]
+    struct Transferring {
+        left: AtomicU64,
+    }
+
+    impl GroupStandIn for Transferring {
+        fn propose(&self, _command: Bytes) -> BoxFuture<'static, Result<AnyReply, ProposeError>> {
+            Box::pin(async { Err(ProposeError::Stopped) })
+        }
+
+        fn linearize(&self, _timeout: Duration) -> BoxFuture<'static, Result<(), ProposeError>> {
+            Box::pin(async { Err(ProposeError::Stopped) })
+        }
+
+        fn leader_watch(&self) -> watch::Receiver<Option<NodeId>> {
+            watch::channel(None).1
+        }
+
+        fn status(&self) -> GroupStatus {
+            unreachable!("a lease does not depend on it")
+        }
+
+        fn is_transferring(&self, term: u64) -> bool {
+            self.left.load(Ordering::Acquire) == term
+        }
+    }
+
+    #[test]
+    fn a_leader_decides_nothing_alone_while_it_transfers_its_leadership() {
+        let transferring = Arc::new(Transferring::default());
+        let stand_in: Arc<dyn GroupStandIn> = transferring.clone();
+        let group = Group::<ShardMachine>::standing_in("hel", stand_in);
+        let leading = Leading::new();
+        leading.set(Some(3));
+        leading.lease_ms.store(i64::MAX, Ordering::Release);
+        assert!(leading.has_lease(&group));
+        transferring.left.store(3, Ordering::Release);
+        assert!(
+            !leading.has_lease(&group),
+            "the successor may lead already, though the lease has not ended"
+        );
+        // The successor was not elected.
+        transferring.left.store(0, Ordering::Release);
+        assert!(leading.has_lease(&group));
+    }
+
+    #[test]
+    fn a_stamp_counts_though_the_entry_had_one() {
+        let entry = log::Entry {
+            proposed_at_ms: 5,
+            node: 3,
+            first: 9,
+            commands: vec![log::Command::default(); 2],
+            ..Default::default()
+        };
+        let stamped = stamp(Bytes::from(entry.encode_to_vec()), 77);
+        let read = log::Entry::decode(stamped).expect("an entry");
+        assert_eq!(read.proposed_at_ms, 77);
+        assert_eq!((read.node, read.first, read.commands.len()), (3, 9, 2));
+    }
+}

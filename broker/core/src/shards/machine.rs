@@ -1,0 +1,295 @@
+//! Runs [`ShardState`] as a state machine of the crate `raft`: the only adapter between the two.
+
+use std::sync::Arc;
+
+use meridian_raft::{Committed, StateMachine, StateReader, StateWrites, long_work};
+use meridian_shard::{
+    Applied, Effect, FenceCatalog, MetaReply, MetaState, NodeRun, PreparedFences, Reads,
+    ShardState, Writes, log, take_only_fences,
+};
+use parking_lot::Mutex;
+use prost::Message as _;
+use tokio::sync::watch;
+
+use super::proposal::Refused;
+use super::unapplied::Unapplied;
+use crate::spans;
+use meridian_base::clock::LeaderClock;
+
+/// Receives the effects of each applied batch, in log order, before any waiter is answered.
+pub trait EffectSink: Send + Sync + 'static {
+    /// Acts on the effects.
+    fn effects(&self, effects: Vec<Effect>);
+    /// The whole state was replaced, so all data derived from it must be derived again.
+    fn restored(&self);
+}
+
+/// The state machine of one shard on this node.
+pub struct ShardMachine {
+    state: Arc<Mutex<ShardState>>,
+    catalog: FenceCatalog,
+    effects: Arc<dyn EffectSink>,
+    /// This run of this node.
+    run: NodeRun,
+    unapplied: Arc<Unapplied>,
+    clock: Arc<Mutex<LeaderClock>>,
+}
+
+impl ShardMachine {
+    /// Creates the state machine. Other parts of this node may read its state through `state`. It
+    /// answers the waiters for commands that this node has proposed in this `run`.
+    pub(crate) fn new(
+        state: Arc<Mutex<ShardState>>,
+        catalog: FenceCatalog,
+        effects: Arc<dyn EffectSink>,
+        run: NodeRun,
+        unapplied: Arc<Unapplied>,
+        clock: Arc<Mutex<LeaderClock>>,
+    ) -> Self {
+        ShardMachine {
+            state,
+            catalog,
+            effects,
+            run,
+            unapplied,
+            clock,
+        }
+    }
+
+    /// Applies an entry. The state is locked for one entry at a time, and not during the long work
+    /// on fences, because connections need it, too.
+    fn apply_one(
+        &self,
+        mut entry: log::Entry,
+        store: &mut Store<'_>,
+        effects: &mut Vec<Effect>,
+    ) -> Applied {
+        let Some(put) = take_only_fences(&mut entry) else {
+            return self.state.lock().apply(entry, store, effects);
+        };
+        let before = self.state.lock().fences().clone();
+        long_work(before.bytes(), || {
+            let mut fences = PreparedFences::new(before, put);
+            let mut state = self.state.lock();
+            let applied = state.apply_prepared(entry, Some(&mut fences), store, effects);
+            drop(state);
+            fences.write(store);
+            applied
+        })
+    }
+}
+
+impl StateMachine for ShardMachine {
+    type Reply = ();
+
+    fn apply(&mut self, entries: &[Committed], writes: &mut StateWrites) -> Vec<()> {
+        let begun = spans::begin();
+        let mut effects = Vec::new();
+        let mut store = Store(writes);
+        let mut own: Vec<Applied> = Vec::new();
+        for committed in entries {
+            match log::Entry::decode(committed.payload.clone()) {
+                Ok(entry) => {
+                    let is_own = entry.node == self.run.node.0 && entry.boot == self.run.boot;
+                    let applied = self.apply_one(entry, &mut store, &mut effects);
+                    if is_own {
+                        own.push(applied);
+                    }
+                }
+                // Entries are encoded by this program, and the log's checksums protect them.
+                Err(error) => {
+                    tracing::error!(index = committed.index, %error, "Could not decode a log entry");
+                }
+            }
+        }
+        let now_ms = self.state.lock().now_ms();
+        self.clock.lock().observe(now_ms);
+        if let Some(begun) = begun {
+            let shard = self.state.lock().shard().to_owned();
+            spans::applied(begun, &shard, &effects);
+        }
+        self.effects.effects(effects);
+        for applied in own {
+            self.unapplied.applied(applied);
+        }
+        entries.iter().map(|_| ()).collect()
+    }
+
+    fn restore(&mut self, reader: &StateReader) {
+        let shard = self.state.lock().shard().to_owned();
+        // Connections need the state meanwhile, so it is not locked while the new one is read.
+        let restored = ShardState::restore(&shard, self.catalog.clone(), &Stored(reader));
+        let next = restored.next_of(self.run);
+        let may_have_moved = restored.may_have_returned_commands();
+        // The former state may be large, and is freed when it is unlocked.
+        let _former = std::mem::replace(&mut *self.state.lock(), restored);
+        self.effects.restored();
+        // The log may have rejected commands of a region or a device that moved away. The snapshot
+        // does not say which, so their outcome is unknown.
+        let publishes = if may_have_moved {
+            Err(Refused::Unknown)
+        } else {
+            Ok(())
+        };
+        self.unapplied.passed(next, publishes);
+    }
+}
+
+/// The state machine of the meta group on this node.
+pub struct MetaMachine {
+    state: Arc<Mutex<MetaState>>,
+    catalog: FenceCatalog,
+    changed: watch::Sender<u64>,
+}
+
+impl MetaMachine {
+    /// Creates the state machine. Other parts of this node may read its state through `state`. The
+    /// fences are in `catalog`, and `changed` is notified of each change.
+    pub fn new(
+        state: Arc<Mutex<MetaState>>,
+        catalog: FenceCatalog,
+        changed: watch::Sender<u64>,
+    ) -> Self {
+        MetaMachine {
+            state,
+            catalog,
+            changed,
+        }
+    }
+
+    /// Applies an entry. The state is not locked during the long work on fences.
+    fn apply_one(&self, mut entry: log::MetaEntry, store: &mut Store<'_>) -> MetaReply {
+        let Some(put) = entry.put_fences.take() else {
+            return self.state.lock().apply(&entry, store);
+        };
+        let before = self.state.lock().fences().clone();
+        long_work(before.bytes(), || {
+            let mut fences = PreparedFences::next_revision(before, put);
+            let mut state = self.state.lock();
+            let reply = state.apply_prepared(&entry, Some(&mut fences), store);
+            drop(state);
+            fences.write(store);
+            reply
+        })
+    }
+}
+
+impl StateMachine for MetaMachine {
+    type Reply = Option<MetaReply>;
+
+    fn apply(&mut self, entries: &[Committed], writes: &mut StateWrites) -> Vec<Option<MetaReply>> {
+        let mut store = Store(writes);
+        let apply = |committed: &Committed| match log::MetaEntry::decode(committed.payload.clone())
+        {
+            Ok(entry) => Some(self.apply_one(entry, &mut store)),
+            Err(error) => {
+                tracing::error!(index = committed.index, %error, "Could not decode an entry of the meta log");
+                None
+            }
+        };
+        let replies = entries.iter().map(apply).collect();
+        self.changed.send_modify(|count| *count += 1);
+        replies
+    }
+
+    fn restore(&mut self, reader: &StateReader) {
+        let restored = MetaState::restore(&Stored(reader), self.catalog.clone());
+        // The former state may have many fences, which are freed when it is unlocked.
+        let _former = std::mem::replace(&mut *self.state.lock(), restored);
+        self.changed.send_modify(|count| *count += 1);
+    }
+}
+
+/// Lets a state write to the store of the node.
+pub struct Store<'a>(pub &'a mut StateWrites);
+
+impl Writes for Store<'_> {
+    fn put(&mut self, key: &[u8], value: &[u8]) {
+        self.0.put(key, value);
+    }
+    fn delete(&mut self, key: &[u8]) {
+        self.0.delete(key);
+    }
+    fn append_event(&mut self, offset: u64, record: &[u8]) {
+        self.0.append_event(offset, record);
+    }
+    fn purge_events_below(&mut self, offset: u64) {
+        self.0.purge_events_below(offset);
+    }
+}
+
+/// Lets a state read from the store of the node.
+pub struct Stored<'a>(pub &'a StateReader);
+
+impl Reads for Stored<'_> {
+    fn scan(&self, prefix: &[u8], visit: &mut dyn FnMut(&[u8], &[u8])) {
+        self.0.scan(prefix, visit);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use meridian_proto::NodeId;
+    use meridian_raft::stand_in::StateStandIn;
+    use meridian_shard::MemoryStore;
+
+    use super::*;
+    use crate::shards::Redirects;
+    use meridian_base::clock::Clocks;
+
+    struct NoEffects;
+
+    impl EffectSink for NoEffects {
+        fn effects(&self, _effects: Vec<Effect>) {}
+        fn restored(&self) {}
+    }
+
+    /// A store that can be read only while the state is not locked.
+    struct Snapshot {
+        store: MemoryStore,
+        state: Arc<Mutex<ShardState>>,
+    }
+
+    impl StateStandIn for Snapshot {
+        fn scan(&self, prefix: &[u8], visit: &mut dyn FnMut(&[u8], &[u8])) {
+            assert!(!self.state.is_locked(), "connections wait for the state");
+            self.store.scan(prefix, visit);
+        }
+        fn events(&self, _from: u64, _max: usize) -> Vec<(u64, Bytes)> {
+            Vec::new()
+        }
+    }
+
+    fn empty_state() -> ShardState {
+        ShardState::restore("hel", FenceCatalog::default(), &MemoryStore::default())
+    }
+
+    #[test]
+    fn connections_can_use_the_state_while_that_of_a_snapshot_is_read() {
+        let mut store = MemoryStore::default();
+        let entry = log::Entry {
+            proposed_at_ms: 7,
+            ..Default::default()
+        };
+        empty_state().apply(entry, &mut store, &mut Vec::new());
+        let state = Arc::new(Mutex::new(empty_state()));
+        let mut machine = ShardMachine::new(
+            Arc::clone(&state),
+            FenceCatalog::default(),
+            Arc::new(NoEffects),
+            NodeRun {
+                node: NodeId(1),
+                boot: 1,
+            },
+            Arc::new(Unapplied::new(Arc::default(), Redirects::channel().0)),
+            Arc::new(Mutex::new(LeaderClock::new(Arc::<Clocks>::default(), 0))),
+        );
+        let snapshot = Snapshot {
+            store,
+            state: Arc::clone(&state),
+        };
+        machine.restore(&StateReader::standing_in(Arc::new(snapshot)));
+        assert_eq!(state.lock().now_ms(), 7);
+    }
+}

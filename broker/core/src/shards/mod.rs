@@ -1,0 +1,394 @@
+//! The shards of this node: their state, their log, and how commands get there.
+//!
+//! `proposal ─► queue ─► pipeline ─► leader ─► Raft ─► machine ─► effects, answers`.
+//!
+//! - `pipeline` collects the commands of this node into entries. `leader` appends an entry here or
+//!   at the node that leads. `unapplied` answers the waiters of the commands after `apply`.
+//! - `machine` runs the state machine of the crate `meridian_shard` in the Raft group.
+//! - `tail` has the newest events in memory; `retention` decides which ones stay on disk.
+
+mod backend;
+mod device_counts;
+mod exports;
+#[cfg(test)]
+mod fake_publisher;
+mod fixes_queue;
+mod intake;
+mod leader;
+mod machine;
+mod open;
+mod pipeline;
+mod proposal;
+mod queue;
+mod redirect;
+mod retained_quota;
+mod retention;
+mod serving_lease;
+mod tail;
+mod unapplied;
+mod upkeep;
+
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use meridian_mqtt::topic::TopicName;
+use meridian_raft::{Group, StateReader};
+use meridian_shard::{Admission, Offset, Reply, ShardState, log};
+use parking_lot::Mutex;
+use prost::Message as _;
+use tokio::sync::{oneshot, watch};
+
+pub use backend::GroupBackend;
+use device_counts::DeviceCounts;
+pub use exports::Exports;
+pub use fixes_queue::FixesItem;
+pub use fixes_queue::{FixesPublish, FixesQueue, FixesWaiter};
+use intake::Gate;
+pub use intake::Intake;
+pub(crate) use leader::{Leader, Leading};
+pub use machine::{EffectSink, MetaMachine, ShardMachine};
+pub use machine::{Store, Stored};
+pub use open::{Core, Shared};
+pub(crate) use pipeline::ENTRY_FIXES_MAX;
+pub use proposal::Refused;
+pub use proposal::{Proposal, Publisher, Waiter};
+use queue::Queue;
+pub(crate) use queue::Queued;
+pub use redirect::{Redirected, Redirects};
+pub use retained_quota::RetainedQuota;
+pub use retained_quota::{OverQuota, Reserved};
+pub use retention::EventLimits;
+pub use serving_lease::ServingLease;
+pub use tail::EventTail;
+pub(crate) use upkeep::run as run_upkeep;
+
+use crate::offset::SharedOffset;
+use crate::router::{CurrentMap, SHARDS_MAX, ShardIndex, ShardMap};
+use meridian_base::runtime;
+
+/// Maximum wait for an answer. After it, the outcome of the command counts as unknown.
+const PATIENCE: Duration = Duration::from_secs(30);
+/// Maximum wait for room among the commands of a shard. After it, the command is refused.
+const ROOM_PATIENCE: Duration = Duration::from_secs(5);
+/// Interval between two checks for a leader.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// One shard on this node.
+pub struct Shard {
+    /// Its place in the shard map.
+    pub index: ShardIndex,
+    /// Its name.
+    pub name: String,
+    /// Its state on this replica. Locked only briefly.
+    pub state: Arc<Mutex<ShardState>>,
+    /// The leader's checks before a command enters the log. Locked before `state`.
+    pub admission: Arc<Mutex<Admission>>,
+    /// Its newest events.
+    pub tail: Arc<EventTail>,
+    /// Its Raft group.
+    pub group: Group<ShardMachine>,
+    /// All events below this offset are in the queues of the persistent sessions that subscribe to
+    /// them. Starts at 0 with the process.
+    pub handed_over: AtomicU64,
+    /// All sinks of this node have read the events below this offset; `None` if there are no sinks.
+    pub unread: SharedOffset,
+    /// The sinks that write the events of this shard on this node have written those below this
+    /// offset; `None` if there are no such sinks.
+    pub written: SharedOffset,
+    /// The events that sinks with a shared destination may write.
+    pub exports: watch::Sender<Exports>,
+    /// Whether the region of this shard was removed, and this node has stopped using the shard.
+    pub(crate) removed: AtomicBool,
+    /// Access to the leader of its log.
+    pub leader: Leader,
+    /// The decisions that this node may take as its leader.
+    pub leading: Arc<Leading>,
+    pub(crate) reader: StateReader,
+    pub(crate) proposals: Queue<Box<Proposal>>,
+    pub(crate) fixes: Queue<Box<FixesPublish>>,
+    /// The publishes in `fixes`, and those taken from there whose outcome is unknown.
+    pub(crate) fixes_under_way: Mutex<DeviceCounts>,
+    /// Number of publishes ever put into `fixes`, and how many of them have a known outcome.
+    pub(crate) fixes_submitted: AtomicU64,
+    pub(crate) fixes_done: AtomicU64,
+    /// Which commands it accepts now.
+    pub gate: Gate,
+}
+
+impl Shard {
+    /// Whether this node has stopped using the shard, because its region was removed.
+    #[must_use]
+    pub fn is_removed(&self) -> bool {
+        self.removed.load(Ordering::Acquire)
+    }
+
+    /// Waits until this replica has applied everything that was acknowledged on any node. Gives up
+    /// after `patience`, for example without a leader. Returns whether it has caught up.
+    pub async fn catch_up(&self, patience: Duration) -> bool {
+        let begun = runtime::now();
+        while !self.leader.catch_up(&self.leading).await {
+            if runtime::since(begun) >= patience {
+                return false;
+            }
+            runtime::sleep(POLL_INTERVAL).await;
+        }
+        true
+    }
+
+    /// Waits until the entry `index` is applied here, for at most `patience`. Returns whether it
+    /// is.
+    pub async fn has_applied(&self, index: u64, patience: Duration) -> bool {
+        let begun = runtime::now();
+        while self.group.status().applied_index < index {
+            if runtime::since(begun) >= patience {
+                return false;
+            }
+            runtime::sleep(Duration::from_millis(1)).await;
+        }
+        true
+    }
+
+    /// Proposes a command and waits until it is applied here.
+    ///
+    /// # Errors
+    /// [`Refused`].
+    pub async fn propose(&self, command: log::command::Body) -> Result<Reply, Refused> {
+        self.propose_from(None, command).await
+    }
+
+    /// Proposes a command that must not be applied after commands of a newer connection than
+    /// `connection`.
+    pub async fn propose_from(
+        &self,
+        connection: Option<log::Connection>,
+        command: log::command::Body,
+    ) -> Result<Reply, Refused> {
+        if !self.gate.takes_commands() {
+            return Err(Refused::Unavailable);
+        }
+        let (sender, receiver) = oneshot::channel();
+        self.submit_with(Box::new(Proposal {
+            command,
+            connection,
+            waiter: Waiter::Reply(sender),
+        }))
+        .await;
+        match runtime::timeout(PATIENCE, receiver).await {
+            Ok(Ok(reply)) => reply,
+            Ok(Err(_)) => Err(Refused::Unavailable),
+            Err(_) => Err(Refused::Unknown),
+        }
+    }
+
+    /// Proposes a command without waiting for its outcome.
+    pub async fn submit(&self, command: log::command::Body) {
+        self.submit_with(Box::new(Proposal {
+            command,
+            connection: None,
+            waiter: Waiter::None,
+        }))
+        .await;
+    }
+
+    /// Submits a command if there is room for it; returns it otherwise.
+    pub fn try_submit(&self, proposal: Box<Proposal>) -> Result<(), Box<Proposal>> {
+        let bytes = proposal.command.encoded_len();
+        self.proposals.try_send(proposal, bytes)
+    }
+
+    /// Submits a command. Waits while the shard's queue is full, which creates back-pressure down
+    /// to the client's socket. If there is no room for long, for example without a leader, the
+    /// command is refused and this returns false.
+    pub async fn submit_with(&self, proposal: Box<Proposal>) -> bool {
+        let bytes = proposal.command.encoded_len();
+        match runtime::timeout(ROOM_PATIENCE, self.proposals.reserve(bytes)).await {
+            Ok(Some(place)) => {
+                place.send(proposal);
+                true
+            }
+            // The waiter's channel closes with the proposal.
+            Ok(None) => false,
+            Err(_) => {
+                let refused = Err(Refused::Unavailable);
+                proposal.waiter.answer(refused, &self.admission);
+                false
+            }
+        }
+    }
+
+    /// Whether this node may judge fixes of `device` at once: it leads the shard, and no earlier
+    /// fixes of the device are in the queue. If the fixes of all devices had to follow those in the
+    /// queue, it would never become empty under load.
+    pub fn judges_here(&self, device: &str) -> bool {
+        self.leading.leads() && !self.fixes_under_way.lock().has(device)
+    }
+
+    /// Sends fixes to the leader of the shard, in the order of the calls.
+    pub(crate) async fn submit_fixes(&self, mut fixes: Box<FixesPublish>) {
+        // Copied, so that the waiting message does not keep the whole receive buffer alive.
+        fixes.item.message = fixes.item.message.detach();
+        let bytes = fixes.item.bytes();
+        match runtime::timeout(ROOM_PATIENCE, self.fixes.reserve(bytes)).await {
+            Ok(Some(place)) => {
+                self.fixes_under_way.lock().add(&fixes.device);
+                self.fixes_submitted.fetch_add(1, Ordering::AcqRel);
+                place.send(fixes);
+            }
+            Ok(None) => {}
+            Err(_) => fixes.send_result(Err(Refused::Unavailable)),
+        }
+    }
+
+    /// Records that the outcomes of publishes from `fixes` are known. `devices` has the device of
+    /// each publish.
+    pub(crate) fn fixes_ended(&self, devices: &[String]) {
+        self.fixes_done
+            .fetch_add(devices.len() as u64, Ordering::AcqRel);
+        let mut under_way = self.fixes_under_way.lock();
+        devices.iter().for_each(|device| under_way.remove(device));
+    }
+
+    /// Waits until all commands that this node had in flight to the log are applied here, or
+    /// certainly never will be.
+    ///
+    /// # Errors
+    /// [`Refused`] if some may still be in flight.
+    pub async fn drained(&self) -> Result<(), Refused> {
+        // Fixes come first: if this node leads the shard, they become commands.
+        let upto = self.fixes_submitted.load(Ordering::Acquire);
+        while self.fixes_done.load(Ordering::Acquire) < upto && !self.is_removed() {
+            runtime::sleep(Duration::from_millis(1)).await;
+        }
+        let nothing = log::command::Body::Tick(log::Tick::default());
+        match self.propose(nothing).await {
+            // Its last commands were waited for before it was removed.
+            Err(_) if self.is_removed() => Ok(()),
+            answer => answer.map(|_| ()),
+        }
+    }
+
+    /// Returns up to `max` events from offset `from`, out of memory or, for older ones, from disk.
+    ///
+    /// # Errors
+    /// Errors of the event store.
+    pub fn events(
+        &self,
+        from: Offset,
+        max: usize,
+    ) -> std::io::Result<Vec<(Offset, Arc<log::Event>)>> {
+        if let Some(events) = self.tail.read(from, max) {
+            return Ok(events);
+        }
+        let records = self.reader.events(from.0, max)?;
+        let decode = |(offset, record): (u64, bytes::Bytes)| {
+            let event = log::Event::decode(record).map_err(std::io::Error::other)?;
+            Ok((Offset(offset), Arc::new(event)))
+        };
+        records.into_iter().map(decode).collect()
+    }
+}
+
+/// All shards of this node. A removed shard keeps its place, so that indexes stay valid.
+pub struct Shards {
+    /// Maps topics to shards.
+    pub current_map: Arc<CurrentMap>,
+    /// Filled in the order of the map. Shards that were removed before the start are missing.
+    list: Box<[OnceLock<Box<Shard>>]>,
+    /// Length of the part of `list` that is in use.
+    places: AtomicUsize,
+    /// Whether a sink of this node has a destination of its own, which other nodes do not write to.
+    pub has_own_sinks: AtomicBool,
+}
+
+impl Shards {
+    /// Creates the list without shards.
+    pub fn new(current_map: Arc<CurrentMap>) -> Self {
+        Shards {
+            current_map,
+            list: (0..SHARDS_MAX).map(|_| OnceLock::new()).collect(),
+            places: AtomicUsize::new(0),
+            has_own_sinks: AtomicBool::new(false),
+        }
+    }
+
+    /// Adds the next shard of the map.
+    pub(crate) fn add(&self, shard: Shard) {
+        let at = shard.index.at();
+        let added = self.list[at].set(Box::new(shard));
+        assert!(added.is_ok(), "a shard is opened once");
+        let before = self.places.swap(at + 1, Ordering::AcqRel);
+        assert!(before <= at, "shards are opened in the order of the map");
+    }
+
+    /// Returns the current shard map.
+    #[must_use]
+    pub fn map(&self) -> Arc<ShardMap> {
+        self.current_map.get()
+    }
+
+    /// Returns the shard map as soon as publishes to `topic` are not held back. Returns it after a
+    /// timeout as well, so that the publisher gets an answer.
+    pub async fn map_without_hold(&self, topic: &TopicName) -> Arc<ShardMap> {
+        let map = self.map();
+        if !map.holds(topic) {
+            return map;
+        }
+        // A region that moves waits until no caller has a former map.
+        drop(map);
+        let mut changed = self.current_map.watch();
+        let freed = async { while self.map().holds(topic) && changed.changed().await.is_ok() {} };
+        let _held_too_long = runtime::timeout(ROOM_PATIENCE, freed).await;
+        self.map()
+    }
+
+    /// One shard.
+    #[must_use]
+    pub fn get(&self, index: ShardIndex) -> &Shard {
+        self.list[index.at()]
+            .get()
+            .expect("a shard is opened before the map names it")
+    }
+
+    /// Whether all shards in the map are open. They are opened one after the other.
+    #[must_use]
+    pub fn are_open(&self) -> bool {
+        let is_open = |index: ShardIndex| self.list[index.at()].get().is_some();
+        self.map().all().all(is_open)
+    }
+
+    /// The shard `name`.
+    #[must_use]
+    pub fn named(&self, name: &str) -> Option<&Shard> {
+        self.iter().find(|shard| shard.name == name)
+    }
+
+    /// All shards that were not removed, in the order of the map.
+    pub fn iter(&self) -> impl Iterator<Item = &Shard> {
+        self.opened().filter(|shard| !shard.is_removed())
+    }
+
+    /// The shards that were removed since the start.
+    pub fn removed(&self) -> impl Iterator<Item = &Shard> {
+        self.opened().filter(|shard| shard.is_removed())
+    }
+
+    fn opened(&self) -> impl Iterator<Item = &Shard> {
+        let places = self.places.load(Ordering::Acquire);
+        let opened = self.list[..places].iter();
+        opened.filter_map(|shard| Some(&**shard.get()?))
+    }
+
+    /// The home shard of a client's session. An existing session stays in the shard where it began;
+    /// a new one begins in the shard of its region.
+    #[must_use]
+    pub fn home_of(&self, client_id: &str) -> ShardIndex {
+        let map = self.map();
+        let lives_in = |home: &ShardIndex| {
+            let state = self.get(*home).state.lock();
+            state.session(client_id).is_some()
+        };
+        let former = map.former_homes(client_id).into_iter().find(lives_in);
+        former.unwrap_or_else(|| map.of_client(client_id))
+    }
+}

@@ -1,0 +1,165 @@
+//! Creates a shard and connects its parts.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+
+use meridian_raft::{GroupInit, OpenGroupError, Transport};
+use meridian_shard::{Admission, FenceCatalog, NodeRun, Offset, ShardState};
+use parking_lot::Mutex;
+use tokio::sync::{mpsc, watch};
+
+use super::backend::GroupBackend;
+use super::fixes_queue::FixesQueue;
+use super::leader::{Leader, Leading, follow};
+use super::machine::{EffectSink, ShardMachine};
+use super::pipeline::{QUEUE_BYTES_MAX, QUEUE_MAX, run as run_pipeline};
+use super::queue::{Queued, queue};
+use super::redirect::Redirects;
+use super::serving_lease::ServingLease;
+use super::unapplied::Unapplied;
+use super::{EventTail, Exports, Proposal, Shard};
+use crate::offset::SharedOffset;
+use crate::router::ShardIndex;
+use meridian_base::clock::{Clocks, LeaderClock};
+use meridian_base::runtime::{self, Task};
+
+/// The values that the shards of a node share while they are opened.
+pub struct Shared {
+    pub clocks: Arc<Clocks>,
+    /// This run of this node.
+    pub run: NodeRun,
+    pub transport: Transport,
+    pub lease: Arc<ServingLease>,
+    pub catalog: FenceCatalog,
+    pub redirects: Redirects,
+    pub stopped: watch::Receiver<bool>,
+    /// Initial value of [`Shard::unread`].
+    pub unread: Option<Offset>,
+}
+
+pub(crate) struct OpenedShard {
+    pub(crate) shard: Shard,
+    pub(crate) fixes: FixesQueue,
+    pub(crate) tasks: [Task; 2],
+}
+
+/// The parts of a shard that its state machine and its tasks share.
+pub struct Core {
+    pub(crate) state: Arc<Mutex<ShardState>>,
+    pub(crate) tail: Arc<EventTail>,
+    admission: Arc<Mutex<Admission>>,
+    pub(crate) leading: Arc<Leading>,
+    unapplied: Arc<Unapplied>,
+    clock: Arc<Mutex<LeaderClock>>,
+}
+
+impl Core {
+    fn new(name: &str, shared: &Shared) -> Self {
+        // The machine's `restore` loads the state.
+        let nothing = meridian_shard::MemoryStore::default();
+        let state = ShardState::restore(name, shared.catalog.clone(), &nothing);
+        let admission = Arc::new(Mutex::new(Admission::default()));
+        let unapplied = Unapplied::new(Arc::clone(&admission), shared.redirects.clone());
+        let clock = LeaderClock::new(Arc::clone(&shared.clocks), 0);
+        Core {
+            state: Arc::new(Mutex::new(state)),
+            tail: Arc::new(EventTail::new(Offset(0))),
+            admission,
+            leading: Arc::new(Leading::new()),
+            unapplied: Arc::new(unapplied),
+            clock: Arc::new(Mutex::new(clock)),
+        }
+    }
+}
+
+impl Shared {
+    /// Opens the shard and starts to process its log. `effects` creates the receiver of the effects
+    /// of its log.
+    pub(crate) async fn open_shard(
+        &self,
+        (index, name): (ShardIndex, &str),
+        effects: impl FnOnce(&Core) -> Arc<dyn EffectSink> + Send,
+        backend: &GroupBackend,
+        init: GroupInit,
+    ) -> Result<OpenedShard, OpenGroupError> {
+        let name = name.to_owned();
+        let core = Core::new(&name, self);
+        let machine = self.machine(&core, effects(&core));
+        let (group, reader) = backend.open(&name, init, machine, &self.transport).await?;
+        core.tail.start_at(core.state.lock().next_offset());
+        let leader = Leader::new(
+            &name,
+            group.clone(),
+            Arc::clone(&core.clock),
+            self.transport.clone(),
+            Arc::clone(&self.lease),
+        );
+        let (proposals, commands) = queue(QUEUE_MAX, QUEUE_BYTES_MAX);
+        let (fixes, fixes_queue) = queue(QUEUE_MAX, QUEUE_BYTES_MAX);
+        let tasks = self.run(&leader, &core, commands);
+        let shard = Shard {
+            index,
+            name,
+            state: core.state,
+            admission: core.admission,
+            tail: core.tail,
+            group,
+            leader,
+            leading: core.leading,
+            handed_over: AtomicU64::new(0),
+            unread: SharedOffset::new(self.unread),
+            written: SharedOffset::new(self.unread),
+            // Until the regions of the cluster are known.
+            exports: watch::Sender::new(Exports::Below(Offset(0))),
+            removed: AtomicBool::new(false),
+            reader,
+            proposals,
+            fixes,
+            fixes_under_way: Default::default(),
+            fixes_submitted: Default::default(),
+            fixes_done: Default::default(),
+            gate: Default::default(),
+        };
+        Ok(OpenedShard {
+            shard,
+            fixes: fixes_queue,
+            tasks,
+        })
+    }
+
+    /// Returns the state machine that applies the log of a shard.
+    fn machine(&self, core: &Core, effects: Arc<dyn EffectSink>) -> ShardMachine {
+        ShardMachine::new(
+            Arc::clone(&core.state),
+            self.catalog.clone(),
+            effects,
+            self.run,
+            Arc::clone(&core.unapplied),
+            Arc::clone(&core.clock),
+        )
+    }
+
+    /// Starts the tasks that write the log of a shard and follow its leader.
+    fn run(
+        &self,
+        leader: &Leader,
+        core: &Core,
+        commands: mpsc::Receiver<Queued<Box<Proposal>>>,
+    ) -> [Task; 2] {
+        [
+            runtime::spawn_vital(run_pipeline(
+                self.run,
+                leader.clone(),
+                Arc::clone(&core.unapplied),
+                commands,
+            )),
+            runtime::spawn_vital(follow(
+                leader.clone(),
+                Arc::clone(&core.leading),
+                Arc::clone(&core.admission),
+                Arc::clone(&core.clock),
+                self.stopped.clone(),
+            )),
+        ]
+    }
+}

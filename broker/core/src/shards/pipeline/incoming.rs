@@ -1,0 +1,263 @@
+//! Commands that are not in an entry yet: cuts them into entries, and refuses publishes that have
+//! waited too long.
+
+use std::collections::BTreeSet;
+use std::time::Instant;
+
+use meridian_shard::{Admission, log};
+use parking_lot::Mutex;
+use tokio::sync::mpsc;
+
+use super::POLL_INTERVAL;
+use crate::shards::proposal::{PUBLISHER_PATIENCE, Proposal, Refused, Waiter};
+use crate::shards::queue::Queued;
+use crate::shards::unapplied::Unapplied;
+use meridian_base::runtime;
+
+/// Maximum number of commands in one entry.
+const COMMANDS_MAX: usize = 1024;
+/// Maximum size of one entry, unless its first command alone is larger.
+const ENTRY_BYTES_MAX: usize = 4 << 20;
+/// Maximum number of fixes in one entry, unless its first command alone has more. The shard's other
+/// clients wait while an entry is applied. From its packet to its subscribers, a fix takes about
+/// 30 µs.
+pub(crate) const ENTRY_FIXES_MAX: usize = 1000;
+/// Maximum number of commands that wait for the next entry.
+pub(crate) const QUEUE_MAX: usize = 4096;
+/// Maximum size of the waiting commands.
+pub(crate) const QUEUE_BYTES_MAX: u32 = 64 << 20;
+
+/// Commands that are not in an entry yet, in order.
+pub(super) struct Incoming {
+    queue: mpsc::Receiver<Queued<Box<Proposal>>>,
+    proposals: Vec<Queued<Box<Proposal>>>,
+}
+
+impl Incoming {
+    pub(super) fn new(queue: mpsc::Receiver<Queued<Box<Proposal>>>) -> Self {
+        Incoming {
+            queue,
+            proposals: Vec::with_capacity(COMMANDS_MAX),
+        }
+    }
+
+    /// Whether all commands that have arrived are in entries.
+    pub(super) fn is_empty(&self) -> bool {
+        self.proposals.is_empty()
+    }
+
+    /// Waits for commands. Returns false if there will be no more.
+    pub(super) async fn wait(&mut self, unapplied: &Unapplied) -> bool {
+        loop {
+            let waits = unapplied.has_waiters();
+            tokio::select! {
+                biased;
+                count = self.queue.recv_many(&mut self.proposals, COMMANDS_MAX) => return count > 0,
+                () = runtime::sleep(POLL_INTERVAL), if waits => unapplied.give_up_on_publishers(),
+            }
+        }
+    }
+
+    /// Takes the commands of the next entry. Returns them, their waiters with the times of arrival,
+    /// and the arrival of the first publish.
+    pub(super) fn take_entry(
+        &mut self,
+    ) -> (Vec<log::Command>, Vec<(Instant, Waiter)>, Option<Instant>) {
+        let count = entry_length(&self.proposals);
+        let mut commands = Vec::with_capacity(count);
+        let mut first_publish = None;
+        let waiters = self.proposals.drain(..count).map(|queued| {
+            let proposal = queued.element;
+            if is_publish(&proposal.command) {
+                first_publish.get_or_insert(queued.arrived);
+            }
+            commands.push(log::Command {
+                body: Some(proposal.command),
+                connection: proposal.connection,
+            });
+            (queued.arrived, proposal.waiter)
+        });
+        let waiters = waiters.collect();
+        (commands, waiters, first_publish)
+    }
+
+    /// Tells publishers that have waited too long that nothing was done.
+    pub(super) fn refuse_publishers(&mut self, admission: &Mutex<Admission>) {
+        while self.proposals.len() < QUEUE_MAX
+            && let Ok(proposal) = self.queue.try_recv()
+        {
+            self.proposals.push(proposal);
+        }
+        let is_late = |proposal: &mut Queued<Box<Proposal>>| {
+            let publishes = matches!(
+                proposal.waiter,
+                Waiter::Publisher { .. } | Waiter::Fixes { .. }
+            );
+            publishes && runtime::since(proposal.arrived) > PUBLISHER_PATIENCE
+        };
+        let mut devices = BTreeSet::new();
+        for proposal in self.proposals.extract_if(.., is_late) {
+            if let Waiter::Fixes { device, .. } = &proposal.waiter {
+                devices.insert(device.clone());
+            }
+            proposal
+                .element
+                .waiter
+                .answer(Err(Refused::Unavailable), admission);
+        }
+        let follows = |proposal: &mut Queued<Box<Proposal>>| matches!(&proposal.waiter, Waiter::Fixes { device, .. } if devices.contains(device));
+        for proposal in self.proposals.extract_if(.., follows) {
+            proposal
+                .element
+                .waiter
+                .answer(Err(Refused::Unavailable), admission);
+        }
+        self.refuse_followers(admission);
+    }
+
+    /// Refuses publishes that their connection sent after a refused one. They must not be in the
+    /// log before the client has sent the refused one again.
+    pub(super) fn refuse_followers(&mut self, admission: &Mutex<Admission>) {
+        let is_refused = |proposal: &mut Queued<Box<Proposal>>| {
+            let publisher = proposal.waiter.publisher();
+            publisher.is_some_and(|(session, connection)| session.is_refused(connection))
+        };
+        for proposal in self.proposals.extract_if(.., is_refused) {
+            proposal
+                .element
+                .waiter
+                .answer(Err(Refused::Unavailable), admission);
+        }
+    }
+}
+
+/// Returns how many of the waiting commands fit into one entry: at least one.
+fn entry_length(proposals: &[Queued<Box<Proposal>>]) -> usize {
+    let (mut bytes, mut fixes) = (0, 0);
+    let fits = |proposal: &&Queued<Box<Proposal>>| {
+        bytes += proposal.bytes();
+        if let log::command::Body::Fixes(publish) = &proposal.command {
+            let earlier = publish.earlier.iter().map(|earlier| earlier.fixes.len());
+            fixes += publish.fixes.len() + earlier.sum::<usize>();
+        }
+        bytes <= ENTRY_BYTES_MAX && fixes <= ENTRY_FIXES_MAX
+    };
+    proposals.iter().take_while(fits).count().max(1)
+}
+
+fn is_publish(command: &log::command::Body) -> bool {
+    matches!(
+        command,
+        log::command::Body::Publish(_) | log::command::Body::Fixes(_)
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use tokio::sync::oneshot;
+
+    use super::*;
+    use crate::session::ConnectionId;
+    use crate::shards::fake_publisher::{publication, refusals, session};
+
+    fn incoming(proposals: Vec<(Instant, Proposal)>) -> Incoming {
+        let boxed = |(arrived, proposal)| Queued::since(arrived, Box::new(proposal), 0);
+        Incoming {
+            queue: mpsc::channel(1).1,
+            proposals: proposals.into_iter().map(boxed).collect(),
+        }
+    }
+
+    /// Otherwise the client, which may not know of the refusal, sends the refused message again
+    /// after the later ones.
+    #[test]
+    fn behind_a_refused_publication_of_a_connection_none_is_taken() {
+        let (slow, other) = (session(1), session(2));
+        let now = runtime::now();
+        let late = now.checked_sub(2 * PUBLISHER_PATIENCE).unwrap_or(now);
+        let mut incoming = incoming(vec![
+            (late, publication(&slow, 1, 1, false)),
+            (now, publication(&slow, 1, 2, false)),
+            (now, publication(&other, 2, 3, false)),
+        ]);
+        let admission = Mutex::default();
+        incoming.refuse_publishers(&admission);
+        assert_eq!(incoming.proposals.len(), 1, "the other connection's");
+        assert_eq!(refusals(&slow, 1), (vec![1, 2], true));
+        // A publish that the client sends before the connection ends.
+        let last = publication(&slow, 1, 4, false);
+        incoming
+            .proposals
+            .push(Queued::since(now, Box::new(last), 0));
+        incoming.refuse_followers(&admission);
+        // Fixes that were on their way to another leader.
+        let mut fixes = publication(&slow, 1, 5, false);
+        fixes.waiter = Waiter::Fixes {
+            device: "d".to_owned(),
+            publisher: Some((Arc::clone(&slow), ConnectionId::numbered(1))),
+            done: oneshot::channel().0,
+        };
+        incoming
+            .proposals
+            .push(Queued::since(now, Box::new(fixes), 0));
+        incoming.refuse_followers(&admission);
+        assert_eq!(incoming.proposals.len(), 1);
+        assert_eq!(refusals(&other, 2), (vec![], false));
+    }
+
+    /// Otherwise a client could create an entry that all other nodes reject.
+    #[test]
+    fn an_entry_is_bounded_whatever_its_publications_consist_of() {
+        let session = session(1);
+        let now = runtime::now();
+        let proposals: Vec<Queued<Box<Proposal>>> = (1..=100)
+            .map(|id| {
+                let property = log::UserProperty {
+                    name: "n".into(),
+                    value: "x".repeat(ENTRY_BYTES_MAX / 10),
+                };
+                let message = log::Message {
+                    user: vec![property],
+                    ..Default::default()
+                };
+                let mut proposal = publication(&session, 1, id, false);
+                proposal.command = log::command::Body::Publish(log::Publish {
+                    message: Some(message),
+                    ..Default::default()
+                });
+                let bytes = proposal.command.encoded_len();
+                Queued::since(now, Box::new(proposal), bytes)
+            })
+            .collect();
+        assert_eq!(entry_length(&proposals), 9);
+        assert_eq!(entry_length(&proposals[..1]), 1);
+    }
+
+    #[test]
+    fn the_stored_fixes_of_many_devices_go_into_several_entries() {
+        let session = session(1);
+        let with_fixes = |count: usize| {
+            let mut proposal = publication(&session, 1, 1, false);
+            proposal.command = log::command::Body::Fixes(log::Fixes {
+                fixes: vec![log::Fix::default(); count],
+                ..Default::default()
+            });
+            Queued::since(runtime::now(), Box::new(proposal), 0)
+        };
+        let proposals: Vec<_> = (0..5).map(|_| with_fixes(ENTRY_FIXES_MAX / 3)).collect();
+        assert_eq!(entry_length(&proposals), 3);
+        assert_eq!(entry_length(&[with_fixes(3 * ENTRY_FIXES_MAX)]), 1);
+    }
+
+    #[test]
+    fn a_resent_publication_ends_the_connection_instead_of_being_refused() {
+        let session = session(1);
+        let now = runtime::now();
+        let late = now.checked_sub(2 * PUBLISHER_PATIENCE).unwrap_or(now);
+        let mut incoming = incoming(vec![(late, publication(&session, 1, 1, true))]);
+        incoming.refuse_publishers(&Mutex::default());
+        assert_eq!(refusals(&session, 1), (vec![], true));
+    }
+}

@@ -1,0 +1,189 @@
+//! A command on its way into the log, and the waiter for its outcome.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use meridian_mqtt::packet::PacketId;
+use meridian_mqtt::reason::ReasonCode;
+use meridian_shard::{Admission, Reply, log};
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+
+use super::retained_quota::Reserved;
+use crate::session::{ConnectionId, Mail, SessionHandle};
+
+/// Time after which publishers get an error: that nothing was done, if their commands were not sent
+/// yet, or that the outcome is unknown. They then reconnect and send the messages again.
+pub(super) const PUBLISHER_PATIENCE: Duration = Duration::from_secs(4);
+
+/// A connection of this node, with its session's mailbox.
+pub type Publisher = (Arc<SessionHandle>, ConnectionId);
+
+/// A command, and the waiter for its outcome.
+pub struct Proposal {
+    pub command: log::command::Body,
+    /// The client's connection that it comes from, if it must not be applied after commands of a
+    /// newer one.
+    pub connection: Option<log::Connection>,
+    pub waiter: Waiter,
+}
+
+/// The part of the node that gets the outcome of a command.
+pub enum Waiter {
+    /// The outcome is not reported.
+    None,
+    Reply(oneshot::Sender<Result<Reply, Refused>>),
+    /// The publisher's connection, by its mailbox. If the publish contains fixes, the admission of
+    /// the device is told, too.
+    Publisher {
+        session: Arc<SessionHandle>,
+        connection: ConnectionId,
+        id: Option<PacketId>,
+        device: Option<String>,
+        /// Reserved room among the user's retained messages, if the publish adds one.
+        reserved: Option<Box<Reserved>>,
+        /// The client has sent it before, and the outcome of that is unknown.
+        resend: bool,
+    },
+    /// The connection that sent PUBREL.
+    Releaser {
+        session: Arc<SessionHandle>,
+        connection: ConnectionId,
+        id: PacketId,
+    },
+    /// The connection of a client that has received the messages of these QoS 2 flows. Without
+    /// any, it only waits until the log has the client's acknowledgements.
+    Receiver {
+        session: Arc<SessionHandle>,
+        connection: ConnectionId,
+        ids: Vec<PacketId>,
+    },
+    /// Fixes of a device that were sent to the shard's leader, mostly from another node.
+    Fixes {
+        device: String,
+        /// The connection of this node that sent them, if it waits for the outcome.
+        publisher: Option<Publisher>,
+        done: oneshot::Sender<Result<Reply, Refused>>,
+    },
+    /// Devices whose `last seen` times are in the command.
+    Seen(Vec<String>),
+}
+
+/// Why a command was not applied.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum Refused {
+    /// The command was certainly not applied, and can be tried again.
+    #[error("the shard is not available")]
+    Unavailable,
+    /// The command may have been applied, or may still be.
+    #[error("the outcome of the command is unknown")]
+    Unknown,
+    /// The command was not applied: its region has its own shard now.
+    #[error("the region has moved to its own shard")]
+    Moved,
+}
+
+impl Waiter {
+    /// The connection of this node that published the command, by its session's mailbox.
+    pub(super) fn publisher(&self) -> Option<(&SessionHandle, ConnectionId)> {
+        match self {
+            Waiter::Publisher {
+                session,
+                connection,
+                ..
+            }
+            | Waiter::Fixes {
+                publisher: Some((session, connection)),
+                ..
+            } => Some((session, *connection)),
+            _ => None,
+        }
+    }
+
+    /// Answers the waiter, once the command is applied or certainly never will be.
+    pub fn answer(self, reply: Result<Reply, Refused>, admission: &Mutex<Admission>) {
+        // Must come before the device counts as settled. Other publishes of the device may wait for
+        // that, and must not be sent if this one was refused. A publish without a packet identifier
+        // expects no answer.
+        if reply.is_err()
+            && !matches!(self, Waiter::Publisher { id: None, .. })
+            && let Some((session, connection)) = self.publisher()
+        {
+            session.take_no_more_of(connection);
+        }
+        match &self {
+            Waiter::Publisher {
+                device: Some(device),
+                ..
+            }
+            | Waiter::Fixes { device, .. } => admission.lock().settled(device),
+            Waiter::Seen(devices) => {
+                let mut admission = admission.lock();
+                devices.iter().for_each(|device| admission.settled(device));
+            }
+            _ => {}
+        }
+        self.send_reply(reply);
+    }
+
+    pub(super) fn send_reply(self, reply: Result<Reply, Refused>) {
+        match self {
+            Waiter::None | Waiter::Seen(_) => {}
+            Waiter::Reply(sender) | Waiter::Fixes { done: sender, .. } => {
+                // The caller may have stopped waiting.
+                let _gone = sender.send(reply);
+            }
+            Waiter::Publisher {
+                session,
+                connection,
+                id,
+                reserved,
+                resend,
+                ..
+            } => {
+                // The retained message is counted in the state now. The reserved room is freed
+                // before the publisher gets its answer and sends the next message.
+                drop(reserved);
+                let Some(id) = id else { return };
+                match reply {
+                    // The client has connected elsewhere, and sends its unacknowledged messages
+                    // again there.
+                    Ok(Reply::Stale) => {
+                        session.notify(connection, Mail::End(ReasonCode::SessionTakenOver));
+                    }
+                    Ok(_) => session.notify(connection, Mail::Published(id)),
+                    Err(refused) => {
+                        // A publish that may still be committed gets no negative acknowledgement:
+                        // the client sends it again after the connection has closed.
+                        if refused != Refused::Unknown && !resend {
+                            session.notify(connection, Mail::Unavailable(id));
+                        }
+                        session.refuse(connection, ReasonCode::ServerUnavailable);
+                    }
+                }
+            }
+            Waiter::Releaser {
+                session,
+                connection,
+                id,
+            } => match reply {
+                Ok(_) => session.notify(connection, Mail::Released(id)),
+                Err(_) => session.notify(connection, Mail::End(ReasonCode::ServerUnavailable)),
+            },
+            Waiter::Receiver {
+                session,
+                connection,
+                ids,
+            } => match reply {
+                Ok(Reply::Done) => session.notify(connection, Mail::ReceiptsCommitted(ids)),
+                // No PUBREL depends on it. The connection looks into the queue, and waits again.
+                _ if ids.is_empty() => session.notify(connection, Mail::ReceiptsCommitted(ids)),
+                // The queue may belong to another session now, or may not know the receipts, so no
+                // PUBREL is sent.
+                Ok(_) | Err(_) => {
+                    session.notify(connection, Mail::End(ReasonCode::ServerUnavailable))
+                }
+            },
+        }
+    }
+}

@@ -1,0 +1,163 @@
+//! A queue on the way into a shard, bounded by number of elements and by bytes.
+//!
+//! `publish ─► **queue** ─► pipeline, fixes`.
+//!
+//! If the queue is full, the sender waits, and the broker reads nothing from that client meanwhile.
+//! An element that was taken out keeps its room until it is dropped.
+
+use std::ops::Deref;
+use std::sync::Arc;
+use std::time::Instant;
+
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+
+use meridian_base::runtime;
+
+/// The sending side of the queue.
+pub(crate) struct Queue<T> {
+    sender: mpsc::Sender<Queued<T>>,
+    room: Arc<Semaphore>,
+    bytes_max: u32,
+}
+
+/// A queued element, and the room that it takes.
+pub struct Queued<T> {
+    pub(crate) element: T,
+    /// When it was added.
+    pub(crate) arrived: Instant,
+    room: OwnedSemaphorePermit,
+}
+
+/// Reserved room for one element.
+pub(crate) struct Place<'a, T> {
+    slot: mpsc::Permit<'a, Queued<T>>,
+    room: OwnedSemaphorePermit,
+}
+
+/// Creates a queue with a limit for the number of elements and for their bytes.
+pub(crate) fn queue<T>(count_max: usize, bytes_max: u32) -> (Queue<T>, mpsc::Receiver<Queued<T>>) {
+    let (sender, receiver) = mpsc::channel(count_max);
+    let queue = Queue {
+        sender,
+        room: Arc::new(Semaphore::new(bytes_max as usize)),
+        bytes_max,
+    };
+    (queue, receiver)
+}
+
+impl<T> Queue<T> {
+    /// An element that is larger than the whole queue takes all of its room.
+    fn weight(&self, bytes: usize) -> u32 {
+        u32::try_from(bytes).map_or(self.bytes_max, |bytes| bytes.min(self.bytes_max))
+    }
+
+    /// Adds an element of `bytes` bytes, or returns it if there is no room now.
+    pub(crate) fn try_send(&self, element: T, bytes: usize) -> Result<(), T> {
+        let Ok(room) = Arc::clone(&self.room).try_acquire_many_owned(self.weight(bytes)) else {
+            return Err(element);
+        };
+        match self.sender.try_send(Queued::new(element, room)) {
+            Ok(()) => Ok(()),
+            Err(mpsc::error::TrySendError::Full(queued)) => Err(queued.element),
+            // The receiver closes only when the node stops. The waiter's channel closes with the
+            // element.
+            Err(mpsc::error::TrySendError::Closed(_)) => Ok(()),
+        }
+    }
+
+    /// Waits for room, in order of arrival. Returns `None` if the node stops.
+    pub(crate) async fn reserve(&self, bytes: usize) -> Option<Place<'_, T>> {
+        let room = Arc::clone(&self.room).acquire_many_owned(self.weight(bytes));
+        let room = room.await.ok()?;
+        let slot = self.sender.reserve().await.ok()?;
+        Some(Place { slot, room })
+    }
+}
+
+impl<T> Place<'_, T> {
+    /// Adds the element.
+    pub(crate) fn send(self, element: T) {
+        self.slot.send(Queued::new(element, self.room));
+    }
+}
+
+impl<T> Queued<T> {
+    fn new(element: T, room: OwnedSemaphorePermit) -> Self {
+        Queued {
+            element,
+            arrived: runtime::now(),
+            room,
+        }
+    }
+
+    /// Creates an element that is in no queue and has waited since `arrived`.
+    #[cfg(test)]
+    pub(crate) fn since(arrived: Instant, element: T, bytes: usize) -> Self {
+        let (queue, mut receiver) = queue(1, u32::MAX);
+        assert!(queue.try_send(element, bytes).is_ok(), "there is room");
+        let queued = receiver.try_recv().expect("it was sent");
+        Queued { arrived, ..queued }
+    }
+
+    /// Size of the element in bytes, at most the size of the queue.
+    pub(crate) fn bytes(&self) -> usize {
+        self.room.num_permits()
+    }
+}
+
+impl<T> Deref for Queued<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.element
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+    use std::task::{Context, Poll, Waker};
+
+    use super::*;
+
+    #[test]
+    fn an_item_without_room_in_the_queue_waits_until_earlier_items_are_done() {
+        let (queue, mut receiver) = queue(100, 1000);
+        assert_eq!(queue.try_send('a', 600), Ok(()));
+        assert_eq!(queue.try_send('b', 600), Err('b'));
+        let mut context = Context::from_waker(Waker::noop());
+        let mut waits = pin!(queue.reserve(600));
+        assert!(waits.as_mut().poll(&mut context).is_pending());
+        assert_eq!(queue.try_send('c', 500), Err('c'), "others wait behind it");
+        let first = receiver.try_recv().unwrap();
+        assert_eq!((*first, first.bytes()), ('a', 600));
+        assert!(
+            waits.as_mut().poll(&mut context).is_pending(),
+            "it is on its way still"
+        );
+        drop(first);
+        let Poll::Ready(Some(place)) = waits.as_mut().poll(&mut context) else {
+            panic!("there is room")
+        };
+        place.send('b');
+        assert_eq!(*receiver.try_recv().unwrap(), 'b');
+    }
+
+    #[test]
+    fn an_item_larger_than_the_queue_is_accepted_alone_and_the_item_count_is_limited() {
+        let (queue, mut receiver) = queue(2, 1000);
+        assert_eq!(queue.try_send('a', usize::MAX), Ok(()));
+        assert_eq!(queue.try_send('b', 1), Err('b'));
+        drop(receiver.try_recv());
+        assert_eq!(
+            [1, 1, 1].map(|bytes| queue.try_send('b', bytes).is_ok()),
+            [true, true, false]
+        );
+        drop(receiver);
+        assert_eq!(
+            queue.try_send('c', 1),
+            Ok(()),
+            "an item without a receiver is discarded"
+        );
+    }
+}

@@ -1,0 +1,187 @@
+//! The waiters for commands that are in the log, or on their way there, until this node has applied
+//! them.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use meridian_shard::{Admission, Applied, Reply};
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+use super::proposal::{PUBLISHER_PATIENCE, Refused, Waiter};
+use super::redirect::Redirects;
+use meridian_base::runtime;
+
+/// A log that has applied nothing for this long counts as stalled.
+const STANDSTILL: Duration = Duration::from_secs(1);
+
+/// The waiters for this node's commands to one shard.
+pub(crate) struct Unapplied {
+    waiting: Mutex<Waiting>,
+    /// The number of the first command that is not applied here.
+    next: watch::Sender<u64>,
+    admission: Arc<Mutex<Admission>>,
+    redirects: Redirects,
+}
+
+struct Waiting {
+    /// The number of the command that the first of `waiters` waits for.
+    first: u64,
+    /// The waiters in order, each with the arrival time of its command.
+    waiters: VecDeque<(Instant, Waiter)>,
+    /// When the last command was applied.
+    answered: Instant,
+}
+
+impl Unapplied {
+    pub(crate) fn new(admission: Arc<Mutex<Admission>>, redirects: Redirects) -> Self {
+        Unapplied {
+            waiting: Mutex::new(Waiting {
+                first: 1,
+                waiters: VecDeque::new(),
+                answered: runtime::now(),
+            }),
+            next: watch::channel(1).0,
+            admission,
+            redirects,
+        }
+    }
+
+    /// Answers the waiters of commands that this run of the node had proposed, and that are now
+    /// applied here.
+    pub(crate) fn applied(&self, applied: Applied) {
+        if applied.replies.is_empty() {
+            return;
+        }
+        let upto = applied.first + applied.replies.len() as u64;
+        self.passed(applied.first, Ok(()));
+        let mut ended = Vec::with_capacity(applied.replies.len());
+        {
+            let mut waiting = self.waiting.lock();
+            waiting.answered = runtime::now();
+            for reply in applied.replies {
+                if let Some((_, waiter)) = waiting.waiters.pop_front() {
+                    waiting.first += 1;
+                    ended.push((waiter, reply));
+                }
+            }
+        }
+        for (waiter, reply) in ended {
+            match reply {
+                Reply::Moved(command) => waiter.moved(command, &self.admission, &self.redirects),
+                reply => waiter.answer(Ok(reply), &self.admission),
+            }
+        }
+        self.next.send_replace(upto);
+    }
+
+    /// Answers the waiters of commands below `upto`. They were applied, but a snapshot replaced
+    /// their replies. `publishes` is the answer for publishers.
+    pub(crate) fn passed(&self, upto: u64, publishes: Result<(), Refused>) {
+        loop {
+            let waiter = {
+                let mut waiting = self.waiting.lock();
+                if waiting.first >= upto {
+                    break;
+                }
+                let Some((_, waiter)) = waiting.waiters.pop_front() else {
+                    break;
+                };
+                waiting.first += 1;
+                waiter
+            };
+            match waiter {
+                Waiter::Publisher { .. } | Waiter::Fixes { .. } => {
+                    waiter.answer(publishes.map(|()| Reply::Done), &self.admission);
+                }
+                // The command is in the log, which is sufficient for these waiters.
+                Waiter::Releaser { .. } | Waiter::Receiver { .. } => {
+                    waiter.answer(Ok(Reply::Done), &self.admission);
+                }
+                _ => waiter.answer(Err(Refused::Unknown), &self.admission),
+            }
+        }
+        self.next.send_if_modified(|next| {
+            let newer = upto > *next;
+            *next = upto.max(*next);
+            newer
+        });
+    }
+
+    /// Watches the number of the first command that is not applied here.
+    pub(super) fn watch(&self) -> watch::Receiver<u64> {
+        self.next.subscribe()
+    }
+
+    pub(super) fn admission(&self) -> &Mutex<Admission> {
+        &self.admission
+    }
+
+    pub(super) fn add(&self, waiters: Vec<(Instant, Waiter)>) {
+        self.waiting.lock().waiters.extend(waiters);
+    }
+
+    pub(super) fn has_waiters(&self) -> bool {
+        !self.waiting.lock().waiters.is_empty()
+    }
+
+    /// Tells publishers that have waited too long that the outcome is unknown. Their commands stay
+    /// in flight.
+    pub(super) fn give_up_on_publishers(&self) {
+        let given_up: Vec<Waiter> = {
+            let mut waiting = self.waiting.lock();
+            let now = runtime::now();
+            // A log that is slow but makes progress does not count as stalled.
+            if now.saturating_duration_since(waiting.answered) < STANDSTILL {
+                return;
+            }
+            let is_late =
+                |since: &Instant| now.saturating_duration_since(*since) >= PUBLISHER_PATIENCE;
+            let give_up = |(_, waiter): &mut (Instant, Waiter)| {
+                let stays = match waiter {
+                    Waiter::Publisher { device, .. } => device
+                        .clone()
+                        .map_or(Waiter::None, |device| Waiter::Seen(vec![device])),
+                    Waiter::Releaser { .. } | Waiter::Receiver { .. } => Waiter::None,
+                    Waiter::Fixes { device, .. } => Waiter::Seen(vec![device.clone()]),
+                    Waiter::None | Waiter::Reply(_) | Waiter::Seen(_) => return None,
+                };
+                Some(std::mem::replace(waiter, stays))
+            };
+            // The waiters are nearly in order of arrival.
+            let late = waiting.waiters.iter_mut();
+            let late = late.take_while(|(since, _)| is_late(since));
+            late.filter_map(give_up).collect()
+        };
+        for waiter in given_up {
+            waiter.send_reply(Err(Refused::Unknown));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::shards::fake_publisher::{publication, refusals, session};
+
+    /// Publishers are told within 5 s, however long earlier commands took.
+    #[test]
+    fn a_publication_that_waited_too_long_is_given_up_only_if_the_log_stands_still() {
+        let unapplied = Unapplied::new(Arc::default(), Redirects::channel().0);
+        let (late, other) = (session(1), session(2));
+        let now = runtime::now();
+        let before = |time: Duration| now.checked_sub(time).expect("a machine that runs");
+        let waiter = |session, id| publication(session, id, id as u16, false).waiter;
+        unapplied.add(vec![
+            (before(PUBLISHER_PATIENCE), waiter(&late, 1)),
+            (now, waiter(&other, 2)),
+        ]);
+        unapplied.give_up_on_publishers();
+        assert_eq!(refusals(&late, 1), (vec![], false), "it goes on");
+        unapplied.waiting.lock().answered = before(STANDSTILL);
+        unapplied.give_up_on_publishers();
+        assert_eq!(refusals(&late, 1), (vec![], true), "it may be in the log");
+        assert_eq!(refusals(&other, 2), (vec![], false));
+    }
+}

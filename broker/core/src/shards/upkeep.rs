@@ -1,0 +1,101 @@
+//! Regular work of a shard: the passing of time, the removal of old events, and the storage of
+//! `last seen` times.
+//!
+//! `clock ─► **upkeep** ─► pipeline`.
+//!
+//! An idle shard gets no entries. A `Tick` is proposed only if something in the state waits for a
+//! time, or if the event log has outgrown its limit.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use meridian_shard::log;
+use tokio::sync::watch;
+
+use super::retention::{EventLimits, Retention};
+use super::{Proposal, Shard, Shards, Waiter};
+use crate::router::ShardIndex;
+use meridian_base::runtime;
+
+/// Interval between two ticks in a shard where something waits for a time.
+const TICK_INTERVAL: Duration = Duration::from_millis(250);
+/// Maximum interval between two notes of suppressed fixes, so that `last seen` survives a restart.
+const SEEN_INTERVAL: Duration = Duration::from_secs(30);
+/// Number of notes within the silence after which a device counts as offline. With fewer notes, a
+/// device that still sends fixes could count as offline.
+const SEEN_IN_SILENCE: i64 = 3;
+/// Maximum number of devices in one note.
+const SEEN_MAX: usize = 1000;
+
+/// Runs for shard `index` until `stop` is set.
+pub(crate) async fn run(
+    shards: Arc<Shards>,
+    index: ShardIndex,
+    limits: EventLimits,
+    mut stop: watch::Receiver<bool>,
+) {
+    let shard = shards.get(index);
+    let mut leads = shard.leading.watch();
+    let mut seen_at = runtime::now();
+    let mut retention = Retention::new(limits);
+    loop {
+        // Only the leader proposes ticks.
+        let is_leader = *leads.borrow_and_update();
+        if !is_leader {
+            retention.leave(shard);
+        }
+        tokio::select! {
+            biased;
+            () = runtime::sleep(TICK_INTERVAL), if is_leader => {}
+            _ = leads.changed() => continue,
+            _ = stop.changed() => return,
+        }
+        let now_ms = shard.leader.now_ms();
+        if let Some(tick) = now_ms.and_then(|now_ms| tick(shard, &mut retention, now_ms)) {
+            shard.submit(log::command::Body::Tick(tick)).await;
+        }
+        if runtime::since(seen_at) >= seen_interval(shard) {
+            seen_at = runtime::now();
+            note_seen(shard).await;
+        }
+    }
+}
+
+/// Returns the next tick, if one is needed.
+fn tick(shard: &Shard, retention: &mut Retention, now_ms: i64) -> Option<log::Tick> {
+    let (due, first, next) = {
+        let mut state = shard.state.lock();
+        let due = state.next_due_ms(now_ms).is_some();
+        (due, state.first_offset().0, state.next_offset().0)
+    };
+    let purge = retention.purge(shard, (first, next), now_ms);
+    (due || purge.is_some()).then_some(log::Tick {
+        purge_events_below: purge.unwrap_or(0),
+    })
+}
+
+fn seen_interval(shard: &Shard) -> Duration {
+    let silence_ms = shard.state.lock().settings().offline_after_silence_ms;
+    let interval_ms = silence_ms.and_then(|silence| u64::try_from(silence / SEEN_IN_SILENCE).ok());
+    interval_ms.map_or(SEEN_INTERVAL, |interval| {
+        SEEN_INTERVAL.min(Duration::from_millis(interval))
+    })
+}
+
+async fn note_seen(shard: &Shard) {
+    loop {
+        let Some(seen) = shard.admission.lock().take_seen(SEEN_MAX) else {
+            return;
+        };
+        let devices = seen.devices.iter();
+        let waiter = Waiter::Seen(devices.map(|device| device.device.clone()).collect());
+        let command = log::command::Body::LastSeen(seen);
+        shard
+            .submit_with(Box::new(Proposal {
+                command,
+                connection: None,
+                waiter,
+            }))
+            .await;
+    }
+}

@@ -1,0 +1,208 @@
+//! Sends spans to a receiver of OTLP over HTTP, in batches.
+//!
+//! A request is repeated after the failures that OTLP calls retryable. New spans wait meanwhile,
+//! and are dropped when their queue is full.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime};
+
+use meridian_proto::NodeId;
+use meridian_sinks::http::{HttpTarget, reason, retry_after};
+use opentelemetry_proto::tonic::collector::trace::v1::{
+    ExportTraceServiceRequest, ExportTraceServiceResponse,
+};
+use opentelemetry_proto::tonic::common::v1::InstrumentationScope;
+use opentelemetry_proto::tonic::resource::v1::Resource;
+use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span};
+use prost::Message as _;
+use ring::rand::{SecureRandom as _, SystemRandom};
+use tokio::sync::mpsc;
+use ureq::http::header;
+
+use super::attribute;
+use meridian_base::log_pace::LogPace;
+use meridian_base::request_headers::RequestHeader;
+
+/// Maximum number of spans in one request.
+const BATCH_MAX: usize = 1024;
+/// How long the first span of a request waits for others.
+const GATHER: Duration = Duration::from_millis(500);
+/// Time limit for a request.
+const SEND_MAX: Duration = Duration::from_secs(10);
+/// Largest answer that is read, bytes.
+const ANSWER_BYTES_MAX: u64 = 64 << 10;
+/// Pause after the first failure. It doubles with each further one.
+const RETRY_MIN: Duration = Duration::from_secs(1);
+/// Longest pause, unless the receiver asks for a longer one.
+const RETRY_MAX: Duration = Duration::from_secs(30);
+/// How long a request is repeated.
+const REPEATED_MAX: Duration = Duration::from_secs(300);
+/// Failed requests that are logged each second, at most.
+const LOGGED_PER_S: u32 = 1;
+
+/// See the module.
+pub(super) struct Exporter {
+    target: HttpTarget,
+    headers: Vec<RequestHeader>,
+    agent: ureq::Agent,
+    resource: Resource,
+    failures: LogPace,
+}
+
+/// The result of a request.
+enum Outcome {
+    Taken,
+    /// The receiver will never take this number of the spans, for this reason.
+    Rejected(usize, String),
+    /// The request may succeed later, and not before this pause.
+    Later(Duration, String),
+}
+
+impl Exporter {
+    pub(super) fn new(
+        receiver: &HttpTarget,
+        headers: &[RequestHeader],
+        node: NodeId,
+    ) -> Result<Self, String> {
+        let attributes = [
+            ("service.name", "meridian".to_owned()),
+            ("service.version", env!("CARGO_PKG_VERSION").to_owned()),
+            ("service.instance.id", node.to_string()),
+        ];
+        Ok(Exporter {
+            target: receiver.clone(),
+            headers: headers.to_vec(),
+            agent: receiver.agent(SEND_MAX, 1)?,
+            resource: Resource {
+                attributes: attributes.into_iter().map(attribute).collect(),
+                ..Resource::default()
+            },
+            failures: LogPace::new(LOGGED_PER_S),
+        })
+    }
+
+    /// The body of the request for `spans`.
+    fn encode(&self, spans: Vec<Span>) -> Vec<u8> {
+        let scope = InstrumentationScope {
+            name: "meridian".to_owned(),
+            ..InstrumentationScope::default()
+        };
+        let request = ExportTraceServiceRequest {
+            resource_spans: vec![ResourceSpans {
+                resource: Some(self.resource.clone()),
+                scope_spans: vec![ScopeSpans {
+                    scope: Some(scope),
+                    spans,
+                    ..ScopeSpans::default()
+                }],
+                ..ResourceSpans::default()
+            }],
+        };
+        request.encode_to_vec()
+    }
+
+    /// Sends one request, which has `count` spans. Blocks.
+    fn send(&self, body: &[u8], count: usize) -> Outcome {
+        let request = self.agent.post(self.target.url());
+        let mut request = request.header(header::CONTENT_TYPE, "application/x-protobuf");
+        for (name, value) in &self.headers {
+            request = request.header(name, value.expose());
+        }
+        let mut answer = match request.send(body) {
+            Ok(answer) => answer,
+            Err(error) => return Outcome::Later(Duration::ZERO, error.to_string()),
+        };
+        let status = format!("the receiver answered {}", answer.status());
+        match answer.status().as_u16() {
+            200..300 => {}
+            429 | 502 | 503 | 504 => {
+                return Outcome::Later(retry_after(answer.headers(), SystemTime::now()), status);
+            }
+            _ => return Outcome::Rejected(count, status),
+        }
+        // The status counts if the body cannot be read: some receivers answer with JSON.
+        let body = answer.body_mut().with_config().limit(ANSWER_BYTES_MAX);
+        let body = body.read_to_vec().ok();
+        let answer = body.and_then(|body| ExportTraceServiceResponse::decode(&body[..]).ok());
+        match answer.and_then(|answer| answer.partial_success) {
+            Some(partial) if partial.rejected_spans > 0 => {
+                let rejected = usize::try_from(partial.rejected_spans).unwrap_or(count);
+                Outcome::Rejected(
+                    rejected.min(count),
+                    format!("{status}{}", reason(&partial.error_message)),
+                )
+            }
+            _ => Outcome::Taken,
+        }
+    }
+
+    /// Sends `spans` until the receiver takes or rejects them, or for [`REPEATED_MAX`].
+    async fn export(self: &Arc<Self>, spans: Vec<Span>) {
+        let (count, begun) = (spans.len(), Instant::now());
+        let body: Arc<[u8]> = self.encode(spans).into();
+        let mut retry = RETRY_MIN;
+        loop {
+            let (exporter, body) = (Arc::clone(self), Arc::clone(&body));
+            let sent = tokio::task::spawn_blocking(move || exporter.send(&body, count)).await;
+            match sent.unwrap_or_else(|error| Outcome::Rejected(count, error.to_string())) {
+                Outcome::Taken => return,
+                Outcome::Rejected(count, failure) => return self.give_up(count, &failure),
+                Outcome::Later(asked, failure) => {
+                    let pause = asked.max(jittered(retry));
+                    if begun.elapsed() + pause > REPEATED_MAX {
+                        self.give_up(count, &failure);
+                        // The pause holds for the next request, too.
+                        return tokio::time::sleep(pause).await;
+                    }
+                    self.log(&failure, "trying again");
+                    tokio::time::sleep(pause).await;
+                    retry = (2 * retry).min(RETRY_MAX);
+                }
+            }
+        }
+    }
+
+    fn give_up(&self, count: usize, failure: &str) {
+        count_dropped(count);
+        self.log(failure, "dropping them");
+    }
+
+    fn log(&self, failure: &str, consequence: &str) {
+        if let Some(left_out) = self.failures.take() {
+            let receiver = self.target.place();
+            tracing::warn!(
+                receiver,
+                failure,
+                left_out,
+                "Could not send spans: {consequence}"
+            );
+        }
+    }
+}
+
+/// Between half of `pause` and all of it, so that the nodes do not return at the same moment.
+fn jittered(pause: Duration) -> Duration {
+    let mut random = [0];
+    let filled = SystemRandom::new().fill(&mut random);
+    filled.expect("the system gives random bytes");
+    pause.mul_f64(0.5 + f64::from(random[0]) / 510.0)
+}
+
+pub(super) fn count_dropped(spans: usize) {
+    metrics::counter!("meridian_spans_dropped_total").increment(spans as u64);
+}
+
+/// Sends all spans that come, for ever.
+pub(super) async fn run(exporter: Exporter, mut spans: mpsc::Receiver<Span>) {
+    let exporter = Arc::new(exporter);
+    let mut batch = Vec::new();
+    while spans.recv_many(&mut batch, BATCH_MAX).await > 0 {
+        tokio::time::sleep(GATHER).await;
+        while batch.len() < BATCH_MAX
+            && let Ok(span) = spans.try_recv()
+        {
+            batch.push(span);
+        }
+        exporter.export(std::mem::take(&mut batch)).await;
+    }
+}

@@ -1,0 +1,191 @@
+//! `$SYS/broker/…`: the state of this node, in mosquitto's set of topics, every 10 seconds.
+//!
+//! Numbers are those of this node since its start. `heap` is the memory of the process; `store`
+//! counts all messages of the cluster that are retained or queued for sessions. `clients/expired`
+//! and `shared_subscriptions` count all sessions of the cluster. `clients/active`,
+//! `clients/inactive` and `messages/stored` are mosquitto's earlier names of `clients/connected`,
+//! `clients/disconnected` and `store/messages/count`, which it publishes too.
+
+mod load;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use meridian_mqtt::packet::{PublishProperties, QoS};
+use meridian_mqtt::text::Text;
+use meridian_mqtt::topic::TopicFilter;
+use meridian_shard::Kept;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+use crate::delivery::Dispatch;
+use crate::router::{Outgoing, Owner, topic};
+use crate::session::{Registry, SessionHandle};
+use crate::shards::Shards;
+use load::{Load, SPANS_MIN};
+use meridian_base::clock::wall_ms;
+use meridian_base::counters::Counters;
+use meridian_base::runtime;
+
+const INTERVAL: Duration = Duration::from_secs(10);
+
+/// The last value of each topic, for clients that subscribe between two rounds.
+#[derive(Debug, Default)]
+pub struct SysTopics(Mutex<BTreeMap<String, Outgoing>>);
+
+impl SysTopics {
+    /// Visits the topics that `filter` matches.
+    pub fn for_each_match(&self, filter: &TopicFilter, visit: &mut impl FnMut(&Outgoing)) {
+        self.0
+            .lock()
+            .values()
+            .filter(|message| filter.matches(&message.topic))
+            .for_each(visit);
+    }
+}
+
+/// The parts of a node whose state is published.
+pub struct Observed {
+    pub topics: Arc<SysTopics>,
+    pub shards: Arc<Shards>,
+    pub registry: Arc<Registry>,
+    pub dispatch: Arc<Dispatch>,
+    /// When the node was started.
+    pub started: Instant,
+}
+
+/// Publishes the topics until `stop` is set.
+pub async fn run(node: Observed, mut stop: watch::Receiver<bool>) {
+    let counters = &node.dispatch.counters;
+    let mut loads: BTreeMap<&'static str, Load> = BTreeMap::new();
+    let mut before = runtime::now();
+    loop {
+        let now = runtime::now();
+        let elapsed = now - std::mem::replace(&mut before, now);
+        let loads = rates(counters).into_iter().flat_map(|(name, total)| {
+            let averages = loads.entry(name).or_default().update(total, elapsed);
+            let of_span = move |(span, average): (u32, f64)| {
+                (format!("load/{name}/{span}min"), format!("{average:.2}"))
+            };
+            SPANS_MIN.into_iter().zip(averages).map(of_span)
+        });
+        let values = values(&node)
+            .into_iter()
+            .map(|(name, value)| (name.to_owned(), value));
+        for (name, value) in values.chain(loads) {
+            let name = format!("$SYS/broker/{name}");
+            let Some(topic) = topic(&name) else { continue };
+            let message = Outgoing {
+                topic,
+                payload: Bytes::from(value),
+                qos: QoS::AtMostOnce,
+                retain: true,
+                properties: PublishProperties::default(),
+                publisher: Text::from_static(""),
+                owner: Owner::default(),
+                received_ms: wall_ms(),
+            };
+            node.dispatch.here(&message);
+            node.topics.0.lock().insert(name, message);
+        }
+        tokio::select! {
+            biased;
+            () = runtime::sleep(INTERVAL) => {}
+            _ = stop.changed() => return,
+        }
+    }
+}
+
+/// The counters that averages are computed of.
+fn rates(counters: &Counters) -> [(&'static str, u64); 9] {
+    let traffic = counters.traffic();
+    let sum = |counts: [u64; 3]| counts.iter().sum::<u64>();
+    [
+        ("bytes/received", traffic.bytes_received),
+        ("bytes/sent", traffic.bytes_sent),
+        ("connections", counters.connects_total()),
+        ("messages/received", traffic.packets_received),
+        ("messages/sent", traffic.packets_sent),
+        ("publish/dropped", counters.dropped_total()),
+        ("publish/received", sum(counters.received_by_qos())),
+        ("publish/sent", sum(counters.sent_by_qos())),
+        ("sockets", counters.connections_total()),
+    ]
+}
+
+fn values(node: &Observed) -> Vec<(&'static str, String)> {
+    let counters = &node.dispatch.counters;
+    let traffic = counters.traffic();
+    let (mut retained, mut kept) = (0, Kept::default());
+    for shard in node.shards.iter() {
+        let state = shard.state.lock();
+        retained += state.retained_count();
+        kept = kept + state.kept();
+    }
+    let sessions = node.registry.all();
+    // The session waits for its client, which is connected to no node.
+    let is_away = |session: &&Arc<SessionHandle>| !session.is_connected();
+    let disconnected = sessions.iter().filter(is_away).count();
+    let sum = |counts: [u64; 3]| counts.iter().sum::<u64>().to_string();
+    let mut values = vec![
+        (
+            "version",
+            format!("meridian version {}", env!("CARGO_PKG_VERSION")),
+        ),
+        (
+            "uptime",
+            format!("{} seconds", runtime::since(node.started).as_secs()),
+        ),
+        ("clients/connected", counters.connections().to_string()),
+        ("clients/active", counters.connections().to_string()),
+        ("clients/disconnected", disconnected.to_string()),
+        ("clients/inactive", disconnected.to_string()),
+        (
+            "clients/expired",
+            counters.sessions_expired_total().to_string(),
+        ),
+        ("clients/maximum", counters.connections_max().to_string()),
+        ("clients/total", sessions.len().to_string()),
+        (
+            "subscriptions/count",
+            node.dispatch.subscriptions.len().to_string(),
+        ),
+        (
+            "shared_subscriptions/count",
+            node.dispatch.subscriptions.shared_count().to_string(),
+        ),
+        ("retained messages/count", retained.to_string()),
+        ("store/messages/count", kept.messages.to_string()),
+        ("messages/stored", kept.messages.to_string()),
+        ("store/messages/bytes", kept.bytes.to_string()),
+        ("bytes/received", traffic.bytes_received.to_string()),
+        ("bytes/sent", traffic.bytes_sent.to_string()),
+        ("messages/received", traffic.packets_received.to_string()),
+        ("messages/sent", traffic.packets_sent.to_string()),
+        (
+            "publish/messages/dropped",
+            counters.dropped_total().to_string(),
+        ),
+        ("publish/messages/received", sum(counters.received_by_qos())),
+        ("publish/messages/sent", sum(counters.sent_by_qos())),
+        (
+            "publish/bytes/received",
+            traffic.payload_received.to_string(),
+        ),
+        ("publish/bytes/sent", traffic.payload_sent.to_string()),
+    ];
+    // Not every system has this file.
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    for (name, field) in [("heap/current", "VmRSS:"), ("heap/maximum", "VmHWM:")] {
+        values.extend(kilobytes(&status, field).map(|kb| (name, (kb << 10).to_string())));
+    }
+    values
+}
+
+/// `VmRSS:     1234 kB`
+fn kilobytes(status: &str, field: &str) -> Option<u64> {
+    let line = status.lines().find_map(|line| line.strip_prefix(field))?;
+    line.split_whitespace().next()?.parse().ok()
+}

@@ -1,0 +1,328 @@
+//! Sends fixes to the leader of their shard. Only the leader may decide that a fix changes nothing.
+//!
+//! `publish ─► **fixes** ─► judge, on the leader ─► log`.
+//!
+//! If this node is the leader, it judges the fixes itself. Otherwise publishes are sent in batches,
+//! one batch at a time. They wait for fixes that this node accepted while it was the leader, so
+//! that the fixes of a device stay in order. After a failure the batch is sent again and marked as
+//! resent: the leader then knows that it may have received it before.
+
+use std::borrow::Cow;
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use meridian_proto::NodeId;
+use meridian_proto::cluster::v1::{self, reply, request};
+use meridian_raft::{RequestError, Transport};
+use meridian_shard::{Reply, device_key, fix_from_log};
+use prost::Message as _;
+use tokio::sync::oneshot;
+
+use super::Tracking;
+use crate::router::ShardIndex;
+use crate::shards::{
+    FixesItem, FixesPublish, FixesQueue, Proposal, Publisher, Queued, Redirected, Refused, Shard,
+    Waiter,
+};
+use meridian_base::runtime;
+
+/// Maximum number of publishes in one batch.
+const BATCH_MAX: usize = 512;
+/// Maximum size of the messages in one batch, unless the first one alone is larger.
+const BATCH_BYTES_MAX: usize = 4 << 20;
+/// Delay between two attempts.
+const RETRY: Duration = Duration::from_millis(50);
+/// Maximum time for the attempts to send a batch. After it, the publishers get an error.
+const PATIENCE: Duration = Duration::from_secs(3);
+/// Timeout of one attempt.
+const ATTEMPT_MAX: Duration = Duration::from_secs(2);
+/// Maximum time for the leader to get fixes into the log.
+const LOGGED_MAX: Duration = Duration::from_secs(5);
+/// Maximum wait until this node's replica has applied the acknowledged fixes.
+const VISIBLE_MAX: Duration = Duration::from_millis(500);
+
+/// Runs for one shard until all senders are dropped.
+pub async fn run(tracking: Arc<Tracking>, shard: ShardIndex, mut queue: FixesQueue) {
+    let of = tracking.shards.get(shard);
+    let mut waiting: VecDeque<Queued<Box<FixesPublish>>> = VecDeque::new();
+    loop {
+        if waiting.is_empty() {
+            let mut received = Vec::with_capacity(BATCH_MAX);
+            if queue.recv_many(&mut received, BATCH_MAX).await == 0 {
+                return;
+            }
+            waiting.extend(received);
+        }
+        let mut bytes = 0;
+        let fits = |size: &usize| {
+            bytes += size;
+            bytes <= BATCH_BYTES_MAX
+        };
+        let sizes = waiting.iter().map(|publish| publish.item.bytes());
+        let count = sizes.take_while(fits).count().max(1);
+        let mut batch: Vec<Queued<Box<FixesPublish>>> = waiting.drain(..count).collect();
+        let devices = batch.iter().map(|publish| publish.device.clone());
+        let devices: Vec<String> = devices.collect();
+        // Earlier fixes of the device are still being redirected, so these must follow them.
+        let is_behind = |publish: &mut Queued<Box<FixesPublish>>| {
+            !publish.is_redirected && tracking.redirects.has(&publish.device)
+        };
+        for publish in batch.extract_if(.., is_behind) {
+            let redirected = Redirected::Fixes(publish.element);
+            tracking.redirects.give(redirected, &of.admission);
+        }
+        let begun = runtime::now();
+        let mut known = Refused::Unavailable;
+        let results = loop {
+            match attempt(&tracking, of, &mut batch, known).await {
+                Ok(results) => break results,
+                // Once the leader may have accepted the batch, a later refusal does not prove that
+                // it has not.
+                Err(Refused::Unknown) => {
+                    known = Refused::Unknown;
+                    let items = batch.iter_mut().map(|publish| &mut publish.element.item);
+                    items.for_each(|item| item.resend = true);
+                }
+                Err(Refused::Unavailable | Refused::Moved) => {}
+            }
+            if runtime::since(begun) > PATIENCE {
+                break vec![Err(known); batch.len()];
+            }
+            runtime::sleep(RETRY).await;
+        };
+        for (publish, result) in batch.into_iter().zip(results) {
+            let publish = publish.element;
+            if result == Err(Refused::Moved) {
+                let redirected = Redirected::Fixes(publish);
+                tracking.redirects.give(redirected, &of.admission);
+            } else {
+                publish.send_result(result);
+            }
+        }
+        // Counted in one step, because other callers wait for the count of all earlier publishes.
+        of.fixes_ended(&devices);
+    }
+}
+
+/// Returns `Err` if no leader has accepted the batch: certainly ([`Refused::Unavailable`]) or
+/// possibly. `known` is the result of earlier attempts.
+async fn attempt(
+    tracking: &Arc<Tracking>,
+    shard: &Shard,
+    batch: &mut Vec<Queued<Box<FixesPublish>>>,
+    known: Refused,
+) -> Result<Vec<Result<(), Refused>>, Refused> {
+    let leads = shard.leading.leads();
+    if !leads && tracking.has_fixes_before(shard, batch) {
+        return Err(Refused::Unavailable);
+    }
+    // Only now is it certain that no earlier publish will still be refused.
+    if known == Refused::Unavailable {
+        for publish in batch.extract_if(.., |publish| publish.is_refused()) {
+            publish.element.send_result(Err(Refused::Unavailable));
+        }
+    }
+    if batch.is_empty() {
+        return Ok(Vec::new());
+    }
+    if leads {
+        let with_publisher = |publish: &Queued<Box<FixesPublish>>| {
+            let publisher = publish.publisher();
+            let publisher =
+                publisher.map(|(session, connection)| (Arc::clone(session), connection));
+            (publish.item.clone(), publisher)
+        };
+        let items = batch.iter().map(with_publisher).collect();
+        return Ok(tracking.take_fixes(shard.index, items).await);
+    }
+    let leader = shard
+        .group
+        .status()
+        .leader
+        .filter(|leader| *leader != tracking.id)
+        .ok_or(Refused::Unavailable)?;
+    // The leader may have failed without an answer: a new leader is asked at once.
+    let (results, applied_index) = tokio::select! {
+        biased;
+        answer = ask(&tracking.transport, leader, &shard.name, batch) => answer?,
+        () = shard.leader.changed() => return Err(Refused::Unknown),
+    };
+    // Fixes that this node acknowledges must be readable on this node.
+    let _visible_or_late = shard.has_applied(applied_index, VISIBLE_MAX).await;
+    Ok(results)
+}
+
+async fn ask(
+    transport: &Transport,
+    leader: NodeId,
+    shard: &str,
+    batch: &[Queued<Box<FixesPublish>>],
+) -> Result<(Vec<Result<(), Refused>>, u64), Refused> {
+    let item = |publish: &Queued<Box<FixesPublish>>| {
+        let item = &publish.item;
+        v1::FixesItem {
+            message: Some(item.message.to_message()),
+            once: item.once.clone(),
+            resend: item.resend,
+            connection: item.connection.clone(),
+            carrier: item.carrier,
+            part: item.part.clone(),
+        }
+    };
+    let request = v1::Request {
+        body: Some(request::Body::Fixes(v1::Fixes {
+            shard: shard.to_owned(),
+            items: batch.iter().map(item).collect(),
+        })),
+    };
+    let request = Bytes::from(request.encode_to_vec());
+    let reply = match transport.request(leader, request, ATTEMPT_MAX).await {
+        Ok(reply) => reply,
+        Err(RequestError::Unsent { .. }) => return Err(Refused::Unavailable),
+        Err(_) => return Err(Refused::Unknown),
+    };
+    match v1::Reply::decode(reply).map(|reply| reply.body) {
+        Ok(Some(reply::Body::Fixes(fixes))) if fixes.accepted.len() == batch.len() => {
+            let result = |(at, accepted): (usize, &bool)| {
+                let is_so = |list: &[bool]| list.get(at) == Some(&true);
+                match accepted {
+                    true => Ok(()),
+                    false if is_so(&fixes.moved) => Err(Refused::Moved),
+                    false if is_so(&fixes.refused) => Err(Refused::Unavailable),
+                    false => Err(Refused::Unknown),
+                }
+            };
+            let results = fixes.accepted.iter().enumerate().map(result);
+            Ok((results.collect(), fixes.applied_index))
+        }
+        Ok(Some(reply::Body::Refusal(_))) => Err(Refused::Unavailable),
+        _ => Err(Refused::Unknown),
+    }
+}
+
+/// The waiter for the command of a publish. If the command has fixes, the admission of their
+/// `device` is told the outcome, too.
+pub(super) fn waiter(
+    device: Option<String>,
+    publisher: Option<Publisher>,
+    done: oneshot::Sender<Result<Reply, Refused>>,
+) -> Waiter {
+    match device {
+        Some(device) => Waiter::Fixes {
+            device,
+            publisher,
+            done,
+        },
+        None => Waiter::Reply(done),
+    }
+}
+
+/// Waits until a publish is in the log and applied.
+pub(super) async fn outcome(
+    answer: oneshot::Receiver<Result<Reply, Refused>>,
+) -> Result<(), Refused> {
+    match runtime::timeout(LOGGED_MAX, answer).await {
+        // The client is connected elsewhere.
+        Ok(Ok(Ok(Reply::Stale))) => Err(Refused::Unknown),
+        Ok(Ok(Ok(Reply::Moved(_)))) => Err(Refused::Moved),
+        Ok(Ok(reply)) => reply.map(|_| ()),
+        Ok(Err(_)) | Err(_) => Err(Refused::Unknown),
+    }
+}
+
+impl Tracking {
+    /// Accepts publishes of fixes as the leader of their shard, in order. Returns when all outcomes
+    /// are known. Each item has the connection of this node that sent it, if that connection waits
+    /// for the outcome.
+    pub async fn take_fixes(
+        &self,
+        index: ShardIndex,
+        items: Vec<(FixesItem, Option<Publisher>)>,
+    ) -> Vec<Result<(), Refused>> {
+        let shard = self.shards.get(index);
+        let begun = runtime::now();
+        let mut waiting = Vec::with_capacity(items.len());
+        // Devices with a refused publish. Later publishes must not be accepted before the refused
+        // one is sent again.
+        let mut refused: BTreeSet<String> = BTreeSet::new();
+        for (item, publisher) in items {
+            let is_refused = |(region, device): (&str, &str)| {
+                refused.contains(&*self.device_key(region, device))
+            };
+            let is_behind =
+                !refused.is_empty() && self.geo.input(&item.message.topic).is_some_and(is_refused);
+            // The other node has given up on its request by now, and will send it again.
+            let is_given_up = publisher.is_none() && runtime::since(begun) > ATTEMPT_MAX;
+            if is_given_up || is_behind {
+                waiting.push(Err(Refused::Unavailable));
+                continue;
+            }
+            let connection = item.connection.clone();
+            let sender = publisher
+                .as_ref()
+                .map(|(session, connection)| (&**session, *connection));
+            let Some((command, device)) = self.judge(index, item, sender) else {
+                waiting.push(Ok(None));
+                continue;
+            };
+            if !shard.gate.takes_publications() {
+                if let Some(device) = device {
+                    shard.admission.lock().settled(&device);
+                    refused.insert(device);
+                }
+                waiting.push(Err(Refused::Unavailable));
+                continue;
+            }
+            let (done, answer) = oneshot::channel();
+            let proposal = Box::new(Proposal {
+                command,
+                connection,
+                waiter: waiter(device.clone(), publisher, done),
+            });
+            if !shard.submit_with(proposal).await {
+                refused.extend(device);
+            }
+            waiting.push(Ok(Some(answer)));
+        }
+        let mut results = Vec::with_capacity(waiting.len());
+        for one in waiting {
+            results.push(match one {
+                Ok(Some(answer)) => outcome(answer).await,
+                Ok(None) => Ok(()),
+                Err(refused) => Err(refused),
+            });
+        }
+        results
+    }
+
+    /// Returns the engine's key for a device.
+    pub fn device_key<'a>(&self, region: &str, device: &'a str) -> Cow<'a, str> {
+        let by_region = self.agreed.settings().shards.devices_by_region;
+        device_key(region, device, by_region)
+    }
+
+    /// Whether this node, as the former leader, is still logging earlier fixes of one of these
+    /// devices. The batch must not overtake them.
+    fn has_fixes_before(&self, shard: &Shard, batch: &[Queued<Box<FixesPublish>>]) -> bool {
+        let admission = shard.admission.lock();
+        batch.iter().any(|publish| {
+            let input = self.geo.input(&publish.item.message.topic);
+            input.is_some_and(|(region, device)| {
+                admission.is_under_way(&self.device_key(region, device))
+            })
+        })
+    }
+
+    /// Updates the position of a device, as reported by the leader of its shard.
+    pub fn update_last_seen(&self, seen: &v1::Seen) {
+        let Some(shard) = self.shards.named(&seen.shard) else {
+            return;
+        };
+        let mut state = shard.state.lock();
+        for fix in seen.fixes.iter().filter_map(fix_from_log) {
+            state.update_last_seen(&seen.device, &seen.region, &fix);
+        }
+    }
+}

@@ -1,0 +1,324 @@
+//! Judges the fixes of a publish, on the leader of their shard: must they go into the log?
+//!
+//! `publish, or fixes from another node ─► **judge** ─► log, or subscribers at once`.
+//! [`Tracking::judge`] decodes the payload, and [`meridian_shard::Admission`] compares the fixes
+//! with the state of the shard. An invalid payload is still delivered unchanged; it is counted, and
+//! the reason is published on `geo/{region}/{device}/rejected`.
+
+use meridian_geo_engine::{Fix, FixError, RejectReason, Status, device_name};
+use meridian_proto::cluster::v1::{self, FixesPart};
+use meridian_shard::{
+    Admitted, Arrival, Fate, FixResult, Judged, ShardState, device_key, fix_from_log, fix_to_log,
+    log, status_from_log,
+};
+
+use super::Tracking;
+use crate::geo::{Outcome, Spot, rejected};
+use crate::router::{Outgoing, ShardIndex};
+use crate::session::{ConnectionId, SessionHandle};
+use crate::shards::{FixesItem, Proposal, Stored, Waiter};
+use crate::spans;
+
+/// The leader's decision about a publish that may have fixes.
+#[allow(clippy::large_enum_variant, reason = "exists only for a moment")]
+enum Judgement {
+    /// The fixes may change the state: they must be proposed.
+    Changed {
+        /// Proposed in this order, before the publish itself.
+        before: Vec<log::Fixes>,
+        /// Proposed together with the publish.
+        fixes: log::Fixes,
+    },
+    /// The publish need not be durable: it is delivered and acknowledged at once. The fixes tell
+    /// other nodes the position of the device.
+    Unchanged(Vec<log::Fix>),
+    /// The publish has no fix, but must be durable.
+    Plain,
+}
+
+/// The content of a publish to a topic of positions.
+#[derive(Default)]
+pub(super) struct Report {
+    pub(super) fixes: Vec<Fix>,
+    /// The statements of its parts without a position.
+    pub(super) statuses: Vec<Status>,
+}
+
+impl Judgement {
+    /// `must_log`: the publish must be durable.
+    fn of(mut admitted: Admitted, must_log: bool) -> Self {
+        match admitted.commands.pop() {
+            Some(fixes) => Judgement::Changed {
+                before: admitted.commands,
+                fixes,
+            },
+            None if must_log => Judgement::Plain,
+            None => Judgement::Unchanged(admitted.seen.iter().map(fix_to_log).collect()),
+        }
+    }
+}
+
+impl Tracking {
+    /// Decides, as the leader, about a publish of fixes. Returns the command for the log, and the
+    /// device if the command contains fixes. Returns `None` if nothing must be logged; the publish
+    /// is delivered already.
+    pub fn judge(
+        &self,
+        index: ShardIndex,
+        item: FixesItem,
+        publisher: Option<(&SessionHandle, ConnectionId)>,
+    ) -> Option<(log::command::Body, Option<String>)> {
+        let message = &item.message;
+        let Some((region, device)) = self.geo.input(&message.topic) else {
+            // Another node's configuration treats the topic as one with fixes, and this node's does
+            // not.
+            let has_message = item.has_message();
+            return has_message.then(|| (message.to_command(item.once), None));
+        };
+        let begun = spans::begin();
+        let judgement = self.admit(index, &item, publisher, region, device);
+        spans::end(begun, spans::JUDGE, message);
+        match judgement {
+            Judgement::Changed { before, mut fixes } => {
+                let key = self.device_key(region, device).into_owned();
+                match &item.part {
+                    Some(part) => {
+                        fixes.part = part.id;
+                        fixes.earlier = self.join(index, before, &key);
+                    }
+                    None => {
+                        for before in before {
+                            self.submit_before(index, before, &key, &mut fixes);
+                        }
+                    }
+                }
+                fixes.carrier = item.carrier;
+                fixes.raw = item.has_message().then(|| message.to_logged());
+                fixes.once = item.once;
+                Some((log::command::Body::Fixes(fixes), Some(key)))
+            }
+            Judgement::Unchanged(fixes) => {
+                // Tells the other nodes about a device whose fixes are in no log.
+                let seen = (!fixes.is_empty()).then(|| v1::Seen {
+                    shard: self.shards.get(index).name.clone(),
+                    device: self.device_key(region, device).into_owned(),
+                    region: region.to_owned(),
+                    fixes,
+                });
+                self.dispatch.everywhere(message, seen);
+                None
+            }
+            Judgement::Plain => {
+                let has_message = item.has_message();
+                has_message.then(|| (message.to_command(item.once), None))
+            }
+        }
+    }
+
+    /// Puts the fixes that must come before the others of a part into the same command: the part is
+    /// applied as a whole or not at all.
+    fn join(
+        &self,
+        index: ShardIndex,
+        before: Vec<log::Fixes>,
+        key: &str,
+    ) -> Vec<log::EarlierFixes> {
+        let mut admission = self.shards.get(index).admission.lock();
+        let joined = before.into_iter().map(|before| {
+            admission.settled(key);
+            log::EarlierFixes {
+                fixes: before.fixes,
+                pending: before.pending,
+            }
+        });
+        joined.collect()
+    }
+
+    /// Logs the fixes that must come before the others of a publish in a command of their own: see
+    /// `admission/doubts.rs`. If the shard has no room, they are logged together with the others.
+    fn submit_before(
+        &self,
+        index: ShardIndex,
+        before: log::Fixes,
+        key: &str,
+        others: &mut log::Fixes,
+    ) {
+        let proposal = Box::new(Proposal {
+            command: log::command::Body::Fixes(before),
+            connection: None,
+            waiter: Waiter::Seen(vec![key.to_owned()]),
+        });
+        let shard = self.shards.get(index);
+        let Err(proposal) = shard.try_submit(proposal) else {
+            return;
+        };
+        shard.admission.lock().settled(key);
+        if let log::command::Body::Fixes(before) = proposal.command {
+            others.fixes.splice(0..0, before.fixes);
+            others.pending = before.pending;
+        }
+    }
+
+    /// Decodes the fixes of a publish and passes them to the leader's admission.
+    #[must_use]
+    fn admit(
+        &self,
+        shard: ShardIndex,
+        item: &FixesItem,
+        publisher: Option<(&SessionHandle, ConnectionId)>,
+        region: &str,
+        device: &str,
+    ) -> Judgement {
+        let (message, carrier) = (&item.message, item.carrier);
+        let shard = self.shards.get(shard);
+        // The device may have moved to another shard. Then its fixes must go through the log, which
+        // refuses them.
+        let has_left = shard.state.lock().is_sealed(region, device);
+        let must_log = has_left
+            || message.retain
+            || item.part.is_some()
+            || self.dispatch.subscriptions.wants_queued(message)
+            || self.sink_topics.wants(&message.topic);
+        let settings = self.agreed.settings();
+        let key = device_key(region, device, settings.shards.devices_by_region);
+        let report = match &item.part {
+            Some(part) => Some(report_of(part, &key, &shard.state.lock())),
+            None => self.read(message, (&key, region)),
+        };
+        let Some(Report { fixes, statuses }) = report else {
+            return Judgement::of(Admitted::default(), must_log);
+        };
+        let may_repeat = {
+            let admission = shard.admission.lock();
+            admission.may_repeat(&shard.state.lock(), &key, &fixes)
+        };
+        let known = match may_repeat {
+            true => ShardState::ids_in(&Stored(&shard.reader), &key),
+            false => Vec::new(),
+        };
+        let mut admission = shard.admission.lock();
+        // The device's new connection must be logged: when that connection ends, the device is
+        // offline. Messages without a readable fix cannot tell it, and need no entry.
+        let is_elsewhere = !fixes.is_empty()
+            && carrier.is_some_and(|carrier| !shard.state.lock().is_carried_by(&key, &carrier));
+        // If an earlier publish of the client was refused, this one is refused on its way into the
+        // log.
+        let is_refused =
+            publisher.is_some_and(|(session, connection)| session.is_refused(connection));
+        // A leader without a lease may have been deposed, so it decides nothing alone.
+        let must_log =
+            must_log || is_elsewhere || is_refused || !shard.leading.has_lease(&shard.group);
+        let arrival = Arrival {
+            device: &key,
+            region,
+            fixes,
+            statuses,
+            known,
+            resend: item.resend,
+            must_log,
+            now_ms: message.received_ms,
+            max_future_ms: settings.shards.max_future_ms,
+        };
+        let mut admitted = admission.admit(&mut shard.state.lock(), arrival);
+        drop(admission);
+        for judged in &admitted.judged {
+            self.note((&key, region), judged, message.received_ms);
+        }
+        if self.dispatch.peers.others().is_empty() {
+            admitted.seen.clear();
+        }
+        Judgement::of(admitted, must_log)
+    }
+
+    /// The content of a publish; `None` if the publish does not show that the device is active.
+    /// Errors are counted, and published to the device's owner.
+    fn read(&self, message: &Outgoing, (key, region): (&str, &str)) -> Option<Report> {
+        let decoded = self.geo.decode(message);
+        // Trackers send other messages on the same topic, among them their wills. An empty message
+        // clears a retained one.
+        let is_other = matches!(&decoded, Ok(fixes) if fixes.is_empty());
+        let shows_activity = !is_other && !message.payload.is_empty();
+        let decoded = decoded.unwrap_or_else(|error| {
+            self.refuse(message, (key, region), (&error.reason(), error.detail()));
+            Vec::new()
+        });
+        let usable = self.usable(message, (key, region), decoded);
+        shows_activity.then_some(usable)
+    }
+
+    /// The usable content of a publish. Errors are counted and reported.
+    pub(super) fn usable(
+        &self,
+        message: &Outgoing,
+        of: (&str, &str),
+        fixes: Vec<Result<Fix, FixError>>,
+    ) -> Report {
+        let mut report = Report::default();
+        for fix in fixes {
+            match fix {
+                Ok(fix) => report.fixes.push(fix),
+                Err(error) => {
+                    self.refuse(message, of, (&error.reason(), error.detail()));
+                    report.statuses.extend(error.status.map(|status| *status));
+                }
+            }
+        }
+        report
+    }
+
+    /// Counts and records an unreadable fix or payload of a device, and reports it. `reason` has
+    /// the words that programs compare, and `detail` the rest.
+    fn refuse(
+        &self,
+        message: &Outgoing,
+        (key, region): (&str, &str),
+        (reason, detail): (&str, Option<&str>),
+    ) {
+        self.dispatch.counters.judged("rejected");
+        let report = rejected(region, device_name(key), None, reason, detail);
+        report.inspect(|report| self.dispatch.everywhere(report, None));
+        let outcome = match detail {
+            _ if reason == RejectReason::NoFix.to_string() => {
+                Outcome::Result(FixResult::Rejected(RejectReason::NoFix))
+            }
+            Some(detail) => Outcome::Unreadable(format!("{reason}: {detail}").into()),
+            None => Outcome::Unreadable(reason.into()),
+        };
+        let history = &self.dispatch.fix_history;
+        history.note(key, None, outcome, message.received_ms);
+    }
+
+    /// Counts and records the result of a fix that needs no log entry.
+    fn note(&self, (key, region): (&str, &str), judged: &Judged, received_ms: i64) {
+        let Judged { ts_ms, at, fate } = *judged;
+        let (result, outcome) = match fate {
+            Fate::Suppressed => ("suppressed", Outcome::Result(FixResult::Filtered)),
+            Fate::Duplicate => ("duplicate", Outcome::Result(FixResult::Duplicate)),
+            Fate::Rejected(reason) => ("rejected", Outcome::Result(FixResult::Rejected(reason))),
+            Fate::Corrected => ("corrected", Outcome::Corrected),
+            Fate::Clocked => ("corrected", Outcome::Clocked),
+        };
+        self.dispatch.counters.judged(result);
+        let history = &self.dispatch.fix_history;
+        history.note(key, Some(Spot { ts_ms, at }), outcome, received_ms);
+        if let Fate::Rejected(reason) = fate {
+            let detail = history.last_detail(key);
+            let (device, reason) = (device_name(key), reason.to_string());
+            let report = rejected(region, device, Some(ts_ms), &reason, detail.as_deref());
+            report.inspect(|report| self.dispatch.everywhere(report, None));
+        }
+    }
+}
+
+/// The content of a part of a large message. Nothing if the device has sent the whole message
+/// again, and the shard has the part. The last part is logged again, with the message and the
+/// device's new connection.
+fn report_of(part: &FixesPart, key: &str, state: &ShardState) -> Report {
+    if !part.last && state.has_received(key, part.id) {
+        return Report::default();
+    }
+    Report {
+        fixes: part.fixes.iter().filter_map(fix_from_log).collect(),
+        statuses: part.statuses.iter().map(status_from_log).collect(),
+    }
+}

@@ -1,0 +1,64 @@
+//! Fixes of devices on their way to the log, and the state of each device in the shard to which it
+//! publishes.
+//!
+//! `publish ─► **tracking** ─► pipeline of the leader ─► log`.
+//!
+//! - `fixes` sends publishes to the leader of their shard, and `judge` decides there whether they
+//!   must go into the log. `parts` cuts messages with thousands of fixes. `publish` serves callers
+//!   that wait for the outcome.
+//! - `reports` makes publishes of the messages about devices that their topics do not name.
+//! - `crossing` moves the state of a device that publishes to another region, and `redirect` sends
+//!   publishes after it.
+//! - `settings` writes the settings and the fences into the logs, and `review` compares the devices
+//!   with changed fences.
+
+mod crossing;
+mod fixes;
+mod judge;
+mod parts;
+mod publish;
+mod redirect;
+mod reports;
+mod review;
+mod settings;
+
+use std::sync::Arc;
+
+use meridian_proto::NodeId;
+use meridian_raft::Transport;
+
+pub use crossing::{Crossed, Freshness, run as run_crossings};
+pub use fixes::run as run_fixes;
+pub use parts::{LargeMessages, may_need_parts};
+pub use redirect::run as run_redirects;
+pub use settings::run as run_settings;
+
+use crate::agreed::{Agreed, LogFormat, SinkTopics};
+use crate::delivery::Dispatch;
+use crate::geo::GeoInputs;
+use crate::shards::{Redirects, Shards};
+
+/// Accepts the fixes of devices; see the module.
+pub struct Tracking {
+    /// Number of this node.
+    pub id: NodeId,
+    /// Whether this is a cluster of one that no other node can join.
+    pub is_alone: bool,
+    pub transport: Transport,
+    pub shards: Arc<Shards>,
+    pub dispatch: Arc<Dispatch>,
+    /// Input topics.
+    pub geo: GeoInputs,
+    pub agreed: Arc<Agreed>,
+    pub log_format: Arc<LogFormat>,
+    /// Topics whose messages sinks get.
+    pub sink_topics: Arc<SinkTopics>,
+    /// Publishes that go to another shard than the one that received them.
+    pub redirects: Redirects,
+    /// Shares the requests for the newest index of the shards' logs.
+    pub freshness: Freshness,
+    /// Devices that this node has moved to another region lately.
+    pub crossed: Crossed,
+    /// Limits the messages that are sent in parts at a time.
+    pub large_messages: LargeMessages,
+}

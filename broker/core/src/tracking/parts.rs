@@ -1,0 +1,232 @@
+//! Messages with many fixes, such as those of a day: their fixes go to the leader in parts.
+//!
+//! `publish ─► **parts** ─► fixes ─► the leader's admission ─► log`.
+//!
+//! Each part is one command, and the next one follows when it is applied, so that the commands of
+//! other clients go in between. With the last part, the message itself is logged, and its publisher
+//! gets the answer. If a part fails, the client sends the whole message again. The log recognises
+//! the parts that it has ([`log::Fixes::part`]).
+//!
+//! A region may get another shard between two parts. It waits for one part, and not for the whole
+//! message.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use meridian_geo_engine::Fix;
+use meridian_proto::cluster::v1::FixesPart;
+use meridian_shard::{fix_to_log, log, status_to_log};
+use prost::Message as _;
+use tokio::sync::{Semaphore, oneshot};
+
+use super::Tracking;
+use crate::router::{Outgoing, ShardIndex};
+use crate::shards::{ENTRY_FIXES_MAX, FixesItem, FixesPublish, FixesWaiter, Redirected, Refused};
+use meridian_base::runtime;
+
+/// Number of fixes in one part.
+const FIXES_MAX: usize = ENTRY_FIXES_MAX;
+/// Number of fixes in a message that is not cut: those are recognised one by one when they come
+/// again.
+const WHOLE_MAX: usize = 32;
+/// Size of the fixes in one part, unless it has only one.
+const BYTES_MAX: usize = 1 << 20;
+/// Size of a payload that is not cut. It has few more fixes than [`WHOLE_MAX`], because a fix takes
+/// about 30 bytes in the shortest encoding.
+const WHOLE_BYTES_MAX: usize = 1 << 10;
+/// Number of large messages whose fixes are decoded at a time. They take several times the memory
+/// of the payload, and thousands of devices may come back at once after an outage.
+const DECODED_MAX: usize = 16;
+/// How long a large message waits for its turn.
+const TURN_PATIENCE: Duration = Duration::from_secs(30);
+
+/// Gives large messages their turns.
+#[derive(Debug)]
+pub struct LargeMessages(Semaphore);
+
+impl Default for LargeMessages {
+    fn default() -> Self {
+        LargeMessages(Semaphore::new(DECODED_MAX))
+    }
+}
+
+/// Whether a message may have so many fixes that they go to the leader in parts.
+pub fn may_need_parts(message: &Outgoing) -> bool {
+    message.payload.len() > WHOLE_BYTES_MAX
+}
+
+impl Tracking {
+    /// Sends fixes to the leader of their shard, in the order of the calls. If they go in parts,
+    /// returns when the last one is on its way.
+    ///
+    /// The caller must not hold the shard map if they [may need parts](may_need_parts).
+    pub async fn send_fixes(&self, index: ShardIndex, mut fixes: Box<FixesPublish>) {
+        if !may_need_parts(&fixes.item.message) {
+            return self.shards.get(index).submit_fixes(fixes).await;
+        }
+        // Until all parts are on their way.
+        let turn = runtime::timeout(TURN_PATIENCE, self.large_messages.0.acquire()).await;
+        if turn.is_err() {
+            return fixes.send_result(Err(Refused::Unavailable));
+        }
+        let mut parts = self.parts_of(&fixes.item.message);
+        let last = parts.pop();
+        for part in parts {
+            let (publish, outcome) = fixes.with_part(part);
+            self.send_after_region(index, Box::new(publish)).await;
+            match outcome.await.unwrap_or(Err(Refused::Unknown)) {
+                // From now on, the client must not be told that nothing was done.
+                Ok(()) => fixes.item.resend = true,
+                refused => return fixes.send_result(refused),
+            }
+        }
+        fixes.item.part = last;
+        self.send_after_region(index, fixes).await;
+    }
+
+    /// Sends fixes to shard `index`, or after their region if that has left the shard.
+    async fn send_after_region(&self, index: ShardIndex, fixes: Box<FixesPublish>) {
+        let topic = fixes.item.message.topic.clone();
+        let shard = self.shards.get(index);
+        let map = self.shards.map_without_hold(&topic).await;
+        if map.holds(&topic) {
+            fixes.send_result(Err(Refused::Unavailable));
+        } else if map.of_topic(&topic) == index {
+            shard.submit_fixes(fixes).await;
+        } else {
+            let redirected = Redirected::Fixes(fixes);
+            self.redirects.give(redirected, &shard.admission);
+        }
+        // A moving region waits for this.
+        drop(map);
+    }
+
+    /// The parts of the fixes in a message; none if it has few.
+    fn parts_of(&self, message: &Outgoing) -> Vec<FixesPart> {
+        let Some(fixes) = self.geo.read_many(message, WHOLE_MAX) else {
+            return Vec::new();
+        };
+        let Some((region, device)) = self.geo.input(&message.topic) else {
+            return Vec::new();
+        };
+        let key = self.device_key(region, device);
+        let report = self.usable(message, (&key, region), fixes);
+        let mut parts = cut(&report.fixes);
+        if let Some(last) = parts.last_mut() {
+            last.statuses = report.statuses.iter().map(status_to_log).collect();
+        }
+        parts
+    }
+}
+
+impl FixesPublish {
+    /// A publish with a part of the fixes and without the payload, and the receiver of its outcome.
+    fn with_part(&self, part: FixesPart) -> (Self, oneshot::Receiver<Result<(), Refused>>) {
+        let (done, outcome) = oneshot::channel();
+        let message = Outgoing {
+            payload: Bytes::new(),
+            ..self.item.message.clone()
+        };
+        let item = FixesItem {
+            message,
+            once: None,
+            part: Some(part),
+            ..self.item.clone()
+        };
+        let publisher = self.publisher();
+        let publish = FixesPublish {
+            device: self.device.clone(),
+            item,
+            is_redirected: false,
+            waiter: FixesWaiter::Part {
+                publisher: publisher.map(|(session, connection)| (session.clone(), connection)),
+                done,
+            },
+        };
+        (publish, outcome)
+    }
+}
+
+/// Cuts fixes into at least one part. Equal fixes give equal parts, on every node.
+fn cut(fixes: &[Fix]) -> Vec<FixesPart> {
+    let mut parts = vec![FixesPart::default()];
+    let mut bytes = 0;
+    for fix in fixes.iter().map(fix_to_log) {
+        let size = fix.encoded_len();
+        let count = parts.last().map_or(0, |part| part.fixes.len());
+        if count == FIXES_MAX || count > 0 && bytes + size > BYTES_MAX {
+            parts.push(FixesPart::default());
+            bytes = 0;
+        }
+        bytes += size;
+        if let Some(part) = parts.last_mut() {
+            part.fixes.push(fix);
+        }
+    }
+    for part in &mut parts {
+        part.id = id_of(&part.fixes);
+    }
+    if let Some(part) = parts.last_mut() {
+        part.last = true;
+    }
+    parts
+}
+
+/// FNV-1a, 64 bits. Never 0, which stands for no part.
+fn id_of(fixes: &[log::Fix]) -> u64 {
+    let bytes = fixes.iter().flat_map(|fix| fix.encode_to_vec());
+    let hash = bytes.fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
+        (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
+    });
+    hash.max(1)
+}
+
+#[cfg(test)]
+mod tests {
+    use meridian_geo_engine::{Coordinate, FIXES_MAX as MESSAGE_FIXES_MAX};
+
+    use super::*;
+
+    fn fixes(count: usize, attrs: Option<&str>) -> Vec<Fix> {
+        let at = Coordinate::from_e7(601_700_000, 249_400_000).expect("a place");
+        let fix = |number: usize| Fix {
+            attrs: attrs.map(str::to_owned),
+            ..Fix::new(1_700_000_000_000 + 1000 * number as i64, at)
+        };
+        (0..count).map(fix).collect()
+    }
+
+    #[test]
+    fn the_largest_message_is_cut_into_bounded_parts_in_the_order_of_time() {
+        let largest = fixes(MESSAGE_FIXES_MAX, None);
+        let parts = cut(&largest);
+        assert_eq!(parts.len(), MESSAGE_FIXES_MAX / FIXES_MAX);
+        assert!(parts.iter().all(|part| part.fixes.len() == FIXES_MAX));
+        let all = parts.iter().flat_map(|part| &part.fixes);
+        assert!(all.eq(&largest.iter().map(fix_to_log).collect::<Vec<_>>()));
+        let lasts = parts.iter().filter(|part| part.last).count();
+        assert!(lasts == 1 && parts.last().is_some_and(|part| part.last));
+        let ids: std::collections::BTreeSet<u64> = parts.iter().map(|part| part.id).collect();
+        assert_eq!(ids.len(), parts.len());
+        assert_eq!(cut(&largest), parts, "a message that comes again");
+    }
+
+    #[test]
+    fn fixes_with_large_attributes_are_cut_by_their_size() {
+        let attrs = format!(r#"{{"note":"{}"}}"#, "x".repeat(4000));
+        let parts = cut(&fixes(900, Some(&attrs)));
+        let size = |part: &FixesPart| {
+            part.fixes
+                .iter()
+                .map(|fix| fix.encoded_len())
+                .sum::<usize>()
+        };
+        assert!(parts.len() > 3 && parts.iter().all(|part| size(part) <= BYTES_MAX));
+    }
+
+    #[test]
+    fn a_message_without_a_usable_fix_is_one_part() {
+        let parts = cut(&[]);
+        assert!(parts.len() == 1 && parts[0].last && parts[0].fixes.is_empty());
+    }
+}

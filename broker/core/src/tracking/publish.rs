@@ -1,0 +1,90 @@
+//! Publishes fixes for a caller that waits for the outcome: a device over HTTP or CoAP, or a client
+//! of the HTTP API.
+//!
+//! `request ─► **publish** ─► judge ─► log`, if this node leads the shard. Otherwise `fixes` sends
+//! them to the leader.
+
+use std::sync::Arc;
+
+use tokio::sync::oneshot;
+
+use super::fixes::{outcome, waiter};
+use super::{Tracking, may_need_parts};
+use crate::router::ShardIndex;
+use crate::shards::{FixesItem, FixesPublish, FixesWaiter, Proposal, Redirected, Refused};
+use meridian_base::runtime;
+
+impl Tracking {
+    /// Publishes fixes to the shard `index`. `device` is the key of their device. Returns when they
+    /// are in the log, unless they need none.
+    ///
+    /// # Errors
+    /// [`Refused`].
+    pub(crate) async fn publish_fixes(
+        &self,
+        index: ShardIndex,
+        device: String,
+        item: FixesItem,
+    ) -> Result<(), Refused> {
+        let shard = self.shards.get(index);
+        let is_direct = shard.judges_here(&device)
+            && !self.redirects.has(&device)
+            && !may_need_parts(&item.message);
+        if is_direct {
+            let outcome = self.judge_at_once(index, item.clone()).await;
+            if outcome != Err(Refused::Moved) {
+                return outcome;
+            }
+        }
+        let (sender, receiver) = oneshot::channel();
+        let fixes = Box::new(FixesPublish {
+            device,
+            item,
+            is_redirected: false,
+            waiter: FixesWaiter::Reply(sender),
+        });
+        if is_direct {
+            // The region has left the shard meanwhile, and the fixes follow it.
+            let redirected = Redirected::Fixes(fixes);
+            self.redirects.give(redirected, &shard.admission);
+        } else {
+            self.send_fixes(index, fixes).await;
+        }
+        receiver.await.unwrap_or(Err(Refused::Unavailable))
+    }
+
+    /// Judges fixes as the leader of their shard, and waits until they are in the log.
+    async fn judge_at_once(&self, index: ShardIndex, item: FixesItem) -> Result<(), Refused> {
+        let connection = item.connection.clone();
+        let Some((command, device)) = self.judge(index, item, None) else {
+            return Ok(());
+        };
+        let shard = self.shards.get(index);
+        let (done, answer) = oneshot::channel();
+        let waiter = waiter(device, None, done);
+        if !shard.gate.takes_publications() {
+            waiter.answer(Err(Refused::Unavailable), &shard.admission);
+            return Err(Refused::Unavailable);
+        }
+        let proposal = Box::new(Proposal {
+            command,
+            connection,
+            waiter,
+        });
+        if let Err(proposal) = shard.try_submit(proposal) {
+            // The caller may stop waiting at any time, for example when its client disconnects. The
+            // admission must learn the outcome all the same.
+            let shards = Arc::clone(&self.shards);
+            let (submitted, has_ended) = oneshot::channel();
+            runtime::spawn(async move {
+                let has_room = shards.get(index).submit_with(proposal).await;
+                // The caller may have stopped waiting.
+                let _gone = submitted.send(has_room);
+            });
+            // Otherwise the outcome of a command that is refused for lack of room could count as
+            // unknown, because both waits have the same limit.
+            let _has_room = has_ended.await;
+        }
+        outcome(answer).await
+    }
+}

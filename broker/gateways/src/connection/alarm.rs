@@ -1,0 +1,120 @@
+//! The timer of a connection: wakes it at a deadline, when there is nothing to read or write.
+
+use std::task::{Context, Poll, ready};
+use std::time::{Duration, Instant};
+
+use meridian_base::runtime::{self, Timer};
+
+/// Stands for "no deadline": longer than any deadline of a connection.
+const REST: Duration = Duration::from_secs(30 * 24 * 3600);
+/// Number of calls of [`Alarm::poll_in_turn`] for one look at the timer, which costs more than
+/// counting.
+const TURN: u8 = 64;
+
+/// Goes off once for each time that it is set.
+///
+/// A timer whose deadline has passed is ready at every poll. A connection without any deadline,
+/// such as an idle one with keep alive 0, would then never sleep.
+pub(super) struct Alarm {
+    timer: Timer,
+}
+
+impl Alarm {
+    /// An alarm that goes off at `deadline`.
+    pub(super) fn new(deadline: Instant) -> Self {
+        Alarm {
+            timer: Timer::new(deadline),
+        }
+    }
+
+    /// Goes off at `deadline`, or earlier: a wake-up too many costs less than moving the timer with
+    /// each packet. With `None`, it does not go off until it is set again.
+    pub(super) fn set(&mut self, deadline: Option<Instant>) {
+        match deadline {
+            Some(deadline) if deadline < self.timer.deadline() => self.timer.reset(deadline),
+            Some(_) => {}
+            None if self.timer.deadline() < runtime::now() + REST / 2 => self.rest(),
+            None => {}
+        }
+    }
+
+    /// Ready when it goes off.
+    pub(super) fn poll(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        ready!(self.timer.poll(context));
+        self.rest();
+        Poll::Ready(())
+    }
+
+    /// Does the same as [`Alarm::poll`], but only at each [`TURN`]th call, which `calls` counts.
+    /// For a connection that always has something else to do, and never comes to `poll`.
+    pub(super) fn poll_in_turn(&mut self, calls: &mut u8, context: &mut Context<'_>) -> Poll<()> {
+        *calls = (*calls + 1) % TURN;
+        if *calls > 0 {
+            return Poll::Pending;
+        }
+        self.poll(context)
+    }
+
+    fn rest(&mut self) {
+        self.timer.reset(runtime::now() + REST);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+    use std::time::Duration;
+
+    use super::*;
+
+    const HOUR: Duration = Duration::from_secs(3600);
+
+    async fn goes_off(alarm: &mut Alarm) -> bool {
+        poll_fn(|context| Poll::Ready(alarm.poll(context).is_ready())).await
+    }
+
+    #[tokio::test]
+    async fn an_alarm_whose_time_has_passed_goes_off_once() {
+        let mut alarm = Alarm::new(Instant::now());
+        tokio::time::sleep_until(alarm.timer.deadline().into()).await;
+        assert!(goes_off(&mut alarm).await);
+        assert!(!goes_off(&mut alarm).await);
+        alarm.set(None);
+        assert!(!goes_off(&mut alarm).await);
+    }
+
+    #[tokio::test]
+    async fn a_connection_that_is_always_busy_notices_its_alarm_in_its_turn() {
+        let mut alarm = Alarm::new(Instant::now());
+        tokio::time::sleep_until(alarm.timer.deadline().into()).await;
+        let mut calls = 0;
+        let mut went_off = 0;
+        for _ in 0..3 * u32::from(TURN) {
+            let poll = |context: &mut Context<'_>| {
+                Poll::Ready(alarm.poll_in_turn(&mut calls, context).is_ready())
+            };
+            went_off += u32::from(poll_fn(poll).await);
+        }
+        assert_eq!(went_off, 1);
+    }
+
+    #[tokio::test]
+    async fn an_alarm_that_is_not_set_does_not_go_off_though_an_earlier_deadline_has_passed() {
+        let deadline = Instant::now() + Duration::from_millis(10);
+        let mut alarm = Alarm::new(deadline);
+        alarm.set(None);
+        tokio::time::sleep_until((deadline + Duration::from_millis(10)).into()).await;
+        assert!(!goes_off(&mut alarm).await);
+    }
+
+    #[tokio::test]
+    async fn an_alarm_follows_an_earlier_deadline_and_after_it_went_off_a_later_one() {
+        let mut alarm = Alarm::new(Instant::now() + HOUR);
+        assert!(!goes_off(&mut alarm).await);
+        alarm.set(Some(Instant::now()));
+        tokio::time::sleep_until(alarm.timer.deadline().into()).await;
+        assert!(goes_off(&mut alarm).await);
+        alarm.set(Some(Instant::now() + HOUR));
+        assert!(!goes_off(&mut alarm).await);
+    }
+}

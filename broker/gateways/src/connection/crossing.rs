@@ -1,0 +1,93 @@
+//! Fixes of a device whose state may be in another shard than the one that they go to.
+//!
+//! `publish ─► **crossing** ─► the device's state moves ─► the leader's admission`.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::Link;
+use super::subscribe::NEW_LEADER_MAX;
+use meridian_base::runtime;
+use meridian_core::broker::Broker;
+use meridian_core::router::ShardIndex;
+use meridian_core::shards::{FixesPublish, Refused};
+
+/// Interval between two checks whether fixes of the device are still being redirected.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// A device whose fixes the client publishes.
+pub(super) struct PublishedDevice {
+    /// The key of the device.
+    pub(super) key: String,
+    /// Set if its state may be in another shard than the one that its fixes go to: its region, and
+    /// the shards to which this connection has sent its fixes before.
+    pub(super) crossing: Option<(String, BTreeSet<ShardIndex>)>,
+}
+
+impl Link {
+    /// Looks up where the state of a device is, and notes that fixes of the device go to `shard`.
+    pub(super) fn locate(
+        &mut self,
+        broker: &Broker,
+        shard: ShardIndex,
+        region: &str,
+        device: &str,
+    ) -> PublishedDevice {
+        let key = broker.tracking.device_key(region, device).into_owned();
+        let devices = self.devices.get_or_insert_default();
+        let is_at_home = broker
+            .tracking
+            .is_at_home(broker.shards.get(shard), region, device)
+            && !devices.comes_from_another(shard, &key)
+            && (!devices.is_first(shard, &key) || broker.tracking.is_newest_in(shard, &key));
+        let crossing = (!is_at_home).then(|| {
+            let before = devices.shards_of(&key);
+            (region.to_owned(), before)
+        });
+        devices.note(shard, &key);
+        PublishedDevice { key, crossing }
+    }
+}
+
+/// Fixes of a device whose state may be in another shard.
+pub(super) struct Crossing {
+    pub(super) region: String,
+    /// The shards to which this connection has sent fixes of the device before.
+    pub(super) before: BTreeSet<ShardIndex>,
+    pub(super) fixes: Box<FixesPublish>,
+}
+
+impl Crossing {
+    /// Moves the device's state to `shard` after the fixes that were published before, and then
+    /// submits these fixes.
+    pub(super) async fn submit(self, broker: &Broker, shard: ShardIndex) {
+        let device = self.fixes.device.clone();
+        let arrived = async {
+            loop {
+                while broker.tracking.redirects.has(&device) {
+                    runtime::sleep(POLL_INTERVAL).await;
+                }
+                // Earlier fixes may not be in the log yet, and must not be overtaken. They may have
+                // been redirected to the shard that has the device.
+                let mut before = self.before.clone();
+                before.extend(broker.tracking.shard_of_device(&device));
+                for shard in before {
+                    broker.shards.get(shard).drained().await?;
+                }
+                if !broker.tracking.redirects.has(&device) {
+                    return Ok(());
+                }
+            }
+        };
+        let arrived = runtime::timeout(NEW_LEADER_MAX, arrived).await;
+        let arrived = arrived.unwrap_or(Err(Refused::Unavailable));
+        if arrived.is_err() || self.fixes.is_refused() {
+            return self.fixes.send_result(Err(Refused::Unavailable));
+        }
+        match broker.tracking.bring(&device, &self.region, shard).await {
+            // A region that moves now returns the fixes, and they follow it.
+            Ok(()) | Err(Refused::Moved) => broker.tracking.send_fixes(shard, self.fixes).await,
+            refused => self.fixes.send_result(refused),
+        }
+    }
+}

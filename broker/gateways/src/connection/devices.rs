@@ -1,0 +1,206 @@
+//! The devices whose fixes a connection publishes: once it has ended, they may be offline.
+//!
+//! `publish ─► **devices** ─► end ─► the devices' shards`. If the node fails together with the
+//! connection, the remaining nodes report the end of all its connections.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use meridian_geo_engine::Residence;
+use meridian_shard::log;
+
+use meridian_base::runtime;
+use meridian_core::broker::Broker;
+use meridian_core::router::ShardIndex;
+use meridian_core::session::ConnectionId;
+
+/// Number of devices that are remembered. A gateway may publish fixes of more: the others go
+/// offline only through their silence.
+const DEVICES_MAX: usize = 1000;
+/// Longest name of a device that is remembered, in bytes.
+const NAME_BYTES_MAX: usize = 256;
+/// Delay before the end of a connection is reported. Its last fixes may still be on their way to
+/// the leader of their shard.
+const LEAVE_AFTER: Duration = Duration::from_secs(2);
+/// Time for a device to arrive in another shard, before the end of its connection is reported.
+const MOVE_MAX: Duration = Duration::from_secs(10);
+
+/// The devices of one connection.
+#[derive(Debug, Default)]
+pub(super) struct Devices {
+    /// Sorted, each once.
+    known: Vec<(ShardIndex, Box<str>)>,
+    /// The shard that got the last fixes, for each device that has been in several shards.
+    latest: BTreeMap<Box<str>, ShardIndex>,
+}
+
+impl Devices {
+    /// The shards to which fixes of `device` have gone.
+    pub(super) fn shards_of(&self, device: &str) -> BTreeSet<ShardIndex> {
+        let of_it = self.known.iter().filter(|(_, known)| **known == *device);
+        of_it.map(|(shard, _)| *shard).collect()
+    }
+
+    /// Whether the last fixes of `device` went to another shard, and may still be on their way
+    /// there.
+    pub(super) fn comes_from_another(&self, shard: ShardIndex, device: &str) -> bool {
+        match self.latest.get(device) {
+            Some(latest) => *latest != shard,
+            None => {
+                !self.known.is_empty()
+                    && !self.has(shard, device)
+                    && !self.shards_of(device).is_empty()
+            }
+        }
+    }
+
+    /// Whether the connection brings fixes of `device` to `shard` for the first time. Of devices
+    /// beyond [`DEVICES_MAX`] this is not known, and false.
+    pub(super) fn is_first(&self, shard: ShardIndex, device: &str) -> bool {
+        self.known.len() < DEVICES_MAX && !self.has(shard, device)
+    }
+
+    fn has(&self, shard: ShardIndex, device: &str) -> bool {
+        self.place(shard, device).is_ok()
+    }
+
+    fn place(&self, shard: ShardIndex, device: &str) -> Result<usize, usize> {
+        self.known
+            .binary_search_by(|(known_shard, known)| (*known_shard, &**known).cmp(&(shard, device)))
+    }
+
+    /// A fix of `device` goes to `shard`.
+    pub(super) fn note(&mut self, shard: ShardIndex, device: &str) {
+        if let Some(latest) = self.latest.get_mut(device) {
+            *latest = shard;
+        }
+        if let Err(at) = self.place(shard, device)
+            && self.known.len() < DEVICES_MAX
+            && device.len() <= NAME_BYTES_MAX
+        {
+            if !self.latest.contains_key(device) && !self.shards_of(device).is_empty() {
+                self.latest.insert(device.into(), shard);
+            }
+            self.known.insert(at, (shard, device.into()));
+        }
+    }
+
+    /// Reports to the devices' shards that `connection` has ended. `on_purpose`: the client has
+    /// said so, as devices do that sleep between two positions.
+    pub(super) fn leave(self, broker: &Arc<Broker>, connection: ConnectionId, on_purpose: bool) {
+        if let Some(carrier) = carrier(broker, connection)
+            && !self.known.is_empty()
+        {
+            let _detached = runtime::spawn(leave_later(
+                Arc::downgrade(broker),
+                (carrier, on_purpose),
+                self,
+            ));
+        }
+    }
+}
+
+/// Returns the name of this node's `connection` in the log, or `None` if the end of a connection
+/// does not affect its devices.
+pub(super) fn carrier(broker: &Broker, connection: ConnectionId) -> Option<log::Carrier> {
+    let counts = broker
+        .tracking
+        .agreed
+        .settings()
+        .shards
+        .offline_after_leaving_ms
+        .is_some();
+    counts.then_some(log::Carrier {
+        node: broker.id.0,
+        boot: broker.boot,
+        connection: connection.get(),
+    })
+}
+
+async fn leave_later(
+    broker: Weak<Broker>,
+    (carrier, on_purpose): (log::Carrier, bool),
+    devices: Devices,
+) {
+    runtime::sleep(LEAVE_AFTER).await;
+    // A node that has stopped meanwhile reports the end of all its connections when it is back.
+    let Some(broker) = broker.upgrade() else {
+        return;
+    };
+    let deadline = runtime::now() + MOVE_MAX;
+    while are_on_their_way(&broker, &devices.known) && runtime::now() < deadline {
+        runtime::sleep(LEAVE_AFTER).await;
+    }
+    for of_shard in with_present_shards(&broker, devices.known).chunk_by(|(a, _), (b, _)| a == b) {
+        let left = log::DevicesLeft {
+            carrier: Some(carrier),
+            devices: of_shard
+                .iter()
+                .map(|(_, device)| device.to_string())
+                .collect(),
+            on_purpose,
+        };
+        // Devices whose region has got a shard of its own meanwhile are known there.
+        let noted = of_shard[0].0;
+        let successor_shards = broker.shards.map().successor_shards(noted);
+        for shard in std::iter::once(noted).chain(successor_shards) {
+            let left = log::command::Body::DevicesLeft(left.clone());
+            broker.shards.get(shard).submit(left).await;
+        }
+    }
+}
+
+/// Whether a device is between two shards, neither of which would note the end of the connection.
+fn are_on_their_way(broker: &Broker, devices: &[(ShardIndex, Box<str>)]) -> bool {
+    devices.iter().any(|(shard, device)| {
+        let state = broker.shards.get(*shard).state.lock();
+        let is_released = matches!(state.residence(device), Residence::Released { .. });
+        drop(state);
+        is_released && broker.tracking.shard_of_device(device).is_none()
+    })
+}
+
+/// Adds the present shards of devices that have changed shards since their fixes came.
+fn with_present_shards(
+    broker: &Broker,
+    mut devices: Vec<(ShardIndex, Box<str>)>,
+) -> Vec<(ShardIndex, Box<str>)> {
+    let has_left = |(shard, device): &&(ShardIndex, Box<str>)| {
+        let state = broker.shards.get(*shard).state.lock();
+        matches!(state.residence(device), Residence::Released { .. })
+    };
+    let moved = devices.iter().filter(has_left);
+    let moved = moved
+        .filter_map(|(_, device)| Some((broker.tracking.shard_of_device(device)?, device.clone())));
+    let moved: Vec<_> = moved.collect();
+    devices.extend(moved);
+    devices.sort_unstable();
+    devices.dedup();
+    devices
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_device_is_remembered_once_and_not_without_end() {
+        let mut devices = Devices::default();
+        for device in ["b", "a", "b", "a"] {
+            devices.note(ShardIndex(1), device);
+        }
+        assert!(devices.is_first(ShardIndex(0), "b") && !devices.is_first(ShardIndex(1), "b"));
+        devices.note(ShardIndex(0), "b");
+        let known: Vec<(u16, &str)> = devices
+            .known
+            .iter()
+            .map(|(shard, device)| (shard.0, &**device))
+            .collect();
+        assert_eq!(known, [(0, "b"), (1, "a"), (1, "b")]);
+        (0..2 * DEVICES_MAX).for_each(|number| devices.note(ShardIndex(2), &number.to_string()));
+        devices.note(ShardIndex(0), &"x".repeat(NAME_BYTES_MAX + 1));
+        assert_eq!(devices.known.len(), DEVICES_MAX);
+        assert!(!devices.is_first(ShardIndex(2), "beyond"));
+    }
+}

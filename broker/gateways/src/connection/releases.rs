@@ -1,0 +1,117 @@
+//! PUBRELs for publications that this node does not know: another node may have taken them, on an
+//! earlier connection.
+//!
+//! `PUBREL ─► **releases** ─► Release in the log that has the publication`. Identifiers that arrive
+//! during a search wait for the next search. A search looks in this node's replicas, once they have
+//! caught up. A client that makes identifiers up therefore costs an occasional read, and no log
+//! entry.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use meridian_mqtt::packet::PacketId;
+use meridian_mqtt::reason::ReasonCode;
+use meridian_shard::log;
+use parking_lot::Mutex;
+
+use super::publish::Submission;
+use super::submit;
+use meridian_base::runtime;
+use meridian_core::broker::Broker;
+use meridian_core::router::ShardIndex;
+use meridian_core::session::{ConnectionId, Mail, SessionHandle};
+use meridian_core::shards::{Proposal, Shard, Waiter};
+
+/// How long a shard may be without a leader before the client is told to try elsewhere.
+const NEW_LEADER_MAX: Duration = Duration::from_secs(10);
+
+/// Identifiers for the next search; `None` while no search runs.
+#[derive(Debug, Default)]
+pub(super) struct Releases(Mutex<Option<Vec<PacketId>>>);
+
+/// The connection for which a search runs.
+pub(super) struct Search {
+    pub(super) broker: Arc<Broker>,
+    pub(super) session: Arc<SessionHandle>,
+    pub(super) connection: ConnectionId,
+    /// Its name in the log.
+    pub(super) in_log: log::Connection,
+}
+
+impl Releases {
+    /// Looks for the publication `id`, and releases it.
+    pub(super) fn look_for(self: &Arc<Self>, id: PacketId, search: impl FnOnce() -> Search) {
+        let mut wanted = self.0.lock();
+        if let Some(wanted) = wanted.as_mut() {
+            wanted.push(id);
+            return;
+        }
+        *wanted = Some(vec![id]);
+        runtime::spawn(search().run(Arc::clone(self)));
+    }
+
+    fn next(&self) -> Option<Vec<PacketId>> {
+        let mut wanted = self.0.lock();
+        let ids = std::mem::take(wanted.as_mut()?);
+        if ids.is_empty() {
+            *wanted = None;
+            return None;
+        }
+        Some(ids)
+    }
+}
+
+impl Search {
+    async fn run(self, wanted: Arc<Releases>) {
+        while let Some(ids) = wanted.next() {
+            let shards = self.broker.shards.iter();
+            let caught_up = shards.map(|shard| shard.catch_up(NEW_LEADER_MAX));
+            let caught_up = futures::future::join_all(caught_up).await;
+            let is_everywhere = caught_up.into_iter().all(|shard| shard);
+            for id in ids {
+                match holder(&self.broker, &self.in_log, id) {
+                    Some(shard) => submit(&self.broker, Some(self.release(shard, id))).await,
+                    None if is_everywhere => {
+                        self.session.notify(self.connection, Mail::NotFound(id))
+                    }
+                    None => {
+                        let end = Mail::End(ReasonCode::ServerUnavailable);
+                        return self.session.notify(self.connection, end);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Returns the command that frees packet identifier `id` in `shard`, which has the publication.
+    pub(super) fn release(&self, shard: ShardIndex, id: PacketId) -> Submission {
+        let once = log::Once {
+            client_id: self.in_log.client_id.clone(),
+            epoch: self.in_log.session_epoch,
+            packet_id: u32::from(id.0.get()),
+        };
+        let proposal = Proposal {
+            command: log::command::Body::Release(log::Release { once: Some(once) }),
+            connection: Some(self.in_log.clone()),
+            waiter: Waiter::Releaser {
+                session: Arc::clone(&self.session),
+                connection: self.connection,
+                id,
+            },
+        };
+        Submission::Command(shard, Box::new(proposal))
+    }
+}
+
+/// The shard that has the publication, as far as this node's replicas know.
+pub(super) fn holder(
+    broker: &Broker,
+    connection: &log::Connection,
+    id: PacketId,
+) -> Option<ShardIndex> {
+    let holds = |shard: &&Shard| {
+        let state = shard.state.lock();
+        state.holds_name(&connection.client_id, connection.session_epoch, id.0.get())
+    };
+    broker.shards.iter().find(holds).map(|shard| shard.index)
+}

@@ -1,0 +1,115 @@
+//! Parts that all HTTP listeners share: the bodies of requests, and errors as problem documents.
+
+mod problem;
+
+use std::time::Duration;
+
+use axum::body::{Body, Bytes, HttpBody as _};
+use axum::extract::Request;
+use axum::middleware::Next;
+use axum::response::{IntoResponse as _, Response};
+use bytes::BytesMut;
+use http_body_util::{BodyExt as _, LengthLimitError, Limited};
+use meridian_raft::long_copy;
+
+pub use problem::Problem;
+
+/// Time limit for the body of a request, or for the next part of one from a device.
+const BODY_TIME_MAX: Duration = Duration::from_secs(30);
+
+/// Size of a small body, bytes.
+const SMALL_BYTES: u64 = 16 << 10;
+
+/// Reads small bodies before anything can refuse the request. The server closes a connection whose
+/// last request was answered before its body was there, and the client would notice that only with
+/// its next request.
+pub async fn read_small_body(request: Request, next: Next) -> Response {
+    let (parts, body) = request.into_parts();
+    let bytes = body.size_hint().upper();
+    if bytes.is_none_or(|bytes| bytes > SMALL_BYTES) {
+        return next.run(Request::from_parts(parts, body)).await;
+    }
+    match read_body(body, SMALL_BYTES as usize).await {
+        Ok(bytes) => next.run(Request::from_parts(parts, bytes.into())).await,
+        Err(problem) => problem.into_response(),
+    }
+}
+
+/// Reads a body of at most `bytes_max` that comes within [`BODY_TIME_MAX`].
+pub async fn read_body(body: Body, bytes_max: usize) -> Result<Bytes, Problem> {
+    let whole = tokio::time::timeout(BODY_TIME_MAX, read_slow_body(body, bytes_max)).await;
+    whole.unwrap_or_else(|_| {
+        let waited_s = BODY_TIME_MAX.as_secs();
+        let detail = format!("the body did not arrive within {waited_s} s");
+        Err(Problem::too_slow(detail))
+    })
+}
+
+/// Reads a body of at most `bytes_max` that may take longer, as long as more of it comes within
+/// each [`BODY_TIME_MAX`]. For devices, whose networks may need minutes for a large one.
+pub(crate) async fn read_slow_body(body: Body, bytes_max: usize) -> Result<Bytes, Problem> {
+    read_parts(body, bytes_max, BODY_TIME_MAX).await
+}
+
+/// Reads a body whose parts follow each other within `pause_max`.
+async fn read_parts(body: Body, bytes_max: usize, pause_max: Duration) -> Result<Bytes, Problem> {
+    let mut body = Limited::new(body, bytes_max);
+    let mut parts: Vec<Bytes> = Vec::new();
+    loop {
+        match tokio::time::timeout(pause_max, body.frame()).await {
+            // Trailers are ignored.
+            Ok(Some(Ok(frame))) => parts.extend(frame.into_data().ok()),
+            Ok(Some(Err(error))) if error.is::<LengthLimitError>() => {
+                let detail = format!("the body is larger than {bytes_max} bytes");
+                return Err(Problem::too_large("/", detail));
+            }
+            Ok(Some(Err(error))) => {
+                let detail = format!("the body is incomplete: {error}");
+                return Err(Problem::malformed("/", detail));
+            }
+            Ok(None) => break,
+            Err(_) => {
+                let detail = format!("no more of the body came for {} s", pause_max.as_secs());
+                return Err(Problem::too_slow(detail));
+            }
+        }
+    }
+    if let [whole] = &mut parts[..] {
+        return Ok(std::mem::take(whole));
+    }
+    let bytes: usize = parts.iter().map(Bytes::len).sum();
+    Ok(long_copy(bytes, || {
+        let mut whole = BytesMut::with_capacity(bytes);
+        for part in &parts {
+            whole.extend_from_slice(part);
+        }
+        whole.freeze()
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::http::StatusCode;
+
+    use super::*;
+
+    /// A body of `parts` bytes, with a pause before each of them and before the end.
+    fn slow_body(parts: usize, pause: Duration) -> Body {
+        let next = move |left: usize| async move {
+            tokio::time::sleep(pause).await;
+            (left > 0).then(|| (Ok::<_, std::io::Error>("x"), left - 1))
+        };
+        Body::from_stream(futures::stream::unfold(parts, next))
+    }
+
+    #[tokio::test]
+    async fn a_body_may_take_long_but_not_pause_for_long() {
+        let pause = Duration::from_millis(200);
+        let whole = read_parts(slow_body(9, pause), 9, 5 * pause).await;
+        assert_eq!(whole.unwrap(), "x".repeat(9));
+        let silent = read_parts(slow_body(1, 5 * pause), 9, pause).await;
+        assert_eq!(silent.unwrap_err().status(), StatusCode::REQUEST_TIMEOUT);
+        let large = read_parts(slow_body(3, Duration::ZERO), 2, pause).await;
+        assert_eq!(large.unwrap_err().status(), StatusCode::PAYLOAD_TOO_LARGE);
+    }
+}

@@ -1,0 +1,144 @@
+//! DTLS 1.2 for devices (RFC 7252 §9).
+//!
+//! `datagrams ─► hello ─► association ─► CoAP messages`. Clients prove a user with a key of their
+//! own, or with a certificate, to which the rules of the other listeners apply.
+
+mod association;
+mod context;
+mod hello;
+mod keys;
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use openssl::ssl::SslContext;
+use parking_lot::RwLock;
+
+pub(crate) use association::{Association, Ended};
+use context::{CertificateFiles, context};
+use hello::Cookies;
+pub(crate) use hello::Greeting;
+pub(super) use keys::Keys;
+use meridian_auth::tls::{Tls, TlsError, TlsFiles};
+use meridian_base::reload::{self, FileStates};
+
+/// The files of the listener.
+#[derive(Debug, Clone)]
+pub struct DtlsFiles {
+    /// The certificate; without one, all clients need a key.
+    pub certificate: Option<TlsFiles>,
+    /// The keys of devices.
+    pub keys: Option<PathBuf>,
+}
+
+impl DtlsFiles {
+    fn all(&self) -> Vec<PathBuf> {
+        let certificate = self.certificate.iter().flat_map(TlsFiles::all);
+        certificate.chain(self.keys.clone()).collect()
+    }
+}
+
+/// The listener's DTLS, by the current content of its files.
+pub struct Dtls {
+    files: DtlsFiles,
+    /// The check of client certificates, if the listener has a certificate.
+    tls: Option<Arc<Tls>>,
+    file_states: FileStates,
+    current: RwLock<Current>,
+    pub(crate) cookies: Cookies,
+}
+
+#[derive(Clone)]
+struct Current {
+    context: SslContext,
+    keys: Arc<Keys>,
+}
+
+impl Current {
+    fn read(files: &DtlsFiles) -> Result<Self, TlsError> {
+        let keys = files.keys.as_deref().map(read_keys).transpose()?;
+        let keys = Arc::new(keys.unwrap_or_default());
+        let certificate = files.certificate.as_ref().map(|files| CertificateFiles {
+            cert: &files.cert,
+            key: &files.key,
+            client_ca: files.client_ca.as_deref(),
+        });
+        let context = context(certificate.as_ref(), Arc::clone(&keys)).map_err(|error| {
+            let certificate = files.certificate.as_ref().map(|files| &files.cert);
+            let path = certificate.or(files.keys.as_ref());
+            TlsError::File {
+                path: path.cloned().unwrap_or_default(),
+                message: error.to_string(),
+            }
+        })?;
+        Ok(Current { context, keys })
+    }
+}
+
+fn read_keys(path: &Path) -> Result<Keys, TlsError> {
+    Keys::load(path).map_err(|message| TlsError::File {
+        path: path.to_owned(),
+        message,
+    })
+}
+
+impl Dtls {
+    /// Reads `files`. `tls` has the same certificate, and checks those of clients.
+    ///
+    /// # Errors
+    /// [`TlsError`] names the file.
+    pub fn load(files: DtlsFiles, tls: Option<Arc<Tls>>) -> Result<Self, TlsError> {
+        let file_states = reload::file_states(&files.all());
+        Ok(Dtls {
+            current: RwLock::new(Current::read(&files)?),
+            files,
+            tls,
+            file_states,
+            cookies: Cookies::default(),
+        })
+    }
+
+    /// Checks a file with the keys of devices.
+    ///
+    /// # Errors
+    /// [`TlsError`] names the file.
+    pub fn check_keys(path: &Path) -> Result<(), TlsError> {
+        read_keys(path).map(|_| ())
+    }
+
+    /// Reads the files anew, for associations to come.
+    ///
+    /// # Errors
+    /// [`TlsError`]; then everything stays as it was.
+    pub fn reload(&self) -> Result<(), TlsError> {
+        let new = Current::read(&self.files)?;
+        *self.current.write() = new;
+        Ok(())
+    }
+
+    /// The files that [`Dtls::reload`] reads.
+    #[must_use]
+    pub fn files(&self) -> Vec<PathBuf> {
+        self.files.all()
+    }
+
+    /// State of the files before [`Dtls::load`] read them.
+    #[must_use]
+    pub fn file_states(&self) -> &FileStates {
+        &self.file_states
+    }
+
+    /// Begins an association with a client that has returned its cookie.
+    pub(crate) fn accept(&self, first: Vec<u8>) -> Result<Association, Ended> {
+        let context = self.current.read().context.clone();
+        Association::accept(&context, first).map_err(Ended::from)
+    }
+
+    pub(super) fn tls(&self) -> Option<&Arc<Tls>> {
+        self.tls.as_ref()
+    }
+
+    pub(super) fn keys(&self) -> Arc<Keys> {
+        Arc::clone(&self.current.read().keys)
+    }
+}

@@ -1,0 +1,509 @@
+//! Messages for a client that observes topics (RFC 7641).
+//!
+//! The client has a session like an MQTT client, on a connection inside the process: access rules,
+//! queues for the time when it is away, limits and takeovers are those of MQTT. A message leaves
+//! the queue when the device has acknowledged it.
+//!
+//! `session ─► connection ─► **observer** ─► notification`.
+
+use std::collections::VecDeque;
+use std::io;
+use std::num::NonZeroU16;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::{Duration, Instant};
+
+use bytes::{Bytes, BytesMut};
+use meridian_coap::{Notification, Response, Status};
+use meridian_mqtt::codec::{Decoder, PACKET_BYTES_MAX, encode};
+use meridian_mqtt::packet::{
+    Ack, Connect, ConnectProperties, Packet, PacketId, Publish, QoS, RetainHandling, Subscribe,
+    Subscription, Unsubscribe, Version,
+};
+use meridian_mqtt::reason::ReasonCode;
+use meridian_mqtt::text::Text;
+use meridian_mqtt::topic::{TopicFilter, TopicName};
+use rustls::pki_types::CertificateDer;
+use tokio::io::{
+    AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, DuplexStream, ReadBuf, duplex,
+};
+use tokio::sync::{mpsc, oneshot};
+
+use super::formats::payload_for;
+use super::origin::Origin;
+use crate::connection::{self, Stream};
+use meridian_base::runtime;
+use meridian_core::broker::Broker;
+
+/// How long messages are kept for a client that does not acknowledge them, seconds.
+const SESSION_EXPIRY_S: u32 = 86_400;
+/// Messages that the client may have received without an acknowledgement.
+const RECEIVE_MAXIMUM: NonZeroU16 = NonZeroU16::new(16).expect("it is above 0");
+/// Messages that wait for the client, above which those of QoS 0 are dropped.
+const WAITING_MAX: usize = 64;
+/// Bytes between the connection and the observer.
+const PIPE_BYTES: usize = 16 << 10;
+
+/// The client of the session.
+pub(super) struct Subscriber {
+    pub(super) client_id: Text,
+    pub(super) username: Option<Text>,
+    pub(super) password: Option<Bytes>,
+}
+
+/// A topic that the client observes.
+#[derive(Debug, Clone)]
+pub(super) struct Observation {
+    pub(super) topic: TopicName,
+    /// The same topic as the client has written it.
+    pub(super) path: Vec<String>,
+    pub(super) token: Vec<u8>,
+    /// The only format that the client takes.
+    pub(super) accept: Option<u32>,
+}
+
+/// A wish of the client.
+pub(super) enum Command {
+    Observe(Observation, oneshot::Sender<Response>),
+    Forget(TopicName, oneshot::Sender<Response>),
+    /// It has the last notification.
+    Notified,
+}
+
+/// Something that the client is told.
+pub(super) enum Notice {
+    Message(Notification),
+    /// No more messages come for this token, for this reason.
+    Ended(Vec<u8>, Status),
+}
+
+/// The caller's end. The session is left when it is dropped, and keeps its messages.
+pub(super) struct Observer {
+    pub(super) client_id: Text,
+    pub(super) commands: mpsc::UnboundedSender<Command>,
+    pub(super) notices: mpsc::UnboundedReceiver<Notice>,
+}
+
+impl Observer {
+    /// Opens a session for `subscriber`.
+    pub(super) fn start(subscriber: Subscriber, origin: &Origin, broker: Arc<Broker>) -> Self {
+        let (client_end, broker_end) = duplex(PIPE_BYTES);
+        let stream = InProcess {
+            stream: broker_end,
+            certificates: origin.certificates().to_vec(),
+        };
+        let mut peer = Box::new(origin.peer());
+        peer.since = runtime::now();
+        let number = broker.dispatch.clocks.message_ms() / 10;
+        // The broker asks for a client only after one and a half times as long. So a client that
+        // registers again is never woken in between.
+        let max_age_s = broker.session_limits.server_keep_alive_max_s.into();
+        runtime::spawn(connection::serve(stream, peer, broker));
+        let (commands, receiver) = mpsc::unbounded_channel();
+        let (sender, notices) = mpsc::unbounded_channel();
+        let session = Session {
+            stream: client_end,
+            decoder: Decoder::client(Version::V5, PACKET_BYTES_MAX),
+            input: BytesMut::new(),
+            last_id: 0,
+            // Numbers go on rising after a restart of the broker (RFC 7641 §4.4).
+            number: u32::try_from(number & 0x00FF_FFFF).unwrap_or(0),
+            observed: Vec::new(),
+            asked: Vec::new(),
+            waiting: VecDeque::new(),
+            sent: None,
+            ping_every: None,
+            max_age_s,
+        };
+        let client_id = subscriber.client_id.clone();
+        runtime::spawn(session.run(subscriber, receiver, sender));
+        Observer {
+            client_id,
+            commands,
+            notices,
+        }
+    }
+}
+
+/// Why a session has ended.
+struct Closed(ReasonCode);
+
+impl From<io::Error> for Closed {
+    fn from(_: io::Error) -> Self {
+        Closed(ReasonCode::ServerUnavailable)
+    }
+}
+
+/// A SUBSCRIBE or UNSUBSCRIBE without an answer.
+struct Asked {
+    id: PacketId,
+    observation: Option<Observation>,
+    reply: oneshot::Sender<Response>,
+}
+
+/// A message that the client is told.
+#[derive(Debug, Clone, Copy)]
+struct Sent {
+    qos: QoS,
+    /// `None` for QoS 0.
+    packet_id: Option<PacketId>,
+}
+
+/// The client's end of the connection inside the process.
+struct Session {
+    stream: DuplexStream,
+    decoder: Decoder,
+    input: BytesMut,
+    last_id: u16,
+    /// Number of the last notification.
+    number: u32,
+    observed: Vec<Observation>,
+    asked: Vec<Asked>,
+    /// Messages that were not sent yet. Those on topics that the client does not observe now wait
+    /// until it does: they were queued while it was away.
+    waiting: VecDeque<Publish>,
+    /// The message that the client has not acknowledged yet.
+    sent: Option<Sent>,
+    ping_every: Option<Duration>,
+    /// How long the client need not register again, seconds.
+    max_age_s: u32,
+}
+
+impl Session {
+    async fn run(
+        mut self,
+        subscriber: Subscriber,
+        mut commands: mpsc::UnboundedReceiver<Command>,
+        notices: mpsc::UnboundedSender<Notice>,
+    ) {
+        let ended = match self.connect(subscriber).await {
+            Ok(()) => self.serve(&mut commands, &notices).await,
+            Err(closed) => Err(closed),
+        };
+        let Err(Closed(reason)) = ended else { return };
+        tracing::debug!(%reason, "The session of an observing client has ended");
+        for observation in self.observed {
+            // The receiver is gone if the client is.
+            let _told = notices.send(Notice::Ended(observation.token, Status::ServiceUnavailable));
+        }
+        commands.close();
+        let asked = self.asked.into_iter().map(|asked| asked.reply);
+        let mut replies: Vec<_> = asked.collect();
+        while let Ok(command) = commands.try_recv() {
+            match command {
+                Command::Observe(_, reply) | Command::Forget(_, reply) => replies.push(reply),
+                Command::Notified => {}
+            }
+        }
+        for reply in replies {
+            let _told = reply.send(refused(reason));
+        }
+    }
+
+    async fn connect(&mut self, subscriber: Subscriber) -> Result<(), Closed> {
+        let connect = Connect {
+            version: Version::V5,
+            clean_start: false,
+            keep_alive_s: 0,
+            client_id: subscriber.client_id,
+            will: None,
+            username: subscriber.username,
+            password: subscriber.password,
+            properties: ConnectProperties {
+                session_expiry_s: Some(SESSION_EXPIRY_S),
+                receive_maximum: Some(RECEIVE_MAXIMUM),
+                ..ConnectProperties::default()
+            },
+        };
+        self.send(&Packet::Connect(Box::new(connect))).await?;
+        match self.receive().await? {
+            Packet::ConnAck(answer) if answer.reason == ReasonCode::Success => {
+                let keep_alive_s = answer.properties.server_keep_alive_s;
+                let keep_alive_s = keep_alive_s.filter(|seconds| *seconds > 0);
+                self.ping_every =
+                    keep_alive_s.map(|seconds| Duration::from_secs(seconds.into()) / 2);
+                Ok(())
+            }
+            Packet::ConnAck(answer) => Err(Closed(answer.reason)),
+            _ => Err(Closed(ReasonCode::ProtocolError)),
+        }
+    }
+
+    async fn serve(
+        &mut self,
+        commands: &mut mpsc::UnboundedReceiver<Command>,
+        notices: &mpsc::UnboundedSender<Notice>,
+    ) -> Result<(), Closed> {
+        let mut ping_at = self.next_ping();
+        loop {
+            while let Some(notice) = self.next_notice() {
+                let is_dropped = matches!(notice, Notice::Ended(..));
+                let _told = notices.send(notice);
+                if is_dropped {
+                    // In the queue, the message would end each further observation, too.
+                    self.command(Command::Notified).await?;
+                }
+            }
+            tokio::select! {
+                command = commands.recv() => match command {
+                    // The client is gone. The session keeps what it has not acknowledged.
+                    None => return Ok(()),
+                    Some(command) => self.command(command).await?,
+                },
+                packet = self.receive() => {
+                    let packet = packet?;
+                    self.packet(packet).await?;
+                }
+                () = runtime::sleep_until(ping_at) => {
+                    ping_at = self.next_ping();
+                    self.send(&Packet::PingReq).await?;
+                }
+            }
+        }
+    }
+
+    fn next_ping(&self) -> Instant {
+        // Without a keep alive, a ping each day.
+        let wait = self.ping_every.unwrap_or(Duration::from_secs(86_400));
+        runtime::now() + wait
+    }
+
+    async fn command(&mut self, command: Command) -> Result<(), Closed> {
+        match command {
+            Command::Observe(observation, reply) => {
+                let id = self.next_id();
+                let packet = Packet::Subscribe(Subscribe {
+                    packet_id: id,
+                    subscription_id: None,
+                    user: Vec::new(),
+                    filters: vec![Subscription {
+                        filter: Ok(filter(&observation.topic)?),
+                        qos: QoS::AtLeastOnce,
+                        no_local: false,
+                        retain_as_published: false,
+                        // A client observes again and again, to be sure (RFC 7641 §3.3.1).
+                        retain_handling: RetainHandling::SendIfNew,
+                    }],
+                });
+                self.asked.push(Asked {
+                    id,
+                    observation: Some(observation),
+                    reply,
+                });
+                self.send(&packet).await
+            }
+            Command::Forget(topic, reply) => {
+                let id = self.next_id();
+                let packet = Packet::Unsubscribe(Unsubscribe {
+                    packet_id: id,
+                    user: Vec::new(),
+                    filters: vec![Ok(filter(&topic)?)],
+                });
+                self.observed.retain(|known| known.topic != topic);
+                self.asked.push(Asked {
+                    id,
+                    observation: None,
+                    reply,
+                });
+                self.send(&packet).await
+            }
+            Command::Notified => {
+                let sent = self.sent.take();
+                let Some((qos, id)) = sent.and_then(|sent| Some((sent.qos, sent.packet_id?)))
+                else {
+                    return Ok(());
+                };
+                let ack = ack(id);
+                self.send(&match qos {
+                    // Queued for a subscription of the client over MQTT.
+                    QoS::ExactlyOnce => Packet::PubRec(ack),
+                    QoS::AtLeastOnce | QoS::AtMostOnce => Packet::PubAck(ack),
+                })
+                .await
+            }
+        }
+    }
+
+    async fn packet(&mut self, packet: Packet) -> Result<(), Closed> {
+        match packet {
+            Packet::Publish(publish) => self.wait(publish),
+            Packet::PubRel(release) => {
+                let done = Packet::PubComp(ack(release.packet_id));
+                self.send(&done).await?;
+            }
+            Packet::SubAck(answer) => {
+                let reason = answer.reasons.first().copied();
+                self.answered(answer.packet_id, reason);
+            }
+            Packet::UnsubAck(answer) => self.answered(answer.packet_id, None),
+            Packet::Disconnect(disconnect) => return Err(Closed(disconnect.reason)),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Keeps a message until the client has acknowledged the ones before. Those of QoS 0 are lost
+    /// if there are too many; the session limits the others.
+    fn wait(&mut self, publish: Publish) {
+        if publish.packet_id.is_none() && self.waiting.len() >= WAITING_MAX {
+            metrics::counter!("meridian_messages_dropped_total", "reason" => "queue_full")
+                .increment(1);
+            return;
+        }
+        self.waiting.push_back(publish);
+    }
+
+    fn answered(&mut self, id: PacketId, reason: Option<ReasonCode>) {
+        let Some(at) = self.asked.iter().position(|asked| asked.id == id) else {
+            return;
+        };
+        let Asked {
+            observation, reply, ..
+        } = self.asked.swap_remove(at);
+        let response = match (reason, observation) {
+            (Some(reason), _) if reason.is_error() => refused(reason),
+            (_, Some(observation)) => {
+                self.observed
+                    .retain(|known| known.topic != observation.topic);
+                let response = Response::new(Status::Content).content_format(observation.accept);
+                self.observed.push(observation);
+                response
+                    .max_age(self.max_age_s)
+                    .observed(self.next_number())
+            }
+            (_, None) => Response::new(Status::Content),
+        };
+        // The client may be gone.
+        let _told = reply.send(response);
+    }
+
+    /// The next message for the client, if it has acknowledged the last one. A message in a format
+    /// that the client does not accept ends the observation instead (RFC 7641 §4.2).
+    fn next_notice(&mut self) -> Option<Notice> {
+        if self.sent.is_some() {
+            return None;
+        }
+        let observed = |publish: &Publish| {
+            let mut known = self.observed.iter();
+            known.find(|known| Some(&known.topic) == publish.topic.as_ref())
+        };
+        let mut waiting = self.waiting.iter().enumerate();
+        let (at, observation) =
+            waiting.find_map(|(at, publish)| Some((at, observed(publish)?.clone())))?;
+        let publish = self.waiting.remove(at)?;
+        self.sent = Some(Sent {
+            qos: publish.qos,
+            packet_id: publish.packet_id,
+        });
+        let Some((payload, content_format)) = payload_for(&publish, observation.accept) else {
+            metrics::counter!("meridian_messages_dropped_total", "reason" => "not_acceptable")
+                .increment(1);
+            self.observed
+                .retain(|known| known.topic != observation.topic);
+            return Some(Notice::Ended(observation.token, Status::NotAcceptable));
+        };
+        Some(Notice::Message(Notification {
+            token: observation.token,
+            path: observation.path,
+            number: self.next_number(),
+            content_format,
+            max_age_s: self.max_age_s,
+            payload: payload.to_vec(),
+        }))
+    }
+
+    fn next_number(&mut self) -> u32 {
+        self.number = (self.number + 1) & 0x00FF_FFFF;
+        self.number
+    }
+
+    fn next_id(&mut self) -> PacketId {
+        self.last_id = self.last_id.checked_add(1).unwrap_or(1);
+        PacketId::new(self.last_id).expect("it is above 0")
+    }
+
+    async fn send(&mut self, packet: &Packet) -> Result<(), Closed> {
+        let mut output = BytesMut::new();
+        encode(packet, Version::V5, PACKET_BYTES_MAX, &mut output)
+            .map_err(|_| Closed(ReasonCode::PacketTooLarge))?;
+        self.stream.write_all(&output).await?;
+        Ok(())
+    }
+
+    /// The next packet. Can be cancelled.
+    async fn receive(&mut self) -> Result<Packet, Closed> {
+        loop {
+            match self.decoder.decode(&mut self.input) {
+                Ok(Some(packet)) => return Ok(packet),
+                Ok(None) => {}
+                Err(_) => return Err(Closed(ReasonCode::ProtocolError)),
+            }
+            if self.stream.read_buf(&mut self.input).await? == 0 {
+                return Err(Closed(ReasonCode::ServerUnavailable));
+            }
+        }
+    }
+}
+
+fn ack(packet_id: PacketId) -> Ack {
+    Ack {
+        packet_id,
+        reason: ReasonCode::Success,
+        reason_string: None,
+        user: Vec::new(),
+    }
+}
+
+fn filter(topic: &TopicName) -> Result<TopicFilter, Closed> {
+    TopicFilter::new(topic.text().clone()).map_err(|_| Closed(ReasonCode::TopicFilterInvalid))
+}
+
+fn refused(reason: ReasonCode) -> Response {
+    let status = match reason {
+        ReasonCode::BadUserNameOrPassword => Status::Unauthorized,
+        ReasonCode::NotAuthorized | ReasonCode::ClientIdentifierNotValid => Status::Forbidden,
+        _ => Status::ServiceUnavailable,
+    };
+    Response::new(status).text(reason.to_string())
+}
+
+/// The broker's end of the connection inside the process.
+struct InProcess {
+    stream: DuplexStream,
+    certificates: Vec<CertificateDer<'static>>,
+}
+
+impl Stream for InProcess {
+    fn certificates(&self) -> &[CertificateDer<'static>] {
+        &self.certificates
+    }
+}
+
+impl AsyncRead for InProcess {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_read(context, buffer)
+    }
+}
+
+impl AsyncWrite for InProcess {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(context, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(context)
+    }
+}

@@ -1,0 +1,149 @@
+//! Publishes the messages of requests, as far as rights and rates allow.
+
+use std::collections::BTreeMap;
+
+use axum::http::HeaderMap;
+use axum::http::header;
+use bytes::Bytes;
+use meridian_mqtt::text::Text;
+use meridian_mqtt::topic::TopicName;
+use serde_json::Value;
+
+use super::AGAIN_AFTER;
+use super::backend::Backend;
+use super::fix::Report;
+use super::login::{Login, Sender};
+use crate::http::Problem;
+use meridian_core::geo::DeviceRegions;
+use meridian_core::router::Outgoing;
+
+/// The state that all requests share.
+pub(super) struct Publisher {
+    pub(super) backend: Backend,
+    regions: DeviceRegions,
+}
+
+impl Publisher {
+    pub(super) fn new(backend: Backend, regions: DeviceRegions) -> Self {
+        Publisher { backend, regions }
+    }
+
+    /// Publishes a message of `sender`. Returns when it is replicated.
+    pub(super) async fn publish(&self, sender: &Sender, message: Outgoing) -> Result<(), Problem> {
+        sender.check(&message.topic)?;
+        let bytes = message.bytes();
+        self.backend.take_rate(sender, bytes).map_err(|wait| {
+            let detail = format!(
+                "{} publishes too fast (limits.device_rate and the other rates in limits)",
+                sender.counted_as
+            );
+            Problem::too_many(detail).retry_after(wait)
+        })?;
+        let published = self.backend.publish(message).await;
+        published.map_err(|refused| {
+            let detail = format!("the message was not stored: {refused}; send it again");
+            Problem::unavailable(detail).retry_after(AGAIN_AFTER)
+        })
+    }
+
+    /// Publishes a position of `device`, whose app sends it to `region` or names none.
+    ///
+    /// These apps send a refused report again for ever. So one without a readable position is
+    /// accepted, as from an MQTT client: the broker reports the reason.
+    pub(super) async fn publish_position(
+        &self,
+        login: &Login,
+        (region, device): (Option<&str>, &str),
+        payload: Bytes,
+    ) -> Result<(), Problem> {
+        let named = match region {
+            Some(_) => None,
+            None => self.backend.region_in(device),
+        };
+        let region = region.unwrap_or_else(|| self.regions.of(device, named.as_deref()));
+        let topic = self.position_topic(region, device)?;
+        // Accepted, the position would be lost: it has none of these fields.
+        if self.backend.has_other_fields(&topic) {
+            let detail = format!(
+                "a section of geo.payloads has {} as an input, so positions of apps cannot be read there: use another \
+                 topic for its payloads",
+                topic.as_str()
+            );
+            return Err(Problem::not_found(detail));
+        }
+        let sender = login.sender(&self.backend, device)?;
+        // The input may be one for protobuf.
+        let json = Some(Text::from_static("application/json"));
+        let message = self.backend.message(&sender, topic, payload, json);
+        self.publish(&sender, message).await
+    }
+
+    /// Publishes the reports of an app, which are mostly about one device.
+    pub(super) async fn publish_reports(
+        &self,
+        login: &Login,
+        region: Option<&str>,
+        reports: Vec<Report>,
+    ) -> Result<(), Problem> {
+        let mut by_device: BTreeMap<String, Vec<Value>> = BTreeMap::new();
+        for report in reports {
+            by_device.entry(report.device).or_default().push(report.fix);
+        }
+        for (device, mut fixes) in by_device {
+            let payload = match fixes.len() {
+                1 => fixes.remove(0),
+                _ => Value::Array(fixes),
+            };
+            let payload = Bytes::from(payload.to_string());
+            self.publish_position(login, (region, device.as_str()), payload)
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// `gps/{region}/{device}/position`, if the broker reads positions there.
+    pub(super) fn position_topic(&self, region: &str, device: &str) -> Result<TopicName, Problem> {
+        for (field, level) in [("region", region), ("device", device)] {
+            if level.is_empty() || level.contains('/') {
+                let detail = format!("`{level}` must be one level of a topic, without `/`");
+                return Err(Problem::invalid(field, detail));
+            }
+            // Letters in another encoding were lost, so another device could have the same name.
+            if level.contains(char::REPLACEMENT_CHARACTER) {
+                let detail = format!("`{level}` is not in UTF-8");
+                return Err(Problem::invalid(field, detail));
+            }
+        }
+        let topic = topic(format!("gps/{region}/{device}/position"))?;
+        if self.backend.input(&topic).is_none() {
+            let detail =
+                "geo.input lacks gps/{region}/{device}/position, which positions over HTTP need";
+            return Err(Problem::not_found(detail));
+        }
+        Ok(topic)
+    }
+}
+
+/// A topic name from a request.
+pub(super) fn topic(name: String) -> Result<TopicName, Problem> {
+    let name =
+        Text::try_from(name).map_err(|error| Problem::invalid("topic", error.to_string()))?;
+    TopicName::new(name).map_err(|error| Problem::invalid("topic", error.to_string()))
+}
+
+/// The content type of a body. `curl -d` names that of a form unless it is told otherwise, so that
+/// one counts as none.
+pub(super) fn content_type(headers: &HeaderMap) -> Result<Option<Text>, Problem> {
+    let Some(value) = headers.get(header::CONTENT_TYPE) else {
+        return Ok(None);
+    };
+    let name = Text::new(Bytes::copy_from_slice(value.as_bytes()))
+        .map_err(|error| Problem::unsupported("Content-Type", error.to_string()))?;
+    Ok(Some(name).filter(|name| !is_type(name, "application/x-www-form-urlencoded")))
+}
+
+/// Whether a content type is `expected`, with any parameters.
+pub(super) fn is_type(content_type: &str, expected: &str) -> bool {
+    let essence = content_type.split(';').next().unwrap_or_default();
+    essence.trim().eq_ignore_ascii_case(expected)
+}

@@ -1,0 +1,8 @@
+//! The ways into the broker: listeners, MQTT connections, and devices over HTTP and CoAP.
+//!
+//! `socket ─► listener ─► connection or ingest ─► meridian-core`.
+
+pub mod connection;
+pub mod http;
+pub mod ingest;
+pub mod listener;

@@ -1,0 +1,39 @@
+//! Backups: copies of a running cluster, in a folder or in S3-compatible object storage.
+//!
+//! `store ─► **export** ─► stream ─► **creation** ─► chunks ─► manifest`. A chunk has the rows that
+//! lie next to each other in the store. A chunk that the last backup has is not stored again.
+//! Commands and the schedule of the cluster use the same archive. Between two backups, `log`
+//! copies the entries of all groups there.
+
+mod ancestry;
+mod archive;
+mod checks;
+mod choice;
+mod cipher;
+mod creation;
+mod entry_id;
+mod export;
+mod log;
+mod manifest;
+mod records;
+mod retention;
+mod schedule;
+mod stream;
+
+pub use archive::Place;
+pub use schedule::{Schedule, ScheduleOptions};
+
+pub use archive::{Archive, CHUNKS, CopyError};
+pub use choice::{Chosen, choose};
+pub use cipher::Cipher;
+pub use creation::{Created, Creation, FRAMES_MAX};
+pub use entry_id::last_entries;
+pub use export::{AuthPaths, ExportError, export};
+pub use log::{Plan, UNCOPIED_BYTES_MAX, replay};
+pub use manifest::{Manifest, StoredFile, time_text};
+pub use records::{LastBackup, ancestry_entry, last_s, note};
+pub use retention::{KEEP_MIN, Rules, prune};
+pub use stream::{Content, Frame};
+
+/// The group with the members, the fences and the list of shards.
+pub const META: &str = "meta";

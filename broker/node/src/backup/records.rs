@@ -1,0 +1,174 @@
+//! The facts about backups that the meta group keeps, so that each node can continue the work of
+//! another one.
+
+use std::collections::BTreeMap;
+
+use meridian_shard::log::MetaEntry;
+use meridian_shard::notes;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use super::ancestry::Ancestry;
+use crate::node::Node;
+
+/// By group: the first entry that the copy of the log lacks. It lacks all entries of other groups.
+pub(super) type Uncopied = BTreeMap<String, u64>;
+
+/// The last scheduled backup.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LastBackup {
+    pub(super) cluster_id: String,
+    pub name: String,
+    /// Identifies its key, if it is encrypted.
+    pub(super) key: Option<String>,
+    /// When the schedule last read a whole backup, epoch seconds.
+    pub verified_s: Option<u64>,
+    /// Whether that has found damage in this one.
+    pub(super) is_damaged: bool,
+    pub(super) series: Series,
+}
+
+/// Backups in one folder with one key, between which the copy of the log has no gap.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Series {
+    /// The name of the first one.
+    pub(super) first: String,
+    /// The entries that follow it.
+    pub(super) begins: Uncopied,
+}
+
+/// The copy of the log, as one node knows it.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct Progress {
+    /// [`Series::first`]
+    pub(super) series: String,
+    pub(super) uncopied: Uncopied,
+    /// Whether entries were purged that the copy lacks.
+    pub(super) has_gap: bool,
+}
+
+/// The identity of a node's cluster in backups; empty until a new cluster has agreed on one. A node
+/// without a cluster has that of its data directory.
+pub(super) fn identity(node: &Node) -> String {
+    let id = node.cluster.cluster_id();
+    if !id.is_empty() || node.cluster.member.is_some() {
+        return id;
+    }
+    match node
+        .cluster
+        .backend
+        .storage()
+        .map(|of| of.identify(node.id))
+    {
+        Some(Ok(incarnation)) => format!("{incarnation:032x}"),
+        Some(Err(error)) => {
+            tracing::warn!(%error, "Could not read the identity of the data directory");
+            id
+        }
+        None => id,
+    }
+}
+
+/// The clusters that this node's cluster has taken the place of.
+pub(super) fn ancestry(node: &Node) -> Ancestry {
+    let mut ancestry: Ancestry = read(node, notes::BACKUP_ANCESTRY).unwrap_or_default();
+    let last = read::<LastBackup>(node, notes::SCHEDULED_BACKUP);
+    (ancestry.predecessors).extend(last.map(|last| last.cluster_id));
+    match node.cluster.backend.storage().map(|of| of.predecessors()) {
+        Some(Ok(ids)) => (ancestry.predecessors).extend(ids.iter().map(ToString::to_string)),
+        Some(Err(error)) => tracing::warn!(%error, "Could not read the earlier clusters"),
+        None => {}
+    }
+    ancestry.predecessors.remove(&identity(node));
+    ancestry
+}
+
+/// The entry that tells a restored cluster its ancestry.
+pub fn ancestry_entry(ancestry: &Ancestry) -> MetaEntry {
+    entry(notes::BACKUP_ANCESTRY, ancestry)
+}
+
+/// The time of the data in the last complete backup, epoch seconds.
+pub fn last_s(node: &Node) -> Option<u64> {
+    notes::noted(&node.cluster.meta.lock(), notes::BACKUP)
+        .first()
+        .copied()
+}
+
+/// Tells the cluster that a backup with the data of `taken_s` is complete.
+pub async fn note(node: &Node, taken_s: u64) -> Result<(), String> {
+    if last_s(node) < Some(taken_s) {
+        change(node, notes::entry(notes::BACKUP, vec![taken_s])).await?;
+    }
+    Ok(())
+}
+
+impl LastBackup {
+    /// That of this node's cluster. One from before a restoration or recovery does not count: the
+    /// log has taken another course since.
+    pub fn read(node: &Node) -> Option<Self> {
+        let last: Self = read(node, notes::SCHEDULED_BACKUP)?;
+        (last.cluster_id == identity(node)).then_some(last)
+    }
+
+    pub async fn note(&self, node: &Node) -> Result<(), String> {
+        change(node, entry(notes::SCHEDULED_BACKUP, self)).await
+    }
+}
+
+impl Series {
+    /// The progress of all nodes together.
+    pub(super) fn progress(&self, node: &Node) -> Progress {
+        let mut all = Progress {
+            series: self.first.clone(),
+            uncopied: self.begins.clone(),
+            has_gap: false,
+        };
+        let meta = node.cluster.meta.lock();
+        let noted = notes::noted_below(&meta, notes::COPIED_LOG).filter_map(decode::<Progress>);
+        for of_node in noted.filter(|of_node| of_node.series == self.first) {
+            all.has_gap |= of_node.has_gap;
+            all.advance(&of_node.uncopied);
+        }
+        all
+    }
+}
+
+impl Progress {
+    /// Adds the knowledge that the copy has all entries before `uncopied`.
+    pub(super) fn advance(&mut self, uncopied: &Uncopied) {
+        for (group, first) in uncopied {
+            let known = self.uncopied.entry(group.clone()).or_default();
+            *known = (*first).max(*known);
+        }
+    }
+
+    /// The first entry of `group` that the copy lacks.
+    pub(super) fn first_uncopied(&self, group: &str) -> u64 {
+        self.uncopied.get(group).copied().unwrap_or_default()
+    }
+
+    pub(super) async fn note(&self, node: &Node) -> Result<(), String> {
+        let name = format!("{}{}", notes::COPIED_LOG, node.id);
+        change(node, entry(&name, self)).await
+    }
+}
+
+fn read<T: DeserializeOwned>(node: &Node, name: &str) -> Option<T> {
+    decode(notes::noted(&node.cluster.meta.lock(), name))
+}
+
+/// A record that this release cannot read counts as missing: the next backup replaces it.
+fn decode<T: DeserializeOwned>(numbers: &[u64]) -> Option<T> {
+    serde_json::from_slice(&notes::to_bytes(numbers)?).ok()
+}
+
+fn entry(name: &str, record: &impl Serialize) -> MetaEntry {
+    let json = serde_json::to_vec(record).expect("all keys are text");
+    notes::entry(name, notes::from_bytes(&json))
+}
+
+async fn change(node: &Node, entry: MetaEntry) -> Result<(), String> {
+    let changed = node.cluster.change(entry).await;
+    changed.map(drop).map_err(|error| error.to_string())
+}

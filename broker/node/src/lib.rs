@@ -1,0 +1,9 @@
+//! One node: built from its parts, started and stopped in order; its backups, and its
+//! notifications for browsers.
+
+// Most public fields are handles whose type says all, so a comment could only repeat their name.
+#![allow(missing_docs)]
+
+pub mod backup;
+pub mod node;
+pub mod push;

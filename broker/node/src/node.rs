@@ -1,0 +1,212 @@
+//! A node: its shards, its sessions and the tasks beside them; started in order, stopped in
+//! reverse. `parts.rs` builds it, and `start.rs` starts it.
+
+mod parts;
+mod right_to_serve;
+mod start;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use meridian_mqtt::reason::ReasonCode;
+use meridian_mqtt::session::Limits;
+use meridian_proto::NodeId;
+use meridian_shard::log;
+use tokio::sync::watch;
+
+use meridian_access::Access;
+use meridian_auth::Auth;
+use meridian_base::memory::Memory;
+use meridian_base::runtime::{self, Tasks};
+use meridian_base::throttle::PublishRates;
+use meridian_cluster::{ClusterOptions, IdentityFile, Member};
+use meridian_core::agreed::SharedSettings;
+use meridian_core::broker::Broker;
+use meridian_core::geo::{DeviceRegions, InputPattern};
+use meridian_core::router::Sharding;
+use meridian_core::session::{MailboxLimits, PerUser, SessionQuota, SharedStrategy};
+use meridian_core::shards::{EventLimits, Shard, Shards};
+
+/// Options of a node; the configuration file documents them.
+pub struct NodeOptions {
+    /// Number of the node, for its lifetime.
+    pub id: NodeId,
+    /// Directory of all data.
+    pub data_dir: PathBuf,
+    /// The file outside that directory which names the cluster, if there is one.
+    pub identity_file: Option<IdentityFile>,
+    /// Flush before acknowledging.
+    pub fsync: bool,
+    /// Bytes to keep free on the volume of `data_dir`; `None`: by the size of the volume.
+    pub min_free: Option<u64>,
+    /// Maps topics to shards, until the cluster has a map.
+    pub sharding: Sharding,
+    /// Input topics.
+    pub inputs: Vec<InputPattern>,
+    /// Regions of devices whose topics name none.
+    pub device_regions: DeviceRegions,
+    /// Settings by which shards judge fixes.
+    pub settings: log::Settings,
+    /// Limits of a session.
+    pub session_limits: Limits,
+    /// Limits of a session's mailbox.
+    pub mailbox_limits: MailboxLimits,
+    /// Messages that wait for an offline client.
+    pub offline_messages_max: u64,
+    /// Subscriptions of one session.
+    pub subscriptions_max: usize,
+    /// How members of a shared subscription are chosen.
+    pub shared: SharedStrategy,
+    /// Limits of the shards' event logs.
+    pub event_limits: EventLimits,
+    /// Whether there are sinks. If so, the shards keep all events until the sinks report what they
+    /// have read.
+    pub has_sinks: bool,
+    /// Set if the logs are copied to the backups: the disk space that the entries of one group may
+    /// take while they wait for that.
+    pub uncopied_bytes_max: Option<u64>,
+    /// The topics whose messages the sinks get.
+    pub sink_topics: Vec<String>,
+    /// Authentication of clients.
+    pub auth: Auth,
+    /// Topics to which clients may publish and subscribe.
+    pub access: Access,
+    /// Publish rates of one client.
+    pub publish_rates: PublishRates,
+    /// Publish rates of one user, over all its clients on this node.
+    pub user_publish_rates: PublishRates,
+    /// Messages of one device each second, over all protocols and nodes; `None`: no limit.
+    pub device_rate: Option<u64>,
+    /// Number of sessions that may outlive their connections.
+    pub session_quota: SessionQuota,
+    /// Number of retained messages of one user.
+    pub retained_per_user_max: PerUser,
+    /// Memory limit of the process.
+    pub memory: Memory,
+    /// Whether a retained message is cleared when its publisher loses the right to publish it.
+    pub purge_retained: bool,
+    /// How the node finds the other nodes; `None`: a cluster of one.
+    pub cluster: Option<ClusterOptions>,
+    /// Addresses for clients, by the kind of listener.
+    pub client_addresses: BTreeMap<String, String>,
+    /// Whether clients are told the addresses of other nodes.
+    pub server_reference: bool,
+    /// Replicas of each shard.
+    pub replication: usize,
+    /// Its zone; empty for none.
+    pub zone: String,
+}
+
+impl NodeOptions {
+    /// This node as a member of its cluster; `None` without a cluster.
+    fn member(&self, incarnation: u64) -> Option<log::ClusterNode> {
+        let cluster = self.cluster.as_ref()?;
+        Some(log::ClusterNode {
+            id: self.id.0,
+            address: cluster.advertise.clone(),
+            zone: self.zone.clone(),
+            draining: false,
+            leaving: false,
+            incarnation,
+            client_addresses: self.client_addresses.clone(),
+        })
+    }
+
+    /// The settings that a cluster takes from its configuration.
+    fn shared_settings(&self) -> SharedSettings {
+        SharedSettings {
+            shards: self.settings,
+            inputs: self.inputs.clone(),
+            replication: self.replication,
+        }
+    }
+}
+
+/// See the module.
+pub struct Node {
+    /// Number of the node.
+    pub id: NodeId,
+    /// Its shards.
+    pub shards: Arc<Shards>,
+    /// The parts that connections use.
+    pub broker: Arc<Broker>,
+    /// Its part in the cluster.
+    pub cluster: Arc<Member>,
+    stop: watch::Sender<bool>,
+    tasks: Arc<Tasks>,
+}
+
+/// Identifies a node's data directory and its run.
+#[derive(Debug, Clone, Copy)]
+pub struct Identity {
+    /// Number of this run: higher than all earlier ones.
+    pub boot: u64,
+    /// Number of the data directory, for its lifetime.
+    pub incarnation: u64,
+}
+
+impl Node {
+    /// Runs a task until the node stops.
+    pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.tasks.spawn(task);
+    }
+
+    /// Waits until the node has ended its connections, and is about to close the store.
+    pub async fn stopped(&self) {
+        let mut stop = self.stop.subscribe();
+        while !*stop.borrow_and_update() {
+            if stop.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Hands over the shards that it leads, ends all connections, finishes pending work, and closes
+    /// the store. Each step may take a part of the time until `deadline`, so that some is left for
+    /// the next ones.
+    pub async fn stop(&self, deadline: Instant) {
+        let half_of_the_rest = || {
+            let now = runtime::now();
+            now + deadline.saturating_duration_since(now) / 2
+        };
+        self.cluster.vitals.announce_stop();
+        self.cluster.hand_over_leads(half_of_the_rest()).await;
+        for session in self.broker.registry.all() {
+            session.end(ReasonCode::ServerShuttingDown);
+        }
+        let closed_by = half_of_the_rest();
+        while self.broker.counters.connections() > 0 && runtime::now() < closed_by {
+            runtime::sleep(Duration::from_millis(20)).await;
+        }
+        // The connections have returned what the members of shared subscriptions did not
+        // acknowledge. A member that is offline, or on another node, is to get it.
+        let redeliveries = &self.broker.dispatch.redeliveries;
+        let pending = redeliveries.drained(half_of_the_rest()).await;
+        if pending > 0 {
+            tracing::warn!(
+                messages = pending,
+                "Stopping before all unacknowledged messages of shared subscriptions were in the log: the rest is lost"
+            );
+        }
+        self.stop.send_replace(true);
+        if let Some(storage) = self.cluster.backend.storage() {
+            storage.stop_waiting();
+        }
+        let shards: Vec<&Shard> = self.shards.iter().collect();
+        futures::future::join_all(shards.iter().map(|shard| shard.group.shutdown())).await;
+        self.cluster.meta_group.shutdown().await;
+        self.cluster.transport.shutdown().await;
+        self.tasks.abort();
+        self.cluster.replicas.abort();
+        if let Some(storage) = self.cluster.backend.storage().cloned() {
+            // Writes the content of the memory to disk, which takes long on a slow disk: the caller
+            // may stop waiting.
+            let closed = tokio::task::spawn_blocking(move || storage.close());
+            if let Err(error) = closed.await {
+                tracing::error!(%error, "Could not close the store in order");
+            }
+        }
+    }
+}

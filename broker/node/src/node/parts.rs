@@ -1,0 +1,350 @@
+//! Builds the parts of a node, and connects them.
+//!
+//! `options ─► **parts** ─► start`. The groups of a node are opened with some of its parts, so
+//! these exist before the node.
+
+use std::sync::{Arc, OnceLock};
+use std::time::Instant;
+
+use meridian_mqtt::topic::TopicFilter;
+use meridian_raft::{FlushTimes, Group, OpenGroupError, Space, Transport};
+use meridian_shard::{FenceCatalog, MemoryStore, MetaState, NodeRun, Offset};
+use parking_lot::Mutex;
+use tokio::sync::{mpsc, watch};
+
+use super::{Node, NodeOptions};
+use meridian_base::clock::{Clocks, LeaderClock};
+use meridian_base::device_rates::DeviceRates;
+use meridian_base::limit_log::LimitLog;
+use meridian_base::log_pace::LogPace;
+use meridian_base::problems::Problems;
+use meridian_base::runtime;
+use meridian_base::throttle::SharedRates;
+use meridian_cluster::{ConfiguredRegions, Links, Member, Membership, Standby, Vitals};
+use meridian_core::agreed::{Agreed, LogFormat, SinkTopics};
+use meridian_core::areas::{Areas, LocalPositions};
+use meridian_core::broker::Broker;
+use meridian_core::delivery::{
+    Dispatch, FollowUp, FollowUps, OfflineQueueLimit, Peers, RedeliveryQueue, ReturnedMessage,
+};
+use meridian_core::geo::{FixHistory, GeoInputs};
+use meridian_core::references::References;
+use meridian_core::replicas::Replicas;
+use meridian_core::router::CurrentMap;
+use meridian_core::session::{ConnectionIds, Registry, Subscriptions};
+use meridian_core::shards::{
+    GroupBackend, MetaMachine, Redirected, Redirects, RetainedQuota, Shards, Shared,
+};
+use meridian_core::sys::SysTopics;
+use meridian_core::tracking::{Crossed, Freshness, LargeMessages, Tracking};
+
+/// Refused clients that are logged each second, at most.
+const REFUSALS_LOGGED_PER_S: u32 = 2;
+/// Failed handshakes that are logged each second, at most.
+const HANDSHAKES_LOGGED_PER_S: u32 = 1;
+/// The same at once, after a pause.
+const HANDSHAKES_LOGGED_AT_ONCE: u32 = 20;
+
+/// The parts that exist before the node.
+pub(super) struct Parts {
+    pub(super) base: Base,
+    pub(super) meta: Meta,
+    /// Stops the tasks of the node.
+    pub(super) stop: watch::Sender<bool>,
+}
+
+/// The group of the fences and the members.
+pub(super) struct Meta {
+    state: Arc<Mutex<MetaState>>,
+    group: Group<MetaMachine>,
+    changed: watch::Sender<u64>,
+}
+
+/// The parts that all shards use.
+pub(super) struct Base {
+    pub(super) shared: Shared,
+    registry: Arc<Registry>,
+    pub(super) dispatch: Arc<Dispatch>,
+    shards: Arc<Shards>,
+    follow_ups: FollowUps,
+}
+
+/// Work that the shards leave to the tasks of the node.
+pub(super) struct Inboxes {
+    pub(super) follow_ups: mpsc::Receiver<FollowUp>,
+    pub(super) returned: mpsc::Receiver<ReturnedMessage>,
+    pub(super) redirected: mpsc::Receiver<(Instant, Redirected)>,
+}
+
+/// Creates the parts that all shards use, and the receiving ends of their queues. `boot` is the
+/// number of this run of the node.
+pub(super) fn base(
+    options: &mut NodeOptions,
+    boot: u64,
+    transport: Transport,
+    stopped: watch::Receiver<bool>,
+) -> (Base, Inboxes) {
+    let (follow_ups, follow_up_queue) = FollowUps::channel();
+    let (redeliveries, returned) = RedeliveryQueue::channel();
+    let (redirects, redirected) = Redirects::channel();
+    let clocks = Arc::new(Clocks::default());
+    let memory = Arc::new(std::mem::take(&mut options.memory));
+    let dispatch = Dispatch {
+        peers: Peers::new(transport.clone()),
+        subscriptions: Subscriptions::new(options.shared.clone()),
+        limits: options.mailbox_limits,
+        offline_queue: OfflineQueueLimit::new(options.offline_messages_max, Arc::clone(&memory)),
+        memory,
+        redeliveries,
+        counters: Arc::default(),
+        clocks: Arc::clone(&clocks),
+        fix_history: FixHistory::default(),
+    };
+    let shared = Shared {
+        clocks,
+        run: NodeRun {
+            node: options.id,
+            boot,
+        },
+        transport,
+        lease: Arc::default(),
+        catalog: FenceCatalog::default(),
+        redirects,
+        stopped,
+        unread: options.has_sinks.then_some(Offset(0)),
+    };
+    let base = Base {
+        shared,
+        registry: Arc::default(),
+        dispatch: Arc::new(dispatch),
+        shards: Arc::new(Shards::new(Arc::new(CurrentMap::new(
+            options.sharding.map(),
+        )))),
+        follow_ups,
+    };
+    let inboxes = Inboxes {
+        follow_ups: follow_up_queue,
+        returned,
+        redirected,
+    };
+    (base, inboxes)
+}
+
+impl Meta {
+    /// Opens the group, and restores its state.
+    pub(super) async fn open(
+        backend: &GroupBackend,
+        shared: &Shared,
+    ) -> Result<Self, OpenGroupError> {
+        let catalog = shared.catalog.clone();
+        // Filled by the machine's `restore`.
+        let nothing = MemoryStore::default();
+        let state = Arc::new(Mutex::new(MetaState::restore(&nothing, catalog.clone())));
+        let changed = watch::channel(0).0;
+        let machine = MetaMachine::new(Arc::clone(&state), catalog, changed.clone());
+        let (group, _) = backend
+            .open("meta", backend.group_init(), machine, &shared.transport)
+            .await?;
+        Ok(Meta {
+            state,
+            group,
+            changed,
+        })
+    }
+}
+
+/// Returns the vitals of a node, which measure the volume of its data.
+fn vitals(backend: &GroupBackend, clocks: &Arc<Clocks>) -> Vitals {
+    let (space, flush_times) = match backend {
+        GroupBackend::Disk { storage, .. } => {
+            (storage.space().clone(), storage.flush_times().clone())
+        }
+        GroupBackend::StandIn(_) => (Space::standing_in(), FlushTimes::default()),
+    };
+    Vitals::new(space, flush_times, Arc::clone(clocks))
+}
+
+/// Connects the parts that accept fixes.
+fn tracking(options: &NodeOptions, base: &Base, meta: &Meta, backend: &GroupBackend) -> Tracking {
+    let transport = base.shared.transport.clone();
+    let log_format = LogFormat::new(
+        backend.storage().cloned(),
+        Arc::clone(&meta.state),
+        transport.clone(),
+        base.dispatch.peers.clone(),
+    );
+    Tracking {
+        id: options.id,
+        is_alone: options.cluster.is_none(),
+        transport,
+        shards: Arc::clone(&base.shards),
+        dispatch: Arc::clone(&base.dispatch),
+        geo: GeoInputs::new(options.inputs.clone(), options.device_regions.clone()),
+        agreed: Arc::new(Agreed::new(options.shared_settings())),
+        log_format: Arc::new(log_format),
+        sink_topics: Arc::new(SinkTopics::new(options.id, options.sink_topics.clone())),
+        redirects: base.shared.redirects.clone(),
+        freshness: Freshness::default(),
+        crossed: Crossed::default(),
+        large_messages: LargeMessages::default(),
+    }
+}
+
+/// Connects the parts that open and delete shards.
+fn replicas(
+    options: &NodeOptions,
+    base: Base,
+    meta: &Meta,
+    backend: &Arc<GroupBackend>,
+    tracking: &Arc<Tracking>,
+) -> Replicas {
+    Replicas {
+        backend: Arc::clone(backend),
+        shared: base.shared,
+        event_limits: options.event_limits,
+        shards: base.shards,
+        registry: base.registry,
+        dispatch: base.dispatch,
+        follow_ups: base.follow_ups,
+        tracking: Arc::clone(tracking),
+        meta: Arc::clone(&meta.state),
+        meta_changed: meta.changed.clone(),
+        tasks: Mutex::default(),
+    }
+}
+
+/// Connects the parts with which the node takes part in the cluster. `incarnation` is the number of
+/// its data directory.
+fn member(options: &NodeOptions, incarnation: u64, replicas: Replicas, meta: Meta) -> Member {
+    let shared = &replicas.shared;
+    let (boot, transport) = (shared.run.boot, shared.transport.clone());
+    let clocks = Arc::clone(&shared.clocks);
+    let tracking = Arc::clone(&replicas.tracking);
+    let membership = Membership::default();
+    let vitals = vitals(&replicas.backend, &clocks);
+    let references = References {
+        id: options.id,
+        is_enabled: options.server_reference,
+        meta: Arc::clone(&meta.state),
+        shards: Arc::clone(&replicas.shards),
+        transport: transport.clone(),
+        is_removed: Arc::clone(&membership.is_removed),
+        space: vitals.space().clone(),
+        other_disks: Mutex::default(),
+    };
+    let cluster = options.cluster.as_ref();
+    Member {
+        id: options.id,
+        boot,
+        data_dir: options.data_dir.clone(),
+        transport,
+        meta: meta.state,
+        meta_group: meta.group,
+        meta_clock: Mutex::new(LeaderClock::new(Arc::clone(&clocks), 0)),
+        replacement_turn: tokio::sync::Mutex::default(),
+        meta_changed: meta.changed,
+        shards: Arc::clone(&replicas.shards),
+        dispatch: Arc::clone(&replicas.dispatch),
+        registry: Arc::clone(&replicas.registry),
+        agreed: Arc::clone(&tracking.agreed),
+        log_format: Arc::clone(&tracking.log_format),
+        tracking,
+        references: Arc::new(references),
+        configured_regions: Mutex::new(ConfiguredRegions::new(options.sharding.regions.clone())),
+        sharding: options.sharding.clone(),
+        seeds: (cluster.into_iter())
+            .flat_map(|cluster| cluster.others().map(str::to_owned))
+            .collect(),
+        known_addresses: Mutex::default(),
+        join_token: cluster.and_then(|cluster| cluster.join_token.clone()),
+        member: options.member(incarnation),
+        vitals,
+        device_rates: Arc::new(DeviceRates::new(options.device_rate)),
+        links: Links::default(),
+        forked_nodes: Mutex::default(),
+        membership,
+        standby: Standby::new(
+            &options.data_dir,
+            cluster.and_then(|cluster| cluster.witness.clone()),
+        ),
+        counters: Arc::clone(&replicas.dispatch.counters),
+        client_traces: Arc::default(),
+        certificates: OnceLock::new(),
+        configured_id: OnceLock::new(),
+        audit: Arc::default(),
+        problems: Problems::default(),
+        started: runtime::now(),
+        tasks: Arc::default(),
+        backend: Arc::clone(&replicas.backend),
+        replicas,
+    }
+}
+
+/// Connects the parts that connections use.
+fn broker(options: NodeOptions, cluster: &Member) -> Broker {
+    let dispatch = Arc::clone(&cluster.dispatch);
+    let memory = Arc::clone(&dispatch.memory);
+    let retained_quota = RetainedQuota::new(options.retained_per_user_max, Arc::clone(&memory));
+    let positions = Arc::new(LocalPositions::new(Arc::clone(&cluster.shards)));
+    let connected_members = {
+        let dispatch = Arc::clone(&dispatch);
+        move |group: &TopicFilter| dispatch.subscriptions.connected_members(group)
+    };
+    let areas = Areas::new(
+        positions,
+        Arc::clone(&cluster.meta),
+        Box::new(connected_members),
+    );
+    Broker {
+        id: cluster.id,
+        boot: cluster.boot,
+        is_alone: cluster.is_alone(),
+        shards: Arc::clone(&cluster.shards),
+        counters: Arc::clone(&dispatch.counters),
+        dispatch,
+        registry: Arc::clone(&cluster.registry),
+        areas: Arc::new(areas),
+        tracking: Arc::clone(&cluster.tracking),
+        references: Arc::clone(&cluster.references),
+        session_limits: Arc::new(options.session_limits),
+        subscriptions_max: options.subscriptions_max,
+        auth: options.auth,
+        access: Arc::new(options.access),
+        sys: Arc::new(SysTopics::default()),
+        client_rates: SharedRates::new(options.publish_rates),
+        user_rates: SharedRates::new(options.user_publish_rates),
+        device_rates: Arc::clone(&cluster.device_rates),
+        refusals: LogPace::new(REFUSALS_LOGGED_PER_S),
+        failed_handshakes: LogPace::with_burst(HANDSHAKES_LOGGED_PER_S, HANDSHAKES_LOGGED_AT_ONCE),
+        limit_log: LimitLog::new(Arc::clone(&cluster.client_traces)),
+        session_quota: options.session_quota,
+        retained_quota: Arc::new(retained_quota),
+        memory,
+        connection_ids: ConnectionIds::default(),
+        client_traces: Arc::clone(&cluster.client_traces),
+    }
+}
+
+impl Node {
+    /// Connects the parts to a node that has no shards and no tasks yet.
+    pub(super) fn new(
+        options: NodeOptions,
+        incarnation: u64,
+        backend: GroupBackend,
+        parts: Parts,
+    ) -> Node {
+        let Parts { base, meta, stop } = parts;
+        let backend = Arc::new(backend);
+        let tracking = Arc::new(tracking(&options, &base, &meta, &backend));
+        let replicas = replicas(&options, base, &meta, &backend, &tracking);
+        let cluster = Arc::new(member(&options, incarnation, replicas, meta));
+        Node {
+            id: options.id,
+            shards: Arc::clone(&cluster.shards),
+            tasks: Arc::clone(&cluster.tasks),
+            broker: Arc::new(broker(options, &cluster)),
+            cluster,
+            stop,
+        }
+    }
+}

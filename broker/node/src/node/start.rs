@@ -1,0 +1,348 @@
+//! Starts a node: builds its parts, connects them, and starts its tasks.
+//!
+//! `options, data directory ─► parts ─► **start** ─► readiness`. The node gets to know the other
+//! nodes and the shard map before it opens its shards.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use meridian_proto::NodeId;
+use meridian_raft::stand_in::NodeStandIn;
+use meridian_raft::{
+    BindError, GroupInit, GroupOptions, Handler, SpaceLevel, Storage, StorageOptions, Transport,
+    TransportOptions,
+};
+use tokio::sync::watch;
+
+use super::parts::{Inboxes, Meta, Parts, base};
+use super::right_to_serve::{lost_data, refuse_replaced};
+use super::{Identity, Node, NodeOptions};
+use meridian_base::runtime;
+use meridian_base::startup::{REACH_MAX, StartError, Startup};
+use meridian_cluster::{
+    Calls, ClusterOptions, FirstStart, MAJORITY_MAX, Newcomer, bootstrap_or_join, role_on_disk,
+    run_exports, run_links, run_lost_directory, run_members, run_new_regions, run_presence,
+    run_readiness, run_region_moves, run_regions, run_removal, run_seeds, run_standby, run_verify,
+    run_vitals, watch_lease,
+};
+use meridian_core::areas;
+use meridian_core::delivery::{run_follow_ups, run_purge, run_redeliveries};
+use meridian_core::shards::GroupBackend;
+use meridian_core::sys::{self, Observed};
+use meridian_core::tracking::{run_crossings, run_redirects};
+
+/// How long a group of one may take to elect itself.
+const ELECTION_MAX: Duration = Duration::from_secs(30);
+/// After this time without a leader, a starting node of a cluster reports what it waits for.
+const ELECTION_USUAL: Duration = Duration::from_secs(3);
+
+/// Opens the transport to other nodes. `is_member`: this node has data of its cluster.
+pub(super) async fn bind(
+    node: NodeId,
+    cluster: &ClusterOptions,
+    storage: &Storage,
+    calls: &Arc<Calls>,
+    is_member: bool,
+) -> Result<Transport, BindError> {
+    let options = TransportOptions {
+        node,
+        cluster: cluster.name.clone(),
+        bind: cluster.bind,
+        advertise: cluster.advertise.clone(),
+        tls: cluster.transport_tls(),
+        versions: storage.versions(),
+        is_member,
+    };
+    Transport::bind(options, Arc::clone(calls) as Arc<dyn Handler>).await
+}
+
+impl Node {
+    /// Opens the data directory, replays the log, and restores the sessions.
+    ///
+    /// A node of a cluster returns from here when it is a member, or after a while without a
+    /// majority: then it waits for one, and `/readyz` reports it.
+    ///
+    /// # Errors
+    /// [`StartError`].
+    pub async fn start(
+        mut options: NodeOptions,
+        startup: &Startup,
+    ) -> Result<Arc<Node>, StartError> {
+        let lost_data = lost_data(&options)?;
+        let storage = Storage::open(
+            &options.data_dir,
+            StorageOptions {
+                fsync: options.fsync,
+                min_free: options.min_free,
+                ..Default::default()
+            },
+        )?;
+        let incarnation = storage.identify(options.id)?;
+        refuse_replaced(&options, &storage, startup).await?;
+        let (transport, calls, init) = loop {
+            options.id = storage.given_number()?.unwrap_or(options.id);
+            let calls = Arc::new(Calls::default());
+            let member = options.member(incarnation);
+            let (Some(cluster), Some(member)) = (&options.cluster, member) else {
+                break (Transport::alone(options.id), calls, GroupInit::Bootstrap);
+            };
+            let role = role_on_disk(&storage, cluster)?;
+            let transport = bind(options.id, cluster, &storage, &calls, role.is_some()).await?;
+            if let Some(init) = role {
+                break (transport, calls, init);
+            }
+            let newcomer = Newcomer {
+                storage: &storage,
+                data_dir: &options.data_dir,
+                lost_data: lost_data.as_deref(),
+                transport: &transport,
+                options: cluster,
+                member: &member,
+                startup,
+                calls: &calls,
+            };
+            match bootstrap_or_join(&newcomer).await? {
+                FirstStart::Member(init) => break (transport, calls, init),
+                FirstStart::Renumbered => transport.shutdown().await,
+            }
+        };
+        let identity = Identity {
+            boot: storage.boot(),
+            incarnation,
+        };
+        let backend = GroupBackend::Disk {
+            storage: storage.clone(),
+            options: GroupOptions {
+                uncopied_bytes_max: options.uncopied_bytes_max,
+                ..GroupOptions::new(options.id)
+            },
+            init,
+        };
+        let node = tokio::select! {
+            biased;
+            _ = storage.replaced() => return Err(StartError::Replaced),
+            node = Box::pin(Self::start_on(options, identity, backend, transport, &calls, startup)) => node?,
+        };
+        let cluster = Arc::clone(&node.cluster);
+        node.spawn(run_readiness(cluster, node.stop.subscribe()));
+        node.spawn(watch_lease(Arc::clone(&node.cluster)));
+        Ok(node)
+    }
+
+    /// Starts a node of a cluster in a simulation, with the groups and the transport of the
+    /// simulation. Its members are those that the meta group begins with, and do not change.
+    ///
+    /// # Errors
+    /// [`StartError`].
+    pub async fn start_simulated(
+        options: NodeOptions,
+        identity: Identity,
+        groups: Arc<dyn NodeStandIn>,
+        transport: Transport,
+        calls: &Calls,
+    ) -> Result<Arc<Node>, StartError> {
+        let backend = GroupBackend::StandIn(groups);
+        let startup = Startup::default();
+        Self::start_on(options, identity, backend, transport, calls, &startup).await
+    }
+
+    async fn start_on(
+        mut options: NodeOptions,
+        identity: Identity,
+        backend: GroupBackend,
+        transport: Transport,
+        calls: &Calls,
+        startup: &Startup,
+    ) -> Result<Arc<Node>, StartError> {
+        let purges_retained = options.purge_retained;
+        let verify_every = (options.cluster.as_ref()).and_then(|cluster| cluster.verify_every);
+        let identity_file = options.identity_file.take();
+        let (stop, stopped) = watch::channel(false);
+        let (base, inboxes) = base(&mut options, identity.boot, transport, stopped.clone());
+        let meta = Meta::open(&backend, &base.shared).await?;
+        let parts = Parts { base, meta, stop };
+        let node = Arc::new(Node::new(options, identity.incarnation, backend, parts));
+        let cluster = &node.cluster;
+        node.refuse_missing_section()?;
+        cluster.know_members();
+        calls.serve(cluster);
+        node.run_membership(&stopped);
+        let asked = node.ask_for_right_to_serve(identity_file)?;
+        node.wait_for_map(startup).await?;
+        cluster.adopt_settings();
+        cluster.adopt_sink_topics();
+        let settings = cluster.agreed.settings().shards;
+        cluster.dispatch.fix_history.set_settings(settings);
+        cluster.find_new_regions()?;
+        cluster.open_shards().await?;
+        node.refuse_missing_section()?;
+        // These publishes go from one shard to any other.
+        if purges_retained {
+            let (shards, access) = (Arc::clone(&node.shards), Arc::clone(&node.broker.access));
+            node.spawn(run_purge(shards, access, stopped.clone()));
+        }
+        node.run_beside(inboxes, verify_every, &stopped);
+        node.wait_for_right_to_serve(asked, startup).await?;
+        node.wait_until_served(startup).await?;
+        Ok(node)
+    }
+
+    fn refuse_missing_section(&self) -> Result<(), StartError> {
+        let mistake = self.cluster.missing_section();
+        mistake.map_or(Ok(()), |mistake| Err(StartError::Configuration(mistake)))
+    }
+
+    /// Reports that the start waits for other nodes, with the `effect` of their absence. Returns
+    /// whether they run, and keep this node out.
+    fn report_wait(&self, startup: &Startup, effect: &str) -> bool {
+        let kept_out = self.cluster.kept_out();
+        let (reason, next_step) = match &kept_out {
+            Some(kept_out) => (kept_out.reason(), kept_out.next_step()),
+            None => self.cluster.absent_nodes(effect),
+        };
+        startup.wait(reason, next_step, self.cluster.lacks_nodes());
+        kept_out.is_some()
+    }
+
+    /// Waits until the meta group has a shard map. The group's first leader creates the map; other
+    /// nodes receive it from there.
+    async fn wait_for_map(&self, startup: &Startup) -> Result<(), StartError> {
+        let (begun, cluster) = (runtime::now(), &self.cluster);
+        while cluster.meta.lock().map().is_none() {
+            if cluster.is_removed() {
+                return Err(StartError::NotAdmitted {
+                    reason: format!(
+                        "node {} was removed; start it with a new number and an empty data directory",
+                        self.id
+                    ),
+                });
+            }
+            if cluster.meta_group.is_leader()
+                && cluster.meta_group.linearize(MAJORITY_MAX).await.is_ok()
+            {
+                if cluster.meta.lock().map().is_none()
+                    && let Err(error) = cluster.found_map().await
+                {
+                    tracing::debug!(%error, "Could not create the shard map yet");
+                }
+            } else if cluster.member.is_none() && runtime::since(begun) > ELECTION_MAX {
+                return Err(StartError::NoLeader {
+                    group: "meta".to_owned(),
+                    waited_s: ELECTION_MAX.as_secs(),
+                });
+            }
+            if cluster.member.is_some() && runtime::since(begun) > ELECTION_USUAL {
+                let effect = "the list of shards is not known without a majority of the nodes";
+                self.report_wait(startup, effect);
+            }
+            runtime::sleep(Duration::from_millis(10)).await;
+        }
+        startup.go_on();
+        Ok(())
+    }
+
+    /// Waits until every group has a leader, and the shards that this node leads have their
+    /// settings.
+    async fn wait_until_served(&self, startup: &Startup) -> Result<(), StartError> {
+        let (begun, cluster) = (runtime::now(), &self.cluster);
+        loop {
+            let waiting = cluster.waiting_for();
+            // A removed node waits for nothing: it reports that it is removed, and refuses clients.
+            // One whose data contradict those of the others waits for an operator, and says so.
+            if cluster.is_removed()
+                || waiting.is_empty() && !cluster.awaits_membership()
+                || !cluster.forked_groups().is_empty()
+            {
+                return Ok(());
+            }
+            let is_late = cluster.member.is_some() && runtime::since(begun) > ELECTION_USUAL;
+            // Replicas on a full disk cannot catch up. The node refers its clients to the others.
+            if is_late && cluster.vitals.space().level() == SpaceLevel::Exhausted {
+                return Ok(());
+            }
+            if is_late && !waiting.is_empty() {
+                let effect = format!("no leader yet for {}", waiting.join(", "));
+                // An operator has to act, and needs the API and the metrics of this node.
+                if self.report_wait(startup, &effect) && runtime::since(begun) > REACH_MAX {
+                    return Ok(());
+                }
+            }
+            if runtime::since(begun) > ELECTION_MAX {
+                if cluster.member.is_none() {
+                    return Err(StartError::NoLeader {
+                        group: waiting.join(", "),
+                        waited_s: ELECTION_MAX.as_secs(),
+                    });
+                }
+                tracing::warn!(
+                    groups = waiting.join(", "),
+                    "Waiting for a majority of the nodes; until then, this node serves only requests that need none"
+                );
+                return Ok(());
+            }
+            runtime::sleep(Duration::from_millis(10)).await;
+        }
+    }
+
+    /// Tasks of a node that run before it has any shard: it and the other nodes must get to know
+    /// each other.
+    fn run_membership(&self, stopped: &watch::Receiver<bool>) {
+        let cluster = || Arc::clone(&self.cluster);
+        self.spawn(run_vitals(cluster(), stopped.clone()));
+        self.spawn(run_presence(cluster(), stopped.clone()));
+        if self.cluster.member.is_some() && self.cluster.backend.storage().is_some() {
+            self.spawn(run_links(cluster(), stopped.clone()));
+            self.spawn(run_members(cluster(), stopped.clone()));
+            self.spawn(run_removal(cluster(), stopped.clone()));
+            self.spawn(run_seeds(cluster(), stopped.clone()));
+        }
+    }
+
+    /// Tasks for all shards together. Some carry work from one shard to any other.
+    fn run_beside(
+        &self,
+        inboxes: Inboxes,
+        verify_every: Option<Duration>,
+        stopped: &watch::Receiver<bool>,
+    ) {
+        let (broker, dispatch) = (&self.broker, &self.broker.dispatch);
+        self.spawn(run_follow_ups(
+            Arc::clone(&self.shards),
+            Arc::clone(&broker.access),
+            Arc::clone(&broker.retained_quota),
+            Arc::clone(&dispatch.clocks),
+            inboxes.follow_ups,
+            stopped.clone(),
+        ));
+        self.spawn(run_redeliveries(
+            Arc::clone(&self.shards),
+            inboxes.returned,
+            stopped.clone(),
+        ));
+        let cluster = || Arc::clone(&self.cluster);
+        if let Some(every) = verify_every {
+            self.spawn(run_verify(cluster(), every, stopped.clone()));
+        }
+        // A simulation has no sinks, no second region and no configuration file.
+        if self.cluster.backend.storage().is_some() {
+            self.spawn(run_new_regions(cluster(), stopped.clone()));
+            self.spawn(run_exports(cluster(), stopped.clone()));
+            self.spawn(run_standby(cluster(), stopped.clone()));
+            self.spawn(run_lost_directory(cluster(), stopped.clone()));
+        }
+        let observed = Observed {
+            topics: Arc::clone(&broker.sys),
+            shards: Arc::clone(&self.shards),
+            registry: Arc::clone(&broker.registry),
+            dispatch: Arc::clone(dispatch),
+            started: self.cluster.started,
+        };
+        self.spawn(sys::run(observed, stopped.clone()));
+        self.spawn(areas::run(Arc::clone(&broker.areas), stopped.clone()));
+        let tracking = || Arc::clone(&broker.tracking);
+        self.spawn(run_redirects(tracking(), inboxes.redirected));
+        self.spawn(run_crossings(tracking(), stopped.clone()));
+        self.spawn(run_regions(cluster(), stopped.clone()));
+        self.spawn(run_region_moves(cluster(), stopped.clone()));
+    }
+}

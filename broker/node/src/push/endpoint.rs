@@ -1,0 +1,155 @@
+//! The addresses to which the node may send messages.
+//!
+//! A browser brings its own address, so a user with any role chooses it. Therefore it must belong
+//! to a known push service.
+
+use std::fmt;
+use std::str::FromStr;
+
+use meridian_sinks::http::HttpTarget;
+use ureq::http::Uri;
+
+/// Longest address, bytes. Those of today's browsers have up to 700.
+const BYTES_MAX: usize = 2048;
+
+/// The host of a push service, such as `fcm.googleapis.com` or `*.push.apple.com`, with a port if
+/// it is not the usual one.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PushHost {
+    text: String,
+}
+
+impl PushHost {
+    /// The services of Chrome and its relatives, Firefox, Safari and Edge.
+    pub const DEFAULT: [&str; 4] = [
+        "fcm.googleapis.com",
+        "updates.push.services.mozilla.com",
+        "*.push.apple.com",
+        "*.notify.windows.com",
+    ];
+
+    fn has(&self, url: &Uri) -> bool {
+        let authority = url.authority().map_or("", |authority| authority.as_str());
+        let authority = authority.to_ascii_lowercase();
+        match self.text.strip_prefix('*') {
+            Some(end) => authority.len() > end.len() && authority.ends_with(end),
+            None => authority == self.text,
+        }
+    }
+}
+
+impl FromStr for PushHost {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let name = text.strip_prefix("*.").unwrap_or(text);
+        let is_plain = |c: char| c.is_ascii_alphanumeric() || "-.:[]".contains(c);
+        if name.is_empty() || !name.chars().all(is_plain) {
+            return Err(format!(
+                "`{text}` is not a host: write push.example.com, or *.push.example.com for all hosts below it"
+            ));
+        }
+        Ok(PushHost {
+            text: text.to_ascii_lowercase(),
+        })
+    }
+}
+
+impl fmt::Display for PushHost {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)
+    }
+}
+
+/// The address of a browser at its push service.
+pub struct Endpoint {
+    pub(super) target: HttpTarget,
+    /// Place of the service in the list of hosts.
+    pub(super) service: usize,
+}
+
+impl Endpoint {
+    /// Reads an address, which must be on one of `hosts`. Only on this machine it may be without
+    /// encryption.
+    ///
+    /// # Errors
+    /// Why the node sends nothing there.
+    pub fn read(url: &str, hosts: &[PushHost]) -> Result<Self, String> {
+        if url.len() > BYTES_MAX {
+            return Err(format!("is longer than {BYTES_MAX} bytes"));
+        }
+        let target = HttpTarget::new(url, None)?.with_cleartext_on_loopback()?;
+        let service = hosts.iter().position(|host| host.has(target.url()));
+        let service = service.ok_or_else(|| {
+            let hosts: Vec<String> = hosts.iter().map(ToString::to_string).collect();
+            format!(
+                "belongs to no push service that the node may use: {}; an administrator adds others to push.hosts",
+                hosts.join(", ")
+            )
+        })?;
+        Ok(Endpoint { target, service })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn hosts(texts: &[&str]) -> Vec<PushHost> {
+        texts.iter().map(|text| text.parse().unwrap()).collect()
+    }
+
+    #[test]
+    fn only_addresses_of_push_services_are_accepted() {
+        let usual = hosts(&PushHost::DEFAULT);
+        for (url, service) in [
+            ("https://fcm.googleapis.com/fcm/send/a:b", 0),
+            ("https://FCM.googleapis.com/fcm/send/a:b", 0),
+            ("https://updates.push.services.mozilla.com/wpush/v2/a", 1),
+            ("https://web.push.apple.com/a", 2),
+            ("https://wns2-by3p.notify.windows.com/w/?token=a", 3),
+        ] {
+            let read = Endpoint::read(url, &usual).map(|endpoint| endpoint.service);
+            assert_eq!(read, Ok(service), "{url}");
+        }
+        let long = format!("https://fcm.googleapis.com/{}", "a".repeat(BYTES_MAX));
+        for url in [
+            "https://push.apple.com/a",
+            "https://evilpush.apple.com.example/a",
+            "https://fcm.googleapis.com.example/a",
+            "https://fcm.googleapis.com:8443/a",
+            "https://fcm.googleapis.com@evil.example/a",
+            "https://evil.example/fcm.googleapis.com",
+            "http://fcm.googleapis.com/a",
+            "https://127.0.0.1/a",
+            "fcm.googleapis.com",
+            "",
+            &long,
+        ] {
+            assert!(Endpoint::read(url, &usual).is_err(), "{url}");
+        }
+        let foreign = Endpoint::read("https://evil.example/a", &usual)
+            .err()
+            .unwrap();
+        assert!(foreign.contains("push.hosts"), "{foreign}");
+    }
+
+    #[test]
+    fn a_service_on_this_machine_needs_no_encryption() {
+        let own = hosts(&["127.0.0.1:9", "10.0.0.1:9"]);
+        assert!(Endpoint::read("http://127.0.0.1:9/a", &own).is_ok());
+        assert!(Endpoint::read("http://127.0.0.1:10/a", &own).is_err());
+        assert!(Endpoint::read("http://10.0.0.1:9/a", &own).is_err());
+        for wrong in [
+            "",
+            "*",
+            "*.",
+            "https://a.example",
+            "a.*.example",
+            "a/b",
+            "a@b",
+        ] {
+            assert!(wrong.parse::<PushHost>().is_err(), "{wrong}");
+        }
+    }
+}

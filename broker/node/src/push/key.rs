@@ -1,0 +1,140 @@
+//! The key with which the cluster identifies itself to push services (VAPID, RFC 8292).
+//!
+//! A browser binds its subscription to this key. So all nodes use the same one, and with another
+//! key every browser has to subscribe again.
+
+use std::fmt;
+use std::path::Path;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use openssl::bn::{BigNum, BigNumContext};
+use openssl::ec::{EcGroup, EcPoint, PointConversionForm};
+use openssl::error::ErrorStack;
+use openssl::nid::Nid;
+use ring::rand::SystemRandom;
+use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair};
+use serde_json::json;
+use ureq::http::Uri;
+
+use meridian_base::secret::read_key;
+
+/// Bytes of the private key.
+const KEY_BYTES: usize = 32;
+/// How long a token is valid, seconds. At most a day is allowed (RFC 8292 §2).
+const TOKEN_S: u64 = 12 * 3600;
+
+/// See the module.
+pub struct PushKey {
+    pair: EcdsaKeyPair,
+    /// The public key, as browsers take it.
+    public: String,
+}
+
+impl fmt::Debug for PushKey {
+    /// Omits the private key.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("PushKey")
+            .field("public", &self.public)
+            .finish_non_exhaustive()
+    }
+}
+
+impl PushKey {
+    /// Reads the private key in `file`.
+    ///
+    /// # Errors
+    /// The file cannot be read, or has no key.
+    pub fn load(file: &Path) -> Result<Self, String> {
+        let text = std::fs::read_to_string(file);
+        let text = text.map_err(|error| format!("{}: {error}", file.display()))?;
+        let key = read_key(text.trim()).and_then(|private| Self::new(&private));
+        key.ok_or_else(|| {
+            format!(
+                "{} has no key of {} hexadecimal digits: create one with `openssl rand -hex {KEY_BYTES}`",
+                file.display(),
+                2 * KEY_BYTES
+            )
+        })
+    }
+
+    /// Returns `None` if the number is no private key, which is the case for one of four billion.
+    fn new(private: &[u8; KEY_BYTES]) -> Option<Self> {
+        let public = public_key(private).ok()?;
+        let pair = EcdsaKeyPair::from_private_key_and_public_key(
+            &ECDSA_P256_SHA256_FIXED_SIGNING,
+            private,
+            &public,
+            &SystemRandom::new(),
+        );
+        Some(PushKey {
+            pair: pair.ok()?,
+            public: URL_SAFE_NO_PAD.encode(public),
+        })
+    }
+
+    /// The public key, as `pushManager.subscribe` takes it.
+    #[must_use]
+    pub fn public(&self) -> &str {
+        &self.public
+    }
+
+    /// The header `Authorization` of a request to `endpoint` at the time `now_s`, epoch seconds.
+    pub(super) fn authorization(&self, endpoint: &Uri, contact: &str, now_s: u64) -> String {
+        let scheme = endpoint.scheme_str().unwrap_or_default();
+        let authority = endpoint
+            .authority()
+            .map_or("", |authority| authority.as_str());
+        let claims = json!({
+            "aud": format!("{scheme}://{authority}"), "exp": now_s + TOKEN_S, "sub": contact,
+        });
+        let header = json!({ "typ": "JWT", "alg": "ES256" });
+        let [header, claims] =
+            [header, claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string()));
+        let signed = format!("{header}.{claims}");
+        let signature = self.pair.sign(&SystemRandom::new(), signed.as_bytes());
+        let signature = signature.expect("the system gives random bytes");
+        let signature = URL_SAFE_NO_PAD.encode(signature);
+        format!("vapid t={signed}.{signature}, k={}", self.public)
+    }
+}
+
+/// The public key that belongs to a private one. ring takes only both together.
+fn public_key(private: &[u8]) -> Result<Vec<u8>, ErrorStack> {
+    let group = EcGroup::from_curve_name(Nid::X9_62_PRIME256V1)?;
+    let private = BigNum::from_slice(private)?;
+    let mut context = BigNumContext::new()?;
+    let mut point = EcPoint::new(&group)?;
+    point.mul_generator2(&group, &private, &mut context)?;
+    point.to_bytes(&group, PointConversionForm::UNCOMPRESSED, &mut context)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The keys are those of RFC 8291, appendix A.
+    #[test]
+    fn a_private_key_has_its_public_key_and_other_files_are_explained() {
+        let folder = tempfile::tempdir().unwrap();
+        let load = |text: &str| {
+            let file = folder.path().join("push.key");
+            std::fs::write(&file, text).unwrap();
+            PushKey::load(&file)
+        };
+        let private = URL_SAFE_NO_PAD.decode("yfWPiYE-n46HLnH0KqZOF1fJJU3MYrct3AELtAQ-oRw");
+        let digits = private
+            .unwrap()
+            .iter()
+            .map(|byte| format!("{byte:02x}"))
+            .collect::<String>();
+        assert_eq!(
+            load(&format!("{digits}\n")).unwrap().public(),
+            "BP4z9KsN6nGRTbVYI_c7VJSPQTBtkgcy27mlmlMoZIIgDll6e3vCYLocInmYWAmS6TlzAC8wEqKK6PBru3jl7A8"
+        );
+        for wrong in ["", "0a", &"0".repeat(64), &"f".repeat(64)] {
+            let reason = load(wrong).unwrap_err();
+            assert!(reason.contains("openssl rand -hex 32"), "{reason}");
+        }
+    }
+}

@@ -1,0 +1,206 @@
+//! The messages that a browser gets for new alerts.
+//!
+//! A message has the data of an alert. The service worker of the dashboard makes a sentence of
+//! them, with the texts of the page.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use meridian_proto::v1::Alert;
+use meridian_sinks::{Event, EventRecord, Filter};
+use serde_json::{Value, json};
+
+use super::subscription::Subscription;
+use meridian_auth::Regions;
+
+/// More alerts than this at once become one message with their number.
+const EACH_MAX: usize = 3;
+/// Longest description of an alert, bytes. Push services take 4096 with the encryption, which needs
+/// 103, and there are the language and the units, too.
+const ALERT_BYTES_MAX: usize = 3800;
+/// Characters of a name in a message.
+const NAME_CHARS_MAX: usize = 100;
+
+/// An alert, and the time until which it is worth a message.
+pub(super) struct Raised {
+    /// Its device is in lower case.
+    record: EventRecord,
+    content: Value,
+    until: Instant,
+}
+
+impl Raised {
+    /// Returns `None` for events that are no alerts.
+    pub(super) fn new(record: &EventRecord, until: Instant) -> Option<Self> {
+        let mut record = record.clone();
+        let Event::Alert(alert) = &mut record.event else {
+            return None;
+        };
+        let content = content(alert);
+        alert.device = alert.device.to_lowercase();
+        Some(Raised {
+            record,
+            content,
+            until,
+        })
+    }
+
+    fn region(&self) -> &str {
+        match &self.record.event {
+            Event::Alert(alert) => &alert.region,
+            Event::Position(position) => &position.region,
+        }
+    }
+}
+
+/// A message for one browser.
+pub(super) struct Message {
+    pub(super) browser: Arc<Subscription>,
+    pub(super) text: String,
+    /// After this time, the message is worth nothing.
+    pub(super) until: Instant,
+}
+
+/// A subscription, ready to select alerts.
+pub(super) struct Browser {
+    pub(super) subscription: Arc<Subscription>,
+    filter: Filter,
+}
+
+impl Browser {
+    pub(super) fn new(subscription: Subscription) -> Self {
+        let devices = subscription.devices.iter();
+        let filter = Filter {
+            events: subscription.types.clone(),
+            devices: devices.map(|pattern| pattern.to_lowercase()).collect(),
+            fences: subscription.fences.clone(),
+            ..Filter::default()
+        };
+        Browser {
+            subscription: Arc::new(subscription),
+            filter,
+        }
+    }
+
+    /// The messages for `alerts`, which were raised at about the same time. `regions` are those
+    /// that the user sees now.
+    pub(super) fn messages(&self, alerts: &[Raised], regions: &Regions) -> Vec<Message> {
+        let is_wanted = |alert: &&Raised| {
+            regions.has(alert.region())
+                && self.subscription.regions.has(alert.region())
+                && self.filter.passes(&alert.record)
+        };
+        let wanted: Vec<&Raised> = alerts.iter().filter(is_wanted).collect();
+        let last = wanted.iter().map(|alert| alert.until).max();
+        match last {
+            Some(until) if wanted.len() > EACH_MAX => {
+                vec![self.message(json!({ "count": wanted.len() }), until)]
+            }
+            _ => {
+                let each = wanted.into_iter();
+                each.map(|alert| self.message(alert.content.clone(), alert.until))
+                    .collect()
+            }
+        }
+    }
+
+    fn message(&self, mut content: Value, until: Instant) -> Message {
+        content["language"] = self.subscription.language.as_str().into();
+        content["units"] = json!(self.subscription.units);
+        Message {
+            browser: Arc::clone(&self.subscription),
+            text: content.to_string(),
+            until,
+        }
+    }
+}
+
+/// An alert with the members of the API that the sentence needs.
+fn content(alert: &Alert) -> Value {
+    let short = |name: &str| name.chars().take(NAME_CHARS_MAX).collect::<String>();
+    let fence = alert.fence.as_ref();
+    let battery_pct = alert.position.as_ref().and_then(|fix| fix.battery_pct);
+    let described = json!({
+        "event_id": alert.event_id, "type": alert.r#type, "ts": alert.ts_ms,
+        "device": short(&alert.device), "region": short(&alert.region),
+        "fence": fence.map(|fence| json!({ "id": short(&fence.id), "name": short(&fence.name) })),
+        "reason": alert.reason.as_deref().map(short), "dwell_ms": alert.dwell_ms,
+        "limit_mps": alert.limit_mps, "value_mps": alert.value_mps,
+        "position": { "battery_pct": battery_pct },
+    });
+    match described.to_string().len() {
+        ..=ALERT_BYTES_MAX => json!({ "alert": described }),
+        _ => json!({ "count": 1 }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use meridian_proto::v1::FenceRef;
+
+    use super::super::subscription::tests::subscription;
+    use super::*;
+
+    fn raised(device: &str, region: &str, fence: &str) -> Raised {
+        let alert = Alert {
+            event_id: format!("{region}-7"),
+            r#type: "geofenceEnter".to_owned(),
+            device: device.to_owned(),
+            region: region.to_owned(),
+            fence: Some(FenceRef {
+                id: fence.to_owned(),
+                ..Default::default()
+            }),
+            ..Default::default()
+        };
+        let record = EventRecord {
+            shard: region.to_owned(),
+            offset: 7,
+            at_ms: 0,
+            event: Event::Alert(alert),
+        };
+        Raised::new(&record, Instant::now()).unwrap()
+    }
+
+    fn texts(browser: &Browser, alerts: &[Raised], regions: &Regions) -> Vec<Value> {
+        let messages = browser.messages(alerts, regions);
+        let texts = messages.iter();
+        texts
+            .map(|message| serde_json::from_str(&message.text).unwrap())
+            .collect()
+    }
+
+    #[test]
+    fn a_browser_gets_the_alerts_that_its_filter_and_its_regions_allow() {
+        let mut wanted = subscription("https://a.example/1", None);
+        wanted.devices = vec!["truck*".to_owned()];
+        wanted.fences = vec!["yard".to_owned()];
+        wanted.regions = Regions::only(["hel".to_owned(), "oulu".to_owned()]);
+        let browser = Browser::new(wanted);
+        let alerts = [
+            raised("Truck 7", "hel", "yard"),
+            raised("Truck 7", "hel", "port"),
+            raised("Van 2", "hel", "yard"),
+            raised("Truck 8", "tku", "yard"),
+            raised("Truck 9", "oulu", "yard"),
+        ];
+        let devices = |regions: &Regions| -> Vec<Value> {
+            let texts = texts(&browser, &alerts, regions).into_iter();
+            texts.map(|text| text["alert"]["device"].clone()).collect()
+        };
+        assert_eq!(devices(&Regions::default()), ["Truck 7", "Truck 9"]);
+        assert_eq!(devices(&Regions::only(["hel".to_owned()])), ["Truck 7"]);
+    }
+
+    #[test]
+    fn many_alerts_and_long_ones_become_a_number() {
+        let browser = Browser::new(subscription("https://a.example/1", None));
+        let everywhere = Regions::default();
+        let many: Vec<Raised> = (0..=EACH_MAX).map(|_| raised("a", "hel", "f")).collect();
+        let count = json!({ "count": EACH_MAX + 1, "language": "en", "units": "metric" });
+        assert_eq!(texts(&browser, &many, &everywhere), [count]);
+        assert_eq!(texts(&browser, &many[1..], &everywhere).len(), EACH_MAX);
+        let long = raised("a", &"h".repeat(ALERT_BYTES_MAX), "f");
+        assert_eq!(texts(&browser, &[long], &everywhere)[0]["count"], 1);
+    }
+}

@@ -1,0 +1,39 @@
+//! Alerts for browsers whose dashboard is closed: Web Push (RFC 8030).
+//!
+//! `event log ─► pipeline ─► **push** ─► push service of the browser's vendor ─► browser`. It is
+//! the sink `push`, which the section `[push]` adds. So the leader of a shard sends the alerts of
+//! the shard, and the next leader continues. The subscriptions are in the meta group, which every
+//! node has.
+
+mod encryption;
+mod endpoint;
+mod key;
+mod messages;
+mod progress;
+mod sender;
+mod services;
+mod sink;
+mod subscription;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+pub use encryption::BrowserKeys;
+pub use endpoint::Endpoint;
+pub use endpoint::PushHost;
+pub use key::PushKey;
+pub use sink::PushSink;
+pub use subscription::{SaveError, Subscription, Units, remove, save, subscriptions};
+
+/// The settings of `[push]`.
+#[derive(Debug)]
+pub struct PushOptions {
+    /// The key of the cluster.
+    pub key: Arc<PushKey>,
+    /// The file of the key.
+    pub key_file: PathBuf,
+    /// Address of the operator, for push services: `mailto:` or `https:`.
+    pub contact: String,
+    /// The hosts of push services.
+    pub hosts: Vec<PushHost>,
+}

@@ -1,0 +1,136 @@
+//! Requests to push services (RFC 8030).
+//!
+//! Each service has a limited number of simultaneous requests, each on a thread that may block. So
+//! a slow service delays only its own browsers.
+
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, SystemTime};
+
+use meridian_sinks::http::{HttpTarget, reason, retry_after};
+use tokio::sync::Semaphore;
+use ureq::http::{StatusCode, header};
+
+use super::PushOptions;
+use super::encryption::encrypt;
+use super::endpoint::Endpoint;
+use super::subscription::Subscription;
+use meridian_base::clock::wall_ms;
+
+/// Time limit of one request.
+const ANSWER_MAX: Duration = Duration::from_secs(10);
+/// Simultaneous requests to one service.
+const REQUESTS_MAX: usize = 16;
+/// Longest body of an answer that is read. After a longer one, the connection is closed.
+const ANSWER_BYTES_MAX: u64 = 16 << 10;
+
+/// The answer to a message.
+#[derive(Debug)]
+pub(super) enum Answer {
+    /// The service delivers the message.
+    Sent,
+    /// The browser has unsubscribed.
+    Gone,
+    /// The service wants the message again, after this time at the earliest.
+    Later(String, Duration),
+    /// The service never accepts the message.
+    Refused(String),
+}
+
+/// See the module.
+pub(super) struct Services {
+    options: Arc<PushOptions>,
+    /// By place in the list of hosts.
+    turns: Vec<Arc<Semaphore>>,
+    encrypted: Client,
+    /// For services on this machine.
+    cleartext: Client,
+}
+
+/// An HTTP client, or why there is none. Made with the first request.
+type Client = OnceLock<Result<ureq::Agent, String>>;
+
+impl Services {
+    pub(super) fn new(options: Arc<PushOptions>) -> Self {
+        let turns = options.hosts.iter();
+        let turns = turns.map(|_| Arc::new(Semaphore::new(REQUESTS_MAX)));
+        Services {
+            turns: turns.collect(),
+            options,
+            encrypted: OnceLock::new(),
+            cleartext: OnceLock::new(),
+        }
+    }
+
+    /// Sends a message, which the service keeps for at most `left` if the browser is not connected.
+    pub(super) async fn send(
+        self: &Arc<Self>,
+        browser: &Subscription,
+        text: &str,
+        left: Duration,
+    ) -> Answer {
+        let endpoint = match Endpoint::read(&browser.endpoint, &self.options.hosts) {
+            Ok(endpoint) => endpoint,
+            Err(reason) => return Answer::Refused(format!("the address of a browser {reason}")),
+        };
+        let Ok(body) = encrypt(&browser.keys, text.as_bytes()) else {
+            return Answer::Refused("the keys of a browser are invalid".to_owned());
+        };
+        let turn = Arc::clone(&self.turns[endpoint.service]).acquire_owned();
+        let turn = turn.await.expect("it is never closed");
+        let services = Arc::clone(self);
+        let post = move || {
+            let answer = services.post(&endpoint.target, &body, left);
+            // The place stays taken until the request ends, even if the sink was stopped.
+            drop(turn);
+            answer
+        };
+        let posted = tokio::task::spawn_blocking(post).await;
+        posted.unwrap_or_else(|error| Answer::Later(error.to_string(), Duration::ZERO))
+    }
+
+    fn post(&self, target: &HttpTarget, body: &[u8], left: Duration) -> Answer {
+        let url = target.url();
+        let host = url.host().unwrap_or_default();
+        let client = match url.scheme_str() {
+            Some("http") => &self.cleartext,
+            _ => &self.encrypted,
+        };
+        let agent = match client.get_or_init(|| target.agent(ANSWER_MAX, REQUESTS_MAX)) {
+            Ok(agent) => agent,
+            Err(error) => return Answer::Later(error.clone(), Duration::ZERO),
+        };
+        let now_s = u64::try_from(wall_ms() / 1000).unwrap_or_default();
+        let PushOptions { key, contact, .. } = &*self.options;
+        let sent = agent
+            .post(url)
+            .header(
+                header::AUTHORIZATION,
+                key.authorization(url, contact, now_s),
+            )
+            .header(header::CONTENT_ENCODING, "aes128gcm")
+            .header(header::CONTENT_TYPE, "application/octet-stream")
+            .header("TTL", left.as_secs().to_string())
+            // A phone that saves energy would get it much later.
+            .header("Urgency", "high")
+            .send(body);
+        let mut response = match sent {
+            Ok(response) => response,
+            Err(error) => return Answer::Later(format!("{host}: {error}"), Duration::ZERO),
+        };
+        let status = response.status();
+        let pause = retry_after(response.headers(), SystemTime::now());
+        // The status counts, also if the text cannot be read.
+        let text = response.body_mut().with_config().limit(ANSWER_BYTES_MAX);
+        let text = text.read_to_string().unwrap_or_default();
+        let error = format!("{host} answered {status}{}", reason(&text));
+        match status {
+            status if status.is_success() => Answer::Sent,
+            StatusCode::NOT_FOUND | StatusCode::GONE => Answer::Gone,
+            StatusCode::REQUEST_TIMEOUT | StatusCode::TOO_MANY_REQUESTS => {
+                Answer::Later(error, pause)
+            }
+            status if status.is_server_error() => Answer::Later(error, pause),
+            _ => Answer::Refused(error),
+        }
+    }
+}

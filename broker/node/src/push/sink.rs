@@ -1,0 +1,151 @@
+//! The sink `push`: gives the alerts of the event log to the browsers that want them.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use meridian_sinks::{
+    Confirmed, CursorStore, Cursors, DestinationScope, EventRecord, Sink, SinkError,
+};
+use tokio::sync::{Semaphore, watch};
+use tokio::task::JoinSet;
+
+use super::PushOptions;
+use super::messages::{Browser, Message, Raised};
+use super::sender::{Sender, count};
+use super::subscription::subscriptions;
+use crate::node::Node;
+use meridian_base::clock::wall_ms;
+
+/// How long an alert is worth a message.
+const FRESH: Duration = Duration::from_secs(60 * 60);
+/// Messages that are sent or wait for a push service. Further ones are dropped.
+const MESSAGES_MAX: usize = 10_000;
+
+/// See the module.
+pub struct PushSink {
+    node: Arc<Node>,
+    sender: Arc<Sender>,
+    cursors: Arc<dyn CursorStore>,
+    /// By shard, the offset after the last alert that this node has taken. The stored cursors are
+    /// behind it while messages are under way.
+    taken: Cursors,
+    browsers: Vec<Browser>,
+    /// Follows the meta group, which has the subscriptions.
+    changed: watch::Receiver<u64>,
+    /// The messages under way. They end with the sink.
+    tasks: JoinSet<()>,
+    room: Arc<Semaphore>,
+}
+
+impl PushSink {
+    /// Creates the sink for the browsers that `node` knows. It continues from `cursors`.
+    pub fn new(options: Arc<PushOptions>, node: Arc<Node>, cursors: Arc<dyn CursorStore>) -> Self {
+        let mut changed = node.cluster.meta_changed();
+        // So that the first batch reads the subscriptions.
+        changed.mark_changed();
+        PushSink {
+            sender: Arc::new(Sender::new(
+                options,
+                Arc::clone(&node),
+                Arc::clone(&cursors),
+            )),
+            node,
+            cursors,
+            taken: Cursors::new(),
+            browsers: Vec::new(),
+            changed,
+            tasks: JoinSet::new(),
+            room: Arc::new(Semaphore::new(MESSAGES_MAX)),
+        }
+    }
+
+    /// Reads the subscriptions again if they may have changed.
+    fn know_browsers(&mut self) {
+        // The sending end lives as long as the node.
+        if self.changed.has_changed().unwrap_or(true) {
+            self.changed.mark_unchanged();
+            let known = subscriptions(&self.node.cluster.meta.lock());
+            self.browsers = known.into_iter().map(Browser::new).collect();
+        }
+    }
+
+    /// The messages for the alerts of a batch.
+    fn messages(&self, batch: &[EventRecord]) -> Vec<Message> {
+        let now = Instant::now();
+        let raised = |record: &EventRecord| {
+            // The log's clock may differ from the one of this machine.
+            let now_ms = self.node.shards.named(&record.shard)?.leader.log_ms();
+            let age_ms = u64::try_from(now_ms - record.at_ms).unwrap_or_default();
+            let left = FRESH.checked_sub(Duration::from_millis(age_ms))?;
+            Raised::new(record, now + left)
+        };
+        let alerts: Vec<Raised> = batch.iter().filter_map(raised).collect();
+        let auth = &self.node.broker.auth;
+        let now_s = u64::try_from(wall_ms() / 1000).unwrap_or_default();
+        let messages = self.browsers.iter().filter_map(|browser| {
+            let regions = browser.subscription.current_regions(auth, now_s)?;
+            Some(browser.messages(&alerts, &regions))
+        });
+        messages.flatten().collect()
+    }
+}
+
+impl Sink for PushSink {
+    const KIND: &'static str = "push";
+    const DESTINATION_SCOPE: DestinationScope = DestinationScope::Shared;
+
+    async fn open(&mut self, shards: &[String]) -> Result<Cursors, SinkError> {
+        let stored = self.cursors.read(shards)?;
+        let cursor = |name: &String| {
+            let known = stored.get(name).max(self.taken.get(name)).copied();
+            // A new sink has missed nothing.
+            let first = || {
+                let shard = self.node.shards.named(name);
+                shard.map_or(0, |shard| shard.state.lock().first_offset().0)
+            };
+            (name.clone(), known.unwrap_or_else(first))
+        };
+        Ok(shards.iter().map(cursor).collect())
+    }
+
+    async fn write(
+        &mut self,
+        batch: &[EventRecord],
+        cursors: &Cursors,
+    ) -> Result<Confirmed, SinkError> {
+        self.know_browsers();
+        while let Some(ended) = self.tasks.try_join_next() {
+            if let Err(error) = ended {
+                tracing::error!(%error, "The task of a notification failed");
+            }
+        }
+        let messages = self.messages(batch);
+        let number = self.sender.progress.begin(messages.len(), cursors);
+        for message in messages {
+            let Ok(place) = Arc::clone(&self.room).try_acquire_owned() else {
+                self.sender.progress.tried(number);
+                count("dropped");
+                continue;
+            };
+            let sender = Arc::clone(&self.sender);
+            self.tasks.spawn(async move {
+                sender.deliver(message, number).await;
+                drop(place);
+            });
+        }
+        self.taken.extend(cursors.clone());
+        Ok(Confirmed::default())
+    }
+
+    fn notice(&self) -> Option<String> {
+        self.sender.problem()
+    }
+
+    /// Sends no message: people would wonder about it.
+    async fn test(&self) -> Result<String, SinkError> {
+        let browsers = subscriptions(&self.node.cluster.meta.lock()).len();
+        Ok(format!(
+            "browsers that get alerts: {browsers}; a test sends them nothing"
+        ))
+    }
+}
