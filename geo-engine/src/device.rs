@@ -3,21 +3,23 @@
 //! The encoding is canonical: equal states have equal bytes, so replicas can compare hashes.
 //! Decoding never panics: any bytes give a state or an error.
 
+mod told;
+
 use std::sync::Arc;
 
 use crate::alert::{AlertFacts, AlertKind};
 use crate::bytes::{Reader, Writer};
 use crate::distance::distance_m;
 use crate::driving::Driving;
-use crate::engine::Suppressed;
 use crate::fix::Fix;
 use crate::movement::{Moment, Stop};
 use crate::overspeed::Overspeed;
 use crate::presence::Presence;
 use crate::received_parts::ReceivedParts;
 use crate::remembered::{self, IDS_MAX, Remembered};
-use crate::told::Told;
+use crate::suppressed::Suppressed;
 use crate::visit::Visit;
+use told::Told;
 
 /// Limit of remembered fixes while only new positions count.
 const RECENT_MAX: usize = 32;
@@ -42,13 +44,6 @@ const VERSION_TOLD: u8 = 7;
 /// A device that has sent no position yet. The state of a device with a position follows, whose
 /// position has no meaning.
 const VERSION_UNPLACED: u8 = 8;
-
-/// The name of a device by its key. The key is the name itself or, if devices are distinguished by
-/// region, the region, `/` and the name. A name is one topic level and contains no `/`.
-#[must_use]
-pub fn device_name(key: &str) -> &str {
-    key.rsplit_once('/').map_or(key, |(_, name)| name)
-}
 
 /// The reason why bytes are no valid device state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

@@ -24,14 +24,13 @@ use ahash::HashMap;
 
 pub use absence::Absence;
 use absence::{Noted, Runs, Silences};
-pub use admit::{Suppressed, Verdict};
+pub use admit::Verdict;
 use handover::Released;
 pub use handover::{Destination, Residence};
 use horizon::Horizon;
 pub use observe::{Class, Observation, Report};
 use proximity::Proximity;
 pub use remark::Remark;
-pub use review::FenceChange;
 pub use silence::Elapsed;
 use silence::Steps;
 pub use view::DeviceView;
@@ -46,6 +45,8 @@ use crate::movement::{Settings, StopRules};
 use crate::position_cache::PositionCache;
 use crate::presence::PresenceRules;
 use crate::remembered::{IdPage, PAGES_MAX};
+use crate::suppressed::Suppressed;
+use crate::visit::FenceChange;
 
 #[derive(Debug)]
 struct Tracked {

@@ -14,7 +14,7 @@ use crate::polygon::Polygon;
 use crate::schedule::Schedule;
 
 /// One revision of a fence. [`Fence::from_geojson`] creates and validates it.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub struct Fence {
     pub(crate) id: Arc<str>,
     pub(crate) name: Arc<str>,

@@ -4,7 +4,7 @@
 use serde_json::Value;
 
 use crate::decode::shown;
-use crate::geojson::{FenceError, FenceFault};
+use crate::fence_error::{FenceError, FenceFault};
 
 impl FenceError {
     /// The error in words, for example `fence "yard": the edges cross (points 1–2 and 3–4)`, and

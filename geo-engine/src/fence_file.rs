@@ -9,25 +9,10 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 
 use crate::decode::{from_utf16, is_long_integer, switch_of};
-use crate::geojson::{FenceError, FenceFault, MORE_MAX, collect_all};
+use crate::fence_error::{FenceError, FenceFault, MORE_MAX, collect_all};
+use crate::fence_properties::{Form, PROPERTIES};
 use crate::json_members::JsonMembers;
 use crate::kml;
-
-/// Properties of a fence that are numbers.
-const NUMBERS: [&str; 10] = [
-    "radius_m",
-    "buffer_m",
-    "dwell_s",
-    "confirm_s",
-    "min_samples",
-    "hysteresis_m",
-    "max_accuracy_m",
-    "crossed_within_m",
-    "speed_limit_mps",
-    "speed_limit_after_s",
-];
-/// The property of a fence that is a truth value.
-const SWITCH: &str = "announce";
 
 /// The text of a Feature or a FeatureCollection, also from a KML file: in UTF-8, without a byte
 /// order mark, with a MultiPolygon for each GeometryCollection of areas, and with numbers where a
@@ -68,8 +53,8 @@ fn has_text_for_number(text: &str) -> bool {
     text.match_indices(':').any(|(colon, _)| {
         let name = text[..colon].trim_end().strip_suffix('"');
         let is_known = |name: &str| {
-            let mut known = NUMBERS.iter().chain([&SWITCH]);
-            known.any(|known| name.ends_with(known))
+            let mut known = PROPERTIES.iter();
+            known.any(|known| !matches!(known.form, Form::Other(_)) && name.ends_with(known.name))
         };
         text[colon + 1..].trim_start().starts_with('"') && name.is_some_and(is_known)
     })
@@ -78,21 +63,28 @@ fn has_text_for_number(text: &str) -> bool {
 /// Replaces texts by the numbers that they contain: programs export a column of texts as such.
 /// Returns whether the Feature was changed.
 ///
-/// This is done before a fence is stored, and not when it is read from the log: nodes of the
-/// previous release refuse such texts, and must read the same fence.
+/// This is done before a fence is stored, and not when it is read from the log: nodes of
+/// release 4864ffe refuse such texts, and must read the same fence.
 fn read_numbers(feature: &mut JsonMembers<'_>) -> bool {
     feature.change("properties", |properties| {
         let mut properties = JsonMembers::read(properties).ok()?;
-        let mut is_changed = properties.change(SWITCH, |text| {
-            let text: Value = serde_json::from_str(text).ok()?;
-            let is_on = switch_of(&text).filter(|_| text.is_string());
-            is_on.map(|is_on| is_on.to_string())
-        });
-        for name in NUMBERS {
-            is_changed |= properties.change(name, number_in);
+        let mut is_changed = false;
+        for property in PROPERTIES {
+            is_changed |= match property.form {
+                Form::Number(_) => properties.change(property.name, number_in),
+                Form::Switch => properties.change(property.name, switch_in),
+                Form::Other(_) => false,
+            };
         }
         is_changed.then(|| properties.to_string())
     })
+}
+
+/// The truth value in a text, as JSON.
+fn switch_in(text: &str) -> Option<String> {
+    let text: Value = serde_json::from_str(text).ok()?;
+    let is_on = switch_of(&text).filter(|_| text.is_string());
+    is_on.map(|is_on| is_on.to_string())
 }
 
 /// The number in a text, as JSON. An empty text is that of a cell without a value.

@@ -14,105 +14,15 @@ use crate::circle::Circle;
 use crate::coordinate::Coordinate;
 use crate::corridor::Stretch;
 use crate::fence::{Fence, Part};
+use crate::fence_error::{FENCE_ID_BYTES_MAX, FenceError, FenceFault, Result, collect_all};
+use crate::fence_properties::{Given, read_properties};
 use crate::polygon::Polygon;
-use crate::ring::{Edge, RING_VERTICES_MAX, Ring, RingError, TooEntangled, first_crossing};
-use crate::schedule::Schedule;
+use crate::ring::{Edge, RING_VERTICES_MAX, Ring, RingError, first_crossing};
 
 /// Limit of positions in a whole fence; one ring or line may have [`RING_VERTICES_MAX`].
 pub const FENCE_VERTICES_MAX: usize = 50_000;
-/// Limit of a fence id, in bytes.
-pub const FENCE_ID_BYTES_MAX: usize = 128;
 /// Larger coordinates are in metres: no program writes more than a full turn in degrees.
 const DEGREES_MAX: f64 = 360.0;
-/// Limit of [`FenceError::more`].
-pub(crate) const MORE_MAX: usize = 20;
-
-/// An error in a fence, with its place.
-#[derive(Debug, Clone, PartialEq, thiserror::Error)]
-#[error("{}{fault}", prefix(.pointer))]
-pub struct FenceError {
-    /// JSON pointer to the error.
-    pub pointer: String,
-    /// The error.
-    pub fault: FenceFault,
-    /// Some of the further errors in other fences of the file.
-    pub more: Vec<FenceError>,
-}
-
-/// The kind of an error in a fence.
-#[derive(Debug, Clone, PartialEq, thiserror::Error)]
-#[allow(missing_docs, reason = "the messages are the documentation")]
-pub enum FenceFault {
-    #[error("not JSON: {0}")]
-    NotJson(String),
-    #[error("not KML: {0}")]
-    NotKml(String),
-    #[error("this is a KMZ archive: export the map as KML, or unpack the file doc.kml from it")]
-    Archive,
-    #[error("the encoding is not UTF-8 or UTF-16: save the file as UTF-8")]
-    Encoding,
-    #[error("the file has no areas: it is XML without a Placemark, and fences are KML or GeoJSON")]
-    NoPlacemark,
-    #[error("the file has only a link to a map: export the map itself, without the network link")]
-    OnlyLink,
-    #[error("expected {0}")]
-    Expected(&'static str),
-    #[error("missing: {0}")]
-    Missing(&'static str),
-    #[error(
-        "latitude {lat} or longitude {lon} is out of range; positions are [longitude, latitude]"
-    )]
-    OutOfRange { lon: f64, lat: f64 },
-    #[error("{x}, {y} seem to be metres: export the file as WGS 84 (EPSG:4326)")]
-    Metres { x: f64, y: f64 },
-    #[error("{value} is not between {min} and {max}")]
-    NotBetween { value: f64, min: f64, max: f64 },
-    #[error(transparent)]
-    Ring(#[from] RingError),
-    #[error(transparent)]
-    Entangled(#[from] TooEntangled),
-    #[error("the edge that begins here crosses the edge that begins at {other}")]
-    SelfCrossing { other: String },
-    #[error("too many positions: {found}; the limit is {max}")]
-    TooManyPositions { found: usize, max: usize },
-    #[error("an id must have 1 to {FENCE_ID_BYTES_MAX} bytes, and no NUL")]
-    BadId,
-    #[error("unsupported coordinate system {0}: export the file as WGS 84 (EPSG:4326)")]
-    OtherCoordinates(String),
-    #[error("the area crosses the meridian of 180°, and can only be read if it is cut there")]
-    Uncut,
-    #[error("{other} has the same id {id:?}")]
-    SameId { id: String, other: String },
-}
-
-impl FenceError {
-    pub(crate) fn new(pointer: impl Into<String>, fault: FenceFault) -> Self {
-        FenceError {
-            pointer: pointer.into(),
-            fault,
-            more: Vec::new(),
-        }
-    }
-}
-
-/// The start of a message about an error at `pointer`. An error of the whole text has no place.
-fn prefix(pointer: &str) -> String {
-    match pointer {
-        "" => String::new(),
-        pointer => format!("{pointer}: "),
-    }
-}
-
-type Result<T> = std::result::Result<T, FenceError>;
-
-/// Returns all items, or the first error with those after it.
-pub(crate) fn collect_all<T>(mut items: impl Iterator<Item = Result<T>>) -> Result<Vec<T>> {
-    let collected: Result<Vec<T>> = items.by_ref().collect();
-    collected.map_err(|first| FenceError {
-        more: items.filter_map(Result::err).take(MORE_MAX).collect(),
-        ..first
-    })
-}
 
 impl Fence {
     /// Parses a Feature. The caller chooses the revision number `rev`.
@@ -124,23 +34,17 @@ impl Fence {
         Self::from_record(text, rev, true)
     }
 
-    /// Whether a Feature means something else to the previous release, or nothing.
+    /// Whether a Feature means something else to release 4864ffe, or nothing.
     #[must_use]
     pub fn is_new_in_kind(text: &str) -> bool {
         let fences = [false, true].map(|extended| Self::from_record(text, 0, extended));
         let [Ok(former), Ok(present)] = fences else {
             return true;
         };
-        let has_new_properties = present.confirm_ms.is_some()
-            || present.speed_limit_after_ms.is_some()
-            || present.max_accuracy_m.is_some()
-            || present.crossed_within_m.is_some()
-            || present.schedule.is_some()
-            || present.announce;
-        has_new_properties || former.parts != present.parts
+        former != present
     }
 
-    /// Parses a Feature of the log. Without `extended`, the previous release has accepted it, and
+    /// Parses a Feature of the log. Without `extended`, release 4864ffe has accepted it, and
     /// all replicas must read it as that release does.
     ///
     /// # Errors
@@ -176,7 +80,6 @@ impl Fence {
         if !extended && id.contains(['/', '+', '#']) {
             return Err(FenceError::new("/id", FenceFault::BadId));
         }
-        let new_properties = if extended { properties } else { &none };
         let name = match properties.get("name") {
             None | Some(Value::Null) => id.clone(),
             Some(Value::String(name)) => name.clone(),
@@ -187,24 +90,16 @@ impl Fence {
                 ));
             }
         };
-        Ok(Fence {
+        let mut fence = Fence {
             parts: geometry(&feature, properties, extended)?,
             id: id.into(),
             name: name.into(),
             rev,
-            regions: strings(properties, "regions")?,
-            devices: strings(properties, "devices")?,
-            dwell_ms: seconds(properties, "dwell_s", 1e9)?,
-            min_samples: min_samples(properties)?,
-            hysteresis_m: number(properties, "hysteresis_m", 0.0, 10_000.0)?.unwrap_or(0.0),
-            speed_limit_mps: number(properties, "speed_limit_mps", 0.0, 100_000.0)?,
-            speed_limit_after_ms: seconds(new_properties, "speed_limit_after_s", 86_400.0)?,
-            confirm_ms: seconds(new_properties, "confirm_s", 86_400.0)?,
-            max_accuracy_m: number(new_properties, "max_accuracy_m", 0.0, 1e8)?,
-            schedule: Schedule::read(new_properties)?,
-            crossed_within_m: number(new_properties, "crossed_within_m", 1.0, 100_000.0)?,
-            announce: announce(new_properties)?,
-        })
+            min_samples: 1,
+            ..Fence::default()
+        };
+        read_properties(&mut fence, properties, extended)?;
+        Ok(fence)
     }
 }
 
@@ -276,68 +171,6 @@ fn id(feature: &Map<String, Value>, properties: &Map<String, Value>) -> Result<S
     }
 }
 
-fn strings(properties: &Map<String, Value>, key: &str) -> Result<Vec<String>> {
-    let wrong =
-        |pointer: String| FenceError::new(pointer, FenceFault::Expected("an array of strings"));
-    match properties.get(key) {
-        None | Some(Value::Null) => Ok(Vec::new()),
-        Some(Value::Array(values)) => values
-            .iter()
-            .enumerate()
-            .map(|(index, value)| {
-                value
-                    .as_str()
-                    .map(str::to_owned)
-                    .ok_or_else(|| wrong(format!("/properties/{key}/{index}")))
-            })
-            .collect(),
-        Some(_) => Err(wrong(format!("/properties/{key}"))),
-    }
-}
-
-fn number(properties: &Map<String, Value>, key: &str, min: f64, max: f64) -> Result<Option<f64>> {
-    let fault = match properties.get(key) {
-        None | Some(Value::Null) => return Ok(None),
-        Some(value) => match value.as_f64() {
-            Some(value) if (min..=max).contains(&value) => return Ok(Some(value)),
-            Some(value) => FenceFault::NotBetween { value, min, max },
-            None => FenceFault::Expected("a number"),
-        },
-    };
-    Err(FenceError::new(format!("/properties/{key}"), fault))
-}
-
-fn min_samples(properties: &Map<String, Value>) -> Result<u32> {
-    let samples = match properties.get("min_samples") {
-        None | Some(Value::Null) => return Ok(1),
-        Some(value) => value.as_u64(),
-    };
-    match samples.filter(|samples| (1..=1_000).contains(samples)) {
-        Some(samples) => Ok(samples as u32),
-        None => Err(FenceError::new(
-            "/properties/min_samples",
-            FenceFault::Expected("an integer of 1 to 1000"),
-        )),
-    }
-}
-
-fn announce(properties: &Map<String, Value>) -> Result<bool> {
-    match properties.get("announce") {
-        None | Some(Value::Null) => Ok(false),
-        Some(Value::Bool(announce)) => Ok(*announce),
-        Some(_) => Err(FenceError::new(
-            "/properties/announce",
-            FenceFault::Expected("true or false"),
-        )),
-    }
-}
-
-/// Reads seconds and returns milliseconds.
-fn seconds(properties: &Map<String, Value>, key: &str, max: f64) -> Result<Option<i64>> {
-    let seconds = number(properties, key, 0.0, max)?;
-    Ok(seconds.map(|seconds| libm::round(seconds * 1_000.0) as i64))
-}
-
 /// Reads the radius of a Point or the buffer of a line, in metres.
 fn extent_m(properties: &Map<String, Value>, key: &'static str, max: f64) -> Result<f64> {
     let expected = if key == "radius_m" {
@@ -345,7 +178,8 @@ fn extent_m(properties: &Map<String, Value>, key: &'static str, max: f64) -> Res
     } else {
         "a line needs a buffer in metres"
     };
-    number(properties, key, 0.01, max)?
+    let size = Given::of(properties, key).map(|given| given.number(0.01, max));
+    size.transpose()?
         .ok_or_else(|| FenceError::new(format!("/properties/{key}"), FenceFault::Missing(expected)))
 }
 

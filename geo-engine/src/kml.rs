@@ -6,7 +6,7 @@
 use roxmltree::{Document, Node};
 use serde_json::{Map, Value, json};
 
-use crate::geojson::{FenceError, FenceFault, collect_all};
+use crate::fence_error::{FenceError, FenceFault, collect_all};
 
 /// Limit of geometries in geometries.
 const DEPTH_MAX: usize = 16;

@@ -19,13 +19,18 @@ mod coordinate;
 mod corridor;
 mod decode;
 mod device;
+mod device_key;
 mod distance;
 mod driving;
 mod engine;
 mod fence;
+mod fence_error;
 mod fence_error_text;
 mod fence_file;
 mod fence_index;
+mod fence_properties;
+mod fence_warnings;
+mod fence_zones;
 mod fix;
 mod geojson;
 mod glob;
@@ -44,8 +49,9 @@ mod remembered;
 mod ring;
 mod schedule;
 mod status;
+mod suppressed;
+mod swapped;
 mod timestamp;
-mod told;
 mod visit;
 
 pub use alert::{AlertFacts, AlertKind, FenceName};
@@ -56,20 +62,23 @@ pub use decode::{
     ALARM_BYTES_MAX, ATTRS_BYTES_MAX, DecodeError, FIXES_MAX, FieldMap, FixError, FixFault,
     MappedFix, check_fix, check_place, decode_json, decode_mapped, parse_json,
 };
-pub use device::{StateError, device_name};
+pub use device::StateError;
+pub use device_key::device_name;
 pub use distance::{EARTH_RADIUS_M, distance_m};
 pub use driving::DrivingRules;
 pub use engine::{
-    Absence, Class, Destination, DeviceView, Elapsed, FenceChange, GeoEngine, Observation, Remark,
-    Report, Residence, Suppressed, Verdict,
+    Absence, Class, Destination, DeviceView, Elapsed, GeoEngine, Observation, Remark, Report,
+    Residence, Verdict,
 };
 pub use fence::Fence;
+pub use fence_error::{FENCE_ID_BYTES_MAX, FenceError, FenceFault};
 pub use fence_file::{change_features, read_fence_file, with_ids_from};
 pub use fence_index::{Containing, FENCES_PER_PLACE_MAX, FenceIndex};
+pub use fence_properties::extended_properties;
+pub use fence_warnings::fence_warnings;
+pub use fence_zones::with_offsets;
 pub use fix::Fix;
-pub use geojson::{
-    FENCE_ID_BYTES_MAX, FENCE_VERTICES_MAX, FenceError, FenceFault, split_collection,
-};
+pub use geojson::{FENCE_VERTICES_MAX, split_collection};
 pub use glob::matches as glob_matches;
 pub use json_members::JsonMembers;
 pub use movement::{RejectReason, STOP_AFTER_MS, STOP_RADIUS_M, Settings, StopRules};
@@ -81,4 +90,7 @@ pub use ring::{
     EDGE_PAIRS_MAX, Edge, RING_VERTICES_MAX, Ring, RingError, TooEntangled, first_crossing,
 };
 pub use status::Status;
+pub use suppressed::Suppressed;
+pub use swapped::{swapped_fences, swapped_hint};
 pub use timestamp::parse_iso8601_ms;
+pub use visit::FenceChange;

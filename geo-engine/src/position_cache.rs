@@ -12,7 +12,7 @@ use rstar::AABB;
 
 use crate::circle::Circle;
 use crate::coordinate::{Coordinate, UNITS_PER_DEGREE};
-use crate::device::device_name;
+use crate::device_key::device_name;
 use crate::distance::{EARTH_RADIUS_M, distance_m};
 use crate::fence::Fence;
 use crate::fix::Fix;

@@ -4,9 +4,9 @@
 //! change, and all replicas must agree. So the fence contains its offsets from UTC, which the node
 //! that accepts the fence looks up once.
 
-use serde_json::{Map, Value};
+use serde_json::Value;
 
-use crate::geojson::{FenceError, FenceFault};
+use crate::fence_error::{FenceError, FenceFault};
 
 const MINUTE_MS: i64 = 60_000;
 const DAY_MS: i64 = 24 * 60 * MINUTE_MS;
@@ -28,12 +28,8 @@ pub(crate) struct Schedule {
 }
 
 impl Schedule {
-    /// Reads the property `schedule`, if there is one.
-    pub(crate) fn read(properties: &Map<String, Value>) -> Result<Option<Self>, FenceError> {
-        let schedule = match properties.get("schedule") {
-            None | Some(Value::Null) => return Ok(None),
-            Some(schedule) => schedule,
-        };
+    /// Reads the value of the property `schedule`.
+    pub(crate) fn read(schedule: &Value) -> Result<Self, FenceError> {
         let wrong = |key: &str, expected| {
             FenceError::new(format!("{PLACE}/{key}"), FenceFault::Expected(expected))
         };
@@ -61,10 +57,10 @@ impl Schedule {
         };
         let offsets = offsets.filter(|offsets| offsets.is_sorted());
         let expected = "[seconds since 1970, offset in seconds] of each change, by time";
-        Ok(Some(Schedule {
+        Ok(Schedule {
             hours,
             offsets: offsets.ok_or_else(|| wrong("utc_offsets", expected))?,
-        }))
+        })
     }
 
     pub(crate) fn is_active(&self, ts_ms: i64) -> bool {
@@ -140,9 +136,7 @@ mod tests {
     const HOUR_MS: i64 = 60 * MINUTE_MS;
 
     fn schedule(value: Value) -> Result<Schedule, String> {
-        let properties = json!({ "schedule": value });
-        let read = Schedule::read(properties.as_object().unwrap());
-        read.map(Option::unwrap).map_err(|error| error.to_string())
+        Schedule::read(&value).map_err(|error| error.to_string())
     }
 
     #[test]

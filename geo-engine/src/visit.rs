@@ -4,12 +4,12 @@
 //! fixes on the other side. It ends only beyond `hysteresis_m`. With the defaults 1 and 0, a visit
 //! is simply the time inside.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::alert::{AlertFacts, AlertKind};
+use crate::alert::{AlertFacts, AlertKind, FenceName};
 use crate::coordinate::Coordinate;
-use crate::device::device_name;
-use crate::engine::FenceChange;
+use crate::device_key::device_name;
 use crate::fence::Fence;
 use crate::fence_index::FenceIndex;
 use crate::fix::Fix;
@@ -33,6 +33,32 @@ pub(crate) struct Visit {
     pub(crate) against_since_ms: Option<i64>,
     /// The device is faster than a fence allows that also reports the end of it.
     pub(crate) overspeed: Option<Overspeed>,
+}
+
+/// A change of the fences, while not all devices are reviewed.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct FenceChange {
+    /// The names of deleted fences, by id. Alerts about other deleted fences use the id as the
+    /// name.
+    pub gone: BTreeMap<Arc<str>, FenceName>,
+}
+
+impl FenceChange {
+    /// The alert for a device that was inside a deleted fence.
+    pub(crate) fn removed(&self, visit: &Visit, fix: &Fix, previous: Option<&Fix>) -> AlertFacts {
+        let id = &visit.fence;
+        let name = self.gone.get(id).cloned().unwrap_or_else(|| FenceName {
+            id: Arc::clone(id),
+            name: Arc::clone(id),
+            rev: 0,
+        });
+        AlertFacts {
+            fence: Some(name),
+            dwell_ms: Some(fix.ts_ms - visit.entered_ms),
+            reason: Some("fence_removed".to_owned()),
+            ..AlertFacts::new(AlertKind::GeofenceExit, previous)
+        }
+    }
 }
 
 /// The device of a fix.

@@ -9,8 +9,10 @@ use axum::body::{Body, Bytes};
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
+use jiff::Timestamp;
 use meridian_geo_engine::{
-    Fence, FenceError, JsonMembers, read_fence_file, split_collection, with_ids_from,
+    Fence, FenceError, JsonMembers, fence_warnings, read_fence_file, split_collection,
+    with_ids_from, with_offsets,
 };
 use meridian_raft::{long_copy, long_work};
 use meridian_shard::{FenceStore, log};
@@ -19,12 +21,10 @@ use serde_json::{Map, Value, json};
 
 use super::caller::Caller;
 use super::condition::{Condition, Version, tagged, unchanged};
-use super::fence_properties::warnings;
 use super::fence_trial;
-use super::fence_zones::with_offsets;
 use super::own_properties::{self, as_given, set_aside};
 use super::request::{self, Name, Parameters};
-use super::{Api, Shared, positions, swapped};
+use super::{Api, Shared, positions};
 use meridian_auth::Regions;
 use meridian_gateways::http::{Problem, read_body};
 
@@ -203,10 +203,11 @@ pub(super) async fn store(
 
 /// Warnings about fences whose latitudes and longitudes seem to be swapped.
 fn swapped_fences(api: &Api, regions: &Regions, wanted: &log::PutFences) -> Vec<String> {
-    let records = &wanted.upserts[..wanted.upserts.len().min(swapped::FENCES_MAX)];
-    let bytes = records.iter().map(|record| record.feature_json.len()).sum();
-    long_work(bytes, || {
-        swapped::of_fences(records, |at| positions::nearest(api, at, 1, regions).pop())
+    let features = wanted.upserts.iter();
+    let features = features.map(|record| (&*record.id, &*record.feature_json));
+    long_work(wanted.encoded_len(), || {
+        let nearest = |at| positions::nearest(api, at, 1, regions).pop();
+        meridian_geo_engine::swapped_fences(features, nearest)
     })
 }
 
@@ -218,7 +219,7 @@ fn read_one(
     stored: &FenceStore,
 ) -> Result<(log::FenceRecord, Vec<String>), Problem> {
     let body = read_fence_file(body).map_err(|error| wrong(&error, body))?;
-    let body = with_offsets(body);
+    let body = with_offsets(body, Timestamp::now());
     let feature: Map<String, Value> = request::object(body.as_bytes())?;
     let given = |value: Option<&Value>| value.filter(|value| !value.is_null()).cloned();
     let own = given(feature.get("id"));
@@ -241,7 +242,7 @@ fn read_one(
     let feature_json = set_aside(members.to_string().into(), stored);
     let fence = Fence::from_geojson(&feature_json, 0);
     let fence = fence.map_err(|error| wrong(&error, feature_json.as_bytes()))?;
-    let warnings = warnings([(fence.id(), &*feature_json)]);
+    let warnings = fence_warnings([(fence.id(), &*feature_json)], own_properties::warnings);
     let record = own_properties::record(fence.id(), feature_json.into_owned(), stored);
     Ok((record, warnings))
 }
@@ -344,7 +345,7 @@ async fn read_change(
         let texts = features
             .iter()
             .map(|(id, text)| (id.as_str(), text.as_str()));
-        let warnings = warnings(texts);
+        let warnings = fence_warnings(texts, own_properties::warnings);
         let record = |(id, text): (String, String)| own_properties::record(&id, text, &stored);
         let wanted = log::PutFences {
             upserts: features.into_iter().map(record).collect(),
@@ -371,7 +372,7 @@ fn read_collection(
             .map_err(|error| wrong(&error, text.as_bytes()))?
             .into();
     }
-    let text = set_aside(with_offsets(text), stored);
+    let text = set_aside(with_offsets(text, Timestamp::now()), stored);
     let body = text.as_bytes();
     split_collection(&text).or_else(|error| {
         // If the frame of the collection is wrong, this error names the place and the value found

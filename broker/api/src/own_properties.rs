@@ -12,19 +12,10 @@
 
 use std::borrow::Cow;
 
-use meridian_geo_engine::{Fence, JsonMembers, change_features};
+use meridian_geo_engine::{Fence, JsonMembers, change_features, extended_properties};
 use meridian_shard::{FenceStore, log};
 use serde_json::{Map, Value, json};
 
-/// The settings that release 4864ffe does not have.
-const SETTINGS: [&str; 6] = [
-    "announce",
-    "confirm_s",
-    "crossed_within_m",
-    "max_accuracy_m",
-    "schedule",
-    "speed_limit_after_s",
-];
 /// The member of a stored Feature with the properties that were set aside.
 const ASIDE: &str = "meridian_own_properties";
 /// Added to a `schedule` by the node that takes the fence.
@@ -33,7 +24,7 @@ const OFFSETS: &str = "utc_offsets";
 /// Sets aside the properties without effect in a Feature or a FeatureCollection. `stored`: the
 /// fences before the change. Text that is no JSON is left for the next parser.
 pub(super) fn set_aside<'a>(text: Cow<'a, str>, stored: &FenceStore) -> Cow<'a, str> {
-    if !SETTINGS.iter().any(|name| text.contains(name)) {
+    if !extended_properties().any(|name| text.contains(name)) {
         return text;
     }
     let changed = change_features(&text, |feature, _| {
@@ -50,7 +41,7 @@ fn set_aside_in(feature: &mut JsonMembers<'_>, stored: &FenceStore) -> bool {
     let mut aside = Vec::new();
     feature.change("properties", |properties| {
         let mut properties = JsonMembers::read(properties).ok()?;
-        for name in SETTINGS {
+        for name in extended_properties() {
             let value = properties.get(name).map(without_offsets);
             let Some(value) = value.filter(|value| !value.is_null()) else {
                 continue;
@@ -164,7 +155,7 @@ fn has_same_area(text: &str, stored: &str) -> bool {
         serde_json::from_str(text).unwrap_or_default()
     });
     let properties = &new["properties"];
-    SETTINGS.iter().all(|name| properties[*name].is_null())
+    extended_properties().all(|name| properties[name].is_null())
         && new["geometry"] == stored["geometry"]
         && ["radius_m", "buffer_m"]
             .iter()
@@ -193,7 +184,7 @@ fn restore(feature: &mut JsonMembers<'_>) -> bool {
     let is_restored = feature.change("properties", |properties| {
         let mut properties = JsonMembers::read(properties).ok()?;
         let aside = JsonMembers::read(&aside).ok()?;
-        for name in SETTINGS {
+        for name in extended_properties() {
             if let Some(value) = aside.get(name) {
                 properties.set(name, value.to_owned());
             }

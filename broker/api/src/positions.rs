@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::caller::Caller;
 use super::request::{LIMIT_MAX, Name, Parameters, wrong_cursor};
-use super::{Api, Shared, events, fences, swapped};
+use super::{Api, Shared, events, fences};
 use meridian_auth::Regions;
 use meridian_core::shards::Shard;
 use meridian_gateways::http::Problem;
@@ -316,7 +316,7 @@ fn hint(api: &Api, place: &Place, found: &[Located], regions: &Regions) -> Optio
         }
         Place::Box(_) | Place::Fence(_) => return None,
     };
-    swapped::hint(asked, |at| nearest(api, at, 1, regions).pop())
+    meridian_geo_engine::swapped_hint(asked, |at| nearest(api, at, 1, regions).pop())
 }
 
 fn place(parameters: &Parameters) -> Result<Place, Problem> {

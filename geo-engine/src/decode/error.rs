@@ -7,8 +7,22 @@ use std::fmt::{self, Display, Formatter};
 
 use serde_json::Value;
 
-use super::fields::shown;
 use crate::status::Status;
+
+/// Length of a wrong value in an error message, in characters.
+const SHOWN_MAX: usize = 40;
+
+/// The beginning of a value, for an error message.
+pub(crate) fn shown(value: &Value) -> String {
+    let text = value.to_string();
+    let mut characters = text.chars();
+    let start: String = characters.by_ref().take(SHOWN_MAX).collect();
+    if characters.next().is_some() {
+        format!("{start}…")
+    } else {
+        start
+    }
+}
 
 /// The reason why a whole payload cannot be read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -13,8 +13,6 @@ const MICROSECONDS_BELOW: f64 = 1e18;
 /// 2001-01-01. A text of digits that would mean an earlier time is a date without separators, such
 /// as `251124160000`.
 const TEXT_MS_MIN: f64 = 978_307_200_000.0;
-/// Length of a wrong value in an error message, in characters.
-const SHOWN_MAX: usize = 40;
 
 /// Names of nested objects that contain the fields in some formats, such as `location.coords` of
 /// Traccar Client.
@@ -175,16 +173,4 @@ fn to_ms(number: f64) -> f64 {
     } else {
         number / 1e6
     })
-}
-
-/// The beginning of a value, for an error message.
-pub(crate) fn shown(value: &Value) -> String {
-    let text = value.to_string();
-    let mut characters = text.chars();
-    let start: String = characters.by_ref().take(SHOWN_MAX).collect();
-    if characters.next().is_some() {
-        format!("{start}…")
-    } else {
-        start
-    }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::admit::{Suppressed, has_news};
+use super::admit::has_news;
 use super::{Elapsed, GeoEngine, Remark, Tracked};
 use crate::alert::{AlertFacts, AlertKind};
 use crate::device::{Device, Pace};
@@ -15,6 +15,7 @@ use crate::passage;
 use crate::receiver::{self, Shift};
 use crate::remembered::{alarm_id, position_id};
 use crate::status::Status;
+use crate::suppressed::Suppressed;
 use crate::visit::{self, Subject};
 
 /// Classification of a fix.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::GeoEngine;
 use crate::alert::{AlertFacts, AlertKind};
 use crate::coordinate::Coordinate;
-use crate::device::device_name;
+use crate::device_key::device_name;
 use crate::fix::Fix;
 use crate::movement::Moment;
 use crate::position_cache::PositionCache;

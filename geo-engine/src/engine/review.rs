@@ -5,40 +5,13 @@
 //! reviewed in parts, so that a change of the fences blocks nothing. A fix before its device's turn
 //! is processed as if the review had been done.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::GeoEngine;
-use crate::alert::{AlertFacts, AlertKind, FenceName};
+use crate::alert::{AlertFacts, AlertKind};
 use crate::fence::Fence;
 use crate::fix::Fix;
-use crate::visit::{Subject, Visit, fence_changed};
-
-/// A change of the fences, while not all devices are reviewed.
-#[derive(Debug, Clone, Default, PartialEq)]
-pub struct FenceChange {
-    /// The names of deleted fences, by id. Alerts about other deleted fences use the id as the
-    /// name.
-    pub gone: BTreeMap<Arc<str>, FenceName>,
-}
-
-impl FenceChange {
-    /// The alert for a device that was inside a deleted fence.
-    pub(crate) fn removed(&self, visit: &Visit, fix: &Fix, previous: Option<&Fix>) -> AlertFacts {
-        let id = &visit.fence;
-        let name = self.gone.get(id).cloned().unwrap_or_else(|| FenceName {
-            id: Arc::clone(id),
-            name: Arc::clone(id),
-            rev: 0,
-        });
-        AlertFacts {
-            fence: Some(name),
-            dwell_ms: Some(fix.ts_ms - visit.entered_ms),
-            reason: Some("fence_removed".to_owned()),
-            ..AlertFacts::new(AlertKind::GeofenceExit, previous)
-        }
-    }
-}
+use crate::visit::{FenceChange, Subject, Visit, fence_changed};
 
 impl GeoEngine {
     /// Begins a review of the devices after a change of the fences; `None` ends it.

@@ -3,29 +3,34 @@
 //! The wrong order is mostly a valid place, far from every device: the answer would be correct and
 //! useless.
 
-use meridian_geo_engine::{Coordinate, Located};
-use meridian_shard::log;
 use serde_json::Value;
+
+use crate::coordinate::Coordinate;
+use crate::position_cache::Located;
 
 /// A place is far from all devices when the nearest one is farther away, metres.
 const FAR_M: f64 = 500_000.0;
 /// The swapped place must be as near to a device as this, metres.
 const NEAR_M: f64 = 100_000.0;
 /// Fences of one request to check. A program that swaps coordinates swaps them in all.
-pub(super) const FENCES_MAX: usize = 3;
+const FENCES_MAX: usize = 3;
 
 /// Returns warnings about fences that are far from all devices, but would be near one with swapped
-/// coordinates. `nearest` finds the device nearest to a place.
-pub(super) fn of_fences(
-    records: &[log::FenceRecord],
+/// coordinates. `features`: their ids and texts. `nearest` finds the device nearest to a place.
+pub fn swapped_fences<'a>(
+    features: impl IntoIterator<Item = (&'a str, &'a str)>,
     nearest: impl Fn(Coordinate) -> Option<Located>,
 ) -> Vec<String> {
-    let warning = |record: &log::FenceRecord| {
-        let feature: Value = serde_json::from_str(&record.feature_json).ok()?;
+    let warning = |(id, text): (&str, &str)| {
+        let feature: Value = serde_json::from_str(text).ok()?;
         let at = first_position(&feature["geometry"]["coordinates"])?;
-        Some(format!("fence \"{}\": {}", record.id, hint(at, &nearest)?))
+        Some(format!("fence \"{id}\": {}", swapped_hint(at, &nearest)?))
     };
-    records.iter().filter_map(warning).collect()
+    features
+        .into_iter()
+        .take(FENCES_MAX)
+        .filter_map(warning)
+        .collect()
 }
 
 fn first_position(coordinates: &Value) -> Option<Coordinate> {
@@ -38,7 +43,7 @@ fn first_position(coordinates: &Value) -> Option<Coordinate> {
 
 /// Returns a hint for a client that asked for devices at `asked`. `nearest` finds the device
 /// nearest to a place.
-pub(super) fn hint(
+pub fn swapped_hint(
     asked: Coordinate,
     nearest: impl Fn(Coordinate) -> Option<Located>,
 ) -> Option<String> {
@@ -62,9 +67,8 @@ pub(super) fn hint(
 
 #[cfg(test)]
 mod tests {
-    use meridian_geo_engine::{Fix, PositionCache};
-
     use super::*;
+    use crate::{Fix, PositionCache};
 
     fn place(lon: f64, lat: f64) -> Coordinate {
         Coordinate::from_degrees(lat, lon).expect("a place")
@@ -73,10 +77,10 @@ mod tests {
     #[test]
     fn a_hint_to_swap_coordinates_comes_only_if_a_device_is_near_the_swapped_place() {
         let mut positions = PositionCache::default();
-        let none = hint(place(60.17, 24.94), |at| positions.nearest(at, 1).pop());
+        let none = swapped_hint(place(60.17, 24.94), |at| positions.nearest(at, 1).pop());
         assert_eq!(none, None, "there are no devices");
         positions.update("truck-1", "hel", &Fix::new(1, place(24.94, 60.17)));
-        let hint = |lon, lat| hint(place(lon, lat), |at| positions.nearest(at, 1).pop());
+        let hint = |lon, lat| swapped_hint(place(lon, lat), |at| positions.nearest(at, 1).pop());
         let text = hint(60.17, 24.94).expect("a hint");
         assert!(text.contains("truck-1 is near 24.94,60.17"), "{text}");
         for (lon, lat) in [(24.94, 60.17), (25.5, 61.0), (-60.0, 24.94), (139.7, 35.6)] {
@@ -91,12 +95,9 @@ mod tests {
         let warnings = |ring: &str| {
             let feature_json =
                 format!(r#"{{"geometry":{{"type":"Polygon","coordinates":[[{ring}]]}}}}"#);
-            let record = log::FenceRecord {
-                id: "yard".to_owned(),
-                feature_json,
-                ..Default::default()
-            };
-            of_fences(&[record], |at| positions.nearest(at, 1).pop())
+            swapped_fences([("yard", &*feature_json)], |at| {
+                positions.nearest(at, 1).pop()
+            })
         };
         assert_eq!(warnings("[24.9,60.1],[24.9,60.2]"), [""; 0]);
         let text = warnings("[60.1,24.9],[60.2,24.9]");

@@ -3,27 +3,8 @@
 
 use serde_json::Value;
 
-use super::own_properties;
+use crate::fence_properties::{FenceProperty, PROPERTIES};
 
-/// The effective properties, with their units or types.
-const KNOWN: [(&str, &str); 16] = [
-    ("name", "text"),
-    ("regions", "a list of regions"),
-    ("devices", "a list of patterns"),
-    ("radius_m", "metres"),
-    ("buffer_m", "metres"),
-    ("dwell_s", "seconds"),
-    ("confirm_s", "seconds"),
-    ("min_samples", "a number of fixes"),
-    ("hysteresis_m", "metres"),
-    ("max_accuracy_m", "metres"),
-    ("speed_limit_mps", "metres per second"),
-    ("speed_limit_after_s", "seconds"),
-    ("announce", "true or false"),
-    ("schedule", "time_zone and hours"),
-    ("crossed_within_m", "metres"),
-    ("id", "text"),
-];
 /// The keys of `schedule`. The node that takes a fence adds `utc_offsets`.
 const SCHEDULE: [&str; 3] = ["time_zone", "hours", "utc_offsets"];
 /// Warnings of one answer.
@@ -31,8 +12,12 @@ const WARNINGS_MAX: usize = 20;
 const TWO_READINGS: &str = "the area crosses the meridian of 180° and is not cut there, so it has \
                             two readings: cut it at 180° to be sure";
 
-/// Warnings about Features that were accepted.
-pub(super) fn warnings<'a>(features: impl IntoIterator<Item = (&'a str, &'a str)>) -> Vec<String> {
+/// Warnings about Features that were accepted, by their ids and texts. `own` adds the caller's
+/// warnings about a Feature.
+pub fn fence_warnings<'a>(
+    features: impl IntoIterator<Item = (&'a str, &'a str)>,
+    own: impl Fn(&Value) -> Vec<String>,
+) -> Vec<String> {
     let of_feature = |(id, text): (&str, &str)| {
         let feature: Value = serde_json::from_str(text).unwrap_or_default();
         let names = feature["properties"].as_object().into_iter().flatten();
@@ -43,7 +28,7 @@ pub(super) fn warnings<'a>(features: impl IntoIterator<Item = (&'a str, &'a str)
             ))
         });
         let two_readings = has_two_readings(&feature["geometry"]).then(|| TWO_READINGS.to_owned());
-        let own = own_properties::warnings(&feature).into_iter();
+        let own = own(&feature).into_iter();
         let warnings = own.chain(misspelt).chain(unused(&feature));
         let warnings = warnings.chain(two_readings);
         let warnings = warnings.map(|warning| format!("fence \"{id}\": {warning}"));
@@ -101,11 +86,11 @@ fn crosses_180(coordinates: &Value) -> bool {
 fn unused(feature: &Value) -> Vec<String> {
     let properties = &feature["properties"];
     // Programs write other members beside `properties`, but none of these names.
-    let misplaced = KNOWN.iter().filter(|(name, _)| {
+    let misplaced = PROPERTIES.iter().map(|known| known.name).filter(|name| {
         !["id", "name"].contains(name) && !feature[*name].is_null() && properties[*name].is_null()
     });
     let misplaced = misplaced
-        .map(|(name, _)| format!("{name} has no effect beside `properties`: move it into them"));
+        .map(|name| format!("{name} has no effect beside `properties`: move it into them"));
     let kind = feature["geometry"]["type"].as_str().unwrap_or_default();
     let sizes = [("radius_m", "Point"), ("buffer_m", "LineString")];
     let sizes = sizes
@@ -127,7 +112,7 @@ fn unused(feature: &Value) -> Vec<String> {
 
 /// The known property that differs from `name` by one letter or by its unit.
 fn similar(name: &str) -> Option<(&'static str, &'static str)> {
-    if KNOWN.iter().any(|(known, _)| *known == name) {
+    if PROPERTIES.iter().any(|known| known.name == name) {
         return None;
     }
     let plain = |name: &str| name.to_lowercase().replace(['-', ' ', '_'], "");
@@ -140,13 +125,15 @@ fn similar(name: &str) -> Option<(&'static str, &'static str)> {
         plain(name),
         plain(name.rsplit_once('_').map_or(name, |(stem, _)| stem)),
     );
-    let is_near = |(known, _): &&(&str, &str)| {
+    let is_near = |known: &&FenceProperty| {
+        let known = known.name;
         let is_long = known.len() > 3;
         let is_misspelt = is_long && strsim::damerau_levenshtein(&given, &plain(known)) <= 1;
         let has_unit = stem(known) != plain(known);
         is_misspelt || has_unit && (given == stem(known) || given_stem == stem(known))
     };
-    KNOWN.iter().find(is_near).copied()
+    let known = PROPERTIES.iter().find(is_near)?;
+    Some((known.name, known.form.in_words()))
 }
 
 #[cfg(test)]
@@ -154,6 +141,10 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    fn warnings(features: [(&str, &str); 1]) -> Vec<String> {
+        fence_warnings(features, |_| Vec::new())
+    }
 
     #[test]
     fn properties_that_the_fence_does_not_use_are_told() {

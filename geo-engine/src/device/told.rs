@@ -3,9 +3,9 @@
 //! `log ─► **told** ─► alerts`. Each counts by its own time, so a late one does not replace a newer
 //! one. An alarm is raised in any case.
 
+use super::Device;
 use crate::alert::{AlertFacts, AlertKind};
 use crate::bytes::{Reader, Writer};
-use crate::device::Device;
 use crate::driving::{self, DrivingRules};
 use crate::fix::Fix;
 use crate::status::Status;

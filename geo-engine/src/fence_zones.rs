@@ -7,47 +7,49 @@ use std::borrow::Cow;
 
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, ToSpan as _};
-use meridian_geo_engine::{JsonMembers, change_features};
 use serde_json::json;
+
+use crate::fence_file::change_features;
+use crate::json_members::JsonMembers;
 
 /// Years for which the changes between summer and winter time are stored.
 const YEARS: i64 = 10;
 
-/// Adds the offsets to the Features of a fence file that have a `schedule` with a `time_zone`. The
+/// Adds the offsets from `now` on to the Features that have a `schedule` with a `time_zone`. The
 /// next parser reports unknown time zones, which get no offsets, and text that is no JSON.
-pub(super) fn with_offsets(text: Cow<'_, str>) -> Cow<'_, str> {
+#[must_use]
+pub fn with_offsets(text: Cow<'_, str>, now: Timestamp) -> Cow<'_, str> {
     if !text.contains("\"time_zone\"") {
         return text;
     }
-    let changed = change_features(&text, |feature, _| add_offsets(feature));
+    let changed = change_features(&text, |feature, _| add_offsets(feature, now));
     changed.map_or(text, Cow::Owned)
 }
 
 /// Returns whether the Feature has a schedule.
-fn add_offsets(feature: &mut JsonMembers<'_>) -> bool {
+fn add_offsets(feature: &mut JsonMembers<'_>, now: Timestamp) -> bool {
     feature.change("properties", |properties| {
         let mut properties = JsonMembers::read(properties).ok()?;
-        let has_schedule = properties.change("schedule", with_own_offsets);
+        let has_schedule = properties.change("schedule", |text| with_own_offsets(text, now));
         has_schedule.then(|| properties.to_string())
     })
 }
 
 /// A schedule with the offsets of its time zone; `None` if it is no object.
-fn with_own_offsets(schedule: &str) -> Option<String> {
+fn with_own_offsets(schedule: &str, now: Timestamp) -> Option<String> {
     let mut schedule = JsonMembers::read(schedule).ok()?;
     // The fence may have those of an earlier time or another zone.
     schedule.remove("utc_offsets");
     let name = schedule.get("time_zone");
     let name: Option<String> = name.and_then(|name| serde_json::from_str(name).ok());
     if let Some(zone) = name.and_then(|name| TimeZone::get(&name).ok()) {
-        schedule.set("utc_offsets", json!(offsets(&zone)).to_string());
+        schedule.set("utc_offsets", json!(offsets(&zone, now)).to_string());
     }
     Some(schedule.to_string())
 }
 
 /// From a time on, epoch seconds, the offset from UTC in seconds; by time.
-fn offsets(zone: &TimeZone) -> Vec<(i64, i32)> {
-    let now = Timestamp::now();
+fn offsets(zone: &TimeZone, now: Timestamp) -> Vec<(i64, i32)> {
     let until = now + (YEARS * 365 * 24).hours();
     let changes = zone.following(now);
     let changes = changes.take_while(|change| change.timestamp() < until);
@@ -59,17 +61,19 @@ fn offsets(zone: &TimeZone) -> Vec<(i64, i32)> {
 
 #[cfg(test)]
 mod tests {
-    use meridian_geo_engine::{FenceError, split_collection};
     use serde_json::Value;
 
     use super::*;
+    use crate::{FenceError, split_collection};
+
+    const NOW: Timestamp = Timestamp::constant(1_797_811_200, 0);
 
     #[test]
     fn a_fence_with_a_time_zone_keeps_all_digits_of_its_numbers() {
         let fence = r#"{"type":"Feature","id":"a","properties":{"account":89445012345678901234,
             "schedule":{"time_zone":"Europe/Helsinki","utc_offsets":[[7,7]],"hours":["07:00-18:00"]}},
             "geometry":{"type":"Point","coordinates":[24.938379123456789123,60.2]}}"#;
-        let text = with_offsets(fence.into());
+        let text = with_offsets(fence.into(), NOW);
         for part in [
             "89445012345678901234",
             "24.938379123456789123",
@@ -92,7 +96,7 @@ mod tests {
         let fences = ["a", "b", "c"].into_iter().zip(zones);
         let fences: Vec<Value> = fences.map(|(id, zone)| fence(id, zone)).collect();
         let file = json!({ "type": "FeatureCollection", "features": fences });
-        let text = with_offsets(file.to_string().into());
+        let text = with_offsets(file.to_string().into(), NOW);
         let error: FenceError = split_collection(&text).expect_err("two mistakes");
         let place = "properties.schedule.time_zone: expected a time zone such as Europe/Helsinki";
         assert_eq!(
