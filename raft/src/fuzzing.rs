@@ -40,7 +40,7 @@ pub fn write(frame: &v1::Frame) -> Bytes {
 /// # Errors
 /// The first fault in the file.
 pub fn verify_snapshot(path: &Path) -> io::Result<v1::Applied> {
-    crate::snapshot::verify(path)
+    crate::replica::snapshot::verify(path)
 }
 
 async fn read(

@@ -1,5 +1,8 @@
 //! One Raft group on this node.
 
+mod deletion;
+mod options;
+pub(crate) mod stand_in;
 mod start;
 mod tasks;
 
@@ -20,42 +23,24 @@ use openraft::raft::ClientWriteResponse;
 use openraft::{Raft, ReadPolicy};
 use tokio::sync::watch;
 
-pub use start::{GroupInit, GroupOptions, OpenGroupError};
+pub use options::GroupOptions;
+pub use start::OpenGroupError;
 
 use crate::codec::{Payload, Types};
-use crate::fingerprint::{FingerprintOf, Fingerprints};
-use crate::forks::Forks;
-use crate::log_copy::LogCopy;
-use crate::machine::Machine;
-use crate::members::{self, MembersProgress, TargetMembers};
-use crate::space::{Space, SpaceLevel};
-use crate::stand_in::GroupStandIn;
+use crate::database::space::{Space, SpaceLevel};
+use crate::group::stand_in::GroupStandIn;
+use crate::propose_error::ProposeError;
+use crate::replica::fingerprint::{FingerprintOf, Fingerprints};
+use crate::replica::forks::Forks;
+use crate::replica::log_copy::LogCopy;
+use crate::replica::machine::Machine;
+use crate::replica::members::{self, MembersProgress, TargetMembers};
+use crate::replica::status::{self, GroupStatus};
+use crate::replica::term_starts::Fork;
 use crate::state_machine::{AnyReply, StateMachine};
-use crate::status::{self, GroupStatus};
-use crate::storage::Storage;
-use crate::term_starts::Fork;
+use crate::storage::{GroupInit, Storage};
 use crate::transport::Transport;
 use tasks::Tasks;
-
-/// Reason why a command was not applied, or may not have been.
-#[derive(Debug, thiserror::Error)]
-pub enum ProposeError {
-    /// Not applied: this node does not lead the group.
-    #[error("this node is not the leader of the group{}", .leader.map(|id| format!(": node {id} is")).unwrap_or_default())]
-    NotLeader {
-        /// The leader, if one is known.
-        leader: Option<NodeId>,
-    },
-    /// Not applied: this node's disk has no room for it.
-    #[error("the disk is nearly full")]
-    NoSpace,
-    /// Not applied: the group has stopped.
-    #[error("the group has stopped")]
-    Stopped,
-    /// The outcome is unknown: the command may still be applied.
-    #[error("the outcome of the command is unknown")]
-    Unknown,
-}
 
 /// A Raft group on this node. Cheap to clone.
 pub struct Group<S> {

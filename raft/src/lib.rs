@@ -6,66 +6,46 @@
 //!
 //! Each node has one [`Transport`], which carries the messages of all groups and those of the
 //! application.
+//!
+//! Layers, from the top: `offline`, `group`, `replica`, `storage` and `transport`, `database`.
 #![forbid(unsafe_code)]
 
-mod backup;
-mod cluster_id;
 mod codec;
-mod damage;
-mod directory_lock;
-mod fingerprint;
-mod first_election;
-mod flush_times;
-mod forks;
+mod database;
 #[doc(hidden)]
 pub mod fuzzing;
 mod group;
-mod log_copy;
-mod log_store;
 mod long_work;
-mod lost_directory;
-mod machine;
-mod members;
-mod network;
-mod open_checks;
-mod ownership;
-mod reclaim;
-mod recovery;
-mod rpc_handler;
-mod snapshot;
-mod space;
+mod offline;
+mod propose_error;
+mod random;
+mod replica;
 pub mod stand_in;
 mod state_machine;
-mod status;
 mod storage;
-mod stored_states;
-mod succession;
-#[cfg(test)]
-mod suite;
-mod term_starts;
 mod transport;
 mod versions;
-mod watermark;
-mod writer;
 
-pub use backup::{Replay, Restoration, export};
-pub use cluster_id::{ClusterId, NamedCluster};
-pub use directory_lock::wait_until_free;
-pub use fingerprint::{Fingerprint, FingerprintOf};
-pub use flush_times::FlushTimes;
-pub use group::{AnyGroup, Group, GroupInit, GroupOptions, OpenGroupError, ProposeError};
-pub use log_copy::{LogCopy, LogPart, last_applied};
+pub use database::cluster_id::{ClusterId, NamedCluster};
+pub use database::directory_lock::wait_until_free;
+pub use database::flush_times::FlushTimes;
+pub use database::space::{Measure, Space, SpaceLevel, Volume};
+pub use database::succession::{Lineage, Successor};
+pub use database::{OpenError, all_closed};
+pub use group::{AnyGroup, Group, GroupOptions, OpenGroupError};
 pub use long_work::{long_copy, long_work};
-pub use members::MembersProgress;
-pub use recovery::{StoppedGroup, recover_as_only_member, stopped_groups};
-pub use snapshot::ExportCheck;
-pub use space::{Measure, Space, SpaceLevel, Volume};
+pub use offline::backup::{Replay, Restoration, export};
+pub use offline::recovery::{StoppedGroup, recover_as_only_member, stopped_groups};
+pub use offline::stored_states::{StoredStates, is_of_4864ffe};
+pub use propose_error::ProposeError;
+pub use replica::fingerprint::{Fingerprint, FingerprintOf};
+pub use replica::log_copy::{LogCopy, LogPart, last_applied};
+pub use replica::members::MembersProgress;
+pub use replica::snapshot::ExportCheck;
+pub use replica::status::GroupStatus;
+pub use replica::term_starts::Fork;
 pub use state_machine::{Committed, StateMachine};
-pub use status::GroupStatus;
-pub use storage::{OpenError, StateReader, StateWrites, Storage, StorageOptions, all_closed};
-pub use stored_states::{StoredStates, is_of_4864ffe};
-pub use succession::{Lineage, Successor};
-pub use term_starts::Fork;
+pub use storage::{GroupInit, StateReader, StateWrites, Storage, StorageOptions};
 pub use transport::{
     BindError, CertificateFault, DIALLED_ITSELF, ExpectedBy, Handler, PeerStatus, RequestError,
     TlsError, Transport, TransportOptions, TransportTls, pem_mistake,

@@ -8,68 +8,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use futures::future::BoxFuture;
-use meridian_proto::NodeId;
-use tokio::sync::watch;
-
-use crate::cluster_id::ClusterId;
-use crate::group::ProposeError;
+use crate::database::cluster_id::ClusterId;
+pub use crate::group::stand_in::GroupStandIn;
 pub use crate::state_machine::{AnyMachine, AnyReply};
-use crate::status::GroupStatus;
-use crate::transport::{PeerStatus, RequestError};
-
-/// Replaces one Raft group on one node.
-pub trait GroupStandIn: Send + Sync {
-    /// Same as [`crate::Group::propose`].
-    fn propose(&self, command: Bytes) -> BoxFuture<'static, Result<AnyReply, ProposeError>>;
-    /// Same as [`crate::AnyGroup::linearize`].
-    fn linearize(&self, timeout: Duration) -> BoxFuture<'static, Result<(), ProposeError>>;
-    /// Same as [`crate::AnyGroup::leader_watch`].
-    fn leader_watch(&self) -> watch::Receiver<Option<NodeId>>;
-    /// Same as [`crate::AnyGroup::status`].
-    fn status(&self) -> GroupStatus;
-    /// Same as [`crate::AnyGroup::is_transferring`]. The groups of the simulation transfer no
-    /// leadership.
-    fn is_transferring(&self, _term: u64) -> bool {
-        false
-    }
-}
-
-/// Replaces the transport to other nodes.
-pub trait TransportStandIn: Send + Sync {
-    /// Same as [`crate::Transport::request`].
-    fn request(
-        &self,
-        node: NodeId,
-        body: Bytes,
-        timeout: Duration,
-    ) -> BoxFuture<'static, Result<Bytes, RequestError>>;
-    /// Same as [`crate::Transport::notify`].
-    fn notify(&self, node: NodeId, body: Bytes) -> bool;
-    /// Same as [`crate::Transport::peers`].
-    fn peers(&self) -> Vec<PeerStatus>;
-}
-
-/// Replaces the store of one group on one node, for readers.
-pub trait StateStandIn: Send + Sync {
-    /// Same as [`crate::StateReader::scan`].
-    fn scan(&self, prefix: &[u8], visit: &mut dyn FnMut(&[u8], &[u8]));
-    /// Same as [`crate::StateReader::events`].
-    fn events(&self, from: u64, max: usize) -> Vec<(u64, Bytes)>;
-}
-
-/// Replaces the writes of one batch of commands to a group's store.
-pub trait WritesStandIn: Send {
-    /// Same as [`crate::StateWrites::put`].
-    fn put(&mut self, key: &[u8], value: &[u8]);
-    /// Same as [`crate::StateWrites::delete`].
-    fn delete(&mut self, key: &[u8]);
-    /// Same as [`crate::StateWrites::append_event`].
-    fn append_event(&mut self, offset: u64, record: &[u8]);
-    /// Same as [`crate::StateWrites::purge_events_below`].
-    fn purge_events_below(&mut self, offset: u64);
-}
+pub use crate::storage::stand_in::{StateStandIn, WritesStandIn};
+pub use crate::transport::stand_in::TransportStandIn;
 
 /// Opens the groups of one node.
 pub trait NodeStandIn: Send + Sync {

@@ -5,104 +5,34 @@
 //! their applied index (atomic flush): the Raft log restores the changes that a crash takes from
 //! them. So the Raft log is purged only up to the last flushed state.
 
-mod column_families;
-mod error;
-mod keys;
+pub(crate) mod damage;
+mod lineage;
 mod open;
+pub(crate) mod open_checks;
+mod ownership;
+pub(crate) mod stand_in;
 mod state;
 
-use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::{self, JoinHandle};
 
-use rocksdb::{
-    ColumnFamilyRef, DB, Direction, FlushOptions, IteratorMode, WriteBatch, WriteOptions,
-};
+use rocksdb::{Direction, FlushOptions, IteratorMode, WriteOptions};
 
-pub(crate) use column_families::{
-    COLUMNS, Column, STATE_COLUMNS, column_of, columns, database_options,
-};
-pub use error::OpenError;
-pub(crate) use keys::{
-    TERM_STARTS, applied_key, numbered, prefix, prefix_end, term_starts_key, user_prefix,
-};
-pub use open::{StorageOptions, all_closed};
+pub use open::StorageOptions;
+pub use ownership::GroupInit;
 pub use state::{StateReader, StateWrites};
 
-use crate::directory_lock::DirectoryLock;
-use crate::flush_times::FlushTimes;
-use crate::long_work::in_place;
-use crate::reclaim::Reclaiming;
-use crate::snapshot;
-use crate::space::Space;
-use crate::succession::Successor;
+use crate::database::flush_times::FlushTimes;
+use crate::database::keys::{applied_key, prefix};
+use crate::database::space::Space;
+use crate::database::writer::{Change, Done, Queue, Submission};
+use crate::database::{COLUMNS, Column, DIVERGED_KEY, Database, OpenError};
 use crate::versions::Versions;
-use crate::writer::{Change, Done, Queue, Submission};
-use keys::deleted_key;
-use open::OpenStore;
-
-/// The reason why these data must not be used any more.
-pub(crate) const DIVERGED_KEY: &[u8] = b"\0distrusted";
-
-/// The format of the data on disk. A node refuses any other format and leaves it untouched.
-pub(crate) const FORMAT_NAME: &str = "meridian-store-1";
-
-/// From this size on, a write and its flush may take tens of milliseconds.
-const LONG_WRITE_BYTES: usize = 4 << 20;
-
-pub(crate) struct Inner {
-    pub(crate) db: DB,
-    /// Number of long writes in progress.
-    long_writes: AtomicUsize,
-    /// The data directory.
-    pub(crate) path: PathBuf,
-    on_failure: Arc<dyn Fn(&str) + Send + Sync>,
-    pub(crate) reclaiming: Reclaiming,
-    /// The successor that was recorded since the store was opened.
-    pub(crate) successor: tokio::sync::watch::Sender<Option<Successor>>,
-    // The lock and the counter come after `db`, so that they are dropped after RocksDB has closed.
-    _lock: DirectoryLock,
-    _open: OpenStore,
-}
-
-impl Inner {
-    pub(crate) fn column(&self, column: Column) -> ColumnFamilyRef<'_> {
-        column_of(&self.db, column)
-    }
-
-    /// Writes `batch`. RocksDB makes one write after the other, so the states of other groups wait
-    /// for a long one. The other tasks of their threads do not.
-    pub(crate) fn write(
-        &self,
-        batch: WriteBatch,
-        options: &WriteOptions,
-    ) -> Result<(), rocksdb::Error> {
-        let long = usize::from(batch.size_in_bytes() >= LONG_WRITE_BYTES);
-        let waits = self.long_writes.fetch_add(long, Ordering::Relaxed) + long > 0;
-        let write = || self.db.write_opt(batch, options);
-        let written = if waits { in_place(write) } else { write() };
-        self.long_writes.fetch_sub(long, Ordering::Relaxed);
-        written
-    }
-
-    /// Reports a failure of the store, which ends the process.
-    pub(crate) fn failed(&self, reason: &str) {
-        (self.on_failure)(reason);
-    }
-
-    /// Reports data that cannot be read, which ends the process: damage does not go away, so other
-    /// nodes must not count on this one. The error of RocksDB names the file.
-    pub(crate) fn unreadable(&self, error: rocksdb::Error) -> std::io::Error {
-        self.failed(&format!("could not read {}: {error}", self.path.display()));
-        std::io::Error::other(error)
-    }
-}
 
 /// The store of a node. Cheap to clone.
 #[derive(Clone)]
 pub struct Storage {
-    pub(crate) inner: Arc<Inner>,
+    pub(crate) inner: Arc<Database>,
     pub(crate) queue: Queue,
     space: Space,
     flush_times: FlushTimes,
@@ -201,34 +131,6 @@ impl Storage {
         Ok(false)
     }
 
-    /// Deletes all data of `group`, which must be stopped, and notes that the group must never be
-    /// opened again. Returns when that is on disk. Blocks, so it must not be called from async
-    /// code.
-    ///
-    /// # Errors
-    /// The store takes no more writes, or received files of the group cannot be removed. The call
-    /// can be repeated.
-    pub fn delete_group(&self, group: &str) -> std::io::Result<()> {
-        let (from, to) = (prefix(group), prefix_end(group));
-        // All in one batch: a log without its state, or the reverse, would look like damage.
-        let columns = [Column::Log, Column::Meta, Column::State, Column::Events];
-        let delete = |column| Change::DeleteRange(column, from.clone(), to.clone());
-        let deleted = Change::Put(Column::Meta, deleted_key(group), Vec::new());
-        let changes = columns.map(delete).into_iter().chain([deleted]);
-        self.write_blocking(changes.collect())?;
-        snapshot::remove_files(self, group)
-    }
-
-    /// Whether `group` was deleted by [`Storage::delete_group`].
-    ///
-    /// # Errors
-    /// [`OpenError::Engine`].
-    pub fn has_deleted(&self, group: &str) -> Result<bool, OpenError> {
-        let column = self.inner.column(Column::Meta);
-        let found = self.inner.db.get_cf(&column, deleted_key(group));
-        Ok(found.map_err(|error| self.engine(&error))?.is_some())
-    }
-
     pub(crate) fn engine(&self, error: &dyn ToString) -> OpenError {
         OpenError::Engine {
             path: self.inner.path.clone(),
@@ -268,6 +170,16 @@ impl Storage {
         self.inner
             .db
             .flush_cfs_opt(&columns.iter().collect::<Vec<_>>(), &options)
+    }
+
+    /// Ends the process as a failed write does, because the [directory is
+    /// lost](crate::Space::is_lost). RocksDB must not close: it would write its tables to the path,
+    /// and delete the files there that it does not know.
+    pub fn give_up_lost_directory(&self) {
+        let path = self.inner.path.display();
+        self.inner.failed(&format!(
+            "the data directory {path} was deleted or replaced"
+        ));
     }
 
     /// Flushes everything, so that the next start has nothing to replay. Call it after the groups

@@ -15,8 +15,8 @@ use meridian_proto::NodeId;
 use parking_lot::Mutex;
 use rocksdb::{DB, WriteOptions};
 
-use crate::cluster_id::{self, ClusterId};
-use crate::storage::Inner;
+use crate::database::Database;
+use crate::database::cluster_id::{self, ClusterId};
 
 /// The version that this release writes at first.
 const WRITTEN: u32 = 5;
@@ -30,7 +30,7 @@ const VERSION_KEY: &[u8] = b"\0version";
 pub struct Versions {
     written: Arc<AtomicU32>,
     pub(crate) read: u32,
-    store: Weak<Inner>,
+    store: Weak<Database>,
     /// The newest version that each node reads, by node id.
     read_by: Arc<Mutex<BTreeMap<u64, u32>>>,
 }
@@ -59,7 +59,7 @@ impl Versions {
     }
 
     /// Attaches the store, which may already hold data of version `held`.
-    pub(crate) fn stored_in(self, store: Weak<Inner>, held: u32) -> Self {
+    pub(crate) fn stored_in(self, store: Weak<Database>, held: u32) -> Self {
         self.written.fetch_max(held, Ordering::AcqRel);
         Versions { store, ..self }
     }
@@ -99,7 +99,7 @@ impl Versions {
     }
 
     /// The store, while it is open.
-    pub(crate) fn store(&self) -> Option<Arc<Inner>> {
+    pub(crate) fn store(&self) -> Option<Arc<Database>> {
         self.store.upgrade()
     }
 
@@ -138,7 +138,7 @@ pub(crate) fn held(store: &DB) -> Result<u32, String> {
 }
 
 /// Records that the store may hold data of `version`. Call it before such data are written.
-pub(crate) fn note(store: &Inner, version: u32) -> Result<(), String> {
+pub(crate) fn note(store: &Database, version: u32) -> Result<(), String> {
     if held(&store.db)? >= version {
         return Ok(());
     }

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use futures::future::BoxFuture;
-use meridian_proto::NodeId;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::impls::BasicNode;
 use openraft::network::RaftNetworkFactory as _;
@@ -14,18 +13,20 @@ use openraft::raft::VoteRequest;
 use openraft::{Config, Raft, SnapshotPolicy, Vote};
 use tokio::task::spawn_blocking;
 
+use super::GroupOptions;
 use super::tasks::Tasks;
 use super::{AnyGroup, Backend, Shared};
 use crate::codec::Types;
-use crate::fingerprint::Fingerprints;
-use crate::first_election::FirstElection;
-use crate::forks::Forks;
-use crate::log_store::LogStore;
-use crate::machine::Machine;
-use crate::network::Network;
-use crate::rpc_handler::{GroupRpcHandler, LeaderChecks};
-use crate::snapshot;
+use crate::replica::fingerprint::Fingerprints;
+use crate::replica::first_election::FirstElection;
+use crate::replica::forks::Forks;
+use crate::replica::log_store::LogStore;
+use crate::replica::machine::Machine;
+use crate::replica::network::Network;
+use crate::replica::rpc_handler::{GroupRpcHandler, LeaderChecks};
+use crate::replica::snapshot;
 use crate::state_machine::AnyMachine;
+use crate::storage::GroupInit;
 use crate::storage::Storage;
 use crate::transport::Transport;
 
@@ -37,47 +38,6 @@ const HEARTBEAT_MAX_MS: u64 = 450;
 const ELECTION_MIN_MS: u64 = 500;
 /// The upper end of the range of [`ELECTION_MIN_MS`].
 const ELECTION_MAX_MS: u64 = 900;
-
-/// Options of a group.
-#[derive(Debug, Clone)]
-pub struct GroupOptions {
-    /// The id of this node, which never changes.
-    pub node: NodeId,
-    /// Number of entries since the last flush of the states that triggers the next flush, after
-    /// which the log can be purged.
-    pub flush_after_entries: u64,
-    /// The same limit in bytes of the log.
-    pub flush_after_bytes: u64,
-    /// Number of flushed entries that stay in the log.
-    pub keep_entries: u64,
-    /// Set if the log is copied elsewhere: entries stay until the copy has them, or until they need
-    /// more disk space than this. See [`crate::LogCopy`].
-    pub uncopied_bytes_max: Option<u64>,
-}
-
-impl GroupOptions {
-    /// Defaults for `node`: a restart replays at most 20,000 entries or 256 MiB of a group's log.
-    #[must_use]
-    pub fn new(node: NodeId) -> Self {
-        GroupOptions {
-            node,
-            flush_after_entries: 20_000,
-            flush_after_bytes: 256 << 20,
-            keep_entries: 1000,
-            uncopied_bytes_max: None,
-        }
-    }
-}
-
-/// How a group starts on a node that has no data of it yet. Ignored if there is data.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum GroupInit {
-    /// Creates a new group, with this node as its only voter. Only one node may ever do this for a
-    /// group's name.
-    Bootstrap,
-    /// Waits until a leader adds this node as a member.
-    Join,
-}
 
 /// Why a group could not be opened.
 #[derive(Debug, thiserror::Error)]

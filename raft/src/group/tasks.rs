@@ -12,10 +12,10 @@ use tokio_util::task::TaskTracker;
 
 use super::GroupOptions;
 use crate::codec::Types;
-use crate::log_copy::LogCopy;
-use crate::log_store::LogStore;
-use crate::machine::Machine;
-use crate::space::{Space, SpaceLevel};
+use crate::database::space::{Space, SpaceLevel};
+use crate::replica::log_copy::LogCopy;
+use crate::replica::log_store::LogStore;
+use crate::replica::machine::Machine;
 
 /// Interval at which a group checks whether its log has grown enough to be purged.
 const UPKEEP: Duration = Duration::from_secs(5);

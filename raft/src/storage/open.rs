@@ -3,19 +3,18 @@
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::SystemTime;
 
 use rocksdb::{DB, WriteOptions};
 
-use super::{Inner, OpenError, Storage, Writer, columns, database_options};
-use crate::directory_lock::DirectoryLock;
-use crate::flush_times::FlushTimes;
-use crate::open_checks::{self, engine_error};
-use crate::reclaim::Reclaiming;
-use crate::space::{Measure, Space, Volume};
+use super::{Storage, Writer};
+use crate::database::directory_lock::DirectoryLock;
+use crate::database::flush_times::FlushTimes;
+use crate::database::space::{Measure, Space, Volume};
+use crate::database::writer;
+use crate::database::{Database, OpenError, columns, database_options};
+use crate::storage::open_checks::{self, engine_error};
 use crate::versions::{self, Versions};
-use crate::{backup, writer};
 
 /// The number of the last run of the node.
 const BOOT_KEY: &[u8] = b"\0boot";
@@ -54,7 +53,7 @@ impl Storage {
     /// # Errors
     /// [`OpenError`]; existing data are left unchanged.
     pub fn open(path: &Path, options: StorageOptions) -> Result<Storage, OpenError> {
-        if backup::is_unfinished(path) {
+        if open_checks::is_unfinished(path) {
             return Err(OpenError::Unfinished {
                 path: path.to_owned(),
             });
@@ -86,16 +85,12 @@ impl Storage {
         open_checks::check_files(path, is_new, &versions)?;
         let db = DB::open_cf_descriptors(&database_options(), path, columns())
             .map_err(|error| engine(&error))?;
-        let inner = Arc::new(Inner {
+        let inner = Arc::new(Database::new(
             db,
-            long_writes: AtomicUsize::new(0),
-            path: path.to_owned(),
-            on_failure: Arc::clone(&options.on_failure),
-            reclaiming: Reclaiming::default(),
-            successor: tokio::sync::watch::Sender::new(None),
-            _lock: lock,
-            _open: OpenStore::new(),
-        });
+            path,
+            lock,
+            Arc::clone(&options.on_failure),
+        ));
         open_checks::check_format(&inner, is_new, options.fsync)?;
         open_checks::check_not_diverged(&inner)?;
         versions::note(&inner, versions.written()).map_err(|error| engine(&error))?;
@@ -129,7 +124,7 @@ impl Storage {
     }
 }
 
-fn next_boot(inner: &Inner) -> Result<u64, String> {
+fn next_boot(inner: &Database) -> Result<u64, String> {
     let last = match inner.db.get(BOOT_KEY).map_err(|error| error.to_string())? {
         None => 0,
         Some(last) => u64::from_be_bytes(
@@ -146,37 +141,4 @@ fn next_boot(inner: &Inner) -> Result<u64, String> {
         .put_opt(BOOT_KEY, boot.to_be_bytes(), &synced)
         .map_err(|error| error.to_string())?;
     Ok(boot)
-}
-
-/// Number of open stores in this process.
-static OPEN_STORES: AtomicUsize = AtomicUsize::new(0);
-
-pub(super) struct OpenStore;
-
-impl OpenStore {
-    fn new() -> Self {
-        OPEN_STORES.fetch_add(1, Ordering::AcqRel);
-        OpenStore
-    }
-}
-
-impl Drop for OpenStore {
-    fn drop(&mut self) {
-        OPEN_STORES.fetch_sub(1, Ordering::AcqRel);
-    }
-}
-
-/// Waits until all stores of this process are closed, at most `patience`. Returns whether they are.
-/// A process must not end earlier: the threads of RocksDB would still use memory that is being torn
-/// down.
-#[must_use]
-pub fn all_closed(patience: Duration) -> bool {
-    let started = Instant::now();
-    while OPEN_STORES.load(Ordering::Acquire) > 0 {
-        if started.elapsed() > patience {
-            return false;
-        }
-        std::thread::sleep(Duration::from_millis(5));
-    }
-    true
 }

@@ -5,11 +5,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rocksdb::{Direction, IteratorMode, ReadOptions, WriteBatch, WriteOptions};
 
-use super::keys::{APPLIED, TERM_STARTS, USER, numbered, prefix};
-use super::{Column, Inner, Storage};
-use crate::reclaim::reclaim;
-use crate::space::{Space, SpaceLevel};
-use crate::stand_in::{StateStandIn, WritesStandIn};
+use super::Storage;
+use crate::database::keys::{APPLIED, TERM_STARTS, USER, numbered, prefix};
+use crate::database::reclaim::reclaim;
+use crate::database::space::{Space, SpaceLevel};
+use crate::database::{Column, Database};
+use crate::storage::stand_in::{StateStandIn, WritesStandIn};
 
 impl Storage {
     /// Reads the state and the events of `group`.
@@ -31,7 +32,7 @@ enum WritesTo {
 }
 
 struct EngineWrites {
-    inner: Arc<Inner>,
+    inner: Arc<Database>,
     space: Space,
     prefix: Vec<u8>,
     batch: WriteBatch,
@@ -169,7 +170,7 @@ enum ReadsFrom {
 
 #[derive(Clone)]
 struct EngineReader {
-    inner: Arc<Inner>,
+    inner: Arc<Database>,
     prefix: Vec<u8>,
 }
 

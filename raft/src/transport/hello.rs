@@ -6,8 +6,8 @@ use meridian_proto::raft::v1;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 
 use super::frame::{self, FrameReader, HELLO_BYTES_MAX};
-use crate::cluster_id::NamedCluster;
-use crate::succession::{self, Claim, Successor};
+use crate::database::cluster_id::NamedCluster;
+use crate::database::succession::{self, Claim, Successor};
 use crate::versions::Versions;
 
 /// Part of the reason if a node has connected to itself.

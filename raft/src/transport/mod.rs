@@ -18,11 +18,11 @@ mod queue;
 mod refusals;
 mod request;
 mod serve;
+pub(crate) mod stand_in;
 mod stranger;
 mod tls;
 
 use std::collections::HashMap;
-use std::hash::{BuildHasher as _, Hasher as _, RandomState};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -33,7 +33,8 @@ use parking_lot::{Mutex, RwLock};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::stand_in::TransportStandIn;
+use crate::random::random;
+use crate::transport::stand_in::TransportStandIn;
 use crate::versions::Versions;
 pub use bind::{BindError, TransportOptions};
 #[cfg(test)]
@@ -217,9 +218,4 @@ impl Transport {
     pub(crate) fn unregister(&self, group: &str) {
         self.shared.groups.write().remove(group);
     }
-}
-
-/// A random number. Not suitable for secrets.
-pub(crate) fn random() -> u64 {
-    RandomState::new().build_hasher().finish()
 }

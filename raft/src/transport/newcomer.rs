@@ -14,7 +14,7 @@ use meridian_proto::NodeId;
 use meridian_proto::raft::v1;
 
 use super::hello::Identity;
-use crate::cluster_id::ClusterId;
+use crate::database::cluster_id::ClusterId;
 
 /// A member of a cluster that expects a node at the address of this one, which has no data.
 #[derive(Debug, Clone, PartialEq, Eq)]

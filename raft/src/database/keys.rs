@@ -1,0 +1,54 @@
+//! The keys of a store. Each key of a group begins with the name of the group.
+
+/// Precedes the keys of the state machine, so that they cannot collide with the group's own keys.
+pub(crate) const USER: u8 = b'u';
+pub(crate) const APPLIED: u8 = b'a';
+/// Sorts before [`USER`], so that a snapshot begins with it.
+pub(crate) const TERM_STARTS: u8 = b't';
+const INSTALLING: &[u8] = b"installing";
+
+/// The key prefix of a group. A NUL ends the name, so that no group's prefix is the start of
+/// another's.
+pub(crate) fn prefix(group: &str) -> Vec<u8> {
+    assert!(
+        !group.contains('\0') && !group.is_empty(),
+        "a group's name ends where a NUL stands"
+    );
+    [group.as_bytes(), &[0]].concat()
+}
+
+/// The key prefix of the entries that the state machine writes.
+pub(crate) fn user_prefix(group: &str) -> Vec<u8> {
+    [&prefix(group), &[USER][..]].concat()
+}
+
+/// The first key after all keys of a group.
+pub(crate) fn prefix_end(group: &str) -> Vec<u8> {
+    [group.as_bytes(), &[1]].concat()
+}
+
+/// The key that notes the deletion of a group. No group has a name that begins with a NUL.
+pub(crate) fn deleted_key(group: &str) -> Vec<u8> {
+    [b"\0deleted", &prefix(group)[..]].concat()
+}
+
+/// The key of a group's applied index and membership.
+pub(crate) fn applied_key(group: &str) -> Vec<u8> {
+    [&prefix(group), &[APPLIED][..]].concat()
+}
+
+/// The key of a group's [`crate::replica::term_starts::TermStarts`].
+pub(crate) fn term_starts_key(group: &str) -> Vec<u8> {
+    [&prefix(group), &[TERM_STARTS][..]].concat()
+}
+
+/// A prefix with a number that sorts in numeric order.
+pub(crate) fn numbered(prefix: &[u8], number: u64) -> Vec<u8> {
+    [prefix, &number.to_be_bytes()].concat()
+}
+
+/// The key, in [`crate::database::Column::Meta`], that is set while the state of `group` is being
+/// replaced.
+pub(crate) fn installation_mark(group: &str) -> Vec<u8> {
+    [&prefix(group), INSTALLING].concat()
+}

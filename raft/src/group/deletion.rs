@@ -1,0 +1,37 @@
+//! Deletes the data of a group for good.
+
+use crate::database::keys::{deleted_key, prefix, prefix_end};
+use crate::database::writer::Change;
+use crate::database::{Column, OpenError};
+use crate::replica::snapshot;
+use crate::storage::Storage;
+
+impl Storage {
+    /// Deletes all data of `group`, which must be stopped, and notes that the group must never be
+    /// opened again. Returns when that is on disk. Blocks, so it must not be called from async
+    /// code.
+    ///
+    /// # Errors
+    /// The store takes no more writes, or received files of the group cannot be removed. The call
+    /// can be repeated.
+    pub fn delete_group(&self, group: &str) -> std::io::Result<()> {
+        let (from, to) = (prefix(group), prefix_end(group));
+        // All in one batch: a log without its state, or the reverse, would look like damage.
+        let columns = [Column::Log, Column::Meta, Column::State, Column::Events];
+        let delete = |column| Change::DeleteRange(column, from.clone(), to.clone());
+        let deleted = Change::Put(Column::Meta, deleted_key(group), Vec::new());
+        let changes = columns.map(delete).into_iter().chain([deleted]);
+        self.write_blocking(changes.collect())?;
+        snapshot::remove_files(self, group)
+    }
+
+    /// Whether `group` was deleted by [`Storage::delete_group`].
+    ///
+    /// # Errors
+    /// [`OpenError::Engine`].
+    pub fn has_deleted(&self, group: &str) -> Result<bool, OpenError> {
+        let column = self.inner.column(Column::Meta);
+        let found = self.inner.db.get_cf(&column, deleted_key(group));
+        Ok(found.map_err(|error| self.engine(&error))?.is_some())
+    }
+}

@@ -1,0 +1,151 @@
+//! Reads the states in a data directory, and the commands that they lack.
+//!
+//! Changes nothing there, so an operator can look before an upgrade, also while the node runs.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::Path;
+
+use bytes::Bytes;
+use meridian_proto::NodeId;
+use meridian_proto::raft::v1;
+use openraft::entry::EntryPayload;
+use prost::Message as _;
+use rocksdb::{DB, Direction, InfoLogger, IteratorMode, LogLevel};
+
+use crate::codec::{Entry, Payload, applied_from_disk, entry_from_disk};
+use crate::database::directory_lock;
+use crate::database::keys::{applied_key, numbered, prefix, prefix_end, user_prefix};
+use crate::database::{Column, column_of, columns, database_options};
+
+/// The states of all groups in a data directory.
+pub struct StoredStates(DB);
+
+type KeyAndValue = (Box<[u8]>, Box<[u8]>);
+
+/// Whether release 4864ffe wrote the data directory `path`, and no later one has opened it.
+#[must_use]
+pub fn is_of_4864ffe(path: &Path) -> bool {
+    // Later releases lock this file, and leave it there.
+    path.join("CURRENT").exists() && !path.join(directory_lock::NAME).exists()
+}
+
+impl StoredStates {
+    /// Opens the data directory `path` read-only.
+    ///
+    /// # Errors
+    /// `NotFound` if there is no store, or the error of RocksDB.
+    pub fn open(path: &Path) -> io::Result<Self> {
+        // The library creates a missing directory even for reading.
+        std::fs::metadata(path.join("CURRENT"))?;
+        let mut options = database_options();
+        options.create_if_missing(false);
+        options.create_missing_column_families(false);
+        // Otherwise RocksDB creates a log file, which the user of the node may be unable to
+        // replace.
+        options.set_info_logger(InfoLogger::new_callback_logger(LogLevel::Fatal, |_, _| {}));
+        DB::open_cf_descriptors_read_only(&options, path, columns(), false)
+            .map(StoredStates)
+            .map_err(io::Error::other)
+    }
+
+    /// The names of the groups that have a log.
+    ///
+    /// # Errors
+    /// The error of RocksDB.
+    pub fn groups(&self) -> io::Result<Vec<String>> {
+        let mut groups = Vec::new();
+        let mut behind = Vec::new();
+        loop {
+            let next = self.rows(Column::Log, &behind).next().transpose()?;
+            let name_of = |key: &[u8]| {
+                let end = key.iter().position(|byte| *byte == 0)?;
+                Some(String::from_utf8_lossy(&key[..end]).into_owned())
+            };
+            let group = next.and_then(|(key, _)| name_of(&key));
+            let Some(group) = group.filter(|group| !group.is_empty()) else {
+                return Ok(groups);
+            };
+            behind = prefix_end(&group);
+            groups.push(group);
+        }
+    }
+
+    /// Calls `visit` with each key of a group that starts with `start` and its value, in key order.
+    ///
+    /// # Errors
+    /// The error of RocksDB.
+    pub fn scan(
+        &self,
+        group: &str,
+        start: &[u8],
+        visit: &mut dyn FnMut(&[u8], &[u8]),
+    ) -> io::Result<()> {
+        let own = user_prefix(group);
+        let from = [&own, start].concat();
+        for row in self.rows(Column::State, &from) {
+            let (key, value) = row?;
+            if !key.starts_with(&from) {
+                break;
+            }
+            visit(&key[own.len()..], &value);
+        }
+        Ok(())
+    }
+
+    /// Calls `visit` with each command in the log of a group that its state does not have yet. The
+    /// last ones may be unconfirmed.
+    ///
+    /// # Errors
+    /// The error of RocksDB, or an entry that cannot be read.
+    pub fn commands(&self, group: &str, visit: &mut dyn FnMut(&[u8])) -> io::Result<()> {
+        self.unapplied(group, &mut |entry| {
+            if let EntryPayload::Normal(Payload::Command(command)) = entry.payload {
+                visit(&command);
+            }
+        })
+    }
+
+    /// The voters of a group by its last entry.
+    ///
+    /// # Errors
+    /// The error of RocksDB, or an entry that cannot be read.
+    pub fn voters(&self, group: &str) -> io::Result<BTreeSet<NodeId>> {
+        let (_, applied) = applied_from_disk(&self.applied(group)?)?;
+        let mut members = applied.membership().clone();
+        self.unapplied(group, &mut |entry| {
+            if let EntryPayload::Membership(later) = entry.payload {
+                members = later;
+            }
+        })?;
+        Ok(members.voter_ids().map(NodeId).collect())
+    }
+
+    fn applied(&self, group: &str) -> io::Result<v1::Applied> {
+        let state = column_of(&self.0, Column::State);
+        let applied = self.0.get_cf(&state, applied_key(group));
+        let applied = applied.map_err(io::Error::other)?.unwrap_or_default();
+        v1::Applied::decode(&applied[..]).map_err(io::Error::other)
+    }
+
+    /// Calls `visit` with each entry in the log of a group that its state does not have yet.
+    fn unapplied(&self, group: &str, visit: &mut dyn FnMut(Entry)) -> io::Result<()> {
+        let next = self.applied(group)?.last.map_or(0, |last| last.index + 1);
+        let own = prefix(group);
+        for row in self.rows(Column::Log, &numbered(&own, next)) {
+            let (key, value) = row?;
+            if !key.starts_with(&own) {
+                break;
+            }
+            let entry = v1::Entry::decode(Bytes::from(value)).map_err(io::Error::other)?;
+            visit(entry_from_disk(entry)?);
+        }
+        Ok(())
+    }
+
+    fn rows(&self, column: Column, from: &[u8]) -> impl Iterator<Item = io::Result<KeyAndValue>> {
+        let column = column_of(&self.0, column);
+        let rows = (self.0).iterator_cf(&column, IteratorMode::From(from, Direction::Forward));
+        rows.map(|row| row.map_err(io::Error::other))
+    }
+}

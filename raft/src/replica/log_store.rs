@@ -1,0 +1,432 @@
+//! One group's log on the node's store.
+//!
+//! `openraft ─► **log store** ─► writer`. Entries can be read as soon as they are submitted: a
+//! cache holds at least all entries that are not yet on disk. They count as stored only after the
+//! writer has flushed them.
+
+use std::collections::BTreeMap;
+use std::fmt::Debug;
+use std::io;
+use std::ops::{Bound, RangeBounds};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+use meridian_proto::raft::v1;
+use openraft::alias::VoteOf;
+use openraft::entry::{EntryPayload, RaftEntry};
+use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
+use openraft::{OptionalSend, RaftLogReader};
+use prost::Message as _;
+use rocksdb::{Direction, IteratorMode};
+use tokio::sync::oneshot;
+
+use crate::codec::{self, Entry, Id, Payload, Types};
+use crate::database::Column;
+use crate::database::keys::{numbered, prefix};
+use crate::database::writer::{Change, Done, Submission};
+use crate::long_work::long_copy;
+use crate::storage::Storage;
+
+/// Maximum of cached entries. They are usually read soon after they are written.
+const CACHED_MAX: usize = 2048;
+const CACHED_BYTES_MAX: usize = 32 << 20;
+
+/// Maximum of command bytes in one message to a follower.
+const MESSAGE_BYTES_MAX: usize = 4 << 20;
+
+const VOTE: &[u8] = b"vote";
+const COMMITTED: &[u8] = b"committed";
+const PURGED: &[u8] = b"purged";
+
+/// The log of one group.
+#[derive(Clone)]
+pub(crate) struct LogStore {
+    storage: Storage,
+    prefix: Vec<u8>,
+    shared: Arc<Mutex<Shared>>,
+}
+
+#[derive(Default)]
+struct Shared {
+    cache: BTreeMap<u64, Entry>,
+    cached_bytes: usize,
+    last: Option<Id>,
+    vote: Option<VoteOf<Types>>,
+    /// Not yet written to disk.
+    committed: Option<Id>,
+    purged: Option<Id>,
+    /// Bytes appended since the last snapshot. [`crate::group`] decides by them when to purge.
+    bytes_since_snapshot: u64,
+}
+
+impl LogStore {
+    pub(crate) fn open(storage: &Storage, group: &str) -> io::Result<Self> {
+        let store = LogStore {
+            storage: storage.clone(),
+            prefix: prefix(group),
+            shared: Arc::new(Mutex::new(Shared::default())),
+        };
+        let purged = store
+            .meta(PURGED)?
+            .map(v1::LogId::decode)
+            .transpose()
+            .map_err(io::Error::other)?;
+        let purged = purged.as_ref().map(codec::id_from_disk);
+        let column = storage.inner.column(Column::Log);
+        let behind = numbered(&store.prefix, u64::MAX);
+        let mut rows = storage
+            .inner
+            .db
+            .iterator_cf(&column, IteratorMode::From(&behind, Direction::Reverse));
+        let last = match rows.next().transpose().map_err(io::Error::other)? {
+            Some((key, value)) if key.starts_with(&store.prefix) => Some(decode(&value)?.log_id()),
+            _ => None,
+        };
+        let vote = store.stored_vote()?;
+        {
+            let mut shared = store.shared();
+            shared.last = last.max(purged);
+            shared.vote = vote;
+            shared.purged = purged;
+        }
+        Ok(store)
+    }
+
+    /// The last entry.
+    pub(crate) fn last(&self) -> Option<Id> {
+        self.shared().last
+    }
+
+    /// The last vote. No entry of a newer leader was applied.
+    pub(crate) fn vote(&self) -> Option<VoteOf<Types>> {
+        self.shared().vote
+    }
+
+    /// The last entry that was purged.
+    pub(crate) fn purged(&self) -> Option<Id> {
+        self.shared().purged
+    }
+
+    /// Counts the entries after `applied` as if they had been appended now. Called when the log is
+    /// opened, because they are applied again. Otherwise the log of a node that crashes often would
+    /// grow, and each start would apply more.
+    pub(crate) fn count_behind(&self, applied: Option<&Id>) {
+        let bytes = self.bytes_from(applied.map_or(0, |id| id.index() + 1));
+        self.shared().bytes_since_snapshot = bytes;
+    }
+
+    /// Estimates the disk space of the entries from `index` on. Entries that were appended since
+    /// the last flush of the states may not count.
+    pub(crate) fn bytes_from(&self, index: u64) -> u64 {
+        let from = numbered(&self.prefix, index);
+        let to = numbered(&self.prefix, u64::MAX);
+        let inner = &self.storage.inner;
+        let sizes = (inner.db).get_approximate_sizes_cf(
+            &inner.column(Column::Log),
+            &[rocksdb::Range::new(&from, &to)],
+        );
+        sizes.iter().sum()
+    }
+
+    pub(crate) fn take_bytes_since_snapshot(&self) -> u64 {
+        std::mem::take(&mut self.shared().bytes_since_snapshot)
+    }
+
+    pub(crate) fn bytes_since_snapshot(&self) -> u64 {
+        self.shared().bytes_since_snapshot
+    }
+
+    fn shared(&self) -> MutexGuard<'_, Shared> {
+        self.shared.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn meta(&self, name: &[u8]) -> io::Result<Option<Bytes>> {
+        let key = [&self.prefix, name].concat();
+        let found = self
+            .storage
+            .inner
+            .db
+            .get_cf(&self.storage.inner.column(Column::Meta), key);
+        Ok(found.map_err(io::Error::other)?.map(Bytes::from))
+    }
+
+    fn stored_vote(&self) -> io::Result<Option<VoteOf<Types>>> {
+        let vote = self.meta(VOTE)?.map(v1::Vote::decode).transpose();
+        let vote = vote.map_err(io::Error::other)?;
+        Ok(vote.as_ref().map(codec::vote_from_disk))
+    }
+
+    async fn submit(&self, changes: Vec<Change>, done: Done) -> io::Result<()> {
+        self.storage
+            .queue
+            .send(Submission { changes, done })
+            .await
+            .map_err(|_| io::Error::other("the store has failed and accepts no more writes"))
+    }
+
+    async fn submit_and_wait(&self, changes: Vec<Change>) -> io::Result<()> {
+        let (sender, receiver) = oneshot::channel();
+        self.submit(changes, Done::Notify(sender)).await?;
+        receiver
+            .await
+            .map_err(|_| io::Error::other("the store has failed"))
+    }
+
+    fn put_meta(&self, name: &[u8], value: Vec<u8>) -> Change {
+        Change::Put(Column::Meta, [&self.prefix, name].concat(), value)
+    }
+
+    fn delete_entries(&self, from: u64, before: u64) -> Change {
+        Change::DeleteRange(
+            Column::Log,
+            numbered(&self.prefix, from),
+            numbered(&self.prefix, before),
+        )
+    }
+}
+
+impl LogStore {
+    /// Appends `entries` and writes `vote` in one write, for a group that is not open.
+    pub(crate) async fn write_offline(
+        &self,
+        entries: Vec<Entry>,
+        vote: &VoteOf<Types>,
+    ) -> io::Result<()> {
+        let mut changes = vec![self.put_meta(VOTE, codec::vote_to_disk(vote).encode_to_vec())];
+        for entry in &entries {
+            let value = codec::entry_to_disk(entry).encode_to_vec();
+            let key = numbered(&self.prefix, entry.log_id().index());
+            changes.push(Change::Put(Column::Log, key, value));
+        }
+        self.submit_and_wait(changes).await
+    }
+
+    /// The available entries from `start` to before `end`, with at most `bytes_max` of commands,
+    /// but at least one entry.
+    pub(crate) fn entries(&self, start: u64, end: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
+        let (cached, end) = {
+            let shared = self.shared();
+            let last = shared.last.map_or(0, |last| last.index() + 1);
+            let end = end.min(last);
+            if start >= end {
+                return Ok(Vec::new());
+            }
+            let cached = shared.cache.range(start..end);
+            let cached: Vec<Entry> = cached.map(|(_, entry)| entry.clone()).collect();
+            (cached, end)
+        };
+        let on_disk_end = cached.first().map_or(end, |entry| entry.log_id().index());
+        let mut entries = Vec::new();
+        let mut bytes = 0;
+        let mut fits = |entry: &Entry, is_first: bool| {
+            bytes += payload_bytes(entry);
+            is_first || bytes <= bytes_max
+        };
+        if start < on_disk_end {
+            let column = self.storage.inner.column(Column::Log);
+            let from = numbered(&self.prefix, start);
+            let mode = IteratorMode::From(&from, Direction::Forward);
+            for row in self.storage.inner.db.iterator_cf(&column, mode) {
+                let (key, value) = row.map_err(|error| self.storage.inner.unreadable(error))?;
+                let Some(Ok(index)) = key.strip_prefix(&self.prefix[..]).map(<[u8; 8]>::try_from)
+                else {
+                    break;
+                };
+                if u64::from_be_bytes(index) >= on_disk_end {
+                    break;
+                }
+                let entry = decode(&value)?;
+                if !fits(&entry, entries.is_empty()) {
+                    return Ok(entries);
+                }
+                entries.push(entry);
+            }
+        }
+        for entry in cached {
+            if !fits(&entry, entries.is_empty()) {
+                break;
+            }
+            entries.push(entry);
+        }
+        Ok(entries)
+    }
+}
+
+/// The records of a log without entries that goes on behind entry `last`.
+pub(crate) fn records_behind(group: &str, last: &v1::LogId) -> Vec<Change> {
+    let vote = v1::Vote {
+        term: last.term,
+        node: last.node,
+        committed: true,
+    };
+    let put = |name: &[u8], value| {
+        let key = [&prefix(group)[..], name].concat();
+        Change::Put(Column::Meta, key, value)
+    };
+    vec![
+        put(VOTE, vote.encode_to_vec()),
+        put(PURGED, last.encode_to_vec()),
+    ]
+}
+
+impl RaftLogReader<Types> for LogStore {
+    async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
+        &mut self,
+        range: RB,
+    ) -> Result<Vec<Entry>, io::Error> {
+        let start = match range.start_bound() {
+            Bound::Included(start) => *start,
+            Bound::Excluded(start) => start + 1,
+            Bound::Unbounded => 0,
+        };
+        let end = match range.end_bound() {
+            Bound::Included(end) => end + 1,
+            Bound::Excluded(end) => *end,
+            Bound::Unbounded => u64::MAX,
+        };
+        self.entries(start, end, usize::MAX)
+    }
+
+    /// Returns at least one entry, and no more than fit into a message of [`MESSAGE_BYTES_MAX`].
+    async fn limited_get_log_entries(
+        &mut self,
+        start: u64,
+        end: u64,
+    ) -> Result<Vec<Entry>, io::Error> {
+        self.entries(start, end, MESSAGE_BYTES_MAX)
+    }
+
+    async fn read_vote(&mut self) -> Result<Option<VoteOf<Types>>, io::Error> {
+        self.stored_vote()
+    }
+}
+
+impl RaftLogStorage<Types> for LogStore {
+    type LogReader = Self;
+
+    async fn get_log_state(&mut self) -> Result<LogState<Types>, io::Error> {
+        let shared = self.shared();
+        Ok(LogState {
+            last_purged_log_id: shared.purged,
+            last_log_id: shared.last,
+        })
+    }
+
+    async fn get_log_reader(&mut self) -> Self {
+        self.clone()
+    }
+
+    async fn save_vote(&mut self, vote: &VoteOf<Types>) -> Result<(), io::Error> {
+        self.shared().vote = Some(*vote);
+        self.submit_and_wait(vec![
+            self.put_meta(VOTE, codec::vote_to_disk(vote).encode_to_vec()),
+        ])
+        .await
+    }
+
+    /// Keeps the commit mark for the next append. The mark is a hint for the next start, and not
+    /// worth a write of its own.
+    async fn save_committed(&mut self, committed: Option<Id>) -> Result<(), io::Error> {
+        self.shared().committed = committed;
+        Ok(())
+    }
+
+    async fn read_committed(&mut self) -> Result<Option<Id>, io::Error> {
+        let committed = self
+            .meta(COMMITTED)?
+            .map(v1::LogId::decode)
+            .transpose()
+            .map_err(io::Error::other)?;
+        let last = self.shared().last;
+        // The mark may have reached the disk in another flush than the entries, but never before
+        // them.
+        Ok(committed.as_ref().map(codec::id_from_disk).min(last))
+    }
+
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<Types>) -> Result<(), io::Error>
+    where
+        I: IntoIterator<Item = Entry> + OptionalSend,
+        I::IntoIter: OptionalSend,
+    {
+        let entries: Vec<Entry> = entries.into_iter().collect();
+        let bytes: usize = entries.iter().map(payload_bytes).sum();
+        let encode = |entry: &Entry| codec::entry_to_disk(entry).encode_to_vec();
+        let values: Vec<Vec<u8>> = long_copy(bytes, || entries.iter().map(encode).collect());
+        let mut changes = Vec::new();
+        let committed = {
+            let mut shared = self.shared();
+            for (entry, value) in entries.into_iter().zip(values) {
+                let id = entry.log_id();
+                shared.cached_bytes += payload_bytes(&entry);
+                shared.bytes_since_snapshot += value.len() as u64;
+                changes.push(Change::Put(
+                    Column::Log,
+                    numbered(&self.prefix, id.index()),
+                    value,
+                ));
+                shared.cache.insert(id.index(), entry);
+                shared.last = Some(id);
+            }
+            shared.committed.take()
+        };
+        if let Some(committed) = committed {
+            let mark = codec::id_to_disk(&committed).encode_to_vec();
+            changes.push(self.put_meta(COMMITTED, mark));
+        }
+        let done = Done::Flushed(callback);
+        self.submit(changes, done).await
+    }
+
+    async fn truncate_after(&mut self, last: Option<Id>) -> Result<(), io::Error> {
+        let from = last.map_or(0, |last| last.index() + 1);
+        {
+            let mut shared = self.shared();
+            shared.cache.split_off(&from);
+            shared.cached_bytes = shared.cache.values().map(payload_bytes).sum();
+            // Truncating after the end must not move the end.
+            shared.last = shared.last.min(last);
+        }
+        self.submit_and_wait(vec![self.delete_entries(from, u64::MAX)])
+            .await
+    }
+
+    async fn purge(&mut self, upto: Id) -> Result<(), io::Error> {
+        {
+            let mut shared = self.shared();
+            shared.purged = shared.purged.max(Some(upto));
+            shared.last = shared.last.max(Some(upto));
+            shared.cache = shared.cache.split_off(&(upto.index() + 1));
+            shared.cached_bytes = shared.cache.values().map(payload_bytes).sum();
+        }
+        let mark = self.put_meta(PURGED, codec::id_to_disk(&upto).encode_to_vec());
+        self.submit_and_wait(vec![mark, self.delete_entries(0, upto.index() + 1)])
+            .await
+    }
+}
+
+impl LogStore {
+    /// Drops cached entries up to `applied`. They are on disk, and are rarely read again soon.
+    pub(crate) fn trim_cache(&self, applied: u64) {
+        let mut shared = self.shared();
+        if shared.cached_bytes <= CACHED_BYTES_MAX && shared.cache.len() <= CACHED_MAX {
+            return;
+        }
+        shared.cache = shared.cache.split_off(&(applied + 1));
+        shared.cached_bytes = shared.cache.values().map(payload_bytes).sum();
+    }
+}
+
+/// Size of an entry's command.
+pub(crate) fn payload_bytes(entry: &Entry) -> usize {
+    match &entry.payload {
+        EntryPayload::Normal(Payload::Command(command)) => command.len(),
+        EntryPayload::Normal(Payload::Fingerprint)
+        | EntryPayload::Blank
+        | EntryPayload::Membership(_) => 0,
+    }
+}
+
+fn decode(value: &[u8]) -> io::Result<Entry> {
+    let entry = v1::Entry::decode(Bytes::copy_from_slice(value)).map_err(io::Error::other)?;
+    codec::entry_from_disk(entry)
+}

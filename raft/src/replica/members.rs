@@ -1,0 +1,427 @@
+//! Changes the members of a group, one safe step at a time.
+//!
+//! New members start as learners and vote once they have caught up. Voters change by joint
+//! consensus, and removals come last. A leader that is to leave first hands over the leadership,
+//! and its successor continues. This module keeps no state: every call looks at the group's status
+//! and does the steps that are possible now, so any node may call it, and any number of times.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use meridian_proto::NodeId;
+use openraft::async_runtime::watch::WatchReceiver as _;
+use openraft::error::{ChangeMembershipError, ClientWriteError, RaftError};
+use openraft::impls::BasicNode;
+use openraft::{ChangeMembers, Instant as _, Raft, RaftMetrics};
+
+use crate::codec::Types;
+use crate::propose_error::ProposeError;
+use crate::replica::machine::Machine;
+
+/// Maximum lag, in entries, of a learner that may be promoted. It keeps the wait of the new
+/// majority short.
+const PROMOTION_LAG_MAX: u64 = 256;
+/// A node that has not answered the leader for this long counts as absent. Leaders send a heartbeat
+/// every 200 ms.
+const ANSWER_MAX: Duration = Duration::from_secs(2);
+/// Timeout of a single change. A later call finds the change done, or continues it.
+const CHANGE_MAX: Duration = Duration::from_secs(5);
+
+/// Progress of [`crate::AnyGroup::set_members`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum MembersProgress {
+    /// The group has exactly these members.
+    Done,
+    /// The change is not complete; call again. The text says which condition is missing.
+    Pending(String),
+}
+
+/// The next step of a change.
+#[derive(Debug, PartialEq, Eq)]
+enum Step {
+    Done,
+    Wait(String),
+    /// Leave the joint configuration that a former leader left behind.
+    LeaveJoint,
+    Change(ChangeMembers<u64, BasicNode>),
+    TransferLeader(u64),
+}
+
+/// The members that the group should have.
+pub(crate) struct TargetMembers<'a> {
+    pub(crate) voters: &'a BTreeMap<NodeId, String>,
+    pub(crate) learners: &'a BTreeMap<NodeId, String>,
+}
+
+/// The members of the group as its leader sees them, as far as the next step needs it.
+struct MembershipView<'a> {
+    own: u64,
+    joint: bool,
+    voters: BTreeSet<u64>,
+    nodes: BTreeMap<u64, &'a str>,
+    last_index: u64,
+    matched: BTreeMap<u64, u64>,
+    /// Nodes that have answered this node within a certain time, including itself.
+    answering: BTreeSet<u64>,
+}
+
+impl<'a> MembershipView<'a> {
+    /// A node counts as answering if it has answered a heartbeat sent within `lately`.
+    fn of(metrics: &'a RaftMetrics<Types>, lately: Duration) -> Self {
+        let membership = metrics.membership_config.membership();
+        let matched = metrics.replication.iter().flatten();
+        let answered = metrics.heartbeat.iter().flatten();
+        let answering = answered.filter_map(|(id, at)| {
+            let at = (*at)?;
+            (at.elapsed() < lately).then_some(*id)
+        });
+        MembershipView {
+            own: metrics.id,
+            joint: membership.get_joint_config().len() > 1,
+            voters: membership.voter_ids().collect(),
+            nodes: membership
+                .nodes()
+                .map(|(id, node)| (*id, node.addr.as_str()))
+                .collect(),
+            last_index: metrics.last_log_index.unwrap_or_default(),
+            matched: matched
+                .filter_map(|(id, matched)| Some((*id, (*matched)?.index())))
+                .collect(),
+            answering: answering.chain([metrics.id]).collect(),
+        }
+    }
+
+    fn has_caught_up(&self, node: u64) -> bool {
+        node == self.own
+            || self
+                .matched
+                .get(&node)
+                .is_some_and(|matched| matched + PROMOTION_LAG_MAX >= self.last_index)
+    }
+}
+
+impl TargetMembers<'_> {
+    /// The next step. Waits instead if no majority of the resulting voters answers: a change is in
+    /// force as soon as it is proposed, so the group would stop until they return, unable to undo
+    /// the change.
+    fn next(&self, view: &MembershipView<'_>) -> Step {
+        let step = self.wanted(view);
+        let voters = match &step {
+            Step::Change(ChangeMembers::ReplaceAllVoters(voters)) => voters.clone(),
+            Step::Change(ChangeMembers::AddVoterIds(added)) => &view.voters | added,
+            Step::TransferLeader(_) => self.voters.keys().map(|id| id.0).collect(),
+            _ => return step,
+        };
+        let silent: Vec<String> = (&voters - &view.answering)
+            .iter()
+            .map(|node| format!("node {node}"))
+            .collect();
+        if 2 * (voters.len() - silent.len()) > voters.len() {
+            return step;
+        }
+        Step::Wait(format!("no answer from {}", silent.join(", ")))
+    }
+
+    fn wanted(&self, view: &MembershipView<'_>) -> Step {
+        if view.joint {
+            return Step::LeaveJoint;
+        }
+        let wanted: BTreeMap<u64, &str> = self
+            .learners
+            .iter()
+            .chain(self.voters)
+            .map(|(id, addr)| (id.0, addr.as_str()))
+            .collect();
+        let unknown_or_moved: BTreeMap<u64, BasicNode> = wanted
+            .iter()
+            .filter(|(id, addr)| view.nodes.get(id) != Some(addr))
+            .map(|(id, addr)| (*id, BasicNode::new(addr)))
+            .collect();
+        if !unknown_or_moved.is_empty() {
+            return Step::Change(ChangeMembers::SetNodes(unknown_or_moved));
+        }
+        let voters: BTreeSet<u64> = self.voters.keys().map(|id| id.0).collect();
+        let (ready, behind): (BTreeSet<u64>, BTreeSet<u64>) = voters
+            .difference(&view.voters)
+            .copied()
+            .partition(|node| view.has_caught_up(*node));
+        // No member is removed before all new ones have caught up, and a leader never removes
+        // itself.
+        let leaves = !view.voters.is_subset(&voters);
+        if !ready.is_empty() && (!behind.is_empty() || leaves && !voters.contains(&view.own)) {
+            return Step::Change(ChangeMembers::AddVoterIds(ready));
+        }
+        if !behind.is_empty() {
+            let behind: Vec<_> = behind
+                .iter()
+                .map(|node| {
+                    let matched = view.matched.get(node).copied().unwrap_or_default();
+                    format!("node {node} has {matched} of {} entries", view.last_index)
+                })
+                .collect();
+            return Step::Wait(behind.join(", "));
+        }
+        if leaves && !voters.contains(&view.own) {
+            let successor = voters
+                .intersection(&view.voters)
+                .copied()
+                .filter(|node| view.answering.contains(node))
+                .max_by_key(|node| view.matched.get(node));
+            return successor.map_or_else(
+                || Step::Wait("the group would have no voters".to_owned()),
+                Step::TransferLeader,
+            );
+        }
+        if voters != view.voters {
+            return Step::Change(ChangeMembers::ReplaceAllVoters(voters));
+        }
+        let gone: BTreeSet<u64> = view
+            .nodes
+            .keys()
+            .filter(|node| !wanted.contains_key(node))
+            .copied()
+            .collect();
+        if gone.is_empty() {
+            Step::Done
+        } else {
+            Step::Change(ChangeMembers::RemoveNodes(gone))
+        }
+    }
+}
+
+/// The next step, confirmed by answers from the future voters that came after the step was chosen.
+/// Otherwise a node that stopped a moment ago would count as present.
+async fn next_confirmed(
+    raft: &Raft<Types, Machine>,
+    target: &TargetMembers<'_>,
+    metrics: &RaftMetrics<Types>,
+) -> Step {
+    let chosen_at = tokio::time::Instant::now();
+    let step = target.next(&MembershipView::of(metrics, ANSWER_MAX));
+    if !matches!(step, Step::Change(_) | Step::TransferLeader(_)) {
+        return step;
+    }
+    let next =
+        |now: &RaftMetrics<Types>| target.next(&MembershipView::of(now, chosen_at.elapsed()));
+    let wait = raft.wait(Some(ANSWER_MAX));
+    let answered = wait.metrics(
+        |now| !now.state.is_leader() || !matches!(next(now), Step::Wait(_)),
+        "until those that stay have answered",
+    );
+    match answered.await {
+        Ok(now) => next(&now),
+        Err(_) => next(&raft.metrics().borrow_watched().clone()),
+    }
+}
+
+/// Maximum of steps in one call: leave the joint configuration, add, promote, replace, remove, and
+/// some repetitions.
+const STEPS_MAX: usize = 8;
+
+/// Takes the steps towards `target` that are possible now. `transfer_term` as in
+/// [`transfer_leader`].
+pub(crate) async fn change_members(
+    raft: &Raft<Types, Machine>,
+    target: &TargetMembers<'_>,
+    transfer_term: &AtomicU64,
+) -> Result<MembersProgress, ProposeError> {
+    if target.voters.is_empty() {
+        return Ok(MembersProgress::Pending(
+            "the group would have no voters".to_owned(),
+        ));
+    }
+    for _ in 0..STEPS_MAX {
+        let metrics = raft.metrics().borrow_watched().clone();
+        if !metrics.state.is_leader() {
+            return Err(ProposeError::NotLeader {
+                leader: metrics
+                    .current_leader
+                    .filter(|leader| *leader != metrics.id)
+                    .map(NodeId),
+            });
+        }
+        if metrics.membership_config.log_id() != metrics.committed_membership_config.log_id() {
+            return Ok(MembersProgress::Pending(
+                "a majority has not yet confirmed the previous change".to_owned(),
+            ));
+        }
+        let change = match next_confirmed(raft, target, &metrics).await {
+            Step::Done => return Ok(MembersProgress::Done),
+            Step::Wait(reason) => return Ok(MembersProgress::Pending(reason)),
+            Step::TransferLeader(successor) => {
+                transfer_leader(raft, successor, transfer_term).await?;
+                return Ok(MembersProgress::Pending(format!(
+                    "node {successor} leads now and continues the change"
+                )));
+            }
+            Step::LeaveJoint => ChangeMembers::AddVoterIds(BTreeSet::new()),
+            Step::Change(change) => change,
+        };
+        if let Some(reason) = propose_change(raft, change).await? {
+            return Ok(MembersProgress::Pending(reason));
+        }
+        // The metrics show the change a little later.
+        let seen = metrics.membership_config.log_id().map(|id| id.index());
+        let wait = raft.wait(Some(CHANGE_MAX));
+        let changed = wait.metrics(
+            |now| {
+                now.membership_config.log_id().map(|id| id.index()) > seen
+                    && now.membership_config.log_id() == now.committed_membership_config.log_id()
+                    || !now.state.is_leader()
+            },
+            "until the change of the members shows",
+        );
+        if changed.await.is_err() {
+            break;
+        }
+    }
+    Ok(MembersProgress::Pending(
+        "the change needs more steps".to_owned(),
+    ))
+}
+
+/// Proposes one change of the members. Returns the reason if the change has to wait.
+async fn propose_change(
+    raft: &Raft<Types, Machine>,
+    change: ChangeMembers<u64, BasicNode>,
+) -> Result<Option<String>, ProposeError> {
+    tracing::info!(group = %raft.config().cluster_name, ?change, "Changing the members of a group");
+    let retain_as_learners = true;
+    let changed = raft.change_membership(change, retain_as_learners);
+    let Ok(changed) = tokio::time::timeout(CHANGE_MAX, changed).await else {
+        return Ok(Some("the change waits for a majority".to_owned()));
+    };
+    match changed {
+        Ok(_) => Ok(None),
+        Err(RaftError::Fatal(_)) => Err(ProposeError::Stopped),
+        Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward))) => {
+            Err(ProposeError::NotLeader {
+                leader: forward.leader_id.map(NodeId),
+            })
+        }
+        Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(
+            error @ (ChangeMembershipError::InProgress(_)
+            | ChangeMembershipError::UncommittedLeaderLog(_)),
+        ))) => Ok(Some(error.to_string())),
+        Err(RaftError::APIError(error)) => {
+            tracing::warn!(%error, "Could not change the members of a group");
+            Err(ProposeError::Unknown)
+        }
+    }
+}
+
+/// Time within which a successor must be elected.
+const TRANSFER_MAX: Duration = Duration::from_secs(5);
+/// Time after which the successor is asked once more.
+const TRANSFER_ROUND: Duration = Duration::from_millis(1500);
+
+/// Transfers the leadership. `transfer_term` is the last term in which this node has asked a
+/// successor to take over. It never leads alone in that term again, also if the call fails: the
+/// successor may be elected at any moment, and openraft accepts no entries before the next
+/// election.
+pub(crate) async fn transfer_leader(
+    raft: &Raft<Types, Machine>,
+    successor: u64,
+    transfer_term: &AtomicU64,
+) -> Result<(), ProposeError> {
+    let own = *raft.node_id();
+    let until = tokio::time::Instant::now() + TRANSFER_MAX;
+    if successor == own {
+        return if raft.is_leader() {
+            Ok(())
+        } else {
+            Err(ProposeError::NotLeader {
+                leader: raft.metrics().borrow_watched().current_leader.map(NodeId),
+            })
+        };
+    }
+    let mut asked = false;
+    loop {
+        let (votes, term) = {
+            let metrics = raft.metrics();
+            let metrics = metrics.borrow_watched();
+            if !metrics.state.is_leader() && asked {
+                return Ok(());
+            }
+            if !metrics.state.is_leader() {
+                return Err(ProposeError::NotLeader {
+                    leader: metrics
+                        .current_leader
+                        .filter(|leader| *leader != own)
+                        .map(NodeId),
+                });
+            }
+            let mut voters = metrics.membership_config.membership().voter_ids();
+            (voters.any(|id| id == successor), metrics.current_term)
+        };
+        if !votes || tokio::time::Instant::now() >= until {
+            return Err(ProposeError::Unknown);
+        }
+        transfer_term.store(term, Ordering::Release);
+        raft.trigger()
+            .transfer_leader(successor)
+            .await
+            .map_err(|_| ProposeError::Stopped)?;
+        asked = true;
+        let wait = raft.wait(Some(TRANSFER_ROUND));
+        let led = wait.metrics(
+            |now| now.current_leader.is_some_and(|leader| leader != own),
+            "until another node leads",
+        );
+        if led.await.is_ok() {
+            return Ok(());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NODES: [(u64, &str); 3] = [(1, "a"), (2, "b"), (3, "c")];
+
+    /// The next step of node 1, the leader of all three nodes, if only `voters` are to stay.
+    fn next(voters: &[u64], answering: &[u64]) -> Step {
+        let stay = NODES.iter().filter(|(id, _)| voters.contains(id));
+        let target = TargetMembers {
+            voters: &stay
+                .map(|(id, addr)| (NodeId(*id), (*addr).to_owned()))
+                .collect(),
+            learners: &BTreeMap::new(),
+        };
+        target.next(&MembershipView {
+            own: 1,
+            joint: false,
+            voters: BTreeSet::from([1, 2, 3]),
+            nodes: BTreeMap::from(NODES),
+            last_index: 10,
+            matched: BTreeMap::from([(2, 10), (3, 10)]),
+            answering: answering.iter().copied().collect(),
+        })
+    }
+
+    #[test]
+    fn a_member_change_waits_until_a_quorum_of_the_remaining_voters_answers() {
+        let without = |voters: &[u64]| {
+            let voters = voters.iter().copied().collect();
+            Step::Change(ChangeMembers::ReplaceAllVoters(voters))
+        };
+        assert_eq!(
+            next(&[1, 2], &[1, 2]),
+            without(&[1, 2]),
+            "the silent one goes"
+        );
+        let waits = Step::Wait("no answer from node 3".to_owned());
+        assert_eq!(next(&[1, 3], &[1, 2]), waits);
+        assert_eq!(
+            next(&[2, 3], &[1, 2]),
+            waits,
+            "nor is the lead given away for it"
+        );
+        assert!(matches!(
+            next(&[2, 3], &[1, 2, 3]),
+            Step::TransferLeader(2 | 3)
+        ));
+    }
+}

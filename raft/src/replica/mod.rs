@@ -1,0 +1,18 @@
+//! The parts of one replica that openraft uses: its log, its state machine and its messages.
+//!
+//! `group ─► openraft ─► **replica** ─► storage, transport`.
+
+pub(crate) mod fingerprint;
+pub(crate) mod first_election;
+pub(crate) mod forks;
+pub(crate) mod log_copy;
+pub(crate) mod log_store;
+pub(crate) mod machine;
+pub(crate) mod members;
+pub(crate) mod network;
+pub(crate) mod rpc_handler;
+pub(crate) mod snapshot;
+pub(crate) mod status;
+#[cfg(test)]
+mod suite;
+pub(crate) mod term_starts;

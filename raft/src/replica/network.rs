@@ -1,0 +1,332 @@
+//! openraft's network interface, implemented by the transport between nodes.
+
+mod appends;
+mod confirmed;
+mod send_snapshot;
+
+use std::future::Future;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::Stream;
+use meridian_proto::raft::v1;
+use openraft::OptionalSend;
+use openraft::alias::{SnapshotOf, VoteOf};
+use openraft::base::{BoxFuture, BoxStream};
+use openraft::error::{RPCError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::impls::BasicNode;
+use openraft::network::{RPCOption, RaftNetworkFactory, v2::RaftNetworkV2};
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
+    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+};
+
+use crate::codec::{Types, messages};
+use crate::replica::forks::Forks;
+use crate::replica::snapshot::SnapshotData;
+use crate::storage::Storage;
+use crate::transport::{Answer, Lane, Link, Transport};
+use appends::Appends;
+use confirmed::AllConfirmed;
+
+/// Creates the connections from this group to its members.
+pub(crate) struct Network {
+    group: Arc<str>,
+    storage: Storage,
+    transport: Transport,
+    confirmed: AllConfirmed,
+    forks: Forks,
+}
+
+impl Network {
+    pub(crate) fn new(
+        group: &Arc<str>,
+        storage: &Storage,
+        transport: &Transport,
+        forks: &Forks,
+    ) -> Self {
+        Network {
+            group: Arc::clone(group),
+            storage: storage.clone(),
+            transport: transport.clone(),
+            forks: forks.clone(),
+            confirmed: AllConfirmed::default(),
+        }
+    }
+}
+
+impl RaftNetworkFactory<Types> for Network {
+    type Network = MemberClient;
+
+    async fn new_client(&mut self, target: u64, node: &BasicNode) -> MemberClient {
+        self.transport.learn_peer(target, &node.addr);
+        // A member that was removed and is added again may have an empty log.
+        self.confirmed.lock().remove(&target);
+        MemberClient {
+            confirmed: Arc::clone(&self.confirmed),
+            forks: self.forks.clone(),
+            group: Arc::clone(&self.group),
+            storage: self.storage.clone(),
+            target,
+            transport: self.transport.clone(),
+        }
+    }
+}
+
+/// A member of the group on another node.
+pub(crate) struct MemberClient {
+    group: Arc<str>,
+    storage: Storage,
+    target: u64,
+    transport: Transport,
+    confirmed: AllConfirmed,
+    forks: Forks,
+}
+
+impl MemberClient {
+    /// The id of the member.
+    pub(crate) fn target(&self) -> u64 {
+        self.target
+    }
+
+    /// Whether the applied entries of the member contradict those of this node.
+    pub(crate) fn is_forked(&self) -> bool {
+        self.forks.has(self.target)
+    }
+
+    /// Adds the history of this node, unless the member is known to continue it.
+    fn append_to_wire(&self, request: &AppendEntriesRequest<Types>) -> v1::Append {
+        let is_in_doubt = !self.has_confirmed(&request.vote) || self.is_forked();
+        v1::Append {
+            history: is_in_doubt.then(|| self.forks.history()),
+            ..messages::append_to_wire(request)
+        }
+    }
+
+    fn ballot_to_wire(&self, request: &VoteRequest<Types>) -> v1::Ballot {
+        v1::Ballot {
+            history: Some(self.forks.history()),
+            ..messages::vote_request_to_wire(request)
+        }
+    }
+
+    fn unreachable(&self, reason: &str) -> RPCError<Types> {
+        let reason = format!("{} on node {}: {reason}", self.group, self.target);
+        RPCError::Unreachable(Unreachable::from_string(reason))
+    }
+
+    async fn link(&self, option: &RPCOption) -> Result<Arc<Link>, RPCError<Types>> {
+        let link = self.transport.link(self.target, option.soft_ttl()).await;
+        link.ok_or_else(|| self.unreachable("not connected"))
+    }
+
+    fn request(
+        &self,
+        link: &Arc<Link>,
+        body: v1::group_request::Body,
+    ) -> Result<Answer, RPCError<Types>> {
+        self.request_in(Lane::Raft, link, body)
+    }
+
+    fn request_in(
+        &self,
+        lane: Lane,
+        link: &Arc<Link>,
+        body: v1::group_request::Body,
+    ) -> Result<Answer, RPCError<Types>> {
+        let request = v1::GroupRequest {
+            group: self.group.to_string(),
+            body: Some(body),
+        };
+        link.request(lane, v1::frame::Body::GroupRequest(request))
+            .map_err(|reason| self.unreachable(reason))
+    }
+
+    async fn answer(
+        &self,
+        answer: &mut Answer,
+        within: Duration,
+    ) -> Result<v1::group_response::Body, RPCError<Types>> {
+        let body = tokio::time::timeout(within, answer)
+            .await
+            .map_err(|_| self.unreachable("no answer"))?
+            .map_err(|_| self.unreachable("the connection was lost"))?;
+        match body {
+            v1::frame::Body::GroupResponse(v1::GroupResponse { body: Some(body) }) => match body {
+                v1::group_response::Body::Failed(reason) => Err(self.unreachable(&reason)),
+                v1::group_response::Body::Forked(history) => {
+                    self.forks.compare(self.target, &history);
+                    Err(self.unreachable("the node has applied entries that this one lacks"))
+                }
+                body => {
+                    self.forks.forget(self.target);
+                    Ok(body)
+                }
+            },
+            v1::frame::Body::Refused(refused) => Err(self.unreachable(&refused.reason)),
+            _ => Err(self.unreachable("unexpected answer")),
+        }
+    }
+
+    async fn call(
+        &self,
+        body: v1::group_request::Body,
+        option: &RPCOption,
+    ) -> Result<v1::group_response::Body, RPCError<Types>> {
+        let link = self.link(option).await?;
+        let mut answer = self.request(&link, body)?;
+        self.answer(&mut answer, option.soft_ttl()).await
+    }
+
+    async fn appended(
+        &self,
+        answer: &mut Answer,
+        within: Duration,
+    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+        let body = self.answer(answer, within).await?;
+        messages::append_response_from_wire(&body)
+            .ok_or_else(|| self.unreachable("unexpected answer"))
+    }
+
+    async fn ballot(
+        &self,
+        body: v1::group_request::Body,
+        option: &RPCOption,
+    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        match self.call(body, option).await? {
+            v1::group_response::Body::Ballot(answer) => messages::vote_response_from_wire(&answer)
+                .map_err(|error| self.unreachable(&error.to_string())),
+            _ => Err(self.unreachable("unexpected answer")),
+        }
+    }
+}
+
+impl RaftNetworkV2<Types> for MemberClient {
+    type SnapshotData = SnapshotData;
+
+    async fn append_entries(
+        &mut self,
+        request: AppendEntriesRequest<Types>,
+        option: RPCOption,
+    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+        let link = self.link(&option).await?;
+        let append = self.append_to_wire(&request);
+        let mut answer = self.request(&link, v1::group_request::Body::Append(append))?;
+        self.appended(&mut answer, option.soft_ttl()).await
+    }
+
+    fn stream_append<'s, S>(
+        &'s mut self,
+        input: S,
+        option: RPCOption,
+    ) -> BoxFuture<
+        's,
+        Result<BoxStream<'s, Result<StreamAppendResult<Types>, RPCError<Types>>>, RPCError<Types>>,
+    >
+    where
+        S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
+    {
+        Box::pin(async move {
+            // openraft pauses after a failure only before it gives out the next append, so a stream
+            // that failed without taking one would be retried at once.
+            let appends = Appends::new(self, input, option);
+            let answers = futures::stream::unfold(appends, |mut appends| async move {
+                appends.next().await.map(|answer| (answer, appends))
+            });
+            Ok(Box::pin(answers) as BoxStream<'s, _>)
+        })
+    }
+
+    async fn vote(
+        &mut self,
+        request: VoteRequest<Types>,
+        option: RPCOption,
+    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        let ballot = self.ballot_to_wire(&request);
+        self.ballot(v1::group_request::Body::Vote(ballot), &option)
+            .await
+    }
+
+    async fn pre_vote(
+        &mut self,
+        request: VoteRequest<Types>,
+        option: RPCOption,
+    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        let ballot = self.ballot_to_wire(&request);
+        self.ballot(v1::group_request::Body::PreVote(ballot), &option)
+            .await
+    }
+
+    async fn full_snapshot(
+        &mut self,
+        vote: VoteOf<Types>,
+        _own: SnapshotOf<Types, SnapshotData>,
+        cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
+        option: RPCOption,
+    ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
+        tokio::select! {
+            sent = self.send_snapshot(&vote, &option) => {
+                if let Err(error) = &sent {
+                    tracing::warn!(group = %self.group, peer = self.target, %error, "Could not send a snapshot: trying again");
+                }
+                Ok(sent?)
+            }
+            closed = cancel => Err(closed.into()),
+        }
+    }
+
+    async fn transfer_leader(
+        &mut self,
+        request: TransferLeaderRequest<Types>,
+        option: RPCOption,
+    ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
+        let transfer = messages::transfer_to_wire(&request);
+        let body = v1::group_request::Body::TransferLeader(transfer);
+        match self.call(body, &option).await? {
+            v1::group_response::Body::Transferred(true) => Ok(Ok(())),
+            _ => Err(self.unreachable("the node cannot take over the leadership at the moment")),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::{StreamExt as _, stream};
+    use meridian_proto::NodeId;
+    use openraft::network::RPCOption;
+
+    use super::*;
+    use crate::codec;
+    use crate::storage::StorageOptions;
+
+    /// openraft pauses after a failure only before it gives out the next append.
+    #[tokio::test]
+    async fn a_member_that_is_away_is_given_up_only_when_there_is_something_for_it() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let storage = Storage::open(folder.path(), StorageOptions::default()).expect("opens");
+        let mut member = MemberClient {
+            group: "g".into(),
+            storage,
+            target: 2,
+            transport: Transport::alone(NodeId(1)),
+            confirmed: AllConfirmed::default(),
+            forks: Forks::new("g".into(), Arc::default()),
+        };
+        let option = || RPCOption::new(Duration::from_millis(50));
+        let nothing = stream::pending::<AppendEntriesRequest<Types>>();
+        let mut answers = member.stream_append(nothing, option()).await.expect("open");
+        let early = tokio::time::timeout(Duration::from_millis(200), answers.next());
+        assert!(early.await.is_err(), "nothing was to be sent");
+        drop(answers);
+        let append = AppendEntriesRequest {
+            vote: codec::vote_from_disk(&v1::Vote::default()),
+            prev_log_id: None,
+            entries: Vec::new(),
+            leader_commit: None,
+        };
+        let one = stream::iter([append]);
+        let mut answers = member.stream_append(one, option()).await.expect("open");
+        assert!(matches!(answers.next().await, Some(Err(_))));
+        assert!(answers.next().await.is_none());
+    }
+}
