@@ -11,8 +11,8 @@ use coap_lite::{CoapOption, MessageClass, MessageType, Packet};
 use crate::allowance::Allowance;
 use crate::block::{Block, EXPONENT_MAX};
 use crate::message::{
-    self, ECHO, Method, Notification, Request, Response, Status, TransferKey, block_in, empty,
-    encode,
+    self, ECHO, Method, Notification, Request, RequestId, Response, Status, TransferKey, block_in,
+    empty, encode,
 };
 use crate::outbox::{Due, Kind, Outbox};
 use crate::repeats::{LIFETIME, Repeats, Seen};
@@ -37,10 +37,6 @@ pub struct Options {
     /// Random bytes, by which the client can prove its address (RFC 9175).
     pub echo: [u8; 8],
 }
-
-/// Names a request of a client.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct RequestId(u64);
 
 /// Something that the caller has to act on.
 #[derive(Debug, PartialEq)]

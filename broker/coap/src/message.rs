@@ -256,3 +256,7 @@ impl TransferKey {
         }
     }
 }
+
+/// Names a request of a client.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RequestId(pub(crate) u64);

@@ -7,6 +7,7 @@
 
 pub mod codec;
 pub mod packet;
+mod qos;
 pub mod reason;
 pub mod session;
 pub mod text;

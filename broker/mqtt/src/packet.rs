@@ -11,6 +11,7 @@ use std::num::NonZeroU16;
 
 use bytes::Bytes;
 
+pub use crate::qos::QoS;
 use crate::reason::ReasonCode;
 use crate::text::Text;
 use crate::topic::{TopicFilter, TopicName};
@@ -41,18 +42,6 @@ pub enum Version {
     V311,
     /// MQTT 5.0, protocol level 5.
     V5,
-}
-
-/// Quality of service: the delivery guarantee.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
-pub enum QoS {
-    /// At most once.
-    #[default]
-    AtMostOnce = 0,
-    /// At least once.
-    AtLeastOnce = 1,
-    /// Exactly once.
-    ExactlyOnce = 2,
 }
 
 /// Any control packet.

@@ -6,7 +6,7 @@
 
 use std::fmt;
 
-use crate::packet::QoS;
+use crate::qos::QoS;
 
 macro_rules! reason_codes {
     ($($(#[doc = $doc:literal])? $name:ident = $value:literal $text:literal,)+) => {

@@ -7,7 +7,6 @@ use meridian_mqtt::topic::TopicFilter;
 
 use crate::log;
 use crate::message::only_clears;
-use crate::shard::device_key;
 use crate::topic_pattern::TopicPattern;
 
 /// The topics on which the broker publishes about a device.
@@ -66,6 +65,20 @@ impl DeviceTopics {
         // A name that is no topic level has no topics.
         filters.filter_map(move |pattern| pattern.filter(region, device_name(key)).parse().ok())
     }
+}
+
+/// The key of a device: see `Settings.devices_by_region`.
+#[must_use]
+pub fn device_key<'a>(region: &str, device: &'a str, by_region: bool) -> Cow<'a, str> {
+    match by_region {
+        true => Cow::Owned(format!("{region}/{device}")),
+        false => Cow::Borrowed(device),
+    }
+}
+
+/// Topic of a device's retained position.
+pub(crate) fn position_topic(region: &str, device: &str) -> String {
+    ["geo/", region, "/", device_name(device), "/position"].concat()
 }
 
 #[cfg(test)]

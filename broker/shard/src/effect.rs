@@ -6,8 +6,8 @@ use meridian_geo_engine::{Coordinate, RejectReason};
 use meridian_proto::NodeId;
 
 use crate::epoch::{ConnectionEpoch, SessionEpoch};
-use crate::event::Offset;
 use crate::log;
+use crate::offset::Offset;
 
 /// A consequence of an applied entry, in the order of the log.
 #[derive(Debug, Clone, PartialEq)]

@@ -9,19 +9,8 @@ use prost::Message as _;
 
 use crate::effect::Effect;
 use crate::log;
+use crate::offset::Offset;
 use crate::store::Writes;
-
-/// The place of an event in its shard's event log.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Offset(pub u64);
-
-impl Offset {
-    /// Returns the offset of the following event.
-    #[must_use]
-    pub fn next(self) -> Self {
-        Offset(self.0 + 1)
-    }
-}
 
 /// The id of an event: the same on every replica and after every failover.
 #[must_use]

@@ -27,6 +27,7 @@ mod message;
 mod meta;
 mod node_run;
 pub mod notes;
+mod offset;
 mod part;
 mod prepared_fences;
 mod regions;
@@ -45,20 +46,22 @@ pub use convert::{
     status_to_log,
 };
 pub use device_topics::DeviceTopics;
+pub use device_topics::device_key;
 pub use effect::{Applied, Contents, DropReason, Effect, FixResult, OpenedSession, Reply};
 pub use epoch::{ConnectionEpoch, SessionEpoch};
-pub use event::{Offset, event_id};
+pub use event::event_id;
 pub use fences::{FenceCatalog, FenceStore};
 pub use message::{Kept, detach, message_bytes, only_clears};
 pub use meta::{MetaReply, MetaState, Unremovable};
 pub use node_run::NodeRun;
+pub use offset::Offset;
+pub use part::covers;
 pub use part::{hash_of, is_whole, label_of, region_of};
 pub use prepared_fences::{PreparedFences, take_only_fences};
-pub use regions::covers;
 pub use replaced::{replacing, still_replaces};
 pub use restored::{extend_events, fences_revision, taken_events};
 pub use session::{QueueSearch, Session, packet_id_of};
-pub use shard::{ShardState, device_key, for_each_stored_device};
+pub use shard::{ShardState, for_each_stored_device};
 pub use store::{MemoryStore, Reads, Writes};
 pub use topic_pattern::{PatternError, TopicNames, TopicPattern};
 

@@ -16,9 +16,9 @@ use crate::fences::{FenceCatalog, FenceStore};
 use crate::keys;
 use crate::log;
 use crate::notes;
+use crate::part::covers;
 use crate::part::{is_whole, left_of, region_of, upper_half, whole};
 use crate::prepared_fences::PreparedFences;
-use crate::regions::covers;
 use crate::store::{Reads, Writes};
 
 /// Limits of the recent fence changes that are kept, and of the fences in them.

@@ -6,7 +6,6 @@
 use meridian_geo_engine::device_name;
 
 use crate::log::{Part, Region};
-use crate::regions::covers;
 
 /// The hash by which the shards of a region share its devices. Clients are assigned by the hash of
 /// their client id. Each bit depends on every byte, so that names that differ only in their last
@@ -85,6 +84,15 @@ pub(crate) fn upper_half(part: &Part) -> Option<Part> {
         first_hash: middle + 1,
         ..part.clone()
     })
+}
+
+/// Whether the shard of region `prefix` also serves `region`, if no longer prefix has a shard. A
+/// prefix ends where the region's name ends, or before a `-`.
+#[must_use]
+pub fn covers(prefix: &str, region: &str) -> bool {
+    region
+        .strip_prefix(prefix)
+        .is_some_and(|rest| rest.is_empty() || rest.starts_with('-'))
 }
 
 #[cfg(test)]

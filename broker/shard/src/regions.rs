@@ -15,15 +15,6 @@ use crate::part::is_of;
 /// a session in a source shard never gets the same epoch again in the new one.
 const EPOCHS_APART: u64 = 1 << 40;
 
-/// Whether the shard of region `prefix` also serves `region`, if no longer prefix has a shard. A
-/// prefix ends where the region's name ends, or before a `-`.
-#[must_use]
-pub fn covers(prefix: &str, region: &str) -> bool {
-    region
-        .strip_prefix(prefix)
-        .is_some_and(|rest| rest.is_empty() || rest.starts_with('-'))
-}
-
 /// The part of the shard's metadata that is about regions.
 #[derive(Debug, Default)]
 pub(crate) struct Regions {

@@ -17,7 +17,6 @@ mod view;
 
 use std::collections::BTreeMap;
 
-pub use crossing::device_key;
 use meridian_geo_engine::GeoEngine;
 use prost::Message as _;
 use settings::{default_settings, driving_rules, engine_settings, stop_rules};

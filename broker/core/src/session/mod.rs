@@ -5,6 +5,7 @@ mod client_connection;
 mod connection_id;
 mod mailbox;
 mod registry;
+mod route;
 mod shared;
 mod shared_delivery;
 mod subscriptions;
@@ -16,9 +17,10 @@ pub use client_connection::ClientConnection;
 pub use connection_id::{ConnectionId, ConnectionIds};
 pub use mailbox::{Filters, Mail, MailboxLimits, SessionHandle, SessionHome, Taken, Undelivered};
 pub use registry::{PerUser, Registry, SessionQuota};
+pub use route::{Route, RouteOptions, Source};
 pub use shared::{SharedStrategy, has_device};
 pub use shared_delivery::SharedDelivery;
-pub use subscriptions::{Audience, Recipient, Route, RouteOptions, Source, Subscriptions};
+pub use subscriptions::{Audience, Recipient, Subscriptions};
 
 /// How long a CONNECT waits for an earlier connection of the client. That one reads the packets it
 /// has received, and has its end logged, which may take the election of a new leader.

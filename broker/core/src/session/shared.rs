@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use meridian_mqtt::topic::PROTOBUF;
 
-use super::subscriptions::Route;
+use super::route::Route;
 use crate::router::Outgoing;
 
 /// How a shared subscription distributes messages among its members (`subscriptions.shared`).

@@ -4,25 +4,13 @@
 //! folder. A cluster that began empty by mistake does, too. Only the first kind names the earlier
 //! cluster in its backups.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 use super::manifest::Manifest;
-use super::stream::Origin;
+use super::stream::{Ancestry, Origin};
 
 /// A complete backup, with its name.
 pub(crate) type Backup = (String, Manifest);
-
-/// The identities of the clusters that one cluster has taken the place of. The empty identity
-/// stands for the backups of single nodes of earlier releases.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Ancestry {
-    /// The clusters whose data it continues.
-    pub(super) predecessors: BTreeSet<String>,
-    /// The other clusters in the folder when an operator restored it.
-    pub(super) passed_over: BTreeSet<String>,
-}
 
 impl Ancestry {
     /// Adds a predecessor, with the clusters before it.
@@ -133,6 +121,8 @@ pub(super) mod tests {
     use std::time::{Duration, UNIX_EPOCH};
 
     use meridian_proto::NodeId;
+
+    use std::collections::BTreeSet;
 
     use super::*;
     use crate::backup::Cipher;

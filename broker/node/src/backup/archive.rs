@@ -17,12 +17,13 @@ use meridian_sinks::SinkError;
 use meridian_sinks::objects::{BucketOptions, Folder, StoredObject};
 
 use super::cipher::Cipher;
-use super::log::LOG;
 use super::manifest::{self, Chunk, Manifest, StoredFile};
 use super::stream::Content;
 
 /// The folder of all chunks.
 pub const CHUNKS: &str = "chunks";
+/// The folder of the copies of the logs of all clusters.
+pub(super) const LOG: &str = "log";
 /// Chunks that are read at the same time.
 const READ_AHEAD: usize = 4;
 /// How long a request to a bucket is repeated while the server fails.

@@ -11,7 +11,7 @@ use meridian_shard::standby::standbys;
 
 use super::ancestry::Cluster;
 use super::records::LastBackup;
-use super::schedule::{POLL_INTERVAL, Schedule, ScheduleOptions, now_s};
+use super::schedule_state::{Checked, Found, POLL_INTERVAL, Schedule, ScheduleOptions, now_s};
 use crate::node::Node;
 
 /// Interval between two checks of the same backup.
@@ -25,23 +25,6 @@ const SEARCH_INTERVAL: Duration = Duration::from_secs(3600);
 const UNREADABLE: &str = "backup_unreadable";
 /// Code of the problem that the folder has backups of another cluster.
 const OTHER_CLUSTER: &str = "backup_other_cluster";
-
-/// The last backup of the cluster, as this node finds it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Found {
-    Readable,
-    /// It is not in this node's folder.
-    Missing,
-    /// It has another key than this node.
-    OtherKey,
-}
-
-/// The last check of this node that had a result.
-#[derive(Debug, Clone)]
-pub(super) struct Checked {
-    pub(super) backup: LastBackup,
-    pub(super) found: Found,
-}
 
 /// Looks for `last` with the folder and the key of this node.
 pub(super) async fn look_for(

@@ -6,9 +6,10 @@
 use std::cmp::Reverse;
 
 use super::META;
-use super::ancestry::{Ancestry, Backup, Cluster};
+use super::ancestry::{Backup, Cluster};
 use super::archive::{Archive, Listed};
 use super::manifest::{Manifest, StoredFile, time_text};
+use super::stream::Ancestry;
 use super::stream::Content;
 
 /// The backup to restore.

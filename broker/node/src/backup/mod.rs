@@ -18,10 +18,11 @@ mod manifest;
 mod records;
 mod retention;
 mod schedule;
+mod schedule_state;
 mod stream;
 
 pub use archive::Place;
-pub use schedule::{Schedule, ScheduleOptions};
+pub use schedule_state::{Schedule, ScheduleOptions};
 
 pub use archive::{Archive, CHUNKS, CopyError};
 pub use choice::{Chosen, choose};

@@ -8,7 +8,7 @@ use meridian_shard::notes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::ancestry::Ancestry;
+use super::stream::Ancestry;
 use crate::node::Node;
 
 /// By group: the first entry that the copy of the log lacks. It lacks all entries of other groups.

@@ -11,9 +11,10 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use futures::future::try_join_all;
 
 use super::ancestry::Backup;
+use super::archive::LOG;
 use super::archive::{Archive, Deletion, Listed};
 use super::creation::TAKES_MAX;
-use super::log::{LOG, MARGIN_MS};
+use super::log::MARGIN_MS;
 use super::manifest::{Chunk, Manifest};
 
 /// See the module. Half of it is for clocks that differ.

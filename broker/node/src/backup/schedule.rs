@@ -4,31 +4,26 @@
 //! takes over. That group also has the time of the last backup. A backup is also made ahead of its
 //! time if the last one is damaged or missing, or if the copy of the log has a gap.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
-use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-use super::archive::{Archive, Place};
-use super::checks::{self, Checked, Found, look_for};
-use super::cipher::Cipher;
+use super::archive::Archive;
+use super::checks::{self, look_for};
 use super::creation::{Created, Creation, Frames};
-use super::export::{AuthPaths, export};
-use super::log::{self, Sending};
+use super::export::export;
+use super::log;
 use super::records::{LastBackup, Series, identity, last_s, note};
 use super::retention::{Rules, prune};
+use super::schedule_state::{Found, POLL_INTERVAL, Schedule, now_s};
 use super::stream::Frame;
 use crate::node::Node;
-use meridian_base::clock::wall_ms;
 use meridian_cluster::MAJORITY_MAX;
 
-/// How often a node looks whether a backup is due.
-pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Longest time from a failed backup to the next attempt.
 const AGAIN: Duration = Duration::from_secs(600);
 /// The same after the first failure, which may have met a change of leaders.
@@ -42,38 +37,6 @@ const VERIFICATION_INTERVAL_MAX: Duration = Duration::from_secs(7 * 86_400);
 const FAILED: &str = "backup_failed";
 /// Code of the problem that old backups cannot be deleted.
 const NOT_PRUNED: &str = "backup_not_pruned";
-
-/// The schedule in the configuration of a node.
-#[derive(Debug, Clone)]
-pub struct ScheduleOptions {
-    /// Where the backups are kept.
-    pub place: Place,
-    /// Time from one backup to the next one.
-    pub every: Duration,
-    /// How long a backup is kept.
-    pub keep: Duration,
-    /// The file of the key, if the backups are encrypted.
-    pub key_file: Option<PathBuf>,
-    /// Time from one object with new entries of the log to the next one; `None`: no such copy.
-    pub log_every: Option<Duration>,
-}
-
-impl ScheduleOptions {
-    /// Opens the folder, with the secrets that their files have now.
-    pub(super) fn open(&self) -> Result<Archive, String> {
-        Archive::open(&self.place, Cipher::new(self.key_file.as_deref())?)
-    }
-}
-
-/// The schedule of a running node.
-pub struct Schedule {
-    pub options: ScheduleOptions,
-    paths: AuthPaths,
-    /// The last error of this node, until a backup succeeds.
-    failure: Mutex<Option<String>>,
-    pub(super) checked: Mutex<Option<Checked>>,
-    pub(super) sending: Mutex<Sending>,
-}
 
 /// The reason for a backup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -99,11 +62,6 @@ struct NotBefore {
     repair: Instant,
 }
 
-/// The present time, epoch seconds.
-pub(super) fn now_s() -> u64 {
-    u64::try_from(wall_ms() / 1000).unwrap_or_default()
-}
-
 /// Whether a backup is due at `now_s`, by the time of the last one. Both are epoch seconds. A last
 /// one in the far future was made with a wrong clock.
 fn is_due(last_s: Option<u64>, now_s: u64, every: Duration) -> bool {
@@ -111,41 +69,6 @@ fn is_due(last_s: Option<u64>, now_s: u64, every: Duration) -> bool {
 }
 
 impl Schedule {
-    pub fn new(options: ScheduleOptions, paths: AuthPaths) -> Self {
-        Schedule {
-            options,
-            paths,
-            failure: Mutex::new(None),
-            checked: Mutex::new(None),
-            sending: Mutex::default(),
-        }
-    }
-
-    /// The last error of this node, until a backup succeeds.
-    pub fn failure(&self) -> Option<String> {
-        self.failure.lock().clone()
-    }
-
-    /// How this node sends the log.
-    pub fn sending(&self) -> Sending {
-        self.sending.lock().clone()
-    }
-
-    /// Opens the folder for objects of the log, which are of use only beside the backup `last`.
-    pub(super) fn open_for(&self, last: &LastBackup) -> Result<Archive, String> {
-        let is_there = self.checked.lock().as_ref().is_some_and(|checked| {
-            checked.found == Found::Readable && checked.backup.series.first == last.series.first
-        });
-        let archive = self.options.open()?.without_patience();
-        if is_there && archive.cipher.key_id() == last.key.as_deref() {
-            return Ok(archive);
-        }
-        let (name, place) = (&last.name, &self.options.place);
-        Err(format!(
-            "the last backup, {name}, was not found in {place} with this node's key"
-        ))
-    }
-
     /// Starts the tasks of a node: the backups, their checks, and the copy of the log.
     pub fn start(self: &Arc<Self>, node: &Arc<Node>) {
         node.spawn(Arc::clone(self).run(Arc::clone(node)));

@@ -11,8 +11,8 @@ use bytes::{BufMut as _, Bytes, BytesMut};
 use meridian_proto::NodeId;
 use serde::{Deserialize, Serialize};
 
-use super::ancestry::Ancestry;
 use super::entry_id::LastEntries;
+use std::collections::BTreeSet;
 
 /// Largest number of bytes of a file in one frame. More than a part of a state mostly has.
 pub(crate) const DATA_BYTES_MAX: usize = 4 << 20;
@@ -40,6 +40,16 @@ impl fmt::Display for Content {
             Content::Rules => f.write_str("the access rules"),
         }
     }
+}
+
+/// The identities of the clusters that one cluster has taken the place of. The empty identity
+/// stands for the backups of single nodes of earlier releases.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Ancestry {
+    /// The clusters whose data it continues.
+    pub(super) predecessors: BTreeSet<String>,
+    /// The other clusters in the folder when an operator restored it.
+    pub(super) passed_over: BTreeSet<String>,
 }
 
 /// The node that has sent a backup.

@@ -5,32 +5,17 @@
 //! out of date. Within one shard, only the device's region changes. The retained position moves
 //! with the device.
 
-use std::borrow::Cow;
-
-use meridian_geo_engine::{Destination, Residence, device_name};
+use meridian_geo_engine::{Destination, Residence};
 use meridian_proto::v1;
 
 use super::fixes::delete_pages;
 use super::{ShardState, moved};
 use crate::convert::suppressed_from_log;
+use crate::device_topics::{device_key, position_topic};
 use crate::effect::{Effect, Reply};
 use crate::keys;
 use crate::log::{self, command::Body, retained};
 use crate::store::Writes;
-
-/// Topic of a device's retained position.
-pub(super) fn position_topic(region: &str, device: &str) -> String {
-    ["geo/", region, "/", device_name(device), "/position"].concat()
-}
-
-/// The key of a device: see `Settings.devices_by_region`.
-#[must_use]
-pub fn device_key<'a>(region: &str, device: &'a str, by_region: bool) -> Cow<'a, str> {
-    match by_region {
-        true => Cow::Owned(format!("{region}/{device}")),
-        false => Cow::Borrowed(device),
-    }
-}
 
 impl ShardState {
     /// The location of a device's state, as far as this shard knows it.

@@ -8,9 +8,9 @@ use meridian_geo_engine::{
 };
 use meridian_proto::v1;
 
-use super::crossing::position_topic;
 use super::{ShardState, moved};
 use crate::convert::{fix_from_log, position_from_fix, status_from_log, suppressed_from_log};
+use crate::device_topics::position_topic;
 use crate::effect::{Effect, FixResult, Reply};
 use crate::event::event_id;
 use crate::keys;

@@ -14,9 +14,9 @@ use prost::Message as _;
 use super::ShardState;
 use super::fixes::delete_pages;
 use crate::effect::{Contents, Effect, Reply};
-use crate::event::Offset;
 use crate::keys;
 use crate::log;
+use crate::offset::Offset;
 use crate::store::Writes;
 
 impl ShardState {

@@ -11,12 +11,12 @@ use meridian_proto::v1;
 
 use super::ShardState;
 use crate::epoch::SessionEpoch;
-use crate::event::Offset;
 use crate::fences::FenceStore;
 use crate::keys;
 use crate::log;
 use crate::message::Kept;
 use crate::node_run::NodeRun;
+use crate::offset::Offset;
 use crate::session::Session;
 use crate::store::Reads;
 

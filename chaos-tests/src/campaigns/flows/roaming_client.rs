@@ -13,10 +13,10 @@ use rumqttc::v5::mqttbytes::v5::{
 };
 
 use super::Stage;
-use super::work::FORGOTTEN;
 use crate::client::{Client, Hello};
 use crate::random::Random;
 
+pub(super) const FORGOTTEN: &str = "lost persistent sessions";
 /// Pause between two attempts.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// A connection on which an answer has been missing for so long is closed.

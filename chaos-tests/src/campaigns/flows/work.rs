@@ -9,13 +9,12 @@ use std::time::{Duration, Instant};
 use rumqttc::v5::mqttbytes::QoS;
 use rumqttc::v5::mqttbytes::v5::{Packet, PubComp, PubRec, Unsubscribe};
 
-use super::roaming_client::{Cut, RoamingClient, WaitResult};
+use super::roaming_client::{Cut, FORGOTTEN, RoamingClient, WaitResult};
 use super::{Stage, Worker};
 use crate::client::{Client, Hello};
 use crate::message::Message;
 use crate::random::Random;
 
-pub(super) const FORGOTTEN: &str = "lost persistent sessions";
 const LOST: &str = "QoS 2: lost";
 const TWICE: &str = "QoS 2: received twice";
 const OVERTAKEN: &str = "QoS 2: out of order";

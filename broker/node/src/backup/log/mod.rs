@@ -18,9 +18,8 @@ mod watch;
 
 pub use plan::Plan;
 pub use replay::replay;
-pub(crate) use sender::Sending;
 
-pub(super) use object::{LOG, MARGIN_MS};
+pub(super) use object::MARGIN_MS;
 pub(super) use sender::run;
 
 /// The disk space that the entries of one group may take while they wait for the copy. Above it

@@ -19,11 +19,10 @@ use prost::Message as _;
 use serde::{Deserialize, Serialize};
 
 use crate::backup::archive::Archive;
+use crate::backup::archive::LOG;
 use crate::backup::cipher::Cipher;
 use crate::backup::entry_id::{EntryId, LastEntries};
 
-/// The folder of the objects of all clusters.
-pub(in crate::backup) const LOG: &str = "log";
 /// How far the times of two nodes may differ, milliseconds. Each uses the median of all clocks.
 pub(in crate::backup) const MARGIN_MS: i64 = 60_000;
 /// Largest content of an object. The sender stays far below it.

@@ -20,7 +20,7 @@ use crate::backup::archive::Archive;
 use crate::backup::entry_id::last_entries;
 use crate::backup::export::newest_fences;
 use crate::backup::records::{LastBackup, Progress, Uncopied};
-use crate::backup::schedule::{POLL_INTERVAL, Schedule};
+use crate::backup::schedule_state::{POLL_INTERVAL, Schedule};
 use crate::node::Node;
 use meridian_core::shards::Stored;
 
@@ -42,25 +42,6 @@ const LAG_MAX: Duration = Duration::from_secs(30);
 const FAILS: &str = "backup_log_failed";
 /// Code of the problem that entries were purged before they were sent.
 const GAP: &str = "backup_log_gap";
-
-/// The state of a node's sender, for operators.
-#[derive(Debug, Clone, Default)]
-pub struct Sending {
-    /// Since when entries wait to be sent.
-    waiting_since: Option<Instant>,
-    /// When the last object was sent, epoch milliseconds.
-    pub sent_ms: Option<i64>,
-    /// The last error, until a round succeeds.
-    pub failure: Option<String>,
-}
-
-impl Sending {
-    /// How long the oldest entry has waited that this node has to send.
-    pub fn lag(&self) -> Duration {
-        let since = self.waiting_since;
-        since.map(|since| since.elapsed()).unwrap_or_default()
-    }
-}
 
 struct Sender {
     schedule: Arc<Schedule>,

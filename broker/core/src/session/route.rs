@@ -1,0 +1,146 @@
+//! One subscription of one session, and the offsets from which it is in place.
+
+use std::sync::Arc;
+
+use meridian_mqtt::packet::QoS;
+use meridian_mqtt::topic::TopicFilter;
+use meridian_shard::Offset;
+
+use super::mailbox::SessionHandle;
+use crate::offset::SharedOffset;
+use crate::router::{Reach, ShardIndex};
+
+/// The options of a subscription (5.0 §3.8.3.1).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RouteOptions {
+    /// Maximum QoS.
+    pub qos: QoS,
+    /// No Local: excludes messages that the subscriber published itself.
+    pub no_local: bool,
+    /// Retain As Published: keeps the retain flag of the publish.
+    pub retain_as_published: bool,
+    /// Identifier that is sent along with matching messages.
+    pub subscription_id: Option<u32>,
+}
+
+/// One subscription of one session.
+#[derive(Debug)]
+pub struct Route {
+    /// The session that subscribed.
+    pub session: Arc<SessionHandle>,
+    /// The topic filter, including the share name.
+    pub filter: TopicFilter,
+    /// The subscription options.
+    pub options: RouteOptions,
+    since: Since,
+}
+
+/// For each shard, the first offset from which events match; `None` while the subscription is not
+/// in place there. Earlier messages reach the subscriber only as retained messages.
+#[derive(Debug)]
+enum Since {
+    One(ShardIndex, SharedOffset),
+    Many(Box<[(ShardIndex, SharedOffset)]>),
+}
+
+impl Route {
+    /// A subscription that is in place in no shard yet; see [`Route::place`].
+    #[must_use]
+    pub fn new(
+        session: Arc<SessionHandle>,
+        filter: TopicFilter,
+        options: RouteOptions,
+        reach: &Reach,
+    ) -> Self {
+        let since = match reach {
+            Reach::One(shard) => Since::One(*shard, SharedOffset::new(None)),
+            Reach::Many(shards) => Since::Many(
+                shards
+                    .iter()
+                    .map(|shard| (*shard, SharedOffset::new(None)))
+                    .collect(),
+            ),
+        };
+        Route {
+            session,
+            filter,
+            options,
+            since,
+        }
+    }
+
+    /// Takes over the offsets of `old`, so that no message is lost or repeated when a subscription
+    /// is replaced [MQTT-3.8.4-3]. Returns false if this is impossible: if messages go through the
+    /// session's queue now and did not before, only messages from now on are queued.
+    #[must_use]
+    pub fn succeed(&self, old: &Route) -> bool {
+        if self.is_queued(QoS::ExactlyOnce) && !old.is_queued(QoS::ExactlyOnce) {
+            return false;
+        }
+        for (shard, since) in self.since() {
+            let mut placed = old.placed();
+            let first = placed.find(|(of, _)| *of == shard);
+            // A shard that was created after `old` is followed from its beginning.
+            since.store(first.map_or(Some(Offset(0)), |(_, first)| first));
+        }
+        true
+    }
+
+    /// Events of `shard` match from offset `first` on.
+    pub fn place(&self, shard: ShardIndex, first: Offset) {
+        if let Some((_, since)) = self.since().find(|(of, _)| *of == shard) {
+            since.store(Some(first));
+        }
+    }
+
+    /// Returns the first matching offset of each shard; `None` while the subscription is not in
+    /// place there.
+    pub fn placed(&self) -> impl Iterator<Item = (ShardIndex, Option<Offset>)> {
+        self.since().map(|(shard, since)| (shard, since.load()))
+    }
+
+    fn since(&self) -> impl Iterator<Item = (ShardIndex, &SharedOffset)> {
+        let (one, many) = match &self.since {
+            Since::One(shard, since) => (Some((*shard, since)), [].as_slice()),
+            Since::Many(shards) => (None, &**shards),
+        };
+        one.into_iter()
+            .chain(many.iter().map(|(shard, since)| (*shard, since)))
+    }
+
+    pub(super) fn sees(&self, source: Source) -> bool {
+        match source {
+            Source::Direct | Source::Relayed => true,
+            Source::Event { shard, offset } => {
+                let mut placed = self.placed();
+                match placed.find(|(of, _)| *of == shard) {
+                    Some((_, since)) => since.is_some_and(|since| offset >= since),
+                    // The shard was created after the subscription, so all its events match.
+                    None => true,
+                }
+            }
+        }
+    }
+
+    /// Whether a message of `qos` goes through the session's replicated queue.
+    pub(super) fn is_queued(&self, qos: QoS) -> bool {
+        self.session.is_persistent() && self.options.qos.min(qos) > QoS::AtMostOnce
+    }
+}
+
+/// The source of a message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Source {
+    /// The message is in no log.
+    Direct,
+    /// The message is in no log, and comes from a node that has already served the shared
+    /// subscriptions.
+    Relayed,
+    /// From a shard's event log.
+    Event {
+        /// The shard.
+        shard: ShardIndex,
+        /// The offset of the event in the log.
+        offset: Offset,
+    },
+}
