@@ -6,6 +6,7 @@ mod changes;
 mod lists;
 mod media_types;
 mod mistakes;
+mod problems;
 mod programs;
 mod promises;
 mod push;

@@ -33,6 +33,7 @@ mod own_properties;
 mod permissions;
 mod position_stream;
 mod positions;
+mod problems;
 mod publish;
 mod push;
 mod recording;
@@ -69,6 +70,7 @@ use meridian_gateways::http::{Problem, read_small_body};
 use meridian_node::backup::Schedule;
 use meridian_node::node::Node;
 use meridian_node::push::PushOptions;
+pub use problems::{ClusterProblem, find_problems};
 pub use server::HttpServer;
 pub use sessions::Sessions;
 
@@ -146,6 +148,7 @@ routes! { GUARDED, guarded:
     "/api/v1/nodes/{id}/{what}" => post cluster::change_node;
     "/api/v1/cluster/rebalance" => post cluster::rebalance;
     "/api/v1/cluster/promote" => post cluster::promote;
+    "/api/v1/problems" => get problems::list;
     "/api/v1/regions" => get regions::list;
     "/api/v1/regions/{name}" => put regions::add, delete regions::remove;
     "/api/v1/shards" => get operate::shards;

@@ -55,6 +55,7 @@ const TABLE: &[(&str, &str, Option<Role>, &str)] = &[
     ("post",   "/api/v1/nodes/{id}/{what}", OPERATOR, "node.change"),
     ("post",   "/api/v1/cluster/promote", ADMIN, "cluster.promote"),
     ("post",   "/api/v1/cluster/rebalance", OPERATOR, "cluster.rebalance"),
+    ("get",    "/api/v1/problems", VIEWER, ""),
     ("get",    "/api/v1/regions", VIEWER, ""),
     ("put",    "/api/v1/regions/{name}", OPERATOR, "region.add"),
     ("delete", "/api/v1/regions/{name}", OPERATOR, "region.remove"),

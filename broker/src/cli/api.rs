@@ -147,6 +147,21 @@ impl ApiArgs {
         self.ask("GET", path)
     }
 
+    /// The same, but `None` if the answer has the status `absent`.
+    pub(super) fn get_unless(&self, path: &str, absent: u16) -> Result<Option<Value>, String> {
+        let (url, response) = self.respond("GET", path, None, ANSWER_MAX)?;
+        let status = response.status();
+        let text = text_of(&url, response)?;
+        if status == absent {
+            return Ok(None);
+        }
+        if !status.is_success() {
+            return Err(described(&text));
+        }
+        serde_json::from_str(&text)
+            .map_err(|error| format!("{url}: the answer is not valid JSON: {error}"))
+    }
+
     /// Returns the text of an answer that is not JSON.
     pub(super) fn text(&self, path: &str) -> Result<String, String> {
         self.call("GET", path, None)

@@ -166,6 +166,22 @@ export interface Sink {
   notice?: string;
 }
 
+export interface ClusterProblem {
+  code: string;
+  severity: 'stopped' | 'risk' | 'notice';
+  text: string;
+  values: {
+    node?: number | null;
+    names: string[];
+    reason?: string | null;
+    next_step?: string | null;
+    count?: number | null;
+    wanted?: number | null;
+    duration_ms?: number | null;
+    can_evict?: boolean | null;
+  };
+}
+
 export interface Client {
   client_id: string;
   connected: boolean;

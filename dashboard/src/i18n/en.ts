@@ -411,50 +411,71 @@ export const en = {
   'ask.removeFence.empty': 'No vehicle is inside.',
   'ask.andMore': 'And {more} more.',
 
-  'problem.noLeader': 'No leader for {shards}: nothing can be published there',
-  'problem.noLeader.next': 'Start nodes until a majority of the voters is up.',
-  'problem.fewReplicas': 'Only {have} of {wanted} copies of {shards}',
-  'problem.fewReplicas.add': 'Add another node.',
-  'problem.fewReplicas.wait': 'The other nodes are still catching up.',
-  'problem.joint': 'The voters of {shards} are being changed',
-  'problem.joint.next':
+  'problem.no_majority': 'No majority for {names}: nothing can be published there',
+  'problem.no_majority.next':
+    'Start the nodes that are down. No node can be removed or added until then.',
+  'problem.no_standby':
+    'No node of the second region answers, so sinks with a shared destination wait',
+  'problem.no_standby.next': 'Start one of these nodes, or give up all of them.',
+  'problem.one_way_link': 'A link works in one direction only: {reason}',
+  'problem.standby_behind': 'Node {node} stands by, but is {duration} behind',
+  'problem.standby_behind.next':
+    'Repair the network between the sites. If the other one is lost, promote this one.',
+  'problem.standby_not_caught_up': 'Node {node} stands by, but has not caught up',
+  'problem.standby_not_caught_up.next':
+    'Repair the network between the sites. If the other one is lost, promote this one.',
+  'problem.waiting_for_majority': 'Node {node} is waiting for a majority of {names}',
+  'problem.waiting_for_majority.next':
+    'If this lasts, start the nodes that are down, or repair the network.',
+  'problem.no_leader': 'No leader for {names}: nothing can be published there',
+  'problem.no_leader.next': 'Start nodes until a majority of the voters is up.',
+  'problem.too_few_nodes': 'Only {count} of {wanted} copies of {names}',
+  'problem.too_few_nodes.next': 'Add another node.',
+  'problem.replicas_catching_up': 'Only {count} of {wanted} copies of {names}',
+  'problem.replicas_catching_up.next': 'The other nodes are still catching up.',
+  'problem.voters_changing': 'The voters of {names} are being changed',
+  'problem.voters_changing.next':
     'If this lasts for more than a minute, a node that is needed for it is down.',
-  'problem.down': 'Node {node} does not answer.',
-  'problem.down.served': 'All shards are still available.',
-  'problem.down.next': 'Start it again, or repair the network between the nodes',
-  'problem.down.lost': 'Only if its data are lost permanently, give it up, and start a new node',
-  'problem.draining': 'Node {node} is drained, and leads no shard',
-  'problem.draining.next': 'Stop it and do your work, or use it again.',
-  'problem.notReady': 'Node {node} is not ready: {reason}',
-  'problem.node': 'Node {node} has a problem: {reason}',
-  'problem.certificate': 'A certificate of node {node} ({listener}) expires',
-  'problem.disk': 'Node {node} has {free} of free disk space, and needs {wanted}',
-  'problem.disk.next': 'Free space on the volume of its data directory.',
-  'problem.slowDisk': 'The disk of node {node} is slow: {ms} ms for each flush',
-  'problem.slowDisk.next':
+  'problem.node_down': 'Node {node} does not answer.',
+  'problem.node_down.served': 'All shards are still available.',
+  'problem.node_down.next': 'Start it again, or repair the network between the nodes',
+  'problem.node_down.lost':
+    'Only if its data are lost permanently, give it up, and start a new node',
+  'problem.drained': 'Node {node} is drained, and leads no shard',
+  'problem.drained.next': 'Stop it and do your work, or use it again.',
+  'problem.not_ready': 'Node {node} is not ready: {reason}',
+  'problem.node_problem': 'Node {node} has a problem: {reason}',
+  'problem.certificate': 'A certificate of node {node} ({names}) expires',
+  'problem.disk_full': 'Node {node} has {count} of free disk space, and needs {wanted}',
+  'problem.disk_full.next': 'Free space on the volume of its data directory.',
+  'problem.disk_slow': 'The disk of node {node} is slow: {ms} ms for each flush',
+  'problem.disk_slow.next':
     'The node leads only shards that no other node can lead. Check the disk.',
-  'problem.blocked': 'The sink {sink} is blocked, and needs you',
-  'problem.retrying': 'The destination of the sink {sink} refuses, or does not answer',
-  'problem.waitsForStandby': 'The sink {sink} waits, because no node of the second region answers',
-  'problem.waitsForStandby.next':
+  'problem.sink_blocked': 'The sink {names} is blocked, and needs you',
+  'problem.sink_retrying': 'The destination of the sink {names} refuses, or does not answer',
+  'problem.sink_waits_for_standby':
+    'The sink {names} waits, because no node of the second region answers',
+  'problem.sink_waits_for_standby.next':
     'Start the nodes of the second region, or repair the network. If it has taken over, stop this region.',
-  'problem.sink.see': 'Test the sink to see the reason.',
-  'problem.paused': 'The sink {sink} is paused; {events} {events|event waits|events wait}',
-  'problem.paused.next': 'Resume it before the log reaches its limits.',
-  'problem.lag': 'The sink {sink} is {behind} behind',
-  'problem.lag.next': 'Its destination is too slow for the present rate of events.',
-  'problem.missed': 'The sink {sink} has missed {events} {events|event|events}',
-  'problem.missed.next':
+  'problem.sink_blocked.next': 'Test the sink to see the reason.',
+  'problem.sink_retrying.next': 'Test the sink to see the reason.',
+  'problem.sink_paused': 'The sink {names} is paused; {count} {count|event waits|events wait}',
+  'problem.sink_paused.next': 'Resume it before the log reaches its limits.',
+  'problem.sink_behind': 'The sink {names} is {duration} behind',
+  'problem.sink_behind.next': 'Its destination is too slow for the present rate of events.',
+  'problem.sink_missed': 'The sink {names} has missed {count} {count|event|events}',
+  'problem.sink_missed.next':
     'They were deleted before the sink could read them. Raise limits.max_unread_bytes or limits.max_unread_age.',
-  'problem.unsafe': 'Unsafe setting: {key}',
-  'problem.lacksRegions': 'The configuration of node {node} lacks regions: {names}',
-  'problem.lacksRegions.next': 'Add them to its file, so that it agrees with the cluster.',
-  'problem.hasRegions':
+  'problem.unsafe_setting': 'Unsafe setting: {names}',
+  'problem.regions_missing': 'The configuration of node {node} lacks regions: {names}',
+  'problem.regions_missing.next': 'Add them to its file, so that it agrees with the cluster.',
+  'problem.regions_unknown':
     'The configuration of node {node} has regions that the cluster lacks: {names}',
-  'problem.hasRegions.next': 'Add them with `meridian region add`, or remove them from the file.',
-  'problem.settingsDiffer':
+  'problem.regions_unknown.next':
+    'Add them with `meridian region add`, or remove them from the file.',
+  'problem.settings_differ':
     'Settings of node {node} differ from those of the cluster, which apply: {names}',
-  'problem.settingsDiffer.next': 'Use the same values in the files of all nodes.',
-  'problem.settingsUnusable': 'Node {node} cannot use a part of the settings: {names}',
-  'problem.settingsUnusable.next': 'If a newer release has written them, upgrade the node.',
+  'problem.settings_differ.next': 'Use the same values in the files of all nodes.',
+  'problem.settings_unusable': 'Node {node} cannot use a part of the settings: {names}',
+  'problem.settings_unusable.next': 'If a newer release has written them, upgrade the node.',
 };

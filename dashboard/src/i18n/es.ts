@@ -420,52 +420,71 @@ export const es: Record<keyof typeof en, string> = {
   'ask.removeFence.empty': 'No hay ningún vehículo dentro.',
   'ask.andMore': 'Y {more} más.',
 
-  'problem.noLeader': 'Sin líder para {shards}: no se puede publicar nada allí',
-  'problem.noLeader.next': 'Arranca nodos hasta que la mayoría de los votantes esté en marcha.',
-  'problem.fewReplicas': 'Solo {have} de {wanted} copias de {shards}',
-  'problem.fewReplicas.add': 'Añade otro nodo.',
-  'problem.fewReplicas.wait': 'Los otros nodos aún se están poniendo al día.',
-  'problem.joint': 'Se están cambiando los votantes de {shards}',
-  'problem.joint.next': 'Si dura más de un minuto, falta un nodo que se necesita para ello.',
-  'problem.down': 'El nodo {node} no responde.',
-  'problem.down.served': 'Todas las particiones siguen disponibles.',
-  'problem.down.next': 'Arráncalo de nuevo, o repara la red entre los nodos',
-  'problem.down.lost':
+  'problem.no_majority': 'Sin mayoría para {names}: no se puede publicar nada allí',
+  'problem.no_majority.next':
+    'Arranca los nodos caídos. Hasta entonces no se puede quitar ni añadir ningún nodo.',
+  'problem.no_standby':
+    'Ningún nodo de la segunda región responde, y los destinos compartidos esperan',
+  'problem.no_standby.next': 'Arranca uno de esos nodos, o dalos todos por perdidos.',
+  'problem.one_way_link': 'Un enlace solo funciona en un sentido: {reason}',
+  'problem.standby_behind': 'El nodo {node} está en reserva, pero lleva {duration} de retraso',
+  'problem.standby_behind.next':
+    'Repara la red entre las sedes. Si la otra se ha perdido, promueve esta.',
+  'problem.standby_not_caught_up':
+    'El nodo {node} está en reserva, pero aún no se ha puesto al día',
+  'problem.standby_not_caught_up.next':
+    'Repara la red entre las sedes. Si la otra se ha perdido, promueve esta.',
+  'problem.waiting_for_majority': 'El nodo {node} espera una mayoría de {names}',
+  'problem.waiting_for_majority.next': 'Si esto dura, arranca los nodos caídos, o repara la red.',
+  'problem.no_leader': 'Sin líder para {names}: no se puede publicar nada allí',
+  'problem.no_leader.next': 'Arranca nodos hasta que la mayoría de los votantes esté en marcha.',
+  'problem.too_few_nodes': 'Solo {count} de {wanted} copias de {names}',
+  'problem.too_few_nodes.next': 'Añade otro nodo.',
+  'problem.replicas_catching_up': 'Solo {count} de {wanted} copias de {names}',
+  'problem.replicas_catching_up.next': 'Los otros nodos aún se están poniendo al día.',
+  'problem.voters_changing': 'Se están cambiando los votantes de {names}',
+  'problem.voters_changing.next':
+    'Si dura más de un minuto, falta un nodo que se necesita para ello.',
+  'problem.node_down': 'El nodo {node} no responde.',
+  'problem.node_down.served': 'Todas las particiones siguen disponibles.',
+  'problem.node_down.next': 'Arráncalo de nuevo, o repara la red entre los nodos',
+  'problem.node_down.lost':
     'Solo si sus datos se han perdido para siempre, dalo por perdido y arranca un nodo nuevo',
-  'problem.draining': 'El nodo {node} está vaciado, y no lidera ninguna partición',
-  'problem.draining.next': 'Detenlo y haz tu trabajo, o úsalo de nuevo.',
-  'problem.notReady': 'El nodo {node} no está listo: {reason}',
-  'problem.node': 'El nodo {node} tiene un problema: {reason}',
-  'problem.certificate': 'Un certificado del nodo {node} ({listener}) caduca',
-  'problem.disk': 'El nodo {node} tiene {free} libres en el disco, y necesita {wanted}',
-  'problem.disk.next': 'Libera espacio en el volumen de su directorio de datos.',
-  'problem.slowDisk': 'El disco del nodo {node} es lento: {ms} ms por escritura',
-  'problem.slowDisk.next':
+  'problem.drained': 'El nodo {node} está vaciado, y no lidera ninguna partición',
+  'problem.drained.next': 'Detenlo y haz tu trabajo, o úsalo de nuevo.',
+  'problem.not_ready': 'El nodo {node} no está listo: {reason}',
+  'problem.node_problem': 'El nodo {node} tiene un problema: {reason}',
+  'problem.certificate': 'Un certificado del nodo {node} ({names}) caduca',
+  'problem.disk_full': 'El nodo {node} tiene {count} libres en el disco, y necesita {wanted}',
+  'problem.disk_full.next': 'Libera espacio en el volumen de su directorio de datos.',
+  'problem.disk_slow': 'El disco del nodo {node} es lento: {ms} ms por escritura',
+  'problem.disk_slow.next':
     'El nodo solo lidera particiones que ningún otro puede liderar. Revisa el disco.',
-  'problem.blocked': 'El destino {sink} está bloqueado, y te necesita',
-  'problem.retrying': 'El destino {sink} rechaza los eventos, o no responde',
-  'problem.waitsForStandby':
-    'El destino {sink} espera, porque ningún nodo de la segunda región responde',
-  'problem.waitsForStandby.next':
+  'problem.sink_blocked': 'El destino {names} está bloqueado, y te necesita',
+  'problem.sink_retrying': 'El destino {names} rechaza los eventos, o no responde',
+  'problem.sink_waits_for_standby':
+    'El destino {names} espera, porque ningún nodo de la segunda región responde',
+  'problem.sink_waits_for_standby.next':
     'Inicia los nodos de la segunda región, o repara la red. Si esa región ha tomado el relevo, detén esta.',
-  'problem.sink.see': 'Prueba el destino para ver el motivo.',
-  'problem.paused':
-    'El destino {sink} está en pausa; {events} {events|evento espera|eventos esperan}',
-  'problem.paused.next': 'Reanúdalo antes de que el registro llegue a sus límites.',
-  'problem.lag': 'El destino {sink} lleva {behind} de retraso',
-  'problem.lag.next': 'Es demasiado lento para la cantidad actual de eventos.',
-  'problem.missed': 'El destino {sink} se ha perdido {events} {events|evento|eventos}',
-  'problem.missed.next':
+  'problem.sink_blocked.next': 'Prueba el destino para ver el motivo.',
+  'problem.sink_retrying.next': 'Prueba el destino para ver el motivo.',
+  'problem.sink_paused':
+    'El destino {names} está en pausa; {count} {count|evento espera|eventos esperan}',
+  'problem.sink_paused.next': 'Reanúdalo antes de que el registro llegue a sus límites.',
+  'problem.sink_behind': 'El destino {names} lleva {duration} de retraso',
+  'problem.sink_behind.next': 'Es demasiado lento para la cantidad actual de eventos.',
+  'problem.sink_missed': 'El destino {names} se ha perdido {count} {count|evento|eventos}',
+  'problem.sink_missed.next':
     'Se borraron antes de que pudiera leerlos. Aumenta limits.max_unread_bytes o limits.max_unread_age.',
-  'problem.unsafe': 'Ajuste inseguro: {key}',
-  'problem.lacksRegions': 'A la configuración del nodo {node} le faltan regiones: {names}',
-  'problem.lacksRegions.next': 'Añádelas a su archivo, para que coincida con el clúster.',
-  'problem.hasRegions':
+  'problem.unsafe_setting': 'Ajuste inseguro: {names}',
+  'problem.regions_missing': 'A la configuración del nodo {node} le faltan regiones: {names}',
+  'problem.regions_missing.next': 'Añádelas a su archivo, para que coincida con el clúster.',
+  'problem.regions_unknown':
     'La configuración del nodo {node} tiene regiones que el clúster no tiene: {names}',
-  'problem.hasRegions.next': 'Añádelas con `meridian region add`, o quítalas del archivo.',
-  'problem.settingsDiffer':
+  'problem.regions_unknown.next': 'Añádelas con `meridian region add`, o quítalas del archivo.',
+  'problem.settings_differ':
     'Ajustes del nodo {node} difieren de los del clúster, que son los que valen: {names}',
-  'problem.settingsDiffer.next': 'Usa los mismos valores en los archivos de todos los nodos.',
-  'problem.settingsUnusable': 'El nodo {node} no puede usar una parte de los ajustes: {names}',
-  'problem.settingsUnusable.next': 'Si los escribió una versión más nueva, actualiza el nodo.',
+  'problem.settings_differ.next': 'Usa los mismos valores en los archivos de todos los nodos.',
+  'problem.settings_unusable': 'El nodo {node} no puede usar una parte de los ajustes: {names}',
+  'problem.settings_unusable.next': 'Si los escribió una versión más nueva, actualiza el nodo.',
 };

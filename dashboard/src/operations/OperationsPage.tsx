@@ -1,8 +1,9 @@
 // The cluster for its operator: what is wrong and what to do first, then nodes, shards, sinks,
 // clients and rates.
 
-import { useMemo, useState } from 'react';
+import { useState } from 'react';
 
+import type { ClusterProblem } from '../api/types';
 import { useShared } from '../context';
 import { useWords } from '../settings';
 import { Ask } from '../ui/Ask';
@@ -12,8 +13,8 @@ import { Chart } from './Chart';
 import { Clients } from './Clients';
 import { Nodes, Shards, Sinks } from './Tables';
 import { type Question, ofNode } from './consequences';
-import { operateSink, samples, useCluster } from './data';
-import { type Cluster, type Problem, type Remedy, problems } from './problems';
+import { type Cluster, operateSink, samples, useCluster } from './data';
+import { type Remedy, worded } from './problems';
 import { ratesOf } from './rates';
 
 export type AskQuestion = (question: Question) => void;
@@ -72,8 +73,7 @@ interface ProblemsProps {
 }
 
 function Problems({ cluster, onAsk, onDone }: ProblemsProps) {
-  const { t, format } = useWords();
-  const found = useMemo(() => problems(cluster, t, format), [cluster, t, format]);
+  const { t } = useWords();
   const remedy = async (wanted: Remedy) => {
     if (wanted.do === 'undrain') {
       const node = cluster.nodes.find(({ id }) => id === wanted.node);
@@ -83,7 +83,7 @@ function Problems({ cluster, onAsk, onDone }: ProblemsProps) {
     onDone(await operateSink(wanted.sink, wanted.do, t));
   };
   const up = cluster.nodes.filter((node) => node.up).length;
-  if (!found.length) {
+  if (!cluster.problems.length) {
     return (
       <p className="healthy">
         <Icon name="good" /> {t('operations.healthy', { up, nodes: cluster.nodes.length })}
@@ -94,8 +94,8 @@ function Problems({ cluster, onAsk, onDone }: ProblemsProps) {
     <section aria-label={t('operations.problems')}>
       <h2>{t('operations.first')}</h2>
       <ol className="problems">
-        {found.map((problem) => (
-          <ProblemLine key={problem.id} problem={problem} onRemedy={remedy} />
+        {cluster.problems.map((problem, at) => (
+          <ProblemLine key={`${at} ${problem.code}`} problem={problem} onRemedy={remedy} />
         ))}
       </ol>
     </section>
@@ -106,11 +106,12 @@ function ProblemLine({
   problem,
   onRemedy,
 }: {
-  problem: Problem;
+  problem: ClusterProblem;
   onRemedy: (remedy: Remedy) => Promise<void>;
 }) {
-  const { t } = useWords();
-  const { severity, what, next, remedy } = problem;
+  const { t, format } = useWords();
+  const { severity } = problem;
+  const { what, next, remedy } = worded(problem, t, format);
   return (
     <li className={severity}>
       <span className="severity">{t(`severity.${severity}`)}</span>

@@ -9,8 +9,7 @@ import { ScrollArea } from '../ui/ScrollArea';
 import { useValue } from '../ui/observable';
 import type { AskQuestion } from './OperationsPage';
 import { type NodeChange, ofMove, ofNode, ofPause, ofRebalance, ofTransfer } from './consequences';
-import { operateSink } from './data';
-import type { Cluster } from './problems';
+import { type Cluster, operateSink } from './data';
 
 interface Props {
   cluster: Cluster;

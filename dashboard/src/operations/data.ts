@@ -4,15 +4,21 @@
 import { useCallback, useEffect, useState } from 'react';
 
 import { call, metrics, segment } from '../api/client';
-import type { Client, Config, Node, Page, Shard, Sink } from '../api/types';
+import type { Client, ClusterProblem, Node, Page, Shard, Sink } from '../api/types';
 import type { Translate } from '../i18n/text';
 import { Observable } from '../ui/observable';
-import type { Cluster } from './problems';
 import { type Sample, append, parseMetrics } from './rates';
 
 const READ_MS = 3000;
 const SAMPLE_MS = 5000;
 const CLIENTS_SHOWN = 200;
+
+export interface Cluster {
+  nodes: Node[];
+  shards: Shard[];
+  sinks: Sink[];
+  problems: ClusterProblem[];
+}
 
 export const samples = new Observable<Sample[]>([]);
 
@@ -45,17 +51,17 @@ export function startSampling(): () => void {
 export function useCluster(): { cluster: Cluster | null; readAgain: () => void } {
   const [cluster, setCluster] = useState<Cluster | null>(null);
   const read = useCallback(async () => {
-    const [nodes, shards, sinks, config] = await Promise.all([
+    const [nodes, shards, sinks, problems] = await Promise.all([
       call<Page<Node>>('nodes'),
       call<Page<Shard>>('shards'),
       call<Page<Sink>>('sinks'),
-      call<Config>('config'),
+      call<{ data: ClusterProblem[] }>('problems'),
     ]);
     setCluster({
       nodes: nodes.data,
       shards: shards.data,
       sinks: sinks.data,
-      warnings: config.warnings,
+      problems: problems.data,
     });
   }, []);
   useEffect(() => {

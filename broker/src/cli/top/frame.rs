@@ -1,11 +1,12 @@
 //! The lines of one frame: problems first, then nodes, shards, sinks and slow clients.
 
+use meridian_api::find_problems;
 use serde_json::Value;
 
 use super::reading::Reading;
 use crate::cli::api::display;
-use crate::cli::cluster_status::{aligned, lag, problems, state, text_row};
-use crate::cli::terminal::counted;
+use crate::cli::cluster_status::{aligned, lag, state, text_row};
+use crate::cli::terminal::{counted, printable};
 
 /// Slow clients in a frame.
 const SLOW_SHOWN: usize = 5;
@@ -24,8 +25,8 @@ pub(super) fn frame(now: &Reading, before: Option<&Reading>) -> Vec<String> {
         counted(now.shards.len(), "shard"),
         counted(clients.sum::<u64>(), "client")
     )];
-    let problems = problems(&now.nodes, &now.shards).into_iter();
-    lines.extend(problems.map(|problem| format!("! {problem}")));
+    let problems = find_problems(&now.nodes, &now.shards, &now.sinks, &Value::Null).into_iter();
+    lines.extend(problems.map(|problem| format!("! {}", printable(&problem.text))));
     lines.push(String::new());
     lines.push(rates.of_this_node());
     let mut add = |table: Vec<Vec<String>>| {
