@@ -1,14 +1,10 @@
 //! Dead letters: events that a destination rejects permanently, kept in a file with the reason.
 
-use std::fs::File;
-use std::io::{self, BufRead as _, BufReader, Read as _, Seek as _, SeekFrom, Write as _};
-use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
 
-use serde::Deserialize;
+use meridian_files::dead_letters as file;
 
-use crate::durable_file::replace_with;
-use crate::file_access::private;
 use crate::json;
 use crate::sink::{Record, SinkError};
 
@@ -114,22 +110,7 @@ impl DeadLetters {
             lines.extend_from_slice(b"}\n");
         }
         let path = self.path.clone();
-        let append = move || {
-            let _writing = writing();
-            if let Some(folder) = path.parent() {
-                std::fs::create_dir_all(folder)?;
-            }
-            let mut options = private(&path);
-            let mut file = options.read(true).create(true).append(true).open(&path)?;
-            let length = end_last_line(&mut file)?;
-            let written = file.write_all(&lines).and_then(|()| file.sync_data());
-            if written.is_err() {
-                // A full disk leaves a part of a line, which the next line would continue.
-                file.set_len(length)?;
-            }
-            written
-        };
-        tokio::task::spawn_blocking(append)
+        tokio::task::spawn_blocking(move || file::append(&path, &lines))
             .await
             .map_err(|error| SinkError::Retry(error.to_string()))?
             .map_err(|error| {
@@ -139,101 +120,6 @@ impl DeadLetters {
                 ))
             })
     }
-
-    /// Deletes the events for whose region and device `is_selected` returns true. Returns their
-    /// number. Blocks on the disk.
-    ///
-    /// # Errors
-    /// The file cannot be read or replaced, or a line is not a dead letter.
-    pub fn erase(&self, is_selected: impl Fn(&str, &str) -> bool) -> io::Result<u64> {
-        let _writing = writing();
-        let is_selected = |event: &Subject| is_selected(&event.region, &event.device);
-        let mut erased = 0;
-        for_each_line(&self.path, |_, event| {
-            erased += u64::from(is_selected(event));
-            Ok(())
-        })?;
-        if erased > 0 {
-            replace_with(&self.path, &File::open(&self.path)?, |file| {
-                for_each_line(&self.path, |line, event| match is_selected(event) {
-                    true => Ok(()),
-                    false => file.write_all(line),
-                })
-            })?;
-        }
-        Ok(erased)
-    }
-}
-
-/// A line of the file. Other fields are skipped, however deep the attributes of a device are.
-#[derive(Deserialize)]
-struct Letter {
-    event: Subject,
-}
-
-/// The device that an event is about. Both are empty for a message that names no device.
-#[derive(Deserialize)]
-struct Subject {
-    #[serde(default)]
-    region: String,
-    #[serde(default)]
-    device: String,
-}
-
-/// Calls `visit` with each line of a file of dead letters.
-fn for_each_line(
-    path: &Path,
-    mut visit: impl FnMut(&[u8], &Subject) -> io::Result<()>,
-) -> io::Result<()> {
-    let mut file = BufReader::new(File::open(path)?);
-    let mut line = Vec::new();
-    let mut number = 0;
-    while file.read_until(b'\n', &mut line)? > 0 {
-        number += 1;
-        let letter: Letter = serde_json::from_slice(&line).map_err(|error| {
-            let message =
-                format!("line {number} is not a dead letter, correct or delete it: {error}");
-            io::Error::new(io::ErrorKind::InvalidData, message)
-        })?;
-        visit(&line, &letter.event)?;
-        line.clear();
-    }
-    Ok(())
-}
-
-/// Prepares the file for the next line, and returns its length. Cuts off the part of a line that a
-/// power cut has left: the next line would continue it, and neither of them could be read.
-fn end_last_line(file: &mut File) -> io::Result<u64> {
-    let length = file.metadata()?.len();
-    if length == 0 {
-        return Ok(0);
-    }
-    let mut last = [0];
-    file.seek(SeekFrom::Start(length - 1))?;
-    file.read_exact(&mut last)?;
-    if last == *b"\n" {
-        return Ok(length);
-    }
-    file.seek(SeekFrom::Start(0))?;
-    let (mut lines, mut line, mut start) = (BufReader::new(&mut *file), Vec::new(), 0);
-    while lines.read_until(b'\n', &mut line)? > 0 && line.ends_with(b"\n") {
-        start += line.len() as u64;
-        line.clear();
-    }
-    if serde_json::from_slice::<Letter>(&line).is_ok() {
-        // An editor has removed only the line break.
-        file.write_all(b"\n")?;
-        return Ok(length + 1);
-    }
-    file.set_len(start)?;
-    Ok(start)
-}
-
-/// Must be held to write dead letters. Otherwise a line could be appended to a file that is just
-/// being replaced, and would be lost.
-fn writing() -> MutexGuard<'static, ()> {
-    static WRITING: Mutex<()> = Mutex::new(());
-    WRITING.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Limits how many events a sink gives up.
@@ -341,12 +227,10 @@ mod tests {
         ] {
             std::fs::write(&path, &left).unwrap();
             letters.store(&[(&truck, String::new())], 0).await.unwrap();
-            let mut devices = Vec::new();
-            let read = for_each_line(&path, |_, event| {
-                devices.push(event.device.clone());
-                Ok(())
-            });
-            read.unwrap();
+            let lines = std::fs::read_to_string(&path).unwrap();
+            let read = |line| serde_json::from_str::<serde_json::Value>(line).unwrap();
+            let device = |line| read(line)["event"]["device"].take();
+            let devices: Vec<_> = lines.lines().map(device).collect();
             assert_eq!(devices, expected, "{left}");
         }
     }
@@ -364,18 +248,18 @@ mod tests {
         for offset in 1..20 {
             let (truck, bus) = (record("truck", offset), record("bus", offset));
             let dead = [(&truck, String::new()), (&bus, String::new())];
-            let erasing = letters.clone();
-            let erasing = tokio::task::spawn_blocking(move || erasing.erase(is_truck));
+            let erasing = path.clone();
+            let erasing = tokio::task::spawn_blocking(move || file::erase(&erasing, is_truck));
             letters.store(&dead, 0).await.unwrap();
             erasing.await.unwrap().unwrap();
         }
-        letters.erase(is_truck).unwrap();
-        assert_eq!(letters.erase(is_truck).unwrap(), 0);
+        file::erase(&path, is_truck).unwrap();
+        assert_eq!(file::erase(&path, is_truck).unwrap(), 0);
         let left = std::fs::read_to_string(&path).unwrap();
         assert_eq!(left.lines().count(), 20);
         assert!(!left.contains("truck"), "{left}");
         std::fs::write(&path, format!("{left}{{\"shard\":")).unwrap();
-        let error = letters.erase(is_truck).unwrap_err().to_string();
+        let error = file::erase(&path, is_truck).unwrap_err().to_string();
         assert!(error.starts_with("line 21 is not a dead letter"), "{error}");
     }
 

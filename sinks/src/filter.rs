@@ -1,9 +1,9 @@
 //! The filter that selects the events of a sink.
 
+use meridian_events::TopicSelector;
 use meridian_proto::sink::v1::Message;
 
 use crate::sink::{Content, Event, EventRecord, Record};
-use crate::topics::TopicSelector;
 
 /// Selects the events and the messages of a sink. An empty list sets no condition, so the default
 /// passes every event. It passes no message.

@@ -4,10 +4,9 @@ use std::collections::BTreeMap;
 use std::future::Future;
 use std::time::Instant;
 
+use meridian_events::TopicSelector;
 use meridian_proto::sink::v1::Message;
 use meridian_proto::v1::{Alert, EnrichedPosition};
-
-use crate::topics::TopicSelector;
 
 /// For each shard, the first offset that the destination does not have.
 pub type Cursors = BTreeMap<String, u64>;
@@ -98,25 +97,6 @@ impl From<EventRecord> for Record {
     }
 }
 
-/// Converts a batch for a sink that writes both kinds in the same way.
-pub(crate) fn as_records(batch: &[EventRecord]) -> Vec<Record> {
-    batch.iter().cloned().map(Record::from).collect()
-}
-
-/// Returns the events of a batch, without its messages.
-pub(crate) fn events_of(batch: &[Record]) -> Vec<EventRecord> {
-    let event = |record: &Record| match &record.content {
-        Content::Event(event) => Some(EventRecord {
-            shard: record.shard.clone(),
-            offset: record.offset,
-            at_ms: record.at_ms,
-            event: event.clone(),
-        }),
-        Content::Message(_) => None,
-    };
-    batch.iter().filter_map(event).collect()
-}
-
 /// Reasons why a write failed.
 #[derive(Debug, thiserror::Error)]
 pub enum SinkError {
@@ -148,6 +128,21 @@ pub(crate) fn cursors_before(unsent: &[Record], mut cursors: Cursors) -> Cursors
         cursors.insert(record.shard.clone(), record.offset);
     }
     cursors
+}
+
+/// Returns those of `cursors` that differ from the `stored` ones.
+pub(crate) fn moved_cursors(stored: &Cursors, cursors: &Cursors) -> Cursors {
+    let mut moved = cursors.clone();
+    moved.retain(|shard, next| stored.get(shard) != Some(next));
+    moved
+}
+
+/// Takes the open connection out of a sink for one write, which puts it back after its success. A
+/// write that fails or is cancelled therefore closes the connection, with its half-sent batch or
+/// open transaction, and the next [`Sink::open`] reads from the destination how far it got.
+pub(crate) fn take_open<T>(open: &mut Option<T>) -> Result<T, SinkError> {
+    let closed = || SinkError::Retry("the connection is closed".into());
+    open.take().ok_or_else(closed)
 }
 
 /// Whether several nodes with the same shards write to one destination.
@@ -190,31 +185,38 @@ pub trait Sink: Send + 'static {
     ) -> impl Future<Output = Result<Cursors, SinkError>> + Send;
 
     /// Writes a batch together with `cursors`. `Ok` means that the destination has confirmed both,
-    /// except for the events reported as unsent. An empty batch moves the cursors past records that
-    /// this sink does not need.
-    fn write(
-        &mut self,
-        batch: &[EventRecord],
-        cursors: &Cursors,
-    ) -> impl Future<Output = Result<Confirmed, SinkError>> + Send;
-
-    /// Writes a batch as [`Sink::write`] does. Between its events, there may be messages that
-    /// [`Filter::topics`](crate::Filter::topics) selects. The pipeline calls only this function. A
-    /// sink that does not implement it writes events, and stops at the first message.
+    /// except for the records reported as unsent. An empty batch moves the cursors past records
+    /// that this sink does not need. Between the events, there may be messages that
+    /// [`Filter::topics`](crate::Filter::topics) selects.
+    ///
+    /// The pipeline calls only this function. The default is for a sink that implements
+    /// [`Sink::write`] instead, and stops at the first message.
     fn write_records(
         &mut self,
         batch: &[Record],
         cursors: &Cursors,
     ) -> impl Future<Output = Result<Confirmed, SinkError>> + Send {
-        let events = events_of(batch);
-        let has_messages = events.len() < batch.len();
+        let events: Option<Vec<_>> = batch.iter().cloned().map(Record::into_event).collect();
         async move {
-            if has_messages {
+            let Some(events) = events else {
                 let message = "sinks of this type take no messages: remove topics from the configuration of the sink";
                 return Err(SinkError::Blocked(message.into()));
-            }
+            };
             self.write(&events, cursors).await
         }
+    }
+
+    /// Writes a batch without messages, as [`Sink::write_records`] does.
+    ///
+    /// A sink implements one of the two functions. With neither, each future would contain the
+    /// other, and the compiler reports the cycle; so do not box them here.
+    fn write(
+        &mut self,
+        batch: &[EventRecord],
+        cursors: &Cursors,
+    ) -> impl Future<Output = Result<Confirmed, SinkError>> + Send {
+        let records: Vec<Record> = batch.iter().cloned().map(Record::from).collect();
+        async move { self.write_records(&records, cursors).await }
     }
 
     /// Runs while no event waits, and is dropped when one does. For work that does not begin with

@@ -3,7 +3,8 @@
 use std::io;
 use std::path::Path;
 
-use meridian_sinks::DeadLetters;
+use meridian_files::dead_letters;
+use meridian_files::durable::error_at;
 
 /// Folder for the state of sinks, within the data folder: dead letters, and the list of paused
 /// sinks.
@@ -27,10 +28,8 @@ pub fn erase_dead_letters(
     for file in files {
         let path = file?.path();
         if path.to_string_lossy().ends_with(DEAD_LETTERS) {
-            let done = DeadLetters::new(&path).erase(&is_meant);
-            erased += done.map_err(|error| {
-                io::Error::new(error.kind(), format!("{}: {error}", path.display()))
-            })?;
+            let done = dead_letters::erase(&path, &is_meant);
+            erased += done.map_err(|error| error_at(&path, &error))?;
         }
     }
     Ok(erased)

@@ -8,14 +8,13 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use meridian_files::durable::error_at;
 use tokio::task::JoinHandle;
 
+use super::blocking::blocking;
 use super::{FileOptions, FileSink, parquet};
-use crate::durable_file::{blocking, error_at};
 use crate::objects::{BucketOptions, Folder};
-use crate::sink::{
-    Confirmed, Cursors, DestinationScope, EventRecord, Record, Sink, SinkError, as_records,
-};
+use crate::sink::{Confirmed, Cursors, DestinationScope, Record, Sink, SinkError};
 
 /// Interval at which an idle sink looks for finished files.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -99,14 +98,6 @@ impl Sink for BucketSink {
         }
         self.upload_finished().await?;
         Ok(cursors)
-    }
-
-    async fn write(
-        &mut self,
-        batch: &[EventRecord],
-        cursors: &Cursors,
-    ) -> Result<Confirmed, SinkError> {
-        self.write_records(&as_records(batch), cursors).await
     }
 
     async fn write_records(

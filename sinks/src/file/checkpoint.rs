@@ -9,9 +9,9 @@ use std::fs::File;
 use std::io::{self, Write as _};
 use std::path::Path;
 
+use meridian_files::durable::replace_with;
 use serde::{Deserialize, Serialize};
 
-use crate::durable_file::replace_with;
 use crate::sink::Cursors;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,6 +1,7 @@
 //! Events in rotated files: newline-delimited JSON, or Parquet, which can also be uploaded to a
 //! bucket. A kill of the process loses, tears or duplicates no event.
 
+mod blocking;
 mod bucket;
 mod changes;
 mod checkpoint;

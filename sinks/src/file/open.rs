@@ -6,11 +6,12 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use meridian_files::access::{apply_umask, copy_access, create_folder, private};
+use meridian_files::durable::sync_directory;
+
 use super::changes::{Recent, has_complete_copy, is_at};
 use super::checkpoint::Checkpoint;
 use super::{FileFormat, FileOptions, parquet};
-use crate::durable_file::sync_directory;
-use crate::file_access::{apply_umask, copy_access, create_folder, private};
 use crate::sink::Cursors;
 
 /// Number of times that the same events are written because another program takes the file away.

@@ -4,17 +4,16 @@ use std::io::{self, Write as _};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
+use meridian_files::access::{create_folder, private};
+use meridian_files::durable::error_at;
 use tokio::sync::Mutex as AsyncMutex;
 use tokio::task::JoinHandle;
 
+use super::blocking::blocking;
 use super::open::Open;
 use super::{FileFormat, FileOptions, spool};
-use crate::durable_file::{blocking, error_at};
-use crate::file_access::{create_folder, private};
 use crate::json;
-use crate::sink::{
-    Confirmed, Cursors, DestinationScope, EventRecord, Record, Sink, SinkError, as_records,
-};
+use crate::sink::{Confirmed, Cursors, DestinationScope, Record, Sink, SinkError};
 
 /// Interval at which the age of the open file is checked.
 const AGE_INTERVAL: Duration = Duration::from_secs(1);
@@ -99,14 +98,6 @@ impl Sink for FileSink {
             Ok(cursors)
         })
         .await
-    }
-
-    async fn write(
-        &mut self,
-        batch: &[EventRecord],
-        cursors: &Cursors,
-    ) -> Result<Confirmed, SinkError> {
-        self.write_records(&as_records(batch), cursors).await
     }
 
     async fn write_records(

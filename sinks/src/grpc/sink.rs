@@ -11,7 +11,7 @@ use super::request::{Request, requests};
 use crate::cursor_store::CursorStore;
 use crate::dead_letters::DeadLetters;
 use crate::sink::{
-    Confirmed, Content, Cursors, DestinationScope, EventRecord, Record, Sink, SinkError, as_records,
+    Confirmed, Content, Cursors, DestinationScope, Record, Sink, SinkError, take_open,
 };
 
 /// Sends events to a receiver over gRPC.
@@ -100,24 +100,12 @@ impl Sink for GrpcSink {
         Ok(cursors)
     }
 
-    async fn write(
-        &mut self,
-        batch: &[EventRecord],
-        cursors: &Cursors,
-    ) -> Result<Confirmed, SinkError> {
-        Box::pin(self.write_records(&as_records(batch), cursors)).await
-    }
-
     async fn write_records(
         &mut self,
         batch: &[Record],
         cursors: &Cursors,
     ) -> Result<Confirmed, SinkError> {
-        // Take the connection out: if this write is cancelled, the next `open` asks the receiver
-        // for its cursors.
-        let Some(mut open) = self.open.take() else {
-            return Err(SinkError::Retry("the connection is closed".into()));
-        };
+        let mut open = take_open(&mut self.open)?;
         let is_message = |record: &Record| matches!(record.content, Content::Message(_));
         if !open.takes_messages && batch.iter().any(is_message) {
             return Err(SinkError::Blocked(

@@ -2,6 +2,8 @@
 
 use std::borrow::Cow;
 
+use meridian_events::columns::ColumnType;
+use meridian_events::tables::MESSAGE_HEADERS;
 use meridian_proto::sink::v1::Message;
 use meridian_proto::v1::{Alert, EnrichedPosition};
 use prost::Message as _;
@@ -103,38 +105,11 @@ impl<'a> Encoded<'a> {
     fn message(record: &'a Record, message: &'a Message, topic: String) -> Self {
         let keys = [&message.device, &message.client_id, &message.topic];
         let key = keys.into_iter().find(|key| !key.is_empty());
-        let mut headers = vec![
-            header("event-id", &message.event_id),
-            header("topic", &message.topic),
-            header("shard", &record.shard),
-            header("offset", record.offset.to_string()),
-            header("qos", message.qos.to_string()),
-            header("retain", message.retain.to_string()),
-        ];
-        let expiry_s = message
-            .message_expiry_s
-            .map(|expiry_s| expiry_s.to_string());
-        let is_utf8 = message.payload_is_utf8.map(|is_utf8| is_utf8.to_string());
-        let text = |text: &'a String| Some(Cow::Borrowed(text.as_str()));
-        for (name, value) in [
-            ("region", text(&message.region)),
-            ("device", text(&message.device)),
-            ("client-id", text(&message.client_id)),
-            ("username", text(&message.username)),
-            ("content-type", message.content_type.as_ref().and_then(text)),
-            (
-                "response-topic",
-                message.response_topic.as_ref().and_then(text),
-            ),
-            ("message-expiry-s", expiry_s.map(Cow::Owned)),
-            ("payload-is-utf8", is_utf8.map(Cow::Owned)),
-        ] {
-            let value = value.filter(|value| !value.is_empty());
-            headers.extend(value.map(|value| header(name, value)));
-        }
-        if let Some(data) = &message.correlation_data {
-            headers.push((Cow::Borrowed("correlation-data"), Cow::Borrowed(&data[..])));
-        }
+        let fields = MESSAGE_HEADERS.fields(message);
+        let mut headers: Vec<Pair<'a>> = fields
+            .filter(|(column, value)| column.kind != ColumnType::Text || !value.is_empty())
+            .map(|(column, value)| (column.name.into(), value))
+            .collect();
         for property in &message.user_properties {
             let name = format!("{USER}{}", property.name);
             headers.push((Cow::Owned(name), Cow::Borrowed(property.value.as_bytes())));

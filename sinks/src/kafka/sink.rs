@@ -17,7 +17,7 @@ use super::trial::check_writes;
 use crate::clock::now_ms;
 use crate::dead_letters::DeadLetters;
 use crate::sink::{
-    Confirmed, Cursors, DestinationScope, EventRecord, Record, Sink, SinkError, as_records,
+    Confirmed, Cursors, DestinationScope, Record, Sink, SinkError, moved_cursors, take_open,
 };
 
 /// Writes events to Kafka.
@@ -125,24 +125,12 @@ impl Sink for KafkaSink {
         }
     }
 
-    async fn write(
-        &mut self,
-        batch: &[EventRecord],
-        cursors: &Cursors,
-    ) -> Result<Confirmed, SinkError> {
-        Box::pin(self.write_records(&as_records(batch), cursors)).await
-    }
-
     async fn write_records(
         &mut self,
         batch: &[Record],
         cursors: &Cursors,
     ) -> Result<Confirmed, SinkError> {
-        // Take the producers out: if this write is cancelled, no producer with half a batch
-        // remains.
-        let Some(mut open) = self.open.take() else {
-            return Err(SinkError::Retry("the connection is closed".into()));
-        };
+        let mut open = take_open(&mut self.open)?;
         open.routes.provide(&self.options, batch).await?;
         let (mut records, mut dead) = self.encode(batch, &open.routes);
         if !dead.is_empty() {
@@ -152,10 +140,7 @@ impl Sink for KafkaSink {
         }
         self.dead_letters.check(&dead, records.len())?;
         open.fit_producers(&self.options).await?;
-        let moved = cursors
-            .iter()
-            .filter(|&(shard, next)| open.cursors.get(shard) != Some(next));
-        let moved: Cursors = moved.map(|(shard, next)| (shard.clone(), *next)).collect();
+        let moved = moved_cursors(&open.cursors, cursors);
         if self.options.transactional {
             self.dead_letters.append(&dead).await?;
             // A batch of a replay moves no cursor, so its shards come from the events.

@@ -18,8 +18,7 @@ use crate::cursor_store::CursorStore;
 use crate::dead_letters::DeadLetters;
 use crate::json;
 use crate::sink::{
-    Confirmed, Content, Cursors, DestinationScope, Event, EventRecord, Record, Sink, SinkError,
-    as_records, cursors_before,
+    Confirmed, Content, Cursors, DestinationScope, Event, Record, Sink, SinkError, cursors_before,
 };
 
 /// Name of the user property that a forwarded message gets. Its value identifies the sink.
@@ -157,14 +156,6 @@ impl Sink for MqttSink {
         self.connection = None;
         self.connection().await?;
         self.cursors.read(shards)
-    }
-
-    async fn write(
-        &mut self,
-        batch: &[EventRecord],
-        cursors: &Cursors,
-    ) -> Result<Confirmed, SinkError> {
-        Box::pin(self.write_records(&as_records(batch), cursors)).await
     }
 
     async fn write_records(

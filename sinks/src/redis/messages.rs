@@ -5,10 +5,10 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use ::redis::Script;
+use meridian_events::tables::MESSAGE_HASH;
 use meridian_proto::sink::v1::Message;
 
 use super::options::expiry;
-use crate::json;
 use crate::sink::{Content, Record};
 
 /// Writes one message. Its only key is that of the topic.
@@ -38,54 +38,10 @@ pub(super) fn arguments(message: &Message, ttl: Option<Duration>, now_ms: i64) -
         now_ms.to_string(),
     ];
     let mut arguments: Vec<Vec<u8>> = head.map(String::into_bytes).into();
-    for (name, value) in fields(message) {
-        arguments.extend([name.as_bytes().to_vec(), value]);
+    for (column, value) in MESSAGE_HASH.fields(message) {
+        arguments.extend([column.name.into(), value.into_owned()]);
     }
     arguments
-}
-
-/// Returns the fields of a topic's hash. Their names are those of the JSON, but the payload and the
-/// correlation data are unaltered.
-fn fields(message: &Message) -> Vec<(&'static str, Vec<u8>)> {
-    let mut fields = vec![
-        ("payload", message.payload.to_vec()),
-        ("qos", message.qos.to_string().into_bytes()),
-        ("retain", message.retain.to_string().into_bytes()),
-        ("offset", message.offset.to_string().into_bytes()),
-        (
-            "received_ts",
-            message.received_ts_ms.to_string().into_bytes(),
-        ),
-    ];
-    for (name, value) in [
-        ("event_id", &message.event_id),
-        ("topic", &message.topic),
-        ("shard", &message.shard),
-        ("region", &message.region),
-        ("device", &message.device),
-        ("client_id", &message.client_id),
-        ("username", &message.username),
-    ] {
-        if !value.is_empty() {
-            fields.push((name, value.clone().into_bytes()));
-        }
-    }
-    let expiry_s = message
-        .message_expiry_s
-        .map(|expiry_s| expiry_s.to_string());
-    let is_utf8 = message.payload_is_utf8.map(|is_utf8| is_utf8.to_string());
-    for (name, value) in [
-        ("content_type", message.content_type.clone()),
-        ("response_topic", message.response_topic.clone()),
-        ("message_expiry_s", expiry_s),
-        ("payload_is_utf8", is_utf8),
-        ("user_properties", json::user_properties(message)),
-    ] {
-        fields.extend(value.map(|value| (name, value.into_bytes())));
-    }
-    let correlation_data = message.correlation_data.as_ref();
-    fields.extend(correlation_data.map(|data| ("correlation_data", data.to_vec())));
-    fields
 }
 
 #[cfg(test)]
@@ -129,6 +85,8 @@ mod tests {
         let arguments = arguments(&message, Some(Duration::from_secs(1)), 5);
         assert_eq!(arguments[3..5], [b"2000".to_vec(), b"5".to_vec()]);
         assert_eq!(arguments[5..7], [b"payload".to_vec(), vec![0, 0xff]]);
-        assert_eq!(arguments.len(), 5 + 2 * 5);
+        let names: Vec<_> = arguments.into_iter().skip(5).step_by(2).collect();
+        let required = b"payload qos retain offset received_ts event_id topic shard";
+        assert_eq!(names.join(&b' '), required);
     }
 }

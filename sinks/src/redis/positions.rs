@@ -5,10 +5,11 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::time::Duration;
 
+use ::redis::ToRedisArgs;
+use meridian_events::tables::POSITION_HASH;
 use meridian_proto::v1::{EnrichedPosition, Position};
 
 use super::options::expiry;
-use crate::json;
 use crate::sink::Event;
 
 /// Largest latitude that Redis accepts in GEO sets. It covers the square of the Web Mercator
@@ -54,22 +55,18 @@ pub(super) struct Row<'a> {
     pub(super) ends: String,
     /// Longitude and latitude. Empty if Redis cannot index the position.
     pub(super) place: [String; 2],
-    /// Name and value of each field of the hash.
-    pub(super) fields: Vec<Field<'a>>,
+    /// Name and value of each field of the hash, in turn.
+    pub(super) fields: Vec<Cow<'a, [u8]>>,
 }
-
-type Field<'a> = (&'static str, Cow<'a, str>);
 
 impl<'a> Row<'a> {
     pub(super) fn new((position, fix): Newest<'a>, ttl: Option<Duration>) -> Self {
-        let placed = fix.lat_deg.abs() <= LAT_DEG_MAX;
-        let degree = |degree: f64| {
-            if placed {
-                json::number(degree)
-            } else {
-                String::new()
-            }
+        let degree = |degree| match fix.lat_deg.abs() <= LAT_DEG_MAX {
+            true => f64::to_string(&degree),
+            false => String::new(),
         };
+        let fields = POSITION_HASH.fields(position);
+        let fields = fields.flat_map(|(column, value)| [column.name.as_bytes().into(), value]);
         Row {
             region: &position.region,
             device: &position.device,
@@ -77,76 +74,21 @@ impl<'a> Row<'a> {
             offset: position.offset.to_string(),
             ends: expiry(position.received_ts_ms, ttl),
             place: [fix.lon_deg, fix.lat_deg].map(degree),
-            fields: fields(position, fix),
+            fields: fields.collect(),
         }
     }
 
     /// Returns the arguments of `write.lua`.
-    pub(super) fn arguments(self) -> Vec<Cow<'a, str>> {
-        let [lon, lat] = self.place;
-        let mut arguments = vec![
-            Cow::Borrowed(self.region),
-            Cow::Borrowed(self.device),
-            Cow::Owned(self.time),
-            Cow::Owned(self.offset),
-            Cow::Owned(self.ends),
-            Cow::Owned(lon),
-            Cow::Owned(lat),
-            Cow::Owned(self.fields.len().to_string()),
-        ];
-        arguments.reserve(2 * self.fields.len());
-        for (name, value) in self.fields {
-            arguments.extend([Cow::Borrowed(name), value]);
-        }
-        arguments
+    pub(super) fn arguments(&self) -> impl ToRedisArgs {
+        let head = (
+            self.region,
+            self.device,
+            &self.time,
+            &self.offset,
+            &self.ends,
+        );
+        (head, &self.place[..], self.fields.len() / 2, &self.fields)
     }
-}
-
-/// Returns the fields of a device's hash. Their names are those of the JSON.
-fn fields<'a>(position: &'a EnrichedPosition, fix: &'a Position) -> Vec<Field<'a>> {
-    let fences = serde_json::to_string(&position.fences);
-    let mut fields: Vec<Field<'a>> = vec![
-        ("event_id", Cow::from(&position.event_id)),
-        ("device", Cow::from(&position.device)),
-        ("region", Cow::from(&position.region)),
-        ("shard", Cow::from(&position.shard)),
-        ("offset", Cow::from(position.offset.to_string())),
-        ("ts", Cow::from(fix.ts_ms.to_string())),
-        (
-            "received_ts",
-            Cow::from(position.received_ts_ms.to_string()),
-        ),
-        (
-            "fences",
-            Cow::from(fences.expect("a list of texts is always JSON")),
-        ),
-    ];
-    for (name, value) in [
-        ("lat", Some(fix.lat_deg)),
-        ("lon", Some(fix.lon_deg)),
-        ("odometer_calc_m", Some(position.odometer_calc_m)),
-        ("speed_mps", fix.speed_mps),
-        ("course_deg", fix.course_deg),
-        ("accuracy_m", fix.accuracy_m),
-        ("alt_m", fix.alt_m),
-        ("battery_pct", fix.battery_pct),
-        ("odometer_m", fix.odometer_m),
-        ("distance_m", position.distance_m),
-        ("speed_calc_mps", position.speed_calc_mps),
-    ] {
-        if let Some(value) = value.filter(|value| value.is_finite()) {
-            fields.push((name, Cow::from(json::number(value))));
-        }
-    }
-    if let Some(ignition) = fix.ignition {
-        fields.push(("ignition", Cow::from(ignition.to_string())));
-    }
-    for (name, value) in [("alarm", &fix.alarm), ("attrs", &fix.attrs_json)] {
-        if let Some(value) = value {
-            fields.push((name, Cow::from(value)));
-        }
-    }
-    fields
 }
 
 #[cfg(test)]
@@ -193,9 +135,14 @@ mod tests {
                 speed_mps: Some(f64::NAN),
                 ..Position::default()
             };
-            let position = EnrichedPosition::default();
-            let arguments = Row::new((&position, &fix), None).arguments().into_iter();
-            arguments.map(Cow::into_owned).collect::<Vec<String>>()
+            let position = EnrichedPosition {
+                position: Some(fix.clone()),
+                ..EnrichedPosition::default()
+            };
+            let row = Row::new((&position, &fix), None);
+            let arguments = row.arguments().to_redis_args().into_iter();
+            let texts = arguments.map(|bytes| String::from_utf8(bytes).unwrap());
+            texts.collect::<Vec<String>>()
         };
         assert_eq!(at(85.05)[5..7], ["180", "85.05"]);
         let pole = at(-90.0);

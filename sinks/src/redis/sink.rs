@@ -12,7 +12,8 @@ use super::positions::{Newest, Row, newest};
 use super::trial;
 use crate::clock::now_ms;
 use crate::sink::{
-    Confirmed, Content, Cursors, DestinationScope, EventRecord, Record, Sink, SinkError,
+    Confirmed, Content, Cursors, DestinationScope, Record, Sink, SinkError, moved_cursors,
+    take_open,
 };
 use crate::stream::Server;
 
@@ -55,9 +56,7 @@ impl RedisSink {
     /// Writes the last messages of topics, each with one key. Repeated and older messages change
     /// nothing. The cursors can therefore follow in another step.
     async fn write_messages(&mut self, messages: &[&Message]) -> Result<(), SinkError> {
-        let Some(open) = self.open.take() else {
-            return Err(SinkError::Retry("the connection is closed".into()));
-        };
+        let open = take_open(&mut self.open)?;
         let now_ms = now_ms();
         let mut writes = Vec::with_capacity(messages.len());
         for message in messages {
@@ -111,11 +110,7 @@ impl RedisSink {
         newest: &[Newest<'_>],
         cursors: &Cursors,
     ) -> Result<Confirmed, SinkError> {
-        // Take the connection out: a cancelled write may have been applied or not, and the next
-        // open reads the cursors again.
-        let Some(mut open) = self.open.take() else {
-            return Err(SinkError::Retry("the connection is closed".into()));
-        };
+        let mut open = take_open(&mut self.open)?;
         match &mut open {
             Open::Server {
                 connection,
@@ -138,10 +133,7 @@ impl RedisSink {
         newest: &[Newest<'_>],
         cursors: &Cursors,
     ) -> Result<(), SinkError> {
-        let moved = cursors
-            .iter()
-            .filter(|&(shard, next)| stored.get(shard) != Some(next));
-        let moved: Cursors = moved.map(|(shard, next)| (shard.clone(), *next)).collect();
+        let moved = moved_cursors(stored, cursors);
         let mut call = self.script.prepare_invoke();
         call.key(self.options.cursors_key());
         call.arg(&self.options.prefix)
@@ -185,15 +177,6 @@ impl Sink for RedisSink {
         };
         self.open = Some(open);
         Ok(cursors)
-    }
-
-    async fn write(
-        &mut self,
-        batch: &[EventRecord],
-        cursors: &Cursors,
-    ) -> Result<Confirmed, SinkError> {
-        let newest = newest(batch.iter().map(|record| &record.event));
-        Box::pin(self.write_positions(&newest, cursors)).await
     }
 
     async fn write_records(

@@ -4,19 +4,23 @@
 use std::error::Error;
 
 use bytes::{BufMut as _, BytesMut};
-use meridian_proto::sink::v1::Message;
-use meridian_proto::v1::{Alert, EnrichedPosition};
+use meridian_events::columns::{Column, ColumnType, ColumnValue};
+use meridian_events::tables::{ALERT_ROWS, MESSAGE_ROWS, POSITION_ROWS};
 use serde_json::value::RawValue;
 use tokio_postgres::binary_copy::BinaryCopyInWriter;
-use tokio_postgres::types::{IsNull, Json, ToSql, Type, to_sql_checked};
+use tokio_postgres::types::{IsNull, ToSql, Type, to_sql_checked};
 use tokio_postgres::{SimpleQueryMessage, Transaction};
 
 use crate::json;
-use crate::payload::Payload;
+use crate::sink::{Content, Event};
 
-type Value = Box<dyn ToSql + Sync + Send>;
 /// Values in the order of the table's columns.
-pub(super) type Row = Vec<Value>;
+pub(super) type Row<'a> = Vec<Option<SqlValue<'a>>>;
+
+/// 2000-01-01T00:00:00Z, from which PostgreSQL counts, in epoch milliseconds.
+const EPOCH_MS: i64 = 946_684_800_000;
+/// The first byte of a `jsonb` in the binary format.
+const JSONB_VERSION: u8 = 1;
 
 /// The way in which rows are inserted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,93 +31,41 @@ pub(super) enum Way {
     Staged,
 }
 
-/// A table with its columns, in the order of the migration.
+/// A table of the migrations.
 pub(super) struct Table {
     name: &'static str,
-    columns: &'static [(&'static str, Type)],
+    columns: fn() -> &'static [Column],
 }
 
 pub(super) const POSITIONS: Table = Table {
     name: "positions",
-    columns: &[
-        ("time", Type::TIMESTAMPTZ),
-        ("device", Type::TEXT),
-        ("region", Type::TEXT),
-        ("lat", Type::FLOAT8),
-        ("lon", Type::FLOAT8),
-        ("speed_mps", Type::FLOAT8),
-        ("course_deg", Type::FLOAT8),
-        ("accuracy_m", Type::FLOAT8),
-        ("alt_m", Type::FLOAT8),
-        ("battery_pct", Type::FLOAT8),
-        ("ignition", Type::BOOL),
-        ("odometer_m", Type::FLOAT8),
-        ("alarm", Type::TEXT),
-        ("attrs", Type::JSONB),
-        ("distance_m", Type::FLOAT8),
-        ("speed_calc_mps", Type::FLOAT8),
-        ("odometer_calc_m", Type::FLOAT8),
-        ("fences", Type::TEXT_ARRAY),
-        ("suppressed", Type::INT8),
-        ("late", Type::BOOL),
-        ("received", Type::TIMESTAMPTZ),
-        ("event_id", Type::TEXT),
-        ("shard", Type::TEXT),
-        ("offset", Type::INT8),
-    ],
+    columns: || POSITION_ROWS.columns(),
 };
 
 pub(super) const ALERTS: Table = Table {
     name: "alerts",
-    columns: &[
-        ("time", Type::TIMESTAMPTZ),
-        ("device", Type::TEXT),
-        ("region", Type::TEXT),
-        ("type", Type::TEXT),
-        ("fence_id", Type::TEXT),
-        ("fence_name", Type::TEXT),
-        ("fence_rev", Type::INT8),
-        ("lat", Type::FLOAT8),
-        ("lon", Type::FLOAT8),
-        ("previous_time", Type::TIMESTAMPTZ),
-        ("previous_lat", Type::FLOAT8),
-        ("previous_lon", Type::FLOAT8),
-        ("dwell_ms", Type::INT8),
-        ("limit_mps", Type::FLOAT8),
-        ("value_mps", Type::FLOAT8),
-        ("reason", Type::TEXT),
-        ("received", Type::TIMESTAMPTZ),
-        ("event_id", Type::TEXT),
-        ("shard", Type::TEXT),
-        ("offset", Type::INT8),
-    ],
+    columns: || ALERT_ROWS.columns(),
 };
 
 pub(super) const MESSAGES: Table = Table {
     name: "meridian_messages",
-    columns: &[
-        ("time", Type::TIMESTAMPTZ),
-        ("topic", Type::TEXT),
-        ("region", Type::TEXT),
-        ("device", Type::TEXT),
-        ("client_id", Type::TEXT),
-        ("username", Type::TEXT),
-        ("payload", Type::BYTEA),
-        ("payload_json", Type::JSONB),
-        ("payload_text", Type::TEXT),
-        ("content_type", Type::TEXT),
-        ("payload_is_utf8", Type::BOOL),
-        ("message_expiry_s", Type::INT8),
-        ("response_topic", Type::TEXT),
-        ("correlation_data", Type::BYTEA),
-        ("user_properties", Type::JSONB),
-        ("qos", Type::INT8),
-        ("retain", Type::BOOL),
-        ("event_id", Type::TEXT),
-        ("shard", Type::TEXT),
-        ("offset", Type::INT8),
-    ],
+    columns: || MESSAGE_ROWS.columns(),
 };
+
+fn sql_type(column: &Column) -> Type {
+    match column.kind {
+        ColumnType::Text => Type::TEXT,
+        ColumnType::Texts => Type::TEXT_ARRAY,
+        ColumnType::Count | ColumnType::Integer => Type::INT8,
+        ColumnType::Time => Type::TIMESTAMPTZ,
+        ColumnType::Number => Type::FLOAT8,
+        ColumnType::Boolean => Type::BOOL,
+        ColumnType::Bytes | ColumnType::Payload => Type::BYTEA,
+        ColumnType::Json | ColumnType::Properties | ColumnType::Fix | ColumnType::Fence => {
+            Type::JSONB
+        }
+    }
+}
 
 impl Table {
     /// Inserts rows.
@@ -123,20 +75,16 @@ impl Table {
     pub(super) async fn insert(
         &self,
         work: &Transaction<'_>,
-        rows: &[&Row],
+        rows: &[&Row<'_>],
         way: Way,
     ) -> Result<(), tokio_postgres::Error> {
         if rows.is_empty() {
             return Ok(());
         }
         let name = self.name;
-        let quoted = |(column, _): &(&str, Type)| format!("\"{column}\"");
-        let columns = self
-            .columns
-            .iter()
-            .map(quoted)
-            .collect::<Vec<_>>()
-            .join(", ");
+        let quoted = |column: &Column| format!("\"{}\"", column.name);
+        let columns: Vec<String> = (self.columns)().iter().map(quoted).collect();
+        let columns = columns.join(", ");
         if way == Way::Straight {
             return self.copy(work, name, &columns, rows).await;
         }
@@ -157,19 +105,14 @@ impl Table {
         work: &Transaction<'_>,
         into: &str,
         columns: &str,
-        rows: &[&Row],
+        rows: &[&Row<'_>],
     ) -> Result<(), tokio_postgres::Error> {
         let copy = format!("copy {into} ({columns}) from stdin (format binary)");
-        let types: Vec<Type> = self.columns.iter().map(|(_, of)| of.clone()).collect();
+        let types: Vec<Type> = (self.columns)().iter().map(sql_type).collect();
         let writer = BinaryCopyInWriter::new(work.copy_in(&copy).await?, &types);
         let mut writer = std::pin::pin!(writer);
-        let mut values: Vec<&(dyn ToSql + Sync)> = Vec::with_capacity(self.columns.len());
         for row in rows {
-            values.clear();
-            for value in *row {
-                values.push(&**value);
-            }
-            writer.as_mut().write(&values).await?;
+            writer.as_mut().write_raw(*row).await?;
         }
         writer.finish().await.map(|_| ())
     }
@@ -184,18 +127,12 @@ pub(super) async fn changed_type(
     work: &Transaction<'_>,
     tables: &[Table],
 ) -> Result<Option<String>, tokio_postgres::Error> {
-    let fixed = [
-        Type::TIMESTAMPTZ,
-        Type::FLOAT8,
-        Type::INT8,
-        Type::BOOL,
-        Type::JSONB,
-        Type::BYTEA,
-    ];
     let (mut names, mut expected) = (Vec::new(), Vec::new());
     for Table { name, columns } in tables {
         let name = format!("'{name}'::regclass");
-        for (column, of) in columns.iter().filter(|(_, of)| fixed.contains(of)) {
+        let is_text = |column: &Column| matches!(column.kind, ColumnType::Text | ColumnType::Texts);
+        for column in columns().iter().filter(|column| !is_text(column)) {
+            let (column, of) = (column.name, sql_type(column));
             expected.push(format!("({name}, '{column}', '{of}'::regtype)"));
         }
         names.push(name);
@@ -221,152 +158,79 @@ pub(super) async fn changed_type(
 }
 
 /// # Errors
-/// The reason why the position can never be stored as a row.
-pub(super) fn position_row(position: &EnrichedPosition) -> Result<Row, String> {
-    let fix = position
-        .position
-        .as_ref()
-        .ok_or("the position has no coordinates")?;
-    let attrs = match &fix.attrs_json {
-        None => None,
-        Some(text) => {
-            let raw = RawValue::from_string(text.clone());
-            Some(Json(raw.map_err(|error| format!("attrs: {error}"))?))
+/// The reason why the event or the message can never be stored as a row.
+pub(super) fn row(content: &Content) -> Result<Row<'_>, String> {
+    let (table, values) = match content {
+        Content::Event(Event::Position(position)) if position.position.is_none() => {
+            return Err("the position has no coordinates".into());
         }
+        Content::Event(Event::Position(position)) => (POSITIONS, POSITION_ROWS.row(position)),
+        Content::Event(Event::Alert(alert)) => (ALERTS, ALERT_ROWS.row(alert)),
+        Content::Message(message) => (MESSAGES, MESSAGE_ROWS.row(message)),
     };
-    Ok(vec![
-        value(Timestamp::new(fix.ts_ms)?),
-        value(position.device.clone()),
-        value(position.region.clone()),
-        value(fix.lat_deg),
-        value(fix.lon_deg),
-        value(fix.speed_mps),
-        value(fix.course_deg),
-        value(fix.accuracy_m),
-        value(fix.alt_m),
-        value(fix.battery_pct),
-        value(fix.ignition),
-        value(fix.odometer_m),
-        value(fix.alarm.clone()),
-        value(attrs),
-        value(position.distance_m),
-        value(position.speed_calc_mps),
-        value(position.odometer_calc_m),
-        value(position.fences.clone()),
-        value(whole("suppressed", position.suppressed)?),
-        value(position.late),
-        value(Timestamp::new(position.received_ts_ms)?),
-        value(position.event_id.clone()),
-        value(position.shard.clone()),
-        value(whole("offset", position.offset)?),
-    ])
-}
-
-/// # Errors
-/// The reason why the alert can never be stored as a row.
-pub(super) fn alert_row(alert: &Alert) -> Result<Row, String> {
-    let fence = alert.fence.as_ref();
-    let fence_rev = fence
-        .map(|fence| whole("fence_rev", fence.rev))
-        .transpose()?;
-    let (position, previous) = (alert.position.as_ref(), alert.previous.as_ref());
-    let previous_time = previous.map(|fix| Timestamp::new(fix.ts_ms)).transpose()?;
-    Ok(vec![
-        value(Timestamp::new(alert.ts_ms)?),
-        value(alert.device.clone()),
-        value(alert.region.clone()),
-        value(alert.r#type.clone()),
-        value(fence.map(|fence| fence.id.clone())),
-        value(fence.map(|fence| fence.name.clone())),
-        value(fence_rev),
-        value(position.map(|fix| fix.lat_deg)),
-        value(position.map(|fix| fix.lon_deg)),
-        value(previous_time),
-        value(previous.map(|fix| fix.lat_deg)),
-        value(previous.map(|fix| fix.lon_deg)),
-        value(alert.dwell_ms),
-        value(alert.limit_mps),
-        value(alert.value_mps),
-        value(alert.reason.clone()),
-        value(Timestamp::new(alert.received_ts_ms)?),
-        value(alert.event_id.clone()),
-        value(alert.shard.clone()),
-        value(whole("offset", alert.offset)?),
-    ])
-}
-
-/// # Errors
-/// The reason why the message can never be stored as a row.
-pub(super) fn message_row(message: &Message) -> Result<Row, String> {
-    let given = |text: &str| Some(text.to_owned()).filter(|text| !text.is_empty());
-    let raw = |json: String| RawValue::from_string(json).map(Json);
-    let (payload_json, payload_text) = match Payload::of(&message.payload) {
-        Payload::Json(json) => (Some(json.to_owned()), None),
-        // The type text cannot hold this character.
-        Payload::Text(text) if !text.contains('\0') => (None, Some(text.to_owned())),
-        Payload::Text(_) | Payload::Bytes(_) => (None, None),
+    let cells = (table.columns)().iter().zip(values);
+    let cell = |(column, value): (&Column, _)| match value {
+        // The type text cannot hold this character. The column `payload` has the bytes.
+        Some(ColumnValue::Text(text)) if column.name == "payload_text" && text.contains('\0') => {
+            Ok(None)
+        }
+        Some(value) => SqlValue::new(column.name, value).map(Some),
+        None => Ok(None),
     };
-    let payload_json = payload_json.map(raw).transpose();
-    let user_properties = json::user_properties(message).map(raw).transpose();
-    let correlation_data = message.correlation_data.as_ref();
-    Ok(vec![
-        value(Timestamp::new(message.received_ts_ms)?),
-        value(message.topic.clone()),
-        value(given(&message.region)),
-        value(given(&message.device)),
-        value(given(&message.client_id)),
-        value(given(&message.username)),
-        value(message.payload.to_vec()),
-        value(payload_json.map_err(|error| format!("payload: {error}"))?),
-        value(payload_text),
-        value(message.content_type.clone()),
-        value(message.payload_is_utf8),
-        value(message.message_expiry_s.map(i64::from)),
-        value(message.response_topic.clone()),
-        value(correlation_data.map(|data| data.to_vec())),
-        value(user_properties.map_err(|error| format!("user properties: {error}"))?),
-        value(i64::from(message.qos)),
-        value(message.retain),
-        value(message.event_id.clone()),
-        value(message.shard.clone()),
-        value(whole("offset", message.offset)?),
-    ])
+    cells.map(cell).collect()
 }
 
-fn value(of: impl ToSql + Sync + Send + 'static) -> Value {
-    Box::new(of)
-}
-
-fn whole(name: &str, number: u64) -> Result<i64, String> {
-    i64::try_from(number).map_err(|_| format!("{name} {number} is too large for bigint"))
-}
-
-/// Microseconds since 2000-01-01, as in PostgreSQL's binary format.
+/// A value that fits the type of its column. A time is in microseconds since [`EPOCH_MS`].
 #[derive(Debug)]
-struct Timestamp(i64);
+pub(super) struct SqlValue<'a>(ColumnValue<'a>);
 
-impl Timestamp {
-    /// 2000-01-01T00:00:00Z, epoch milliseconds.
-    const EPOCH_MS: i64 = 946_684_800_000;
-
-    fn new(epoch_ms: i64) -> Result<Self, String> {
-        let micros = epoch_ms
-            .checked_sub(Self::EPOCH_MS)
-            .and_then(|ms| ms.checked_mul(1000));
-        micros
-            .map(Timestamp)
-            .ok_or_else(|| format!("the time {epoch_ms} ms is out of range for timestamptz"))
+impl<'a> SqlValue<'a> {
+    fn new(name: &str, value: ColumnValue<'a>) -> Result<Self, String> {
+        let checked = match value {
+            ColumnValue::Count(count) if i64::try_from(count).is_err() => {
+                Err(format!("{name} {count} is too large for bigint"))
+            }
+            ColumnValue::Time(epoch_ms) => epoch_ms
+                .checked_sub(EPOCH_MS)
+                .and_then(|ms| ms.checked_mul(1000))
+                .map(ColumnValue::Time)
+                .ok_or_else(|| format!("the time {epoch_ms} ms is out of range for timestamptz")),
+            ColumnValue::Json(json) => serde_json::from_str::<&RawValue>(json)
+                .map(|_| value)
+                .map_err(|error| format!("{name}: {error}")),
+            _ => Ok(value),
+        };
+        checked.map(SqlValue)
     }
 }
 
-impl ToSql for Timestamp {
-    fn to_sql(&self, _: &Type, out: &mut BytesMut) -> Result<IsNull, Box<dyn Error + Sync + Send>> {
-        out.put_i64(self.0);
+impl ToSql for SqlValue<'_> {
+    fn to_sql(
+        &self,
+        of: &Type,
+        out: &mut BytesMut,
+    ) -> Result<IsNull, Box<dyn Error + Sync + Send>> {
+        if *of == Type::JSONB {
+            out.put_u8(JSONB_VERSION);
+        }
+        match self.0 {
+            ColumnValue::Text(text) | ColumnValue::Json(text) => out.put_slice(text.as_bytes()),
+            ColumnValue::Texts(texts) => return texts.to_sql(of, out),
+            ColumnValue::Count(count) => out.put_u64(count),
+            ColumnValue::Integer(number) | ColumnValue::Time(number) => out.put_i64(number),
+            ColumnValue::Number(number) => out.put_f64(number),
+            ColumnValue::Boolean(is_set) => out.put_u8(is_set.into()),
+            ColumnValue::Bytes(bytes) | ColumnValue::Payload(bytes) => out.put_slice(bytes),
+            ColumnValue::Properties(_) | ColumnValue::Fix(_) | ColumnValue::Fence(_) => {
+                out.put_slice(&json::of_value(self.0));
+            }
+        }
         Ok(IsNull::No)
     }
 
-    fn accepts(of: &Type) -> bool {
-        *of == Type::TIMESTAMPTZ
+    /// The value and [`sql_type`] both follow from the column.
+    fn accepts(_: &Type) -> bool {
+        true
     }
 
     to_sql_checked!();

@@ -11,7 +11,7 @@ use super::trial::try_writes;
 use super::write::{check_types, insert, move_cursors, move_to_dead_letters};
 use crate::dead_letters::Allowance;
 use crate::sink::{
-    Confirmed, Content, Cursors, DestinationScope, EventRecord, Record, Sink, SinkError, as_records,
+    Confirmed, Content, Cursors, DestinationScope, Record, Sink, SinkError, take_open,
 };
 
 /// Writes events to PostgreSQL, exactly once.
@@ -76,24 +76,12 @@ impl Sink for TimescaleSink {
         Ok(cursors)
     }
 
-    async fn write(
-        &mut self,
-        batch: &[EventRecord],
-        cursors: &Cursors,
-    ) -> Result<Confirmed, SinkError> {
-        Box::pin(self.write_records(&as_records(batch), cursors)).await
-    }
-
     async fn write_records(
         &mut self,
         batch: &[Record],
         cursors: &Cursors,
     ) -> Result<Confirmed, SinkError> {
-        // Take the connection out: if this write is cancelled, the connection closes, and its
-        // transaction does not stay open.
-        let Some(mut open) = self.open.take() else {
-            return Err(SinkError::Retry("the connection is closed".into()));
-        };
+        let mut open = take_open(&mut self.open)?;
         let is_message = |record: &Record| matches!(record.content, Content::Message(_));
         if !open.has_messages && batch.iter().any(is_message) {
             add_messages(&mut open.connection, &self.options).await?;

@@ -5,9 +5,7 @@ use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{ToSql, Type};
 
 use super::failure::{Fault, error_text, fault, sink_error};
-use super::rows::{
-    ALERTS, MESSAGES, POSITIONS, Row, Way, alert_row, changed_type, message_row, position_row,
-};
+use super::rows::{ALERTS, MESSAGES, POSITIONS, Row, Way, changed_type, row};
 use crate::dead_letters::Allowance;
 use crate::json;
 use crate::sink::{Content, Cursors, Event, Record, SinkError};
@@ -92,19 +90,14 @@ pub(super) async fn insert<'a>(
 ) -> Result<Vec<(&'a Record, String)>, SinkError> {
     let failed = |error| sink_error(&error);
     let mut dead: Vec<(&Record, String)> = Vec::new();
-    let mut rows: Vec<(&Record, Row)> = Vec::with_capacity(batch.len());
+    let mut rows: Vec<(&Record, Row<'_>)> = Vec::with_capacity(batch.len());
     for record in batch {
-        let row = match &record.content {
-            Content::Event(Event::Position(position)) => position_row(position),
-            Content::Event(Event::Alert(alert)) => alert_row(alert),
-            Content::Message(message) => message_row(message),
-        };
-        match row {
+        match row(&record.content) {
             Ok(row) => rows.push((record, row)),
             Err(reason) => dead.push((record, reason)),
         }
     }
-    let mut pieces: Vec<&[(&Record, Row)]> = vec![&rows];
+    let mut pieces: Vec<&[(&Record, Row<'_>)]> = vec![&rows];
     while let Some(piece) = pieces.pop() {
         let savepoint = work.transaction().await.map_err(failed)?;
         match insert_piece(&savepoint, piece, way).await {
@@ -143,7 +136,7 @@ pub(super) async fn insert<'a>(
 /// Whether the database rejects each of some rows that are spread over `rows`. Inserts none.
 async fn refuses_samples(
     work: &mut Transaction<'_>,
-    rows: &[(&Record, Row)],
+    rows: &[(&Record, Row<'_>)],
 ) -> Result<bool, SinkError> {
     // Devices often report in turn, so rows at equal distances may all belong to one device.
     for (at, chunk) in rows.chunks(rows.len().div_ceil(SAMPLES)).enumerate() {
@@ -163,10 +156,10 @@ async fn refuses_samples(
 
 async fn insert_piece(
     work: &Transaction<'_>,
-    piece: &[(&Record, Row)],
+    piece: &[(&Record, Row<'_>)],
     way: Way,
 ) -> Result<(), tokio_postgres::Error> {
-    let of = |wanted: fn(&Content) -> bool| -> Vec<&Row> {
+    let of = |wanted: fn(&Content) -> bool| -> Vec<&Row<'_>> {
         let chosen = piece.iter().filter(|(record, _)| wanted(&record.content));
         chosen.map(|(_, row)| row).collect()
     };

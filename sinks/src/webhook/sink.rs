@@ -15,10 +15,7 @@ use crate::dead_letters::DeadLetters;
 use crate::hex::hex;
 use crate::http::{reason, retry_after};
 use crate::json;
-use crate::sink::{
-    Confirmed, Cursors, DestinationScope, EventRecord, Record, Sink, SinkError, as_records,
-    cursors_before,
-};
+use crate::sink::{Confirmed, Cursors, DestinationScope, Record, Sink, SinkError, cursors_before};
 
 /// `t=<epoch seconds>,v1=<hexadecimal HMAC-SHA256 of "<t>.<body>">`.
 const SIGNATURE: &str = "Meridian-Signature";
@@ -198,14 +195,6 @@ impl Sink for WebhookSink {
         }
         self.agent = Some(self.options.agent().map_err(SinkError::Blocked)?);
         self.cursors.read(shards)
-    }
-
-    async fn write(
-        &mut self,
-        batch: &[EventRecord],
-        cursors: &Cursors,
-    ) -> Result<Confirmed, SinkError> {
-        self.write_records(&as_records(batch), cursors).await
     }
 
     async fn write_records(

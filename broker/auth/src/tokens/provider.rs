@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use meridian_sinks::http::HttpTarget;
+use meridian_http_client::HttpTarget;
 use serde::Deserialize;
 use ureq::http::header;
 

@@ -7,10 +7,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use meridian_events::TopicSelector;
 use meridian_mqtt::topic::TopicName;
 use meridian_mqtt::topic_tree::TopicTree;
 use meridian_proto::NodeId;
-use meridian_sinks::TopicSelector;
 use parking_lot::RwLock;
 
 /// See the module.

@@ -9,11 +9,11 @@ use std::io::Write as _;
 use std::str::FromStr;
 use std::sync::Arc;
 
+use meridian_events::json::{POSITION_SCHEMA, write_position};
 use meridian_geo_engine::{Coordinate, Fence};
 use meridian_mqtt::topic::{TopicFilter, TopicName};
 use meridian_proto::v1;
 use meridian_shard::Offset;
-use meridian_sinks::json::{POSITION_SCHEMA, write_position};
 use parking_lot::{Mutex, MutexGuard};
 use serde_json::json;
 

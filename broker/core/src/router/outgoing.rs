@@ -69,7 +69,7 @@ impl Outgoing {
     #[must_use]
     pub fn from_position(position: &v1::EnrichedPosition) -> Option<Self> {
         let mut payload = Vec::with_capacity(512);
-        meridian_sinks::json::write_position(&mut payload, position);
+        meridian_events::json::write_position(&mut payload, position);
         let topic = position_topic(&position.region, &position.device);
         Self::report(&topic, payload, !position.late, position.received_ts_ms)
     }
@@ -78,7 +78,7 @@ impl Outgoing {
     #[must_use]
     pub fn from_alert(alert: &v1::Alert) -> Option<Self> {
         let mut payload = Vec::with_capacity(512);
-        meridian_sinks::json::write_alert(&mut payload, alert);
+        meridian_events::json::write_alert(&mut payload, alert);
         Self::report(&alert_topic(alert), payload, false, alert.received_ts_ms)
     }
 

@@ -6,8 +6,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
+use meridian_http_client::{HttpTarget, reason, retry_after};
 use meridian_proto::NodeId;
-use meridian_sinks::http::{HttpTarget, reason, retry_after};
 use opentelemetry_proto::tonic::collector::trace::v1::{
     ExportTraceServiceRequest, ExportTraceServiceResponse,
 };

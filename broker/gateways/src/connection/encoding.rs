@@ -9,10 +9,10 @@ use std::cell::RefCell;
 
 use ahash::HashMap;
 use bytes::Bytes;
+use meridian_events::json::{ALERT_SCHEMA, POSITION_SCHEMA};
 use meridian_mqtt::packet::{Connect, Publish, PublishProperties};
 use meridian_mqtt::text::Text;
 use meridian_proto::v1::{Alert, EnrichedPosition, FenceRef, Position};
-use meridian_sinks::json::{ALERT_SCHEMA, POSITION_SCHEMA};
 use prost::Message as _;
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -84,7 +84,7 @@ pub(crate) fn in_protobuf(publish: &Publish) -> Option<Publish> {
 
 /// The payload from the name of its schema on, if it has one.
 fn schema_of(json: &[u8]) -> Option<&[u8]> {
-    // `meridian_sinks::json` writes the schema first.
+    // `meridian_events::json` writes the schema first.
     json.strip_prefix(br#"{"schema":""#)
 }
 

@@ -7,15 +7,15 @@
 
 mod object_name;
 mod table;
-mod tables;
 
 use std::fs::File;
 use std::io::{self, BufReader, Read as _};
 use std::path::{Path, PathBuf};
 
 use super::spool;
-use crate::durable_file::sync_directory;
 use crate::sink::{Content, Event};
+use meridian_events::tables::{ALERT_ROWS, MESSAGE_ROWS, POSITION_ROWS};
+use meridian_files::durable::sync_directory;
 pub(super) use object_name::object_name;
 use table::TableFile;
 
@@ -27,14 +27,14 @@ pub(super) const TABLES: [&str; 3] = ["positions", "alerts", "messages"];
 pub(super) fn convert(spool: &Path, length: u64, folder: &Path, number: u64) -> io::Result<()> {
     let spool = File::open(spool)?;
     let mut events = BufReader::with_capacity(1 << 20, (&spool).take(length));
-    let mut positions = TableFile::new(tables::POSITIONS, path(folder, TABLES[0], number));
-    let mut alerts = TableFile::new(tables::ALERTS, path(folder, TABLES[1], number));
-    let mut messages = TableFile::new(tables::MESSAGES, path(folder, TABLES[2], number));
+    let mut positions = TableFile::new(&POSITION_ROWS, path(folder, TABLES[0], number));
+    let mut alerts = TableFile::new(&ALERT_ROWS, path(folder, TABLES[1], number));
+    let mut messages = TableFile::new(&MESSAGE_ROWS, path(folder, TABLES[2], number));
     while let Some(content) = spool::read(&mut events)? {
         match content {
-            Content::Event(Event::Position(position)) => positions.add(position)?,
-            Content::Event(Event::Alert(alert)) => alerts.add(alert)?,
-            Content::Message(message) => messages.add(message)?,
+            Content::Event(Event::Position(position)) => positions.add(&position)?,
+            Content::Event(Event::Alert(alert)) => alerts.add(&alert)?,
+            Content::Message(message) => messages.add(&message)?,
         }
     }
     positions.finish(&spool)?;

@@ -7,10 +7,10 @@ use std::path::Path;
 use ::parquet::file::reader::{FileReader as _, SerializedFileReader};
 use ::parquet::file::statistics::Statistics;
 use jiff::Timestamp;
+use meridian_files::durable::error_at;
 use ring::digest;
 
 use super::split_name;
-use crate::durable_file::error_at;
 use crate::hex::hex;
 
 /// Returns a name such as `positions-20261221T100000Z-20261221T101459Z-5f0c1d2e9a7b3c44.parquet`:

@@ -1,163 +1,149 @@
-//! Column definitions, and the writer that turns rows into a Parquet file.
+//! Turns the rows of one table into a Parquet file.
 
 use std::fs::File;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use ::bytes::Bytes;
 use ::parquet::basic::{Compression, ZstdLevel};
-use ::parquet::data_type::{BoolType, ByteArray, ByteArrayType, DataType, DoubleType, Int64Type};
+use ::parquet::column::writer::ColumnWriter;
+use ::parquet::data_type::ByteArray;
 use ::parquet::errors::ParquetError;
 use ::parquet::file::properties::WriterProperties;
-use ::parquet::file::writer::{SerializedColumnWriter, SerializedFileWriter};
+use ::parquet::file::writer::SerializedFileWriter;
 use ::parquet::schema::parser::parse_message_type;
-
-use crate::file_access::{copy_access, private};
+use meridian_events::columns::{Column, ColumnPresence, ColumnType, ColumnValue, Columns};
+use meridian_events::json;
+use meridian_events::tables::EventTable;
+use meridian_files::access::{copy_access, private};
 
 /// Rows in one row group, which is the part of a file that is held in memory.
 const GROUP_ROWS: usize = 50_000;
 /// Size of the rows after which a row group ends, too: messages can be large.
 const GROUP_BYTES: usize = 64 << 20;
 
-/// A column: its name, and the value that it takes from a row.
-pub(super) struct Column<R: 'static>(pub(super) &'static str, pub(super) Value<R>);
-
-/// The type of a column, with the function that reads its value from a row.
-pub(super) enum Value<R: 'static> {
-    /// A required text.
-    Name(fn(&R) -> &str),
-    Text(fn(&R) -> Option<&str>),
-    Json(fn(&R) -> Option<&str>),
-    /// A JSON text that the row does not contain as such.
-    MadeJson(fn(&R) -> Option<String>),
-    Bytes(fn(&R) -> Option<&Bytes>),
-    Texts(fn(&R) -> &[String]),
-    Integer(fn(&R) -> Option<i64>),
-    /// Epoch milliseconds.
-    Time(fn(&R) -> Option<i64>),
-    Number(fn(&R) -> Option<f64>),
-    Boolean(fn(&R) -> Option<bool>),
-}
-
-impl<R> Column<R> {
-    fn schema(&self) -> String {
-        let name = self.0;
-        match self.1 {
-            Value::Name(_) => format!("required binary {name} (STRING);"),
-            Value::Text(_) => format!("optional binary {name} (STRING);"),
-            Value::Json(_) | Value::MadeJson(_) => format!("optional binary {name} (JSON);"),
-            Value::Bytes(_) => format!("optional binary {name};"),
-            Value::Texts(_) => format!(
-                "required group {name} (LIST) {{ repeated group list {{ required binary element (STRING); }} }}"
-            ),
-            Value::Integer(_) => format!("optional int64 {name};"),
-            Value::Time(_) => format!("optional int64 {name} (TIMESTAMP(MILLIS,true));"),
-            Value::Number(_) => format!("optional double {name};"),
-            Value::Boolean(_) => format!("optional boolean {name};"),
+/// Returns the declaration of a column. Of the single values, only texts are ever `required`.
+fn declaration(column: &Column) -> String {
+    let name = column.name;
+    match column.kind {
+        ColumnType::Text if column.presence == ColumnPresence::Required => {
+            format!("required binary {name} (STRING);")
         }
-    }
-
-    fn write(&self, rows: &[R], out: &mut SerializedColumnWriter<'_>) -> Result<(), ParquetError> {
-        match &self.1 {
-            Value::Name(of) => {
-                let values: Vec<ByteArray> = rows.iter().map(|row| bytes(of(row))).collect();
-                out.typed::<ByteArrayType>()
-                    .write_batch(&values, None, None)?;
-            }
-            Value::Text(of) | Value::Json(of) => {
-                let values = rows.iter().map(|row| of(row).map(bytes));
-                optional::<ByteArrayType>(values, out)?;
-            }
-            Value::MadeJson(of) => {
-                let values = rows.iter().map(|row| of(row).map(|text| bytes(&text)));
-                optional::<ByteArrayType>(values, out)?;
-            }
-            Value::Bytes(of) => {
-                let values = rows.iter().map(|row| of(row).cloned().map(ByteArray::from));
-                optional::<ByteArrayType>(values, out)?;
-            }
-            Value::Texts(of) => lists(rows.iter().map(of), out)?,
-            Value::Integer(of) | Value::Time(of) => {
-                optional::<Int64Type>(rows.iter().map(of), out)?;
-            }
-            Value::Number(of) => {
-                let finite = |row| of(row).filter(|number| number.is_finite());
-                optional::<DoubleType>(rows.iter().map(finite), out)?;
-            }
-            Value::Boolean(of) => optional::<BoolType>(rows.iter().map(of), out)?,
+        ColumnType::Text => format!("optional binary {name} (STRING);"),
+        ColumnType::Texts => format!(
+            "required group {name} (LIST) {{ repeated group list {{ required binary element (STRING); }} }}"
+        ),
+        ColumnType::Bytes | ColumnType::Payload => format!("optional binary {name};"),
+        ColumnType::Count | ColumnType::Integer => format!("optional int64 {name};"),
+        ColumnType::Time => format!("optional int64 {name} (TIMESTAMP(MILLIS,true));"),
+        ColumnType::Number => format!("optional double {name};"),
+        ColumnType::Boolean => format!("optional boolean {name};"),
+        ColumnType::Json | ColumnType::Properties | ColumnType::Fix | ColumnType::Fence => {
+            format!("optional binary {name} (JSON);")
         }
-        Ok(())
     }
 }
 
-fn bytes(text: &str) -> ByteArray {
-    ByteArray::from(text)
+/// The values of one column in a row group. The type of the column decides which list has them.
+#[derive(Default)]
+struct ColumnChunk {
+    binaries: Vec<ByteArray>,
+    integers: Vec<i64>,
+    numbers: Vec<f64>,
+    booleans: Vec<bool>,
+    /// 1 for a value; 0 for null and for an empty list.
+    definitions: Vec<i16>,
+    /// Only for lists: 0 begins the next row.
+    repetitions: Vec<i16>,
 }
 
-fn optional<T: DataType>(
-    values: impl Iterator<Item = Option<T::T>>,
-    out: &mut SerializedColumnWriter<'_>,
-) -> Result<(), ParquetError> {
-    let (mut present, mut levels) = (Vec::new(), Vec::new());
-    for value in values {
-        levels.push(i16::from(value.is_some()));
-        present.extend(value);
+impl ColumnChunk {
+    fn push(&mut self, value: Option<ColumnValue<'_>>) {
+        let value = value.filter(|value| match *value {
+            ColumnValue::Number(number) => number.is_finite(),
+            ColumnValue::Count(count) => i64::try_from(count).is_ok(),
+            _ => true,
+        });
+        let Some(value) = value else {
+            return self.definitions.push(0);
+        };
+        match value {
+            ColumnValue::Texts(texts) => return self.push_list(texts),
+            ColumnValue::Text(text) | ColumnValue::Json(text) => self.binaries.push(text.into()),
+            ColumnValue::Bytes(bytes) | ColumnValue::Payload(bytes) => {
+                self.binaries.push(bytes.clone().into());
+            }
+            ColumnValue::Count(count) => self.integers.push(count.cast_signed()),
+            ColumnValue::Integer(number) | ColumnValue::Time(number) => self.integers.push(number),
+            ColumnValue::Number(number) => self.numbers.push(number),
+            ColumnValue::Boolean(is_set) => self.booleans.push(is_set),
+            ColumnValue::Properties(_) | ColumnValue::Fix(_) | ColumnValue::Fence(_) => {
+                self.binaries.push(json::of_value(value).into());
+            }
+        }
+        self.definitions.push(1);
     }
-    out.typed::<T>()
-        .write_batch(&present, Some(&levels), None)?;
-    Ok(())
-}
 
-/// Writes a column of lists. Definition level 0 is an empty list; repetition level 0 begins the
-/// next row.
-fn lists<'a>(
-    lists: impl Iterator<Item = &'a [String]>,
-    out: &mut SerializedColumnWriter<'_>,
-) -> Result<(), ParquetError> {
-    let (mut values, mut definitions, mut repetitions) = (Vec::new(), Vec::new(), Vec::new());
-    for list in lists {
-        if list.is_empty() {
-            definitions.push(0);
-            repetitions.push(0);
+    fn push_list(&mut self, texts: &[String]) {
+        self.repetitions.push(0);
+        if texts.is_empty() {
+            self.definitions.push(0);
         }
-        for (at, text) in list.iter().enumerate() {
-            values.push(bytes(text));
-            definitions.push(1);
-            repetitions.push(i16::from(at > 0));
+        for (at, text) in texts.iter().enumerate() {
+            self.push(Some(ColumnValue::Text(text)));
+            self.repetitions.extend((at > 0).then_some(1));
         }
     }
-    out.typed::<ByteArrayType>()
-        .write_batch(&values, Some(&definitions), Some(&repetitions))?;
-    Ok(())
+
+    /// The writer ignores the levels that its column does not have.
+    fn write(self, out: &mut ColumnWriter<'_>) -> Result<usize, ParquetError> {
+        let levels = Some(&self.definitions[..]);
+        match out {
+            ColumnWriter::ByteArrayColumnWriter(out) => {
+                let repetitions = Some(&self.repetitions[..]).filter(|all| !all.is_empty());
+                out.write_batch(&self.binaries, levels, repetitions)
+            }
+            ColumnWriter::Int64ColumnWriter(out) => out.write_batch(&self.integers, levels, None),
+            ColumnWriter::DoubleColumnWriter(out) => out.write_batch(&self.numbers, levels, None),
+            ColumnWriter::BoolColumnWriter(out) => out.write_batch(&self.booleans, levels, None),
+            _ => unreachable!("`declaration` has no other type"),
+        }
+    }
 }
 
 /// A Parquet file that gets its final name only after it is complete and flushed.
 pub(super) struct TableFile<R: 'static> {
-    columns: &'static [Column<R>],
+    table: &'static EventTable<R>,
     path: PathBuf,
     /// Created with the first row group.
     writer: Option<SerializedFileWriter<File>>,
-    rows: Vec<R>,
-    /// Encoded size of `rows`.
+    /// The next row group, by column.
+    chunks: Vec<ColumnChunk>,
+    rows: usize,
+    /// Encoded size of these rows.
     bytes: usize,
 }
 
-impl<R: prost::Message> TableFile<R> {
-    pub(super) fn new(columns: &'static [Column<R>], path: PathBuf) -> Self {
+impl<R: Columns + prost::Message> TableFile<R> {
+    pub(super) fn new(table: &'static EventTable<R>, path: PathBuf) -> Self {
+        let columns = table.columns().iter();
         TableFile {
-            columns,
+            table,
             path,
             writer: None,
-            rows: Vec::new(),
+            chunks: columns.map(|_| ColumnChunk::default()).collect(),
+            rows: 0,
             bytes: 0,
         }
     }
 
-    pub(super) fn add(&mut self, row: R) -> io::Result<()> {
-        self.bytes += row.encoded_len();
-        self.rows.push(row);
-        if self.rows.len() >= GROUP_ROWS || self.bytes >= GROUP_BYTES {
+    pub(super) fn add(&mut self, event: &R) -> io::Result<()> {
+        for (chunk, value) in self.chunks.iter_mut().zip(self.table.row(event)) {
+            chunk.push(value);
+        }
+        self.rows += 1;
+        self.bytes += event.encoded_len();
+        if self.rows >= GROUP_ROWS || self.bytes >= GROUP_BYTES {
             self.write_group().map_err(io::Error::other)?;
         }
         Ok(())
@@ -169,21 +155,20 @@ impl<R: prost::Message> TableFile<R> {
             None => self.begin()?,
         };
         let mut group = writer.next_row_group()?;
-        let mut columns = self.columns.iter();
-        while let Some(mut out) = group.next_column()? {
-            let column = columns.next().expect("the schema is of these columns");
-            column.write(&self.rows, &mut out)?;
+        for chunk in &mut self.chunks {
+            let out = group.next_column()?;
+            let mut out = out.expect("the schema is of these columns");
+            std::mem::take(chunk).write(out.untyped())?;
             out.close()?;
         }
         group.close()?;
-        self.rows.clear();
-        self.bytes = 0;
+        (self.rows, self.bytes) = (0, 0);
         self.writer = Some(writer);
         Ok(())
     }
 
     fn begin(&self) -> Result<SerializedFileWriter<File>, ParquetError> {
-        let fields: String = self.columns.iter().map(Column::schema).collect();
+        let fields: String = self.table.columns().iter().map(declaration).collect();
         let schema = parse_message_type(&format!("message event {{ {fields} }}"))?;
         let properties = WriterProperties::builder()
             .set_compression(Compression::ZSTD(ZstdLevel::default()))
@@ -207,7 +192,7 @@ impl<R: prost::Message> TableFile<R> {
     /// Completes the file and renames it. The users that can read `spool` can read it. The caller
     /// flushes the directory.
     pub(super) fn finish(mut self, spool: &File) -> io::Result<()> {
-        if !self.rows.is_empty() {
+        if self.rows > 0 {
             self.write_group().map_err(io::Error::other)?;
         }
         let partial = self.partial();

@@ -161,10 +161,9 @@ impl Cluster {
     }
 
     async fn write_device(&self, row: &Row<'_>, now: &str) -> Result<Written, SinkError> {
-        let mut arguments: Vec<&str> = vec![row.region, &row.time, &row.offset, &row.ends, now];
-        for (name, value) in &row.fields {
-            arguments.extend([*name, &**value]);
-        }
+        let head = [row.region, &row.time, &row.offset, &row.ends, now].map(str::as_bytes);
+        let fields = row.fields.iter().map(|field| &**field);
+        let arguments: Vec<&[u8]> = head.into_iter().chain(fields).collect();
         let key = self.options.device_key(row.device);
         let script = &SCRIPTS.device;
         let (time, offset, left, region) = self.masters.run(script, &[&key], &arguments).await?;

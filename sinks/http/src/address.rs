@@ -66,7 +66,7 @@ pub(super) fn permitted(host: &str, address: IpAddr) -> Result<(), &'static str>
 
 /// Refuses link-local and metadata addresses, where clouds serve credentials. Applies to every
 /// connection to an address from a URL.
-pub(crate) fn refuse_metadata_address(address: IpAddr) -> Result<(), &'static str> {
+pub fn refuse_metadata_address(address: IpAddr) -> Result<(), &'static str> {
     let address = address.to_canonical();
     if address.is_unspecified() || address.is_multicast() {
         return Err("the address does not belong to a host");
@@ -85,7 +85,7 @@ pub(crate) fn refuse_metadata_address(address: IpAddr) -> Result<(), &'static st
 }
 
 /// Whether `host` itself names loopback: `localhost` or a loopback address.
-pub(crate) fn is_loopback_name(host: &str) -> bool {
+pub fn is_loopback_name(host: &str) -> bool {
     host == "localhost"
         || host
             .trim_matches(['[', ']'])

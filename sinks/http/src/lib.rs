@@ -7,6 +7,6 @@ mod address;
 mod answer;
 mod target;
 
-pub(crate) use address::{is_loopback_name, refuse_metadata_address};
+pub use address::{is_loopback_name, refuse_metadata_address};
 pub use answer::{reason, retry_after};
 pub use target::HttpTarget;

@@ -19,7 +19,7 @@ const ACL_BYTES_MAX: usize = 4096;
 
 /// Returns options to write to `path`. If the file is created, only its owner can read it, and the
 /// users that a default ACL of the folder admits.
-pub(crate) fn private(path: &Path) -> OpenOptions {
+pub fn private(path: &Path) -> OpenOptions {
     let mut options = OpenOptions::new();
     // With such an ACL, the mode limits its rights, and the system ignores the umask.
     let mode = if has_default_acl(path) { 0o666 } else { 0o600 };
@@ -28,7 +28,7 @@ pub(crate) fn private(path: &Path) -> OpenOptions {
 }
 
 /// Gives a new file at `path` the access that `umask` leaves.
-pub(crate) fn apply_umask(file: &File, path: &Path, umask: u32) -> io::Result<()> {
+pub fn apply_umask(file: &File, path: &Path, umask: u32) -> io::Result<()> {
     if has_default_acl(path) {
         return Ok(());
     }
@@ -36,7 +36,7 @@ pub(crate) fn apply_umask(file: &File, path: &Path, umask: u32) -> io::Result<()
 }
 
 /// Gives a new file at `path` the access of the file `from`.
-pub(crate) fn copy_access(from: &File, file: &File, path: &Path) -> io::Result<()> {
+pub fn copy_access(from: &File, file: &File, path: &Path) -> io::Result<()> {
     if has_default_acl(path) {
         return Ok(());
     }
@@ -58,7 +58,7 @@ pub(crate) fn copy_access(from: &File, file: &File, path: &Path) -> io::Result<(
 }
 
 /// Creates a folder and those above it, with the access that `umask` leaves.
-pub(crate) fn create_folder(folder: &Path, umask: u32) -> io::Result<()> {
+pub fn create_folder(folder: &Path, umask: u32) -> io::Result<()> {
     let parents = folder.ancestors();
     let missing = parents.take_while(|folder| *folder != Path::new("") && !folder.exists());
     let missing: Vec<&Path> = missing.collect();
