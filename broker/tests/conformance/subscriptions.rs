@@ -18,7 +18,8 @@ conversations! {
 
     /// Proves [MQTT-3.8.4-1] [MQTT-3.8.4-2] [MQTT-3.8.4-5] [MQTT-3.8.4-6] [MQTT-3.8.4-7]
     /// [MQTT-3.8.4-8] [MQTT-3.9.3-1] [MQTT-3.8.4-1 v3.1.1] [MQTT-3.8.4-2 v3.1.1]
-    /// [MQTT-3.8.4-4 v3.1.1] [MQTT-3.8.4-5 v3.1.1] [MQTT-3.8.4-6 v3.1.1] [MQTT-3.9.3-1 v3.1.1].
+    /// [MQTT-3.8.4-4 v3.1.1] [MQTT-3.8.4-5 v3.1.1] [MQTT-3.8.4-6 v3.1.1] [MQTT-3.9.3-1 v3.1.1]
+    /// [MQTT-2.2.1-6] [MQTT-2.3.1-7 v3.1.1].
     each_filter_is_answered_in_its_place_and_served_at_its_qos: BOTH, "
         a hello
         a > 82 L 0107 P '@/a' 00 '@/#/x' 02 '@/b' 01 '@/c' 02
@@ -107,7 +108,7 @@ conversations! {
 
     /// Proves [MQTT-3.10.4-1] [MQTT-3.10.4-2] [MQTT-3.10.4-4] [MQTT-3.10.4-5] [MQTT-3.10.4-6]
     /// [MQTT-3.11.3-1] [MQTT-3.10.4-1 v3.1.1] [MQTT-3.10.4-2 v3.1.1] [MQTT-3.10.4-4 v3.1.1]
-    /// [MQTT-3.10.4-5 v3.1.1] [MQTT-3.10.4-6 v3.1.1].
+    /// [MQTT-3.10.4-5 v3.1.1] [MQTT-3.10.4-6 v3.1.1] [MQTT-2.2.1-6] [MQTT-2.3.1-7 v3.1.1].
     only_the_very_same_filter_is_unsubscribed: BOTH, "
         a hello
         a > 82 L 0001 P '@/t' 01 '@/u' 01 '@/+/+' 01

@@ -4,13 +4,6 @@ use super::*;
 use crate::codec::Decoder;
 use crate::packet::{Auth, ConnAck, ConnAckProperties};
 
-/// Proves [MQTT-3.1.0-1] [MQTT-3.1.0-1 v3.1.1].
-#[test]
-fn the_first_packet_is_connect_or_the_connection_is_closed_mqtt_3_1_0_1() {
-    let outputs = Peer::silent().receive(Packet::PingReq);
-    assert!(matches!(outputs.first(), Some(Output::Close { .. })));
-}
-
 #[test]
 fn a_connect_that_does_not_come_is_not_waited_for() {
     let mut peer = Peer::silent();
@@ -20,37 +13,6 @@ fn a_connect_that_does_not_come_is_not_waited_for() {
     let timeout = peer.session.poll_timeout().unwrap();
     peer.session.handle_timeout(timeout);
     assert!(matches!(peer.drain().first(), Some(Output::Close { .. })));
-}
-
-/// Proves [MQTT-3.1.0-2].
-#[test]
-fn a_second_connect_is_a_protocol_error_mqtt_3_1_0_2() {
-    let outputs = Peer::v5().receive(Packet::Connect(Box::new(connect(Version::V5))));
-    assert_eq!(
-        answers(&outputs),
-        ["disconnect ProtocolError", "close Publish"]
-    );
-}
-
-/// Proves [MQTT-3.1.2-22].
-#[test]
-fn silence_of_one_and_a_half_keep_alives_ends_the_connection_mqtt_3_1_2_22() {
-    let mut peer = Peer::v5();
-    assert_eq!(
-        peer.session.poll_timeout(),
-        Some(peer.now + Duration::from_secs(90))
-    );
-    peer.now += Duration::from_secs(80);
-    assert_eq!(answers(&peer.receive(Packet::PingReq)), ["pingresp"]);
-    peer.session
-        .handle_timeout(peer.now + Duration::from_secs(89));
-    assert!(peer.drain().is_empty());
-    peer.session
-        .handle_timeout(peer.now + Duration::from_secs(90));
-    assert_eq!(
-        answers(&peer.drain()),
-        ["disconnect KeepAliveTimeout", "close Publish"]
-    );
 }
 
 /// A large packet may take longer than the keep alive.

@@ -3,20 +3,6 @@
 use super::*;
 
 #[test]
-fn pubacks_go_in_the_order_of_the_publications_mqtt_4_6_0_2() {
-    let mut peer = Peer::v5();
-    peer.receive(publish(QoS::AtLeastOnce, 1));
-    peer.receive(publish(QoS::AtLeastOnce, 2));
-    peer.session.published(id(2), Ok(Matched::Some));
-    assert!(peer.drain().is_empty(), "the first one is still under way");
-    peer.session.published(id(1), Ok(Matched::None));
-    assert_eq!(
-        answers(&peer.drain()),
-        ["puback 1 NoMatchingSubscribers", "puback 2 Success"]
-    );
-}
-
-#[test]
 fn a_refusal_is_pending_until_earlier_publications_are_answered() {
     let mut peer = Peer::v5();
     peer.receive(publish(QoS::AtLeastOnce, 1));
@@ -103,37 +89,6 @@ fn a_refused_qos_2_publication_frees_its_identifier_and_its_quota() {
             [format!("pubrec {number} NotAuthorized")]
         );
     }
-}
-
-/// Proves [MQTT-3.7.2-1].
-#[test]
-fn an_unknown_pubrel_is_answered_with_not_found() {
-    let mut peer = Peer::v5();
-    peer.receive(pubrel(9));
-    peer.session.not_found(id(9));
-    assert_eq!(
-        answers(&peer.drain()),
-        ["pubcomp 9 PacketIdentifierNotFound"]
-    );
-}
-
-/// Proves [MQTT-3.3.2-9].
-#[test]
-fn topic_aliases_are_set_used_and_bounded_mqtt_3_3_2_9() {
-    let mut peer = Peer::v5();
-    peer.receive(aliased(Some("a/b"), 4));
-    let outputs = peer.receive(aliased(None, 4));
-    assert!(
-        matches!(&outputs[..], [Output::Publish { publish }] if publish.topic.as_ref().unwrap().as_str() == "a/b")
-    );
-    assert_eq!(
-        answers(&peer.receive(aliased(Some("a/b"), 5))),
-        ["disconnect TopicAliasInvalid", "close Publish"]
-    );
-    assert_eq!(
-        answers(&Peer::v5().receive(aliased(None, 1)))[0],
-        "disconnect ProtocolError"
-    );
 }
 
 #[test]

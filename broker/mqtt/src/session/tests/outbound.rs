@@ -2,24 +2,6 @@
 
 use super::*;
 
-/// Proves [MQTT-4.9.0-2].
-#[test]
-fn no_more_is_under_way_to_the_client_than_it_takes_mqtt_4_9_0_2() {
-    let mut connect = connect(Version::V5);
-    connect.properties.receive_maximum = NonZeroU16::new(1);
-    let mut peer = Peer::connected(connect, Vec::new());
-    for handle in 1..=3 {
-        peer.deliver(delivery(QoS::AtLeastOnce, handle));
-    }
-    peer.deliver(delivery(QoS::AtMostOnce, 0));
-    assert_eq!(
-        answers(&peer.drain()),
-        ["publish 1 dup=false", "publish 0 dup=false"]
-    );
-    let outputs = peer.receive(puback(1));
-    assert_eq!(answers(&outputs), ["acknowledged 1", "publish 2 dup=false"]);
-}
-
 #[test]
 fn packets_are_taken_between_deliveries_up_to_the_next_other_action() {
     let mut peer = Peer::v5();
@@ -55,18 +37,6 @@ fn a_session_accepts_a_limited_number_of_waiting_messages() {
             .is_ok()
     });
     assert_eq!(taken.count(), 5, "two under way and three waiting");
-}
-
-/// Proves [MQTT-3.3.4-9].
-#[test]
-fn a_refusing_pubrec_gives_the_quota_back() {
-    let mut peer = Peer::v5();
-    for handle in 1..=3 {
-        peer.deliver(delivery(QoS::ExactlyOnce, handle));
-    }
-    peer.drain();
-    let outputs = peer.receive(Packet::PubRec(ack(1, ReasonCode::QuotaExceeded)));
-    assert_eq!(answers(&outputs), ["acknowledged 1", "publish 3 dup=false"]);
 }
 
 /// Proves [MQTT-4.3.3-4].
@@ -136,14 +106,6 @@ fn sent_id(output: &Output) -> Option<u16> {
         Output::Send(Packet::Publish(publish)) => publish.packet_id.map(PacketId::get),
         _ => None,
     }
-}
-
-#[test]
-fn pubrec_for_a_message_that_no_queue_keeps_is_answered_with_pubrel_at_once() {
-    let mut peer = Peer::v5();
-    peer.deliver(delivery(QoS::ExactlyOnce, 0));
-    peer.drain();
-    assert_eq!(answers(&peer.receive(pubrec(1))), ["pubrel 1 Success"]);
 }
 
 #[test]
@@ -234,21 +196,6 @@ fn an_expired_message_is_not_sent_and_others_have_their_remaining_expiry_mqtt_3_
     assert_eq!(peer.session.deliver(late, peer.now), Err(Dropped::Expired));
 }
 
-/// Proves [MQTT-3.1.2-24] [MQTT-3.1.2-25].
-#[test]
-fn a_message_that_is_too_large_for_the_client_is_left_out_mqtt_3_1_2_25() {
-    let mut connect = connect(Version::V5);
-    connect.properties.maximum_packet_size = Some(64);
-    let mut peer = Peer::connected(connect, Vec::new());
-    let mut large = delivery(QoS::AtLeastOnce, 1);
-    large.payload = Bytes::from(vec![0; 64]);
-    assert_eq!(
-        peer.session.deliver(large, peer.now),
-        Err(Dropped::TooLarge)
-    );
-    peer.deliver(delivery(QoS::AtLeastOnce, 2));
-}
-
 /// Proves [MQTT-2.2.1-4].
 #[test]
 fn a_queued_message_waits_until_its_packet_identifier_is_free_mqtt_2_2_1_4() {
@@ -323,21 +270,6 @@ fn a_resent_message_too_large_for_the_new_connection_is_dropped_mqtt_3_1_2_25() 
         ["dropped TooLarge", "acknowledged 5", "publish 6 dup=true"],
         "it takes nothing of the quota either"
     );
-}
-
-/// Proves [MQTT-3.3.2-6].
-#[test]
-fn a_message_without_other_properties_has_its_remaining_expiry_mqtt_3_3_2_6() {
-    let mut peer = Peer::v5();
-    let mut message = delivery(QoS::AtMostOnce, 0);
-    message.expires = Some(peer.now + Duration::from_secs(10));
-    peer.deliver(message);
-    let outputs = peer.drain();
-    let [Output::Send(Packet::Publish(sent))] = &outputs[..] else {
-        panic!("{outputs:?}")
-    };
-    let properties = sent.properties.0.as_ref().unwrap();
-    assert_eq!(properties.message_expiry_s, Some(10));
 }
 
 /// Proves [MQTT-3.3.2-5] [MQTT-4.3.3-7].

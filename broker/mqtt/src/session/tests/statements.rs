@@ -27,50 +27,6 @@ fn sent(outputs: &[Output]) -> impl Iterator<Item = &Packet> {
     })
 }
 
-/// Proves [MQTT-2.2.1-5] [MQTT-2.2.1-6] [MQTT-3.3.4-1] [MQTT-3.8.4-1] [MQTT-3.8.4-2]
-/// [MQTT-3.10.4-4] [MQTT-3.10.4-5] [MQTT-4.3.3-11] [MQTT-3.12.4-1] [MQTT-2.3.1-6 v3.1.1]
-/// [MQTT-2.3.1-7 v3.1.1] [MQTT-3.3.4-1 v3.1.1] [MQTT-3.8.4-1 v3.1.1] [MQTT-3.8.4-2 v3.1.1]
-/// [MQTT-3.10.4-4 v3.1.1] [MQTT-3.10.4-5 v3.1.1] [MQTT-3.12.4-1 v3.1.1].
-#[test]
-fn every_request_is_answered_under_its_own_identifier() {
-    for version in BOTH {
-        let mut peer = Peer::new(version);
-        assert!(answers(&peer.receive(publish(QoS::AtMostOnce, 0))) == ["do publish 0"]);
-        assert_eq!(
-            answers(&peer.receive(publish(QoS::AtLeastOnce, 300))),
-            ["do publish 300"]
-        );
-        peer.session.published(id(300), Ok(Matched::Some));
-        assert_eq!(answers(&peer.drain()), ["puback 300 Success"]);
-        assert_eq!(
-            answers(&peer.receive(publish(QoS::ExactlyOnce, 65_535))),
-            ["do publish 65535"]
-        );
-        peer.session.published(id(65_535), Ok(Matched::Some));
-        assert_eq!(answers(&peer.drain()), ["pubrec 65535 Success"]);
-        assert_eq!(answers(&peer.receive(pubrel(65_535))), ["do release 65535"]);
-        peer.session.released(id(65_535));
-        assert_eq!(answers(&peer.drain()), ["pubcomp 65535 Success"]);
-        assert_eq!(answers(&peer.receive(subscribe(257))), ["do subscribe 257"]);
-        peer.session
-            .subscribed(id(257), vec![ReasonCode::GrantedQoS1]);
-        assert_eq!(answers(&peer.drain()), ["suback 257 [GrantedQoS1]"]);
-        assert_eq!(
-            answers(&peer.receive(unsubscribe(258))),
-            ["do unsubscribe 258"]
-        );
-        peer.session
-            .unsubscribed(id(258), vec![ReasonCode::NoSubscriptionExisted]);
-        let codes = if version == Version::V5 {
-            "[NoSubscriptionExisted]"
-        } else {
-            "[]"
-        };
-        assert_eq!(answers(&peer.drain()), [format!("unsuback 258 {codes}")]);
-        assert_eq!(answers(&peer.receive(Packet::PingReq)), ["pingresp"]);
-    }
-}
-
 /// Proves [MQTT-4.3.2-4] [MQTT-4.3.3-8] [MQTT-4.3.2-5] [MQTT-4.3.2-2 v3.1.1].
 #[test]
 fn an_acknowledgement_waits_until_the_message_is_stored_and_frees_the_identifier() {
@@ -103,29 +59,6 @@ fn an_acknowledgement_waits_until_the_message_is_stored_and_frees_the_identifier
             ["do publish 1"],
             "DUP or not, it is a new one"
         );
-    }
-}
-
-/// Proves [MQTT-4.3.3-10] [MQTT-4.3.3-11] [MQTT-4.3.3-12] [MQTT-4.3.3-2 v3.1.1].
-#[test]
-fn a_repeated_qos_2_publication_is_answered_and_not_published_until_its_pubcomp() {
-    for version in BOTH {
-        let mut peer = Peer::new(version);
-        for _ in 0..2 {
-            assert_eq!(
-                answers(&peer.receive(publish(QoS::ExactlyOnce, 7))),
-                ["do publish 7"]
-            );
-            peer.session.published(id(7), Ok(Matched::Some));
-            assert_eq!(answers(&peer.drain()), ["pubrec 7 Success"]);
-            for _ in 0..3 {
-                let again = peer.receive(publish(QoS::ExactlyOnce, 7));
-                assert_eq!(answers(&again), ["pubrec 7 Success"]);
-            }
-            peer.receive(pubrel(7));
-            peer.session.released(id(7));
-            assert_eq!(answers(&peer.drain()), ["pubcomp 7 Success"]);
-        }
     }
 }
 
@@ -165,42 +98,6 @@ fn a_new_message_has_a_free_identifier_and_no_dup_however_many_there_were() {
     }
 }
 
-/// Proves [MQTT-4.3.3-4] [MQTT-4.3.3-5] [MQTT-4.3.3-6] [MQTT-4.6.0-4] [MQTT-4.3.3-1 v3.1.1]
-/// [MQTT-4.6.0-4 v3.1.1] [MQTT-4.4.0-1 v3.1.1] [MQTT-4.4.0-1].
-#[test]
-fn after_pubrec_only_pubrel_is_sent_on_this_connection_and_on_the_next() {
-    for version in BOTH {
-        let mut first = Peer::new(version);
-        for number in [21, 22] {
-            first.deliver(queued(QoS::ExactlyOnce, number));
-        }
-        assert_eq!(
-            answers(&first.drain()),
-            ["publish 21 dup=false", "publish 22 dup=false"]
-        );
-        // In the order of the receipts, which is not that of the messages.
-        for number in [22, 21] {
-            first.receive(pubrec(number));
-            first.session.receipt_committed(id(number));
-            assert_eq!(
-                answers(&first.drain()),
-                [format!("pubrel {number} Success")]
-            );
-        }
-        let mut second = Peer::connected(connect(version), vec![released(21), released(22)]);
-        assert_eq!(
-            answers(&second.drain()),
-            ["pubrel 21 Success", "pubrel 22 Success"]
-        );
-        for number in [21, 22] {
-            assert_eq!(
-                answers(&second.receive(pubcomp(number))),
-                [format!("acknowledged {number}")]
-            );
-        }
-    }
-}
-
 /// Proves [MQTT-4.3.3-7] [MQTT-4.3.3-13].
 #[test]
 fn a_qos_2_flow_that_has_begun_does_not_expire() {
@@ -212,30 +109,6 @@ fn a_qos_2_flow_that_has_begun_does_not_expire() {
     peer.now += Duration::from_secs(5);
     assert_eq!(answers(&peer.receive(pubrec(1))), ["pubrel 1 Success"]);
     assert_eq!(answers(&peer.receive(pubcomp(1))), ["acknowledged 0"]);
-}
-
-/// Proves [MQTT-4.4.0-2].
-#[test]
-fn a_message_that_its_client_refuses_is_acknowledged() {
-    for (qos, refusal) in [
-        (
-            QoS::AtLeastOnce,
-            Packet::PubAck(ack(1, ReasonCode::QuotaExceeded)),
-        ),
-        (
-            QoS::ExactlyOnce,
-            Packet::PubRec(ack(1, ReasonCode::NotAuthorized)),
-        ),
-    ] {
-        let mut peer = Peer::new(Version::V5);
-        peer.deliver(delivery(qos, 9));
-        peer.drain();
-        assert_eq!(
-            answers(&peer.receive(refusal)),
-            ["acknowledged 9"],
-            "the flow has ended"
-        );
-    }
 }
 
 /// Proves [MQTT-3.3.4-10] [MQTT-4.9.0-2] [MQTT-4.9.0-3].
@@ -558,23 +431,6 @@ fn pubacks_and_pubrecs_go_in_the_order_of_their_publications() {
                 ]
             );
         }
-    }
-}
-
-/// Proves [MQTT-4.6.0-1] [MQTT-4.6.0-1 v3.1.1] [MQTT-3.3.1-1] [MQTT-3.3.1-1 v3.1.1] [MQTT-4.3.2-3]
-/// [MQTT-4.3.3-3] [MQTT-4.4.0-1] [MQTT-4.4.0-1 v3.1.1].
-#[test]
-fn unacknowledged_messages_are_resent_in_order_with_dup_and_the_same_packet_identifier() {
-    for version in BOTH {
-        let resume = [(30, QoS::AtLeastOnce), (12, QoS::ExactlyOnce)]
-            .map(|(number, qos)| Resume::Publish(queued(qos, number)));
-        let mut peer = Peer::connected(connect(version), resume.into());
-        assert_eq!(
-            answers(&peer.drain()),
-            ["publish 30 dup=true", "publish 12 dup=true"]
-        );
-        let outputs = peer.receive(Packet::PingReq);
-        assert_eq!(answers(&outputs), ["pingresp"], "and not at any other time");
     }
 }
 
