@@ -192,13 +192,7 @@ fn a_tracker_that_says_goodbye_is_not_offline() {
             &json!({"ts": now_s(), "lat": 60.17, "lon": 24.94}),
         );
         if device == "sleeper" {
-            let goodbye = Packet::Disconnect(Disconnect {
-                reason: ReasonCode::Success,
-                session_expiry_s: None,
-                reason_string: None,
-                user: Vec::new(),
-                server_reference: None,
-            });
+            let goodbye = Packet::Disconnect(Disconnect::new(ReasonCode::Success));
             tracker.send_packet(&goodbye).expect("sent");
         }
     }

@@ -5,6 +5,7 @@
 //! types ([`text::Text`], [`topic::TopicName`], [`packet::PacketId`] …) guarantee it.
 #![forbid(unsafe_code)]
 
+pub mod client;
 pub mod codec;
 pub mod packet;
 mod qos;

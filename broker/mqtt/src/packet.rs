@@ -82,6 +82,21 @@ pub struct Connect {
 }
 
 impl Connect {
+    /// A clean start, without keep alive, will, credentials and properties.
+    #[must_use]
+    pub fn new(version: Version, client_id: Text) -> Self {
+        Connect {
+            version,
+            clean_start: true,
+            keep_alive_s: 0,
+            client_id,
+            will: None,
+            username: None,
+            password: None,
+            properties: ConnectProperties::default(),
+        }
+    }
+
     /// Session expiry that the client asks for, seconds. `u32::MAX` means that the session does not
     /// expire.
     #[must_use]
@@ -172,6 +187,24 @@ pub struct Publish {
     pub payload: Bytes,
 }
 
+impl Publish {
+    /// A new message without flags and properties. `packet_id` is dropped at QoS 0.
+    #[must_use]
+    pub fn new(topic: TopicName, payload: Bytes, qos: QoS, packet_id: Option<PacketId>) -> Self {
+        Publish {
+            dup: false,
+            qos,
+            retain: false,
+            topic: Some(topic),
+            packet_id: packet_id.filter(|_| qos > QoS::AtMostOnce),
+            topic_alias: None,
+            subscription_ids: Vec::new(),
+            properties: PublishProperties::default(),
+            payload,
+        }
+    }
+}
+
 /// Message properties that are forwarded unaltered, and the message expiry (5.0 §3.3.2.3).
 ///
 /// Boxed inside, so that the common message without properties costs one word.
@@ -235,6 +268,19 @@ pub struct Ack {
     pub user: Vec<(Text, Text)>,
 }
 
+impl Ack {
+    /// An acknowledgement without properties.
+    #[must_use]
+    pub fn new(packet_id: PacketId, reason: ReasonCode) -> Self {
+        Ack {
+            packet_id,
+            reason,
+            reason_string: None,
+            user: Vec::new(),
+        }
+    }
+}
+
 /// SUBSCRIBE [MQTT-3.8]: at least one filter [MQTT-3.8.3-2].
 #[derive(Debug, Clone, PartialEq)]
 pub struct Subscribe {
@@ -255,6 +301,20 @@ pub struct Subscription {
     pub no_local: bool,
     pub retain_as_published: bool,
     pub retain_handling: RetainHandling,
+}
+
+impl Subscription {
+    /// A subscription with the options that 3.1.1 implies.
+    #[must_use]
+    pub fn new(filter: TopicFilter, qos: QoS) -> Self {
+        Subscription {
+            filter: Ok(filter),
+            qos,
+            no_local: false,
+            retain_as_published: false,
+            retain_handling: RetainHandling::Send,
+        }
+    }
 }
 
 /// When a subscription sends retained messages (5.0 §3.8.3.1).
@@ -304,6 +364,20 @@ pub struct Disconnect {
     pub reason_string: Option<Text>,
     pub user: Vec<(Text, Text)>,
     pub server_reference: Option<Text>,
+}
+
+impl Disconnect {
+    /// A DISCONNECT without properties.
+    #[must_use]
+    pub fn new(reason: ReasonCode) -> Self {
+        Disconnect {
+            reason,
+            session_expiry_s: None,
+            reason_string: None,
+            user: Vec::new(),
+            server_reference: None,
+        }
+    }
 }
 
 /// AUTH (5.0 §3.15).

@@ -4,13 +4,12 @@ use std::collections::VecDeque;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
-use meridian_mqtt::codec::{Decoder, PACKET_BYTES_MAX, encode};
+use bytes::Bytes;
+use meridian_mqtt::client::ClientSession;
 use meridian_mqtt::packet::{
-    Connect, ConnectProperties, Disconnect, Packet, PacketId, Publish, PublishProperties, QoS,
-    RetainHandling, Subscribe, Subscription, Unsubscribe, Version, Will,
+    Ack, Connect, ConnectProperties, Disconnect, Packet, Publish, PublishProperties, QoS,
+    RetainHandling, Subscription, Version, Will,
 };
 use meridian_mqtt::reason::ReasonCode;
 use meridian_mqtt::text::Text;
@@ -47,36 +46,12 @@ pub(super) struct Options {
     pub(super) debug: bool,
 }
 
-/// When the client must send a packet, so that the broker does not consider it dead.
-#[derive(Debug)]
-struct KeepAlive {
-    /// `None` without a keep alive.
-    interval: Option<Duration>,
-    /// The last packet to the broker: only those count [MQTT-3.1.2-22].
-    sent: Instant,
-}
-
-impl KeepAlive {
-    fn new(keep_alive_s: u16) -> Self {
-        KeepAlive {
-            interval: (keep_alive_s > 0).then(|| Duration::from_secs(keep_alive_s.into()) / 2),
-            sent: Instant::now(),
-        }
-    }
-
-    fn ping_at(&self) -> Option<Instant> {
-        self.interval.map(|interval| self.sent + interval)
-    }
-}
-
 /// A connected client.
 pub(super) struct Client {
     stream: Box<dyn Stream>,
-    decoder: Decoder,
-    version: Version,
-    input: BytesMut,
-    next_id: u16,
-    keep_alive: KeepAlive,
+    session: ClientSession,
+    /// Time of the last packet to the broker: only those count as signs of life [MQTT-3.1.2-22].
+    sent: Instant,
     /// Packets that arrived while the client waited for an answer.
     early: VecDeque<Packet>,
     /// The client's id, if packets are printed.
@@ -91,11 +66,8 @@ impl Client {
         let stream = open_stream(options, &place).await?;
         let mut client = Client {
             stream,
-            decoder: Decoder::client(options.version, PACKET_BYTES_MAX),
-            version: options.version,
-            input: BytesMut::new(),
-            next_id: 0,
-            keep_alive: KeepAlive::new(options.keep_alive_s),
+            session: ClientSession::new(options.version),
+            sent: Instant::now(),
             early: VecDeque::new(),
             debug: options.debug.then(|| options.client_id.clone()),
             properties: PublishProperties::default(),
@@ -103,24 +75,19 @@ impl Client {
         client
             .send(&Packet::Connect(Box::new(connect_packet(options)?)))
             .await?;
-        let answer = client
-            .receive()
-            .await
-            .map_err(|error| match other_protocol(&client.input) {
-                Some(hint) => format!("{place} {hint}"),
-                None if client.input.is_empty() && options.tls.is_none() => {
-                    format!("{place}: {error}; does this port require TLS (--cafile)?")
-                }
-                None => error,
-            });
+        let answer =
+            client
+                .receive()
+                .await
+                .map_err(|error| match other_protocol(&client.session.input) {
+                    Some(hint) => format!("{place} {hint}"),
+                    None if client.session.input.is_empty() && options.tls.is_none() => {
+                        format!("{place}: {error}; does this port require TLS (--cafile)?")
+                    }
+                    None => error,
+                });
         match answer? {
-            Packet::ConnAck(connack) if connack.reason == ReasonCode::Success => {
-                // The server's keep alive replaces the client's own [MQTT-3.2.2-21].
-                if let Some(keep_alive_s) = connack.properties.server_keep_alive_s {
-                    client.keep_alive = KeepAlive::new(keep_alive_s);
-                }
-                Ok(client)
-            }
+            Packet::ConnAck(connack) if connack.reason == ReasonCode::Success => Ok(client),
             Packet::ConnAck(connack) => Err(format!(
                 "{place} refused the connection: {}",
                 connack.reason
@@ -141,12 +108,12 @@ impl Client {
 
     pub(super) async fn send(&mut self, packet: &Packet) -> Result<(), String> {
         self.log_packet("sends", packet);
-        let mut out = BytesMut::new();
-        encode(packet, self.version, PACKET_BYTES_MAX, &mut out)
-            .map_err(|error| error.to_string())?;
-        self.stream.write_all(&out).await.map_err(lost)?;
+        let encoded = self.session.send(packet);
+        encoded.map_err(|error| error.to_string())?;
+        let output = self.session.output.split();
+        self.stream.write_all(&output).await.map_err(lost)?;
         self.stream.flush().await.map_err(lost)?;
-        self.keep_alive.sent = Instant::now();
+        self.sent = Instant::now();
         Ok(())
     }
 
@@ -207,7 +174,7 @@ impl Client {
     /// The next packet from the buffer, without PINGRESP.
     fn decode(&mut self) -> Result<Option<Packet>, String> {
         loop {
-            let packet = self.decoder.decode(&mut self.input);
+            let packet = self.session.receive();
             let Some(packet) = packet.map_err(|error| error.to_string())? else {
                 return Ok(None);
             };
@@ -223,7 +190,7 @@ impl Client {
         &mut self,
         future: Pin<&mut impl Future<Output = T>>,
     ) -> Result<Option<T>, String> {
-        let ping_at = self.keep_alive.ping_at();
+        let ping_at = self.ping_at();
         let is_due = async {
             match ping_at {
                 Some(at) => tokio::time::sleep_until(at).await,
@@ -232,7 +199,7 @@ impl Client {
         };
         let output = tokio::select! {
             output = future => Some(output),
-            read = self.stream.read_buf(&mut self.input) => match read {
+            read = self.stream.read_buf(&mut self.session.input) => match read {
                 Ok(0) => return Err("the broker closed the connection".into()),
                 Ok(_) => None,
                 Err(error) => return Err(lost(error)),
@@ -244,8 +211,12 @@ impl Client {
         Ok(output)
     }
 
+    fn ping_at(&self) -> Option<Instant> {
+        Some(self.sent + self.session.ping_interval()?)
+    }
+
     async fn ping_if_due(&mut self) -> Result<(), String> {
-        match self.keep_alive.ping_at() {
+        match self.ping_at() {
             Some(at) if at <= Instant::now() => self.send(&Packet::PingReq).await,
             _ => Ok(()),
         }
@@ -259,29 +230,23 @@ impl Client {
         qos: QoS,
         retain: bool,
     ) -> Result<(), String> {
-        let id = (qos > QoS::AtMostOnce).then(|| self.free_id());
-        self.send(&Packet::Publish(Publish {
-            dup: false,
-            qos,
+        let id = (qos > QoS::AtMostOnce).then(|| self.session.next_id());
+        let publish = Publish {
             retain,
-            topic: Some(topic_name(topic)?),
-            packet_id: id,
-            topic_alias: None,
-            subscription_ids: Vec::new(),
             properties: self.properties.clone(),
-            payload,
-        }))
-        .await?;
+            ..Publish::new(topic_name(topic)?, payload, qos, id)
+        };
+        self.send(&Packet::Publish(publish)).await?;
         let Some(id) = id else { return Ok(()) };
         loop {
             match self.receive().await? {
                 Packet::PubAck(ack) | Packet::PubComp(ack) if ack.packet_id == id => {
                     return answered(ack.reason);
                 }
-                Packet::PubRec(mut ack) if ack.packet_id == id => {
+                Packet::PubRec(ack) if ack.packet_id == id => {
                     answered(ack.reason)?;
-                    ack.reason = ReasonCode::Success;
-                    self.send(&Packet::PubRel(ack)).await?;
+                    let release = Ack::new(id, ReasonCode::Success);
+                    self.send(&Packet::PubRel(release)).await?;
                 }
                 Packet::Disconnect(disconnect) => {
                     return Err(format!(
@@ -300,34 +265,21 @@ impl Client {
         qos: QoS,
         retained: bool,
     ) -> Result<(), String> {
-        let packet_id = self.free_id();
         let retain_handling = if retained {
             RetainHandling::Send
         } else {
             RetainHandling::Never
         };
-        let filters: Result<Vec<Subscription>, String> = filters
-            .iter()
-            .map(|filter| {
-                let text = Text::new(Bytes::from(filter.clone()))
-                    .map_err(|error| format!("{filter}: {error}"))?;
-                let parsed =
-                    TopicFilter::new(text).map_err(|error| format!("{filter}: {error}"))?;
-                Ok(Subscription {
-                    filter: Ok(parsed),
-                    qos,
-                    no_local: false,
-                    retain_as_published: true,
-                    retain_handling,
-                })
+        let subscription = |filter: &String| {
+            let parsed = filter.parse().map_err(|error| format!("{filter}: {error}"));
+            parsed.map(|filter| Subscription {
+                retain_as_published: true,
+                retain_handling,
+                ..Subscription::new(filter, qos)
             })
-            .collect();
-        let packet = Subscribe {
-            packet_id,
-            subscription_id: None,
-            user: Vec::new(),
-            filters: filters?,
         };
+        let filters: Result<_, _> = filters.iter().map(subscription).collect();
+        let packet = self.session.subscribe(filters?);
         self.send(&Packet::Subscribe(packet)).await?;
         let answer = self.answer(|packet| match packet {
             Packet::SubAck(suback) => Some(suback.clone()),
@@ -346,31 +298,16 @@ impl Client {
 
     /// Removes subscriptions that the session may still have from an earlier connection.
     pub(super) async fn unsubscribe(&mut self, filters: &[TopicFilter]) -> Result<(), String> {
-        let packet = Unsubscribe {
-            packet_id: self.free_id(),
-            user: Vec::new(),
-            filters: filters.iter().cloned().map(Ok).collect(),
-        };
+        let packet = self.session.unsubscribe(filters);
         self.send(&Packet::Unsubscribe(packet)).await?;
         self.answer(|packet| matches!(packet, Packet::UnsubAck(_)).then_some(()))
             .await
     }
 
     pub(super) async fn disconnect(mut self) -> Result<(), String> {
-        let disconnect = Disconnect {
-            reason: ReasonCode::Success,
-            session_expiry_s: None,
-            reason_string: None,
-            user: Vec::new(),
-            server_reference: None,
-        };
+        let disconnect = Disconnect::new(ReasonCode::Success);
         self.send(&Packet::Disconnect(disconnect)).await?;
         self.stream.shutdown().await.map_err(lost)
-    }
-
-    fn free_id(&mut self) -> PacketId {
-        self.next_id = self.next_id.checked_add(1).unwrap_or(1);
-        PacketId::new(self.next_id).expect("never 0")
     }
 }
 
@@ -453,13 +390,11 @@ fn lost(error: std::io::Error) -> String {
 }
 
 pub(super) fn topic_name(topic: &str) -> Result<TopicName, String> {
-    let text = Text::new(Bytes::copy_from_slice(topic.as_bytes()))
-        .map_err(|error| format!("{topic}: {error}"))?;
-    TopicName::new(text).map_err(|error| format!("{topic}: {error}"))
+    topic.parse().map_err(|error| format!("{topic}: {error}"))
 }
 
 fn text(value: &str) -> Result<Text, String> {
-    Text::new(Bytes::copy_from_slice(value.as_bytes())).map_err(|error| format!("{value}: {error}"))
+    Text::try_from(value).map_err(|error| format!("{value}: {error}"))
 }
 
 fn connect_packet(options: &Options) -> Result<Connect, String> {

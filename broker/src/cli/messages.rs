@@ -398,12 +398,7 @@ async fn acknowledge(client: &mut Client, publish: &Publish) -> Outcome {
     let Some(packet_id) = publish.packet_id else {
         return Ok(());
     };
-    let ack = Ack {
-        packet_id,
-        reason: ReasonCode::Success,
-        reason_string: None,
-        user: Vec::new(),
-    };
+    let ack = Ack::new(packet_id, ReasonCode::Success);
     let answer = if publish.qos == QoS::ExactlyOnce {
         Packet::PubRec(ack)
     } else {

@@ -238,13 +238,7 @@ fn publish_numbers(port: u16, count: usize) {
 fn join_and_go(port: u16, id: &str) {
     let mut member = connect(port, persistent(id));
     member.subscribe(&["$share/g/t"], QoS::AtLeastOnce);
-    let disconnect = packet::Disconnect {
-        reason: ReasonCode::Success,
-        session_expiry_s: None,
-        reason_string: None,
-        user: Vec::new(),
-        server_reference: None,
-    };
+    let disconnect = packet::Disconnect::new(ReasonCode::Success);
     member
         .send_packet(&packet::Packet::Disconnect(disconnect))
         .unwrap();

@@ -202,12 +202,7 @@ fn s18_one_message_without_an_answer_keeps_no_later_one_out_of_the_queue() {
                 first = Some((packet_id, payload));
                 continue;
             }
-            let answer = Ack {
-                packet_id,
-                reason: ReasonCode::Success,
-                reason_string: None,
-                user: Vec::new(),
-            };
+            let answer = Ack::new(packet_id, ReasonCode::Success);
             reader.send_packet(&Packet::PubAck(answer)).unwrap();
         }
     }

@@ -4,15 +4,15 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
-use bytes::{Bytes, BytesMut};
-use meridian_mqtt::codec::{Decoder, PACKET_BYTES_MAX, encode};
+use bytes::Bytes;
+use meridian_mqtt::client::ClientSession;
 use meridian_mqtt::packet::{
     Ack, ConnAck, Connect, ConnectProperties, Packet, PacketId, Publish, PublishProperties, QoS,
-    RetainHandling, Subscribe, Subscription, Unsubscribe, Version, Will,
+    Subscription, Version, Will,
 };
 use meridian_mqtt::reason::ReasonCode;
 use meridian_mqtt::text::Text;
-use meridian_mqtt::topic::{TopicFilter, TopicName};
+use meridian_mqtt::topic::TopicName;
 
 /// Time limit for an answer. On a busy machine, answers can take long.
 pub const WAIT: Duration = Duration::from_secs(30);
@@ -84,10 +84,7 @@ impl<'a> Login<'a> {
 pub struct Client {
     socket: TcpStream,
     stream: Box<dyn ReadWrite>,
-    decoder: Decoder,
-    version: Version,
-    input: BytesMut,
-    next_id: u16,
+    session: ClientSession,
 }
 
 /// The next event on the connection within a time limit.
@@ -112,17 +109,9 @@ fn texts(publish: Publish) -> (String, String) {
 
 /// A PUBLISH; `id` is only used above QoS 0.
 pub fn publication(topic: &str, payload: &str, qos: QoS, id: u16) -> Packet {
-    Packet::Publish(Publish {
-        dup: false,
-        qos,
-        retain: false,
-        topic: Some(TopicName::new(text(topic)).unwrap()),
-        packet_id: PacketId::new(id).filter(|_| qos > QoS::AtMostOnce),
-        topic_alias: None,
-        subscription_ids: Vec::new(),
-        properties: PublishProperties::default(),
-        payload: Bytes::copy_from_slice(payload.as_bytes()),
-    })
+    let topic = TopicName::new(text(topic)).unwrap();
+    let payload = Bytes::copy_from_slice(payload.as_bytes());
+    Packet::Publish(Publish::new(topic, payload, qos, PacketId::new(id)))
 }
 
 impl Client {
@@ -156,10 +145,7 @@ impl Client {
         Client {
             socket,
             stream,
-            decoder: Decoder::client(version, PACKET_BYTES_MAX),
-            version,
-            input: BytesMut::new(),
-            next_id: 0,
+            session: ClientSession::new(version),
         }
     }
 
@@ -169,18 +155,17 @@ impl Client {
 
     /// Sends several packets in one write.
     pub fn send_packets(&mut self, packets: &[Packet]) -> std::io::Result<()> {
-        let mut out = BytesMut::new();
         for packet in packets {
-            encode(packet, self.version, PACKET_BYTES_MAX, &mut out).unwrap();
+            self.session.send(packet).unwrap();
         }
-        self.stream.write_all(&out)?;
+        self.stream.write_all(&self.session.output.split())?;
         self.stream.flush()
     }
 
     pub fn receive(&mut self, wait: Duration) -> Received {
         let deadline = Instant::now() + wait;
         loop {
-            if let Some(packet) = self.decoder.decode(&mut self.input).unwrap() {
+            if let Some(packet) = self.session.receive().unwrap() {
                 return Received::Packet(Box::new(packet));
             }
             let left = deadline.saturating_duration_since(Instant::now());
@@ -191,7 +176,7 @@ impl Client {
             let mut buffer = [0; 16_384];
             match self.stream.read(&mut buffer) {
                 Ok(0) => return Received::Closed,
-                Ok(read) => self.input.extend_from_slice(&buffer[..read]),
+                Ok(read) => self.session.input.extend_from_slice(&buffer[..read]),
                 Err(error)
                     if matches!(
                         error.kind(),
@@ -213,7 +198,7 @@ impl Client {
     }
 
     pub fn login(&mut self, login: Login<'_>) -> ConnAck {
-        let connect = login.packet(self.version);
+        let connect = login.packet(self.session.version());
         self.send_packet(&connect).unwrap();
         match self.packet() {
             Packet::ConnAck(connack) => *connack,
@@ -221,27 +206,11 @@ impl Client {
         }
     }
 
-    fn id(&mut self) -> PacketId {
-        self.next_id += 1;
-        PacketId::new(self.next_id).unwrap()
-    }
-
     /// SUBSCRIBE.
     pub fn subscription(&mut self, filters: &[&str], qos: QoS) -> Packet {
-        let packet_id = self.id();
-        let subscription = |filter: &&str| Subscription {
-            filter: Ok(TopicFilter::new(text(filter)).unwrap()),
-            qos,
-            no_local: false,
-            retain_as_published: false,
-            retain_handling: RetainHandling::Send,
-        };
-        Packet::Subscribe(Subscribe {
-            packet_id,
-            subscription_id: None,
-            user: Vec::new(),
-            filters: filters.iter().map(subscription).collect(),
-        })
+        let subscription = |filter: &&str| Subscription::new(filter.parse().unwrap(), qos);
+        let filters = filters.iter().map(subscription).collect();
+        Packet::Subscribe(self.session.subscribe(filters))
     }
 
     pub fn subscribe(&mut self, filters: &[&str], qos: QoS) -> Vec<ReasonCode> {
@@ -255,12 +224,8 @@ impl Client {
 
     /// Ends a subscription. No message may be on its way.
     pub fn unsubscribe(&mut self, filter: &str) -> Vec<ReasonCode> {
-        let unsubscribe = Packet::Unsubscribe(Unsubscribe {
-            packet_id: self.id(),
-            user: Vec::new(),
-            filters: vec![Ok(TopicFilter::new(text(filter)).unwrap())],
-        });
-        self.send_packet(&unsubscribe).unwrap();
+        let unsubscribe = self.session.unsubscribe(&[filter.parse().unwrap()]);
+        self.send_packet(&Packet::Unsubscribe(unsubscribe)).unwrap();
         match self.packet() {
             Packet::UnsubAck(unsuback) => unsuback.reasons,
             other => panic!("no UNSUBACK: {other:?}"),
@@ -268,8 +233,7 @@ impl Client {
     }
 
     fn publication(&mut self, topic: &str, payload: &str, qos: QoS) -> Packet {
-        let id = self.id();
-        publication(topic, payload, qos, id.0.get())
+        publication(topic, payload, qos, self.session.next_id().get())
     }
 
     /// Publishes at QoS 0: there is no answer.
@@ -381,12 +345,8 @@ impl Client {
             return None;
         };
         if let Some(packet_id) = publish.packet_id {
-            let _closed_meanwhile = self.send_packet(&Packet::PubAck(Ack {
-                packet_id,
-                reason: ReasonCode::Success,
-                reason_string: None,
-                user: Vec::new(),
-            }));
+            let _closed_meanwhile =
+                self.send_packet(&Packet::PubAck(Ack::new(packet_id, ReasonCode::Success)));
         }
         Some(publish)
     }

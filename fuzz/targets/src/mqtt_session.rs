@@ -74,12 +74,7 @@ fn ack(input: &mut Unstructured<'_>, version: Version) -> Result<Ack> {
         Version::V5 => *input.choose(&REASONS)?,
         Version::V311 => ReasonCode::Success,
     };
-    Ok(Ack {
-        packet_id: packet_id(input)?,
-        reason,
-        reason_string: None,
-        user: Vec::new(),
-    })
+    Ok(Ack::new(packet_id(input)?, reason))
 }
 
 fn connect(input: &mut Unstructured<'_>) -> Result<Connect> {

@@ -4,11 +4,11 @@ use std::future::Future as _;
 use std::pin::Pin;
 use std::task::Poll;
 
-use bytes::{Bytes, BytesMut};
-use meridian_mqtt::codec::{self, Decoder, PACKET_BYTES_MAX};
+use bytes::Bytes;
+use meridian_mqtt::client::ClientSession;
 use meridian_mqtt::packet::{
-    Ack, ConnAck, Connect, ConnectProperties, Packet, PacketId, Publish, QoS, RetainHandling,
-    Subscribe, Subscription, Version, Will,
+    Ack, ConnAck, Connect, ConnectProperties, Packet, PacketId, Publish, QoS, Subscription,
+    Version, Will,
 };
 use meridian_mqtt::reason::ReasonCode;
 use meridian_mqtt::text::Text;
@@ -36,8 +36,7 @@ pub enum Received {
 /// A connected client.
 pub struct Client {
     stream: Stream,
-    decoder: Decoder,
-    input: BytesMut,
+    session: ClientSession,
     environment: Environment,
 }
 
@@ -50,17 +49,13 @@ pub fn connect_packet(
     will: Option<Will>,
 ) -> Connect {
     Connect {
-        version: Version::V5,
         clean_start,
-        keep_alive_s: 0,
-        client_id: text(client_id),
         will,
-        username: None,
-        password: None,
         properties: ConnectProperties {
             session_expiry_s: Some(expiry_s),
             ..Default::default()
         },
+        ..Connect::new(Version::V5, text(client_id))
     }
 }
 
@@ -82,8 +77,7 @@ impl Client {
         let stream = environment.cluster.connect(node)?;
         let mut client = Client {
             stream,
-            decoder: Decoder::client(Version::V5, PACKET_BYTES_MAX),
-            input: BytesMut::new(),
+            session: ClientSession::new(Version::V5),
             environment: environment.clone(),
         };
         let name = connect.client_id.clone();
@@ -102,9 +96,10 @@ impl Client {
 
     /// Sends a packet.
     pub fn send(&mut self, packet: &Packet) {
-        let mut bytes = BytesMut::new();
-        codec::encode(packet, Version::V5, PACKET_BYTES_MAX, &mut bytes)
-            .expect("clients send what can be said");
+        self.session
+            .send(packet)
+            .expect("clients send valid packets");
+        let bytes = self.session.output.split();
         let mut context = std::task::Context::from_waker(std::task::Waker::noop());
         // The stream accepts all bytes at once.
         let _taken = Pin::new(&mut self.stream).poll_write(&mut context, &bytes);
@@ -112,12 +107,7 @@ impl Client {
 
     /// Sends a PUBACK, PUBREC, PUBREL or PUBCOMP.
     pub fn acknowledge(&mut self, kind: fn(Ack) -> Packet, packet_id: PacketId) {
-        self.send(&kind(Ack {
-            packet_id,
-            reason: ReasonCode::Success,
-            reason_string: None,
-            user: Vec::new(),
-        }));
+        self.send(&kind(Ack::new(packet_id, ReasonCode::Success)));
     }
 
     /// Waits for a packet until `until`.
@@ -125,7 +115,7 @@ impl Client {
         let mut alarm = self.environment.sim().sleep_until(until);
         std::future::poll_fn(|context| {
             loop {
-                match self.decoder.decode(&mut self.input) {
+                match self.session.receive() {
                     Ok(Some(packet)) => return Poll::Ready(Received::Packet(packet)),
                     Ok(None) => {}
                     Err(error) => {
@@ -138,7 +128,7 @@ impl Client {
                 let mut read = ReadBuf::new(&mut buffer);
                 match Pin::new(&mut self.stream).poll_read(context, &mut read) {
                     Poll::Ready(Ok(())) if !read.filled().is_empty() => {
-                        self.input.extend_from_slice(read.filled());
+                        self.session.input.extend_from_slice(read.filled());
                     }
                     Poll::Ready(_) => return Poll::Ready(Received::Lost),
                     Poll::Pending => {
@@ -160,20 +150,16 @@ impl Client {
         qos: QoS,
         mut meanwhile: impl FnMut(&mut Self, Packet),
     ) -> bool {
-        let packet_id = PacketId::new(60_000).expect("not 0");
         let subscription = |filter: &String| Subscription {
-            filter: Ok(TopicFilter::new(text(filter)).expect("a filter")),
-            qos,
-            no_local: false,
             retain_as_published: true,
-            retain_handling: RetainHandling::Send,
+            ..Subscription::new(TopicFilter::new(text(filter)).expect("a filter"), qos)
         };
-        self.send(&Packet::Subscribe(Subscribe {
-            packet_id,
-            subscription_id: None,
-            user: Vec::new(),
-            filters: filters.iter().map(subscription).collect(),
-        }));
+        let mut subscribe = self
+            .session
+            .subscribe(filters.iter().map(subscription).collect());
+        // Not one of the identifiers that the callers choose for their publications.
+        subscribe.packet_id = PacketId::new(60_000).expect("not 0");
+        self.send(&Packet::Subscribe(subscribe));
         let until = self.environment.now() + ANSWER_MAX;
         loop {
             match self.receive(until).await {
@@ -206,15 +192,10 @@ pub(super) fn publish_packet(
     packet_id: Option<PacketId>,
     dup: bool,
 ) -> Packet {
+    let payload = Bytes::copy_from_slice(payload.as_bytes());
     Packet::Publish(Publish {
         dup,
-        qos,
         retain,
-        topic: Some(topic(name)),
-        packet_id,
-        topic_alias: None,
-        subscription_ids: Vec::new(),
-        properties: Default::default(),
-        payload: Bytes::copy_from_slice(payload.as_bytes()),
+        ..Publish::new(topic(name), payload, qos, packet_id)
     })
 }

@@ -240,13 +240,7 @@ impl Publisher {
 
     fn leave(&mut self, mut client: Client) {
         if self.rng.bool() {
-            client.send(&Packet::Disconnect(Disconnect {
-                reason: ReasonCode::Success,
-                session_expiry_s: None,
-                reason_string: None,
-                user: Vec::new(),
-                server_reference: None,
-            }));
+            client.send(&Packet::Disconnect(Disconnect::new(ReasonCode::Success)));
         } else {
             client.cut();
         }

@@ -101,13 +101,7 @@ impl WillClient {
         if self.rng.bool() {
             return WillEnd::Cut(environment.now());
         }
-        client.send(&Packet::Disconnect(Disconnect {
-            reason: ReasonCode::Success,
-            session_expiry_s: None,
-            reason_string: None,
-            user: Vec::new(),
-            server_reference: None,
-        }));
+        client.send(&Packet::Disconnect(Disconnect::new(ReasonCode::Success)));
         let until = environment.now() + CLOSING;
         let node_lives = |environment: &Environment| environment.now() < until - MS;
         loop {

@@ -9,10 +9,9 @@
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use meridian_mqtt::codec::{Decoder, PACKET_BYTES_MAX, encode};
-use meridian_mqtt::packet::{
-    ConnAck, Connect, ConnectProperties, Disconnect, Packet, QoS, Version,
-};
+use meridian_mqtt::client::ClientSession;
+use meridian_mqtt::codec::PACKET_BYTES_MAX;
+use meridian_mqtt::packet::{ConnAck, Connect, Disconnect, Packet, QoS};
 use meridian_mqtt::reason::ReasonCode;
 use meridian_mqtt::text::Text;
 use tokio::io::{AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadHalf, WriteHalf, split};
@@ -62,9 +61,9 @@ impl Connection {
         let mut link = Link::new(options).await?;
         link.encode(&connect)?;
         link.flush().await?;
-        let (limits, keep_alive) = link.connack(options).await?;
+        let limits = link.connack(options).await?;
         let (jobs, waiting) = mpsc::channel(1);
-        tokio::spawn(async move { link.run(limits, keep_alive, waiting).await });
+        tokio::spawn(async move { link.run(limits, waiting).await });
         Ok(Connection { jobs, limits })
     }
 
@@ -94,12 +93,9 @@ struct Link {
     server: Server,
     /// Time limit for a batch.
     timeout: Duration,
-    version: Version,
     reader: ReadHalf<Box<dyn Stream>>,
     writer: WriteHalf<Box<dyn Stream>>,
-    decoder: Decoder,
-    input: BytesMut,
-    out: BytesMut,
+    session: ClientSession,
 }
 
 impl Link {
@@ -108,43 +104,37 @@ impl Link {
         Ok(Link {
             server: options.server.clone(),
             timeout: options.timeout,
-            version: options.version,
             reader,
             writer,
-            decoder: Decoder::client(options.version, PACKET_BYTES_MAX),
-            input: BytesMut::new(),
-            out: BytesMut::new(),
+            session: ClientSession::new(options.version),
         })
     }
 
     fn encode(&mut self, packet: &Packet) -> Result<(), SinkError> {
-        encode(packet, self.version, PACKET_BYTES_MAX, &mut self.out)
-            .map_err(|error| SinkError::Blocked(error.to_string()))
+        let encoded = self.session.send(packet);
+        encoded.map_err(|error| SinkError::Blocked(error.to_string()))
     }
 
     async fn flush(&mut self) -> Result<(), SinkError> {
-        let sent = flush(&mut self.writer, &mut self.out).await;
+        let sent = flush(&mut self.writer, &mut self.session.output).await;
         sent.map_err(|error| self.server.failed(&error))
     }
 
     /// Waits for the CONNACK.
-    async fn connack(
-        &mut self,
-        options: &MqttOptions,
-    ) -> Result<(Limits, Option<Duration>), SinkError> {
+    async fn connack(&mut self, options: &MqttOptions) -> Result<Limits, SinkError> {
         loop {
             match self.decoded()? {
                 Some(Packet::ConnAck(connack)) => return agreed(&connack, options),
                 Some(other) => return Err(unexpected(&other)),
                 None => {}
             }
-            let read = self.reader.read_buf(&mut self.input).await;
+            let read = self.reader.read_buf(&mut self.session.input).await;
             self.arrived(read)?;
         }
     }
 
     fn decoded(&mut self) -> Result<Option<Packet>, SinkError> {
-        let decoded = self.decoder.decode(&mut self.input);
+        let decoded = self.session.receive();
         decoded.map_err(|error| {
             SinkError::Retry(format!("the server does not answer in MQTT: {error}"))
         })
@@ -159,16 +149,9 @@ impl Link {
     }
 
     /// Runs until the connection ends or its handle is dropped.
-    async fn run(
-        mut self,
-        limits: Limits,
-        keep_alive: Option<Duration>,
-        mut waiting: mpsc::Receiver<Job>,
-    ) {
+    async fn run(mut self, limits: Limits, mut waiting: mpsc::Receiver<Job>) {
         let mut batch = None;
-        let ended = self
-            .serve(limits, keep_alive, &mut waiting, &mut batch)
-            .await;
+        let ended = self.serve(limits, &mut waiting, &mut batch).await;
         match (ended, batch) {
             (Ok(()), None) => {
                 // Send a DISCONNECT, but do not wait for a broker that hangs.
@@ -194,11 +177,10 @@ impl Link {
     async fn serve(
         &mut self,
         limits: Limits,
-        keep_alive: Option<Duration>,
         waiting: &mut mpsc::Receiver<Job>,
         batch: &mut Option<BatchInProgress>,
     ) -> Result<(), SinkError> {
-        let mut ping_timer = keep_alive.map(ping_timer);
+        let mut ping_timer = self.session.ping_interval().map(ping_timer);
         let mut ping_unanswered = false;
         let mut unsent = false;
         loop {
@@ -217,7 +199,7 @@ impl Link {
                 if started.elapsed() >= self.timeout / 2 {
                     flight.stop();
                 }
-                flight.fill(&mut self.out)?;
+                flight.fill(&mut self.session.output)?;
             }
             if let Some(done) = batch.take_if(|batch| batch.flight.is_done()) {
                 let _receiver_dropped = done.answer.send(done.flight.settle());
@@ -232,11 +214,11 @@ impl Link {
                 let message = "the broker did not answer all messages in time";
                 return Err(SinkError::Retry(message.into()));
             }
-            unsent |= !self.out.is_empty();
-            self.input.reserve(READ_BYTES);
+            unsent |= !self.session.output.is_empty();
+            self.session.input.reserve(READ_BYTES);
             tokio::select! {
-                read = self.reader.read_buf(&mut self.input) => self.arrived(read)?,
-                sent = flush(&mut self.writer, &mut self.out), if unsent => {
+                read = self.reader.read_buf(&mut self.session.input) => self.arrived(read)?,
+                sent = flush(&mut self.writer, &mut self.session.output), if unsent => {
                     sent.map_err(|error| self.server.failed(&error))?;
                     unsent = false;
                 }
@@ -262,13 +244,7 @@ impl Link {
     }
 
     async fn disconnect(&mut self) -> Result<(), SinkError> {
-        self.encode(&Packet::Disconnect(Disconnect {
-            reason: ReasonCode::Success,
-            session_expiry_s: None,
-            reason_string: None,
-            user: Vec::new(),
-            server_reference: None,
-        }))?;
+        self.encode(&Packet::Disconnect(Disconnect::new(ReasonCode::Success)))?;
         self.flush().await
     }
 }
@@ -295,10 +271,8 @@ async fn reached(time: Option<Instant>) {
     }
 }
 
-/// Returns the timer for pings, with half the keep-alive as its period.
-fn ping_timer(keep_alive: Duration) -> Interval {
-    let half = (keep_alive / 2).max(Duration::from_millis(500));
-    let mut ping_timer = interval_at(Instant::now() + half, half);
+fn ping_timer(interval: Duration) -> Interval {
+    let mut ping_timer = interval_at(Instant::now() + interval, interval);
     ping_timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
     ping_timer
 }
@@ -314,8 +288,7 @@ async fn next_ping(ping_timer: &mut Option<Interval>) {
 
 fn connect_packet(options: &MqttOptions) -> Result<Packet, SinkError> {
     let text = |name: &str, text: &str| {
-        let text = Text::new(Bytes::copy_from_slice(text.as_bytes()));
-        text.map_err(|error| SinkError::Blocked(format!("{name}: {error}")))
+        Text::try_from(text).map_err(|error| SinkError::Blocked(format!("{name}: {error}")))
     };
     let password = match &options.password_file {
         Some(path) => Some(Bytes::from(read_secret(path)?)),
@@ -323,22 +296,15 @@ fn connect_packet(options: &MqttOptions) -> Result<Packet, SinkError> {
     };
     let username = options.username.as_deref();
     Ok(Packet::Connect(Box::new(Connect {
-        version: options.version,
-        clean_start: true,
         keep_alive_s: KEEP_ALIVE_S,
-        client_id: text("client_id", &options.client_id)?,
-        will: None,
         username: username.map(|name| text("username", name)).transpose()?,
         password,
-        properties: ConnectProperties::default(),
+        ..Connect::new(options.version, text("client_id", &options.client_id)?)
     })))
 }
 
-/// Reads the limits and the keep-alive interval from the CONNACK.
-fn agreed(
-    connack: &ConnAck,
-    options: &MqttOptions,
-) -> Result<(Limits, Option<Duration>), SinkError> {
+/// Reads the limits from the CONNACK.
+fn agreed(connack: &ConnAck, options: &MqttOptions) -> Result<Limits, SinkError> {
     let properties = &connack.properties;
     if connack.reason.is_error() {
         return Err(refused(connack));
@@ -354,14 +320,11 @@ fn agreed(
     let window = properties
         .receive_maximum
         .map_or(WINDOW_MAX, |max| max.get());
-    let limits = Limits {
+    Ok(Limits {
         version: options.version,
         window: window.min(WINDOW_MAX),
         packet_bytes_max: properties.maximum_packet_size.unwrap_or(PACKET_BYTES_MAX),
-    };
-    let keep_alive_s = properties.server_keep_alive_s.unwrap_or(KEEP_ALIVE_S);
-    let keep_alive = (keep_alive_s > 0).then(|| Duration::from_secs(keep_alive_s.into()));
-    Ok((limits, keep_alive))
+    })
 }
 
 fn refused(connack: &ConnAck) -> SinkError {

@@ -216,15 +216,9 @@ fn publish(message: Message, id: PacketId, version: Version) -> Packet {
         Version::V5 => Some(Box::new(message.properties)),
     };
     Packet::Publish(Publish {
-        dup: false,
-        qos: QoS::AtLeastOnce,
         retain: message.retain,
-        topic: Some(message.topic),
-        packet_id: Some(id),
-        topic_alias: None,
-        subscription_ids: Vec::new(),
         properties: PublishProperties(properties),
-        payload: message.payload,
+        ..Publish::new(message.topic, message.payload, QoS::AtLeastOnce, Some(id))
     })
 }
 
@@ -254,12 +248,7 @@ mod tests {
     }
 
     fn ack(id: u16, reason: ReasonCode) -> Ack {
-        Ack {
-            packet_id: PacketId::new(id).unwrap(),
-            reason,
-            reason_string: None,
-            user: Vec::new(),
-        }
+        Ack::new(PacketId::new(id).unwrap(), reason)
     }
 
     /// Returns the payloads and identifiers that were encoded.

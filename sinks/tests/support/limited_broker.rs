@@ -70,12 +70,7 @@ fn serve(
                     let Some(reason) = answer(payload) else {
                         continue;
                     };
-                    Packet::PubAck(Ack {
-                        packet_id: publish.packet_id.unwrap(),
-                        reason,
-                        reason_string: None,
-                        user: Vec::new(),
-                    })
+                    Packet::PubAck(Ack::new(publish.packet_id.unwrap(), reason))
                 }
                 Packet::PingReq => Packet::PingResp,
                 _ => return Ok(()),

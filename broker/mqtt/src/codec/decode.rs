@@ -135,12 +135,7 @@ fn read_ack(
     allowed: fn(u8) -> bool,
 ) -> Result<Ack, CodecError> {
     let packet_id = body.packet_id()?;
-    let mut ack = Ack {
-        packet_id,
-        reason: ReasonCode::Success,
-        reason_string: None,
-        user: Vec::new(),
-    };
+    let mut ack = Ack::new(packet_id, ReasonCode::Success);
     if version == Version::V5 && body.remaining() > 0 {
         ack.reason = read_reason(&mut body, allowed)?;
         if body.remaining() > 0 {
@@ -315,13 +310,7 @@ fn read_disconnect(
     version: Version,
     role: Role,
 ) -> Result<Disconnect, CodecError> {
-    let mut to = Disconnect {
-        reason: ReasonCode::Success,
-        session_expiry_s: None,
-        reason_string: None,
-        user: Vec::new(),
-        server_reference: None,
-    };
+    let mut to = Disconnect::new(ReasonCode::Success);
     if version == Version::V5 && body.remaining() > 0 {
         let allowed = match role {
             Role::Server => is_from_client,

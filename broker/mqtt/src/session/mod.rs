@@ -558,12 +558,7 @@ impl Session {
     }
 
     fn send_ack(&mut self, kind: impl Fn(Ack) -> Packet, packet_id: PacketId, reason: ReasonCode) {
-        self.send(kind(Ack {
-            packet_id,
-            reason,
-            reason_string: None,
-            user: Vec::new(),
-        }));
+        self.send(kind(Ack::new(packet_id, reason)));
     }
 
     fn check(&self) {

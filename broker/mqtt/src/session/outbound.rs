@@ -533,10 +533,5 @@ fn strip(delivery: &mut Delivery) {
 }
 
 fn pubrel(packet_id: PacketId, reason: ReasonCode) -> Output {
-    Output::Send(Packet::PubRel(Ack {
-        packet_id,
-        reason,
-        reason_string: None,
-        user: Vec::new(),
-    }))
+    Output::Send(Packet::PubRel(Ack::new(packet_id, reason)))
 }

@@ -9,9 +9,7 @@ mod statements;
 use bytes::Bytes;
 
 use super::*;
-use crate::packet::{
-    Connect, Publish, PublishProperties, RetainHandling, Subscribe, Subscription, Unsubscribe,
-};
+use crate::packet::{Connect, Publish, PublishProperties, Subscribe, Subscription, Unsubscribe};
 use crate::topic::{TopicFilter, TopicName};
 
 fn limits() -> Arc<Limits> {
@@ -29,14 +27,8 @@ fn limits() -> Arc<Limits> {
 
 fn connect(version: Version) -> Connect {
     Connect {
-        version,
-        clean_start: true,
         keep_alive_s: 60,
-        client_id: Text::from_static("c"),
-        will: None,
-        username: None,
-        password: None,
-        properties: ConnectProperties::default(),
+        ..Connect::new(version, Text::from_static("c"))
     }
 }
 
@@ -117,17 +109,13 @@ fn id(number: u16) -> PacketId {
 }
 
 fn publish(qos: QoS, number: u16) -> Packet {
-    Packet::Publish(Publish {
-        dup: false,
+    let topic = TopicName::from_static("t");
+    Packet::Publish(Publish::new(
+        topic,
+        Bytes::new(),
         qos,
-        retain: false,
-        topic: Some(TopicName::from_static("t")),
-        packet_id: (qos > QoS::AtMostOnce).then(|| id(number)),
-        topic_alias: None,
-        subscription_ids: Vec::new(),
-        properties: PublishProperties::default(),
-        payload: Bytes::new(),
-    })
+        PacketId::new(number),
+    ))
 }
 
 /// A QoS 0 publication of the client with a topic alias.
@@ -171,12 +159,7 @@ fn released(number: u16) -> Resume {
 }
 
 fn ack(number: u16, reason: ReasonCode) -> Ack {
-    Ack {
-        packet_id: id(number),
-        reason,
-        reason_string: None,
-        user: Vec::new(),
-    }
+    Ack::new(id(number), reason)
 }
 
 fn puback(number: u16) -> Packet {
@@ -200,13 +183,10 @@ fn subscribe(number: u16) -> Packet {
         packet_id: id(number),
         subscription_id: None,
         user: Vec::new(),
-        filters: vec![Subscription {
-            filter: Ok(TopicFilter::from_static("a")),
-            qos: QoS::AtMostOnce,
-            no_local: false,
-            retain_as_published: false,
-            retain_handling: RetainHandling::Send,
-        }],
+        filters: vec![Subscription::new(
+            TopicFilter::from_static("a"),
+            QoS::AtMostOnce,
+        )],
     })
 }
 
@@ -220,11 +200,8 @@ fn unsubscribe(number: u16) -> Packet {
 
 fn leave(reason: ReasonCode, session_expiry_s: Option<u32>) -> Packet {
     Packet::Disconnect(Disconnect {
-        reason,
         session_expiry_s,
-        reason_string: None,
-        user: vec![],
-        server_reference: None,
+        ..Disconnect::new(reason)
     })
 }
 

@@ -304,12 +304,7 @@ impl Device<'_> {
 }
 
 fn ack(packet_id: PacketId) -> Ack {
-    Ack {
-        packet_id,
-        reason: ReasonCode::Success,
-        reason_string: None,
-        user: Vec::new(),
-    }
+    Ack::new(packet_id, ReasonCode::Success)
 }
 
 fn topic(name: &str) -> TopicName {

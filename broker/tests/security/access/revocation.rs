@@ -163,12 +163,7 @@ fn s21_a_qos_2_message_in_flight_is_not_resent_to_a_client_that_lost_the_right_t
             other => panic!("{other:?}"),
         }
     }
-    let received = Ack {
-        packet_id: ids[0],
-        reason: ReasonCode::Success,
-        reason_string: None,
-        user: Vec::new(),
-    };
+    let received = Ack::new(ids[0], ReasonCode::Success);
     reader.send_packet(&Packet::PubRec(received)).unwrap();
     let released = |answer: Received| match answer {
         Received::Packet(packet) => match *packet {

@@ -14,12 +14,12 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use meridian_coap::{Notification, Response, Status};
-use meridian_mqtt::codec::{Decoder, PACKET_BYTES_MAX, encode};
+use meridian_mqtt::client::ClientSession;
 use meridian_mqtt::packet::{
-    Ack, Connect, ConnectProperties, Packet, PacketId, Publish, QoS, RetainHandling, Subscribe,
-    Subscription, Unsubscribe, Version,
+    Ack, Connect, ConnectProperties, Packet, PacketId, Publish, QoS, RetainHandling, Subscription,
+    Version,
 };
 use meridian_mqtt::reason::ReasonCode;
 use meridian_mqtt::text::Text;
@@ -104,16 +104,13 @@ impl Observer {
         let (sender, notices) = mpsc::unbounded_channel();
         let session = Session {
             stream: client_end,
-            decoder: Decoder::client(Version::V5, PACKET_BYTES_MAX),
-            input: BytesMut::new(),
-            last_id: 0,
+            mqtt: ClientSession::new(Version::V5),
             // Numbers go on rising after a restart of the broker (RFC 7641 §4.4).
             number: u32::try_from(number & 0x00FF_FFFF).unwrap_or(0),
             observed: Vec::new(),
             asked: Vec::new(),
             waiting: VecDeque::new(),
             sent: None,
-            ping_every: None,
             max_age_s,
         };
         let client_id = subscriber.client_id.clone();
@@ -153,9 +150,7 @@ struct Sent {
 /// The client's end of the connection inside the process.
 struct Session {
     stream: DuplexStream,
-    decoder: Decoder,
-    input: BytesMut,
-    last_id: u16,
+    mqtt: ClientSession,
     /// Number of the last notification.
     number: u32,
     observed: Vec<Observation>,
@@ -165,7 +160,6 @@ struct Session {
     waiting: VecDeque<Publish>,
     /// The message that the client has not acknowledged yet.
     sent: Option<Sent>,
-    ping_every: Option<Duration>,
     /// How long the client need not register again, seconds.
     max_age_s: u32,
 }
@@ -203,11 +197,7 @@ impl Session {
 
     async fn connect(&mut self, subscriber: Subscriber) -> Result<(), Closed> {
         let connect = Connect {
-            version: Version::V5,
             clean_start: false,
-            keep_alive_s: 0,
-            client_id: subscriber.client_id,
-            will: None,
             username: subscriber.username,
             password: subscriber.password,
             properties: ConnectProperties {
@@ -215,16 +205,11 @@ impl Session {
                 receive_maximum: Some(RECEIVE_MAXIMUM),
                 ..ConnectProperties::default()
             },
+            ..Connect::new(Version::V5, subscriber.client_id)
         };
         self.send(&Packet::Connect(Box::new(connect))).await?;
         match self.receive().await? {
-            Packet::ConnAck(answer) if answer.reason == ReasonCode::Success => {
-                let keep_alive_s = answer.properties.server_keep_alive_s;
-                let keep_alive_s = keep_alive_s.filter(|seconds| *seconds > 0);
-                self.ping_every =
-                    keep_alive_s.map(|seconds| Duration::from_secs(seconds.into()) / 2);
-                Ok(())
-            }
+            Packet::ConnAck(answer) if answer.reason == ReasonCode::Success => Ok(()),
             Packet::ConnAck(answer) => Err(Closed(answer.reason)),
             _ => Err(Closed(ReasonCode::ProtocolError)),
         }
@@ -265,48 +250,34 @@ impl Session {
 
     fn next_ping(&self) -> Instant {
         // Without a keep alive, a ping each day.
-        let wait = self.ping_every.unwrap_or(Duration::from_secs(86_400));
-        runtime::now() + wait
+        let wait = self.mqtt.ping_interval();
+        runtime::now() + wait.unwrap_or(Duration::from_secs(86_400))
     }
 
     async fn command(&mut self, command: Command) -> Result<(), Closed> {
         match command {
             Command::Observe(observation, reply) => {
-                let id = self.next_id();
-                let packet = Packet::Subscribe(Subscribe {
-                    packet_id: id,
-                    subscription_id: None,
-                    user: Vec::new(),
-                    filters: vec![Subscription {
-                        filter: Ok(filter(&observation.topic)?),
-                        qos: QoS::AtLeastOnce,
-                        no_local: false,
-                        retain_as_published: false,
-                        // A client observes again and again, to be sure (RFC 7641 §3.3.1).
-                        retain_handling: RetainHandling::SendIfNew,
-                    }],
-                });
+                let packet = self.mqtt.subscribe(vec![Subscription {
+                    // A client observes again and again, to be sure (RFC 7641 §3.3.1).
+                    retain_handling: RetainHandling::SendIfNew,
+                    ..Subscription::new(filter(&observation.topic)?, QoS::AtLeastOnce)
+                }]);
                 self.asked.push(Asked {
-                    id,
+                    id: packet.packet_id,
                     observation: Some(observation),
                     reply,
                 });
-                self.send(&packet).await
+                self.send(&Packet::Subscribe(packet)).await
             }
             Command::Forget(topic, reply) => {
-                let id = self.next_id();
-                let packet = Packet::Unsubscribe(Unsubscribe {
-                    packet_id: id,
-                    user: Vec::new(),
-                    filters: vec![Ok(filter(&topic)?)],
-                });
+                let packet = self.mqtt.unsubscribe(&[filter(&topic)?]);
                 self.observed.retain(|known| known.topic != topic);
                 self.asked.push(Asked {
-                    id,
+                    id: packet.packet_id,
                     observation: None,
                     reply,
                 });
-                self.send(&packet).await
+                self.send(&Packet::Unsubscribe(packet)).await
             }
             Command::Notified => {
                 let sent = self.sent.take();
@@ -314,7 +285,7 @@ impl Session {
                 else {
                     return Ok(());
                 };
-                let ack = ack(id);
+                let ack = Ack::new(id, ReasonCode::Success);
                 self.send(&match qos {
                     // Queued for a subscription of the client over MQTT.
                     QoS::ExactlyOnce => Packet::PubRec(ack),
@@ -329,7 +300,7 @@ impl Session {
         match packet {
             Packet::Publish(publish) => self.wait(publish),
             Packet::PubRel(release) => {
-                let done = Packet::PubComp(ack(release.packet_id));
+                let done = Packet::PubComp(Ack::new(release.packet_id, ReasonCode::Success));
                 self.send(&done).await?;
             }
             Packet::SubAck(answer) => {
@@ -418,15 +389,11 @@ impl Session {
         self.number
     }
 
-    fn next_id(&mut self) -> PacketId {
-        self.last_id = self.last_id.checked_add(1).unwrap_or(1);
-        PacketId::new(self.last_id).expect("it is above 0")
-    }
-
     async fn send(&mut self, packet: &Packet) -> Result<(), Closed> {
-        let mut output = BytesMut::new();
-        encode(packet, Version::V5, PACKET_BYTES_MAX, &mut output)
-            .map_err(|_| Closed(ReasonCode::PacketTooLarge))?;
+        let encoded = self.mqtt.send(packet);
+        encoded.map_err(|_| Closed(ReasonCode::PacketTooLarge))?;
+        // Taken, so that an idle observer keeps no buffer.
+        let output = std::mem::take(&mut self.mqtt.output);
         self.stream.write_all(&output).await?;
         Ok(())
     }
@@ -434,24 +401,15 @@ impl Session {
     /// The next packet. Can be cancelled.
     async fn receive(&mut self) -> Result<Packet, Closed> {
         loop {
-            match self.decoder.decode(&mut self.input) {
+            match self.mqtt.receive() {
                 Ok(Some(packet)) => return Ok(packet),
                 Ok(None) => {}
                 Err(_) => return Err(Closed(ReasonCode::ProtocolError)),
             }
-            if self.stream.read_buf(&mut self.input).await? == 0 {
+            if self.stream.read_buf(&mut self.mqtt.input).await? == 0 {
                 return Err(Closed(ReasonCode::ServerUnavailable));
             }
         }
-    }
-}
-
-fn ack(packet_id: PacketId) -> Ack {
-    Ack {
-        packet_id,
-        reason: ReasonCode::Success,
-        reason_string: None,
-        user: Vec::new(),
     }
 }
 
