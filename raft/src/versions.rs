@@ -112,6 +112,14 @@ impl Versions {
     /// The reason to refuse a node that writes and reads these versions, if any. Otherwise the
     /// store records that it may hold data of the version that the node writes.
     pub(crate) fn objection(&self, written: u32, read: u32) -> Option<String> {
+        if read < 5 && self.written() >= 5 {
+            return Some(
+                "incompatible releases: a node of release 4864ffe cannot be in one cluster with \
+                 this release; upgrade it to 56a3658 first, or stop all nodes and upgrade them \
+                 together"
+                    .to_owned(),
+            );
+        }
         if written > self.read || self.written() > read {
             return Some(format!(
                 "incompatible releases: one node writes version {written} and reads up to {read}, the other writes {} and \
@@ -233,6 +241,17 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_node_of_56a3658_is_accepted_and_one_of_4864ffe_is_refused_by_name() {
+        assert_eq!(meet(release(3, 5), Versions::default()).await, (true, true));
+        assert_eq!(
+            meet(release(3, 3), Versions::default()).await,
+            (false, false)
+        );
+        let objection = Versions::default().objection(3, 3).expect("refused");
+        assert!(objection.contains("release 4864ffe"), "{objection}");
+    }
+
+    #[tokio::test]
     async fn a_store_is_not_opened_by_a_release_that_cannot_read_it() {
         let folder = tempfile::tempdir().expect("a folder");
         let storage = open(folder.path(), &release(3, 4)).expect("new");
@@ -276,7 +295,7 @@ mod tests {
         let sum = crc32fast::hash(words.collect::<Vec<_>>().join(" ").as_bytes());
         assert_eq!(
             (READ, sum),
-            (6, 0x3034_21ab),
+            (6, 0x34e6_ad12),
             "the schemas have changed: raise READ, note the new sum with it, and write nothing of it before all members read it"
         );
     }

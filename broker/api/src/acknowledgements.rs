@@ -1,10 +1,9 @@
 //! Acknowledged alerts: all dispatchers see that one of them takes care of an alert.
 //!
-//! They are notes in the meta group, which every node has. An alert that has left the event log
-//! frees its place. If none is free, an old acknowledgement is lost, and its alert is open again.
-//! `rebalance` of the previous release deletes all of them.
+//! They are facts in the meta group, which every node has. A new one displaces one whose alert has
+//! left the event log. At the limit, it displaces the oldest one, whose alert is then open again.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::io;
 use std::sync::Arc;
@@ -13,7 +12,7 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::{StatusCode, Uri};
 use meridian_proto::v1;
-use meridian_shard::{MetaState, Offset, log, notes};
+use meridian_shard::{MetaState, Offset, facts, log};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
@@ -22,27 +21,21 @@ use super::caller::Caller;
 use super::request::{self, Name, Parameters};
 use super::{Api, Shared, events};
 use meridian_base::clock::wall_ms;
-use meridian_cluster::NumberedNotes;
-use meridian_core::shards::Refused;
 use meridian_gateways::http::Problem;
 use meridian_node::node::Node;
 
-/// Number of acknowledgements. The meta group writes all of them with each of its changes while
-/// nodes of the previous release can join.
-const PLACES: u64 = 4000;
-const NOTES: NumberedNotes = NumberedNotes::new(notes::ACKNOWLEDGED, PLACES);
-/// Places of which the oldest acknowledgement is replaced if none is free. Nodes that replace one
-/// at the same time look at different places.
-const COMPARED: usize = 50;
+/// Number of acknowledgements.
+const ACKNOWLEDGEMENTS_MAX: usize = 4000;
 /// Characters that are kept of a user name.
 const NAME_CHARS_MAX: usize = 100;
 
-/// Two changes on this node would otherwise choose the same place.
+/// Two changes on this node would otherwise both count as the first one.
 static ONE_AT_A_TIME: Mutex<()> = Mutex::const_new(());
 
 /// An acknowledged alert.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Acknowledgement {
+    /// Ends the key of its fact.
     place: u64,
     event_id: String,
     region: String,
@@ -65,6 +58,10 @@ impl Acknowledgement {
         format!("{:013}:{}", self.at_ms, self.event_id)
     }
 
+    fn key(&self) -> String {
+        facts::key(facts::ACKNOWLEDGED, self.place)
+    }
+
     /// Whether the event log still has the alert.
     fn is_logged(&self, node: &Node) -> bool {
         let place = split(&self.event_id);
@@ -73,9 +70,13 @@ impl Acknowledgement {
     }
 }
 
+fn all(meta: &MetaState) -> Vec<Acknowledgement> {
+    meta.facts().json_below(facts::ACKNOWLEDGED)
+}
+
 /// All acknowledgements, by the ids of their alerts.
 pub(super) fn by_event(meta: &MetaState) -> HashMap<String, Acknowledgement> {
-    let known = NOTES.read::<Acknowledgement>(meta).into_iter();
+    let known = all(meta).into_iter();
     known.map(|one| (one.event_id.clone(), one)).collect()
 }
 
@@ -87,7 +88,7 @@ pub(super) async fn list(
 ) -> Result<Json<Value>, Problem> {
     let parameters = Parameters::read(&uri, &["since", "limit", "cursor"])?;
     let since_ms = events::since(&parameters)?;
-    let mut found: Vec<Acknowledgement> = NOTES.read(&api.node.cluster.meta.lock());
+    let mut found = all(&api.node.cluster.meta.lock());
     found.retain(|one| one.ts >= since_ms && caller.regions().has(&one.region));
     let entries = found.iter().map(|one| {
         let mut entry = one.to_json();
@@ -109,21 +110,23 @@ pub(super) async fn add(
         Problem::not_found(format!("the event log has no alert {id}, or no longer"))
     })?;
     let _one_at_a_time = ONE_AT_A_TIME.lock().await;
-    let known: Vec<Acknowledgement> = NOTES.read(&api.node.cluster.meta.lock());
+    let known = all(&api.node.cluster.meta.lock());
     if let Some(earlier) = known.iter().find(|one| one.event_id == id) {
         return Ok(Json(earlier.to_json()));
     }
     let user = caller.user.as_deref();
     let new = Acknowledgement {
-        place: place_for(&id, &known, |one| one.is_logged(&api.node)),
+        place: hash(&id),
         event_id: id,
         region: alert.region,
         ts: alert.ts_ms,
         by: user.map(|name| name.chars().take(NAME_CHARS_MAX).collect()),
         at_ms: wall_ms(),
     };
-    let saved = NOTES.save(&api.node.cluster, new.place, &new).await;
-    saved.map_err(|error| not_saved(&error))?;
+    for old in displaced(known, |one| one.is_logged(&api.node)) {
+        change(&api, facts::delete(&old.key())).await?;
+    }
+    change(&api, facts::put_json(&new.key(), &new)).await?;
     Ok(Json(new.to_json()))
 }
 
@@ -134,27 +137,29 @@ pub(super) async fn remove(
     Name(id): Name,
 ) -> Result<StatusCode, Problem> {
     let _one_at_a_time = ONE_AT_A_TIME.lock().await;
-    let known: Vec<Acknowledgement> = NOTES.read(&api.node.cluster.meta.lock());
+    let known = all(&api.node.cluster.meta.lock());
     // Two nodes may have acknowledged the alert at the same time.
     let found = known
         .iter()
         .filter(|one| one.event_id == id && caller.regions().has(&one.region));
-    let places: Vec<u64> = found.map(|one| one.place).collect();
-    if places.is_empty() {
+    let keys: Vec<String> = found.map(Acknowledgement::key).collect();
+    if keys.is_empty() {
         let detail = format!("no alert {id} is acknowledged");
         return Err(Problem::not_found(detail));
     }
-    for place in places {
-        let removed = NOTES.remove(&api.node.cluster, place).await;
-        removed.map_err(|error| not_saved(&error))?;
+    for key in keys {
+        change(&api, facts::delete(&key)).await?;
     }
     Ok(StatusCode::NO_CONTENT)
 }
 
-fn not_saved(error: &Refused) -> Problem {
-    Problem::unavailable(format!(
-        "the cluster could not save it ({error}): try again"
-    ))
+async fn change(api: &Api, fact: log::MetaEntry) -> Result<(), Problem> {
+    let changed = api.node.cluster.change_fact(fact).await;
+    changed.map_err(|error| {
+        Problem::unavailable(format!(
+            "the cluster could not save it ({error}): try again"
+        ))
+    })
 }
 
 /// The shard and the offset in the id of an event.
@@ -188,23 +193,23 @@ async fn find(api: &Api, id: String) -> Result<Option<v1::Alert>, Problem> {
     events::from_disk(read).await
 }
 
-/// The place of a new acknowledgement.
-fn place_for(
-    event_id: &str,
-    known: &[Acknowledgement],
-    is_logged: impl Fn(&Acknowledgement) -> bool,
-) -> u64 {
+fn hash(event_id: &str) -> u64 {
     let mut hasher = DefaultHasher::new();
     event_id.hash(&mut hasher);
-    let hash = hasher.finish();
-    let logged = known.iter().filter(|one| is_logged(one));
-    if let Some(free) = NOTES.free_place(hash, logged.map(|one| one.place)) {
-        return free;
-    }
-    let compared: HashSet<u64> = NOTES.places_from(hash).take(COMPARED).collect();
-    let compared = known.iter().filter(|one| compared.contains(&one.place));
-    let oldest = compared.min_by_key(|one| one.at_ms);
-    oldest.map_or(hash % PLACES, |one| one.place)
+    hasher.finish()
+}
+
+/// The acknowledgements that a new one displaces.
+fn displaced(
+    mut known: Vec<Acknowledgement>,
+    is_logged: impl Fn(&Acknowledgement) -> bool,
+) -> Vec<Acknowledgement> {
+    known.sort_by_cached_key(|one| (is_logged(one), one.at_ms));
+    let has_outdated = known.first().is_some_and(|first| !is_logged(first));
+    // Nodes that add some at the same time can exceed the limit.
+    let excess = (known.len() + 1).saturating_sub(ACKNOWLEDGEMENTS_MAX);
+    known.truncate(excess.max(usize::from(has_outdated)));
+    known
 }
 
 #[cfg(test)]
@@ -228,24 +233,24 @@ mod tests {
     fn stored_acknowledgements_are_read() {
         let text =
             br#"{"place":7,"event_id":"hel-7","region":"hel","ts":0,"by":null,"at_ms":1007}"#;
-        let entry = notes::entry("\0acknowledged-7", notes::from_bytes(text));
+        let entry = facts::put("acknowledged-7", text.to_vec());
         let mut meta = MetaState::default();
         meta.apply(&entry, &mut MemoryStore::default());
         assert_eq!(by_event(&meta)["hel-7"], acknowledged(7));
     }
 
     #[test]
-    fn a_new_acknowledgement_takes_a_free_place_or_that_of_an_old_one() {
-        let mut known: Vec<Acknowledgement> = (0..PLACES).map(acknowledged).collect();
-        let place = |known: &[Acknowledgement]| place_for("oulu-7", known, |_| true);
-        let near = (place(&[]) + 3) % PLACES;
-        let old = known.iter_mut().find(|one| one.place == near);
-        old.unwrap().at_ms = 0;
-        assert_eq!(place(&known), near);
-        let purged = |one: &Acknowledgement| one.place != 5;
-        assert_eq!(place_for("oulu-7", &known, purged), 5);
-        known.remove(9);
-        assert_eq!(place(&known), 9);
+    fn a_new_acknowledgement_displaces_an_outdated_one_or_at_the_limit_the_oldest() {
+        let displaced = |count, outdated| -> Vec<u64> {
+            let known = (0..count).rev().map(acknowledged).collect();
+            let displaced = displaced(known, |one| Some(one.place) != outdated);
+            displaced.iter().map(|one| one.place).collect()
+        };
+        assert_eq!(displaced(3999, None), [0; 0]);
+        assert_eq!(displaced(10, Some(5)), [5]);
+        assert_eq!(displaced(4000, None), [0]);
+        assert_eq!(displaced(4000, Some(5)), [5]);
+        assert_eq!(displaced(4002, Some(5)), [5, 0, 1]);
     }
 
     #[test]

@@ -6,13 +6,13 @@
 //! with the password, the user or the API token, and that of a JSON Web Token with the key of the
 //! token. `DELETE session` notes its id.
 //!
-//! The notes are in backups, too. Therefore a key is replaced after half a day, and is useless
+//! These facts are in backups, too. Therefore a key is replaced after half a day, and is useless
 //! after a day.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use meridian_proto::NodeId;
-use meridian_shard::{MetaState, notes};
+use meridian_shard::{MetaState, facts};
 use ring::hmac;
 use ring::rand::SystemRandom;
 use serde::{Deserialize, Serialize};
@@ -26,7 +26,7 @@ use meridian_core::shards::Refused;
 pub(super) const SESSION_S: u64 = 12 * 3600;
 /// How long a key signs new sessions.
 const KEY_SIGNS_S: u64 = 12 * 3600;
-/// Numbers of one key in a note: the time of its creation, and the key.
+/// Numbers of one key in a fact: the time of its creation, and the key.
 const KEY_NUMBERS: usize = 5;
 /// Sessions that were ended on one node and have not expired yet.
 const ENDED_MAX: usize = 4096;
@@ -69,7 +69,7 @@ pub(super) enum SessionError {
     TooMany,
 }
 
-/// Begins and ends sessions on this node, one after the other: each changes a note as a whole.
+/// Begins and ends sessions on this node, one after the other: each changes a fact as a whole.
 #[derive(Default)]
 pub struct Sessions(Mutex<()>);
 
@@ -105,11 +105,11 @@ impl Sessions {
         session: &Session,
     ) -> Result<(), SessionError> {
         let _one_at_a_time = self.0.lock().await;
-        let name = format!("{}{}", notes::ENDED_SESSIONS, cluster.id);
+        let name = facts::key(facts::ENDED_SESSIONS, cluster.id.0);
         let now_s = now_s();
         let mut ended: Vec<u64> = {
-            let meta = cluster.meta.lock();
-            let pairs = notes::noted(&meta, &name).chunks_exact(2);
+            let numbers = cluster.meta.lock().facts().numbers(&name);
+            let pairs = numbers.chunks_exact(2);
             pairs
                 .filter(|pair| pair[1] > now_s)
                 .flatten()
@@ -120,15 +120,17 @@ impl Sessions {
             return Err(SessionError::TooMany);
         }
         ended.extend([session.id, session.expires_s]);
-        Ok(cluster.note(&name, ended).await?)
+        Ok(cluster
+            .change_fact(facts::put_numbers(&name, &ended))
+            .await?)
     }
 
     /// The key with which this node signs. Creates a new one in time.
     async fn signing_key(&self, cluster: &Member) -> Result<hmac::Key, SessionError> {
         let _one_at_a_time = self.0.lock().await;
-        let name = format!("{}{}", notes::SESSION_KEYS, cluster.id);
+        let name = facts::key(facts::SESSION_KEYS, cluster.id.0);
         let now_s = now_s();
-        let mut numbers = notes::noted(&cluster.meta.lock(), &name).to_vec();
+        let mut numbers = cluster.meta.lock().facts().numbers(&name);
         // The newest key is the last one.
         let made_s = numbers.rchunks_exact(KEY_NUMBERS).next().map(|key| key[0]);
         let signs = |made_s: u64| made_s <= now_s && now_s - made_s < KEY_SIGNS_S;
@@ -140,7 +142,9 @@ impl Sessions {
             let (parts, _) = key.as_chunks::<8>();
             numbers.push(now_s);
             numbers.extend(parts.iter().map(|part| u64::from_be_bytes(*part)));
-            cluster.note(&name, numbers.clone()).await?;
+            cluster
+                .change_fact(facts::put_numbers(&name, &numbers))
+                .await?;
         }
         let newest = numbers.rchunks_exact(KEY_NUMBERS).next();
         Ok(key(newest.expect("a key was added if there was none")))
@@ -187,15 +191,19 @@ impl Unverified<'_> {
 
     /// Returns the session if a node has signed it for `secret`, and it was not ended.
     pub(super) fn verify(self, meta: &MetaState, secret: &[u8]) -> Option<Session> {
-        let name = format!("{}{}", notes::SESSION_KEYS, self.session.node);
+        let name = facts::key(facts::SESSION_KEYS, self.session.node.0);
         let signed = signed(self.claims, secret);
         let now_s = now_s();
         let is_signed = |numbers: &[u64]| {
             let useful_until_s = numbers[0].saturating_add(KEY_SIGNS_S + SESSION_S);
             now_s < useful_until_s && hmac::verify(&key(numbers), &signed, &self.tag).is_ok()
         };
-        let mut keys = notes::noted(meta, &name).chunks_exact(KEY_NUMBERS);
-        let mut ended = notes::noted_below(meta, notes::ENDED_SESSIONS);
+        let keys = meta.facts().numbers(&name);
+        let mut keys = keys.chunks_exact(KEY_NUMBERS);
+        let mut ended = meta
+            .facts()
+            .below(facts::ENDED_SESSIONS)
+            .map(facts::to_numbers);
         let is_this = |pair: &[u64]| pair[0] == self.session.id;
         let is_valid =
             keys.any(is_signed) && !ended.any(|pairs| pairs.chunks_exact(2).any(is_this));
@@ -203,7 +211,7 @@ impl Unverified<'_> {
     }
 }
 
-/// The key in a part of a note.
+/// The key in a part of a fact.
 fn key(numbers: &[u64]) -> hmac::Key {
     let bytes: Vec<u8> = numbers[1..]
         .iter()
@@ -238,7 +246,7 @@ mod tests {
     fn noted(entries: &[(&str, Vec<u64>)]) -> MetaState {
         let (mut meta, mut store) = (MetaState::default(), MemoryStore::default());
         for (name, numbers) in entries {
-            meta.apply(&notes::entry(name, numbers.clone()), &mut store);
+            meta.apply(&facts::put_numbers(name, numbers), &mut store);
         }
         meta
     }
@@ -264,8 +272,8 @@ mod tests {
             token_key: None,
         };
         let names = [
-            format!("{}3", notes::SESSION_KEYS),
-            format!("{}1", notes::ENDED_SESSIONS),
+            facts::key(facts::SESSION_KEYS, 3),
+            facts::key(facts::ENDED_SESSIONS, 1),
         ];
         let [of_keys, of_ended] = names.each_ref().map(String::as_str);
         let meta = noted(&[(of_keys, keys.concat()), (of_ended, vec![76, u64::MAX])]);

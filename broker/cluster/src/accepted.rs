@@ -9,7 +9,7 @@ use std::convert::Infallible;
 
 use meridian_proto::NodeId;
 use meridian_shard::log::{ClusterNode, MetaEntry};
-use meridian_shard::{MetaState, notes, replacing, standby};
+use meridian_shard::{MetaState, facts, replacing, standby};
 
 use super::Member;
 use meridian_core::shards::Refused;
@@ -59,15 +59,15 @@ impl Member {
 
 /// The entry that notes these nodes as the accepted ones.
 fn entry_of(accepted: impl IntoIterator<Item = NodeId>) -> MetaEntry {
-    let numbers = accepted.into_iter().map(|id| id.0);
-    notes::entry(notes::ACCEPTED, numbers.collect())
+    let numbers: Vec<u64> = accepted.into_iter().map(|id| id.0).collect();
+    facts::put_numbers(facts::ACCEPTED, &numbers)
 }
 
 /// Returns the noted nodes; none after a promotion, if they all belong to the region that stands by
 /// now: an operator has accepted the nodes of the other one with it.
 fn noted(meta: &MetaState) -> Vec<NodeId> {
-    let noted = notes::noted(meta, notes::ACCEPTED).iter();
-    let noted: Vec<NodeId> = noted.copied().map(NodeId).collect();
+    let noted = meta.facts().numbers(facts::ACCEPTED).into_iter();
+    let noted: Vec<NodeId> = noted.map(NodeId).collect();
     let standbys = standby::standbys(meta);
     let serves = |id: &NodeId| meta.nodes().contains_key(id) && !standbys.contains(id);
     if standbys.is_empty() || noted.iter().any(serves) {
@@ -89,7 +89,7 @@ pub(super) fn accepted(meta: &MetaState) -> BTreeSet<NodeId> {
 
 /// The accepted nodes, those at an address of `seeds` or of a leaving accepted node that has lost
 /// its data, and the first others, until there are enough for `replication` copies. All nodes where
-/// none is noted: an earlier release made no difference between them.
+/// none is noted: release 4864ffe made no difference between them.
 ///
 /// The place of an accepted node that has left goes to another node only if it is clear which one
 /// replaces it. Otherwise nodes of a test installation could get the votes one after the other, so

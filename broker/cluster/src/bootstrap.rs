@@ -81,7 +81,7 @@ pub fn role_on_disk(
     Ok(match (storage.group_init()?, storage.has_group("meta")?) {
         (Some(GroupInit::Bootstrap), _) => Some(GroupInit::Bootstrap),
         (Some(GroupInit::Join), true) => Some(GroupInit::Join),
-        // Data of an earlier release, which did not record the role.
+        // Data of 4864ffe, which did not record the role.
         (None, true) if options.bootstrap => Some(GroupInit::Bootstrap),
         (None, true) => Some(GroupInit::Join),
         // The node was admitted, and has no data of the cluster. The cluster may no longer know it,

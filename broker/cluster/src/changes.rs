@@ -11,7 +11,7 @@ use bytes::Bytes;
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1;
 use meridian_raft::{ProposeError, long_copy};
-use meridian_shard::{MetaReply, MetaState, log, notes, replacing, still_replaces};
+use meridian_shard::{MetaReply, MetaState, log, replacing, still_replaces};
 use prost::Message as _;
 use tokio::sync::MutexGuard;
 
@@ -21,8 +21,8 @@ use meridian_core::shards::{Refused, Shard};
 
 /// How long a change may take.
 const CHANGE_MAX: Duration = Duration::from_secs(10);
-/// How long this node waits for its own copy of a new note.
-const NOTED_MAX: Duration = Duration::from_secs(5);
+/// How long this node waits for its own copy of a fact.
+const OWN_COPY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause before a change is tried again that another one has overtaken. This node learns of the
 /// other one meanwhile.
 const TRY_AGAIN: Duration = Duration::from_millis(20);
@@ -58,30 +58,49 @@ impl Member {
         Ok(Some(revision))
     }
 
-    /// Notes `numbers` under `name` in the meta group, and waits for this node's copy.
+    /// Makes a change like [`Member::change`]. If it sets or deletes a fact, waits until this
+    /// node's copy shows that.
     ///
     /// # Errors
     /// [`Refused`].
-    pub async fn note(&self, name: &str, numbers: Vec<u64>) -> Result<(), Refused> {
-        self.separate_notes().await?;
-        self.change(notes::entry(name, numbers.clone())).await?;
-        let begun = runtime::now();
-        while notes::noted(&self.meta.lock(), name) != numbers {
-            if runtime::since(begun) > NOTED_MAX {
-                return Err(Refused::Unknown);
-            }
-            runtime::sleep(Duration::from_millis(5)).await;
-        }
-        Ok(())
+    pub async fn change_fact(&self, entry: log::MetaEntry) -> Result<(), Refused> {
+        let fact = entry.fact.clone().unwrap_or_default();
+        self.change(entry).await?;
+        let has_fact = |meta: &MetaState| meta.facts().get(&fact.key) == fact.value.as_deref();
+        let has_fact = self.wait_until(OWN_COPY_TIMEOUT, has_fact).await;
+        has_fact.then_some(()).ok_or(Refused::Unknown)
     }
 
-    /// Gives each note a record of its own, so that a change writes only its note.
-    async fn separate_notes(&self) -> Result<(), Refused> {
-        let are_separate = notes::are_separate(&self.meta.lock());
-        if !are_separate {
-            self.change(notes::separation()).await?;
+    /// Waits until this node's copy of the state meets a condition. Returns whether it has in time.
+    pub(crate) async fn wait_until(
+        &self,
+        timeout: Duration,
+        is_met: impl Fn(&MetaState) -> bool,
+    ) -> bool {
+        let mut changed = self.meta_changed();
+        let met = async {
+            while !is_met(&self.meta.lock()) {
+                // The sender lives as long as `self`.
+                let _closed = changed.changed().await;
+            }
+        };
+        runtime::timeout(timeout, met).await.is_ok()
+    }
+
+    /// Moves the facts out of their old records, once the log has format 6.
+    pub(crate) async fn move_facts(&self) {
+        let is_due = self.meta_group().is_leader() && !self.meta.lock().facts_are_moved();
+        if !is_due || !self.log_format.has_newest_begun().await {
+            return;
         }
-        Ok(())
+        let entry = log::MetaEntry {
+            move_facts: true,
+            ..Default::default()
+        };
+        match self.change_here(entry).await {
+            Ok(_) => tracing::info!("The facts of the cluster have the new log format"),
+            Err(error) => tracing::debug!(%error, "Could not move the facts of the cluster yet"),
+        }
     }
 
     /// Makes a change that follows from the present record, such as a further mark of a member.
@@ -121,6 +140,7 @@ impl Member {
     /// [`Refused`].
     pub async fn change(&self, entry: log::MetaEntry) -> Result<MetaReply, Refused> {
         let deadline = runtime::now() + CHANGE_MAX;
+        let entry = self.meta.lock().in_log_format(entry);
         let bytes = entry.encoded_len();
         let copy = || long_copy(bytes, || entry.clone());
         let changed = loop {
@@ -144,7 +164,8 @@ impl Member {
     ///
     /// # Errors
     /// [`Refused`].
-    pub async fn change_here(&self, mut entry: log::MetaEntry) -> Result<MetaReply, Refused> {
+    pub async fn change_here(&self, entry: log::MetaEntry) -> Result<MetaReply, Refused> {
+        let mut entry = self.meta.lock().in_log_format(entry);
         // Kept until the change is applied, so that the next one is compared with its result.
         let _turn = match entry.replaces {
             Some(_) => Some(self.turn_to_replace().await?),

@@ -4,7 +4,7 @@
 //! handshakes`. The clusters that it has replaced reach each member in the same way.
 
 use meridian_raft::{ClusterId, Lineage, OpenError, Storage};
-use meridian_shard::{MetaState, notes};
+use meridian_shard::{MetaState, facts};
 
 use super::Member;
 
@@ -31,7 +31,7 @@ impl Member {
     }
 
     async fn agree_on_cluster_id(&self, drawn: Option<ClusterId>) -> Result<(), OpenError> {
-        let noted = ClusterId::from_halves(notes::noted(&self.meta.lock(), notes::CLUSTER_ID));
+        let noted = noted_id(&self.meta.lock());
         let own = self.backend.cluster_id()?;
         match (own, noted) {
             (Some(own), Some(noted)) if own == noted => {
@@ -42,7 +42,7 @@ impl Member {
             _ => {
                 let Some(drawn) = drawn else { return Ok(()) };
                 let id = own.unwrap_or(drawn);
-                let entry = notes::entry(notes::CLUSTER_ID, id.to_halves().to_vec());
+                let entry = facts::put_numbers(facts::CLUSTER_ID, &id.to_halves());
                 if let Err(error) = self.change_here(entry).await {
                     tracing::debug!(%error, "Could not save the identity of the cluster yet");
                 }
@@ -62,7 +62,7 @@ impl Member {
             Some(noted) if noted != stored => storage.set_lineage(&noted)?,
             None if leads && stored != Lineage::default() => {
                 let text = format!("{own}\n{}", stored.encode());
-                let entry = notes::entry(notes::LINEAGE, notes::from_bytes(text.as_bytes()));
+                let entry = facts::put(facts::LINEAGE, text.into_bytes());
                 if let Err(error) = self.change_here(entry).await {
                     tracing::debug!(%error, "Could not save the lineage of the cluster yet");
                 }
@@ -73,16 +73,20 @@ impl Member {
     }
 }
 
+fn noted_id(meta: &MetaState) -> Option<ClusterId> {
+    ClusterId::from_halves(&meta.facts().numbers(facts::CLUSTER_ID))
+}
+
 /// The lineage that the meta group has noted for `cluster`. The note of a predecessor does not
 /// count.
 fn noted_lineage(meta: &MetaState, cluster: ClusterId) -> Option<Lineage> {
-    let text = String::from_utf8(notes::to_bytes(notes::noted(meta, notes::LINEAGE))?).ok()?;
+    let text = str::from_utf8(meta.facts().get(facts::LINEAGE)?).ok()?;
     Lineage::decode(text.strip_prefix(&format!("{cluster}\n"))?).ok()
 }
 
 /// Gives restored data the identity and the lineage that their meta group has noted.
 pub fn adopt_identity(storage: &Storage, meta: &MetaState) -> Result<(), OpenError> {
-    let Some(id) = ClusterId::from_halves(notes::noted(meta, notes::CLUSTER_ID)) else {
+    let Some(id) = noted_id(meta) else {
         return Ok(());
     };
     let mut lineage = noted_lineage(meta, id).unwrap_or_default();

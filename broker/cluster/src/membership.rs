@@ -325,6 +325,7 @@ pub async fn run_presence(node: Arc<Member>, mut stop: watch::Receiver<bool>) {
         let leads = leads_meta(&node, &mut caught_up).await;
         node.know_members();
         node.report_own_entry(leads).await;
+        node.move_facts().await;
         node.adopt_settings();
         node.agree_on_settings(leads).await;
         node.adopt_sink_topics();

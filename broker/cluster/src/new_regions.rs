@@ -134,7 +134,6 @@ impl Member {
         if leader == self.id {
             return group.linearize(CATCH_UP_MAX).await.is_ok();
         }
-        // Nodes of the previous release answer this question, too.
         let question = request::Body::Status(v1::Status {});
         let answer = self.dispatch.peers.ask(leader, question, CATCH_UP_MAX);
         let Ok(reply::Body::Status(status)) = answer.await else {

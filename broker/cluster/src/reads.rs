@@ -102,10 +102,7 @@ impl Member {
                 }),
             }),
             Ok(reply::Body::Refusal(refusal)) => Err(refusal.reason),
-            Ok(_) => Err(
-                "the leader runs an earlier release, which does not support this request"
-                    .to_owned(),
-            ),
+            Ok(_) => Err("the leader sent an unexpected answer".to_owned()),
             Err(error) => Err(error.to_string()),
         }
     }

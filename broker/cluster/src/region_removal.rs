@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1;
-use meridian_shard::{Contents, Offset, Reply, Unremovable, log, region_of};
+use meridian_shard::{Contents, MetaState, Offset, Reply, Unremovable, log, region_of};
 
 use super::Member;
 use super::region_moves::{import, standings};
@@ -176,12 +176,10 @@ impl Member {
         // From now on the shard is not split, and no other region comes from it.
         let announced = self.step_removal(&found.name, false).await;
         announced.map_err(unconfirmed)?;
-        let begun = runtime::now();
-        while !self.meta.lock().removable(name)?.removing {
-            if runtime::since(begun) > CATCH_UP_MAX {
-                return Err(unconfirmed(Refused::Unavailable));
-            }
-            runtime::sleep(Duration::from_millis(10)).await;
+        let is_decided = |meta: &MetaState| meta.removable(name).map_or(true, |of| of.removing);
+        self.wait_until(CATCH_UP_MAX, is_decided).await;
+        if !self.meta.lock().removable(name)?.removing {
+            return Err(unconfirmed(Refused::Unavailable));
         }
         // If the outcome is unknown, the shard may still close. If it does not, the leader of the
         // meta group notices.

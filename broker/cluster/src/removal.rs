@@ -17,7 +17,7 @@ use meridian_core::delivery::received_within;
 const ASK_AGAIN: Duration = Duration::from_secs(5);
 /// Interval between two questions until then.
 const ASK_FIRST: Duration = Duration::from_millis(250);
-/// How long a start waits for an answer. Nodes of an earlier release do not know the question.
+/// How long a start waits for an answer.
 const FIRST_ANSWER_MAX: Duration = Duration::from_secs(3);
 /// How long another node may take to answer.
 const ANSWER_MAX: Duration = Duration::from_secs(1);
@@ -65,10 +65,8 @@ impl Member {
             {
                 Ok(reply::Body::Refusal(refusal)) if refusal.r#final => return Some(true),
                 Ok(reply::Body::Done(_)) => return Some(false),
-                Ok(_) => tracing::debug!(
-                    peer = peer.node.0,
-                    "The node runs an earlier release, which does not report removed nodes"
-                ),
+                // A node that is starting refuses all requests.
+                Ok(_) => {}
                 Err(error) => tracing::debug!(peer = peer.node.0, %error, "No answer"),
             }
         }

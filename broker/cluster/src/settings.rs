@@ -7,7 +7,6 @@
 use std::collections::BTreeSet;
 
 use meridian_proto::NodeId;
-use meridian_shard::notes;
 
 use super::Member;
 use super::accepted::accepted;
@@ -21,7 +20,7 @@ impl Member {
         let (wanted, mistakes) = {
             let meta = self.meta.lock();
             let is_alone = meta.nodes().keys().all(|id| *id == self.id);
-            let noted = SharedSettings::from_numbers(notes::noted(&meta, notes::SETTINGS));
+            let noted = SharedSettings::of(&meta);
             noted
                 .filter(|_| !is_alone)
                 .unwrap_or_else(|| (own.clone(), Vec::new()))
@@ -58,10 +57,7 @@ impl Member {
         if self.member.is_none() {
             return;
         }
-        let noted = {
-            let meta = self.meta.lock();
-            SharedSettings::from_numbers(notes::noted(&meta, notes::SETTINGS))
-        };
+        let noted = SharedSettings::of(&self.meta.lock());
         let own = self.agreed.own();
         let settings = match noted {
             None if leads => (*self.agreed.settings()).clone(),

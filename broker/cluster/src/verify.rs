@@ -78,10 +78,7 @@ impl Member {
                 match self.dispatch.peers.ask(leader, request, ASK_MAX).await {
                     Ok(reply::Body::Index(index)) => index,
                     Ok(reply::Body::Refusal(refusal)) => return Err(refusal.reason),
-                    Ok(_) => return Err(
-                        "the leader runs an earlier release, which does not support this request"
-                            .to_owned(),
-                    ),
+                    Ok(_) => return Err("the leader sent an unexpected answer".to_owned()),
                     Err(error) => return Err(error.to_string()),
                 }
             }

@@ -4,7 +4,7 @@
 //! terminate them.
 
 pub(crate) const META: &[u8] = b"m";
-pub(crate) const NOTE: &[u8] = b"p/";
+pub(crate) const FACT: &[u8] = b"t/";
 pub(crate) const FENCE: &[u8] = b"f/";
 pub(crate) const DEVICE: &[u8] = b"d/";
 /// Ids of earlier positions of a device, by slot.

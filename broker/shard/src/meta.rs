@@ -1,21 +1,21 @@
-//! The state of the meta group: the fences with their revisions, the nodes of the cluster, and its
-//! shards.
+//! The state of the meta group: the fences with their revisions, the nodes of the cluster, its
+//! shards, and further facts about it.
 //!
 //! `HTTP, CLI ─► **meta log** ─► the log of each shard`. If a node dies between the two logs, a
 //! shard misses a change; it then gets all fences of the current revision. The members of each
 //! group follow from the nodes.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::ops::Bound;
 use std::sync::Arc;
 
 use meridian_proto::NodeId;
 use prost::Message as _;
 
+use crate::facts::ClusterFacts;
 use crate::fences::{FenceCatalog, FenceStore};
 use crate::keys;
 use crate::log;
-use crate::notes;
+use crate::old_facts::{self, OldFacts, fact_in};
 use crate::part::covers;
 use crate::part::{is_whole, left_of, region_of, upper_half, whole};
 use crate::prepared_fences::PreparedFences;
@@ -74,6 +74,10 @@ pub struct MetaState {
     removed: BTreeSet<NodeId>,
     placements: BTreeMap<String, log::Placement>,
     map: Option<log::ShardMap>,
+    facts: ClusterFacts,
+    /// The facts as they are stored until they are moved.
+    old_facts: OldFacts,
+    facts_are_moved: bool,
     /// The latest changes of the fences. A shard that misses only these need not get all fences.
     recent: VecDeque<Arc<log::PutFences>>,
 }
@@ -89,9 +93,9 @@ impl MetaState {
             }
         });
         let mut placements = record.placements;
-        store.scan(keys::NOTE, &mut |_, value| {
-            placements.extend(log::Placement::decode(value));
-        });
+        let old_facts = OldFacts::restore(store, &mut placements);
+        let mut facts = ClusterFacts::restore(store);
+        old_facts.facts().for_each(|fact| facts.change(&fact));
         MetaState {
             fences: FenceStore::restore(store, record.fences_revision, catalog),
             nodes: record
@@ -105,6 +109,9 @@ impl MetaState {
                 .map(|placement| (placement.group.clone(), placement))
                 .collect(),
             map: record.map,
+            facts,
+            old_facts,
+            facts_are_moved: record.facts_are_moved,
             recent: VecDeque::new(),
         }
     }
@@ -133,27 +140,29 @@ impl MetaState {
                 MetaReply::Done
             }
             log::MetaEntry {
+                fact: Some(fact), ..
+            } => {
+                self.move_facts(writes);
+                self.facts.apply(fact, writes);
+                return MetaReply::Done;
+            }
+            log::MetaEntry {
+                move_facts: true, ..
+            } => {
+                self.move_facts(writes);
+                return MetaReply::Done;
+            }
+            log::MetaEntry {
                 place: Some(placement),
                 ..
-            } => return self.place(placement, writes),
+            } => self.place(placement, writes),
             log::MetaEntry {
                 rebalance: true, ..
-            } => {
-                for note in self.notes() {
-                    writes.delete(&keys::named(keys::NOTE, &note.group));
-                }
-                self.placements.clear();
-                MetaReply::Done
-            }
+            } => self.remove_placements(writes),
             log::MetaEntry {
                 found_map: Some(map),
                 ..
-            } => {
-                // The first shard map is final: shards are never renamed, and a changed file moves
-                // no topics.
-                self.map.get_or_insert_with(|| map.clone());
-                MetaReply::Done
-            }
+            } => self.found_map(map),
             log::MetaEntry {
                 add_region: Some(region),
                 ..
@@ -167,11 +176,7 @@ impl MetaState {
                 ..
             } => self.remove_region(step),
             log::MetaEntry { settle_region, .. } if !settle_region.is_empty() => {
-                let regions = self.map.iter_mut().flat_map(|map| &mut map.regions);
-                for region in regions.filter(|region| region.name == *settle_region) {
-                    region.settled = true;
-                }
-                MetaReply::Done
+                self.settle_region(settle_region)
             }
             _ => self.put_fences(entry, fences, writes),
         };
@@ -179,43 +184,57 @@ impl MetaState {
         reply
     }
 
-    /// Writes everything except the fences, and except the notes if they are separate.
+    /// Writes everything that has no record of its own.
     fn write_record(&self, writes: &mut dyn Writes) {
-        let are_separate = notes::are_separate(self);
-        let placements = self.placements.values();
-        let placements =
-            placements.filter(|placement| !are_separate || !notes::is_note(&placement.group));
+        let placements = self.old_facts.in_meta_record();
+        let placements = placements.chain(self.placements.values());
         let record = log::MetaRecord {
             fences_revision: self.fences.revision,
             nodes: self.nodes.values().cloned().collect(),
             removed: self.removed.iter().map(|id| id.0).collect(),
             placements: placements.cloned().collect(),
             map: self.map.clone(),
+            facts_are_moved: self.facts_are_moved,
         };
         writes.put(keys::META, &record.encode_to_vec());
     }
 
-    /// Sets the placement of a group, or a note.
     fn place(&mut self, placement: &log::Placement, writes: &mut dyn Writes) -> MetaReply {
-        let were_separate = notes::are_separate(self);
-        self.placements
-            .insert(placement.group.clone(), placement.clone());
-        if were_separate && notes::is_note(&placement.group) {
-            write_note(placement, writes);
-            return MetaReply::Done;
-        }
-        if !were_separate && notes::are_separate(self) {
-            for note in self.notes() {
-                write_note(note, writes);
+        match fact_in(placement) {
+            // Its node had not seen the move yet.
+            Some(fact) if self.facts_are_moved => self.facts.apply(&fact, writes),
+            Some(fact) => {
+                self.facts.change(&fact);
+                self.old_facts.insert(placement, writes);
+            }
+            None => {
+                let group = placement.group.clone();
+                self.placements.insert(group, placement.clone());
             }
         }
-        self.write_record(writes);
         MetaReply::Done
     }
 
-    fn notes(&self) -> impl Iterator<Item = &log::Placement> {
-        let placements = self.placements.values();
-        placements.filter(|placement| notes::is_note(&placement.group))
+    fn remove_placements(&mut self, writes: &mut dyn Writes) -> MetaReply {
+        self.placements.clear();
+        if !self.facts_are_moved {
+            self.facts = ClusterFacts::default();
+            self.old_facts.clear(writes);
+        }
+        MetaReply::Done
+    }
+
+    /// Stores the facts as facts from now on.
+    fn move_facts(&mut self, writes: &mut dyn Writes) {
+        if self.facts_are_moved {
+            return;
+        }
+        for fact in self.old_facts.facts() {
+            self.facts.apply(&fact, writes);
+        }
+        self.old_facts.clear(writes);
+        self.facts_are_moved = true;
+        self.write_record(writes);
     }
 
     fn put_fences(
@@ -259,6 +278,20 @@ impl MetaState {
             return MetaReply::Removed;
         }
         self.nodes.insert(id, node.clone());
+        MetaReply::Done
+    }
+
+    /// The first shard map is final: shards are never renamed, and a changed file moves no topics.
+    fn found_map(&mut self, map: &log::ShardMap) -> MetaReply {
+        self.map.get_or_insert_with(|| map.clone());
+        MetaReply::Done
+    }
+
+    fn settle_region(&mut self, name: &str) -> MetaReply {
+        let regions = self.map.iter_mut().flat_map(|map| &mut map.regions);
+        for region in regions.filter(|region| region.name == name) {
+            region.settled = true;
+        }
         MetaReply::Done
     }
 
@@ -461,21 +494,39 @@ impl MetaState {
         self.placements.get(group)
     }
 
-    /// All placements from the name `first` on, sorted by name.
-    pub(crate) fn placements_from(&self, first: &str) -> impl Iterator<Item = &log::Placement> {
-        let names = (Bound::Included(first), Bound::Unbounded);
-        self.placements
-            .range::<str, _>(names)
-            .map(|(_, placement)| placement)
+    /// The stored placement that one with this name replaces. Like [`MetaState::placement`], but
+    /// also for facts in their old form.
+    pub(crate) fn stored_placement(&self, group: &str) -> Option<&log::Placement> {
+        self.placement(group).or_else(|| self.old_facts.get(group))
+    }
+
+    /// The facts about the cluster.
+    #[must_use]
+    pub fn facts(&self) -> &ClusterFacts {
+        &self.facts
+    }
+
+    /// Whether the entry `move_facts` was applied.
+    #[must_use]
+    pub fn facts_are_moved(&self) -> bool {
+        self.facts_are_moved
+    }
+
+    /// Returns `entry` in a form that all members can apply.
+    #[must_use]
+    pub fn in_log_format(&self, entry: log::MetaEntry) -> log::MetaEntry {
+        match self.facts_are_moved {
+            true => entry,
+            false => old_facts::translate(entry),
+        }
     }
 
     /// The groups that an operator has placed.
     #[must_use]
     pub fn placed_groups(&self) -> Vec<String> {
-        let placed = self.placements.values().filter(|placement| {
-            !notes::is_note(&placement.group)
-                && (placement.leader != 0 || !placement.voters.is_empty())
-        });
+        let placed = self.placements.values();
+        let placed =
+            placed.filter(|placement| placement.leader != 0 || !placement.voters.is_empty());
         placed.map(|placement| placement.group.clone()).collect()
     }
 
@@ -501,12 +552,6 @@ impl MetaState {
         let first = missed.first()?.revision;
         (first == revision + 1).then_some(missed)
     }
-}
-
-/// Writes a note as a record of its own.
-fn write_note(note: &log::Placement, writes: &mut dyn Writes) {
-    let key = keys::named(keys::NOTE, &note.group);
-    writes.put(&key, &note.encode_to_vec());
 }
 
 #[cfg(test)]

@@ -3,17 +3,20 @@
 //!
 //! `a node reads a record ─► **replacing** ─► the leader of the meta group: **still_replaces** ─►
 //! log`. So two operators do not undo the changes of each other, and neither does a node whose
-//! replica lags behind. The leader decides before the entry is in the log, so replicas of the
-//! previous release apply the same entries as before.
+//! replica lags behind. The leader decides before the entry is in the log, so the log has
+//! no conditions.
 
+use bytes::Bytes;
 use meridian_proto::NodeId;
 
 use crate::log;
 use crate::meta::MetaState;
+use crate::old_facts::fact_in;
 
 /// Adds the records of `meta` that `entry` replaces.
 #[must_use]
 pub fn replacing(meta: &MetaState, entry: log::MetaEntry) -> log::MetaEntry {
+    let entry = meta.in_log_format(entry);
     let replaces = Some(Box::new(replaced(meta, &entry)));
     log::MetaEntry { replaces, ..entry }
 }
@@ -23,27 +26,31 @@ pub fn replacing(meta: &MetaState, entry: log::MetaEntry) -> log::MetaEntry {
 #[must_use]
 pub fn still_replaces(meta: &MetaState, entry: &mut log::MetaEntry) -> bool {
     let expected = entry.replaces.take();
-    expected.is_none_or(|expected| *expected == replaced(meta, entry))
+    // Its node has read a record that the move of the facts has deleted.
+    let is_outdated = meta.facts_are_moved() && entry.place.as_ref().and_then(fact_in).is_some();
+    expected.is_none_or(|expected| !is_outdated && *expected == replaced(meta, entry))
 }
 
 fn replaced(meta: &MetaState, entry: &log::MetaEntry) -> log::Replaced {
     let node = entry.put_node.as_ref().and_then(|put| put.node.as_ref());
     let node = node.and_then(|node| meta.nodes().get(&NodeId(node.id)));
     let placement = entry.place.as_ref();
-    let placement = placement.and_then(|placement| meta.placement(&placement.group));
+    let placement = placement.and_then(|placement| meta.stored_placement(&placement.group));
+    let fact = entry.fact.as_ref();
+    let fact = fact.and_then(|fact| meta.facts().get(&fact.key));
     let split = entry.split_shard.as_ref();
     let part = split.and_then(|split| meta.next_part(&split.name));
     log::Replaced {
         node: node.cloned(),
         placement: placement.cloned(),
         part: part.map(|part| part.name).unwrap_or_default(),
+        fact: fact.map(Bytes::copy_from_slice),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::notes;
     use crate::store::MemoryStore;
 
     /// Makes a change as the leader of the meta group does. Returns whether it was made.
@@ -70,6 +77,14 @@ mod tests {
             }),
             ..Default::default()
         };
+        let place = |group: &str, leader| log::MetaEntry {
+            place: Some(log::Placement {
+                group: group.to_owned(),
+                leader,
+                ..Default::default()
+            }),
+            ..Default::default()
+        };
         for (first, second, other) in [
             // Two new nodes with the same number.
             (
@@ -82,16 +97,7 @@ mod tests {
                 node(1, false, true),
                 node(2, true, false),
             ),
-            (
-                notes::entry("hel", vec![1, 2]),
-                notes::entry("hel", vec![3]),
-                notes::entry("us", vec![3]),
-            ),
-            (
-                notes::entry(notes::ACCEPTED, vec![1, 2]),
-                notes::entry(notes::ACCEPTED, vec![1, 3]),
-                notes::entry("hel", vec![4]),
-            ),
+            (place("hel", 1), place("hel", 3), place("us", 3)),
         ] {
             // All three nodes have read the same state.
             let changes = [first, second.clone(), other].map(|entry| replacing(&meta, entry));
@@ -99,10 +105,7 @@ mod tests {
             assert_eq!(made, [true, false, true], "{second:?}");
             let again = replacing(&meta, second.clone());
             assert!(lead(&mut meta, again), "it follows from the first one now");
-            assert!(
-                lead(&mut meta, second),
-                "an earlier release has no condition"
-            );
+            assert!(lead(&mut meta, second), "it has no condition");
         }
     }
 

@@ -8,12 +8,12 @@ use std::collections::BTreeSet;
 
 use meridian_proto::NodeId;
 
+use crate::facts;
 use crate::log;
 use crate::meta::MetaState;
-use crate::notes;
 
-/// Marks a node of the second region, among its addresses for clients. Members of the previous
-/// release keep that list whole, and would lose a new field of the node.
+/// Marks a node of the second region, among its addresses for clients. Members of release
+/// 56a3658 read it there.
 const MARK: &str = "standby";
 /// Names the witness of a node, in the same list.
 const WITNESS: &str = "witness";
@@ -53,13 +53,16 @@ pub fn standbys(meta: &MetaState) -> BTreeSet<NodeId> {
 /// Whether the second region serves, and the first one stands by.
 #[must_use]
 pub fn is_promoted(meta: &MetaState) -> bool {
-    !notes::noted(meta, notes::PROMOTED).is_empty()
+    meta.facts().get(facts::PROMOTED).is_some()
 }
 
 /// The entry after which the second region serves, or the first one again.
 #[must_use]
 pub fn promotion(of_second: bool) -> log::MetaEntry {
-    notes::entry(notes::PROMOTED, Vec::from_iter(of_second.then_some(1)))
+    match of_second {
+        true => facts::put_numbers(facts::PROMOTED, &[1]),
+        false => facts::delete(facts::PROMOTED),
+    }
 }
 
 #[cfg(test)]

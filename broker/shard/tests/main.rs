@@ -1,11 +1,12 @@
 //! The tests of the replicated state machine, in one program.
 
 mod crossing;
+mod entries_of_4864ffe;
+mod facts;
 mod forget;
 mod messages;
 mod parts;
 mod presence;
-mod previous_release;
 mod regions;
 mod replicas;
 mod retained;

@@ -16,7 +16,7 @@ use meridian_raft::{
     recover_as_only_member, stopped_groups, wait_until_free,
 };
 use meridian_shard::log::MetaEntry;
-use meridian_shard::{notes, standby};
+use meridian_shard::{facts, standby};
 use prost::Message as _;
 use rustix::fs::Mode;
 use tokio::runtime::Runtime;
@@ -140,9 +140,6 @@ pub(super) fn finish_promotion(config: &Config) -> Outcome {
     let runtime = super::runtime()?;
     wait_until_free(&config.node.data_dir, CLOSE_MAX).map_err(|error| failed(&error))?;
     let survivor = Survivor::open(&runtime, config).map_err(|error| failed(&error))?;
-    let versions = survivor.storage.versions();
-    let raised = versions.raise(NEWEST_VERSION);
-    raised.map_err(|error| failed(&error))?;
     let id = survivor.continue_alone(&runtime, (config, cluster), replacement);
     let id = id.map_err(|error| failed(&error))?;
     if !all_closed(CLOSE_MAX) {
@@ -234,13 +231,15 @@ impl Survivor {
         (config, cluster): (&Config, &ClusterOptions),
         mut replacement: Replacement,
     ) -> Result<ClusterId, String> {
+        // The entries have the newest format. The only member would begin it at its start anyway.
+        self.storage.versions().raise(NEWEST_VERSION)?;
         replacement.addresses.extend(self.addresses());
         let removed = self.others.iter().map(|id| MetaEntry {
             remove_node: id.0,
             ..Default::default()
         });
         let facts = [
-            notes::entry(notes::ACCEPTED, vec![self.own.0]),
+            facts::put_numbers(facts::ACCEPTED, &[self.own.0]),
             standby::promotion(config.node.standby),
         ];
         let encode = |mut entry: MetaEntry| {

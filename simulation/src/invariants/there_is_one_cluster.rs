@@ -2,7 +2,7 @@
 //! a node founds no second cluster if its file names the others.
 
 use meridian_raft::ClusterId;
-use meridian_shard::notes;
+use meridian_shard::facts;
 
 use super::View;
 use crate::cluster::NODES;
@@ -13,8 +13,8 @@ pub(super) fn check(view: &View<'_>, faults: &mut Vec<String>) {
         let Some(node) = view.cluster.node(id) else {
             continue;
         };
-        let noted =
-            ClusterId::from_halves(notes::noted(&node.cluster.meta.lock(), notes::CLUSTER_ID));
+        let halves = node.cluster.meta.lock().facts().numbers(facts::CLUSTER_ID);
+        let noted = ClusterId::from_halves(&halves);
         let (own, noted) = (
             node.cluster.cluster_id(),
             noted.map(|noted| noted.to_string()).unwrap_or_default(),

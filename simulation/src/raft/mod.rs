@@ -27,7 +27,7 @@ use fastrand::Rng;
 use meridian_base::runtime;
 use meridian_raft::stand_in::AnyMachine;
 use meridian_raft::{Committed, StateReader, StateWrites};
-use meridian_shard::{log as records, notes};
+use meridian_shard::{fact_in, facts, log as records};
 use parking_lot::Mutex;
 use prost::Message as _;
 
@@ -253,9 +253,8 @@ impl Group {
             return false;
         }
         let entry = records::MetaEntry::decode(command.clone()).unwrap_or_default();
-        entry
-            .place
-            .is_some_and(|place| place.group == notes::SETTINGS)
+        let fact = entry.fact.or_else(|| fact_in(&entry.place?));
+        fact.is_some_and(|fact| fact.key == facts::SETTINGS)
     }
 
     /// The command that a leader proposes. Some defects change it.

@@ -85,6 +85,11 @@ impl LogFormat {
         true
     }
 
+    /// Whether a node has begun the newest format, and all members are ready for it.
+    pub async fn has_newest_begun(&self) -> bool {
+        self.writes_newest() && self.may_write_newest().await
+    }
+
     fn others(&self) -> Vec<NodeId> {
         let meta = self.meta.lock();
         let members = meta.nodes().keys().copied();

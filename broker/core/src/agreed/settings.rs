@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use meridian_geo_engine::{FieldMap, StopRules};
 use meridian_proto::log::v1 as log;
-use meridian_shard::notes;
+use meridian_shard::{MetaState, facts};
 use parking_lot::RwLock;
 use prost::Message as _;
 
@@ -84,17 +84,17 @@ impl SharedSettings {
     /// The entry of the meta group that makes these the settings of the cluster.
     #[must_use]
     pub fn to_entry(&self) -> log::MetaEntry {
-        notes::entry(notes::SETTINGS, self.to_numbers())
+        facts::put(facts::SETTINGS, self.to_message().encode_to_vec())
     }
 
-    fn to_numbers(&self) -> Vec<u64> {
-        notes::from_bytes(&self.to_message().encode_to_vec())
+    /// The settings of the cluster, with the mistakes in them, which another release may have put
+    /// there. `None` if there are no settings.
+    pub fn of(meta: &MetaState) -> Option<(Self, Vec<String>)> {
+        let value = meta.facts().get(facts::SETTINGS)?;
+        Self::from_message(log::SharedSettings::decode(value).ok()?)
     }
 
-    /// Reads the settings that [`SharedSettings::to_numbers`] has written. Also returns the
-    /// mistakes in them, which another release may have put there. `None` if there are no settings.
-    pub fn from_numbers(numbers: &[u64]) -> Option<(Self, Vec<String>)> {
-        let message = log::SharedSettings::decode(&notes::to_bytes(numbers)?[..]).ok()?;
+    fn from_message(message: log::SharedSettings) -> Option<(Self, Vec<String>)> {
         let mut mistakes = Vec::new();
         let inputs = message.inputs.into_iter();
         let shards = message.shards?;
@@ -370,7 +370,7 @@ mod tests {
             replication: 3,
         };
         assert_eq!(
-            SharedSettings::from_numbers(&own.to_numbers()),
+            SharedSettings::from_message(own.to_message()),
             Some((own.clone(), Vec::new()))
         );
         let mut other = own.clone();
@@ -408,8 +408,7 @@ mod tests {
             ],
             replication: 3,
         };
-        let numbers = notes::from_bytes(&message.encode_to_vec());
-        let (settings, mistakes) = SharedSettings::from_numbers(&numbers).expect("settings");
+        let (settings, mistakes) = SharedSettings::from_message(message).expect("settings");
         assert_eq!(settings.replication, 3);
         let inputs: Vec<String> = settings.inputs.iter().map(ToString::to_string).collect();
         assert_eq!(inputs, ["gps/{region}/{device}", "acme/{region}/{device}"]);

@@ -82,18 +82,10 @@ impl SinkTopics {
             .collect()
     }
 
-    /// Replaces the topics of all nodes. `members` has those that each node has noted, if any.
-    pub fn adopt(&self, members: BTreeMap<NodeId, Option<Vec<String>>>) {
+    /// Replaces the topics of all nodes.
+    pub fn adopt(&self, of_nodes: BTreeMap<NodeId, Vec<String>>) {
         let mut wanted = self.wanted.write();
-        let known = &wanted.of_nodes;
-        // `cluster rebalance` deletes the notes. Each node then writes its own again, and its
-        // topics stay in force until then.
-        let topics = |(id, noted): (NodeId, Option<Vec<String>>)| {
-            let topics = noted.or_else(|| known.get(&id).cloned());
-            (id, topics.unwrap_or_default())
-        };
-        let of_nodes: BTreeMap<NodeId, Vec<String>> = members.into_iter().map(topics).collect();
-        if of_nodes != *known {
+        if of_nodes != wanted.of_nodes {
             *wanted = Wanted::new(of_nodes);
         }
     }
@@ -104,8 +96,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_sinks_of_all_nodes_count_and_a_missing_note_changes_nothing() {
-        let topics = |text: &str| Some(vec![text.to_owned()]);
+    fn the_sinks_of_all_nodes_count() {
+        let topics = |text: &str| vec![text.to_owned()];
         let sinks = SinkTopics::new(NodeId(1), vec!["can/#".to_owned()]);
         let wants = |topic| sinks.wants(&TopicName::from_static(topic));
         assert!(wants("can/hel/truck-7") && !wants("doors/hel/truck-7"));
@@ -117,9 +109,7 @@ mod tests {
         adopt(topics(other));
         assert!(wants("can/hel/truck-7") && wants("doors/hel/truck-7"));
         assert_eq!(sinks.device_patterns(), [other]);
-        adopt(None);
-        assert!(wants("doors/hel/truck-7"), "until node 2 notes them again");
-        adopt(Some(vec![]));
+        adopt(vec![]);
         assert!(!wants("doors/hel/truck-7"));
     }
 }

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use meridian_shard::facts;
 use meridian_shard::log::MetaEntry;
-use meridian_shard::notes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -71,8 +71,8 @@ pub(super) fn identity(node: &Node) -> String {
 
 /// The clusters that this node's cluster has taken the place of.
 pub(super) fn ancestry(node: &Node) -> Ancestry {
-    let mut ancestry: Ancestry = read(node, notes::BACKUP_ANCESTRY).unwrap_or_default();
-    let last = read::<LastBackup>(node, notes::SCHEDULED_BACKUP);
+    let mut ancestry: Ancestry = read(node, facts::BACKUP_ANCESTRY).unwrap_or_default();
+    let last = read::<LastBackup>(node, facts::SCHEDULED_BACKUP);
     (ancestry.predecessors).extend(last.map(|last| last.cluster_id));
     match node.cluster.backend.storage().map(|of| of.predecessors()) {
         Some(Ok(ids)) => (ancestry.predecessors).extend(ids.iter().map(ToString::to_string)),
@@ -85,20 +85,19 @@ pub(super) fn ancestry(node: &Node) -> Ancestry {
 
 /// The entry that tells a restored cluster its ancestry.
 pub fn ancestry_entry(ancestry: &Ancestry) -> MetaEntry {
-    entry(notes::BACKUP_ANCESTRY, ancestry)
+    facts::put_json(facts::BACKUP_ANCESTRY, ancestry)
 }
 
 /// The time of the data in the last complete backup, epoch seconds.
 pub fn last_s(node: &Node) -> Option<u64> {
-    notes::noted(&node.cluster.meta.lock(), notes::BACKUP)
-        .first()
-        .copied()
+    let meta = node.cluster.meta.lock();
+    meta.facts().numbers(facts::BACKUP).first().copied()
 }
 
 /// Tells the cluster that a backup with the data of `taken_s` is complete.
 pub async fn note(node: &Node, taken_s: u64) -> Result<(), String> {
     if last_s(node) < Some(taken_s) {
-        change(node, notes::entry(notes::BACKUP, vec![taken_s])).await?;
+        change(node, facts::put_numbers(facts::BACKUP, &[taken_s])).await?;
     }
     Ok(())
 }
@@ -107,12 +106,12 @@ impl LastBackup {
     /// That of this node's cluster. One from before a restoration or recovery does not count: the
     /// log has taken another course since.
     pub fn read(node: &Node) -> Option<Self> {
-        let last: Self = read(node, notes::SCHEDULED_BACKUP)?;
+        let last: Self = read(node, facts::SCHEDULED_BACKUP)?;
         (last.cluster_id == identity(node)).then_some(last)
     }
 
     pub async fn note(&self, node: &Node) -> Result<(), String> {
-        change(node, entry(notes::SCHEDULED_BACKUP, self)).await
+        change(node, facts::put_json(facts::SCHEDULED_BACKUP, self)).await
     }
 }
 
@@ -125,8 +124,8 @@ impl Series {
             has_gap: false,
         };
         let meta = node.cluster.meta.lock();
-        let noted = notes::noted_below(&meta, notes::COPIED_LOG).filter_map(decode::<Progress>);
-        for of_node in noted.filter(|of_node| of_node.series == self.first) {
+        let noted = meta.facts().json_below::<Progress>(facts::COPIED_LOG);
+        for of_node in noted.iter().filter(|of_node| of_node.series == self.first) {
             all.has_gap |= of_node.has_gap;
             all.advance(&of_node.uncopied);
         }
@@ -149,23 +148,14 @@ impl Progress {
     }
 
     pub(super) async fn note(&self, node: &Node) -> Result<(), String> {
-        let name = format!("{}{}", notes::COPIED_LOG, node.id);
-        change(node, entry(&name, self)).await
+        let name = facts::key(facts::COPIED_LOG, node.id.0);
+        change(node, facts::put_json(&name, self)).await
     }
 }
 
-fn read<T: DeserializeOwned>(node: &Node, name: &str) -> Option<T> {
-    decode(notes::noted(&node.cluster.meta.lock(), name))
-}
-
 /// A record that this release cannot read counts as missing: the next backup replaces it.
-fn decode<T: DeserializeOwned>(numbers: &[u64]) -> Option<T> {
-    serde_json::from_slice(&notes::to_bytes(numbers)?).ok()
-}
-
-fn entry(name: &str, record: &impl Serialize) -> MetaEntry {
-    let json = serde_json::to_vec(record).expect("all keys are text");
-    notes::entry(name, notes::from_bytes(&json))
+fn read<T: DeserializeOwned>(node: &Node, key: &str) -> Option<T> {
+    node.cluster.meta.lock().facts().json(key)
 }
 
 async fn change(node: &Node, entry: MetaEntry) -> Result<(), String> {

@@ -1,23 +1,18 @@
-//! The browsers that get alerts, in the meta group.
-//!
-//! `rebalance` of the previous release deletes them; the dashboard subscribes again when it is
-//! opened.
+//! The browsers that get alerts, as facts in the meta group.
 
-use meridian_shard::{MetaState, notes};
+use meridian_shard::{MetaState, facts};
 use ring::digest;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::encryption::BrowserKeys;
 use meridian_auth::{Auth, Regions};
-use meridian_cluster::{Member, NumberedNotes};
+use meridian_cluster::Member;
 use meridian_core::shards::Refused;
 
-/// Number of browsers. The meta group writes all of them with each of its changes while nodes of
-/// the previous release can join.
-const SUBSCRIPTIONS_MAX: u64 = 1000;
-const NOTES: NumberedNotes = NumberedNotes::new(notes::PUSH_SUBSCRIPTION, SUBSCRIPTIONS_MAX);
-/// Number of browsers of one user. After that, the one that was silent for longest loses its place.
+/// Number of browsers.
+const SUBSCRIPTIONS_MAX: usize = 1000;
+/// Number of browsers of one user. After that, the one that was silent for longest is deleted.
 const PER_USER_MAX: usize = 100;
 /// How long a subscription lasts if nothing tells whether its user still has the right to it,
 /// seconds. The dashboard renews it whenever it is opened.
@@ -26,7 +21,7 @@ const UNPROVED_S: u64 = 30 * 86_400;
 /// One browser, and the alerts that it gets. An empty list sets no condition.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub struct Subscription {
-    /// Number of its place. Set by [`save`].
+    /// Ends the key of its fact. Set by [`save`].
     #[serde(default)]
     pub place: u64,
     /// Its address at the push service.
@@ -106,6 +101,10 @@ impl Subscription {
         !self.is_listed && now_s > self.renewed_s.saturating_add(UNPROVED_S)
     }
 
+    fn key(&self) -> String {
+        facts::key(facts::PUSH_SUBSCRIPTION, self.place)
+    }
+
     /// A number that other browsers do not have.
     fn number(&self) -> u64 {
         let digest = digest::digest(&digest::SHA256, self.endpoint.as_bytes());
@@ -116,39 +115,49 @@ impl Subscription {
 
 /// All subscriptions.
 pub fn subscriptions(meta: &MetaState) -> Vec<Subscription> {
-    NOTES.read(meta)
+    meta.facts().json_below(facts::PUSH_SUBSCRIPTION)
 }
 
 /// Saves a subscription in place of an earlier one of the same browser.
 pub async fn save(cluster: &Member, mut new: Subscription) -> Result<(), SaveError> {
     let known = subscriptions(&cluster.meta.lock());
-    new.place = place_for(&new, &known).ok_or(SaveError::Full)?;
-    NOTES.save(cluster, new.place, &new).await?;
-    Ok(())
+    let same = known.iter().find(|known| known.endpoint == new.endpoint);
+    new.place = same.map_or_else(|| new.number(), |same| same.place);
+    if let Some(old) = displaced(&new, &known)? {
+        cluster.change_fact(facts::delete(&old.key())).await?;
+    }
+    Ok(cluster
+        .change_fact(facts::put_json(&new.key(), &new))
+        .await?)
 }
 
 /// Ends a subscription.
 pub async fn remove(cluster: &Member, ended: &Subscription) -> Result<(), Refused> {
     let known = subscriptions(&cluster.meta.lock());
-    // Its place may belong to another browser by now.
+    // A node of 56a3658 may have given its key to another browser by now.
     match known.iter().find(|known| known.endpoint == ended.endpoint) {
-        Some(known) => NOTES.remove(cluster, known.place).await,
+        Some(known) => cluster.change_fact(facts::delete(&known.key())).await,
         None => Ok(()),
     }
 }
 
-/// The place of a new subscription.
-fn place_for(new: &Subscription, known: &[Subscription]) -> Option<u64> {
-    if let Some(same) = known.iter().find(|known| known.endpoint == new.endpoint) {
-        return Some(same.place);
+/// The subscription of another browser that `new` displaces, if any.
+fn displaced<'a>(
+    new: &Subscription,
+    known: &'a [Subscription],
+) -> Result<Option<&'a Subscription>, SaveError> {
+    if known.iter().any(|known| known.endpoint == new.endpoint) {
+        return Ok(None);
     }
-    let of_user: Vec<&Subscription> = known.iter().filter(|one| one.user == new.user).collect();
-    if of_user.len() >= PER_USER_MAX {
-        let silent = of_user.iter().min_by_key(|one| one.renewed_s);
-        return silent.map(|one| one.place);
+    let of_user = known.iter().filter(|one| one.user == new.user);
+    let displaced = match of_user.clone().count() >= PER_USER_MAX {
+        true => of_user.min_by_key(|one| one.renewed_s),
+        false => known.iter().find(|one| one.has_lapsed(new.renewed_s)),
+    };
+    match displaced {
+        None if known.len() >= SUBSCRIPTIONS_MAX => Err(SaveError::Full),
+        displaced => Ok(displaced),
     }
-    let current = known.iter().filter(|one| !one.has_lapsed(new.renewed_s));
-    NOTES.free_place(new.number(), current.map(|one| one.place))
 }
 
 #[cfg(test)]
@@ -181,7 +190,7 @@ pub(super) mod tests {
         let text = br#"{"place":7,"endpoint":"https://a.example/1","keys":{"p256dh":"","auth":""},
             "types":[],"devices":[],"fences":[],"language":"en","units":"metric","user":"ann",
             "is_listed":false,"regions":null,"renewed_s":1000}"#;
-        let entry = notes::entry("\0push-subscription-7", notes::from_bytes(text));
+        let entry = facts::put("push-subscription-7", text.to_vec());
         let mut meta = MetaState::default();
         meta.apply(&entry, &mut MemoryStore::default());
         let mut expected = subscription("https://a.example/1", Some("ann"));
@@ -190,21 +199,25 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_browser_keeps_its_place_and_a_user_cannot_take_all_of_them() {
-        let mut known: Vec<Subscription> = Vec::new();
-        for number in 0..PER_USER_MAX {
-            let mut next = subscription(&format!("https://a.example/{number}"), Some("ann"));
-            next.renewed_s += number as u64;
-            next.place = place_for(&next, &known).unwrap();
-            assert!(known.iter().all(|one| one.place != next.place), "{number}");
-            known.push(next);
-        }
-        assert_eq!(place_for(&known[5], &known), Some(known[5].place));
-        let more = subscription("https://a.example/more", Some("ann"));
-        assert_eq!(place_for(&more, &known), Some(known[0].place));
-        let other = subscription("https://a.example/more", Some("bob"));
-        let place = place_for(&other, &known).unwrap();
-        assert!(known.iter().all(|one| one.place != place));
+    fn a_new_browser_displaces_a_lapsed_one_or_the_oldest_of_a_user_at_the_limit() {
+        let browser = |number: usize, user: usize| {
+            let (endpoint, user) = (format!("https://a.example/{number}"), user.to_string());
+            let mut browser = subscription(&endpoint, Some(&user));
+            browser.renewed_s += number as u64;
+            browser
+        };
+        let known = (0..SUBSCRIPTIONS_MAX).map(|number| browser(number, number / PER_USER_MAX));
+        let known: Vec<Subscription> = known.collect();
+        let stranger = browser(5000, 99);
+        assert!(matches!(displaced(&known[5], &known), Ok(None)));
+        assert!(matches!(displaced(&stranger, &known[1..]), Ok(None)));
+        assert!(matches!(displaced(&stranger, &known), Err(SaveError::Full)));
+        assert!(displaced(&browser(5000, 1), &known).unwrap() == Some(&known[PER_USER_MAX]));
+        let later = Subscription {
+            renewed_s: 1001 + UNPROVED_S,
+            ..stranger
+        };
+        assert!(displaced(&later, &known).unwrap() == Some(&known[0]));
     }
 
     #[test]

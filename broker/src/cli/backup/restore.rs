@@ -13,7 +13,7 @@ use clap::Args;
 use meridian_proto::NodeId;
 use meridian_raft::{ClusterId, Restoration, Storage, recover_as_only_member};
 use meridian_shard::log::{ClusterNode, MetaEntry, PutNode};
-use meridian_shard::{FenceCatalog, MetaState, extend_events, notes, standby, taken_events};
+use meridian_shard::{FenceCatalog, MetaState, extend_events, facts, standby, taken_events};
 use prost::Message as _;
 use rustix::process::geteuid;
 use tokio::runtime::Runtime;
@@ -285,14 +285,15 @@ fn first_commands(
             ..Default::default()
         });
     }
-    entries.push(notes::entry(notes::ACCEPTED, vec![own.0]));
+    entries.push(facts::put_numbers(facts::ACCEPTED, &[own.0]));
     entries.push(standby::promotion(is_standby));
-    entries.push(notes::entry(
-        notes::BACKUP,
-        vec![chosen.manifest.taken_s()?],
+    entries.push(facts::put_numbers(
+        facts::BACKUP,
+        &[chosen.manifest.taken_s()?],
     ));
     entries.push(ancestry_entry(&chosen.ancestry));
-    let encode = |mut entry: MetaEntry| {
+    let encode = |entry| {
+        let mut entry = meta.in_log_format(entry);
         entry.proposed_at_ms = wall_ms();
         Bytes::from(entry.encode_to_vec())
     };

@@ -1,14 +1,12 @@
-//! Entries of the previous release: its replicas and those of this release must get the same events
-//! and the same state from them.
+//! Entries that 4864ffe has left in a log. A replay must give the events that its sinks have got.
 
 use meridian_geo_engine::Fence;
 use meridian_shard::log::{self, command::Body};
 use meridian_shard::{FenceCatalog, MemoryStore, ShardState};
-use prost::Message as _;
 
 use crate::support::{START_MS, alerts_of};
 
-/// Properties that the previous release does not know. It accepts and ignores them.
+/// Properties that 4864ffe does not know. It accepts and ignores them.
 const NEW_PROPERTIES: [&str; 6] = [
     r#""announce":true"#,
     r#""confirm_s":600"#,
@@ -44,7 +42,7 @@ impl Shard {
         }
     }
 
-    /// Replaces all fences as the previous release does: without `extended` and `seed`.
+    /// Replaces all fences as 4864ffe does: without `extended` and `seed`.
     fn replace_fences(&mut self, after_s: i64, feature_json: Option<String>) {
         let revision = self.state.fences().revision + 1;
         let record = |feature_json| log::FenceRecord {
@@ -83,7 +81,7 @@ impl Shard {
 }
 
 #[test]
-fn a_fence_of_the_previous_release_is_judged_as_that_release_does() {
+fn a_fence_of_4864ffe_is_judged_as_that_release_does() {
     let store = MemoryStore::default();
     let mut shard = Shard {
         state: ShardState::restore("hel", FenceCatalog::default(), &store),
@@ -121,20 +119,10 @@ fn a_fence_of_the_previous_release_is_judged_as_that_release_does() {
             "4800 deviceOverspeed -",
         ]
     );
-
-    // The previous release reads only the first version of a device's state, and three flags of a
-    // visit.
-    let device = &shard.store.state[&b"d/truck"[..]];
-    assert_eq!(device[0], 1);
-    let visit = device.windows(4).position(|bytes| bytes == b"yard");
-    let flags = visit.map(|at| device[at + 4]);
-    assert_eq!(flags, Some(0b101), "inside, and faster than allowed");
-    let meta = log::ShardMeta::decode(&shard.store.state[&b"m"[..]][..]).expect("its metadata");
-    assert_eq!((meta.fence_change, meta.erasures), (None, 0));
 }
 
 #[test]
-fn a_fence_with_a_property_that_the_previous_release_ignores_is_new_in_kind() {
+fn a_fence_with_a_property_that_4864ffe_ignores_is_new_in_kind() {
     assert!(!Fence::is_new_in_kind(&yard("")));
     for property in NEW_PROPERTIES {
         let fence = yard(&format!(",{property}"));

@@ -1,0 +1,165 @@
+//! Facts about the cluster that every member keeps: values by key, in the meta group.
+//!
+//! `put, delete ─► meta log ─► **facts** ─► any node`. Each fact is a record of its own in the
+//! store. A value is JSON, a list of big-endian 64-bit numbers, or as its key says.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::keys;
+use crate::log;
+use crate::store::{Reads, Writes};
+
+/// The identity of the cluster, as two numbers.
+pub const CLUSTER_ID: &str = "cluster-id";
+/// The identity of the cluster and, on the next lines, the clusters that it has replaced, as text.
+pub const LINEAGE: &str = "lineage";
+/// The settings that all nodes share, as a `SharedSettings` of protobuf.
+pub const SETTINGS: &str = "settings";
+/// The nodes that the quorum of a group may depend on, as numbers.
+pub const ACCEPTED: &str = "accepted";
+/// Exists while the second region serves. Its value is the number 1.
+pub const PROMOTED: &str = "promoted";
+/// The time of the data in the last complete backup, as a number of epoch seconds.
+pub const BACKUP: &str = "backup";
+/// The last scheduled backup, as JSON.
+pub const SCHEDULED_BACKUP: &str = "backup-scheduled";
+/// The clusters in the folder of the backups that a restored cluster has replaced, as JSON.
+pub const BACKUP_ANCESTRY: &str = "backup-ancestry";
+/// Prefix, by node: the topics whose messages its sinks get, as JSON.
+pub const SINK_TOPICS: &str = "sink-topics-";
+/// Prefix, by node: how far it has copied the logs to the backups, as JSON.
+pub const COPIED_LOG: &str = "copied-log-";
+/// Prefix, by node: the keys with which it signs sessions of the HTTP API, as numbers.
+pub const SESSION_KEYS: &str = "session-keys-";
+/// Prefix, by node: the sessions of the HTTP API that were ended on it, as numbers.
+pub const ENDED_SESSIONS: &str = "ended-sessions-";
+/// Prefix, by browser: its subscription to alerts, as JSON.
+pub const PUSH_SUBSCRIPTION: &str = "push-subscription-";
+/// Prefix, by alert: its acknowledgement, as JSON.
+pub const ACKNOWLEDGED: &str = "acknowledged-";
+
+/// The key of one of the facts that begin with `prefix`.
+#[must_use]
+pub fn key(prefix: &str, number: u64) -> String {
+    format!("{prefix}{number}")
+}
+
+/// The entry that sets a fact.
+#[must_use]
+pub fn put(key: &str, value: Vec<u8>) -> log::MetaEntry {
+    entry(key, Some(value))
+}
+
+/// The entry that sets a fact to a list of numbers.
+#[must_use]
+pub fn put_numbers(key: &str, numbers: &[u64]) -> log::MetaEntry {
+    put(key, from_numbers(numbers))
+}
+
+/// The entry that sets a fact to `value` as JSON.
+///
+/// # Panics
+/// If `value` has a map whose keys are neither text nor numbers.
+#[must_use]
+pub fn put_json(key: &str, value: &impl Serialize) -> log::MetaEntry {
+    let json = serde_json::to_vec(value).expect("a fact can be written as JSON");
+    put(key, json)
+}
+
+/// The entry that deletes a fact.
+#[must_use]
+pub fn delete(key: &str) -> log::MetaEntry {
+    entry(key, None)
+}
+
+fn entry(key: &str, value: Option<Vec<u8>>) -> log::MetaEntry {
+    log::MetaEntry {
+        fact: Some(log::Fact {
+            key: key.to_owned(),
+            value: value.map(Into::into),
+        }),
+        ..Default::default()
+    }
+}
+
+pub(crate) fn from_numbers(numbers: &[u64]) -> Vec<u8> {
+    numbers.iter().copied().flat_map(u64::to_be_bytes).collect()
+}
+
+/// The numbers in a value.
+#[must_use]
+pub fn to_numbers(value: &[u8]) -> Vec<u64> {
+    let (numbers, _) = value.as_chunks();
+    numbers.iter().copied().map(u64::from_be_bytes).collect()
+}
+
+/// The facts on one replica.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct ClusterFacts(BTreeMap<String, Vec<u8>>);
+
+impl ClusterFacts {
+    pub(crate) fn restore(store: &dyn Reads) -> Self {
+        let mut values = BTreeMap::new();
+        store.scan(keys::FACT, &mut |key, value| {
+            if let Some(key) = keys::name(keys::FACT, key) {
+                values.insert(key.to_owned(), value.to_vec());
+            }
+        });
+        ClusterFacts(values)
+    }
+
+    /// Sets or deletes a fact in memory.
+    pub(crate) fn change(&mut self, fact: &log::Fact) {
+        match &fact.value {
+            Some(value) => self.0.insert(fact.key.clone(), value.to_vec()),
+            None => self.0.remove(&fact.key),
+        };
+    }
+
+    /// Sets or deletes a fact in memory and in the store.
+    pub(crate) fn apply(&mut self, fact: &log::Fact, writes: &mut dyn Writes) {
+        self.change(fact);
+        let key = keys::named(keys::FACT, &fact.key);
+        match &fact.value {
+            Some(value) => writes.put(&key, value),
+            None => writes.delete(&key),
+        }
+    }
+
+    /// The value of a fact.
+    #[must_use]
+    pub fn get(&self, key: &str) -> Option<&[u8]> {
+        self.0.get(key).map(Vec::as_slice)
+    }
+
+    /// The numbers of a fact; empty if it is missing.
+    #[must_use]
+    pub fn numbers(&self, key: &str) -> Vec<u64> {
+        self.get(key).map(to_numbers).unwrap_or_default()
+    }
+
+    /// The JSON of a fact. One that this release cannot read counts as missing.
+    #[must_use]
+    pub fn json<T: DeserializeOwned>(&self, key: &str) -> Option<T> {
+        serde_json::from_slice(self.get(key)?).ok()
+    }
+
+    /// The values of all facts whose keys begin with `prefix`.
+    pub fn below<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a [u8]> {
+        let from = (Bound::Included(prefix), Bound::Unbounded);
+        let facts = self.0.range::<str, _>(from);
+        let facts = facts.take_while(move |(key, _)| key.starts_with(prefix));
+        facts.map(|(_, value)| value.as_slice())
+    }
+
+    /// The JSON of all facts whose keys begin with `prefix`, as far as this release can read it.
+    #[must_use]
+    pub fn json_below<T: DeserializeOwned>(&self, prefix: &str) -> Vec<T> {
+        let read = |value| serde_json::from_slice(value).ok();
+        self.below(prefix).filter_map(read).collect()
+    }
+}
