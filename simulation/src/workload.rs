@@ -180,7 +180,7 @@ async fn put_fences(environment: Environment) {
                     ..Default::default()
                 };
                 // The states show whether it worked.
-                let _result = node.cluster.change_fences(change).await;
+                let _result = node.cluster.groups.change_fences(change).await;
             };
             cluster.sim.spawn(id, put.boxed());
             cluster.sim.sleep(8 * SECOND).await;
@@ -211,10 +211,11 @@ async fn add_regions(environment: Environment, mut rng: Rng) {
                 // The task belongs to the node, so a crash ends it. The shards show whether it
                 // worked.
                 let add = async move {
-                    match whole(region) {
-                        whole if whole == region => drop(node.cluster.add_region(region).await),
-                        whole => drop(node.cluster.split_shard(whole).await),
-                    }
+                    let regions = &node.cluster.regions;
+                    let _result = match whole(region) {
+                        whole if whole == region => regions.add_region(region).await.map(drop),
+                        whole => regions.split_shard(whole).await.map(drop),
+                    };
                 };
                 cluster.sim.spawn(id, add.boxed());
             }
@@ -239,7 +240,9 @@ async fn remove_region(environment: Environment, region: &'static str, mut rng: 
         let id = NODES[rng.usize(..NODES.len())];
         if let Some(node) = cluster.node(id) {
             // The task belongs to the node, so a crash ends it. The map shows whether it worked.
-            let remove = async move { drop(node.cluster.remove_region(region).await) };
+            let remove = async move {
+                drop(meridian_cluster::remove_region(&node.cluster.regions, region).await)
+            };
             cluster.sim.spawn(id, remove.boxed());
         }
         cluster.sim.sleep(SECOND).await;

@@ -46,7 +46,7 @@ fn two_changes_of_a_member_at_the_same_time_are_both_kept() {
     for (id, change) in [(1, drain), (3, leave)] {
         let (member, made) = (member(&cluster, id), Arc::clone(&made));
         let changing = async move {
-            let changed = member.change_member(NodeId(2), change).await;
+            let changed = member.meta.change_member(NodeId(2), change).await;
             assert_eq!(changed, Ok(Some(())), "through node {id}");
             *made.lock() += 1;
         };
@@ -76,7 +76,7 @@ fn a_node_that_is_connected_to_another_node_is_not_lost() {
         let answer = Arc::new(Mutex::new(None));
         let (called, stored) = (member(&cluster, 1), Arc::clone(&answer));
         let asking = async move {
-            let connected = called.connected_to(NodeId(3)).await;
+            let connected = called.others.connected_to(NodeId(3)).await;
             *stored.lock() = Some(connected);
         };
         sim.spawn(1, asking.boxed());

@@ -154,7 +154,7 @@ pub(super) async fn remove(
 }
 
 async fn change(api: &Api, fact: log::MetaEntry) -> Result<(), Problem> {
-    let changed = api.node.cluster.change_fact(fact).await;
+    let changed = api.node.cluster.meta.change_fact(fact).await;
     changed.map_err(|error| {
         Problem::unavailable(format!(
             "the cluster could not save it ({error}): try again"

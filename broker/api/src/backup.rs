@@ -93,7 +93,7 @@ pub(super) async fn schedule(State(api): Shared) -> Json<Value> {
     let scheduled = LastBackup::read(&api.node);
     let verified = scheduled.as_ref().and_then(|last| last.verified_s);
     // Another node has continued since the failure of this one.
-    let group = api.node.cluster.meta_group();
+    let group = api.node.cluster.meta.group();
     let schedule = schedule.filter(|_| group.is_leader());
     let failure = schedule.and_then(|schedule| schedule.failure());
     Json(json!({

@@ -194,7 +194,7 @@ pub(super) async fn ask_nodes(
         client_ids,
         addresses,
     };
-    let mut known = vec![node.cluster.own_clients(&asked)];
+    let mut known = vec![node.cluster.clients.own_clients(&asked)];
     let peers = &node.broker.dispatch.peers;
     let others = peers.others();
     let answers = others.iter().map(|other| {

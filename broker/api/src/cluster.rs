@@ -28,7 +28,7 @@ pub(super) async fn change_node(
         if !is_member(node, id) {
             return Err(unknown_node(node, id).await);
         }
-        let accepted = node.cluster.accept(id).await;
+        let accepted = meridian_cluster::accept_node(&node.cluster.meta, id).await;
         return accepted
             .map(|()| StatusCode::ACCEPTED)
             .map_err(|error| Problem::unavailable(error.to_string()));
@@ -48,7 +48,7 @@ pub(super) async fn change_node(
     };
     let takes_out = what == "leave" || what == "evict";
     // A node that stands by takes no place of others.
-    let standbys = node.cluster.standbys();
+    let standbys = node.cluster.meta.standbys();
     let stays = |(other, member): (&NodeId, &log::ClusterNode)| {
         *other != id && !member.leaving && !standbys.contains(other)
     };
@@ -56,14 +56,14 @@ pub(super) async fn change_node(
         return Err(Problem::forbidden("the last node cannot leave its cluster"));
     }
     if what == "evict"
-        && let Some(witness) = node.cluster.connected_to(id).await
+        && let Some(witness) = node.cluster.others.connected_to(id).await
     {
         return Err(Problem::forbidden(format!(
             "node {id} is running: node {witness} is connected to it. Remove a running node with \
              `meridian cluster leave {id}`, which first moves its replicas"
         )));
     }
-    let changed = node.cluster.change_member(id, change).await;
+    let changed = node.cluster.meta.change_member(id, change).await;
     match changed.map_err(|error| Problem::unavailable(error.to_string()))? {
         Some(()) => Ok(StatusCode::ACCEPTED),
         None => Err(unknown_node(node, id).await),
@@ -101,7 +101,7 @@ pub(super) async fn transfer(
             "{name} has no leader at the moment; try again"
         )));
     };
-    if !node.cluster.is_live(to).await {
+    if !node.cluster.others.is_live(to).await {
         return Err(Problem::unavailable(format!(
             "node {to} does not answer, so it cannot lead {name}: start it, or choose another voter"
         )));
@@ -129,7 +129,7 @@ async fn hand_over(node: &Node, group: &str, leader: NodeId, to: NodeId) -> Resu
         return Ok(());
     }
     if leader == node.id {
-        return node.cluster.transfer(group, to).await;
+        return node.cluster.groups.transfer(group, to).await;
     }
     let request = request::Body::Transfer(v1::Transfer {
         group: group.to_owned(),
@@ -156,7 +156,7 @@ pub(super) async fn move_copy(
     status(node, &name)?;
     place(node, &name, |meta, placement| {
         // The intended voters, not the current ones, which may be changing.
-        let mut voters = node.cluster.wanted_voters(meta, &name);
+        let mut voters = node.cluster.placer.wanted_voters(meta, &name);
         if !voters.contains(&from) && voters.contains(&to) {
             // The voter was replaced already.
             return Ok(());
@@ -229,9 +229,9 @@ pub(super) async fn promote(State(api): Shared, uri: Uri) -> Result<StatusCode, 
     refuse_alone(&api.node)?;
     let promoted = if is_forced {
         let replaces = parameters.boolean("replace")?.unwrap_or(false);
-        api.node.cluster.promote_alone(replaces).await
+        api.node.cluster.standby.promote_alone(replaces).await
     } else {
-        api.node.cluster.promote().await
+        api.node.cluster.standby.promote().await
     };
     match promoted {
         Ok(()) => Ok(StatusCode::ACCEPTED),
@@ -247,13 +247,10 @@ pub(super) async fn verify(
     State(api): Shared,
     Path(name): Path<String>,
 ) -> Result<Json<Value>, Problem> {
-    if api.node.cluster.group_status(&name).is_none() {
+    if api.node.cluster.groups.status(&name).is_none() {
         return Err(Problem::not_found(format!("there is no shard {name}")));
     }
-    let compared = api
-        .node
-        .cluster
-        .verify(&name)
+    let compared = meridian_cluster::compare_replicas(&api.node.cluster.groups, &name)
         .await
         .map_err(Problem::unavailable)?;
     let replica = |(node, taken): (&NodeId, &Result<Fingerprint, String>)| match taken {
@@ -284,7 +281,8 @@ fn refuse_alone(node: &Node) -> Result<(), Problem> {
 fn status(node: &Node, group: &str) -> Result<meridian_raft::GroupStatus, Problem> {
     refuse_alone(node)?;
     node.cluster
-        .group_status(group)
+        .groups
+        .status(group)
         .ok_or_else(|| Problem::not_found(format!("there is no shard {group}")))
 }
 
@@ -295,7 +293,7 @@ async fn place(
     group: &str,
     change: impl Fn(&MetaState, &mut log::Placement) -> Result<(), Problem>,
 ) -> Result<(), Problem> {
-    let placed = node.cluster.update(|meta| {
+    let placed = node.cluster.meta.update(|meta| {
         let known = meta.placement(group).cloned();
         let mut placement = known.unwrap_or_else(|| log::Placement {
             group: group.to_owned(),

@@ -4,7 +4,7 @@
 //! took a device's client id, the device can connect again only when the session has ended.
 
 use meridian_mqtt::reason::ReasonCode;
-use meridian_shard::{Reply, log};
+use meridian_shard::{MayTakeOver, Reply, log};
 
 use meridian_base::runtime;
 use meridian_core::shards::Refused;
@@ -47,7 +47,7 @@ pub(super) async fn end_session(node: &Node, client_id: &str) -> Result<bool, Re
             owner: record.owner,
             node: node.id.0,
             boot: node.broker.boot,
-            heard: u64::MAX,
+            heard: MayTakeOver::Any.to_log(),
             region: node
                 .shards
                 .map()

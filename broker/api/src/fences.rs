@@ -462,7 +462,7 @@ async fn change(
             }
             Ok::<_, Problem>(attempt)
         })?;
-        let changed = api.node.cluster.change_fences(attempt).await;
+        let changed = api.node.cluster.groups.change_fences(attempt).await;
         let changed = changed.map_err(|error| {
             Problem::unavailable(format!(
                 "it is unknown whether the fences have changed: {error}; the change may still take effect, and can be \

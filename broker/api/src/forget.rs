@@ -230,7 +230,7 @@ async fn has_data(api: &Api, forgotten: &Arc<Forgotten>) -> Result<bool, Problem
 
 /// Deletes the events of the devices from the dead letters of all nodes. Returns their number.
 async fn erase_dead_letters(api: &Api, forgotten: &Forgotten) -> Result<u64, Problem> {
-    let erased = api.node.cluster.erase_dead_letters(&forgotten.keys).await;
+    let erased = api.node.cluster.dead_letters.erase(&forgotten.keys).await;
     erased.map_err(|missed| {
         Problem::unavailable(format!(
             "{missed}. The dead letters there may have events of the devices, so nothing else was \
@@ -282,7 +282,7 @@ async fn forget_all(api: &Api, forgotten: &Arc<Forgotten>) -> Result<Json<Value>
         forgotten.delete_states(shard, has_come).await?;
     }
     // Sinks may have read the events before these were erased.
-    let erased_letters = api.node.cluster.erase_dead_letters(&forgotten.keys).await;
+    let erased_letters = api.node.cluster.dead_letters.erase(&forgotten.keys).await;
     erased_letters.map_err(|missed| {
         Problem::unavailable(format!(
             "the devices were deleted, but {missed}. The dead letters there may have their last \

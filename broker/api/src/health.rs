@@ -40,9 +40,12 @@ pub(super) async fn ready(State(api): Shared) -> impl IntoResponse {
 /// Same as [`ready`], for the readiness probe of an ordered start.
 pub(super) async fn ready_in_order(State(api): Shared) -> impl IntoResponse {
     let node = &api.node;
-    let lacks_nodes = node.cluster.uptime() >= REACH_MAX && node.cluster.lacks_nodes();
+    let lacks_nodes = node.cluster.uptime() >= REACH_MAX && node.cluster.readiness.lacks_nodes();
     // A node that stands by may do so for years.
-    in_order(readiness(node), lacks_nodes || node.cluster.is_standby())
+    in_order(
+        readiness(node),
+        lacks_nodes || node.cluster.meta.is_standby(),
+    )
 }
 
 /// Lets an ordered start go on with the next node if this one waits for it.
@@ -54,7 +57,7 @@ fn in_order((status, text): (StatusCode, String), lacks_nodes: bool) -> (StatusC
 }
 
 fn readiness(node: &Node) -> (StatusCode, String) {
-    if let Some(not_ready) = node.cluster.not_ready() {
+    if let Some(not_ready) = node.cluster.readiness.not_ready() {
         let body = format!("{}\n{}\n", not_ready.reason(), not_ready.next_step());
         return (StatusCode::SERVICE_UNAVAILABLE, body);
     }
@@ -103,7 +106,7 @@ pub(super) async fn metrics(State(api): Shared) -> impl IntoResponse {
     metrics::counter!("meridian_log_lines_dropped_total").absolute(lines_dropped);
     metrics::gauge!("meridian_fences").set(node.cluster.meta.lock().fences().len() as f64);
     measure_disk(node);
-    let not_ready = node.cluster.not_ready();
+    let not_ready = node.cluster.readiness.not_ready();
     for code in NotReady::CODES {
         let is_reason = not_ready
             .as_ref()
@@ -120,9 +123,9 @@ pub(super) async fn metrics(State(api): Shared) -> impl IntoResponse {
 
 /// A node that has not caught up since its start is at least so far behind.
 fn measure_standby(node: &Node) {
-    let lag = node.cluster.standby_lag();
+    let lag = node.cluster.standby.lag();
     let lag = lag.unwrap_or_else(|| node.cluster.uptime());
-    let lag_s = if node.cluster.is_standby() {
+    let lag_s = if node.cluster.meta.is_standby() {
         lag.as_secs_f64()
     } else {
         0.0
@@ -147,7 +150,7 @@ fn measure_groups(node: &Node) {
         let joint = f64::from(u8::from(status.joint));
         metrics::gauge!("meridian_raft_joint", "shard" => group.to_owned()).set(joint);
     };
-    joint("meta", &node.cluster.meta_group().status());
+    joint("meta", &node.cluster.meta.group().status());
     for shard in node.shards.iter() {
         let status = shard.group.status();
         joint(&shard.name, &status);

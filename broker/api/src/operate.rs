@@ -33,7 +33,7 @@ pub(super) async fn nodes(State(api): Shared, uri: Uri) -> Result<Json<Value>, P
 
 /// Asks all nodes for their status.
 pub(super) async fn statuses(node: &Node) -> Vec<Value> {
-    let mut nodes = vec![describe(node, node.cluster.own_status())];
+    let mut nodes = vec![describe(node, meridian_cluster::own_status(&node.cluster))];
     let others = node.broker.dispatch.peers.others();
     let asked = others.iter().map(|id| async move {
         let request = request::Body::Status(v1::Status {});
@@ -49,7 +49,7 @@ pub(super) async fn statuses(node: &Node) -> Vec<Value> {
         };
         let status = match status {
             Some(status) => status,
-            None => node.cluster.probe(*id, STATUS_MAX).await,
+            None => meridian_cluster::probe(&node.cluster.links, *id, STATUS_MAX).await,
         };
         describe(node, status)
     });
@@ -63,8 +63,8 @@ fn describe(node: &Node, mut status: Value) -> Value {
     let meta = node.cluster.meta.lock();
     let member = meta.nodes().get(&id).cloned().unwrap_or_default();
     drop(meta);
-    status["standby"] = node.cluster.standbys().contains(&id).into();
-    let peers = node.cluster.transport.peers();
+    status["standby"] = node.cluster.meta.standbys().contains(&id).into();
+    let peers = node.cluster.groups.transport.peers();
     let peer = peers.iter().find(|peer| peer.node == id);
     let up = id == node.id || status.get("version").is_some();
     status["up"] = up.into();
@@ -94,6 +94,7 @@ pub(super) async fn shards(State(api): Shared, uri: Uri) -> Result<Json<Value>, 
         let wanted = api
             .node
             .cluster
+            .placer
             .wanted(&nodes, shard.index.at() + 1, &shard.name);
         let is_there = api.node.cluster.is_alone()
             || !status.joint

@@ -62,7 +62,7 @@ fn cached(api: &Api, device: &str, regions: &Regions) -> Result<Response, Proble
     let newest = newest.filter(|(_, located, _)| regions.has(&located.region));
     let (shard, located, applied_index) = newest.ok_or_else(|| unknown(device))?;
     let mut response = answer("cache", shard, &located, applied_index);
-    if let Some(silence_ms) = api.node.cluster.leader_silence_ms(shard) {
+    if let Some(silence_ms) = meridian_cluster::leader_silence_ms(&api.node.cluster.groups, shard) {
         let headers = response.headers_mut();
         headers.insert("meridian-leader-heard-ms", HeaderValue::from(silence_ms));
     }
@@ -74,7 +74,8 @@ async fn linearizable(api: &Api, device: &str, regions: &Regions) -> Result<Resp
     loop {
         // Only all shards together know which one the device was in last.
         let reads = api.node.shards.iter().map(|shard| async move {
-            let read = api.node.cluster.read_position(shard, device).await?;
+            let read =
+                meridian_cluster::read_position(&api.node.cluster.groups, shard, device).await?;
             Ok::<_, String>((shard, read))
         });
         let reads = futures::future::try_join_all(reads).await;

@@ -53,7 +53,7 @@ pub(super) async fn publish(
     }
     if !is_in_regions(
         message.topic.as_str(),
-        &api.node.cluster.sharding.roots,
+        &api.node.cluster.regions.sharding.roots,
         &caller,
     ) {
         return Err(Problem::forbidden("the topic is not in one of your regions").at("/topic"));

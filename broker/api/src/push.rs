@@ -97,7 +97,7 @@ pub(super) async fn subscribe(
     };
     let answer = subscription.to_json();
     let object = Object(subscription.id());
-    let saved = push::save(&api.node.cluster, subscription).await;
+    let saved = push::save(&api.node.cluster.meta, subscription).await;
     saved.map_err(|error| match error {
         SaveError::Refused(_) => Problem::unavailable(error.to_string()),
         SaveError::Full => Problem::conflict(error.to_string()),
@@ -143,7 +143,7 @@ pub(super) async fn unsubscribe(
     let mut own = known.iter().filter(|known| known.user == caller.user);
     let found = own.find(|own| own.id() == id);
     let found = found.ok_or_else(|| Problem::not_found(format!("you have no browser {id}")))?;
-    let removed = push::remove(&api.node.cluster, found).await;
+    let removed = push::remove(&api.node.cluster.meta, found).await;
     removed.map_err(|error| Problem::unavailable(error.to_string()))?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -56,12 +56,12 @@ pub(super) async fn add(
             ),
         ));
     }
-    if !node.cluster.has_room_for_shards() {
+    if !node.cluster.regions.has_room_for_shards() {
         return Err(Problem::conflict(
             "the cluster has reached its maximum number of shards",
         ));
     }
-    let added = node.cluster.add_region(&name).await;
+    let added = node.cluster.regions.add_region(&name).await;
     let added = added.map_err(|error| Problem::unavailable(error.to_string()))?;
     let region = node.cluster.meta.lock().region(&name).cloned();
     let described = match &region {
@@ -84,7 +84,7 @@ pub(super) async fn remove(
     State(api): Shared,
     Name(name): Name,
 ) -> Result<(StatusCode, Json<Value>), Problem> {
-    let removed = api.node.cluster.remove_region(&name).await;
+    let removed = meridian_cluster::remove_region(&api.node.cluster.regions, &name).await;
     removed.map_err(|error| {
         let detail = error.to_string();
         match error {
@@ -108,7 +108,7 @@ pub(super) async fn split(
     if node.shards.named(&name).is_none() {
         return Err(Problem::not_found(format!("there is no shard {name}")));
     }
-    if !node.cluster.has_room_for_shards() {
+    if !node.cluster.regions.has_room_for_shards() {
         return Err(Problem::conflict(
             "the cluster has reached its maximum number of shards",
         ));
@@ -117,13 +117,13 @@ pub(super) async fn split(
         .broker
         .tracking
         .geo
-        .devices_share_regions(&node.cluster.sharding.roots)
+        .devices_share_regions(&node.cluster.regions.sharding.roots)
     {
         return Err(Problem::conflict(
             "the shard cannot be split by device: geo.input has a pattern whose third level is not {device}",
         ));
     }
-    let split = node.cluster.split_shard(&name).await;
+    let split = node.cluster.regions.split_shard(&name).await;
     match split.map_err(|error| Problem::unavailable(error.to_string()))? {
         Some(part) => Ok((StatusCode::ACCEPTED, Json(describe(node, &part)))),
         None => Err(Problem::conflict(format!(
@@ -134,7 +134,7 @@ pub(super) async fn split(
 
 /// A region as this node sees it.
 fn describe(node: &Node, region: &log::Region) -> Value {
-    let standing = node.cluster.region_standing(&region.name);
+    let standing = node.cluster.regions.standing(&region.name);
     let state = match node.shards.map().stage(&region.name) {
         _ if region.removing => "removing",
         Some(Stage::Routed) => "active",

@@ -121,6 +121,7 @@ impl Sessions {
         }
         ended.extend([session.id, session.expires_s]);
         Ok(cluster
+            .meta
             .change_fact(facts::put_numbers(&name, &ended))
             .await?)
     }
@@ -143,6 +144,7 @@ impl Sessions {
             numbers.push(now_s);
             numbers.extend(parts.iter().map(|part| u64::from_be_bytes(*part)));
             cluster
+                .meta
                 .change_fact(facts::put_numbers(&name, &numbers))
                 .await?;
         }

@@ -73,7 +73,7 @@ pub(super) async fn trace(
         let known = ask_nodes(&api.node, vec![asked.client_id.clone()], Vec::new()).await;
         asked.known_addresses = addresses_of(&known);
     }
-    let begun = api.node.cluster.trace_clients(asked.clone());
+    let begun = api.node.cluster.clients.trace_clients(asked.clone());
     begun.map_err(|error| Problem::too_many(error.to_string()))?;
     let lapsed = proof.lapsed(Arc::clone(&api), caller.grant);
     let reader = Reader {
@@ -181,7 +181,7 @@ impl Reader {
             after: self.last.get(&id).copied().unwrap_or_default(),
             ..self.asked.clone()
         };
-        let own = node.cluster.trace_clients(request_of(node.id));
+        let own = node.cluster.clients.trace_clients(request_of(node.id));
         let peers = &node.broker.dispatch.peers;
         let others = peers.others();
         let asked = others.iter().map(|id| {

@@ -11,49 +11,46 @@ use meridian_proto::NodeId;
 use meridian_shard::log::{ClusterNode, MetaEntry};
 use meridian_shard::{MetaState, facts, replacing, standby};
 
-use super::Member;
+use super::meta_log::MetaLog;
 use meridian_core::shards::Refused;
 
 /// Number of nodes that are accepted without an operator, however few copies there are, because
 /// shards are spread over them.
 const ACCEPTED_MIN: usize = 3;
 
-impl Member {
-    /// Lets groups depend on the votes of a node.
-    ///
-    /// # Errors
-    /// [`Refused`].
-    pub async fn accept(&self, id: NodeId) -> Result<(), Refused> {
-        let noted = self.update(|meta| {
-            let mut ids = accepted(meta);
-            ids.insert(id);
-            Ok::<_, Infallible>(entry_of(ids))
-        });
-        noted.await.map(|_| ())
-    }
+/// Lets groups depend on the votes of a node.
+///
+/// # Errors
+/// [`Refused`].
+pub async fn accept_node(meta: &MetaLog, id: NodeId) -> Result<(), Refused> {
+    let noted = meta.update(|meta| {
+        let mut ids = accepted(meta);
+        ids.insert(id);
+        Ok::<_, Infallible>(entry_of(ids))
+    });
+    noted.await.map(|_| ())
+}
 
-    /// Keeps the list of accepted nodes complete. Only for the leader of the meta group.
-    pub(crate) async fn accept_nodes(&self) {
-        let replication = self.agreed.settings().replication;
-        let change = {
-            let meta = self.meta.lock();
-            let standbys = standby::standbys(&meta);
-            let mut nodes = meta.nodes().clone();
-            nodes.retain(|id, _| !standbys.contains(id));
-            let noted = noted(&meta);
-            // A leader that is not accepted must not accept itself.
-            if !noted.is_empty() && !noted.contains(&self.id) {
-                return;
-            }
-            let wanted = complete(&noted, &nodes, &self.seeds, replication);
-            (wanted != noted).then(|| replacing(&meta, entry_of(wanted)))
-        };
-        // If an operator accepts a node at the same time, the next call completes that list.
-        if let Some(change) = change
-            && let Err(error) = self.change_here(change).await
-        {
-            tracing::debug!(%error, "Could not save the list of accepted nodes yet");
+/// Keeps the list of accepted nodes complete. Only for the leader of the meta group.
+pub(crate) async fn accept_nodes(meta_log: &MetaLog, seeds: &[String], replication: usize) {
+    let change = {
+        let meta = meta_log.lock();
+        let standbys = standby::standbys(&meta);
+        let mut nodes = meta.nodes().clone();
+        nodes.retain(|id, _| !standbys.contains(id));
+        let noted = noted(&meta);
+        // A leader that is not accepted must not accept itself.
+        if !noted.is_empty() && !noted.contains(&meta_log.id) {
+            return;
         }
+        let wanted = complete(&noted, &nodes, seeds, replication);
+        (wanted != noted).then(|| replacing(&meta, entry_of(wanted)))
+    };
+    // If an operator accepts a node at the same time, the next call completes that list.
+    if let Some(change) = change
+        && let Err(error) = meta_log.change_here(change).await
+    {
+        tracing::debug!(%error, "Could not save the list of accepted nodes yet");
     }
 }
 

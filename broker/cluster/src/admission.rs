@@ -6,8 +6,9 @@ use meridian_proto::NodeId;
 use meridian_proto::cluster::v1;
 use meridian_shard::{MetaReply, MetaState, log};
 
-use super::Member;
-use super::founding::is_new;
+use super::groups::LocalGroups;
+use super::meta_log::entry_of;
+use super::questions::{ask_status, is_new};
 use meridian_base::secret::{Secret, same};
 
 /// How long the node that asks may take to say that it has no data.
@@ -35,14 +36,6 @@ pub(super) fn described(
     }
 }
 
-/// The change that adds a node, or replaces its entry.
-pub(super) fn entry_of(member: log::ClusterNode) -> log::MetaEntry {
-    log::MetaEntry {
-        put_node: Some(log::PutNode { node: Some(member) }),
-        ..Default::default()
-    }
-}
-
 /// The change that admits `member`, which may be in the cluster already. `own` is the number of the
 /// node that admits it.
 fn admission(
@@ -63,77 +56,83 @@ fn admission(
     Ok(entry_of(described(member, known)))
 }
 
-impl Member {
-    /// Takes a node into the cluster, or returns the reason for the refusal.
-    pub(crate) async fn admit(
-        &self,
-        member: log::ClusterNode,
-        token: &str,
-    ) -> Result<Vec<log::ClusterNode>, v1::Refusal> {
-        let refuse = |reason: String, is_final| v1::Refusal {
-            reason,
-            r#final: is_final,
+/// Takes a node into the cluster, or returns the reason for the refusal.
+pub(crate) async fn admit(
+    groups: &LocalGroups,
+    join_token: Option<&Secret<String>>,
+    member: log::ClusterNode,
+    token: &str,
+) -> Result<Vec<log::ClusterNode>, v1::Refusal> {
+    let refuse = |reason: String, is_final| v1::Refusal {
+        reason,
+        r#final: is_final,
+        ..Default::default()
+    };
+    let is_given = |wanted: &Secret<String>| same(wanted.expose().as_bytes(), token.as_bytes());
+    let knows_token = join_token.is_none_or(is_given);
+    let admitted = groups
+        .meta
+        .update(|meta| admission(meta, groups.id, &member, knows_token));
+    match admitted.await {
+        Ok(Ok(MetaReply::Done)) => Ok(groups.meta.lock().nodes().values().cloned().collect()),
+        Ok(Ok(_)) => Err(refuse(
+            "a node with this number was just removed; trying again".to_owned(),
+            false,
+        )),
+        Ok(Err(Objection::Token)) => {
+            let reason = "cluster.join_token of this node differs from that of the cluster";
+            Err(refuse(reason.to_owned(), true))
+        }
+        Ok(Err(Objection::NumberTaken)) => Err(give_number(groups, &member).await),
+        Err(error) => Err(refuse(error.to_string(), false)),
+    }
+}
+
+/// Gives a free number to a node without data whose own is taken. A member at the same address
+/// has lost its data, so it is removed.
+async fn give_number(groups: &LocalGroups, member: &log::ClusterNode) -> v1::Refusal {
+    let status = ask_status(&groups.transport, &member.address, ANSWER_MAX).await;
+    if !status.is_ok_and(|status| is_new(&status)) {
+        let id = member.id;
+        return v1::Refusal {
+            reason: format!(
+                "the number {id} belongs to a member or former member with other data, so the data of this node \
+                 cannot be used in the cluster: start the node with an empty data directory"
+            ),
+            r#final: true,
             ..Default::default()
         };
-        let is_given = |wanted: &Secret<String>| same(wanted.expose().as_bytes(), token.as_bytes());
-        let knows_token = self.join_token.as_ref().is_none_or(is_given);
-        let admitted = self.update(|meta| admission(meta, self.id, &member, knows_token));
-        match admitted.await {
-            Ok(Ok(MetaReply::Done)) => Ok(self.meta.lock().nodes().values().cloned().collect()),
-            Ok(Ok(_)) => Err(refuse(
-                "a node with this number was just removed; trying again".to_owned(),
-                false,
-            )),
-            Ok(Err(Objection::Token)) => {
-                let reason = "cluster.join_token of this node differs from that of the cluster";
-                Err(refuse(reason.to_owned(), true))
-            }
-            Ok(Err(Objection::NumberTaken)) => Err(self.give_number(&member).await),
-            Err(error) => Err(refuse(error.to_string(), false)),
-        }
     }
-
-    /// Gives a free number to a node without data whose own is taken. A member at the same address
-    /// has lost its data, so it is removed.
-    async fn give_number(&self, member: &log::ClusterNode) -> v1::Refusal {
-        let status = self.ask_status(&member.address, ANSWER_MAX).await;
-        if !status.is_ok_and(|status| is_new(&status)) {
-            let id = member.id;
+    let lost = {
+        let meta = groups.meta.lock();
+        let mut nodes = meta.nodes().values();
+        nodes.find(|node| node.address == member.address).cloned()
+    };
+    if let Some(lost) = lost.filter(|lost| !lost.leaving) {
+        tracing::warn!(
+            node = lost.id,
+            address = lost.address,
+            "Node restarted without its data; adding it as a new node"
+        );
+        let leaves = |member: &mut log::ClusterNode| member.leaving = true;
+        if groups
+            .meta
+            .change_member(NodeId(lost.id), leaves)
+            .await
+            .is_err()
+        {
+            let reason = "a member with the same address must be removed first, which needs a majority of the nodes";
             return v1::Refusal {
-                reason: format!(
-                    "the number {id} belongs to a member or former member with other data, so the data of this node \
-                     cannot be used in the cluster: start the node with an empty data directory"
-                ),
-                r#final: true,
+                reason: reason.to_owned(),
                 ..Default::default()
             };
         }
-        let lost = {
-            let meta = self.meta.lock();
-            let mut nodes = meta.nodes().values();
-            nodes.find(|node| node.address == member.address).cloned()
-        };
-        if let Some(lost) = lost.filter(|lost| !lost.leaving) {
-            tracing::warn!(
-                node = lost.id,
-                address = lost.address,
-                "Node restarted without its data; adding it as a new node"
-            );
-            let leaves = |member: &mut log::ClusterNode| member.leaving = true;
-            if self.change_member(NodeId(lost.id), leaves).await.is_err() {
-                let reason = "a member with the same address must be removed first, which needs a majority of the nodes";
-                return v1::Refusal {
-                    reason: reason.to_owned(),
-                    ..Default::default()
-                };
-            }
-        }
-        // Two nodes that ask at the same time get different numbers, unless they have the same one.
-        // Then only the first of them is admitted with the new one, too.
-        v1::Refusal {
-            free_number: self.meta.lock().highest_number() + member.id,
-            ..Default::default()
-        }
+    }
+    // Two nodes that ask at the same time get different numbers, unless they have the same one.
+    // Then only the first of them is admitted with the new one, too.
+    v1::Refusal {
+        free_number: groups.meta.lock().highest_number() + member.id,
+        ..Default::default()
     }
 }
 

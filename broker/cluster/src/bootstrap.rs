@@ -17,8 +17,8 @@ use meridian_shard::log;
 use serde_json::json;
 
 use super::founding::{FOUNDS, Founding, LOST_DATA, SeedAnswer};
+use super::questions::ask;
 use super::replacement::Replacement;
-use super::survey::ask;
 use super::unreachable::{is_away, step_for_refusal};
 use super::{Calls, ClusterOptions};
 use meridian_base::runtime;

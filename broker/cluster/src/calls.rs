@@ -16,12 +16,18 @@ use parking_lot::Mutex;
 use prost::Message as _;
 use serde_json::{Value, json};
 
-use super::Member;
-use super::unreachable::{STARTING, WAITS};
+use super::admission::admit;
+use super::groups::LocalGroups;
+use super::member::Member;
+use super::questions::{STARTING, WAITS, refuse};
+use super::reads::answer_position;
+use super::status::own_status;
+use super::verify::{answer_fingerprint, stop_if_diverged, take_fingerprints};
 use meridian_base::runtime;
 use meridian_core::router::{Outgoing, qos};
-use meridian_core::session::{PREDECESSOR_WAIT, Recipient, SharedDelivery, Source};
+use meridian_core::session::{PREDECESSOR_WAIT, Recipient, Registry, SharedDelivery, Source};
 use meridian_core::shards::{FixesItem, Refused};
+use meridian_core::tracking::Tracking;
 
 /// How long a leader may take to apply its committed entries, before fixes are returned to the node
 /// that sent them.
@@ -99,16 +105,6 @@ impl Handler for Calls {
     }
 }
 
-/// Refuses a request. `leader`: the node that can grant it, if it is known.
-pub(super) fn refuse(reason: &str, leader: Option<NodeId>) -> reply::Body {
-    reply::Body::Refusal(v1::Refusal {
-        reason: reason.to_owned(),
-        leader: leader.map_or(0, |leader| leader.0),
-        r#final: false,
-        free_number: 0,
-    })
-}
-
 /// Refuses a request that will never be granted.
 fn refuse_for_good(reason: String) -> reply::Body {
     reply::Body::Refusal(v1::Refusal {
@@ -120,38 +116,41 @@ fn refuse_for_good(reason: String) -> reply::Body {
 }
 
 /// Returns `None` if the outcome of the request is unknown.
-async fn answer(node: &Arc<Member>, from: NodeId, request: request::Body) -> Option<reply::Body> {
+async fn answer(node: &Member, from: NodeId, request: request::Body) -> Option<reply::Body> {
+    let (groups, tracking) = (&node.groups, &node.tracking);
     Some(match request {
-        request::Body::Append(append) => append_entry(node, append).await,
-        request::Body::Fixes(fixes) => judge_fixes(node, fixes).await,
+        request::Body::Append(append) => append_entry(groups, append).await,
+        request::Body::Fixes(fixes) => judge_fixes(tracking, fixes).await,
         request::Body::Change(entry) => {
-            let changed = node.change_here(entry).await;
-            return reply_to_change(changed, node.meta_group().status().leader);
+            let changed = node.meta.change_here(entry).await;
+            return reply_to_change(changed, node.meta.group().status().leader);
         }
         request::Body::Join(join) => join_cluster(node, join).await,
         request::Body::Membership(_) if node.meta.lock().is_removed(from) => {
             refuse_for_good(format!("node {from} was removed from the cluster"))
         }
         request::Body::Membership(_) => reply::Body::Done(true),
-        request::Body::Version(version) => reply::Body::Done(node.log_format.be_ready_for(version)),
-        request::Body::ReleaseDevice(release) => match node.tracking.release_here(release).await {
+        request::Body::Version(version) => {
+            reply::Body::Done(tracking.log_format.be_ready_for(version))
+        }
+        request::Body::ReleaseDevice(release) => match tracking.release_here(release).await {
             Ok(index) => reply::Body::Index(index),
             Err(error) => refuse(&error.to_string(), None),
         },
         request::Body::Explain(device) => {
-            let explained = serde_json::Value::Array(node.dispatch.fix_history.explain(&device));
+            let explained = json!(tracking.dispatch.fix_history.explain(&device));
             reply::Body::Explanation(explained.to_string().into())
         }
         request::Body::EraseDeadLetters(erase) => {
-            match node.erase_own_dead_letters(erase.devices).await {
+            match node.dead_letters.erase_own(erase.devices).await {
                 Ok(erased) => reply::Body::DeadLetters(erased),
                 Err(error) => refuse(&error.to_string(), None),
             }
         }
         request::Body::AskClients(asked) => {
-            reply::Body::Clients(node.own_clients(&asked).to_string().into())
+            reply::Body::Clients(node.clients.own_clients(&asked).to_string().into())
         }
-        request::Body::TraceClients(asked) => match node.trace_clients(asked) {
+        request::Body::TraceClients(asked) => match node.clients.trace_clients(asked) {
             Ok(lines) => reply::Body::ClientLines(lines.to_string().into()),
             Err(error) => refuse(&error.to_string(), None),
         },
@@ -160,38 +159,46 @@ async fn answer(node: &Arc<Member>, from: NodeId, request: request::Body) -> Opt
             let entries = json!(node.audit.newest(limit));
             reply::Body::Audit(entries.to_string().into())
         }
-        request::Body::Status(_) => reply::Body::Status(node.own_status().to_string().into()),
-        request::Body::ReadIndex(shard) => read_index(node, &shard).await,
-        request::Body::Hear(client_id) => {
-            if let Some(session) = node.registry.get(&client_id) {
-                session.drain_connection(PREDECESSOR_WAIT).await;
-            }
-            reply::Body::Done(true)
-        }
-        request::Body::TakeFingerprints(group) => match node.take_fingerprints(&group).await {
+        request::Body::Status(_) => reply::Body::Status(own_status(node).to_string().into()),
+        request::Body::ReadIndex(shard) => read_index(groups, &shard).await,
+        request::Body::Hear(client) => drain_connection(&node.clients.registry, &client).await,
+        request::Body::TakeFingerprints(group) => match take_fingerprints(groups, &group).await {
             Ok(index) => reply::Body::Index(index),
             Err(reason) => refuse(&reason, None),
         },
-        request::Body::Fingerprint(at) => node.answer_fingerprint(&at),
+        request::Body::Fingerprint(at) => answer_fingerprint(groups, &at),
         request::Body::Diverged(diverged) => {
-            node.stop_if_diverged(&diverged);
+            stop_if_diverged(groups, &diverged);
             reply::Body::Done(true)
         }
-        request::Body::ReadPosition(read) => match node.answer_position(&read).await {
+        request::Body::ReadPosition(read) => match answer_position(groups, &read).await {
             Ok(read) => reply::Body::PositionRead(read),
             Err(reason) => refuse(&reason, None),
         },
         request::Body::RegionStanding(region) => {
-            reply::Body::RegionStanding(node.region_standing(&region))
+            reply::Body::RegionStanding(node.regions.standing(&region))
         }
-        request::Body::Transfer(transfer) => transfer_leadership(node, from, transfer).await,
-        request::Body::Lease(lease) => reply::Body::Verdict(node.answer_lease(&lease)),
-        request::Body::Takeover(asked) => reply::Body::Verdict(node.answer_takeover(from, &asked)),
+        request::Body::Transfer(transfer) => transfer_leadership(groups, from, transfer).await,
+        request::Body::Lease(lease) => reply::Body::Verdict(node.takeover.answer_lease(&lease)),
+        request::Body::Takeover(asked) => {
+            reply::Body::Verdict(node.takeover.answer_takeover(from, &asked))
+        }
     })
 }
 
-async fn transfer_leadership(node: &Member, from: NodeId, transfer: v1::Transfer) -> reply::Body {
-    match node.transfer(&transfer.group, NodeId(transfer.to)).await {
+async fn drain_connection(registry: &Registry, client_id: &str) -> reply::Body {
+    if let Some(session) = registry.get(client_id) {
+        session.drain_connection(PREDECESSOR_WAIT).await;
+    }
+    reply::Body::Done(true)
+}
+
+async fn transfer_leadership(
+    groups: &LocalGroups,
+    from: NodeId,
+    transfer: v1::Transfer,
+) -> reply::Body {
+    match groups.transfer(&transfer.group, NodeId(transfer.to)).await {
         Ok(()) => reply::Body::Done(true),
         Err(reason) => {
             tracing::debug!(
@@ -205,8 +212,8 @@ async fn transfer_leadership(node: &Member, from: NodeId, transfer: v1::Transfer
     }
 }
 
-async fn append_entry(node: &Member, append: v1::Append) -> reply::Body {
-    let Some(shard) = node.shards.named(&append.shard) else {
+async fn append_entry(groups: &LocalGroups, append: v1::Append) -> reply::Body {
+    let Some(shard) = groups.shards.named(&append.shard) else {
         return refuse("this node does not have the shard", None);
     };
     match shard.leader.append_here(append.entry).await {
@@ -218,8 +225,8 @@ async fn append_entry(node: &Member, append: v1::Append) -> reply::Body {
     }
 }
 
-async fn read_index(node: &Member, shard: &str) -> reply::Body {
-    let Some(shard) = node.shards.named(shard) else {
+async fn read_index(groups: &LocalGroups, shard: &str) -> reply::Body {
+    let Some(shard) = groups.shards.named(shard) else {
         return refuse("this node does not have the shard", None);
     };
     match shard.leader.read_index(&shard.leading).await {
@@ -229,8 +236,8 @@ async fn read_index(node: &Member, shard: &str) -> reply::Body {
 }
 
 /// Judges fixes that another node has received, as the leader of their shard.
-async fn judge_fixes(node: &Member, fixes: v1::Fixes) -> reply::Body {
-    let Some(shard) = node.shards.named(&fixes.shard) else {
+async fn judge_fixes(tracking: &Tracking, fixes: v1::Fixes) -> reply::Body {
+    let Some(shard) = tracking.shards.named(&fixes.shard) else {
         return refuse("this node does not have the shard", None);
     };
     if !shard.leading.leads() {
@@ -256,7 +263,7 @@ async fn judge_fixes(node: &Member, fixes: v1::Fixes) -> reply::Body {
         };
         Some((item, None))
     });
-    let results = node.tracking.take_fixes(shard.index, items.collect()).await;
+    let results = tracking.take_fixes(shard.index, items.collect()).await;
     let is_refused = |result: &Result<(), Refused>| *result == Err(Refused::Unavailable);
     let is_moved = |result: &Result<(), Refused>| *result == Err(Refused::Moved);
     reply::Body::Fixes(v1::FixesReply {
@@ -293,10 +300,10 @@ async fn join_cluster(node: &Member, join: v1::Join) -> reply::Body {
     let Some(member) = join.node else {
         return refuse("the request does not describe the node", None);
     };
-    match node.admit(member, &join.token).await {
+    match admit(&node.groups, node.join_token.as_ref(), member, &join.token).await {
         Ok(nodes) => reply::Body::Welcome(v1::Welcome {
             nodes,
-            cluster_id: node.cluster_id(),
+            cluster_id: node.groups.cluster_id(),
         }),
         Err(refusal) => reply::Body::Refusal(refusal),
     }
@@ -317,18 +324,18 @@ fn handle_notice(node: &Member, from: NodeId, notice: notice::Body) {
                 node.tracking.update_last_seen(&seen);
             }
             if let Some(message) = live.message.as_ref().and_then(Outgoing::from_message) {
-                node.dispatch.live(&message, Source::Relayed);
+                node.tracking.dispatch.live(&message, Source::Relayed);
             }
         }
         notice::Body::Kick(kick) => {
-            if let Some(session) = node.registry.get(&kick.client_id) {
+            if let Some(session) = node.clients.registry.get(&kick.client_id) {
                 session.end(ReasonCode::AdministrativeAction);
             }
         }
         notice::Body::Deliver(deliver) => {
             let Some(queued) = deliver.queued else { return };
             let message = queued.message.as_ref().and_then(Outgoing::from_message);
-            let session = node.registry.get(&deliver.client_id);
+            let session = node.clients.registry.get(&deliver.client_id);
             if session
                 .as_ref()
                 .is_none_or(|session| session.away().is_some())
@@ -339,7 +346,11 @@ fn handle_notice(node: &Member, from: NodeId, notice: notice::Body) {
                 if let Some(shared_delivery) =
                     shared_delivery.filter(|shared_delivery| shared_delivery.qos > QoS::AtMostOnce)
                 {
-                    return node.dispatch.redeliveries.try_requeue(shared_delivery);
+                    return node
+                        .tracking
+                        .dispatch
+                        .redeliveries
+                        .try_requeue(shared_delivery);
                 }
                 metrics::counter!("meridian_messages_dropped_total", "reason" => "member_moved")
                     .increment(1);
@@ -353,7 +364,7 @@ fn handle_notice(node: &Member, from: NodeId, notice: notice::Body) {
                         .filter_map(|group| group.parse().ok())
                         .collect(),
                 };
-                node.dispatch.send(&message, to);
+                node.tracking.dispatch.send(&message, to);
             }
         }
     }

@@ -4,15 +4,26 @@
 
 use std::collections::HashSet;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use meridian_mqtt::packet::Version;
+use meridian_proto::NodeId;
 use meridian_proto::cluster::v1;
 use serde_json::{Map, Value, json};
 
-use super::Member;
-use meridian_base::client_trace::{PastConnections, TooManyTraces, TraceFilter, format_time};
+use meridian_base::client_trace::{
+    ClientTraces, PastConnections, TooManyTraces, TraceFilter, format_time,
+};
+use meridian_core::session::Registry;
 
-impl Member {
+/// The clients of this node.
+pub struct LocalClients {
+    pub id: NodeId,
+    pub registry: Arc<Registry>,
+    pub traces: Arc<ClientTraces>,
+}
+
+impl LocalClients {
     /// Returns the connections of some clients to this node, as JSON.
     pub fn own_clients(&self, asked: &v1::AskClients) -> Value {
         let connections = asked.client_ids.iter().filter_map(|client_id| {
@@ -22,8 +33,7 @@ impl Member {
         let connections: Map<String, Value> = connections.collect();
         let client_ids: HashSet<&str> = asked.client_ids.iter().map(String::as_str).collect();
         let addresses = read_addresses(&asked.addresses);
-        let PastConnections { refused, ended } =
-            self.client_traces.past_of(&client_ids, &addresses);
+        let PastConnections { refused, ended } = self.traces.past_of(&client_ids, &addresses);
         json!({ "node": self.id, "connections": connections, "refused": refused, "ended": ended })
     }
 
@@ -52,7 +62,7 @@ impl Member {
             client_id: given(asked.client_id),
             user: given(asked.user),
         };
-        self.client_traces.read(asked.id, filter, asked.after)
+        self.traces.read(asked.id, filter, asked.after)
     }
 }
 

@@ -2,36 +2,40 @@
 
 use std::collections::HashSet;
 use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1::{self, reply, request};
 
-use super::Member;
 use meridian_core::dead_letters::erase_dead_letters;
+use meridian_core::tracking::Tracking;
 
 /// Time limit for the answer of one node.
 const ANSWER_MAX: Duration = Duration::from_secs(30);
 /// Devices in one request, so that it fits into a message however long their names are.
 const DEVICES_MAX: usize = 500;
 
-impl Member {
+/// Deletes dead letters, on this node and on the others.
+pub struct DeadLetterEraser {
+    pub(super) data_dir: PathBuf,
+    pub(super) tracking: Arc<Tracking>,
+}
+
+impl DeadLetterEraser {
     /// Deletes the events of the devices with these keys from the dead letters of all nodes.
     /// Returns their number.
     ///
     /// # Errors
     /// The nodes that still have such events, or may have them, each with the reason.
-    pub async fn erase_dead_letters(
-        self: &Arc<Self>,
-        keys: &HashSet<String>,
-    ) -> Result<u64, String> {
+    pub async fn erase(self: &Arc<Self>, keys: &HashSet<String>) -> Result<u64, String> {
         let keys: Vec<String> = keys.iter().cloned().collect();
-        let others = self.dispatch.peers.others();
+        let others = self.tracking.dispatch.peers.others();
         let mut erased = 0;
         for devices in keys.chunks(DEVICES_MAX) {
-            let nodes = others.iter().copied().chain([self.id]);
-            let asked = nodes.map(|node| self.erase_dead_letters_at(node, devices.to_vec()));
+            let nodes = others.iter().copied().chain([self.tracking.id]);
+            let asked = nodes.map(|node| self.erase_at(node, devices.to_vec()));
             let mut missed = Vec::new();
             for answer in futures::future::join_all(asked).await {
                 match answer {
@@ -46,17 +50,19 @@ impl Member {
         Ok(erased)
     }
 
-    async fn erase_dead_letters_at(
-        self: &Arc<Self>,
-        node: NodeId,
-        devices: Vec<String>,
-    ) -> Result<u64, String> {
-        if node == self.id {
-            let erased = self.erase_own_dead_letters(devices).await;
+    async fn erase_at(self: &Arc<Self>, node: NodeId, devices: Vec<String>) -> Result<u64, String> {
+        if node == self.tracking.id {
+            let erased = self.erase_own(devices).await;
             return erased.map_err(|error| format!("node {node}: {error}"));
         }
         let request = request::Body::EraseDeadLetters(v1::EraseDeadLetters { devices });
-        match self.dispatch.peers.ask(node, request, ANSWER_MAX).await {
+        match self
+            .tracking
+            .dispatch
+            .peers
+            .ask(node, request, ANSWER_MAX)
+            .await
+        {
             Ok(reply::Body::DeadLetters(erased)) => Ok(erased),
             Ok(reply::Body::Refusal(refusal)) => Err(format!("node {node}: {}", refusal.reason)),
             Ok(_) | Err(_) => Err(format!("node {node} does not answer")),
@@ -64,15 +70,12 @@ impl Member {
     }
 
     /// Deletes the events of the devices with these keys from the dead letters of this node.
-    pub(crate) async fn erase_own_dead_letters(
-        self: &Arc<Self>,
-        devices: Vec<String>,
-    ) -> io::Result<u64> {
-        let node = Arc::clone(self);
+    pub(crate) async fn erase_own(self: &Arc<Self>, devices: Vec<String>) -> io::Result<u64> {
+        let eraser = Arc::clone(self);
         let erase = move || {
             let devices: HashSet<String> = devices.into_iter().collect();
-            erase_dead_letters(&node.data_dir, |region, device| {
-                devices.contains(&*node.tracking.device_key(region, device))
+            erase_dead_letters(&eraser.data_dir, |region, device| {
+                devices.contains(&*eraser.tracking.device_key(region, device))
             })
         };
         let erased = tokio::task::spawn_blocking(erase).await;

@@ -14,7 +14,7 @@ use meridian_raft::GroupStatus;
 use meridian_shard::Offset;
 use tokio::sync::watch;
 
-use super::Member;
+use super::groups::LocalGroups;
 use meridian_base::runtime;
 use meridian_core::delivery::received_within;
 use meridian_core::router::ShardIndex;
@@ -120,17 +120,17 @@ impl Release {
 }
 
 /// Releases the events of all shards, until `stop` is set.
-pub async fn run(node: Arc<Member>, mut stop: watch::Receiver<bool>) {
+pub async fn run(groups: Arc<LocalGroups>, mut stop: watch::Receiver<bool>) {
     let mut releases: BTreeMap<ShardIndex, Release> = BTreeMap::new();
-    let mut changed = node.meta_changed();
+    let mut changed = groups.meta.changed();
     while !*stop.borrow() {
         changed.mark_unchanged();
-        let standbys = node.standbys();
-        let live = live_standbys(&node, &standbys);
-        for shard in node.shards.iter() {
+        let standbys = groups.meta.standbys();
+        let live = live_standbys(&groups, &standbys);
+        for shard in groups.shards.iter() {
             let exports = if standbys.is_empty() {
                 Exports::All
-            } else if shard.leading.leads() && !standbys.contains(&node.id) {
+            } else if shard.leading.leads() && !standbys.contains(&groups.id) {
                 let release = releases.entry(shard.index);
                 let release = release.or_insert_with(|| Release::new(runtime::now()));
                 exports_of(shard, release, &live)
@@ -155,8 +155,8 @@ pub async fn run(node: Arc<Member>, mut stop: watch::Receiver<bool>) {
     }
 }
 
-fn live_standbys(node: &Member, standbys: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
-    let peers = node.transport.peers();
+fn live_standbys(groups: &LocalGroups, standbys: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+    let peers = groups.transport.peers();
     let live = peers
         .iter()
         .filter(|peer| received_within(peer, SILENCE_MAX));

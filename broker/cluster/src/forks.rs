@@ -3,14 +3,13 @@
 //! `forks of each group ─► **forks** ─► readiness, preferred leaders (members)`. The side with a
 //! majority of the voters goes on. The other side keeps its data until an operator chooses one.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt;
 
 use meridian_proto::NodeId;
 use meridian_raft::{AnyGroup, Fork, PeerStatus};
 
-use super::Member;
-use super::links::has_majority;
+use super::links::{Links, has_majority};
 
 /// A group that cannot serve on this node, because another node has other entries.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,48 +36,27 @@ impl fmt::Display for ForkedGroup {
 }
 
 /// The forks of `group` with nodes that still run.
-fn present_forks(group: &AnyGroup, peers: &[PeerStatus]) -> BTreeMap<NodeId, Fork> {
+pub(super) fn present_forks(group: &AnyGroup, peers: &[PeerStatus]) -> BTreeMap<NodeId, Fork> {
     let mut forks = group.forks();
     forks.retain(|other, _| (peers.iter()).any(|peer| peer.node == *other && peer.connected));
     forks
 }
 
-impl Member {
-    /// The groups in which this node refuses the leader, or has no majority without the nodes whose
-    /// entries contradict its own.
-    pub fn forked_groups(&self) -> Vec<ForkedGroup> {
-        let peers = self.transport.peers();
-        let forked = |group: &AnyGroup| {
-            let (status, forks) = (group.status(), present_forks(group, &peers));
-            let agrees = |id| self.is_linked(id, &peers) && !forks.contains_key(&id);
-            let first = forks.keys().next().copied();
-            let needed = first.filter(|_| !has_majority(&status, agrees));
-            let other = status.refused_leader.or(needed)?;
-            Some(ForkedGroup {
-                name: group.name().to_owned(),
-                other,
-                entries: forks.get(&other).copied(),
-            })
-        };
-        self.groups().filter_map(forked).collect()
-    }
-
-    /// The nodes that should lead no group, as long as others can: by their vitals, or because they
-    /// are on the side of a fork that does not serve.
-    pub(super) fn unfit(&self) -> BTreeSet<NodeId> {
-        let mut unfit = self.vitals.unfit(self.id);
-        unfit.extend(self.forked_nodes.lock().iter());
-        unfit
-    }
-
-    /// Notes the nodes on the side of a fork that does not serve.
-    pub(super) fn note_forks(&self) {
-        let peers = self.transport.peers();
-        let forks = self.groups().map(|group| present_forks(group, &peers));
-        let mut nodes: BTreeSet<NodeId> = forks.flat_map(BTreeMap::into_keys).collect();
-        if !nodes.is_empty() && !self.forked_groups().is_empty() {
-            nodes = BTreeSet::from([self.id]);
-        }
-        *self.forked_nodes.lock() = nodes;
-    }
+/// The groups in which this node refuses the leader, or has no majority without the nodes whose
+/// entries contradict its own.
+pub(super) fn forked_groups(links: &Links) -> Vec<ForkedGroup> {
+    let peers = links.groups.transport.peers();
+    let forked = |group: &AnyGroup| {
+        let (status, forks) = (group.status(), present_forks(group, &peers));
+        let agrees = |id| links.is_linked(id, &peers) && !forks.contains_key(&id);
+        let first = forks.keys().next().copied();
+        let needed = first.filter(|_| !has_majority(&status, agrees));
+        let other = status.refused_leader.or(needed)?;
+        Some(ForkedGroup {
+            name: group.name().to_owned(),
+            other,
+            entries: forks.get(&other).copied(),
+        })
+    };
+    links.groups.iter().filter_map(forked).collect()
 }

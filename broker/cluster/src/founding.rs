@@ -7,7 +7,7 @@ use meridian_proto::cluster::v1::reply;
 use meridian_raft::DIALLED_ITSELF;
 use serde_json::Value;
 
-use super::replaced::REPLACED_BY;
+use super::questions::{REPLACED_BY, is_new};
 use super::unreachable::is_away;
 
 /// Key in the status of a node without data: whether its configuration has it found the cluster.
@@ -73,11 +73,6 @@ impl SeedAnswer {
             Err(reason) => SeedAnswer::Unclear(reason),
         }
     }
-}
-
-/// Whether a node with such a status has no data and is in no cluster.
-pub(super) fn is_new(status: &Value) -> bool {
-    status["id"].is_null()
 }
 
 /// The next step of a node without data that is to found the cluster.

@@ -6,71 +6,66 @@
 use meridian_raft::{ClusterId, Lineage, OpenError, Storage};
 use meridian_shard::{MetaState, facts};
 
-use super::Member;
+use super::groups::LocalGroups;
 
-impl Member {
-    /// The identity of this node's cluster as text; empty while there is none.
-    #[must_use]
-    pub fn cluster_id(&self) -> String {
-        let id = self.backend.cluster_id().ok().flatten();
-        id.map(|id| id.to_string()).unwrap_or_default()
+/// Makes sure that the cluster has an identity, and that this node has the same.
+///
+/// `drawn` is the identity for a cluster that has none yet. It is given if this node leads the
+/// meta group and knows all that the group has noted. It must be the same in each call, because
+/// an earlier attempt to note it may succeed late.
+pub(crate) async fn keep_cluster_id(groups: &LocalGroups, drawn: Option<ClusterId>) {
+    if let Err(error) = agree_on_cluster_id(groups, drawn).await {
+        tracing::error!(%error, "Could not save the identity of the cluster");
     }
+}
 
-    /// Makes sure that the cluster has an identity, and that this node has the same.
-    ///
-    /// `drawn` is the identity for a cluster that has none yet. It is given if this node leads the
-    /// meta group and knows all that the group has noted. It must be the same in each call, because
-    /// an earlier attempt to note it may succeed late.
-    pub(crate) async fn keep_cluster_id(&self, drawn: Option<ClusterId>) {
-        if self.member.is_none() {
-            return;
+async fn agree_on_cluster_id(
+    groups: &LocalGroups,
+    drawn: Option<ClusterId>,
+) -> Result<(), OpenError> {
+    let noted = noted_id(&groups.meta.lock());
+    let own = groups.backend.cluster_id()?;
+    match (own, noted) {
+        (Some(own), Some(noted)) if own == noted => {
+            agree_on_lineage(groups, own, drawn.is_some()).await?;
         }
-        if let Err(error) = self.agree_on_cluster_id(drawn).await {
-            tracing::error!(%error, "Could not save the identity of the cluster");
-        }
-    }
-
-    async fn agree_on_cluster_id(&self, drawn: Option<ClusterId>) -> Result<(), OpenError> {
-        let noted = noted_id(&self.meta.lock());
-        let own = self.backend.cluster_id()?;
-        match (own, noted) {
-            (Some(own), Some(noted)) if own == noted => {
-                self.agree_on_lineage(own, drawn.is_some()).await?;
-            }
-            (None, Some(noted)) => self.backend.set_cluster_id(noted)?,
-            // The leader's identity counts: after a recovery it has a new one.
-            _ => {
-                let Some(drawn) = drawn else { return Ok(()) };
-                let id = own.unwrap_or(drawn);
-                let entry = facts::put_numbers(facts::CLUSTER_ID, &id.to_halves());
-                if let Err(error) = self.change_here(entry).await {
-                    tracing::debug!(%error, "Could not save the identity of the cluster yet");
-                }
+        (None, Some(noted)) => groups.backend.set_cluster_id(noted)?,
+        // The leader's identity counts: after a recovery it has a new one.
+        _ => {
+            let Some(drawn) = drawn else { return Ok(()) };
+            let id = own.unwrap_or(drawn);
+            let entry = facts::put_numbers(facts::CLUSTER_ID, &id.to_halves());
+            if let Err(error) = groups.meta.change_here(entry).await {
+                tracing::debug!(%error, "Could not save the identity of the cluster yet");
             }
         }
-        Ok(())
     }
+    Ok(())
+}
 
-    /// The first node of a cluster knows its lineage. It notes it for the nodes that join.
-    async fn agree_on_lineage(&self, own: ClusterId, leads: bool) -> Result<(), OpenError> {
-        let Some(storage) = self.backend.storage() else {
-            return Ok(());
-        };
-        let stored = storage.lineage()?;
-        let noted = noted_lineage(&self.meta.lock(), own);
-        match noted {
-            Some(noted) if noted != stored => storage.set_lineage(&noted)?,
-            None if leads && stored != Lineage::default() => {
-                let text = format!("{own}\n{}", stored.encode());
-                let entry = facts::put(facts::LINEAGE, text.into_bytes());
-                if let Err(error) = self.change_here(entry).await {
-                    tracing::debug!(%error, "Could not save the lineage of the cluster yet");
-                }
+/// The first node of a cluster knows its lineage. It notes it for the nodes that join.
+async fn agree_on_lineage(
+    groups: &LocalGroups,
+    own: ClusterId,
+    leads: bool,
+) -> Result<(), OpenError> {
+    let Some(storage) = groups.backend.storage() else {
+        return Ok(());
+    };
+    let stored = storage.lineage()?;
+    let noted = noted_lineage(&groups.meta.lock(), own);
+    match noted {
+        Some(noted) if noted != stored => storage.set_lineage(&noted)?,
+        None if leads && stored != Lineage::default() => {
+            let text = format!("{own}\n{}", stored.encode());
+            let entry = facts::put(facts::LINEAGE, text.into_bytes());
+            if let Err(error) = groups.meta.change_here(entry).await {
+                tracing::debug!(%error, "Could not save the lineage of the cluster yet");
             }
-            _ => {}
         }
-        Ok(())
+        _ => {}
     }
+    Ok(())
 }
 
 fn noted_id(meta: &MetaState) -> Option<ClusterId> {

@@ -7,57 +7,54 @@
 use meridian_proto::NodeId;
 use meridian_raft::{CertificateFault, GroupStatus, PeerStatus};
 
-use super::links::has_majority;
+use super::links::{Links, has_majority};
+use super::not_ready::{NO_MAJORITY, NotReady};
 use super::unreachable::Cause;
-use super::{Member, NotReady};
 
 /// The next step if no other node with data answers.
 const NONE_ANSWERS: &str = "start the other nodes, or write their present addresses into cluster.seeds; only if most of \
                             them are lost for good: `meridian cluster recover`";
-/// The next step if there is no leader, and no node refuses this one.
-pub(super) const NO_MAJORITY: &str = "start the nodes that are down, or repair the network to them: a majority is \
-                                      needed (docs/operating/troubleshooting.md, \"No majority\")";
 
-impl Member {
-    /// The reason why this node cannot serve, if that is a refusal or a one-way link.
-    pub fn kept_out(&self) -> Option<NotReady> {
-        let peers = self.transport.peers();
-        let waiting = self.waiting_for().into_iter();
-        let groups: Vec<_> = waiting.filter_map(|name| self.group_status(name)).collect();
-        let is_needed =
-            |peer: &&PeerStatus| (groups.iter()).any(|group| self.needs(group, peer.node, &peers));
-        let needed: Vec<&PeerStatus> = peers.iter().filter(is_needed).collect();
-        if needed.is_empty() {
-            return None;
-        }
-        let is_alone = !peers.iter().any(|peer| peer.connected);
-        let own = is_alone.then(|| self.transport.certificate_fault());
-        let own = own.flatten().map(|fault| own_fault(self.id, &fault));
-        let refusals = needed.iter().filter_map(|peer| refusal(self.id, peer));
-        let (causes, reasons): (Vec<Cause>, Vec<String>) = own.into_iter().chain(refusals).unzip();
-        if let Some(cause) = causes.first() {
-            return Some(NotReady::Refused {
-                reasons,
-                next_step: cause.next_step(),
-            });
-        }
-        let links = needed.iter().filter_map(|peer| self.one_way_link(peer));
-        let links: Vec<String> = links.map(|link| link.reason()).collect();
-        (!links.is_empty()).then_some(NotReady::OneWay { links })
+/// The reason why this node cannot serve, if that is a refusal or a one-way link. `waiting`
+/// are the groups that it waits for.
+pub(super) fn kept_out(links: &Links, waiting: &[&str]) -> Option<NotReady> {
+    let peers = links.groups.transport.peers();
+    let waiting = waiting.iter();
+    let groups: Vec<_> = waiting
+        .filter_map(|name| links.groups.status(name))
+        .collect();
+    let is_needed =
+        |peer: &&PeerStatus| (groups.iter()).any(|group| needs(links, group, peer.node, &peers));
+    let needed: Vec<&PeerStatus> = peers.iter().filter(is_needed).collect();
+    if needed.is_empty() {
+        return None;
     }
+    let is_alone = !peers.iter().any(|peer| peer.connected);
+    let own = is_alone.then(|| links.groups.transport.certificate_fault());
+    let own = own
+        .flatten()
+        .map(|fault| own_fault(links.groups.id, &fault));
+    let refusals = needed
+        .iter()
+        .filter_map(|peer| refusal(links.groups.id, peer));
+    let (causes, reasons): (Vec<Cause>, Vec<String>) = own.into_iter().chain(refusals).unzip();
+    if let Some(cause) = causes.first() {
+        return Some(NotReady::Refused {
+            reasons,
+            next_step: cause.next_step(),
+        });
+    }
+    let links = needed.iter().filter_map(|peer| links.one_way_link(peer));
+    let links: Vec<String> = links.map(|link| link.reason()).collect();
+    (!links.is_empty()).then_some(NotReady::OneWay { links })
+}
 
-    /// Whether this node lacks the link to `other`, and needs it for `group`.
-    fn needs(&self, group: &GroupStatus, other: NodeId, peers: &[PeerStatus]) -> bool {
-        // A node that has just joined does not know the voters yet.
-        let may_vote = group.voters.is_empty() || group.voters.contains_key(&other);
-        let lacks_voters = !has_majority(group, |id| self.is_linked(id, peers));
-        !self.is_linked(other, peers) && (group.leader == Some(other) || may_vote && lacks_voters)
-    }
-
-    /// The reason and the next step for a start that waits for other nodes, with this `effect`.
-    pub fn absent_nodes(&self, effect: &str) -> (String, &'static str) {
-        absent_nodes(effect, &self.transport.peers())
-    }
+/// Whether this node lacks the link to `other`, and needs it for `group`.
+fn needs(links: &Links, group: &GroupStatus, other: NodeId, peers: &[PeerStatus]) -> bool {
+    // A node that has just joined does not know the voters yet.
+    let may_vote = group.voters.is_empty() || group.voters.contains_key(&other);
+    let lacks_voters = !has_majority(group, |id| links.is_linked(id, peers));
+    !links.is_linked(other, peers) && (group.leader == Some(other) || may_vote && lacks_voters)
 }
 
 fn own_fault(own: NodeId, fault: &CertificateFault) -> (Cause, String) {
@@ -79,7 +76,9 @@ fn refusal(own: NodeId, peer: &PeerStatus) -> Option<(Cause, String)> {
     cause.is_refusal().then_some((cause, reason))
 }
 
-fn absent_nodes(effect: &str, peers: &[PeerStatus]) -> (String, &'static str) {
+/// The reason and the next step for a start that waits for other nodes, with this `effect`.
+#[must_use]
+pub fn absent_nodes(effect: &str, peers: &[PeerStatus]) -> (String, &'static str) {
     let is_gone = |peer: &PeerStatus| {
         let cause = peer.failure.as_deref().map(Cause::of);
         !peer.calls && cause.is_some_and(|cause| !cause.is_refusal())

@@ -11,11 +11,15 @@ use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use meridian_proto::cluster::v1::{self, reply, request};
 use meridian_raft::{OpenError, Successor};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::Member;
-use super::standby::Restart;
-use super::survey::ask;
+use super::groups::LocalGroups;
+use super::options::WitnessOptions;
+use super::questions::ask;
+use super::readiness::Readiness;
+use super::standby::{Restart, Standby};
+use meridian_base::problems::Problems;
 use meridian_base::runtime;
 use meridian_base::startup::Startup;
 use meridian_core::shards::ServingLease;
@@ -25,41 +29,26 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// A start reports that it waits for a lease after this time.
 const LEASE_USUAL: Duration = Duration::from_secs(2);
 
-/// `cluster.witness` and `cluster.takeover_after`
-#[derive(Debug, Clone)]
-pub struct WitnessOptions {
-    /// The address of the witness, `host:port`.
-    pub address: String,
-    /// The silence of the region that serves after which the other one takes over.
-    pub takeover_after: Duration,
+/// Asks for the lease of this node.
+pub struct LeaseKeeper {
+    pub(super) groups: Arc<LocalGroups>,
+    pub(super) readiness: Arc<Readiness>,
+    pub(super) standby: Arc<Standby>,
+    pub(super) problems: Problems,
+    /// Why the last request to the witness has failed.
+    pub(super) witness_error: Mutex<Option<String>>,
 }
 
-impl WitnessOptions {
-    /// The other half is left for clocks with different speeds, and for work under way.
-    fn lease(&self) -> Duration {
-        self.takeover_after / 2
-    }
-
-    /// How long the witness or a node that stands by may take to answer.
-    pub(super) fn patience(&self) -> Duration {
-        self.lease() / 2
-    }
-
-    pub(super) fn takeover_after_ms(&self) -> u64 {
-        u64::try_from(self.takeover_after.as_millis()).unwrap_or(u64::MAX)
-    }
-}
-
-impl Member {
+impl LeaseKeeper {
     fn serving_lease(&self) -> &ServingLease {
-        &self.replicas.shared.lease
+        &self.readiness.regions.replicas.shared.lease
     }
 
     /// Whether this node may serve now. It needs no lease while no other region could take over.
     fn check_lease(&self) -> bool {
-        let standbys = self.standbys();
+        let standbys = self.groups.meta.standbys();
         let lease = self.serving_lease();
-        lease.require(!standbys.is_empty() && !standbys.contains(&self.id));
+        lease.require(!standbys.is_empty() && !standbys.contains(&self.groups.id));
         lease.permits()
     }
 
@@ -71,7 +60,7 @@ impl Member {
         let begun = runtime::now();
         while !self.check_lease() {
             if runtime::since(begun) > LEASE_USUAL {
-                let error = self.standby.witness_error.lock().clone();
+                let error = self.witness_error.lock().clone();
                 let reason = format!(
                     "the other region may have taken over: neither its nodes nor the witness answer ({})",
                     error.as_ref().unwrap_or(&witness.address)
@@ -92,9 +81,9 @@ impl Member {
         request: request::Body,
     ) -> Option<v1::Verdict> {
         let address = &witness.address;
-        let reason = match ask(&self.transport, address, request, witness.patience()).await {
+        let reason = match ask(&self.groups.transport, address, request, witness.patience()).await {
             Ok(reply::Body::Verdict(verdict)) => {
-                *self.standby.witness_error.lock() = None;
+                *self.witness_error.lock() = None;
                 self.problems.resolve("witness", "");
                 return Some(verdict);
             }
@@ -102,7 +91,7 @@ impl Member {
             Ok(_) => format!("{address} sent an unexpected answer"),
             Err(reason) => reason,
         };
-        *self.standby.witness_error.lock() = Some(reason.clone());
+        *self.witness_error.lock() = Some(reason.clone());
         let reason = format!("the witness does not answer ({reason})");
         let next_step = "start it, or repair the network; until then, no region takes over by itself, and the region \
                          that serves stops if it loses the other one";
@@ -113,24 +102,28 @@ impl Member {
 
     /// Records the successor of this node's cluster, which makes the node start again.
     pub(super) fn give_way_to(&self, successor: Successor) {
-        let storage = self.backend.storage();
+        let storage = self.groups.backend.storage();
         if let Some(Err(error)) = storage.map(|storage| storage.set_successor(successor)) {
             tracing::error!(%error, "Could not record that the cluster was replaced");
         }
     }
 
     fn lease_request(&self, witness: &WitnessOptions) -> Result<request::Body, OpenError> {
-        let lineage = self.backend.storage().map(|storage| storage.lineage());
+        let lineage = self
+            .groups
+            .backend
+            .storage()
+            .map(|storage| storage.lineage());
         let lineage = lineage.transpose()?.unwrap_or_default();
         Ok(request::Body::Lease(v1::Lease {
-            cluster_id: self.cluster_id(),
+            cluster_id: self.groups.cluster_id(),
             takeover_after_ms: witness.takeover_after_ms(),
             replaces: lineage
-                .replaced(self.transport.cluster_name())
+                .replaced(self.groups.transport.cluster_name())
                 .iter()
                 .map(ToString::to_string)
                 .collect(),
-            serves: !self.waiting_for().contains(&"meta"),
+            serves: !self.readiness.waiting_for().contains(&"meta"),
         }))
     }
 
@@ -155,8 +148,8 @@ impl Member {
         witness: &WitnessOptions,
         request: request::Body,
     ) -> bool {
-        let standbys = self.standbys();
-        let peers = &self.dispatch.peers;
+        let standbys = self.groups.meta.standbys();
+        let peers = &self.groups.peers;
         let mut answers: FuturesUnordered<_> = (standbys.iter())
             .map(|node| peers.ask(*node, request.clone(), witness.patience()))
             .collect();
@@ -176,7 +169,9 @@ impl Member {
         loop {
             let asked = runtime::now();
             let is_granted = match (self.lease_request(witness), source) {
-                _ if self.is_standby() || self.is_removed() => false,
+                _ if self.groups.meta.is_standby() || self.readiness.membership.is_removed() => {
+                    false
+                }
                 (Ok(request), Source::Witness) => {
                     self.is_granted_by_witness(witness, request).await
                 }
@@ -202,13 +197,13 @@ impl Member {
     async fn lease_ended(&self, witness: &WitnessOptions) {
         let mut last_unneeded = None;
         loop {
-            let standbys = self.standbys();
-            if standbys.is_empty() || standbys.contains(&self.id) {
+            let standbys = self.groups.meta.standbys();
+            if standbys.is_empty() || standbys.contains(&self.groups.id) {
                 last_unneeded = Some(runtime::now());
             }
             // A node whose region has just been promoted gets its first lease in a moment.
             let is_first = last_unneeded.is_some_and(|at| runtime::since(at) < witness.lease());
-            if !self.check_lease() && !is_first && !self.is_removed() {
+            if !self.check_lease() && !is_first && !self.readiness.membership.is_removed() {
                 return;
             }
             runtime::sleep(POLL_INTERVAL).await;
@@ -223,25 +218,25 @@ enum Source {
 }
 
 /// Renews the lease until `stop` is set.
-pub async fn run(node: Arc<Member>, mut stop: watch::Receiver<bool>) {
-    let Some(witness) = &node.standby.witness else {
+pub async fn run(keeper: Arc<LeaseKeeper>, mut stop: watch::Receiver<bool>) {
+    let Some(witness) = &keeper.standby.witness else {
         return;
     };
     tokio::select! {
         _ = stop.wait_for(|stop| *stop) => {}
-        () = node.renew_lease(witness, Source::Witness) => {}
-        () = node.renew_lease(witness, Source::Standbys) => {}
+        () = keeper.renew_lease(witness, Source::Witness) => {}
+        () = keeper.renew_lease(witness, Source::Standbys) => {}
     }
 }
 
 /// Makes a node that has started start again when its lease ends.
-pub async fn watch_lease(node: Arc<Member>) {
-    let Some(witness) = &node.standby.witness else {
+pub async fn watch_lease(keeper: Arc<LeaseKeeper>) {
+    let Some(witness) = &keeper.standby.witness else {
         return;
     };
-    node.lease_ended(witness).await;
+    keeper.lease_ended(witness).await;
     tracing::warn!(
         "Neither the witness nor the other region answers, so that region may take over"
     );
-    node.request_restart(Restart::AtOnce);
+    keeper.standby.request_restart(Restart::AtOnce);
 }

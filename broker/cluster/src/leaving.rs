@@ -13,21 +13,21 @@ use meridian_proto::NodeId;
 use meridian_raft::GroupStatus;
 use meridian_shard::log::{ClusterNode, MetaEntry};
 
-use super::Member;
+use super::groups::LocalGroups;
 use meridian_core::shards::Shard;
 
 /// Removes leaving nodes that have neither replicas nor clients any more. Called on the leader of
 /// the meta group.
-pub(super) async fn remove_left(node: &Member, nodes: &BTreeMap<NodeId, ClusterNode>) {
+pub(super) async fn remove_left(groups: &LocalGroups, nodes: &BTreeMap<NodeId, ClusterNode>) {
     for (leaving, _) in nodes.iter().filter(|(_, member)| member.leaving) {
-        if !is_out(node, *leaving) || !have_caught_up(node).await || !is_out(node, *leaving) {
+        if !is_out(groups, *leaving) || !have_caught_up(groups).await || !is_out(groups, *leaving) {
             continue;
         }
         let entry = MetaEntry {
             remove_node: leaving.0,
             ..Default::default()
         };
-        match node.change_here(entry).await {
+        match groups.meta.change_here(entry).await {
             Ok(_) => tracing::info!(node = leaving.0, "The node has left the cluster"),
             Err(error) => {
                 tracing::warn!(node = leaving.0, %error, "Could not remove the node yet")
@@ -37,24 +37,24 @@ pub(super) async fn remove_left(node: &Member, nodes: &BTreeMap<NodeId, ClusterN
 }
 
 /// Whether a leaving node has neither replicas nor clients, as far as this node knows.
-fn is_out(node: &Member, leaving: NodeId) -> bool {
+fn is_out(groups: &LocalGroups, leaving: NodeId) -> bool {
     let serves = |shard: &Shard| {
         let state = shard.state.lock();
         state.connected_runs().any(|run| run.node == leaving)
     };
-    has_no_replica(leaving, &groups(node)) && !node.shards.iter().any(serves)
+    has_no_replica(leaving, &statuses(groups)) && !groups.shards.iter().any(serves)
 }
 
 /// The groups of the cluster as this node sees them; one is `None` if a shard is not open here.
-fn groups(node: &Member) -> Vec<Option<GroupStatus>> {
+fn statuses(groups: &LocalGroups) -> Vec<Option<GroupStatus>> {
     let regions: Vec<String> = {
-        let meta = node.meta.lock();
+        let meta = groups.meta.lock();
         meta.regions().map(|region| region.name.clone()).collect()
     };
-    let is_closed = |region: &String| node.shards.named(region).is_none();
-    let is_one_closed = !node.shards.are_open() || regions.iter().any(is_closed);
-    let shards = node.shards.iter().map(|shard| shard.group.status());
-    let open = std::iter::once(node.meta_group().status()).chain(shards);
+    let is_closed = |region: &String| groups.shards.named(region).is_none();
+    let is_one_closed = !groups.shards.are_open() || regions.iter().any(is_closed);
+    let shards = groups.shards.iter().map(|shard| shard.group.status());
+    let open = std::iter::once(groups.meta.group().status()).chain(shards);
     open.map(Some)
         .chain(is_one_closed.then_some(None))
         .collect()
@@ -75,8 +75,8 @@ fn has_no_replica(leaving: NodeId, groups: &[Option<GroupStatus>]) -> bool {
 
 /// Whether the replicas of this node have all entries that their leaders had at the call. Until
 /// then, they may show former members.
-async fn have_caught_up(node: &Member) -> bool {
-    let shards = node.shards.iter();
+async fn have_caught_up(groups: &LocalGroups) -> bool {
+    let shards = groups.shards.iter();
     let shards: Vec<_> = shards.map(|shard| shard.catch_up(Duration::ZERO)).collect();
     join_all(shards)
         .await
@@ -86,12 +86,12 @@ async fn have_caught_up(node: &Member) -> bool {
 
 /// Keeps this node, which leads the meta group, if all nodes that serve clients are leaving. That
 /// happens when they are told to at the same time: each command then finds others that stay.
-pub(super) async fn keep_last(node: &Member, nodes: &BTreeMap<NodeId, ClusterNode>) {
-    if !would_be_last(node.id, nodes, &node.standbys()) {
+pub(super) async fn keep_last(groups: &LocalGroups, nodes: &BTreeMap<NodeId, ClusterNode>) {
+    if !would_be_last(groups.id, nodes, &groups.meta.standbys()) {
         return;
     }
     let stays = |member: &mut ClusterNode| member.leaving = false;
-    match node.change_member(node.id, stays).await {
+    match groups.meta.change_member(groups.id, stays).await {
         Ok(_) => tracing::warn!(
             "All nodes were told to leave the cluster: this node stays, because the last one cannot leave"
         ),

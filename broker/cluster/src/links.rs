@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
-use meridian_mqtt::reason::ReasonCode;
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1::{self, reply, request};
 use meridian_raft::{GroupStatus, PeerStatus};
@@ -17,9 +16,11 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
-use super::membership::CONNECTED_PEERS;
+use super::groups::LocalGroups;
+use super::other_nodes::CONNECTED_PEERS;
+use super::removal::Membership;
 use super::unreachable::{ONE_WAY_STEP, is_away};
-use super::{Member, NotReady};
+use super::vitals::Vitals;
 use meridian_base::runtime;
 
 /// Interval between two checks.
@@ -27,14 +28,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A link counts as one-way after this time with one connection. After a start or an outage, the
 /// two connections are opened up to 3 s apart.
 const ONE_WAY_AFTER: Duration = Duration::from_secs(4);
-/// How long the leaders may take to move, before a node that cannot serve disconnects its clients.
-const MOVE_MAX: Duration = Duration::from_secs(5);
 /// How long another node may take to report its status.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 
 /// The links of this node that have one connection only, by the other node.
 #[derive(Default)]
-pub struct Links(Mutex<BTreeMap<NodeId, HalfLink>>);
+pub(super) struct HalfLinks(Mutex<BTreeMap<NodeId, HalfLink>>);
 
 struct HalfLink {
     since: Instant,
@@ -43,7 +42,7 @@ struct HalfLink {
     connected_to: Vec<NodeId>,
 }
 
-impl Links {
+impl HalfLinks {
     pub(super) fn is_one_way(&self, other: NodeId) -> bool {
         (self.0.lock().get(&other)).is_some_and(|link| link.is_lasting)
     }
@@ -98,32 +97,40 @@ impl OneWay {
     }
 }
 
-impl Member {
+/// The links of this node to the others.
+pub struct Links {
+    pub(super) groups: Arc<LocalGroups>,
+    pub(super) vitals: Arc<Vitals>,
+    pub(super) half: HalfLinks,
+}
+
+impl Links {
     /// The link to `peer`, if it is one-way.
     pub(super) fn one_way_link(&self, peer: &PeerStatus) -> Option<OneWay> {
-        if peer.connected == peer.calls || !self.links.is_one_way(peer.node) {
+        if peer.connected == peer.calls || !self.half.is_one_way(peer.node) {
             return None;
         }
         if peer.calls {
             return Some(OneWay {
-                from: self.id,
+                from: self.groups.id,
                 to: peer.node,
                 address: peer.addr.clone(),
                 failure: peer.failure.clone(),
             });
         }
-        let known = (self.meta.lock().nodes().get(&self.id)).map(|own| own.address.clone());
+        let known =
+            (self.groups.meta.lock().nodes().get(&self.groups.id)).map(|own| own.address.clone());
         Some(OneWay {
             from: peer.node,
-            to: self.id,
-            address: known.unwrap_or_else(|| self.transport.advertise().to_owned()),
+            to: self.groups.id,
+            address: known.unwrap_or_else(|| self.groups.transport.advertise().to_owned()),
             failure: None,
         })
     }
 
     /// The one-way links of this node, for its status.
     pub(super) fn one_way_links(&self) -> Vec<Value> {
-        let peers = self.transport.peers();
+        let peers = self.groups.transport.peers();
         let links = peers.iter().filter_map(|peer| self.one_way_link(peer));
         links.map(|link| link.to_json()).collect()
     }
@@ -131,9 +138,9 @@ impl Member {
     /// The number of one-way links of each node that has any, as far as this node knows.
     pub(super) fn one_way_counts(&self) -> BTreeMap<NodeId, usize> {
         let mut counts = self.vitals.one_way_counts();
-        let others = self.links.one_way();
+        let others = self.half.one_way();
         if !others.is_empty() {
-            counts.insert(self.id, others.len());
+            counts.insert(self.groups.id, others.len());
         }
         // Reports do not come over a link that is closed towards this node.
         for other in others {
@@ -146,23 +153,24 @@ impl Member {
     /// has fewer one-way links, and is connected to a majority of the voters.
     pub(super) fn is_better_linked(&self, to: NodeId, group: &GroupStatus) -> bool {
         let counts = self.one_way_counts();
-        let links = self.links.0.lock();
+        let links = self.half.0.lock();
         links.get(&to).is_some_and(|link| {
             let is_reached = |id: NodeId| id == to || link.connected_to.contains(&id);
-            counts.get(&to) < counts.get(&self.id) && has_majority(group, is_reached)
+            counts.get(&to) < counts.get(&self.groups.id) && has_majority(group, is_reached)
         })
     }
 
     /// Whether this node and `other`, one of `peers`, can send requests to each other.
     pub(super) fn is_linked(&self, other: NodeId, peers: &[PeerStatus]) -> bool {
         let mut peers = peers.iter();
-        other == self.id || peers.any(|peer| peer.node == other && peer.connected && peer.calls)
+        other == self.groups.id
+            || peers.any(|peer| peer.node == other && peer.connected && peer.calls)
     }
 
     /// Returns `peer`, with the nodes that it is connected to, if the link to it lacks one
     /// connection for no other known reason.
     async fn half_link(&self, peer: &PeerStatus) -> Option<(NodeId, Vec<NodeId>)> {
-        if peer.connected == peer.calls || self.is_removed() {
+        if peer.connected == peer.calls {
             return None;
         }
         if peer.calls {
@@ -172,7 +180,7 @@ impl Member {
         }
         // A node that still reads its data opens no connections, and has no status.
         let status = request::Body::Status(v1::Status {});
-        let asked = self.dispatch.peers.ask(peer.node, status, ANSWER_MAX).await;
+        let asked = self.groups.peers.ask(peer.node, status, ANSWER_MAX).await;
         let Ok(reply::Body::Status(status)) = asked else {
             return None;
         };
@@ -188,32 +196,17 @@ pub(super) fn has_majority(group: &GroupStatus, counts: impl Fn(NodeId) -> bool)
     2 * group.voters.keys().filter(|id| counts(**id)).count() > group.voters.len()
 }
 
-/// Ends the connections of clients if one-way links have kept this node from serving `since` long
-/// enough. Subscribers would otherwise stay, and receive nothing. Returns the new `since`.
-fn send_clients_away(node: &Member, since: Option<Instant>) -> Option<Instant> {
-    if node.links.one_way().is_empty() || !matches!(node.kept_out(), Some(NotReady::OneWay { .. }))
-    {
-        return None;
-    }
-    let since = since.unwrap_or_else(runtime::now);
-    if runtime::since(since) > MOVE_MAX {
-        for session in node.registry.all() {
-            session.end(ReasonCode::ServerShuttingDown);
-        }
-    }
-    Some(since)
-}
-
 /// Watches the links, and logs their changes, until `stop` is set.
-pub async fn run(node: Arc<Member>, mut stop: watch::Receiver<bool>) {
-    let (mut logged, mut kept_out_since) = (BTreeSet::new(), None);
+pub async fn run(links: Arc<Links>, membership: Arc<Membership>, mut stop: watch::Receiver<bool>) {
+    let mut logged = BTreeSet::new();
     while !*stop.borrow() {
-        let peers = node.transport.peers();
-        let found = join_all(peers.iter().map(|peer| node.half_link(peer))).await;
+        let peers = links.groups.transport.peers();
+        let asked = peers.iter().filter(|_| !membership.is_removed());
+        let found = join_all(asked.map(|peer| links.half_link(peer))).await;
         let found = found.into_iter().flatten().collect();
-        node.links.update(found, runtime::now());
+        links.half.update(found, runtime::now());
         for peer in &peers {
-            match node.one_way_link(peer) {
+            match links.one_way_link(peer) {
                 Some(link) if logged.insert(peer.node) => tracing::warn!(
                     reason = link.reason(),
                     next_step = ONE_WAY_STEP,
@@ -226,7 +219,6 @@ pub async fn run(node: Arc<Member>, mut stop: watch::Receiver<bool>) {
                 Some(_) | None => {}
             }
         }
-        kept_out_since = send_clients_away(&node, kept_out_since);
         tokio::select! {
             () = runtime::sleep(POLL_INTERVAL) => {}
             _ = stop.changed() => {}
@@ -240,7 +232,7 @@ mod tests {
 
     #[test]
     fn a_link_is_one_way_when_it_has_lacked_a_connection_without_a_break() {
-        let (links, start) = (Links::default(), Instant::now());
+        let (links, start) = (HalfLinks::default(), Instant::now());
         let after = |seconds, others: &[u64]| {
             let found = others.iter().map(|id| (NodeId(*id), Vec::new()));
             links.update(found.collect(), start + Duration::from_secs(seconds));

@@ -12,7 +12,8 @@ use meridian_proto::NodeId;
 use meridian_raft::GroupStatus;
 use tokio::sync::watch;
 
-use super::Member;
+use super::groups::LocalGroups;
+use super::vitals::Vitals;
 use meridian_base::runtime;
 
 /// Interval between two checks of the other nodes.
@@ -23,8 +24,8 @@ const OTHERS_WELL_FOR: Duration = Duration::from_secs(5);
 
 /// Ends the process when its directory is lost and the cluster does not need its data. Runs until
 /// `stop` is set.
-pub async fn run(node: Arc<Member>, mut stop: watch::Receiver<bool>) {
-    let space = node.vitals.space();
+pub async fn run(groups: Arc<LocalGroups>, vitals: Arc<Vitals>, mut stop: watch::Receiver<bool>) {
+    let space = vitals.space();
     let mut changed = space.watch();
     while !space.is_lost() {
         tokio::select! {
@@ -34,15 +35,15 @@ pub async fn run(node: Arc<Member>, mut stop: watch::Receiver<bool>) {
     }
     let mut needed_at = runtime::now();
     while !*stop.borrow() {
-        let well = node.vitals.others_that_append();
+        let well = vitals.others_that_append();
         let can_go_on = |name: &String| {
-            let status = node.group_status(name);
+            let status = groups.status(name);
             status.is_some_and(|status| has_majority(&status, &well))
         };
-        if !node.group_names().iter().all(can_go_on) {
+        if !groups.names().iter().all(can_go_on) {
             needed_at = runtime::now();
         } else if runtime::since(needed_at) >= OTHERS_WELL_FOR
-            && let Some(storage) = node.backend.storage()
+            && let Some(storage) = groups.backend.storage()
         {
             tracing::warn!(
                 "The other nodes have all data: ending this node, which joins them as a new one at its next start"

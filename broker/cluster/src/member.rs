@@ -1,41 +1,57 @@
-//! This node as a member of the cluster, with the parts that the other nodes ask about.
+//! This node as a member of the cluster: builds its parts, and holds them.
+//!
+//! Each part has its own state and the parts that it uses, and none of them knows [`Member`]. Only
+//! the answers to other nodes, the status and the presence task need all of it.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use meridian_proto::NodeId;
-use meridian_raft::{AnyGroup, Group, Transport};
-use meridian_shard::{MetaState, log};
+use meridian_raft::{FlushTimes, Group, Space};
+use meridian_shard::log;
 use parking_lot::Mutex;
-use tokio::sync::watch;
 
-use super::links::Links;
-use super::new_regions::ConfiguredRegions;
+use super::clients::LocalClients;
+use super::dead_letters::DeadLetterEraser;
+use super::groups::LocalGroups;
+use super::lease::LeaseKeeper;
+use super::links::{HalfLinks, Links};
+use super::members::GroupPlacer;
+use super::meta_log::MetaLog;
+use super::options::ClusterOptions;
+use super::other_nodes::OtherNodes;
+use super::readiness::Readiness;
+use super::regions::{ConfiguredRegions, RegionShards};
 use super::removal::Membership;
 use super::standby::Standby;
+use super::takeover::TakeoverVoter;
 use super::vitals::Vitals;
 use meridian_auth::certificates::Certificates;
 use meridian_base::audit::AuditLog;
-use meridian_base::client_trace::ClientTraces;
-use meridian_base::clock::LeaderClock;
-use meridian_base::counters::Counters;
 use meridian_base::device_rates::DeviceRates;
 use meridian_base::problems::Problems;
 use meridian_base::runtime::{self, Tasks};
 use meridian_base::secret::Secret;
-use meridian_core::agreed::{Agreed, LogFormat};
-use meridian_core::delivery::{Dispatch, received_within};
+use meridian_core::agreed::Agreed;
 use meridian_core::references::References;
 use meridian_core::replicas::Replicas;
-use meridian_core::router::{Sharding, Stage};
-use meridian_core::session::Registry;
-use meridian_core::shards::{GroupBackend, MetaMachine, Shard, Shards};
+use meridian_core::router::Sharding;
+use meridian_core::shards::{GroupBackend, MetaMachine};
 use meridian_core::tracking::Tracking;
 
-/// How long a leader may be without a majority before the node reports that it waits for one.
-pub const MAJORITY_MAX: Duration = Duration::from_secs(3);
+/// The configuration of a [`Member`].
+pub struct MemberOptions<'a> {
+    /// Its entry in the list of members; `None` without a cluster.
+    pub entry: Option<log::ClusterNode>,
+    pub cluster: Option<&'a ClusterOptions>,
+    pub data_dir: &'a Path,
+    pub sharding: &'a Sharding,
+    /// Whether clients are told which other nodes they may use.
+    pub server_reference: bool,
+    pub device_rates: DeviceRates,
+}
 
 /// See the module.
 pub struct Member {
@@ -45,57 +61,34 @@ pub struct Member {
     pub boot: u64,
     /// Directory of all data.
     pub data_dir: PathBuf,
-    pub backend: Arc<GroupBackend>,
-    /// The transport to other nodes.
-    pub transport: Transport,
-    /// State of the meta group, which has the fences.
-    pub meta: Arc<Mutex<MetaState>>,
-    pub meta_group: Group<MetaMachine>,
-    pub meta_clock: Mutex<LeaderClock>,
-    /// Held by the leader of the meta group while it makes a change that follows from a record.
-    pub replacement_turn: tokio::sync::Mutex<()>,
-    /// Counts the changes of `meta`.
-    pub meta_changed: watch::Sender<u64>,
-    /// Its shards.
-    pub shards: Arc<Shards>,
-    /// Opens and deletes them.
-    pub replicas: Replicas,
-    /// Live delivery.
-    pub dispatch: Arc<Dispatch>,
-    /// Its sessions.
-    pub registry: Arc<Registry>,
+    /// Its entry in the list of members; `None` without a cluster.
+    pub member: Option<log::ClusterNode>,
+    /// Token that new nodes must send.
+    pub(super) join_token: Option<Secret<String>>,
+
+    pub meta: Arc<MetaLog>,
+    pub groups: Arc<LocalGroups>,
+    pub others: Arc<OtherNodes>,
+    pub membership: Arc<Membership>,
+    pub vitals: Arc<Vitals>,
+    pub links: Arc<Links>,
+    pub placer: Arc<GroupPlacer>,
+    pub regions: Arc<RegionShards>,
+    pub standby: Arc<Standby>,
+    pub readiness: Arc<Readiness>,
+    pub lease: Arc<LeaseKeeper>,
+    pub takeover: Arc<TakeoverVoter>,
+    pub clients: LocalClients,
+    pub dead_letters: Arc<DeadLetterEraser>,
+
     /// The fixes that it judges as a leader.
     pub tracking: Arc<Tracking>,
     /// Settings that all nodes share.
     pub agreed: Arc<Agreed>,
-    /// Whether the log may hold entries that the previous release cannot read.
-    pub log_format: Arc<LogFormat>,
     /// The nodes that clients may use instead of this one.
     pub references: Arc<References>,
-    /// Topics to shards, by this node's configuration at its start.
-    pub sharding: Sharding,
-    /// The regions of its configuration.
-    pub configured_regions: Mutex<ConfiguredRegions>,
-    /// Addresses of other nodes in the configuration.
-    pub seeds: Vec<String>,
-    /// The addresses of other nodes that the transport knows.
-    pub known_addresses: Mutex<BTreeMap<NodeId, String>>,
-    /// Token that new nodes must send.
-    pub join_token: Option<Secret<String>>,
-    /// Its entry in the list of members; `None` without a cluster.
-    pub member: Option<log::ClusterNode>,
-    pub vitals: Vitals,
-    pub links: Links,
-    /// The nodes whose data contradict those of the majority.
-    pub forked_nodes: Mutex<BTreeSet<NodeId>>,
     /// Publish rates of devices, over all nodes.
     pub device_rates: Arc<DeviceRates>,
-    pub membership: Membership,
-    pub standby: Standby,
-    /// Counters of the message path.
-    pub counters: Arc<Counters>,
-    /// Traces of its clients, for operators.
-    pub client_traces: Arc<ClientTraces>,
     /// Certificates that the node shows to clients and to other nodes.
     pub certificates: OnceLock<Arc<Certificates>>,
     /// `node.id` of its configuration. It is not its number after a replacement.
@@ -104,95 +97,176 @@ pub struct Member {
     pub audit: Arc<AuditLog>,
     /// Its lasting problems that do not make it unready.
     pub problems: Problems,
-    pub started: Instant,
-    /// The tasks of the node.
-    pub tasks: Arc<Tasks>,
 }
 
 impl Member {
-    /// The meta group, and the groups of the shards.
-    pub(super) fn groups(&self) -> impl Iterator<Item = &AnyGroup> {
-        let shards = self.shards.iter().map(|shard| &*shard.group);
-        std::iter::once(&*self.meta_group).chain(shards)
-    }
-
-    /// Whether the log of `shard` has the settings of the cluster, as far as it may have them.
-    pub(super) fn has_settings(&self, shard: &Shard) -> bool {
-        let logged = *shard.state.lock().settings();
-        let is_mixed = self.log_format.may_have_previous_release();
-        self.agreed.settings().are_logged(&logged, is_mixed)
-    }
-
-    /// The groups that cannot serve now, as this node sees it.
-    #[must_use]
-    pub fn waiting_for(&self) -> Vec<&str> {
-        let peers = self.transport.peers();
-        // A leader without an answer from a majority for long, or one that sends nothing, may have
-        // been deposed.
-        let is_led = |status: &meridian_raft::GroupStatus| match status.leader {
-            _ if status.refused_leader.is_some() => false,
-            Some(leader) if leader == self.id => {
-                status.quorum_acked.is_some_and(|ago| ago < MAJORITY_MAX)
-            }
-            // Commands go to the leader over one connection, and entries come over the other one.
-            Some(leader) if self.links.is_one_way(leader) => false,
-            Some(leader) => {
-                let mut peers = peers.iter();
-                peers.any(|peer| peer.node == leader && received_within(peer, MAJORITY_MAX))
-            }
-            None => false,
-        };
-        let meta = (!is_led(&self.meta_group.status())).then_some("meta");
-        let waits = |shard: &&Shard| {
-            // It is being removed.
-            if shard.state.lock().is_closed() {
-                return false;
-            }
-            let status = shard.group.status();
-            let has_settings = || shard.leading.leads() && self.has_settings(shard);
-            !is_led(&status)
-                || !shard.leading.has_caught_up()
-                || status.leader == Some(self.id) && !has_settings()
-        };
-        let shards = self
-            .shards
-            .iter()
-            .filter(waits)
-            .map(|shard| shard.name.as_str());
-        // A replica that lags behind the move of a region does not know where its clients' sessions
-        // are.
-        let map = self.shards.map();
-        let is_behind = |shard: &&Shard| map.stage(&shard.name) != Some(Stage::Routed);
-        let unrouted = self.unrouted();
-        let settled = unrouted.iter().filter(|region| region.settled);
-        let settled = settled
-            .filter_map(|region| self.shards.named(&region.name))
-            .filter(is_behind)
-            .map(|shard| shard.name.as_str());
-        meta.into_iter().chain(shards).chain(settled).collect()
+    /// Builds the parts of a node whose meta group is open, and whose shards are not yet.
+    pub fn new(options: MemberOptions<'_>, replicas: Replicas, meta: Group<MetaMachine>) -> Self {
+        let (boot, tracking) = (replicas.shared.run.boot, Arc::clone(&replicas.tracking));
+        let readiness = readiness(&options, replicas, meta);
+        let Readiness {
+            groups,
+            links,
+            membership,
+            regions,
+            standby,
+        } = &*readiness;
+        let problems = Problems::default();
+        let lease = Arc::new(LeaseKeeper {
+            groups: Arc::clone(groups),
+            readiness: Arc::clone(&readiness),
+            standby: Arc::clone(standby),
+            problems: problems.clone(),
+            witness_error: Mutex::default(),
+        });
+        Member {
+            id: groups.id,
+            boot,
+            data_dir: options.data_dir.to_owned(),
+            member: options.entry,
+            join_token: options.cluster.and_then(|of| of.join_token.clone()),
+            meta: Arc::clone(&groups.meta),
+            groups: Arc::clone(groups),
+            others: Arc::clone(&standby.others),
+            membership: Arc::clone(membership),
+            vitals: Arc::clone(&links.vitals),
+            links: Arc::clone(links),
+            placer: Arc::clone(&regions.placer),
+            regions: Arc::clone(regions),
+            standby: Arc::clone(standby),
+            takeover: Arc::new(TakeoverVoter::new(&lease)),
+            lease,
+            clients: LocalClients {
+                id: groups.id,
+                registry: Arc::clone(&regions.replicas.registry),
+                traces: Arc::default(),
+            },
+            dead_letters: Arc::new(DeadLetterEraser {
+                data_dir: options.data_dir.to_owned(),
+                tracking: Arc::clone(&tracking),
+            }),
+            agreed: Arc::clone(&tracking.agreed),
+            tracking,
+            references: Arc::clone(&regions.references),
+            device_rates: Arc::new(options.device_rates),
+            certificates: OnceLock::new(),
+            configured_id: OnceLock::new(),
+            audit: Arc::default(),
+            problems,
+            readiness,
+        }
     }
 
     /// Whether this is a cluster of one that no other node can join.
     #[must_use]
     pub fn is_alone(&self) -> bool {
-        self.member.is_none()
+        self.groups.is_alone
+    }
+
+    /// When the node has started.
+    #[must_use]
+    pub fn started(&self) -> Instant {
+        self.membership.started
     }
 
     /// Time since the start of the node.
     #[must_use]
     pub fn uptime(&self) -> Duration {
-        runtime::since(self.started)
+        runtime::since(self.started())
     }
 
-    /// Follows the changes of the meta group's state.
+    /// The tasks of the node.
     #[must_use]
-    pub fn meta_changed(&self) -> watch::Receiver<u64> {
-        self.meta_changed.subscribe()
+    pub fn tasks(&self) -> Arc<Tasks> {
+        Arc::clone(&self.regions.tasks)
     }
+}
 
-    /// The Raft group of the fences and the members.
-    #[must_use]
-    pub fn meta_group(&self) -> &Group<MetaMachine> {
-        &self.meta_group
+/// Builds the readiness, and the parts on which it depends.
+fn readiness(
+    options: &MemberOptions<'_>,
+    replicas: Replicas,
+    meta: Group<MetaMachine>,
+) -> Arc<Readiness> {
+    let groups = Arc::new(LocalGroups {
+        id: replicas.tracking.id,
+        is_alone: options.entry.is_none(),
+        meta: Arc::new(MetaLog::new(meta, &replicas)),
+        shards: Arc::clone(&replicas.shards),
+        backend: Arc::clone(&replicas.backend),
+        transport: replicas.shared.transport.clone(),
+        peers: replicas.dispatch.peers.clone(),
+    });
+    let seeds = options.cluster.into_iter().flat_map(ClusterOptions::others);
+    let others = Arc::new(OtherNodes {
+        groups: Arc::clone(&groups),
+        seeds: seeds.map(str::to_owned).collect(),
+        known_addresses: Mutex::default(),
+    });
+    let membership = Arc::new(Membership {
+        groups: Arc::clone(&groups),
+        started: runtime::now(),
+        is_removed: Arc::default(),
+        is_known: AtomicBool::new(false),
+    });
+    let links = Arc::new(Links {
+        groups: Arc::clone(&groups),
+        vitals: Arc::new(vitals(&replicas)),
+        half: HalfLinks::default(),
+    });
+    let witness = options.cluster.and_then(|of| of.witness.clone());
+    Arc::new(Readiness {
+        regions: Arc::new(regions(options, replicas, &links, &membership)),
+        standby: Arc::new(Standby::new(&others, options.data_dir, witness)),
+        groups,
+        links,
+        membership,
+    })
+}
+
+/// Builds the vitals, which measure the volume of the data.
+fn vitals(replicas: &Replicas) -> Vitals {
+    let (space, flush_times) = match &*replicas.backend {
+        GroupBackend::Disk { storage, .. } => {
+            (storage.space().clone(), storage.flush_times().clone())
+        }
+        GroupBackend::StandIn(_) => (Space::standing_in(), FlushTimes::default()),
+    };
+    Vitals::new(space, flush_times, Arc::clone(&replicas.shared.clocks))
+}
+
+fn regions(
+    options: &MemberOptions<'_>,
+    replicas: Replicas,
+    links: &Arc<Links>,
+    membership: &Membership,
+) -> RegionShards {
+    let (groups, vitals) = (&links.groups, &links.vitals);
+    RegionShards {
+        groups: Arc::clone(groups),
+        placer: Arc::new(GroupPlacer {
+            groups: Arc::clone(groups),
+            agreed: Arc::clone(&replicas.tracking.agreed),
+            vitals: Arc::clone(vitals),
+            links: Arc::clone(links),
+            forked_nodes: Mutex::default(),
+        }),
+        references: Arc::new(References {
+            id: groups.id,
+            is_enabled: options.server_reference,
+            meta: Arc::clone(&replicas.meta),
+            shards: Arc::clone(&groups.shards),
+            transport: groups.transport.clone(),
+            is_removed: Arc::clone(&membership.is_removed),
+            space: vitals.space().clone(),
+            other_disks: Mutex::default(),
+        }),
+        tasks: Arc::default(),
+        sharding: options.sharding.clone(),
+        configured: Mutex::new(ConfiguredRegions {
+            names: options.sharding.regions.clone(),
+            unadded: Vec::new(),
+        }),
+        replicas,
     }
 }

@@ -15,11 +15,16 @@ use meridian_proto::NodeId;
 use meridian_raft::{AnyGroup, MembersProgress};
 use meridian_shard::log::{ClusterNode, Placement};
 use meridian_shard::{MetaState, standby};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::Member;
 use super::accepted::accepted;
+use super::forks::{forked_groups, present_forks};
+use super::groups::LocalGroups;
 use super::leaving::{keep_last, remove_left};
+use super::links::Links;
+use super::vitals::Vitals;
+use meridian_core::agreed::Agreed;
 use meridian_core::delivery::received_within;
 use meridian_core::router::fnv1a;
 
@@ -82,12 +87,22 @@ pub fn voters(group: &str, nodes: &BTreeMap<NodeId, ClusterNode>, voting: &Votin
     chosen
 }
 
-impl Member {
+/// Decides which nodes vote in each group, and which one leads it.
+pub struct GroupPlacer {
+    pub(super) groups: Arc<LocalGroups>,
+    pub(super) agreed: Arc<Agreed>,
+    pub(super) vitals: Arc<Vitals>,
+    pub(super) links: Arc<Links>,
+    /// The nodes whose data contradict those of the majority.
+    pub(super) forked_nodes: Mutex<BTreeSet<NodeId>>,
+}
+
+impl GroupPlacer {
     /// Returns the target for group number `at` with these nodes, as this node sees it. Number 0 is
     /// `meta`, and the shards follow.
     pub fn wanted(&self, nodes: &BTreeMap<NodeId, ClusterNode>, at: usize, group: &str) -> Wanted {
-        let (mut unfit, one_way) = (self.unfit(), self.one_way_counts());
-        let meta = self.meta.lock();
+        let (mut unfit, one_way) = (self.unfit(), self.links.one_way_counts());
+        let meta = self.groups.meta.lock();
         if !one_way.is_empty() {
             let voters = self.wanted_voters(&meta, group).into_iter();
             let is_drained = |id: &NodeId| nodes.get(id).is_none_or(|node| node.draining);
@@ -106,6 +121,25 @@ impl Member {
         // Neither the number of the group nor unfit nodes matter for the voters.
         let (group, unfit) = ((0, group), BTreeSet::new());
         wanted(group, meta.nodes(), &voting, &unfit, placement).voters
+    }
+
+    /// The nodes that should lead no group, as long as others can: by their vitals, or because they
+    /// are on the side of a fork that does not serve.
+    pub(super) fn unfit(&self) -> BTreeSet<NodeId> {
+        let mut unfit = self.vitals.unfit(self.groups.id);
+        unfit.extend(self.forked_nodes.lock().iter());
+        unfit
+    }
+
+    /// Notes the nodes on the side of a fork that does not serve.
+    fn note_forks(&self) {
+        let peers = self.groups.transport.peers();
+        let forks = self.groups.iter().map(|group| present_forks(group, &peers));
+        let mut nodes: BTreeSet<NodeId> = forks.flat_map(BTreeMap::into_keys).collect();
+        if !nodes.is_empty() && !forked_groups(&self.links).is_empty() {
+            nodes = BTreeSet::from([self.groups.id]);
+        }
+        *self.forked_nodes.lock() = nodes;
     }
 
     /// Returns the voting rules for the cluster's groups.
@@ -186,33 +220,46 @@ fn preferred(at: usize, mut able: Vec<NodeId>) -> Option<NodeId> {
 }
 
 /// Manages all groups of the node until `stop` is set.
-pub async fn run(node: Arc<Member>, mut stop: watch::Receiver<bool>) {
+pub async fn run(placer: Arc<GroupPlacer>, mut stop: watch::Receiver<bool>) {
     let mut transfers: BTreeMap<usize, Option<Instant>> = BTreeMap::new();
-    let mut vitals = node.vitals.watch();
+    let mut vitals = placer.vitals.watch();
     while !*stop.borrow() {
         vitals.mark_unchanged();
-        let nodes = node.meta.lock().nodes().clone();
+        let nodes = placer.groups.meta.lock().nodes().clone();
         if nodes.len() > 1 {
-            node.note_forks();
-            let wanted = |at, group: &str| node.wanted(&nodes, at, group);
-            if node.unfit().contains(&node.id) || !node.links.one_way().is_empty() {
-                give_up_leads(&node, &wanted).await;
+            placer.note_forks();
+            let wanted = |at, group: &str| placer.wanted(&nodes, at, group);
+            if placer.unfit().contains(&placer.groups.id) || !placer.links.half.one_way().is_empty()
+            {
+                give_up_leads(&placer, &wanted).await;
             }
-            if node.meta_group().is_leader() {
+            if placer.groups.meta.group().is_leader() {
                 let meta = wanted(0, "meta");
                 let transferred = transfers.entry(0).or_default();
-                step(&node, node.meta_group(), &nodes, meta, transferred).await;
+                step(
+                    &placer,
+                    placer.groups.meta.group(),
+                    &nodes,
+                    meta,
+                    transferred,
+                )
+                .await;
             }
-            for shard in node.shards.iter().filter(|shard| shard.group.is_leader()) {
+            for shard in placer
+                .groups
+                .shards
+                .iter()
+                .filter(|shard| shard.group.is_leader())
+            {
                 let at = shard.index.at() + 1;
                 let wanted = wanted(at, &shard.name);
                 let transferred = transfers.entry(at).or_default();
-                step(&node, &shard.group, &nodes, wanted, transferred).await;
+                step(&placer, &shard.group, &nodes, wanted, transferred).await;
             }
         }
-        if node.meta_group().is_leader() {
-            keep_last(&node, &nodes).await;
-            remove_left(&node, &nodes).await;
+        if placer.groups.meta.group().is_leader() {
+            keep_last(&placer.groups, &nodes).await;
+            remove_left(&placer.groups, &nodes).await;
         }
         tokio::select! {
             () = tokio::time::sleep(POLL_INTERVAL) => {}
@@ -223,26 +270,30 @@ pub async fn run(node: Arc<Member>, mut stop: watch::Receiver<bool>) {
 }
 
 /// Hands over all groups of a node that should lead none: all at once, to the nodes that are ready.
-async fn give_up_leads(node: &Member, wanted: &impl Fn(usize, &str) -> Wanted) {
-    let meta = give_up(node, node.meta_group(), wanted(0, "meta"));
-    let shards = node.shards.iter().filter_map(|shard| {
+async fn give_up_leads(placer: &GroupPlacer, wanted: &impl Fn(usize, &str) -> Wanted) {
+    let meta = give_up(placer, placer.groups.meta.group(), wanted(0, "meta"));
+    let shards = placer.groups.shards.iter().filter_map(|shard| {
         let wanted = wanted(shard.index.at() + 1, &shard.name);
-        give_up(node, &shard.group, wanted)
+        give_up(placer, &shard.group, wanted)
     });
     futures::future::join_all(meta.into_iter().chain(shards)).await;
 }
 
-fn give_up<'a>(node: &Member, group: &'a AnyGroup, wanted: Wanted) -> Option<BoxFuture<'a, ()>> {
+fn give_up<'a>(
+    placer: &GroupPlacer,
+    group: &'a AnyGroup,
+    wanted: Wanted,
+) -> Option<BoxFuture<'a, ()>> {
     if !group.is_leader() {
         return None;
     }
-    let to = wanted.leader.filter(|to| *to != node.id)?;
+    let to = wanted.leader.filter(|to| *to != placer.groups.id)?;
     let votes = group.status().voters.contains_key(&to);
-    (votes && is_ready(node, group, to)).then(|| hand_over(group, to).boxed())
+    (votes && is_ready(placer, group, to)).then(|| hand_over(group, to).boxed())
 }
 
 async fn step(
-    node: &Member,
+    placer: &GroupPlacer,
     group: &AnyGroup,
     nodes: &BTreeMap<NodeId, ClusterNode>,
     wanted: Wanted,
@@ -262,10 +313,10 @@ async fn step(
         return;
     }
     // A leader that leaves the group hands over the leadership first.
-    if !voting.contains_key(&node.id)
+    if !voting.contains_key(&placer.groups.id)
         && let Some(to) = wanted.leader
         && group.status().voters.contains_key(&to)
-        && is_ready(node, group, to)
+        && is_ready(placer, group, to)
     {
         hand_over(group, to).await;
         return;
@@ -285,11 +336,11 @@ async fn step(
             return;
         }
     }
-    let Some(to) = wanted.leader.filter(|to| *to != node.id) else {
+    let Some(to) = wanted.leader.filter(|to| *to != placer.groups.id) else {
         return;
     };
     let recently = transferred.is_some_and(|when| when.elapsed() < TRANSFER_EVERY);
-    if recently || !is_ready(node, group, to) {
+    if recently || !is_ready(placer, group, to) {
         return;
     }
     *transferred = Some(Instant::now());
@@ -313,8 +364,9 @@ async fn hand_over(group: &AnyGroup, to: NodeId) {
 }
 
 /// Whether `to` could lead at once.
-fn is_ready(node: &Member, group: &AnyGroup, to: NodeId) -> bool {
-    let is_reachable = node
+fn is_ready(placer: &GroupPlacer, group: &AnyGroup, to: NodeId) -> bool {
+    let is_reachable = placer
+        .groups
         .transport
         .peers()
         .iter()
@@ -324,7 +376,8 @@ fn is_ready(node: &Member, group: &AnyGroup, to: NodeId) -> bool {
     // A node that cannot connect to this one sends no reports. If it has taken over already, this
     // node does not hear of it, and only loses its majority.
     let leads = status.quorum_acked.is_some_and(|ago| ago < SILENCE_MAX);
-    let is_able = node.vitals.has_report(to) || leads && node.is_better_linked(to, &status);
+    let is_able =
+        placer.vitals.has_report(to) || leads && placer.links.is_better_linked(to, &status);
     let has_log = matched + LAG_MAX >= status.last_index && !group.forks().contains_key(&to);
     is_reachable && is_able && has_log
 }

@@ -9,7 +9,7 @@ use meridian_proto::NodeId;
 use meridian_raft::StoredStates;
 use meridian_settings::Mistake;
 
-use super::Member;
+use super::groups::LocalGroups;
 
 /// The mistake of a configuration without a cluster, if its data have `voters`. A node that runs
 /// alone is the only voter of each group.
@@ -40,15 +40,13 @@ pub fn missing_section(data_dir: &Path) -> io::Result<Option<Mistake>> {
     Ok(mistake(data_dir, &voters))
 }
 
-impl Member {
-    /// The same check for the groups that this node has opened so far.
-    pub fn missing_section(&self) -> Option<Mistake> {
-        if !self.is_alone() || self.backend.storage().is_none() {
-            return None;
-        }
-        let voters = self
-            .groups()
-            .flat_map(|group| group.status().voters.into_keys());
-        mistake(&self.data_dir, &voters.collect())
+/// The same check for the groups that this node has opened so far.
+pub fn missing_section_in(groups: &LocalGroups, data_dir: &Path) -> Option<Mistake> {
+    if !groups.is_alone || groups.backend.storage().is_none() {
+        return None;
     }
+    let voters = groups
+        .iter()
+        .flat_map(|group| group.status().voters.into_keys());
+    mistake(data_dir, &voters.collect())
 }

@@ -8,39 +8,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_proto::cluster::v1::{self, reply, request};
 use meridian_raft::OpenError;
 use meridian_shard::region_of;
-use serde_json::Value;
 use tokio::sync::watch;
 
-use super::Member;
+use super::regions::{ConfiguredRegions, RegionShards};
+use super::removal::Membership;
 use meridian_base::runtime;
 use meridian_core::shards::Refused;
 
 /// Pause between two attempts to add a region.
 const RETRY: Duration = Duration::from_millis(250);
-/// How long the leader of the meta group may take to say where its log ends, and this node to apply
-/// the entries up to there.
-const CATCH_UP_MAX: Duration = Duration::from_secs(2);
-
-/// `sharding.regions` of this node.
-#[derive(Debug)]
-pub struct ConfiguredRegions {
-    /// The regions that the configuration names now.
-    pub names: Vec<String>,
-    /// Those that were new at the start, and that this node has not added to the cluster yet.
-    pub(super) unadded: Vec<String>,
-}
-
-impl ConfiguredRegions {
-    pub fn new(names: Vec<String>) -> Self {
-        ConfiguredRegions {
-            names,
-            unadded: Vec::new(),
-        }
-    }
-}
 
 /// Why a region that was new at the start was not added.
 #[derive(Debug, thiserror::Error)]
@@ -55,106 +33,76 @@ enum NotAdded {
     Storage(#[from] OpenError),
 }
 
-impl Member {
-    /// Compares the regions of the configuration with those of the last run of this node.
-    ///
-    /// # Errors
-    /// [`OpenError`].
-    pub fn find_new_regions(&self) -> Result<(), OpenError> {
-        // A simulated node has no configuration file.
-        let Some(storage) = self.backend.storage() else {
-            return Ok(());
-        };
-        let before = storage.configured_regions()?;
-        let mut configured = self.configured_regions.lock();
-        configured.unadded = new_since(before.as_deref(), &configured.names);
-        self.save_regions(&configured)
-    }
+/// Compares the regions of the configuration with those of the last run of this node.
+///
+/// # Errors
+/// [`OpenError`].
+pub fn find_new_regions(local: &RegionShards) -> Result<(), OpenError> {
+    // A simulated node has no configuration file.
+    let Some(storage) = local.groups.backend.storage() else {
+        return Ok(());
+    };
+    let before = storage.configured_regions()?;
+    let mut configured = local.configured.lock();
+    configured.unadded = new_since(before.as_deref(), &configured.names);
+    save_regions(local, &configured)
+}
 
-    /// Replaces the regions of the configuration by those of a reload, whose new ones were added to
-    /// the cluster.
-    ///
-    /// # Errors
-    /// [`OpenError`].
-    pub fn set_configured_regions(&self, names: Vec<String>) -> Result<(), OpenError> {
-        let mut configured = self.configured_regions.lock();
-        configured.unadded.retain(|region| names.contains(region));
-        configured.names = names;
-        self.save_regions(&configured)
-    }
+/// Replaces the regions of the configuration by those of a reload, whose new ones were added to
+/// the cluster.
+///
+/// # Errors
+/// [`OpenError`].
+pub fn set_configured_regions(local: &RegionShards, names: Vec<String>) -> Result<(), OpenError> {
+    let mut configured = local.configured.lock();
+    configured.unadded.retain(|region| names.contains(region));
+    configured.names = names;
+    save_regions(local, &configured)
+}
 
-    /// Saves the regions for the next start, except those that this node has still to add.
-    fn save_regions(&self, configured: &ConfiguredRegions) -> Result<(), OpenError> {
-        let Some(storage) = self.backend.storage() else {
-            return Ok(());
-        };
-        let names = configured.names.iter();
-        let known = names.filter(|region| !configured.unadded.contains(region));
-        let known: Vec<String> = known.cloned().collect();
-        storage.set_configured_regions(&known)
-    }
+/// Saves the regions for the next start, except those that this node has still to add.
+fn save_regions(local: &RegionShards, configured: &ConfiguredRegions) -> Result<(), OpenError> {
+    let Some(storage) = local.groups.backend.storage() else {
+        return Ok(());
+    };
+    let names = configured.names.iter();
+    let known = names.filter(|region| !configured.unadded.contains(region));
+    let known: Vec<String> = known.cloned().collect();
+    storage.set_configured_regions(&known)
+}
 
-    /// Adds a region that was new at the start, unless the cluster has it or has removed it.
-    async fn add_new_region(&self, region: &str) -> Result<(), NotAdded> {
-        if self.awaits_membership() || !self.has_current_meta().await {
-            return Err(NotAdded::Behind);
-        }
-        let (is_present, was_present) = {
-            let meta = self.meta.lock();
-            let mut all = meta.map().into_iter().flat_map(|map| &map.regions);
-            let was_present = all.any(|known| region_of(known) == region);
-            (meta.region(region).is_some(), was_present)
-        };
-        if was_present && !is_present {
-            tracing::warn!(
-                region,
-                "A region of sharding.regions was removed from the cluster: add it again with `meridian region add`, \
-                 or remove its name from the file"
-            );
-        } else if !is_present {
-            if !self.has_room_for_shards() {
-                return Err(NotAdded::Full);
-            }
-            self.add_region(region).await?;
-            tracing::info!(region, "Added a region that is new in sharding.regions");
-        }
-        let mut configured = self.configured_regions.lock();
-        configured.unadded.retain(|unadded| unadded != region);
-        self.save_regions(&configured)?;
-        Ok(())
+/// Adds a region that was new at the start, unless the cluster has it or has removed it.
+async fn add_new_region(
+    local: &RegionShards,
+    membership: &Membership,
+    region: &str,
+) -> Result<(), NotAdded> {
+    if membership.is_awaited() || !local.groups.meta.catch_up().await {
+        return Err(NotAdded::Behind);
     }
-
-    /// Waits until this node's copy of the meta group has all entries that the leader had at the
-    /// call. Returns whether it has.
-    async fn has_current_meta(&self) -> bool {
-        let group = self.meta_group();
-        let Some(leader) = group.status().leader else {
-            return false;
-        };
-        if leader == self.id {
-            return group.linearize(CATCH_UP_MAX).await.is_ok();
+    let (is_present, was_present) = {
+        let meta = local.groups.meta.lock();
+        let mut all = meta.map().into_iter().flat_map(|map| &map.regions);
+        let was_present = all.any(|known| region_of(known) == region);
+        (meta.region(region).is_some(), was_present)
+    };
+    if was_present && !is_present {
+        tracing::warn!(
+            region,
+            "A region of sharding.regions was removed from the cluster: add it again with `meridian region add`, \
+             or remove its name from the file"
+        );
+    } else if !is_present {
+        if !local.has_room_for_shards() {
+            return Err(NotAdded::Full);
         }
-        let question = request::Body::Status(v1::Status {});
-        let answer = self.dispatch.peers.ask(leader, question, CATCH_UP_MAX);
-        let Ok(reply::Body::Status(status)) = answer.await else {
-            return false;
-        };
-        let status: Value = serde_json::from_slice(&status).unwrap_or_default();
-        let mut groups = status["groups"].as_array().into_iter().flatten();
-        // A node that no longer leads may lack the latest entries.
-        let end = groups.find(|group| group["group"] == "meta" && group["leader"] == leader.0);
-        let Some(end) = end.and_then(|meta| meta["last_index"].as_u64()) else {
-            return false;
-        };
-        let begun = runtime::now();
-        while group.status().applied_index < end {
-            if runtime::since(begun) > CATCH_UP_MAX {
-                return false;
-            }
-            runtime::sleep(Duration::from_millis(10)).await;
-        }
-        true
+        local.add_region(region).await?;
+        tracing::info!(region, "Added a region that is new in sharding.regions");
     }
+    let mut configured = local.configured.lock();
+    configured.unadded.retain(|unadded| unadded != region);
+    save_regions(local, &configured)?;
+    Ok(())
 }
 
 /// Returns the regions of the configuration that the last run of the node did not have.
@@ -171,14 +119,18 @@ fn new_since(before: Option<&[String]>, names: &[String]) -> Vec<String> {
 
 /// Adds the regions that were new at the start. Ends when that is done, or when only an operator
 /// can do it.
-pub async fn run(node: Arc<Member>, mut stop: watch::Receiver<bool>) {
+pub async fn run(
+    local: Arc<RegionShards>,
+    membership: Arc<Membership>,
+    mut stop: watch::Receiver<bool>,
+) {
     let mut reported = String::new();
-    while !*stop.borrow() && !node.is_removed() {
-        let next = node.configured_regions.lock().unadded.first().cloned();
+    while !*stop.borrow() && !membership.is_removed() {
+        let next = local.configured.lock().unadded.first().cloned();
         let Some(region) = next else {
             return;
         };
-        match node.add_new_region(&region).await {
+        match add_new_region(&local, &membership, &region).await {
             Ok(()) => continue,
             Err(error @ NotAdded::Full) => {
                 tracing::error!(region, %error, "Could not add a region of sharding.regions");

@@ -1,187 +1,103 @@
-//! Whether this node can serve clients; if not, the reason and the next step.
-//!
-//! `/readyz`, `cluster status`, the metrics and the log all take their text from this file.
+//! Whether this node can serve clients.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use meridian_mqtt::reason::ReasonCode;
 use meridian_proto::NodeId;
 use meridian_raft::{GroupStatus, SpaceLevel};
-use serde_json::{Value, json};
 use tokio::sync::watch;
 
-use super::kept_out::NO_MAJORITY;
-use super::unreachable::ONE_WAY_STEP;
-use super::{ForkedGroup, Member};
+use super::forks::{ForkedGroup, forked_groups};
+use super::groups::LocalGroups;
+use super::kept_out::kept_out;
+use super::links::Links;
+use super::not_ready::NotReady;
+use super::regions::RegionShards;
+use super::removal::Membership;
+use super::standby::Standby;
 use meridian_base::runtime;
 use meridian_base::startup::REACH_MAX;
 use meridian_core::delivery::received_within;
+use meridian_core::router::Stage;
+use meridian_core::session::Registry;
+use meridian_core::shards::Shard;
 
+/// How long a leader may be without a majority before the node reports that it waits for one.
+pub const MAJORITY_MAX: Duration = Duration::from_secs(3);
 /// Interval at which changes of the readiness are logged.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval between two checks whether one-way links keep this node from serving.
+const LINKS_INTERVAL: Duration = Duration::from_millis(500);
+/// How long the leaders may take to move, before a node that cannot serve disconnects its clients.
+const MOVE_MAX: Duration = Duration::from_secs(5);
 
-/// The reason why a node is not ready.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum NotReady {
-    /// The node was removed from the cluster.
-    Removed,
-    /// This node and others have applied different entries, because one side has served on older
-    /// copies of its disks.
-    Forked {
-        /// The groups that cannot serve here.
-        groups: Vec<ForkedGroup>,
-    },
-    /// The data directory was deleted, moved or replaced while the node runs.
-    DataLost,
-    /// The node is leaving the cluster.
-    Leaving,
-    /// An operator drains it.
-    Draining,
-    /// The disk is so full that the log accepts no entries.
-    DiskFull {
-        /// Free on the volume of the data directory, bytes.
-        free: u64,
-        /// Bytes that should be free there.
-        min_free: u64,
-    },
-    /// Another region serves the clients, and this node stands by.
-    Standby {
-        /// How far the node is behind; `None` if it has not caught up since its start.
-        lag: Option<Duration>,
-    },
-    /// Nodes that this one needs are running, and they refuse each other.
-    Refused {
-        /// The certificates, addresses or names that are wrong.
-        reasons: Vec<String>,
-        /// The next step for the first of them.
-        next_step: &'static str,
-    },
-    /// The links to nodes that this one needs work in one direction only.
-    OneWay {
-        /// The links, in words.
-        links: Vec<String>,
-    },
-    /// Groups that have no leader with a majority, or that this node has not caught up with.
-    NoLeader {
-        /// Their names.
-        groups: Vec<String>,
-    },
+/// Reads the parts on which the readiness of this node depends, and changes none of them.
+pub struct Readiness {
+    pub(super) groups: Arc<LocalGroups>,
+    pub(super) links: Arc<Links>,
+    pub(super) membership: Arc<Membership>,
+    pub(super) regions: Arc<RegionShards>,
+    pub(super) standby: Arc<Standby>,
 }
 
-impl NotReady {
-    /// Every [`NotReady::code`], for the metric.
-    pub const CODES: [&str; 10] = [
-        "removed",
-        "newest_data",
-        "data_lost",
-        "leaving",
-        "draining",
-        "disk_full",
-        "standby",
-        "refused",
-        "one_way",
-        "no_leader",
-    ];
-
-    /// Names the reason for programs.
+impl Readiness {
+    /// The groups that cannot serve now, as this node sees it.
     #[must_use]
-    pub fn code(&self) -> &'static str {
-        match self {
-            NotReady::Removed => "removed",
-            NotReady::Forked { .. } => "newest_data",
-            NotReady::DataLost => "data_lost",
-            NotReady::Leaving => "leaving",
-            NotReady::Draining => "draining",
-            NotReady::DiskFull { .. } => "disk_full",
-            NotReady::Standby { .. } => "standby",
-            NotReady::Refused { .. } => "refused",
-            NotReady::OneWay { .. } => "one_way",
-            NotReady::NoLeader { .. } => "no_leader",
-        }
+    pub fn waiting_for(&self) -> Vec<&str> {
+        let peers = self.groups.transport.peers();
+        // A leader without an answer from a majority for long, or one that sends nothing, may have
+        // been deposed.
+        let is_led = |status: &meridian_raft::GroupStatus| match status.leader {
+            _ if status.refused_leader.is_some() => false,
+            Some(leader) if leader == self.groups.id => {
+                status.quorum_acked.is_some_and(|ago| ago < MAJORITY_MAX)
+            }
+            // Commands go to the leader over one connection, and entries come over the other one.
+            Some(leader) if self.links.half.is_one_way(leader) => false,
+            Some(leader) => {
+                let mut peers = peers.iter();
+                peers.any(|peer| peer.node == leader && received_within(peer, MAJORITY_MAX))
+            }
+            None => false,
+        };
+        let meta = (!is_led(&self.groups.meta.group().status())).then_some("meta");
+        let waits = |shard: &&Shard| {
+            // It is being removed.
+            if shard.state.lock().is_closed() {
+                return false;
+            }
+            let status = shard.group.status();
+            let has_settings = || shard.leading.leads() && self.regions.has_settings(shard);
+            !is_led(&status)
+                || !shard.leading.has_caught_up()
+                || status.leader == Some(self.groups.id) && !has_settings()
+        };
+        let shards = self
+            .groups
+            .shards
+            .iter()
+            .filter(waits)
+            .map(|shard| shard.name.as_str());
+        // A replica that lags behind the move of a region does not know where its clients' sessions
+        // are.
+        let map = self.groups.shards.map();
+        let is_behind = |shard: &&Shard| map.stage(&shard.name) != Some(Stage::Routed);
+        let unrouted = self.regions.unrouted();
+        let settled = unrouted.iter().filter(|region| region.settled);
+        let settled = settled
+            .filter_map(|region| self.groups.shards.named(&region.name))
+            .filter(is_behind)
+            .map(|shard| shard.name.as_str());
+        meta.into_iter().chain(shards).chain(settled).collect()
     }
 
-    /// The reason, for people.
-    #[must_use]
-    pub fn reason(&self) -> String {
-        match self {
-            NotReady::Removed => "removed from the cluster".to_owned(),
-            NotReady::Forked { groups } => {
-                let groups: Vec<String> = groups.iter().map(ForkedGroup::to_string).collect();
-                format!(
-                    "the nodes have different data, because one side has served on older disks ({})",
-                    groups.join("; ")
-                )
-            }
-            NotReady::DataLost => "the data directory was deleted or replaced".to_owned(),
-            NotReady::Leaving => "leaving".to_owned(),
-            NotReady::Draining => "draining".to_owned(),
-            NotReady::DiskFull { free, min_free } => disk_full(*free, *min_free),
-            NotReady::Standby { lag: None } => {
-                "standby: has not caught up with the region that serves clients".to_owned()
-            }
-            NotReady::Standby { lag: Some(lag) } => format!(
-                "standby: {:.1} s behind the region that serves clients",
-                lag.as_secs_f64()
-            ),
-            NotReady::Refused { reasons, .. } => format!("refused: {}", reasons.join("; ")),
-            NotReady::OneWay { links } => links.join("; "),
-            NotReady::NoLeader { groups } => format!("no leader: {}", groups.join(" ")),
-        }
-    }
-
-    /// The next step for an operator.
-    #[must_use]
-    pub fn next_step(&self) -> &'static str {
-        match self {
-            NotReady::Removed => {
-                "stop this node; to use its machine again, start it with a new number and an empty data directory"
-            }
-            NotReady::Forked { .. } => {
-                "keep its data directory, and choose one side; the entries that only the other side has are then lost \
-                 (docs/operating/troubleshooting.md, \"Nodes on older disks\")"
-            }
-            NotReady::DataLost => {
-                "do not stop this node, and make a backup now: `meridian backup create`. If the other nodes have all \
-                 data, it ends by itself. Otherwise, stop all nodes after the backup, and restore it"
-            }
-            NotReady::Leaving => {
-                "wait until `meridian cluster status` on another node does not list this one, then stop it"
-            }
-            NotReady::Draining => "to use it again, run `meridian cluster undrain`",
-            NotReady::DiskFull { .. } => "free space on the volume of its data directory",
-            NotReady::Standby { .. } => {
-                "to let the region of this node serve clients, run `meridian cluster promote`"
-            }
-            NotReady::Refused { next_step, .. } => next_step,
-            NotReady::OneWay { .. } => ONE_WAY_STEP,
-            NotReady::NoLeader { .. } => NO_MAJORITY,
-        }
-    }
-
-    /// The reason as JSON, for the API.
-    #[must_use]
-    pub fn to_json(&self) -> Value {
-        json!({ "code": self.code(), "reason": self.reason(), "next_step": self.next_step() })
-    }
-}
-
-/// Describes the free space on a volume that has too little.
-#[must_use]
-pub fn disk_full(free: u64, min_free: u64) -> String {
-    format!(
-        "disk full: {} MB are free, {} MB are required",
-        free >> 20,
-        min_free >> 20
-    )
-}
-
-impl Member {
     /// The reason why this node is not ready; `None` if it is. Of several, the one that the next
     /// step depends on.
     #[must_use]
     pub fn not_ready(&self) -> Option<NotReady> {
-        let space = self.vitals.space();
-        if self.is_removed() {
+        let space = self.links.vitals.space();
+        if self.membership.is_removed() {
             return Some(NotReady::Removed);
         }
         if space.is_lost() {
@@ -191,10 +107,10 @@ impl Member {
         if !groups.is_empty() {
             return Some(NotReady::Forked { groups });
         }
-        if self.references.is_leaving() {
+        if self.regions.references.is_leaving() {
             return Some(NotReady::Leaving);
         }
-        if self.is_draining() {
+        if self.groups.meta.is_draining() {
             return Some(NotReady::Draining);
         }
         if space.level() == SpaceLevel::Exhausted {
@@ -203,8 +119,8 @@ impl Member {
                 min_free: space.min_free(),
             });
         }
-        if self.is_standby() {
-            let lag = self.standby_lag();
+        if self.groups.meta.is_standby() {
+            let lag = self.standby.lag();
             // The region that keeps this node out is not lost, and needs no successor.
             return Some(self.kept_out().unwrap_or(NotReady::Standby { lag }));
         }
@@ -216,10 +132,10 @@ impl Member {
     /// voters or more cannot be reached.
     #[must_use]
     pub fn lacks_nodes(&self) -> bool {
-        let peers = self.transport.peers();
+        let peers = self.groups.transport.peers();
         let is_reached = |id: &&NodeId| {
             let mut peers = peers.iter();
-            **id == self.id
+            **id == self.groups.id
                 || peers.any(|peer| peer.node == **id && received_within(peer, REACH_MAX))
         };
         let lacks_majority = |status: GroupStatus| {
@@ -227,17 +143,64 @@ impl Member {
             // A node that has just joined does not know them yet.
             !voters.is_empty() && 2 * voters.keys().filter(&is_reached).count() <= voters.len()
         };
-        let groups = self.group_names().into_iter();
-        let mut groups = groups.filter_map(|name| self.group_status(&name));
+        let groups = self.groups.names().into_iter();
+        let mut groups = groups.filter_map(|name| self.groups.status(&name));
         groups.any(lacks_majority)
+    }
+
+    /// The reason why this node cannot serve, if that is a refusal or a one-way link.
+    pub fn kept_out(&self) -> Option<NotReady> {
+        kept_out(&self.links, &self.waiting_for())
+    }
+
+    /// The groups that cannot serve here, because other nodes have other entries.
+    pub fn forked_groups(&self) -> Vec<ForkedGroup> {
+        forked_groups(&self.links)
+    }
+}
+
+/// Ends the connections of clients if one-way links have kept this node from serving `since` long
+/// enough. Subscribers would otherwise stay, and receive nothing. Returns the new `since`.
+fn send_clients_away(
+    readiness: &Readiness,
+    registry: &Registry,
+    since: Option<Instant>,
+) -> Option<Instant> {
+    if readiness.links.half.one_way().is_empty()
+        || !matches!(readiness.kept_out(), Some(NotReady::OneWay { .. }))
+    {
+        return None;
+    }
+    let since = since.unwrap_or_else(runtime::now);
+    if runtime::since(since) > MOVE_MAX {
+        for session in registry.all() {
+            session.end(ReasonCode::ServerShuttingDown);
+        }
+    }
+    Some(since)
+}
+
+/// Sends the clients away while one-way links keep this node from serving, until `stop` is set.
+pub async fn run_kept_out(
+    readiness: Arc<Readiness>,
+    registry: Arc<Registry>,
+    mut stop: watch::Receiver<bool>,
+) {
+    let mut since = None;
+    while !*stop.borrow() {
+        since = send_clients_away(&readiness, &registry, since);
+        tokio::select! {
+            () = runtime::sleep(LINKS_INTERVAL) => {}
+            _ = stop.changed() => {}
+        }
     }
 }
 
 /// Logs whenever the readiness of the node changes, until `stop` is set.
-pub async fn run(node: Arc<Member>, mut stop: watch::Receiver<bool>) {
+pub async fn run(readiness: Arc<Readiness>, mut stop: watch::Receiver<bool>) {
     let mut logged: Option<NotReady> = None;
     while !*stop.borrow() {
-        let now = node.not_ready();
+        let now = readiness.not_ready();
         let kind = |state: &NotReady| (state.code(), state.next_step());
         if now.as_ref().map(kind) != logged.as_ref().map(kind) {
             match &now {
@@ -257,61 +220,5 @@ pub async fn run(node: Arc<Member>, mut stop: watch::Receiver<bool>) {
             () = runtime::sleep(POLL_INTERVAL) => {}
             _ = stop.changed() => {}
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_reason_has_a_code_of_its_own_and_a_next_step() {
-        let all = [
-            NotReady::Removed,
-            NotReady::Forked {
-                groups: vec![ForkedGroup {
-                    name: "hel".to_owned(),
-                    other: NodeId(2),
-                    entries: Some(meridian_raft::Fork { own: 93, other: 4 }),
-                }],
-            },
-            NotReady::DataLost,
-            NotReady::Leaving,
-            NotReady::Draining,
-            NotReady::DiskFull {
-                free: 90 << 20,
-                min_free: 512 << 20,
-            },
-            NotReady::Standby {
-                lag: Some(Duration::from_millis(420)),
-            },
-            NotReady::Refused {
-                reasons: vec!["a".to_owned(), "b".to_owned()],
-                next_step: "replace the file",
-            },
-            NotReady::OneWay {
-                links: vec!["node 1 cannot connect to node 2".to_owned()],
-            },
-            NotReady::NoLeader {
-                groups: vec!["meta".to_owned(), "hel".to_owned()],
-            },
-        ];
-        assert_eq!(all.each_ref().map(NotReady::code), NotReady::CODES);
-        assert_eq!(
-            all.each_ref().map(NotReady::reason),
-            [
-                "removed from the cluster",
-                "the nodes have different data, because one side has served on older disks (hel: 93 entries only on this node, 4 only on node 2)",
-                "the data directory was deleted or replaced",
-                "leaving",
-                "draining",
-                "disk full: 90 MB are free, 512 MB are required",
-                "standby: 0.4 s behind the region that serves clients",
-                "refused: a; b",
-                "node 1 cannot connect to node 2",
-                "no leader: meta hel",
-            ]
-        );
-        assert!(all.iter().all(|reason| !reason.next_step().is_empty()));
     }
 }

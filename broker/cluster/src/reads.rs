@@ -11,7 +11,7 @@ use meridian_proto::NodeId;
 use meridian_proto::cluster::v1::{self, reply, request};
 use meridian_shard::{fix_from_log, fix_to_log};
 
-use super::Member;
+use super::groups::LocalGroups;
 use meridian_base::runtime;
 use meridian_core::shards::Shard;
 
@@ -36,111 +36,109 @@ pub struct PositionRead {
     pub is_elsewhere: bool,
 }
 
-impl Member {
-    /// Reads a device's position from the leader of `shard`, after a majority has said that it
-    /// still leads.
-    ///
-    /// # Errors
-    /// The reason why no leader has answered within 3 s, in words.
-    pub async fn read_position(&self, shard: &Shard, device: &str) -> Result<PositionRead, String> {
-        let begun = runtime::now();
-        loop {
-            let read = match shard.group.status().leader {
-                Some(leader) if leader == self.id => self.read_position_here(shard, device).await,
-                Some(leader) => self.read_position_at(leader, shard, device).await,
-                None => Err("the shard has no leader at the moment".to_owned()),
-            };
-            match read {
-                Err(_) if runtime::since(begun) < READ_MAX => runtime::sleep(RETRY).await,
-                done => return done.map_err(|reason| format!("{}: {reason}", shard.name)),
-            }
-        }
-    }
-
-    /// Reads a device's position as the leader of `shard`.
-    pub(super) async fn read_position_here(
-        &self,
-        shard: &Shard,
-        device: &str,
-    ) -> Result<PositionRead, String> {
-        if !shard.leading.leads() {
-            return Err("this node is not the leader of the shard".to_owned());
-        }
-        let linearized = shard.group.linearize(ATTEMPT_MAX).await;
-        linearized.map_err(|error| error.to_string())?;
-        let applied_index = shard.group.status().applied_index;
-        let state = shard.state.lock();
-        let residence = state.residence(device);
-        Ok(PositionRead {
-            located: state.positions().get(device),
-            applied_index,
-            moves: residence.moves(),
-            is_elsewhere: matches!(residence, Residence::Released { .. }),
-        })
-    }
-
-    async fn read_position_at(
-        &self,
-        leader: NodeId,
-        shard: &Shard,
-        device: &str,
-    ) -> Result<PositionRead, String> {
-        let request = request::Body::ReadPosition(v1::ReadPosition {
-            shard: shard.name.clone(),
-            device: device.to_owned(),
-        });
-        match self.dispatch.peers.ask(leader, request, ATTEMPT_MAX).await {
-            Ok(reply::Body::PositionRead(read)) => Ok(PositionRead {
-                applied_index: read.applied_index,
-                moves: (read.fix.is_some() || read.is_elsewhere).then_some(read.moves),
-                is_elsewhere: read.is_elsewhere,
-                located: read.fix.as_ref().and_then(fix_from_log).map(|fix| Located {
-                    device: device.to_owned(),
-                    region: read.region,
-                    fix,
-                    distance_m: None,
-                }),
-            }),
-            Ok(reply::Body::Refusal(refusal)) => Err(refusal.reason),
-            Ok(_) => Err("the leader sent an unexpected answer".to_owned()),
-            Err(error) => Err(error.to_string()),
-        }
-    }
-
-    /// Answers another node that asks this one as the leader.
-    pub(super) async fn answer_position(
-        &self,
-        read: &v1::ReadPosition,
-    ) -> Result<v1::PositionRead, String> {
-        let shard = self
-            .shards
-            .named(&read.shard)
-            .ok_or("this node does not have the shard")?;
-        let read = self.read_position_here(shard, &read.device).await?;
-        let (moves, is_elsewhere) = (read.moves.unwrap_or_default(), read.is_elsewhere);
-        let located = read.located;
-        Ok(v1::PositionRead {
-            fix: located.as_ref().map(|located| fix_to_log(&located.fix)),
-            region: located.map(|located| located.region).unwrap_or_default(),
-            applied_index: read.applied_index,
-            moves,
-            is_elsewhere,
-        })
-    }
-
-    /// Returns the milliseconds since the last message of the shard's leader or, on the leader
-    /// itself, since the last answer of a majority. `None` if none has arrived.
-    #[must_use]
-    pub fn leader_silence_ms(&self, shard: &Shard) -> Option<u64> {
-        let status = shard.group.status();
-        let silence = match status.leader? {
-            leader if leader == self.id => status.quorum_acked?,
-            leader => {
-                let peers = self.transport.peers();
-                let peer = peers.iter().find(|peer| peer.node == leader)?;
-                runtime::since(peer.heard?)
-            }
+/// Reads a device's position from the leader of `shard`, after a majority has said that it
+/// still leads.
+///
+/// # Errors
+/// The reason why no leader has answered within 3 s, in words.
+pub async fn read_position(
+    groups: &LocalGroups,
+    shard: &Shard,
+    device: &str,
+) -> Result<PositionRead, String> {
+    let begun = runtime::now();
+    loop {
+        let read = match shard.group.status().leader {
+            Some(leader) if leader == groups.id => read_position_here(shard, device).await,
+            Some(leader) => read_position_at(groups, leader, shard, device).await,
+            None => Err("the shard has no leader at the moment".to_owned()),
         };
-        u64::try_from(silence.as_millis()).ok()
+        match read {
+            Err(_) if runtime::since(begun) < READ_MAX => runtime::sleep(RETRY).await,
+            done => return done.map_err(|reason| format!("{}: {reason}", shard.name)),
+        }
     }
+}
+
+/// Reads a device's position as the leader of `shard`.
+async fn read_position_here(shard: &Shard, device: &str) -> Result<PositionRead, String> {
+    if !shard.leading.leads() {
+        return Err("this node is not the leader of the shard".to_owned());
+    }
+    let linearized = shard.group.linearize(ATTEMPT_MAX).await;
+    linearized.map_err(|error| error.to_string())?;
+    let applied_index = shard.group.status().applied_index;
+    let state = shard.state.lock();
+    let residence = state.residence(device);
+    Ok(PositionRead {
+        located: state.positions().get(device),
+        applied_index,
+        moves: residence.moves(),
+        is_elsewhere: matches!(residence, Residence::Released { .. }),
+    })
+}
+
+async fn read_position_at(
+    groups: &LocalGroups,
+    leader: NodeId,
+    shard: &Shard,
+    device: &str,
+) -> Result<PositionRead, String> {
+    let request = request::Body::ReadPosition(v1::ReadPosition {
+        shard: shard.name.clone(),
+        device: device.to_owned(),
+    });
+    match groups.peers.ask(leader, request, ATTEMPT_MAX).await {
+        Ok(reply::Body::PositionRead(read)) => Ok(PositionRead {
+            applied_index: read.applied_index,
+            moves: (read.fix.is_some() || read.is_elsewhere).then_some(read.moves),
+            is_elsewhere: read.is_elsewhere,
+            located: read.fix.as_ref().and_then(fix_from_log).map(|fix| Located {
+                device: device.to_owned(),
+                region: read.region,
+                fix,
+                distance_m: None,
+            }),
+        }),
+        Ok(reply::Body::Refusal(refusal)) => Err(refusal.reason),
+        Ok(_) => Err("the leader sent an unexpected answer".to_owned()),
+        Err(error) => Err(error.to_string()),
+    }
+}
+
+/// Answers another node that asks this one as the leader.
+pub(super) async fn answer_position(
+    groups: &LocalGroups,
+    read: &v1::ReadPosition,
+) -> Result<v1::PositionRead, String> {
+    let shard = groups
+        .shards
+        .named(&read.shard)
+        .ok_or("this node does not have the shard")?;
+    let read = read_position_here(shard, &read.device).await?;
+    let (moves, is_elsewhere) = (read.moves.unwrap_or_default(), read.is_elsewhere);
+    let located = read.located;
+    Ok(v1::PositionRead {
+        fix: located.as_ref().map(|located| fix_to_log(&located.fix)),
+        region: located.map(|located| located.region).unwrap_or_default(),
+        applied_index: read.applied_index,
+        moves,
+        is_elsewhere,
+    })
+}
+
+/// Returns the milliseconds since the last message of the shard's leader or, on the leader
+/// itself, since the last answer of a majority. `None` if none has arrived.
+#[must_use]
+pub fn leader_silence_ms(groups: &LocalGroups, shard: &Shard) -> Option<u64> {
+    let status = shard.group.status();
+    let silence = match status.leader? {
+        leader if leader == groups.id => status.quorum_acked?,
+        leader => {
+            let peers = groups.transport.peers();
+            let peer = peers.iter().find(|peer| peer.node == leader)?;
+            runtime::since(peer.heard?)
+        }
+    };
+    u64::try_from(silence.as_millis()).ok()
 }

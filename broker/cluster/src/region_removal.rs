@@ -15,9 +15,8 @@ use meridian_proto::NodeId;
 use meridian_proto::cluster::v1;
 use meridian_shard::{Contents, MetaState, Offset, Reply, Unremovable, log, region_of};
 
-use super::Member;
-use super::region_moves::{import, standings};
-use super::regions::{POLL_INTERVAL, is_drained};
+use super::region_steps::{import, standings};
+use super::regions::{POLL_INTERVAL, RegionShards, is_drained};
 use meridian_base::runtime;
 use meridian_core::delivery::end_subscribers;
 use meridian_core::router::Stage;
@@ -130,129 +129,115 @@ fn describe(contents: &Contents) -> String {
     parts.collect::<Vec<_>>().join(", ")
 }
 
-impl Member {
-    /// Removes the shard of a region if it holds nothing. Returns when that is certain; the rest
-    /// happens by itself. The call may be repeated.
-    ///
-    /// # Errors
-    /// [`NotRemoved`].
-    pub async fn remove_region(&self, name: &str) -> Result<(), NotRemoved> {
-        let found = self.meta.lock().removable(name)?.clone();
-        let region = region_of(&found).to_owned();
-        let unconfirmed = |source| NotRemoved::Unconfirmed {
+/// Removes the shard of a region if it holds nothing. Returns when that is certain; the rest
+/// happens by itself. The call may be repeated.
+///
+/// # Errors
+/// [`NotRemoved`].
+pub async fn remove_region(local: &RegionShards, name: &str) -> Result<(), NotRemoved> {
+    let found = local.groups.meta.lock().removable(name)?.clone();
+    let region = region_of(&found).to_owned();
+    let unconfirmed = |source| NotRemoved::Unconfirmed {
+        region: region.clone(),
+        source,
+    };
+    let shard = local.groups.shards.named(&found.name);
+    let shard = shard.ok_or_else(|| unconfirmed(Refused::Unavailable))?;
+    let not_empty = |contents| NotRemoved::NotEmpty {
+        region: region.clone(),
+        contents,
+    };
+    // The shard's log has the last word. This look spares the cluster the steps before that.
+    let contents = shard.state.lock().contents();
+    if !contents.is_empty() {
+        return Err(not_empty(contents));
+    }
+    let standings = standings(local, &found.name).await;
+    let configured = standings.iter().filter(|(_, standing)| {
+        let standing = standing.as_ref();
+        standing.is_some_and(|standing| standing.configured)
+    });
+    let nodes: Vec<String> = configured.map(|(node, _)| format!("node {node}")).collect();
+    if !nodes.is_empty() {
+        let nodes = nodes.join(", ");
+        return Err(NotRemoved::Configured {
             region: region.clone(),
-            source,
-        };
-        let shard = self.shards.named(&found.name);
-        let shard = shard.ok_or_else(|| unconfirmed(Refused::Unavailable))?;
-        let not_empty = |contents| NotRemoved::NotEmpty {
-            region: region.clone(),
-            contents,
-        };
-        // The shard's log has the last word. This look spares the cluster the steps before that.
-        let contents = shard.state.lock().contents();
-        if !contents.is_empty() {
-            return Err(not_empty(contents));
-        }
-        let standings = standings(self, &found.name).await;
-        let configured = standings.iter().filter(|(_, standing)| {
-            let standing = standing.as_ref();
-            standing.is_some_and(|standing| standing.configured)
+            nodes,
         });
-        let nodes: Vec<String> = configured.map(|(node, _)| format!("node {node}")).collect();
-        if !nodes.is_empty() {
-            let nodes = nodes.join(", ");
-            return Err(NotRemoved::Configured {
-                region: region.clone(),
-                nodes,
-            });
-        }
-        if let Some(needed) = self.needed_by_sinks(shard, &standings).await {
-            return Err(NotRemoved::Unwritten {
-                region: region.clone(),
-                needed,
-            });
-        }
-        // From now on the shard is not split, and no other region comes from it.
-        let announced = self.step_removal(&found.name, false).await;
-        announced.map_err(unconfirmed)?;
-        let is_decided = |meta: &MetaState| meta.removable(name).map_or(true, |of| of.removing);
-        self.wait_until(CATCH_UP_MAX, is_decided).await;
-        if !self.meta.lock().removable(name)?.removing {
-            return Err(unconfirmed(Refused::Unavailable));
-        }
-        // If the outcome is unknown, the shard may still close. If it does not, the leader of the
-        // meta group notices.
-        let closed = shard.propose(self.close_command(&found)).await;
-        let Reply::NotEmpty(contents) = closed.map_err(unconfirmed)? else {
-            return Ok(());
+    }
+    if let Some(needed) = needed_by_sinks(local, shard, &standings).await {
+        return Err(NotRemoved::Unwritten {
+            region: region.clone(),
+            needed,
+        });
+    }
+    // From now on the shard is not split, and no other region comes from it.
+    let announced = step_removal(local, &found.name, false).await;
+    announced.map_err(unconfirmed)?;
+    let is_decided = |meta: &MetaState| meta.removable(name).map_or(true, |of| of.removing);
+    local.groups.meta.wait_until(CATCH_UP_MAX, is_decided).await;
+    if !local.groups.meta.lock().removable(name)?.removing {
+        return Err(unconfirmed(Refused::Unavailable));
+    }
+    // If the outcome is unknown, the shard may still close. If it does not, the leader of the
+    // meta group notices.
+    let closed = shard.propose(close_command(local, &found)).await;
+    let Reply::NotEmpty(contents) = closed.map_err(unconfirmed)? else {
+        return Ok(());
+    };
+    if let Err(error) = step_removal(local, &found.name, true).await {
+        tracing::debug!(region, %error, "Could not record yet that the region keeps its shard");
+    }
+    Err(not_empty(*contents))
+}
+
+fn close_command(local: &RegionShards, region: &log::Region) -> log::command::Body {
+    let meta = local.groups.meta.lock();
+    log::command::Body::CloseRegion(log::CloseRegion {
+        roots: meta.map().map(|map| map.roots.clone()).unwrap_or_default(),
+        part: region.part.clone(),
+    })
+}
+
+/// Notes in the meta group that a shard is being removed, or that it stays.
+async fn step_removal(local: &RegionShards, shard: &str, cancelled: bool) -> Result<(), Refused> {
+    let entry = log::MetaEntry {
+        remove_region: Some(log::RemoveRegion {
+            name: shard.to_owned(),
+            cancelled,
+            done: false,
+        }),
+        ..Default::default()
+    };
+    local.groups.meta.change(entry).await.map(|_| ())
+}
+
+/// Returns a node whose sinks may still need events of the shard.
+async fn needed_by_sinks(
+    local: &RegionShards,
+    shard: &Shard,
+    standings: &Standings,
+) -> Option<NeededBySinks> {
+    // Other nodes usually have the same sinks.
+    let has_own_sinks = local.groups.shards.has_own_sinks.load(Ordering::Acquire);
+    for (node, standing) in standings {
+        let (written, needed) = match standing {
+            Some(standing) => (standing.written, NeededBySinks::Behind(*node)),
+            None if has_own_sinks => (0, NeededBySinks::Away(*node)),
+            None => continue,
         };
-        if let Err(error) = self.step_removal(&found.name, true).await {
-            tracing::debug!(region, %error, "Could not record yet that the region keeps its shard");
+        if has_events_for_sinks(shard, Offset(written)).await {
+            return Some(needed);
         }
-        Err(not_empty(*contents))
     }
+    None
+}
 
-    fn close_command(&self, region: &log::Region) -> log::command::Body {
-        let meta = self.meta.lock();
-        log::command::Body::CloseRegion(log::CloseRegion {
-            roots: meta.map().map(|map| map.roots.clone()).unwrap_or_default(),
-            part: region.part.clone(),
-        })
-    }
-
-    /// Notes in the meta group that a shard is being removed, or that it stays.
-    async fn step_removal(&self, shard: &str, cancelled: bool) -> Result<(), Refused> {
-        let entry = log::MetaEntry {
-            remove_region: Some(log::RemoveRegion {
-                name: shard.to_owned(),
-                cancelled,
-                done: false,
-            }),
-            ..Default::default()
-        };
-        self.change(entry).await.map(|_| ())
-    }
-
-    /// Returns a node whose sinks may still need events of the shard.
-    async fn needed_by_sinks(&self, shard: &Shard, standings: &Standings) -> Option<NeededBySinks> {
-        // Other nodes usually have the same sinks.
-        let has_own_sinks = self.shards.has_own_sinks.load(Ordering::Acquire);
-        for (node, standing) in standings {
-            let (written, needed) = match standing {
-                Some(standing) => (standing.written, NeededBySinks::Behind(*node)),
-                None if has_own_sinks => (0, NeededBySinks::Away(*node)),
-                None => continue,
-            };
-            if has_events_for_sinks(shard, Offset(written)).await {
-                return Some(needed);
-            }
-        }
-        None
-    }
-
-    /// Whether the region's own shard takes nothing more of it, as far as this node's copies show.
-    pub(super) fn is_leaving_region(&self, region: &log::Region) -> bool {
-        let shard = self.shards.named(&region.name);
-        shard.is_some_and(|shard| shard.state.lock().is_closed()) || self.has_returned(region)
-    }
-
-    /// Whether the other shards accept the region's topics again, as far as this node's copies
-    /// show.
-    fn has_returned(&self, region: &log::Region) -> bool {
-        let to = self.meta.lock().shards_after(region);
-        to.iter().all(|name| {
-            let shard = self.shards.named(name);
-            shard.is_some_and(|shard| shard.state.lock().taken_back().contains(&region.name))
-        })
-    }
-
-    /// Whether no other node uses the shard of the region any more.
-    fn is_region_gone(&self, region: &log::Region) -> bool {
-        let meta = self.meta.lock();
-        let mut regions = meta.regions();
-        regions.all(|known| known.name != region.name)
-    }
+/// Whether no other node uses the shard of the region any more.
+fn is_region_gone(local: &RegionShards, region: &log::Region) -> bool {
+    let meta = local.groups.meta.lock();
+    let mut regions = meta.regions();
+    regions.all(|known| known.name != region.name)
 }
 
 /// Whether the event log of a shard has positions or alerts from offset `from` on.
@@ -289,36 +274,36 @@ async fn has_events_for_sinks(shard: &Shard, from: Offset) -> bool {
 
 /// Does this node's part of the removals: sends the topics to other shards, and deletes the copies
 /// of removed shards.
-pub(super) async fn follow_removals(node: &Member) {
+pub(super) async fn follow_removals(local: &RegionShards) {
     let regions: Vec<log::Region> = {
-        let meta = node.meta.lock();
+        let meta = local.groups.meta.lock();
         let regions = meta.map().into_iter().flat_map(|map| &map.regions);
         let leaving = regions.filter(|region| region.removing || region.removed);
         leaving.cloned().collect()
     };
     for region in regions {
-        let Some(shard) = node.shards.named(&region.name) else {
+        let Some(shard) = local.groups.shards.named(&region.name) else {
             continue;
         };
         let is_closed = shard.state.lock().is_closed();
         if !is_closed && !region.removed {
             continue;
         }
-        let map = node.shards.map();
+        let map = local.groups.shards.map();
         if map.stage(&region.name) == Some(Stage::Routed) {
             // New publications wait. The change also wakes the handover, which then gives all
             // sessions the last messages.
             let closing = map.with_stage(shard.index, Stage::Closing);
-            node.shards.current_map.replace(closing);
+            local.groups.shards.current_map.replace(closing);
         }
         drop(map);
-        if region.removed || node.has_returned(&region) {
-            leave(node, &region, shard, is_closed).await;
+        if region.removed || local.has_returned(&region) {
+            leave(local, &region, shard, is_closed).await;
         }
         if !region.removed {
             continue;
         }
-        match node.replicas.delete(shard).await {
+        match local.replicas.delete(shard).await {
             Ok(()) => tracing::info!(
                 region = region_of(&region),
                 "Removed the shard of the region"
@@ -332,31 +317,31 @@ pub(super) async fn follow_removals(node: &Member) {
 
 /// Sends the region's topics to other shards from now on, behind all publications that this node
 /// has on their way.
-async fn leave(node: &Member, region: &log::Region, shard: &Shard, is_closed: bool) {
-    let current_map = &node.shards.current_map;
-    if node.shards.map().stage(&region.name).is_none() {
+async fn leave(local: &RegionShards, region: &log::Region, shard: &Shard, is_closed: bool) {
+    let current_map = &local.groups.shards.current_map;
+    if local.groups.shards.map().stage(&region.name).is_none() {
         return;
     }
     while !current_map.is_followed() {
         runtime::sleep(Duration::from_millis(1)).await;
     }
-    let has_clients = node.counters.connections() > 0;
+    let has_clients = local.replicas.dispatch.counters.connections() > 0;
     // If this node was away, the group has no other members any more, and gives no answers. Its
     // publishers are told so within the time of one attempt.
     let may_be_under_way = has_clients || !region.removed;
-    while may_be_under_way && !is_drained(shard).await && !node.is_region_gone(region) {
+    while may_be_under_way && !is_drained(shard).await && !is_region_gone(local, region) {
         runtime::sleep(POLL_INTERVAL).await;
     }
-    let redirected = node.tracking.redirects.queued();
-    while !node.tracking.redirects.are_done(redirected) {
+    let redirected = local.replicas.tracking.redirects.queued();
+    while !local.replicas.tracking.redirects.are_done(redirected) {
         // Redirected publications wait until a shard accepts them.
         current_map.notify();
         runtime::sleep(Duration::from_millis(10)).await;
     }
-    let map = node.shards.map();
+    let map = local.groups.shards.map();
     if has_clients && !is_closed {
         let before = map.with_stage(shard.index, Stage::Routed);
-        end_subscribers(&node.registry, |filter| {
+        end_subscribers(&local.replicas.registry, |filter| {
             before.of_filter(filter).shards().contains(&shard.index)
         });
     }
@@ -375,11 +360,11 @@ pub(super) struct Removals {
 
 impl Removals {
     /// Does one round. Returns whether any region is being removed.
-    pub(super) async fn advance(&mut self, node: &Member) -> bool {
-        let regions: Vec<log::Region> = node.meta.lock().regions().cloned().collect();
+    pub(super) async fn advance(&mut self, local: &RegionShards) -> bool {
+        let regions: Vec<log::Region> = local.groups.meta.lock().regions().cloned().collect();
         let mut is_any = false;
         for region in regions {
-            let shard = node.shards.named(&region.name);
+            let shard = local.groups.shards.named(&region.name);
             let is_closed = shard.is_some_and(|shard| shard.state.lock().is_closed());
             is_any |= region.removing || is_closed;
             let done = match (region.removing, is_closed) {
@@ -387,7 +372,7 @@ impl Removals {
                     self.unclosed.remove(&region.name);
                     continue;
                 }
-                (true, true) => advance(node, &region).await,
+                (true, true) => advance(local, &region).await,
                 (true, false) => {
                     let name = region.name.clone();
                     let since = *self.unclosed.entry(name).or_insert_with(runtime::now);
@@ -395,12 +380,12 @@ impl Removals {
                         continue;
                     }
                     self.unclosed.remove(&region.name);
-                    let kept = node.step_removal(&region.name, true).await;
+                    let kept = step_removal(local, &region.name, true).await;
                     kept.map_err(|error| error.to_string())
                 }
                 // It closed after all.
                 (false, true) => {
-                    let noted = node.step_removal(&region.name, false).await;
+                    let noted = step_removal(local, &region.name, false).await;
                     noted.map_err(|error| error.to_string())
                 }
             };
@@ -420,9 +405,9 @@ impl Removals {
 }
 
 /// Takes the next steps of one removal. An error names the condition that is waited for.
-async fn advance(node: &Member, region: &log::Region) -> Result<(), String> {
+async fn advance(local: &RegionShards, region: &log::Region) -> Result<(), String> {
     let (to, is_needed) = {
-        let meta = node.meta.lock();
+        let meta = local.groups.meta.lock();
         let comes_from_it =
             |later: &log::Region| !later.settled && later.sources.contains(&region.name);
         (meta.shards_after(region), meta.regions().any(comes_from_it))
@@ -430,12 +415,12 @@ async fn advance(node: &Member, region: &log::Region) -> Result<(), String> {
     if is_needed {
         return Err("another region is still moving out of its shard".to_owned());
     }
-    let shard = node.shards.named(&region.name);
+    let shard = local.groups.shards.named(&region.name);
     let shard = shard.ok_or("its shard is starting")?;
     let end = shard.state.lock().closed_at();
     let end = end.ok_or("its shard has not closed yet")?;
     // Live subscribers must have its messages before those that come from other shards.
-    let standings_now = standings(node, &region.name).await;
+    let standings_now = standings(local, &region.name).await;
     let lacks = |is_so: fn(&v1::RegionStanding) -> bool, all: &Standings| {
         let mut there = all.iter().filter_map(|(id, of)| Some((*id, of.as_ref()?)));
         there.find(|(_, of)| !is_so(of)).map(|(id, _)| id)
@@ -444,25 +429,25 @@ async fn advance(node: &Member, region: &log::Region) -> Result<(), String> {
         return Err(format!("node {id} does not hold its messages back yet"));
     }
     let has_all = |home: &&Shard| home.state.lock().handed(&region.name) >= end;
-    if let Some(home) = node.shards.iter().find(|home| !has_all(home)) {
+    if let Some(home) = local.groups.shards.iter().find(|home| !has_all(home)) {
         return Err(format!(
             "the sessions of {} still receive its last messages",
             home.name
         ));
     }
     for name in &to {
-        let to = node.shards.named(name);
+        let to = local.groups.shards.named(name);
         let to = to.ok_or_else(|| format!("{name} is starting"))?;
         import(to, shard, region, true).await?;
     }
-    let standings_now = standings(node, &region.name).await;
+    let standings_now = standings(local, &region.name).await;
     if let Some(id) = lacks(|standing| standing.returned, &standings_now) {
         return Err(format!(
             "node {id} does not route its topics to other shards yet"
         ));
     }
     // Events may have come between the first look and the end of the log.
-    if let Some(needed) = node.needed_by_sinks(shard, &standings_now).await {
+    if let Some(needed) = needed_by_sinks(local, shard, &standings_now).await {
         return Err(needed.to_string());
     }
     let entry = log::MetaEntry {
@@ -473,7 +458,7 @@ async fn advance(node: &Member, region: &log::Region) -> Result<(), String> {
         }),
         ..Default::default()
     };
-    let removed = node.change_here(entry).await;
+    let removed = local.groups.meta.change_here(entry).await;
     removed.map(|_| ()).map_err(|error| error.to_string())
 }
 

@@ -1,11 +1,6 @@
-//! A region gets a shard of its own while nodes run. Each node opens the shard, and sends the
-//! region's topics there from one moment on.
+//! The shards of the regions on this node: opens them, adds new ones, and reports their progress.
 //!
-//! `meta group: shard map ─► **regions** ─► shards, the map in force`. Each node has its own
-//! moment: its copy of the region's shard has everything, and its copies of the region's earlier
-//! shards take nothing more of it. Until then, publications go to the earlier shards. If they come
-//! too late, the log refuses them there, and they follow the region. `region_moves` brings the
-//! shards to that state.
+//! `meta group: shard map ─► **regions** ─► shards`. `region_routing` sends the topics there.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,22 +10,19 @@ use meridian_proto::NodeId;
 use meridian_proto::cluster::v1;
 use meridian_raft::OpenGroupError;
 use meridian_shard::{MetaReply, MetaState, is_whole, log, region_of};
-use tokio::sync::watch;
+use parking_lot::Mutex;
 
-use super::Member;
-use super::members::{voters, wanted};
-use super::region_removal::follow_removals;
-use super::vitals::open_and_close;
-use meridian_base::runtime;
+use super::groups::LocalGroups;
+use super::members::{GroupPlacer, voters, wanted};
+use meridian_base::runtime::{self, Tasks};
 use meridian_core::delivery::received_within;
-use meridian_core::replicas::IdleShard;
-use meridian_core::router::{SHARDS_MAX, ShardIndex, ShardMap, Stage};
+use meridian_core::references::References;
+use meridian_core::replicas::{IdleShard, Replicas};
+use meridian_core::router::{SHARDS_MAX, ShardIndex, ShardMap, Sharding, Stage};
 use meridian_core::shards::{Refused, Shard};
 
 /// Interval between two checks while a region is moving.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// Interval otherwise, in addition to the changes of the map.
-const POLL_INTERVAL_IDLE: Duration = Duration::from_secs(2);
 /// A voter of a new group founds it if the voters before it in the list have not. Each waits this
 /// much longer than the one before it.
 const FOUND_EVERY: Duration = Duration::from_secs(3);
@@ -39,82 +31,6 @@ const SILENCE_MAX: Duration = Duration::from_secs(2);
 /// How long one attempt to wait for commands on their way may take.
 const DRAIN_MAX: Duration = Duration::from_secs(5);
 
-/// Keeps this node's shards and its map as the meta group's map wants them, until `stop` is set.
-pub async fn run(node: Arc<Member>, mut stop: watch::Receiver<bool>) {
-    let mut changed = node.meta_changed();
-    while !*stop.borrow() {
-        changed.mark_unchanged();
-        if let Err(error) = node.open_shards().await {
-            tracing::error!(%error, "Could not start the shard of a region yet");
-        }
-        follow_removals(&node).await;
-        let unrouted = node.unrouted();
-        // One after the other: a later one may come from an earlier one's shard.
-        if let Some(region) = unrouted.first()
-            && node.has_arrived(region)
-        {
-            route(&node, region).await;
-            continue;
-        }
-        let is_removing = node.meta.lock().regions().any(|region| region.removing);
-        let is_idle = unrouted.is_empty() && !is_removing;
-        let pause = if is_idle {
-            POLL_INTERVAL_IDLE
-        } else {
-            POLL_INTERVAL
-        };
-        tokio::select! {
-            biased;
-            () = runtime::sleep(pause) => {}
-            _ = changed.changed() => {}
-            _ = stop.changed() => {}
-        }
-    }
-}
-
-/// Sends the region's topics to its shard from now on, behind all publications that this node has
-/// on their way.
-async fn route(node: &Member, region: &log::Region) {
-    let map = node.shards.map();
-    let Some(shard) = map.named(&region.name) else {
-        return;
-    };
-    let current_map = &node.shards.current_map;
-    current_map.replace(map.with_stage(shard, Stage::Held));
-    drop(map);
-    let begun = runtime::now();
-    // A publication that was routed by an earlier map waits for room, or for its device, and not
-    // for long.
-    while !current_map.is_followed() {
-        runtime::sleep(Duration::from_millis(1)).await;
-    }
-    for source in region
-        .sources
-        .iter()
-        .filter_map(|name| node.shards.named(name))
-    {
-        while !is_drained(source).await {
-            tracing::debug!(
-                region = region.name,
-                source = source.name,
-                "Waiting for commands that are still being processed"
-            );
-            runtime::sleep(POLL_INTERVAL).await;
-        }
-    }
-    let redirected = node.tracking.redirects.queued();
-    while !node.tracking.redirects.are_done(redirected) {
-        runtime::sleep(Duration::from_millis(1)).await;
-    }
-    let map = node.shards.map().with_stage(shard, Stage::Routed);
-    node.shards.current_map.replace(map);
-    tracing::info!(
-        region = region.name,
-        held_ms = u64::try_from(runtime::since(begun).as_millis()).unwrap_or(u64::MAX),
-        "The region has its own shard"
-    );
-}
-
 /// Whether all commands that this node had under way to a shard have an outcome by now. Waits for
 /// that, but not for long.
 pub(super) async fn is_drained(source: &Shard) -> bool {
@@ -122,21 +38,43 @@ pub(super) async fn is_drained(source: &Shard) -> bool {
     drained.is_ok_and(|drained| drained.is_ok())
 }
 
-impl Member {
+/// `sharding.regions` of this node.
+#[derive(Debug)]
+pub struct ConfiguredRegions {
+    /// The regions that the configuration names now.
+    pub names: Vec<String>,
+    /// Those that were new at the start, and that this node has not added to the cluster yet.
+    pub(super) unadded: Vec<String>,
+}
+
+/// The shards of the regions on this node.
+pub struct RegionShards {
+    pub(super) groups: Arc<LocalGroups>,
+    /// Opens and deletes them.
+    pub replicas: Replicas,
+    pub(super) placer: Arc<GroupPlacer>,
+    pub(super) references: Arc<References>,
+    pub(super) tasks: Arc<Tasks>,
+    /// Topics to shards, by this node's configuration at its start.
+    pub sharding: Sharding,
+    pub configured: Mutex<ConfiguredRegions>,
+}
+
+impl RegionShards {
     /// Opens the shards that the cluster has and this node does not have.
     ///
     /// # Errors
     /// [`OpenGroupError`]; it may be tried again.
-    pub async fn open_shards(self: &Arc<Self>) -> Result<(), OpenGroupError> {
-        let Some(map) = self.meta.lock().map().cloned() else {
+    pub async fn open_shards(&self) -> Result<(), OpenGroupError> {
+        let Some(map) = self.groups.meta.lock().map().cloned() else {
             return Ok(());
         };
-        let is_first = self.shards.iter().next().is_none();
+        let is_first = self.groups.shards.iter().next().is_none();
         // At the start, no shard runs before all are open: it would find no sessions in the others.
         let mut opened = Vec::new();
         if is_first {
             let first = self.initial_map(&map);
-            self.shards.current_map.replace(first.clone());
+            self.groups.shards.current_map.replace(first.clone());
             for (at, name) in first.names().iter().enumerate() {
                 if first.has_removed(name) {
                     self.forget_removed(name).await;
@@ -145,7 +83,7 @@ impl Member {
                 let index = ShardIndex(u16::try_from(at).unwrap_or(u16::MAX));
                 opened.push(
                     self.replicas
-                        .open(index, name, &[], self.backend.group_init())
+                        .open(index, name, &[], self.groups.backend.group_init())
                         .await?,
                 );
             }
@@ -155,7 +93,7 @@ impl Member {
             .iter()
             .filter(|region| !region.sources.is_empty())
         {
-            let is_open = self.shards.named(&region.name).is_some();
+            let is_open = self.groups.shards.named(&region.name).is_some();
             if region.removed || !is_open && self.replicas.has_deleted(&region.name) {
                 self.skip_removed(region).await;
                 continue;
@@ -168,10 +106,10 @@ impl Member {
             }
             // Nothing is on its way yet, so no publication has to be waited for.
             if is_first && self.has_arrived(region) && self.unrouted().first() == Some(region) {
-                let map = self.shards.map();
+                let map = self.groups.shards.map();
                 if let Some(shard) = map.named(&region.name) {
                     let routed = map.with_stage(shard, Stage::Routed);
-                    self.shards.current_map.replace(routed);
+                    self.groups.shards.current_map.replace(routed);
                 }
             }
         }
@@ -182,7 +120,9 @@ impl Member {
             self.log_differences(&map);
         }
         // Before any client publishes.
-        open_and_close(self);
+        self.placer
+            .vitals
+            .open_and_close(&self.groups, &self.references);
         Ok(())
     }
 
@@ -205,14 +145,14 @@ impl Member {
 
     /// Leaves the place of a removed shard empty that this node has not opened.
     async fn skip_removed(&self, region: &log::Region) {
-        let map = self.shards.map();
+        let map = self.groups.shards.map();
         if map.place_of(&region.name).is_some() {
             return;
         }
         let place = ShardIndex(u16::try_from(map.names().len()).unwrap_or(u16::MAX));
         let without = map.with_region(region).without_region(place);
         drop(map);
-        self.shards.current_map.replace(without);
+        self.groups.shards.current_map.replace(without);
         self.forget_removed(&region.name).await;
     }
 
@@ -223,11 +163,8 @@ impl Member {
         }
     }
 
-    async fn open_region(
-        self: &Arc<Self>,
-        region: &log::Region,
-    ) -> Result<Option<IdleShard>, OpenGroupError> {
-        let next = self.shards.map().with_region(region);
+    async fn open_region(&self, region: &log::Region) -> Result<Option<IdleShard>, OpenGroupError> {
+        let next = self.groups.shards.map().with_region(region);
         let Some(index) = next.named(&region.name) else {
             return Ok(None);
         };
@@ -240,18 +177,18 @@ impl Member {
                 meridian_raft::GroupInit::Join,
             )
             .await?;
-        self.shards.current_map.replace(next);
+        self.groups.shards.current_map.replace(next);
         let founders: BTreeMap<NodeId, String> = region
             .founders
             .iter()
             .map(|node| (NodeId(node.id), node.address.clone()))
             .collect();
-        if let Some(rank) = founders.keys().position(|id| *id == self.id) {
-            let node = Arc::clone(self);
+        if let Some(rank) = founders.keys().position(|id| *id == self.groups.id) {
+            let shards = Arc::clone(&self.groups.shards);
             let rank = u32::try_from(rank).unwrap_or(u32::MAX);
             self.tasks.spawn(async move {
                 runtime::sleep(FOUND_EVERY.saturating_mul(rank)).await;
-                found(node.shards.get(index), &founders).await;
+                found(shards.get(index), &founders).await;
             });
         }
         Ok(Some(opened))
@@ -262,7 +199,7 @@ impl Member {
     fn log_differences(&self, map: &log::ShardMap) {
         let (missing, mut unknown) = self.region_differences();
         // This node adds these itself.
-        let unadded = self.configured_regions.lock().unadded.clone();
+        let unadded = self.configured.lock().unadded.clone();
         unknown.retain(|region| !unadded.contains(region));
         if !missing.is_empty() {
             tracing::warn!(
@@ -291,8 +228,8 @@ impl Member {
     /// that only the configuration names.
     #[must_use]
     pub fn region_differences(&self) -> (Vec<String>, Vec<String>) {
-        let configured = self.configured_regions.lock().names.clone();
-        let meta = self.meta.lock();
+        let configured = self.configured.lock().names.clone();
+        let meta = self.groups.meta.lock();
         let known = meta.regions().filter(|region| is_whole(region));
         let known: Vec<String> = known.map(|region| region_of(region).to_owned()).collect();
         drop(meta);
@@ -303,10 +240,10 @@ impl Member {
 
     /// The regions whose topics this node does not send to their shards yet.
     pub(crate) fn unrouted(&self) -> Vec<log::Region> {
-        let map = self.shards.map();
+        let map = self.groups.shards.map();
         let is_routed = |region: &&log::Region| map.stage(&region.name) == Some(Stage::Routed);
         let regions: Vec<log::Region> = {
-            let meta = self.meta.lock();
+            let meta = self.groups.meta.lock();
             let unrouted = meta.regions().filter(|region| !is_routed(region));
             let unrouted = unrouted.filter(|region| !map.has_removed(&region.name));
             unrouted.cloned().collect()
@@ -316,20 +253,20 @@ impl Member {
     }
 
     /// Whether this node's copies show that the region's shard serves it, and no other shard does.
-    fn has_arrived(&self, region: &log::Region) -> bool {
+    pub(super) fn has_arrived(&self, region: &log::Region) -> bool {
         let is_open = |shard: &Shard| shard.state.lock().is_open();
-        self.shards.named(&region.name).is_some_and(is_open) && self.has_left(region)
+        self.groups.shards.named(&region.name).is_some_and(is_open) && self.has_left(region)
     }
 
     /// Whether this node's copies of the shards that a region comes from take nothing more of it.
     fn has_left(&self, region: &log::Region) -> bool {
-        let map = self.shards.map();
+        let map = self.groups.shards.map();
         let mut sources = region
             .sources
             .iter()
             .filter(|source| !map.has_removed(source));
         sources.all(|source| {
-            let source = self.shards.named(source);
+            let source = self.groups.shards.named(source);
             source.is_some_and(|source| source.state.lock().sealed_at(&region.name).is_some())
         })
     }
@@ -337,42 +274,76 @@ impl Member {
     /// Whether this node will keep the leadership of a shard. A transfer would make publishers send
     /// again.
     fn stays_leader(&self, shard: &Shard) -> bool {
-        let meta = self.meta.lock();
+        let meta = self.groups.meta.lock();
         let group = (shard.index.at() + 1, shard.name.as_str());
         let placement = meta.placement(&shard.name);
-        let unfit = self.vitals.unfit(self.id);
-        let wanted = wanted(group, meta.nodes(), &self.voting(&meta), &unfit, placement).leader;
-        let peers = self.transport.peers();
+        let unfit = self.placer.vitals.unfit(self.groups.id);
+        let wanted = wanted(
+            group,
+            meta.nodes(),
+            &self.placer.voting(&meta),
+            &unfit,
+            placement,
+        )
+        .leader;
+        let peers = self.groups.transport.peers();
         let is_there = |id: NodeId| {
             let peer = peers.iter().find(|peer| peer.node == id);
             peer.is_some_and(|peer| peer.connected && received_within(peer, SILENCE_MAX))
         };
         // In a simulation, no leadership is handed over.
-        let stays = self.is_alone() || self.backend.storage().is_none();
-        stays || wanted.is_none_or(|wanted| wanted == self.id || !is_there(wanted))
+        let stays = self.groups.is_alone || self.groups.backend.storage().is_none();
+        stays || wanted.is_none_or(|wanted| wanted == self.groups.id || !is_there(wanted))
+    }
+
+    /// Whether the log of `shard` has the settings of the cluster, as far as it may have them.
+    pub(super) fn has_settings(&self, shard: &Shard) -> bool {
+        let logged = *shard.state.lock().settings();
+        let is_mixed = self
+            .replicas
+            .tracking
+            .log_format
+            .may_have_previous_release();
+        self.placer.agreed.settings().are_logged(&logged, is_mixed)
+    }
+
+    /// Whether the region's own shard takes nothing more of it, as far as this node's copies show.
+    fn is_leaving_region(&self, region: &log::Region) -> bool {
+        let shard = self.groups.shards.named(&region.name);
+        shard.is_some_and(|shard| shard.state.lock().is_closed()) || self.has_returned(region)
+    }
+
+    /// Whether the other shards accept the region's topics again, as far as this node's copies
+    /// show.
+    pub(super) fn has_returned(&self, region: &log::Region) -> bool {
+        let to = self.groups.meta.lock().shards_after(region);
+        to.iter().all(|name| {
+            let shard = self.groups.shards.named(name);
+            shard.is_some_and(|shard| shard.state.lock().taken_back().contains(&region.name))
+        })
     }
 
     /// Returns this node's progress with a region.
-    pub fn region_standing(&self, name: &str) -> v1::RegionStanding {
+    pub fn standing(&self, name: &str) -> v1::RegionStanding {
         let region = {
-            let meta = self.meta.lock();
+            let meta = self.groups.meta.lock();
             let mut regions = meta.regions();
             regions.find(|region| region.name == name).cloned()
         };
-        let (Some(region), Some(shard)) = (region, self.shards.named(name)) else {
+        let (Some(region), Some(shard)) = (region, self.groups.shards.named(name)) else {
             return v1::RegionStanding::default();
         };
         let open = match shard.group.status().leader {
-            Some(leader) if leader == self.id => {
-                let revision = self.meta.lock().fences().revision;
+            Some(leader) if leader == self.groups.id => {
+                let revision = self.groups.meta.lock().fences().revision;
                 let has_all =
                     self.has_settings(shard) && shard.state.lock().fences().revision >= revision;
                 shard.leading.leads() && has_all && self.stays_leader(shard)
             }
             leader => leader.is_some(),
         };
-        let stage = self.shards.map().stage(name);
-        let configured = self.configured_regions.lock();
+        let stage = self.groups.shards.map().stage(name);
+        let configured = self.configured.lock();
         v1::RegionStanding {
             open,
             sealed: self.has_left(&region),
@@ -391,7 +362,7 @@ impl Member {
     /// [`Refused`].
     pub async fn add_region(&self, name: &str) -> Result<bool, Refused> {
         let founders = {
-            let meta = self.meta.lock();
+            let meta = self.groups.meta.lock();
             if meta.region(name).is_some() {
                 return Ok(false);
             }
@@ -405,7 +376,7 @@ impl Member {
             }),
             ..Default::default()
         };
-        match self.change(entry).await? {
+        match self.groups.meta.change(entry).await? {
             MetaReply::Done => Ok(true),
             _ => Err(Refused::Unavailable),
         }
@@ -418,10 +389,10 @@ impl Member {
     /// # Errors
     /// [`Refused`].
     pub async fn split_shard(&self, name: &str) -> Result<Option<log::Region>, Refused> {
-        let Some(part) = self.meta.lock().next_part(name) else {
+        let Some(part) = self.groups.meta.lock().next_part(name) else {
             return Ok(None);
         };
-        let split = self.update(|meta| {
+        let split = self.groups.meta.update(|meta| {
             let next = meta.next_part(name);
             if next.is_none_or(|next| next.name != part.name) {
                 return Err(());
@@ -439,7 +410,7 @@ impl Member {
             Ok(_) => Err(Refused::Unavailable),
             // The part has its shard by now. The next one would be a second split.
             Err(()) => {
-                let meta = self.meta.lock();
+                let meta = self.groups.meta.lock();
                 let mut regions = meta.regions();
                 Ok(regions.find(|region| region.name == part.name).cloned())
             }
@@ -448,16 +419,16 @@ impl Member {
 
     /// Returns the first voters in the group of shard `name`.
     fn founders(&self, meta: &MetaState, name: &str) -> Vec<log::ClusterNode> {
-        if self.is_alone() {
-            let address = self.transport.advertise().to_owned();
+        if self.groups.is_alone {
+            let address = self.groups.transport.advertise().to_owned();
             vec![log::ClusterNode {
-                id: self.id.0,
+                id: self.groups.id.0,
                 address,
                 ..Default::default()
             }]
         } else {
             let members = meta.nodes();
-            let voting = voters(name, members, &self.voting(meta));
+            let voting = voters(name, members, &self.placer.voting(meta));
             let mut voting: Vec<log::ClusterNode> =
                 voting.iter().map(|id| members[id].clone()).collect();
             voting.sort_by_key(|node| node.id);
@@ -468,7 +439,7 @@ impl Member {
     /// Whether the map has room for one shard more.
     #[must_use]
     pub fn has_room_for_shards(&self) -> bool {
-        self.shards.map().names().len() < SHARDS_MAX
+        self.groups.shards.map().names().len() < SHARDS_MAX
     }
 
     /// Records the shard map, as the first leader of a meta group that has none. Its shards are
@@ -487,7 +458,7 @@ impl Member {
             }),
             ..Default::default()
         };
-        self.change_here(entry).await.map(|_| ())
+        self.groups.meta.change_here(entry).await.map(|_| ())
     }
 }
 

@@ -4,12 +4,12 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use meridian_proto::cluster::v1::{reply, request};
 use tokio::sync::watch;
 
-use super::Member;
+use super::groups::LocalGroups;
 use meridian_base::runtime;
 use meridian_core::delivery::received_within;
 
@@ -23,46 +23,42 @@ const FIRST_ANSWER_MAX: Duration = Duration::from_secs(3);
 const ANSWER_MAX: Duration = Duration::from_secs(1);
 
 /// Membership of this node, as the other nodes report it.
-#[derive(Default)]
 pub struct Membership {
-    pub is_removed: Arc<AtomicBool>,
+    pub(super) groups: Arc<LocalGroups>,
+    pub(super) started: Instant,
+    pub(super) is_removed: Arc<AtomicBool>,
     /// Whether another node has answered since the start.
-    is_known: AtomicBool,
+    pub(super) is_known: AtomicBool,
 }
 
-impl Member {
+impl Membership {
     /// Whether this node was removed from the cluster. Its data are not used again.
     #[must_use]
     pub fn is_removed(&self) -> bool {
-        self.membership.is_removed.load(Ordering::Acquire)
+        self.is_removed.load(Ordering::Acquire)
     }
 
     /// Whether this node has just started, and another one may still say that it was removed.
-    pub fn awaits_membership(&self) -> bool {
+    pub fn is_awaited(&self) -> bool {
         let answers = |peer: &meridian_raft::PeerStatus| peer.connected;
-        self.uptime() < FIRST_ANSWER_MAX
-            && self.backend.storage().is_some()
-            && !self.membership.is_known.load(Ordering::Acquire)
-            && self.transport.peers().iter().any(answers)
+        runtime::since(self.started) < FIRST_ANSWER_MAX
+            && self.groups.backend.storage().is_some()
+            && !self.is_known.load(Ordering::Acquire)
+            && self.groups.transport.peers().iter().any(answers)
     }
 
     /// Asks the nodes that are connected, one after the other, until one says whether this node was
     /// removed. `None` if none does.
     async fn ask_whether_removed(&self) -> Option<bool> {
-        if self.meta.lock().is_removed(self.id) {
+        if self.groups.meta.lock().is_removed(self.groups.id) {
             return Some(true);
         }
-        for peer in self.transport.peers() {
+        for peer in self.groups.transport.peers() {
             if !peer.connected || !received_within(&peer, ANSWER_MAX * 2) {
                 continue;
             }
             let question = request::Body::Membership(true);
-            match self
-                .dispatch
-                .peers
-                .ask(peer.node, question, ANSWER_MAX)
-                .await
-            {
+            match self.groups.peers.ask(peer.node, question, ANSWER_MAX).await {
                 Ok(reply::Body::Refusal(refusal)) if refusal.r#final => return Some(true),
                 Ok(reply::Body::Done(_)) => return Some(false),
                 // A node that is starting refuses all requests.
@@ -75,11 +71,10 @@ impl Member {
 }
 
 /// Asks again and again, until `stop` is set or this node is known to be removed.
-pub async fn run(node: Arc<Member>, mut stop: watch::Receiver<bool>) {
+pub async fn run(membership: Arc<Membership>, mut stop: watch::Receiver<bool>) {
     while !*stop.borrow() {
-        let answer = node.ask_whether_removed().await;
+        let answer = membership.ask_whether_removed().await;
         if let Some(is_removed) = answer {
-            let membership = &node.membership;
             membership.is_removed.store(is_removed, Ordering::Release);
             membership.is_known.store(true, Ordering::Release);
         }

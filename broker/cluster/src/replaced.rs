@@ -15,14 +15,12 @@ use meridian_proto::cluster::v1::{self, request};
 use meridian_raft::{Storage, Successor, Transport};
 use serde_json::json;
 
-use super::survey::ask;
+use super::questions::{REPLACED_BY, ask};
 use super::{Calls, ClusterOptions};
 use meridian_base::runtime;
 use meridian_base::small_file;
 use meridian_base::startup::{StartError, Startup};
 
-/// Key in the status of a replaced node: the identity of the successor, or null.
-pub(super) const REPLACED_BY: &str = "replaced_by";
 /// The beginning of the name of a folder with data that were moved aside.
 const ASIDE: &str = "replaced-";
 /// Interval between two rounds in which the seeds are told, and asked for the successor.

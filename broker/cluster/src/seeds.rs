@@ -9,7 +9,8 @@ use std::time::Duration;
 use meridian_proto::NodeId;
 use tokio::sync::watch;
 
-use super::Member;
+use super::other_nodes::OtherNodes;
+use super::questions::ask_status;
 use meridian_base::runtime;
 
 /// Interval between two rounds.
@@ -17,40 +18,38 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a node may take to say its number.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 
-impl Member {
-    async fn find_members(&self) {
-        let peers = self.transport.peers();
-        let lost = peers.iter().filter(|peer| !peer.connected);
-        if lost.clone().next().is_none() {
-            return;
-        }
-        // Nodes may have exchanged their addresses, so an address counts only with a connection.
-        let is_in_use = |seed: &&String| {
-            peers
-                .iter()
-                .any(|peer| peer.connected && peer.addr == **seed)
+async fn find_members(others: &OtherNodes) {
+    let peers = others.groups.transport.peers();
+    let lost = peers.iter().filter(|peer| !peer.connected);
+    if lost.clone().next().is_none() {
+        return;
+    }
+    // Nodes may have exchanged their addresses, so an address counts only with a connection.
+    let is_in_use = |seed: &&String| {
+        peers
+            .iter()
+            .any(|peer| peer.connected && peer.addr == **seed)
+    };
+    for seed in others.seeds.iter().filter(|seed| !is_in_use(seed)) {
+        let status = ask_status(&others.groups.transport, seed, ANSWER_MAX).await;
+        let id = status
+            .ok()
+            .and_then(|status| status["id"].as_u64().map(NodeId));
+        let has_moved = |id: &NodeId| {
+            let mut lost = lost.clone();
+            lost.any(|peer| peer.node == *id && peer.addr != *seed)
         };
-        for seed in self.seeds.iter().filter(|seed| !is_in_use(seed)) {
-            let status = self.ask_status(seed, ANSWER_MAX).await;
-            let id = status
-                .ok()
-                .and_then(|status| status["id"].as_u64().map(NodeId));
-            let has_moved = |id: &NodeId| {
-                let mut lost = lost.clone();
-                lost.any(|peer| peer.node == *id && peer.addr != *seed)
-            };
-            if let Some(id) = id.filter(has_moved) {
-                tracing::info!(node = id.0, seed, "The address of a node has changed");
-                self.transport.set_peer(id, seed);
-            }
+        if let Some(id) = id.filter(has_moved) {
+            tracing::info!(node = id.0, seed, "The address of a node has changed");
+            others.groups.transport.set_peer(id, seed);
         }
     }
 }
 
 /// Looks again and again, until `stop` is set.
-pub async fn run(node: Arc<Member>, mut stop: watch::Receiver<bool>) {
+pub async fn run(others: Arc<OtherNodes>, mut stop: watch::Receiver<bool>) {
     while !*stop.borrow() {
-        node.find_members().await;
+        find_members(&others).await;
         tokio::select! {
             () = runtime::sleep(POLL_INTERVAL) => {}
             _ = stop.changed() => {}

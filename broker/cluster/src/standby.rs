@@ -5,23 +5,21 @@
 //! (`members`), and nothing is lost. Otherwise the node starts again as the only member of a new
 //! cluster, as after `meridian cluster recover`. With a witness, `takeover` does that by itself.
 
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
-use meridian_proto::NodeId;
 use meridian_proto::cluster::v1::{reply, request};
 use meridian_shard::{MetaReply, standby};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::Member;
-use super::lease::WitnessOptions;
+use super::groups::LocalGroups;
+use super::options::WitnessOptions;
+use super::other_nodes::OtherNodes;
 use super::replacement::Replacement;
 use super::survey::{Beginning, Survey};
-use super::takeover::Consent;
 use meridian_base::runtime;
 use meridian_core::delivery::received_within;
 use meridian_core::shards::{Refused, Shard};
@@ -46,21 +44,9 @@ pub struct Standby {
     /// Whether this process has to start again.
     restarts: watch::Sender<Option<Restart>>,
     pub(super) witness: Option<WitnessOptions>,
-    /// Why the last request to the witness has failed.
-    pub(super) witness_error: Mutex<Option<String>>,
-    pub(super) consent: Mutex<Consent>,
-}
-
-impl Standby {
-    pub fn new(data_dir: &Path, witness: Option<WitnessOptions>) -> Self {
-        Standby {
-            complete: Mutex::default(),
-            restarts: watch::Sender::new(None),
-            witness,
-            witness_error: Mutex::default(),
-            consent: Mutex::new(Consent::new(data_dir)),
-        }
-    }
+    pub(super) groups: Arc<LocalGroups>,
+    pub(super) others: Arc<OtherNodes>,
+    pub(super) data_dir: PathBuf,
 }
 
 /// How a process has to start again.
@@ -103,24 +89,27 @@ pub fn promotion_marker(data_dir: &Path) -> PathBuf {
     data_dir.join("promote-node")
 }
 
-impl Member {
-    /// The nodes that stand by.
-    #[must_use]
-    pub fn standbys(&self) -> BTreeSet<NodeId> {
-        standby::standbys(&self.meta.lock())
-    }
-
-    /// Whether this node stands by.
-    #[must_use]
-    pub fn is_standby(&self) -> bool {
-        self.standbys().contains(&self.id)
+impl Standby {
+    pub(super) fn new(
+        others: &Arc<OtherNodes>,
+        data_dir: &Path,
+        witness: Option<WitnessOptions>,
+    ) -> Self {
+        Standby {
+            complete: Mutex::default(),
+            restarts: watch::Sender::new(None),
+            witness,
+            groups: Arc::clone(&others.groups),
+            others: Arc::clone(others),
+            data_dir: data_dir.to_owned(),
+        }
     }
 
     /// How long ago the last moment was whose acknowledged messages are all on this node. `None`
     /// if the node has not caught up since its start.
     #[must_use]
-    pub fn standby_lag(&self) -> Option<Duration> {
-        let complete = *self.standby.complete.lock();
+    pub fn lag(&self) -> Option<Duration> {
+        let complete = *self.complete.lock();
         complete.map(runtime::since)
     }
 
@@ -130,15 +119,15 @@ impl Member {
     /// # Errors
     /// [`NotPromoted`]; nothing has changed then, or will unless the change was under way.
     pub async fn promote(&self) -> Result<(), NotPromoted> {
-        if !self.is_standby() {
+        if !self.groups.meta.is_standby() {
             return Err(NotPromoted::Serves);
         }
-        let lag = self.standby_lag();
+        let lag = self.lag();
         if lag.is_none_or(|lag| lag > PROMOTED_LAG_MAX) {
             return Err(NotPromoted::Behind);
         }
-        let entry = standby::promotion(!standby::is_promoted(&self.meta.lock()));
-        match self.change(entry).await? {
+        let entry = standby::promotion(!standby::is_promoted(&self.groups.meta.lock()));
+        match self.groups.meta.change(entry).await? {
             MetaReply::Done => Ok(()),
             _ => Err(NotPromoted::Change(Refused::Unknown)),
         }
@@ -150,23 +139,18 @@ impl Member {
     /// # Errors
     /// [`NotPromoted`]; nothing has changed then.
     pub async fn promote_alone(&self, replaces_running: bool) -> Result<(), NotPromoted> {
-        if !self.is_standby() {
+        if !self.groups.meta.is_standby() {
             return Err(NotPromoted::Serves);
         }
-        let mut addresses = self.member_addresses();
-        addresses.extend(self.seeds.iter().cloned());
-        addresses.extend(
-            self.standby
-                .witness
-                .iter()
-                .map(|witness| witness.address.clone()),
-        );
-        let survey = Survey::of(&self.transport.as_stranger(), &addresses).await;
-        let standbys = &self.standbys();
-        let cluster = self.cluster_id().parse().ok();
+        let mut addresses = self.others.member_addresses();
+        addresses.extend(self.others.seeds.iter().cloned());
+        addresses.extend(self.witness.iter().map(|witness| witness.address.clone()));
+        let survey = Survey::of(&self.groups.transport.as_stranger(), &addresses).await;
+        let standbys = &self.groups.meta.standbys();
+        let cluster = self.groups.cluster_id().parse().ok();
         let mut objections = survey.objections(Beginning::Promotion { cluster, standbys });
         // The network may be broken in one direction only.
-        let mut peers = self.transport.peers().into_iter();
+        let mut peers = self.groups.transport.peers().into_iter();
         let heard =
             peers.find(|peer| !standbys.contains(&peer.node) && received_within(peer, SILENCE_MIN));
         if let Some(heard) = heard.filter(|_| objections.is_empty()) {
@@ -189,19 +173,19 @@ impl Member {
     }
 
     pub(super) fn request_restart(&self, restart: Restart) {
-        self.standby.restarts.send_replace(Some(restart));
+        self.restarts.send_replace(Some(restart));
     }
 
     /// Returns when this process has to start again: it was promoted, its cluster was replaced, or
     /// its lease has ended.
     pub async fn restart_requested(&self) -> Restart {
-        let mut restarts = self.standby.restarts.subscribe();
+        let mut restarts = self.restarts.subscribe();
         let requested = async {
             // The sender is a part of this node.
             let restart = restarts.wait_for(Option::is_some).await;
             restart.ok().and_then(|restart| *restart)
         };
-        let replaced = async { Some(self.backend.storage()?.replaced().await) };
+        let replaced = async { Some(self.groups.backend.storage()?.replaced().await) };
         tokio::select! {
             Some(_) = replaced => Restart::AtOnce,
             restart = requested => restart.unwrap_or(Restart::InOrder),
@@ -211,11 +195,15 @@ impl Member {
     /// Finds out whether this node has everything that was acknowledged until now.
     async fn measure_lag(&self) {
         let asked = runtime::now();
-        let shards = self.shards.iter().map(|shard| self.reaches_leader(shard));
+        let shards = self
+            .groups
+            .shards
+            .iter()
+            .map(|shard| self.reaches_leader(shard));
         let shards: Vec<_> = shards.collect();
         let are_complete = join_all(shards).await;
         if are_complete.into_iter().all(|is_complete| is_complete) {
-            *self.standby.complete.lock() = Some(asked);
+            *self.complete.lock() = Some(asked);
         }
     }
 
@@ -225,7 +213,7 @@ impl Member {
             return false;
         };
         let question = request::Body::ReadIndex(shard.name.clone());
-        let answer = self.dispatch.peers.ask(leader, question, ANSWER_MAX).await;
+        let answer = self.groups.peers.ask(leader, question, ANSWER_MAX).await;
         let Ok(reply::Body::Index(index)) = answer else {
             return false;
         };
@@ -241,13 +229,13 @@ impl Member {
 }
 
 /// Measures the lag of this node while it stands by, until `stop` is set.
-pub async fn run(node: Arc<Member>, mut stop: watch::Receiver<bool>) {
+pub async fn run(standby: Arc<Standby>, mut stop: watch::Receiver<bool>) {
     while !*stop.borrow() {
         let measured = async {
-            if node.is_standby() {
-                node.measure_lag().await;
+            if standby.groups.meta.is_standby() {
+                standby.measure_lag().await;
             } else {
-                *node.standby.complete.lock() = None;
+                *standby.complete.lock() = None;
             }
             runtime::sleep(POLL_INTERVAL).await;
         };

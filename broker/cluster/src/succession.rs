@@ -15,12 +15,17 @@ use futures::future::join_all;
 use meridian_proto::cluster::v1::{self, request};
 use tokio::sync::{oneshot, watch};
 
-use super::Member;
+use super::groups::LocalGroups;
 use super::identity_file::{IdentityFile, Remembered};
+use super::member::Member;
+use super::other_nodes::OtherNodes;
+use super::questions::ask;
+use super::removal::Membership;
 use super::replaced::{folders_aside, standby_marker};
 use super::replacement::former_nodes;
-use super::survey::{Answer, ask};
+use super::survey::Answer;
 use super::unreachable::{Cause, is_away};
+use meridian_base::problems::Problems;
 use meridian_base::runtime;
 use meridian_base::small_file;
 
@@ -29,9 +34,18 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// How long another node may take to answer.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 
+/// The parts of a node that the task uses.
+struct SuccessionSite {
+    groups: Arc<LocalGroups>,
+    others: Arc<OtherNodes>,
+    membership: Arc<Membership>,
+    problems: Problems,
+    data_dir: PathBuf,
+}
+
 /// The task, with the state that it has written last.
 pub struct Succession {
-    node: Arc<Member>,
+    site: Arc<SuccessionSite>,
     identity_file: Option<IdentityFile>,
     remembered: Option<Remembered>,
     stands_by: Option<bool>,
@@ -39,10 +53,16 @@ pub struct Succession {
 }
 
 impl Succession {
-    pub fn new(node: Arc<Member>, identity_file: Option<IdentityFile>) -> io::Result<Self> {
+    pub fn new(node: &Member, identity_file: Option<IdentityFile>) -> io::Result<Self> {
         Ok(Succession {
             aside: folders_aside(&node.data_dir)?,
-            node,
+            site: Arc::new(SuccessionSite {
+                groups: Arc::clone(&node.groups),
+                others: Arc::clone(&node.others),
+                membership: Arc::clone(&node.membership),
+                problems: node.problems.clone(),
+                data_dir: node.data_dir.clone(),
+            }),
             identity_file,
             remembered: None,
             stands_by: None,
@@ -51,8 +71,8 @@ impl Succession {
 
     /// Runs until `stop` is set. Reports the end of the first round to `asked`.
     pub async fn run(mut self, asked: oneshot::Sender<()>, mut stop: watch::Receiver<bool>) {
-        let node = Arc::clone(&self.node);
-        let mut changed = node.meta_changed();
+        let site = Arc::clone(&self.site);
+        let mut changed = site.groups.meta.changed();
         let noting = async {
             loop {
                 changed.mark_unchanged();
@@ -62,12 +82,12 @@ impl Succession {
         };
         let asking = async {
             let mut met = BTreeSet::new();
-            node.meet(&node.member_addresses(), &mut met).await;
+            meet(&site, &site.others.member_addresses(), &mut met).await;
             // The start may have been cancelled.
             let _gone = asked.send(());
             loop {
                 runtime::sleep(POLL_INTERVAL).await;
-                node.meet(&BTreeSet::new(), &mut met).await;
+                meet(&site, &BTreeSet::new(), &mut met).await;
             }
         };
         tokio::select! {
@@ -80,10 +100,10 @@ impl Succession {
 
     fn note_on_disk(&mut self) {
         self.note_identity();
-        let node = &self.node;
-        let stands_by = node.is_standby();
+        let site = &self.site;
+        let stands_by = site.groups.meta.is_standby();
         if self.stands_by != Some(stands_by) {
-            let marker = standby_marker(&node.data_dir);
+            let marker = standby_marker(&site.data_dir);
             let noted = match stands_by {
                 true => small_file::write(&marker, ""),
                 false => small_file::remove(&marker),
@@ -98,24 +118,24 @@ impl Succession {
             if exists {
                 let reason = format!("{path} has the data of a cluster that was replaced");
                 let next_step = "delete this folder to free its space".to_owned();
-                node.problems
+                site.problems
                     .report("replaced_data", &path, reason, next_step);
             } else {
-                node.problems.resolve("replaced_data", &path);
+                site.problems.resolve("replaced_data", &path);
             }
             exists
         });
     }
 
     fn note_identity(&mut self) {
-        let (Some(file), node) = (&self.identity_file, &self.node) else {
+        let (Some(file), site) = (&self.identity_file, &self.site) else {
             return;
         };
         // The machine of a removed node is free for another cluster.
-        let cluster = (!node.is_removed()).then(|| Remembered {
-            name: (!node.is_alone()).then(|| node.transport.cluster_name().to_owned()),
-            id: node.cluster_id().parse().ok(),
-            nodes: node.member_addresses().into_iter().collect(),
+        let cluster = (!site.membership.is_removed()).then(|| Remembered {
+            name: (!site.groups.is_alone).then(|| site.groups.transport.cluster_name().to_owned()),
+            id: site.groups.cluster_id().parse().ok(),
+            nodes: site.others.member_addresses().into_iter().collect(),
         });
         if cluster == self.remembered {
             return;
@@ -128,11 +148,11 @@ impl Succession {
         match noted {
             Ok(()) => {
                 self.remembered = cluster;
-                node.problems.resolve("identity_file", "");
+                site.problems.resolve("identity_file", "");
             }
             Err(error) if file.is_configured => {
                 let reason = format!("could not note the cluster of this node: {error}");
-                node.problems
+                site.problems
                     .report("identity_file", "", reason, next_step.to_owned());
             }
             Err(error) => {
@@ -143,71 +163,59 @@ impl Succession {
     }
 }
 
-impl Member {
-    /// The addresses of the other members.
-    pub(super) fn member_addresses(&self) -> BTreeSet<String> {
-        let peers = self.transport.peers().into_iter();
-        let mut addresses: BTreeSet<String> = peers.map(|peer| peer.addr).collect();
-        let meta = self.meta.lock();
-        let others = meta.nodes().iter().filter(|(id, _)| **id != self.id);
-        addresses.extend(others.map(|(_, node)| node.address.clone()));
-        addresses
+/// Has a handshake at `addresses`, and at each known address that no member has. `met` are the
+/// addresses at which another cluster has answered in the last round.
+async fn meet(site: &SuccessionSite, addresses: &BTreeSet<String>, met: &mut BTreeSet<String>) {
+    if site.groups.is_alone {
+        return;
     }
-
-    /// Has a handshake at `addresses`, and at each known address that no member has. `met` are the
-    /// addresses at which another cluster has answered in the last round.
-    async fn meet(&self, addresses: &BTreeSet<String>, met: &mut BTreeSet<String>) {
-        if self.is_alone() {
-            return;
-        }
-        let mut others = former_nodes(&self.data_dir).unwrap_or_else(|error| {
-            tracing::warn!(%error, "Could not read the addresses of the replaced cluster");
-            BTreeSet::new()
-        });
-        others.extend(self.seeds.iter().cloned());
-        others.remove(self.transport.advertise());
-        let others = &others - &self.member_addresses();
-        let all: Vec<&String> = others.union(addresses).collect();
-        let answers = join_all(all.iter().map(|address| self.other_cluster_at(address))).await;
-        let before = std::mem::take(met);
-        for (address, found) in all.into_iter().zip(answers) {
-            // The status of a member shows another cluster at its address.
-            let Some((reason, next_step)) = found.filter(|_| others.contains(address)) else {
-                continue;
-            };
-            self.problems
-                .report("other_cluster", address, reason, next_step.to_owned());
-            met.insert(address.clone());
-        }
-        for address in before.difference(met) {
-            self.problems.resolve("other_cluster", address);
-        }
+    let mut others = former_nodes(&site.data_dir).unwrap_or_else(|error| {
+        tracing::warn!(%error, "Could not read the addresses of the replaced cluster");
+        BTreeSet::new()
+    });
+    others.extend(site.others.seeds.iter().cloned());
+    others.remove(site.groups.transport.advertise());
+    let others = &others - &site.others.member_addresses();
+    let all: Vec<&String> = others.union(addresses).collect();
+    let answers = join_all(all.iter().map(|address| other_cluster_at(site, address))).await;
+    let before = std::mem::take(met);
+    for (address, found) in all.into_iter().zip(answers) {
+        // The status of a member shows another cluster at its address.
+        let Some((reason, next_step)) = found.filter(|_| others.contains(address)) else {
+            continue;
+        };
+        site.problems
+            .report("other_cluster", address, reason, next_step.to_owned());
+        met.insert(address.clone());
     }
+    for address in before.difference(met) {
+        site.problems.resolve("other_cluster", address);
+    }
+}
 
-    /// Describes the node at `address`, with the next step, if it belongs to another cluster with
-    /// the name of this one.
-    async fn other_cluster_at(&self, address: &str) -> Option<(String, &'static str)> {
-        let question = request::Body::Status(v1::Status {});
-        let answer = ask(&self.transport, address, question, ANSWER_MAX).await;
-        answer.err().filter(|reason| !is_away(reason))?;
-        match Answer::at(&self.transport.as_stranger(), address).await {
-            Answer::Member {
-                node,
-                cluster: Some(id),
-                serves: true,
-            } if id.to_string() != self.cluster_id() => {
-                let reason = format!(
-                    "node {node} at {address} serves another cluster of the same name, with the identity {id}"
-                );
-                Some((reason, Cause::OtherCluster.next_step()))
-            }
-            Answer::Replaced { .. } => Some((
-                format!(
-                    "the node at {address} belongs to a cluster that was replaced, and serves no clients"
-                ),
-                "stop it; to let it join, start it with an empty data directory",
-            )),
-            _ => None,
+/// Describes the node at `address`, with the next step, if it belongs to another cluster with
+/// the name of this one.
+async fn other_cluster_at(site: &SuccessionSite, address: &str) -> Option<(String, &'static str)> {
+    let question = request::Body::Status(v1::Status {});
+    let answer = ask(&site.groups.transport, address, question, ANSWER_MAX).await;
+    answer.err().filter(|reason| !is_away(reason))?;
+    match Answer::at(&site.groups.transport.as_stranger(), address).await {
+        Answer::Member {
+            node,
+            cluster: Some(id),
+            serves: true,
+        } if id.to_string() != site.groups.cluster_id() => {
+            let reason = format!(
+                "node {node} at {address} serves another cluster of the same name, with the identity {id}"
+            );
+            Some((reason, Cause::OtherCluster.next_step()))
         }
+        Answer::Replaced { .. } => Some((
+            format!(
+                "the node at {address} belongs to a cluster that was replaced, and serves no clients"
+            ),
+            "stop it; to let it join, start it with an empty data directory",
+        )),
+        _ => None,
     }
 }

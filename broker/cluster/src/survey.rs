@@ -5,38 +5,18 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures::future::join_all;
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1::{self, reply, request};
-use meridian_raft::{ClusterId, RequestError, StoppedGroup, Transport};
-use prost::Message as _;
+use meridian_raft::{ClusterId, StoppedGroup, Transport};
 use serde_json::Value;
 
-use super::founding::is_new;
-use super::replaced::REPLACED_BY;
+use super::questions::{REPLACED_BY, SERVING, ask, is_new};
 use super::replacement::Replacement;
 use super::unreachable::is_away;
-use super::witness::SERVING;
 
 /// How long a node may take to answer.
 const ANSWER_MAX: Duration = Duration::from_secs(3);
-
-/// Sends a request to the node at `address`, over a connection of its own. An error is in words.
-pub(super) async fn ask(
-    transport: &Transport,
-    address: &str,
-    body: request::Body,
-    patience: Duration,
-) -> Result<reply::Body, String> {
-    let request = Bytes::from(v1::Request { body: Some(body) }.encode_to_vec());
-    let reply = transport.request_addr(address, request, patience).await;
-    let reply = reply.map_err(|error| match error {
-        RequestError::Unsent { reason } | RequestError::Unknown { reason } => reason,
-    })?;
-    let body = v1::Reply::decode(reply).ok().and_then(|reply| reply.body);
-    body.ok_or_else(|| format!("{address} sent an answer that this release does not know"))
-}
 
 /// The answer at one address.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -13,10 +13,12 @@ use meridian_proto::NodeId;
 use meridian_proto::cluster::v1::{self, reply, request};
 use meridian_raft::Successor;
 use meridian_shard::standby;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::Member;
-use super::lease::WitnessOptions;
+use super::groups::LocalGroups;
+use super::lease::LeaseKeeper;
+use super::options::WitnessOptions;
 use super::replacement::Replacement;
 use super::silence::{Silence, verdict};
 use meridian_base::runtime;
@@ -26,7 +28,7 @@ use meridian_base::small_file;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The leases and the promise of a node that stands by.
-pub(super) struct Consent {
+struct Consent {
     silence: Silence,
     /// When the node has promised to grant no more leases.
     promised: Option<Instant>,
@@ -35,7 +37,7 @@ pub(super) struct Consent {
 }
 
 impl Consent {
-    pub(super) fn new(data_dir: &Path) -> Self {
+    fn new(data_dir: &Path) -> Self {
         let (now, marker) = (runtime::now(), data_dir.join("takeover-promised"));
         Consent {
             silence: Silence::since(now),
@@ -63,10 +65,25 @@ impl Consent {
     }
 }
 
-impl Member {
+/// The part of a node that stands by in a takeover.
+pub struct TakeoverVoter {
+    groups: Arc<LocalGroups>,
+    keeper: Arc<LeaseKeeper>,
+    consent: Mutex<Consent>,
+}
+
+impl TakeoverVoter {
+    pub(super) fn new(keeper: &Arc<LeaseKeeper>) -> Self {
+        TakeoverVoter {
+            groups: Arc::clone(&keeper.groups),
+            keeper: Arc::clone(keeper),
+            consent: Mutex::new(Consent::new(&keeper.standby.data_dir)),
+        }
+    }
+
     /// Answers a node of the region that serves.
     pub(super) fn answer_lease(&self, lease: &v1::Lease) -> v1::Verdict {
-        let mut consent = self.standby.consent.lock();
+        let mut consent = self.consent.lock();
         if consent.promised.is_some() {
             return verdict(Some("this node has agreed to a takeover".to_owned()));
         }
@@ -76,18 +93,21 @@ impl Member {
 
     /// Answers a node that stands by, which may be this one.
     pub(super) fn answer_takeover(&self, from: NodeId, takeover: &v1::Takeover) -> v1::Verdict {
-        if !self.is_standby() {
-            return verdict(Some(format!("node {} does not stand by", self.id)));
+        if !self.groups.meta.is_standby() {
+            return verdict(Some(format!("node {} does not stand by", self.groups.id)));
         }
-        let (lag, entries) = (self.standby_lag(), self.log_entries());
+        let (lag, entries) = (self.keeper.standby.lag(), self.log_entries());
         // The node with the lower number takes over if two have the same data.
-        if lag.is_some() && (entries, from) > (takeover.entries, self.id) && from != self.id {
+        if lag.is_some()
+            && (entries, from) > (takeover.entries, self.groups.id)
+            && from != self.groups.id
+        {
             return v1::Verdict {
                 has_more: true,
-                ..verdict(Some(format!("node {} is to take over", self.id)))
+                ..verdict(Some(format!("node {} is to take over", self.groups.id)))
             };
         }
-        let mut consent = self.standby.consent.lock();
+        let mut consent = self.consent.lock();
         match consent.silence.objection(takeover, runtime::now()) {
             None if !takeover.trial => verdict(consent.promise().err()),
             objection => verdict(objection),
@@ -95,15 +115,15 @@ impl Member {
     }
 
     fn log_entries(&self) -> u64 {
-        let groups = self.group_names().into_iter();
-        let groups = groups.filter_map(|name| self.group_status(&name));
+        let groups = self.groups.names().into_iter();
+        let groups = groups.filter_map(|name| self.groups.status(&name));
         groups.map(|status| status.last_index).sum()
     }
 
     fn takeover_request(&self, witness: &WitnessOptions, trial: bool) -> v1::Takeover {
-        let lag = self.standby_lag();
+        let lag = self.keeper.standby.lag();
         v1::Takeover {
-            cluster_id: self.cluster_id(),
+            cluster_id: self.groups.cluster_id(),
             takeover_after_ms: witness.takeover_after_ms(),
             lag_ms: lag.map(|lag| u64::try_from(lag.as_millis()).unwrap_or(u64::MAX)),
             entries: self.log_entries(),
@@ -114,18 +134,14 @@ impl Member {
     /// Asks all nodes that stand by. An error says why too few of them agree.
     async fn ask_standbys(&self, witness: &WitnessOptions, trial: bool) -> Result<(), String> {
         let takeover = self.takeover_request(witness, trial);
-        let own = self.answer_takeover(self.id, &takeover);
+        let own = self.answer_takeover(self.groups.id, &takeover);
         if !own.granted {
             return Err(own.reason);
         }
-        let standbys = self.standbys();
-        let others = standbys.iter().filter(|node| **node != self.id);
+        let standbys = self.groups.meta.standbys();
+        let others = standbys.iter().filter(|node| **node != self.groups.id);
         let question = || request::Body::Takeover(takeover.clone());
-        let asked = others.map(|node| {
-            self.dispatch
-                .peers
-                .ask(*node, question(), witness.patience())
-        });
+        let asked = others.map(|node| self.groups.peers.ask(*node, question(), witness.patience()));
         let mut granted = 1;
         for answer in join_all(asked).await {
             match answer {
@@ -145,8 +161,8 @@ impl Member {
 
     /// Fails if a node of the other region would serve on without a lease.
     fn check_same_witness(&self, witness: &WitnessOptions) -> Result<(), String> {
-        let standbys = self.standbys();
-        let meta = self.meta.lock();
+        let standbys = self.groups.meta.standbys();
+        let meta = self.groups.meta.lock();
         let mut serving = meta
             .nodes()
             .iter()
@@ -166,20 +182,20 @@ impl Member {
     async fn try_takeover(&self, witness: &WitnessOptions) -> Result<bool, String> {
         let asked = runtime::now();
         let question = |trial| request::Body::Takeover(self.takeover_request(witness, trial));
-        let Some(trial) = self.ask_witness(witness, question(true)).await else {
+        let Some(trial) = self.keeper.ask_witness(witness, question(true)).await else {
             return Ok(false);
         };
         if let Ok(successor) = trial.successor.parse() {
-            self.give_way_to(Successor::Cluster(successor));
+            self.keeper.give_way_to(Successor::Cluster(successor));
             return Ok(false);
         }
         match NodeId(trial.taken_over_by) {
             NodeId(0) => {}
-            node if node == self.id => return Ok(true),
+            node if node == self.groups.id => return Ok(true),
             _ => return Err(trial.reason),
         }
         let silent = {
-            let mut consent = self.standby.consent.lock();
+            let mut consent = self.consent.lock();
             if let Some(given_before) = asked.checked_sub(witness.takeover_after) {
                 consent.release(given_before);
             }
@@ -197,43 +213,48 @@ impl Member {
         if runtime::since(promised) > witness.takeover_after / 2 {
             return Ok(false);
         }
-        let decided = self.ask_witness(witness, question(false)).await;
+        let decided = self.keeper.ask_witness(witness, question(false)).await;
         Ok(decided.is_some_and(|verdict| verdict.granted))
     }
 }
 
 /// Takes over when the other region is lost, unless `stop` is set before.
-pub async fn run(node: Arc<Member>, mut stop: watch::Receiver<bool>) {
+pub async fn run(voter: Arc<TakeoverVoter>, mut stop: watch::Receiver<bool>) {
     while !*stop.borrow() {
-        let stands_by = node.is_standby();
-        let tried = match &node.standby.witness {
-            Some(witness) if stands_by => node.try_takeover(witness).await,
+        let stands_by = voter.groups.meta.is_standby();
+        let tried = match &voter.keeper.standby.witness {
+            Some(witness) if stands_by => voter.try_takeover(witness).await,
             _ => Ok(false),
         };
         let promoted = tried.and_then(|takes_over| {
             if takes_over {
                 tracing::warn!("The other region is lost, and the witness agrees: taking over");
-                let begun = node.start_again_alone(&Replacement::default());
+                let begun = voter
+                    .keeper
+                    .standby
+                    .start_again_alone(&Replacement::default());
                 begun.map_err(|error| error.to_string())?;
             }
             Ok(takes_over)
         });
         match promoted {
             Ok(true) => return,
-            Ok(false) => node.problems.resolve("no_takeover", ""),
+            Ok(false) => voter.keeper.problems.resolve("no_takeover", ""),
             Err(reason) => {
                 let reason = format!("this node does not take over by itself: {reason}");
                 let next_step = "if the other region is lost and no node takes over, run `meridian cluster promote`";
-                node.problems
+                voter
+                    .keeper
+                    .problems
                     .report("no_takeover", "", reason, next_step.to_owned());
             }
         }
         if !stands_by {
             let now = runtime::now();
-            let mut consent = node.standby.consent.lock();
+            let mut consent = voter.consent.lock();
             consent.silence = Silence::since(now);
             // The node may only seem to serve because it has not read its log yet.
-            if node.waiting_for().is_empty() {
+            if voter.keeper.readiness.waiting_for().is_empty() {
                 consent.release(now);
             }
         }

@@ -3,20 +3,11 @@
 //! The node that is refused and the nodes that refuse it both use these texts, so they name nodes
 //! by their numbers.
 
-use std::time::Duration;
-
 use meridian_proto::NodeId;
-use meridian_proto::cluster::v1::{self, reply, request};
 use meridian_raft::DIALLED_ITSELF;
 use serde_json::{Value, json};
 
-use super::Member;
-use super::survey::ask;
-
-/// The answer of a node to others while it starts.
-pub(super) const STARTING: &str = "this node is starting";
-/// Key in the status of a node without data: the reason why it waits, and the next step.
-pub(super) const WAITS: &str = "waits";
+use super::questions::{STARTING, WAITS};
 
 /// The next step for a link that works in one direction only.
 pub(super) const ONE_WAY_STEP: &str = "open the firewall for this direction; if the node has another address or port \
@@ -114,7 +105,7 @@ impl Cause {
         format!("{setting}: {failure}")
     }
 
-    fn code(self) -> &'static str {
+    pub(super) fn code(self) -> &'static str {
         match self {
             Cause::ItsCertificateExpired => "certificate_expired",
             Cause::OwnCertificateExpired => "own_certificate_expired",
@@ -187,7 +178,7 @@ pub(super) fn step_for_refusal(reasons: &str) -> Option<&'static str> {
 
 /// Describes a node that has no data and is in no cluster, by the status that it reports. Once it
 /// waits, the status has the reason.
-fn without_data(status: &Value) -> Value {
+pub(super) fn without_data(status: &Value) -> Value {
     let waits = &status[WAITS];
     let cause = Cause::Starting;
     json!({
@@ -195,54 +186,6 @@ fn without_data(status: &Value) -> Value {
         "reason": waits["reason"].as_str().unwrap_or(STARTING),
         "next_step": waits["next_step"].as_str().unwrap_or(cause.next_step()),
     })
-}
-
-impl Member {
-    /// Asks a member for its status over a connection of its own. If that fails, the reason and the
-    /// next step are in `unreachable`.
-    pub async fn probe(&self, id: NodeId, patience: Duration) -> Value {
-        let address = (self.meta.lock().nodes().get(&id)).map(|member| member.address.clone());
-        let Some(address) = address else {
-            return json!({ "id": id });
-        };
-        let reason = match self.ask_status(&address, patience).await {
-            Ok(status) if status["id"] == id.0 => return status,
-            Ok(status) if status["id"].is_null() => {
-                return json!({ "id": id, "unreachable": without_data(&status) });
-            }
-            Ok(status) => format!("{address}: the address belongs to node {}", status["id"]),
-            Err(reason) => reason,
-        };
-        let cause = Cause::of(&reason);
-        let peers = self.transport.peers();
-        let peer = peers.iter().find(|peer| peer.node == id);
-        let unreachable = match peer.and_then(|peer| self.one_way_link(peer)) {
-            Some(link) => {
-                json!({ "code": "one_way", "reason": link.reason(), "next_step": ONE_WAY_STEP })
-            }
-            None => {
-                let reason = cause.explain(self.id, id, &reason);
-                json!({ "code": cause.code(), "reason": reason, "next_step": cause.next_step() })
-            }
-        };
-        json!({ "id": id, "unreachable": unreachable })
-    }
-
-    /// Asks the node at `address` for its status over a connection of its own. An error is in
-    /// words.
-    pub(super) async fn ask_status(
-        &self,
-        address: &str,
-        patience: Duration,
-    ) -> Result<Value, String> {
-        let question = request::Body::Status(v1::Status {});
-        let unknown = || format!("{address} sent an answer that this release does not know");
-        match ask(&self.transport, address, question, patience).await? {
-            reply::Body::Status(status) => serde_json::from_slice(&status).map_err(|_| unknown()),
-            reply::Body::Refusal(refusal) => Err(refusal.reason),
-            _ => Err(unknown()),
-        }
-    }
 }
 
 #[cfg(test)]

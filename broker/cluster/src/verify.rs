@@ -12,7 +12,7 @@ use meridian_proto::cluster::v1::{self, reply, request};
 use meridian_raft::{Fingerprint, FingerprintOf};
 use tokio::sync::watch;
 
-use super::Member;
+use super::groups::LocalGroups;
 
 /// How long a replica may take to reach the entry, and to read all its data.
 const TAKE_MAX: Duration = Duration::from_secs(120);
@@ -64,189 +64,186 @@ impl Comparison {
     }
 }
 
-impl Member {
-    /// Compares all copies of a group, and tells the nodes that differ from the majority to stop.
-    ///
-    /// # Errors
-    /// The reason why there is nothing to compare.
-    pub async fn verify(&self, group: &str) -> Result<Comparison, String> {
-        let status = self.group_status(group).ok_or("unknown group")?;
-        let index = match status.leader {
-            Some(leader) if leader == self.id => self.take_fingerprints(group).await?,
-            Some(leader) => {
-                let request = request::Body::TakeFingerprints(group.to_owned());
-                match self.dispatch.peers.ask(leader, request, ASK_MAX).await {
-                    Ok(reply::Body::Index(index)) => index,
-                    Ok(reply::Body::Refusal(refusal)) => return Err(refusal.reason),
-                    Ok(_) => return Err("the leader sent an unexpected answer".to_owned()),
-                    Err(error) => return Err(error.to_string()),
-                }
-            }
-            None => return Err("the group has no leader at the moment".to_owned()),
-        };
-        let members = status.voters.keys().chain(status.learners.keys());
-        let taken = members.map(|node| async move {
-            let taken = self.fingerprint_of(*node, group, index).await;
-            (*node, taken)
-        });
-        let replicas = futures::future::join_all(taken).await.into_iter().collect();
-        let comparison = Comparison { index, replicas };
-        let result = match (comparison.all_equal(), comparison.diverged().is_empty()) {
-            (true, _) => "equal",
-            (_, false) => "differs",
-            (_, true) => "incomplete",
-        };
-        metrics::counter!("meridian_replicas_verified_total", "result" => result).increment(1);
-        for (node, hash) in comparison.diverged() {
-            tracing::error!(
-                group,
-                index,
-                node = node.0,
-                "A replica differs from the majority: stopping its node"
-            );
-            let diverged = v1::Diverged {
-                group: group.to_owned(),
-                index,
-                hash: hash.to_owned(),
-            };
-            if node == self.id {
-                self.stop_if_diverged(&diverged);
-            } else if let Err(error) = self
-                .dispatch
-                .peers
-                .ask(node, request::Body::Diverged(diverged), ASK_MAX)
-                .await
-            {
-                // The replica is compared again the next time.
-                tracing::warn!(group, node = node.0, %error, "Could not notify the node that its replica diverged; retrying at the next comparison");
+/// Compares all copies of a group, and tells the nodes that differ from the majority to stop.
+///
+/// # Errors
+/// The reason why there is nothing to compare.
+pub async fn compare_replicas(groups: &LocalGroups, group: &str) -> Result<Comparison, String> {
+    let status = groups.status(group).ok_or("unknown group")?;
+    let index = match status.leader {
+        Some(leader) if leader == groups.id => take_fingerprints(groups, group).await?,
+        Some(leader) => {
+            let request = request::Body::TakeFingerprints(group.to_owned());
+            match groups.peers.ask(leader, request, ASK_MAX).await {
+                Ok(reply::Body::Index(index)) => index,
+                Ok(reply::Body::Refusal(refusal)) => return Err(refusal.reason),
+                Ok(_) => return Err("the leader sent an unexpected answer".to_owned()),
+                Err(error) => return Err(error.to_string()),
             }
         }
-        Ok(comparison)
-    }
-
-    /// Has all replicas of a group take their fingerprints, as its leader. Returns the index of the
-    /// entry at which they do.
-    pub(super) async fn take_fingerprints(&self, group: &str) -> Result<u64, String> {
-        let taken = match self.shards.named(group) {
-            Some(shard) => shard.group.take_fingerprints().await,
-            None => self.meta_group().take_fingerprints().await,
+        None => return Err("the group has no leader at the moment".to_owned()),
+    };
+    let members = status.voters.keys().chain(status.learners.keys());
+    let taken = members.map(|node| async move {
+        let taken = fingerprint_of(groups, *node, group, index).await;
+        (*node, taken)
+    });
+    let replicas = futures::future::join_all(taken).await.into_iter().collect();
+    let comparison = Comparison { index, replicas };
+    let result = match (comparison.all_equal(), comparison.diverged().is_empty()) {
+        (true, _) => "equal",
+        (_, false) => "differs",
+        (_, true) => "incomplete",
+    };
+    metrics::counter!("meridian_replicas_verified_total", "result" => result).increment(1);
+    for (node, hash) in comparison.diverged() {
+        tracing::error!(
+            group,
+            index,
+            node = node.0,
+            "A replica differs from the majority: stopping its node"
+        );
+        let diverged = v1::Diverged {
+            group: group.to_owned(),
+            index,
+            hash: hash.to_owned(),
         };
-        taken.map_err(|error| error.to_string())
-    }
-
-    /// This node's own fingerprint.
-    pub(super) fn fingerprint(&self, group: &str, index: u64) -> FingerprintOf {
-        match self.shards.named(group) {
-            Some(shard) => shard.group.fingerprint(index),
-            None => self.meta_group().fingerprint(index),
-        }
-    }
-
-    /// Stops this node if its fingerprint is not that of most replicas: its data are then not to be
-    /// trusted.
-    pub(super) fn stop_if_diverged(&self, diverged: &v1::Diverged) {
-        let v1::Diverged { group, index, hash } = diverged;
-        if let FingerprintOf::Taken(own) = self.fingerprint(group, *index)
-            && own.hash != *hash
-            && let Some(storage) = self.backend.storage()
+        if node == groups.id {
+            stop_if_diverged(groups, &diverged);
+        } else if let Err(error) = groups
+            .peers
+            .ask(node, request::Body::Diverged(diverged), ASK_MAX)
+            .await
         {
-            storage.mark_diverged(&format!(
-                "its replica of {group} differs from the majority at entry {index} (hash {} instead of {hash})",
-                own.hash
-            ));
+            // The replica is compared again the next time.
+            tracing::warn!(group, node = node.0, %error, "Could not notify the node that its replica diverged; retrying at the next comparison");
         }
     }
+    Ok(comparison)
+}
 
-    async fn fingerprint_of(
-        &self,
-        node: NodeId,
-        group: &str,
-        index: u64,
-    ) -> Result<Fingerprint, String> {
-        let deadline = Instant::now() + TAKE_MAX;
-        let mut last = "the replica has not reached that entry".to_owned();
-        while Instant::now() < deadline {
-            let at = v1::FingerprintAt {
-                group: group.to_owned(),
-                index,
-            };
-            let answer = if node == self.id {
-                Ok(self.answer_fingerprint(&at))
-            } else {
-                self.dispatch
-                    .peers
-                    .ask(node, request::Body::Fingerprint(at), ASK_MAX)
-                    .await
-            };
-            match answer {
-                Ok(reply::Body::Fingerprint(taken)) if !taken.hash.is_empty() => {
-                    return Ok(Fingerprint {
-                        hash: taken.hash,
-                        keys: taken.keys,
-                        events: taken.events,
-                    });
-                }
-                Ok(reply::Body::Refusal(refusal)) if refusal.r#final => return Err(refusal.reason),
-                Ok(reply::Body::Refusal(refusal)) => last = refusal.reason,
-                Ok(_) => {}
-                Err(error) => {
-                    last = format!("the node does not answer: {error}");
-                    if node != self.id && !self.is_connected_to(node) {
-                        return Err(last);
-                    }
-                }
-            }
-            tokio::time::sleep(AGAIN).await;
-        }
-        Err(last)
-    }
+/// Has all replicas of a group take their fingerprints, as its leader. Returns the index of the
+/// entry at which they do.
+pub(super) async fn take_fingerprints(groups: &LocalGroups, group: &str) -> Result<u64, String> {
+    let taken = match groups.shards.named(group) {
+        Some(shard) => shard.group.take_fingerprints().await,
+        None => groups.meta.group().take_fingerprints().await,
+    };
+    taken.map_err(|error| error.to_string())
+}
 
-    /// Returns this node's fingerprint, as the answer to another node.
-    pub(super) fn answer_fingerprint(&self, at: &v1::FingerprintAt) -> reply::Body {
-        let refuse = |reason: String, is_final| {
-            reply::Body::Refusal(v1::Refusal {
-                reason,
-                leader: 0,
-                r#final: is_final,
-                free_number: 0,
-            })
-        };
-        match self.fingerprint(&at.group, at.index) {
-            FingerprintOf::Unknown => {
-                refuse("the replica has not reached that entry".to_owned(), false)
-            }
-            FingerprintOf::Pending => reply::Body::Fingerprint(v1::Fingerprint::default()),
-            FingerprintOf::Failed(reason) => refuse(reason, true),
-            FingerprintOf::Taken(taken) => reply::Body::Fingerprint(v1::Fingerprint {
-                hash: taken.hash,
-                keys: taken.keys,
-                events: taken.events,
-            }),
-        }
-    }
-
-    fn is_connected_to(&self, node: NodeId) -> bool {
-        let peers = self.transport.peers();
-        let peer = peers.iter().find(|peer| peer.node == node);
-        peer.is_some_and(|peer| peer.connected)
+/// This node's own fingerprint.
+pub(super) fn fingerprint(groups: &LocalGroups, group: &str, index: u64) -> FingerprintOf {
+    match groups.shards.named(group) {
+        Some(shard) => shard.group.fingerprint(index),
+        None => groups.meta.group().fingerprint(index),
     }
 }
 
+/// Stops this node if its fingerprint is not that of most replicas: its data are then not to be
+/// trusted.
+pub(super) fn stop_if_diverged(groups: &LocalGroups, diverged: &v1::Diverged) {
+    let v1::Diverged { group, index, hash } = diverged;
+    if let FingerprintOf::Taken(own) = fingerprint(groups, group, *index)
+        && own.hash != *hash
+        && let Some(storage) = groups.backend.storage()
+    {
+        storage.mark_diverged(&format!(
+            "its replica of {group} differs from the majority at entry {index} (hash {} instead of {hash})",
+            own.hash
+        ));
+    }
+}
+
+async fn fingerprint_of(
+    groups: &LocalGroups,
+    node: NodeId,
+    group: &str,
+    index: u64,
+) -> Result<Fingerprint, String> {
+    let deadline = Instant::now() + TAKE_MAX;
+    let mut last = "the replica has not reached that entry".to_owned();
+    while Instant::now() < deadline {
+        let at = v1::FingerprintAt {
+            group: group.to_owned(),
+            index,
+        };
+        let answer = if node == groups.id {
+            Ok(answer_fingerprint(groups, &at))
+        } else {
+            groups
+                .peers
+                .ask(node, request::Body::Fingerprint(at), ASK_MAX)
+                .await
+        };
+        match answer {
+            Ok(reply::Body::Fingerprint(taken)) if !taken.hash.is_empty() => {
+                return Ok(Fingerprint {
+                    hash: taken.hash,
+                    keys: taken.keys,
+                    events: taken.events,
+                });
+            }
+            Ok(reply::Body::Refusal(refusal)) if refusal.r#final => return Err(refusal.reason),
+            Ok(reply::Body::Refusal(refusal)) => last = refusal.reason,
+            Ok(_) => {}
+            Err(error) => {
+                last = format!("the node does not answer: {error}");
+                if node != groups.id && !is_connected_to(groups, node) {
+                    return Err(last);
+                }
+            }
+        }
+        tokio::time::sleep(AGAIN).await;
+    }
+    Err(last)
+}
+
+/// Returns this node's fingerprint, as the answer to another node.
+pub(super) fn answer_fingerprint(groups: &LocalGroups, at: &v1::FingerprintAt) -> reply::Body {
+    let refuse = |reason: String, is_final| {
+        reply::Body::Refusal(v1::Refusal {
+            reason,
+            leader: 0,
+            r#final: is_final,
+            free_number: 0,
+        })
+    };
+    match fingerprint(groups, &at.group, at.index) {
+        FingerprintOf::Unknown => {
+            refuse("the replica has not reached that entry".to_owned(), false)
+        }
+        FingerprintOf::Pending => reply::Body::Fingerprint(v1::Fingerprint::default()),
+        FingerprintOf::Failed(reason) => refuse(reason, true),
+        FingerprintOf::Taken(taken) => reply::Body::Fingerprint(v1::Fingerprint {
+            hash: taken.hash,
+            keys: taken.keys,
+            events: taken.events,
+        }),
+    }
+}
+
+fn is_connected_to(groups: &LocalGroups, node: NodeId) -> bool {
+    let peers = groups.transport.peers();
+    let peer = peers.iter().find(|peer| peer.node == node);
+    peer.is_some_and(|peer| peer.connected)
+}
+
 /// Compares the copies of the groups that this node leads, at the interval `every`.
-pub async fn run(node: Arc<Member>, every: Duration, mut stop: watch::Receiver<bool>) {
+pub async fn run(groups: Arc<LocalGroups>, every: Duration, mut stop: watch::Receiver<bool>) {
     loop {
         tokio::select! {
             () = tokio::time::sleep(every) => {}
             _ = stop.changed() => return,
         }
-        for group in node.group_names() {
-            let leads = node
-                .group_status(&group)
-                .is_some_and(|status| status.leader == Some(node.id));
+        for group in groups.names() {
+            let leads = groups
+                .status(&group)
+                .is_some_and(|status| status.leader == Some(groups.id));
             if !leads {
                 continue;
             }
-            match node.verify(&group).await {
+            match compare_replicas(&groups, &group).await {
                 Ok(comparison) if comparison.all_equal() => {
                     tracing::info!(group, index = comparison.index, "All replicas are equal");
                 }

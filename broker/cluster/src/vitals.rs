@@ -16,15 +16,12 @@ use meridian_raft::{FlushTimes, Space, SpaceLevel};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::Member;
+use super::groups::LocalGroups;
 use meridian_base::clock::{Clocks, wall_ms};
 use meridian_base::runtime;
+use meridian_core::references::References;
 use meridian_core::shards::Intake;
 
-/// Interval between two reports.
-const REPORT_INTERVAL: Duration = Duration::from_millis(500);
-/// Interval between two checks of the groups' leaders, while some disk has too little room.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Reports that are older than this do not count.
 const VALID: Duration = Duration::from_secs(3);
 /// A flush that takes less than this is never slow.
@@ -42,9 +39,9 @@ pub struct Vitals {
     slow: Mutex<Option<(Instant, Duration)>>,
     /// Whether this node is about to stop.
     stopping: AtomicBool,
-    clocks: Arc<Clocks>,
+    pub(super) clocks: Arc<Clocks>,
     others: Mutex<BTreeMap<NodeId, NodeReport>>,
-    changed: watch::Sender<()>,
+    pub(super) changed: watch::Sender<()>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -105,7 +102,7 @@ impl Vitals {
     }
 
     /// Returns the report of this node.
-    fn own(&self, settings: u64, one_way_links: usize) -> v1::Vitals {
+    pub(super) fn own(&self, settings: u64, one_way_links: usize) -> v1::Vitals {
         let flush = self.flush_times.recent();
         v1::Vitals {
             disk: disk_to_wire(self.disk()).into(),
@@ -170,7 +167,7 @@ impl Vitals {
     }
 
     /// Compares the flushes of this node with the others'.
-    fn compare(&self) {
+    pub(super) fn compare(&self) {
         let Some(own) = self.flush_times.recent() else {
             return;
         };
@@ -222,6 +219,35 @@ impl Vitals {
         others.clone()
     }
 
+    /// Opens and closes the shards by the disks of all nodes, as far as they are known. Returns
+    /// whether all have enough room.
+    pub(super) fn open_and_close(&self, groups: &LocalGroups, references: &References) -> bool {
+        let own = self.disk();
+        let others = self.reports().into_iter();
+        let mut disks: BTreeMap<NodeId, SpaceLevel> =
+            others.map(|(id, report)| (id, report.disk)).collect();
+        references.other_disks.lock().clone_from(&disks);
+        disks.insert(groups.id, own);
+        let all_ample = disks.values().all(|level| *level == SpaceLevel::Ample);
+        for shard in groups.shards.iter() {
+            let intake = if all_ample {
+                Intake::All
+            } else {
+                let status = shard.group.status();
+                let of = |id: &NodeId| disks.get(id).copied().unwrap_or(SpaceLevel::Ample);
+                let leader = status.leader;
+                let others = status.voters.keys().filter(|id| Some(**id) != leader);
+                Intake::of(
+                    own,
+                    leader.as_ref().map_or(SpaceLevel::Ample, of),
+                    others.map(of),
+                )
+            };
+            shard.gate.set(intake);
+        }
+        all_ample
+    }
+
     /// Returns the nodes that should lead no group, as long as others can. `own` is this node's
     /// number.
     pub(crate) fn unfit(&self, own: NodeId) -> BTreeSet<NodeId> {
@@ -257,74 +283,6 @@ fn disk_from_wire(level: v1::DiskSpace) -> SpaceLevel {
         v1::DiskSpace::Low => SpaceLevel::Low,
         v1::DiskSpace::Exhausted => SpaceLevel::Exhausted,
     }
-}
-
-/// Reports the state of this node, and opens and closes its shards by the state of all nodes, until
-/// `stop` is set.
-pub async fn run(node: Arc<Member>, mut stop: watch::Receiver<bool>) {
-    let vitals = &node.vitals;
-    let (mut space, mut changed) = (vitals.space.watch(), vitals.watch());
-    let mut last_report: Option<(Instant, v1::Vitals)> = None;
-    while !*stop.borrow() {
-        space.mark_unchanged();
-        changed.mark_unchanged();
-        vitals.compare();
-        vitals.clocks.count(node.meta.lock().nodes().len().max(1));
-        let own = vitals.own(node.agreed.fingerprint(), node.links.one_way().len());
-        let state = |report: v1::Vitals| (report.disk, report.slow, report.stopping);
-        let differs = |last| state(last) != state(own);
-        let has_changed = last_report.is_some_and(|(_, last)| differs(last));
-        if has_changed || last_report.is_none_or(|(at, _)| runtime::since(at) >= REPORT_INTERVAL) {
-            node.dispatch.peers.vitals(own);
-            let busy = node.device_rates.report();
-            node.dispatch.peers.busy_devices(busy);
-            last_report = Some((runtime::now(), own));
-        }
-        if has_changed {
-            vitals.changed.send_replace(());
-        }
-        let pause = if open_and_close(&node) {
-            REPORT_INTERVAL
-        } else {
-            POLL_INTERVAL
-        };
-        tokio::select! {
-            biased;
-            () = runtime::sleep(pause) => {}
-            _ = space.changed() => {}
-            _ = changed.changed() => {}
-            _ = stop.changed() => {}
-        }
-    }
-}
-
-/// Opens and closes the shards by the disks of all nodes, as far as they are known. Returns whether
-/// all have enough room.
-pub(super) fn open_and_close(node: &Member) -> bool {
-    let own = node.vitals.disk();
-    let others = node.vitals.reports().into_iter();
-    let mut disks: BTreeMap<NodeId, SpaceLevel> =
-        others.map(|(id, report)| (id, report.disk)).collect();
-    node.references.other_disks.lock().clone_from(&disks);
-    disks.insert(node.id, own);
-    let all_ample = disks.values().all(|level| *level == SpaceLevel::Ample);
-    for shard in node.shards.iter() {
-        let intake = if all_ample {
-            Intake::All
-        } else {
-            let status = shard.group.status();
-            let of = |id: &NodeId| disks.get(id).copied().unwrap_or(SpaceLevel::Ample);
-            let leader = status.leader;
-            let others = status.voters.keys().filter(|id| Some(**id) != leader);
-            Intake::of(
-                own,
-                leader.as_ref().map_or(SpaceLevel::Ample, of),
-                others.map(of),
-            )
-        };
-        shard.gate.set(intake);
-    }
-    all_ample
 }
 
 #[cfg(test)]

@@ -19,13 +19,11 @@ use prost::Message as _;
 use serde_json::json;
 
 use super::ClusterOptions;
-use super::calls::refuse;
+use super::questions::{SERVING, refuse};
 use super::silence::{Silence, verdict};
 use meridian_base::small_file;
 use meridian_base::startup::StartError;
 
-/// Key in the status of a witness: the clusters that have served a moment ago.
-pub(super) const SERVING: &str = "serving";
 /// The number of a witness in handshakes. It ignores `node.id`, which a member may have, too.
 const WITNESS: NodeId = NodeId(u64::MAX - 1);
 

@@ -172,7 +172,7 @@ impl Node {
             now + deadline.saturating_duration_since(now) / 2
         };
         self.cluster.vitals.announce_stop();
-        self.cluster.hand_over_leads(half_of_the_rest()).await;
+        meridian_cluster::hand_over_leads(&self.cluster.placer, half_of_the_rest()).await;
         for session in self.broker.registry.all() {
             session.end(ReasonCode::ServerShuttingDown);
         }
@@ -191,16 +191,16 @@ impl Node {
             );
         }
         self.stop.send_replace(true);
-        if let Some(storage) = self.cluster.backend.storage() {
+        if let Some(storage) = self.cluster.groups.backend.storage() {
             storage.stop_waiting();
         }
         let shards: Vec<&Shard> = self.shards.iter().collect();
         futures::future::join_all(shards.iter().map(|shard| shard.group.shutdown())).await;
-        self.cluster.meta_group.shutdown().await;
-        self.cluster.transport.shutdown().await;
+        self.cluster.meta.group().shutdown().await;
+        self.cluster.groups.transport.shutdown().await;
         self.tasks.abort();
-        self.cluster.replicas.abort();
-        if let Some(storage) = self.cluster.backend.storage().cloned() {
+        self.cluster.regions.replicas.abort();
+        if let Some(storage) = self.cluster.groups.backend.storage().cloned() {
             // Writes the content of the memory to disk, which takes long on a slow disk: the caller
             // may stop waiting.
             let closed = tokio::task::spawn_blocking(move || storage.close());

@@ -10,3 +10,32 @@ pub struct SessionEpoch(pub u64);
 /// higher numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ConnectionEpoch(pub u64);
+
+/// The connection on another node that a new connection of the client may take over.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MayTakeOver {
+    /// The new connection knows of no other one.
+    Nothing,
+    /// The other node has read all packets of this connection, or cannot do so any more.
+    Drained(ConnectionEpoch),
+    /// Any connection, even if its last packets were not read.
+    Any,
+}
+
+impl MayTakeOver {
+    /// The value of `OpenSession.heard`.
+    #[must_use]
+    pub fn to_log(self) -> u64 {
+        match self {
+            MayTakeOver::Nothing => 0,
+            MayTakeOver::Drained(epoch) => epoch.0,
+            MayTakeOver::Any => u64::MAX,
+        }
+    }
+
+    /// Whether `heard`, a value of `OpenSession.heard`, allows the takeover of `connection`.
+    pub(crate) fn allows(heard: u64, connection: ConnectionEpoch) -> bool {
+        let allowing = [MayTakeOver::Drained(connection), MayTakeOver::Any];
+        allowing.map(MayTakeOver::to_log).contains(&heard)
+    }
+}

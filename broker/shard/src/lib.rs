@@ -49,7 +49,7 @@ pub use convert::{
 pub use device_topics::DeviceTopics;
 pub use device_topics::device_key;
 pub use effect::{Applied, Contents, DropReason, Effect, FixResult, OpenedSession, Reply};
-pub use epoch::{ConnectionEpoch, SessionEpoch};
+pub use epoch::{ConnectionEpoch, MayTakeOver, SessionEpoch};
 pub use event::event_id;
 pub use fences::{FenceCatalog, FenceStore};
 pub use message::{Kept, detach, message_bytes, only_clears};

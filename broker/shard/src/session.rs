@@ -18,7 +18,7 @@ pub use queue::{QueueSearch, packet_id_of};
 use subscriptions::OwnRecords;
 
 use crate::effect::{Effect, OpenedSession, Reply};
-use crate::epoch::{ConnectionEpoch, SessionEpoch};
+use crate::epoch::{ConnectionEpoch, MayTakeOver, SessionEpoch};
 use crate::keys;
 use crate::log;
 use crate::message::{Kept, detach};
@@ -27,9 +27,6 @@ use crate::store::{Reads, Writes};
 
 /// Session Expiry Interval of a session that never expires [MQTT-3.1.2.11.2].
 const NEVER: u32 = u32::MAX;
-/// Value of `heard` that allows the takeover of any connection, even if its last packets were not
-/// read.
-const ANY: u64 = u64::MAX;
 
 /// One session.
 #[derive(Debug, Clone)]
@@ -252,10 +249,11 @@ impl Sessions {
             return Err(Reply::NotOwner);
         }
         let is_elsewhere = old.connected && old.node != open.node;
-        if is_elsewhere && ![old.connection_epoch, ANY].contains(&open.heard) {
+        let connection_epoch = ConnectionEpoch(old.connection_epoch);
+        if is_elsewhere && !MayTakeOver::allows(open.heard, connection_epoch) {
             return Err(Reply::Unheard {
                 node: NodeId(old.node),
-                connection_epoch: ConnectionEpoch(old.connection_epoch),
+                connection_epoch,
             });
         }
         // The takeover closes the old connection. That ends a session with expiry interval 0

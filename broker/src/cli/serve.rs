@@ -86,11 +86,12 @@ pub(super) fn run(args: &ServeArgs) -> Outcome {
         log_start(&server, &config);
         if args.undrain {
             let cluster = Arc::clone(&server.node.cluster);
-            server.node.spawn(async move { cluster.end_drain().await });
+            let undrain = async move { meridian_cluster::end_drain(&cluster.readiness).await };
+            server.node.spawn(undrain);
         }
         tokio::select! {
             () = &mut ended => {}
-            restart = server.node.cluster.restart_requested() => match restart {
+            restart = server.node.cluster.standby.restart_requested() => match restart {
                 Restart::InOrder => restarts = true,
                 Restart::AtOnce => return Err(start_again(umask)),
             },
@@ -120,7 +121,7 @@ fn log_start(server: &Server, config: &Config) {
         tracing::info!(listener = name, %address, "Listening");
     }
     let data_dir = config.node.data_dir.display();
-    if server.node.cluster.not_ready().is_none() {
+    if server.node.cluster.readiness.not_ready().is_none() {
         tracing::info!(%data_dir, "The node is ready");
     } else {
         // The reason is logged separately.

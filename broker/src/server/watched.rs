@@ -159,21 +159,21 @@ fn new_regions(file: &ConfigFile, node: &Arc<Node>) -> reload::Source {
         reload: Box::new(move || {
             let config = Config::load(Some(&path), environment()?);
             let regions = config.map_err(|error| error.to_string())?.sharding.regions;
-            let known = node.cluster.configured_regions.lock().names.clone();
+            let known = node.cluster.regions.configured.lock().names.clone();
             for region in regions.iter().filter(|region| !known.contains(region)) {
-                if !node.cluster.has_room_for_shards() {
+                if !node.cluster.regions.has_room_for_shards() {
                     return Err("the cluster has reached its maximum number of shards".to_owned());
                 }
                 // This thread may block.
                 runtime
-                    .block_on(node.cluster.add_region(region))
+                    .block_on(node.cluster.regions.add_region(region))
                     .map_err(|error| {
                         format!(
                             "could not add the region {region}: {error}; send SIGHUP to try again"
                         )
                     })?;
             }
-            let saved = node.cluster.set_configured_regions(regions);
+            let saved = meridian_cluster::set_configured_regions(&node.cluster.regions, regions);
             saved.map_err(|error| error.to_string())
         }),
     }

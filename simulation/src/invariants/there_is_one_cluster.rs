@@ -16,7 +16,7 @@ pub(super) fn check(view: &View<'_>, faults: &mut Vec<String>) {
         let halves = node.cluster.meta.lock().facts().numbers(facts::CLUSTER_ID);
         let noted = ClusterId::from_halves(&halves);
         let (own, noted) = (
-            node.cluster.cluster_id(),
+            node.cluster.groups.cluster_id(),
             noted.map(|noted| noted.to_string()).unwrap_or_default(),
         );
         if own.is_empty() || own != noted {

@@ -45,7 +45,7 @@ pub(super) fn follow(
     regions: Regions,
 ) -> BoxStream<'static, Result<FenceChange>> {
     // Before the fences are read, so that no change is between both.
-    let changed = node.cluster.meta_changed();
+    let changed = node.cluster.meta.changed();
     let fences = node.cluster.meta.lock().fences().clone();
     let waiting = long_copy(fences.bytes(), || {
         differences(&FenceStore::default(), &fences, &regions)

@@ -8,7 +8,7 @@ use meridian_mqtt::reason::ReasonCode;
 use meridian_mqtt::session::{Accepted, Resume};
 use meridian_mqtt::text::Text;
 use meridian_proto::NodeId;
-use meridian_shard::{ConnectionEpoch, OpenedSession, Reply, log, packet_id_of};
+use meridian_shard::{ConnectionEpoch, MayTakeOver, OpenedSession, Reply, log, packet_id_of};
 use tokio::sync::OwnedMutexGuard;
 
 use super::encoding;
@@ -198,7 +198,9 @@ impl<S: Stream> Connection<S> {
                 will,
                 node: broker.id.0,
                 boot: broker.boot,
-                heard: heard.map_or(0, |connection| connection.0),
+                heard: heard
+                    .map_or(MayTakeOver::Nothing, MayTakeOver::Drained)
+                    .to_log(),
                 region: broker
                     .shards
                     .map()
@@ -481,14 +483,14 @@ async fn open_in_log(
             }) => {
                 drain_requests += 1;
                 open.heard = if drain_requests > DRAIN_REQUESTS_MAX {
-                    u64::MAX
+                    MayTakeOver::Any.to_log()
                 } else {
                     broker
                         .dispatch
                         .peers
                         .drain_connection(at, client_id, PREDECESSOR_WAIT)
                         .await;
-                    connection_epoch.0
+                    MayTakeOver::Drained(connection_epoch).to_log()
                 };
             }
             Err(Refused::Unknown) => {

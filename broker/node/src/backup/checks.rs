@@ -71,7 +71,7 @@ pub(super) async fn run(schedule: Arc<Schedule>, node: Arc<Node>) {
         } else if check.is_due(&last) {
             check = Next::after(check_last(&schedule, &node, &last).await, &last);
         }
-        if !node.cluster.meta_group().is_leader() {
+        if !node.cluster.meta.group().is_leader() {
             problems.resolve(OTHER_CLUSTER, "");
             search = Next::default();
         } else if search.is_due(&last) {

@@ -55,12 +55,12 @@ pub async fn export(
     node: &Arc<Node>,
     paths: AuthPaths,
 ) -> Result<mpsc::Receiver<Bytes>, ExportError> {
-    let storage = node.cluster.backend.storage().cloned();
+    let storage = node.cluster.groups.backend.storage().cloned();
     let storage = storage.ok_or(ExportError::NoStore)?;
     if let Some(region) = moving_region(node) {
         return Err(ExportError::Moving { region });
     }
-    let begun_ms = node.cluster.dispatch.clocks.now_ms();
+    let begun_ms = node.cluster.tracking.dispatch.clocks.now_ms();
     if !node.broker.tracking.catch_up_all().await {
         return Err(ExportError::Behind);
     }
@@ -123,7 +123,7 @@ impl Export {
             last_backup_s: last_s(node),
         };
         self.send(Note::Begin(origin).to_frame())?;
-        let groups = node.cluster.group_names();
+        let groups = node.cluster.groups.names();
         let (meta, shards) = groups.split_at(1);
         let begin = |group: &str| self.begin(Content::Group(group.to_owned()));
         let devices = node.shards.iter();
@@ -132,7 +132,7 @@ impl Export {
         let mut entries = meridian_raft::export(&self.storage, shards, begin)?;
         self.wait_for_fences()?;
         entries.extend(meridian_raft::export(&self.storage, meta, begin)?);
-        if node.cluster.group_names() != groups || moving_region(node).is_some() {
+        if node.cluster.groups.names() != groups || moving_region(node).is_some() {
             return Err(io::Error::other(
                 "the shard of a region was added, split or removed meanwhile: try again",
             ));
@@ -143,7 +143,7 @@ impl Export {
             summary: Some(Summary {
                 devices,
                 begun_ms: self.begun_ms,
-                ended_ms: node.cluster.dispatch.clocks.now_ms(),
+                ended_ms: node.cluster.tracking.dispatch.clocks.now_ms(),
                 last_entries: last_entries(entries),
             }),
         })

@@ -50,12 +50,13 @@ pub(super) struct Progress {
 /// The identity of a node's cluster in backups; empty until a new cluster has agreed on one. A node
 /// without a cluster has that of its data directory.
 pub(super) fn identity(node: &Node) -> String {
-    let id = node.cluster.cluster_id();
+    let id = node.cluster.groups.cluster_id();
     if !id.is_empty() || node.cluster.member.is_some() {
         return id;
     }
     match node
         .cluster
+        .groups
         .backend
         .storage()
         .map(|of| of.identify(node.id))
@@ -74,7 +75,13 @@ pub(super) fn ancestry(node: &Node) -> Ancestry {
     let mut ancestry: Ancestry = read(node, facts::BACKUP_ANCESTRY).unwrap_or_default();
     let last = read::<LastBackup>(node, facts::SCHEDULED_BACKUP);
     (ancestry.predecessors).extend(last.map(|last| last.cluster_id));
-    match node.cluster.backend.storage().map(|of| of.predecessors()) {
+    match node
+        .cluster
+        .groups
+        .backend
+        .storage()
+        .map(|of| of.predecessors())
+    {
         Some(Ok(ids)) => (ancestry.predecessors).extend(ids.iter().map(ToString::to_string)),
         Some(Err(error)) => tracing::warn!(%error, "Could not read the earlier clusters"),
         None => {}
@@ -159,6 +166,6 @@ fn read<T: DeserializeOwned>(node: &Node, key: &str) -> Option<T> {
 }
 
 async fn change(node: &Node, entry: MetaEntry) -> Result<(), String> {
-    let changed = node.cluster.change(entry).await;
+    let changed = node.cluster.meta.change(entry).await;
     changed.map(drop).map_err(|error| error.to_string())
 }

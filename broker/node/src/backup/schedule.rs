@@ -91,7 +91,7 @@ impl Schedule {
         };
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
-            if !node.cluster.meta_group().is_leader() {
+            if !node.cluster.meta.group().is_leader() {
                 problems.resolve(FAILED, "");
                 problems.resolve(NOT_PRUNED, "");
                 continue;
@@ -116,7 +116,7 @@ impl Schedule {
                     }
                     problems.resolve(FAILED, "");
                 }
-                Some(error) if !node.cluster.meta_group().is_leader() => {
+                Some(error) if !node.cluster.meta.group().is_leader() => {
                     tracing::info!(error, "Leaving the scheduled backup to the next leader");
                     continue;
                 }
@@ -136,7 +136,7 @@ impl Schedule {
     async fn confirmed_cause(&self, node: &Node, not_before: &NotBefore) -> Option<Cause> {
         self.cause(node, not_before)?;
         // A new leader may not know yet that the last one has made the backup.
-        let group = node.cluster.meta_group();
+        let group = node.cluster.meta.group();
         group.linearize(MAJORITY_MAX).await.ok()?;
         self.cause(node, not_before)
     }
@@ -270,7 +270,7 @@ fn while_leading(node: &Arc<Node>, mut frames: mpsc::Receiver<Bytes>) -> Frames 
     let node = Arc::clone(node);
     let frames = stream::poll_fn(move |context| frames.poll_recv(context));
     let read = move |frame: Bytes| {
-        if !node.cluster.meta_group().is_leader() {
+        if !node.cluster.meta.group().is_leader() {
             return Err("this node no longer leads the group meta".to_owned());
         }
         Frame::read(&mut &frame[..]).map_err(|error| error.to_string())

@@ -3,24 +3,22 @@
 //! `options ─► **parts** ─► start`. The groups of a node are opened with some of its parts, so
 //! these exist before the node.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Instant;
 
 use meridian_mqtt::topic::TopicFilter;
-use meridian_raft::{FlushTimes, Group, OpenGroupError, Space, Transport};
+use meridian_raft::{Group, OpenGroupError, Transport};
 use meridian_shard::{FenceCatalog, MemoryStore, MetaState, NodeRun, Offset};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 
 use super::{Node, NodeOptions};
-use meridian_base::clock::{Clocks, LeaderClock};
+use meridian_base::clock::Clocks;
 use meridian_base::device_rates::DeviceRates;
 use meridian_base::limit_log::LimitLog;
 use meridian_base::log_pace::LogPace;
-use meridian_base::problems::Problems;
-use meridian_base::runtime;
 use meridian_base::throttle::SharedRates;
-use meridian_cluster::{ConfiguredRegions, Links, Member, Membership, Standby, Vitals};
+use meridian_cluster::{Member, MemberOptions};
 use meridian_core::agreed::{Agreed, LogFormat, SinkTopics};
 use meridian_core::areas::{Areas, LocalPositions};
 use meridian_core::broker::Broker;
@@ -28,7 +26,6 @@ use meridian_core::delivery::{
     Dispatch, FollowUp, FollowUps, OfflineQueueLimit, Peers, RedeliveryQueue, ReturnedMessage,
 };
 use meridian_core::geo::{FixHistory, GeoInputs};
-use meridian_core::references::References;
 use meridian_core::replicas::Replicas;
 use meridian_core::router::CurrentMap;
 use meridian_core::session::{ConnectionIds, Registry, Subscriptions};
@@ -153,17 +150,6 @@ impl Meta {
     }
 }
 
-/// Returns the vitals of a node, which measure the volume of its data.
-fn vitals(backend: &GroupBackend, clocks: &Arc<Clocks>) -> Vitals {
-    let (space, flush_times) = match backend {
-        GroupBackend::Disk { storage, .. } => {
-            (storage.space().clone(), storage.flush_times().clone())
-        }
-        GroupBackend::StandIn(_) => (Space::standing_in(), FlushTimes::default()),
-    };
-    Vitals::new(space, flush_times, Arc::clone(clocks))
-}
-
 /// Connects the parts that accept fixes.
 fn tracking(options: &NodeOptions, base: &Base, meta: &Meta, backend: &GroupBackend) -> Tracking {
     let transport = base.shared.transport.clone();
@@ -216,93 +202,40 @@ fn replicas(
 /// Connects the parts with which the node takes part in the cluster. `incarnation` is the number of
 /// its data directory.
 fn member(options: &NodeOptions, incarnation: u64, replicas: Replicas, meta: Meta) -> Member {
-    let shared = &replicas.shared;
-    let (boot, transport) = (shared.run.boot, shared.transport.clone());
-    let clocks = Arc::clone(&shared.clocks);
-    let tracking = Arc::clone(&replicas.tracking);
-    let membership = Membership::default();
-    let vitals = vitals(&replicas.backend, &clocks);
-    let references = References {
-        id: options.id,
-        is_enabled: options.server_reference,
-        meta: Arc::clone(&meta.state),
-        shards: Arc::clone(&replicas.shards),
-        transport: transport.clone(),
-        is_removed: Arc::clone(&membership.is_removed),
-        space: vitals.space().clone(),
-        other_disks: Mutex::default(),
+    let options = MemberOptions {
+        entry: options.member(incarnation),
+        cluster: options.cluster.as_ref(),
+        data_dir: &options.data_dir,
+        sharding: &options.sharding,
+        server_reference: options.server_reference,
+        device_rates: DeviceRates::new(options.device_rate),
     };
-    let cluster = options.cluster.as_ref();
-    Member {
-        id: options.id,
-        boot,
-        data_dir: options.data_dir.clone(),
-        transport,
-        meta: meta.state,
-        meta_group: meta.group,
-        meta_clock: Mutex::new(LeaderClock::new(Arc::clone(&clocks), 0)),
-        replacement_turn: tokio::sync::Mutex::default(),
-        meta_changed: meta.changed,
-        shards: Arc::clone(&replicas.shards),
-        dispatch: Arc::clone(&replicas.dispatch),
-        registry: Arc::clone(&replicas.registry),
-        agreed: Arc::clone(&tracking.agreed),
-        log_format: Arc::clone(&tracking.log_format),
-        tracking,
-        references: Arc::new(references),
-        configured_regions: Mutex::new(ConfiguredRegions::new(options.sharding.regions.clone())),
-        sharding: options.sharding.clone(),
-        seeds: (cluster.into_iter())
-            .flat_map(|cluster| cluster.others().map(str::to_owned))
-            .collect(),
-        known_addresses: Mutex::default(),
-        join_token: cluster.and_then(|cluster| cluster.join_token.clone()),
-        member: options.member(incarnation),
-        vitals,
-        device_rates: Arc::new(DeviceRates::new(options.device_rate)),
-        links: Links::default(),
-        forked_nodes: Mutex::default(),
-        membership,
-        standby: Standby::new(
-            &options.data_dir,
-            cluster.and_then(|cluster| cluster.witness.clone()),
-        ),
-        counters: Arc::clone(&replicas.dispatch.counters),
-        client_traces: Arc::default(),
-        certificates: OnceLock::new(),
-        configured_id: OnceLock::new(),
-        audit: Arc::default(),
-        problems: Problems::default(),
-        started: runtime::now(),
-        tasks: Arc::default(),
-        backend: Arc::clone(&replicas.backend),
-        replicas,
-    }
+    Member::new(options, replicas, meta.group)
 }
 
 /// Connects the parts that connections use.
 fn broker(options: NodeOptions, cluster: &Member) -> Broker {
-    let dispatch = Arc::clone(&cluster.dispatch);
+    let dispatch = Arc::clone(&cluster.tracking.dispatch);
     let memory = Arc::clone(&dispatch.memory);
     let retained_quota = RetainedQuota::new(options.retained_per_user_max, Arc::clone(&memory));
-    let positions = Arc::new(LocalPositions::new(Arc::clone(&cluster.shards)));
+    let positions = Arc::new(LocalPositions::new(Arc::clone(&cluster.groups.shards)));
     let connected_members = {
         let dispatch = Arc::clone(&dispatch);
         move |group: &TopicFilter| dispatch.subscriptions.connected_members(group)
     };
     let areas = Areas::new(
         positions,
-        Arc::clone(&cluster.meta),
+        Arc::clone(&cluster.regions.replicas.meta),
         Box::new(connected_members),
     );
     Broker {
         id: cluster.id,
         boot: cluster.boot,
         is_alone: cluster.is_alone(),
-        shards: Arc::clone(&cluster.shards),
+        shards: Arc::clone(&cluster.groups.shards),
         counters: Arc::clone(&dispatch.counters),
         dispatch,
-        registry: Arc::clone(&cluster.registry),
+        registry: Arc::clone(&cluster.clients.registry),
         areas: Arc::new(areas),
         tracking: Arc::clone(&cluster.tracking),
         references: Arc::clone(&cluster.references),
@@ -316,12 +249,12 @@ fn broker(options: NodeOptions, cluster: &Member) -> Broker {
         device_rates: Arc::clone(&cluster.device_rates),
         refusals: LogPace::new(REFUSALS_LOGGED_PER_S),
         failed_handshakes: LogPace::with_burst(HANDSHAKES_LOGGED_PER_S, HANDSHAKES_LOGGED_AT_ONCE),
-        limit_log: LimitLog::new(Arc::clone(&cluster.client_traces)),
+        limit_log: LimitLog::new(Arc::clone(&cluster.clients.traces)),
         session_quota: options.session_quota,
         retained_quota: Arc::new(retained_quota),
         memory,
         connection_ids: ConnectionIds::default(),
-        client_traces: Arc::clone(&cluster.client_traces),
+        client_traces: Arc::clone(&cluster.clients.traces),
     }
 }
 
@@ -340,8 +273,8 @@ impl Node {
         let cluster = Arc::new(member(&options, incarnation, replicas, meta));
         Node {
             id: options.id,
-            shards: Arc::clone(&cluster.shards),
-            tasks: Arc::clone(&cluster.tasks),
+            shards: Arc::clone(&cluster.groups.shards),
+            tasks: cluster.tasks(),
             broker: Arc::new(broker(options, &cluster)),
             cluster,
             stop,

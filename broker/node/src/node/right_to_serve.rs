@@ -74,15 +74,18 @@ impl Node {
         &self,
         identity_file: Option<IdentityFile>,
     ) -> Result<Option<oneshot::Receiver<()>>, StartError> {
-        if self.cluster.backend.storage().is_none() {
+        if self.cluster.groups.backend.storage().is_none() {
             return Ok(None);
         }
-        let cluster = || Arc::clone(&self.cluster);
+        let cluster = &self.cluster;
         let (report, asked) = oneshot::channel();
-        let succession = Succession::new(cluster(), identity_file)?;
+        let succession = Succession::new(cluster, identity_file)?;
         self.spawn(succession.run(report, self.stop.subscribe()));
-        self.spawn(run_lease(cluster(), self.stop.subscribe()));
-        self.spawn(run_takeover(cluster(), self.stop.subscribe()));
+        self.spawn(run_lease(Arc::clone(&cluster.lease), self.stop.subscribe()));
+        self.spawn(run_takeover(
+            Arc::clone(&cluster.takeover),
+            self.stop.subscribe(),
+        ));
         Ok(Some(asked))
     }
 
@@ -91,12 +94,12 @@ impl Node {
         asked: Option<oneshot::Receiver<()>>,
         startup: &Startup,
     ) -> Result<(), StartError> {
-        let (Some(asked), Some(storage)) = (asked, self.cluster.backend.storage()) else {
+        let (Some(asked), Some(storage)) = (asked, self.cluster.groups.backend.storage()) else {
             return Ok(());
         };
         // The task ends earlier only if the node stops.
         let _stopped = asked.await;
-        self.cluster.wait_for_lease(startup).await;
+        self.cluster.lease.wait_for_lease(startup).await;
         match storage.successor()? {
             Some(_) => Err(StartError::Replaced),
             None => Ok(()),

@@ -20,8 +20,9 @@ use super::{Identity, Node, NodeOptions};
 use meridian_base::runtime;
 use meridian_base::startup::{REACH_MAX, StartError, Startup};
 use meridian_cluster::{
-    Calls, ClusterOptions, FirstStart, MAJORITY_MAX, Newcomer, bootstrap_or_join, role_on_disk,
-    run_exports, run_links, run_lost_directory, run_members, run_new_regions, run_presence,
+    Calls, ClusterOptions, FirstStart, MAJORITY_MAX, Newcomer, absent_nodes, adopt_settings,
+    adopt_sink_topics, bootstrap_or_join, missing_section_in, role_on_disk, run_exports,
+    run_kept_out, run_links, run_lost_directory, run_members, run_new_regions, run_presence,
     run_readiness, run_region_moves, run_regions, run_removal, run_seeds, run_standby, run_verify,
     run_vitals, watch_lease,
 };
@@ -123,9 +124,9 @@ impl Node {
             _ = storage.replaced() => return Err(StartError::Replaced),
             node = Box::pin(Self::start_on(options, identity, backend, transport, &calls, startup)) => node?,
         };
-        let cluster = Arc::clone(&node.cluster);
-        node.spawn(run_readiness(cluster, node.stop.subscribe()));
-        node.spawn(watch_lease(Arc::clone(&node.cluster)));
+        let readiness = Arc::clone(&node.cluster.readiness);
+        node.spawn(run_readiness(readiness, node.stop.subscribe()));
+        node.spawn(watch_lease(Arc::clone(&node.cluster.lease)));
         Ok(node)
     }
 
@@ -164,17 +165,17 @@ impl Node {
         let node = Arc::new(Node::new(options, identity.incarnation, backend, parts));
         let cluster = &node.cluster;
         node.refuse_missing_section()?;
-        cluster.know_members();
+        cluster.others.know_members();
         calls.serve(cluster);
         node.run_membership(&stopped);
         let asked = node.ask_for_right_to_serve(identity_file)?;
         node.wait_for_map(startup).await?;
-        cluster.adopt_settings();
-        cluster.adopt_sink_topics();
+        adopt_settings(&cluster.meta, &cluster.tracking);
+        adopt_sink_topics(&cluster.meta, &cluster.tracking.sink_topics);
         let settings = cluster.agreed.settings().shards;
-        cluster.dispatch.fix_history.set_settings(settings);
-        cluster.find_new_regions()?;
-        cluster.open_shards().await?;
+        cluster.tracking.dispatch.fix_history.set_settings(settings);
+        meridian_cluster::find_new_regions(&cluster.regions)?;
+        cluster.regions.open_shards().await?;
         node.refuse_missing_section()?;
         // These publishes go from one shard to any other.
         if purges_retained {
@@ -188,19 +189,19 @@ impl Node {
     }
 
     fn refuse_missing_section(&self) -> Result<(), StartError> {
-        let mistake = self.cluster.missing_section();
+        let mistake = missing_section_in(&self.cluster.groups, &self.cluster.data_dir);
         mistake.map_or(Ok(()), |mistake| Err(StartError::Configuration(mistake)))
     }
 
     /// Reports that the start waits for other nodes, with the `effect` of their absence. Returns
     /// whether they run, and keep this node out.
     fn report_wait(&self, startup: &Startup, effect: &str) -> bool {
-        let kept_out = self.cluster.kept_out();
+        let kept_out = self.cluster.readiness.kept_out();
         let (reason, next_step) = match &kept_out {
             Some(kept_out) => (kept_out.reason(), kept_out.next_step()),
-            None => self.cluster.absent_nodes(effect),
+            None => absent_nodes(effect, &self.cluster.groups.transport.peers()),
         };
-        startup.wait(reason, next_step, self.cluster.lacks_nodes());
+        startup.wait(reason, next_step, self.cluster.readiness.lacks_nodes());
         kept_out.is_some()
     }
 
@@ -209,7 +210,7 @@ impl Node {
     async fn wait_for_map(&self, startup: &Startup) -> Result<(), StartError> {
         let (begun, cluster) = (runtime::now(), &self.cluster);
         while cluster.meta.lock().map().is_none() {
-            if cluster.is_removed() {
+            if cluster.membership.is_removed() {
                 return Err(StartError::NotAdmitted {
                     reason: format!(
                         "node {} was removed; start it with a new number and an empty data directory",
@@ -217,11 +218,11 @@ impl Node {
                     ),
                 });
             }
-            if cluster.meta_group.is_leader()
-                && cluster.meta_group.linearize(MAJORITY_MAX).await.is_ok()
+            if cluster.meta.group().is_leader()
+                && cluster.meta.group().linearize(MAJORITY_MAX).await.is_ok()
             {
                 if cluster.meta.lock().map().is_none()
-                    && let Err(error) = cluster.found_map().await
+                    && let Err(error) = cluster.regions.found_map().await
                 {
                     tracing::debug!(%error, "Could not create the shard map yet");
                 }
@@ -246,12 +247,12 @@ impl Node {
     async fn wait_until_served(&self, startup: &Startup) -> Result<(), StartError> {
         let (begun, cluster) = (runtime::now(), &self.cluster);
         loop {
-            let waiting = cluster.waiting_for();
+            let waiting = cluster.readiness.waiting_for();
             // A removed node waits for nothing: it reports that it is removed, and refuses clients.
             // One whose data contradict those of the others waits for an operator, and says so.
-            if cluster.is_removed()
-                || waiting.is_empty() && !cluster.awaits_membership()
-                || !cluster.forked_groups().is_empty()
+            if cluster.membership.is_removed()
+                || waiting.is_empty() && !cluster.membership.is_awaited()
+                || !cluster.readiness.forked_groups().is_empty()
             {
                 return Ok(());
             }
@@ -287,14 +288,26 @@ impl Node {
     /// Tasks of a node that run before it has any shard: it and the other nodes must get to know
     /// each other.
     fn run_membership(&self, stopped: &watch::Receiver<bool>) {
-        let cluster = || Arc::clone(&self.cluster);
-        self.spawn(run_vitals(cluster(), stopped.clone()));
-        self.spawn(run_presence(cluster(), stopped.clone()));
-        if self.cluster.member.is_some() && self.cluster.backend.storage().is_some() {
-            self.spawn(run_links(cluster(), stopped.clone()));
-            self.spawn(run_members(cluster(), stopped.clone()));
-            self.spawn(run_removal(cluster(), stopped.clone()));
-            self.spawn(run_seeds(cluster(), stopped.clone()));
+        let node = &self.cluster;
+        let (links, membership) = (|| Arc::clone(&node.links), || Arc::clone(&node.membership));
+        self.spawn(run_vitals(
+            links(),
+            Arc::clone(&node.agreed),
+            Arc::clone(&node.references),
+            Arc::clone(&node.device_rates),
+            stopped.clone(),
+        ));
+        self.spawn(run_presence(Arc::clone(node), stopped.clone()));
+        if self.cluster.member.is_some() && self.cluster.groups.backend.storage().is_some() {
+            self.spawn(run_links(links(), membership(), stopped.clone()));
+            let (readiness, registry) = (
+                Arc::clone(&node.readiness),
+                Arc::clone(&node.clients.registry),
+            );
+            self.spawn(run_kept_out(readiness, registry, stopped.clone()));
+            self.spawn(run_members(Arc::clone(&node.placer), stopped.clone()));
+            self.spawn(run_removal(membership(), stopped.clone()));
+            self.spawn(run_seeds(Arc::clone(&node.others), stopped.clone()));
         }
     }
 
@@ -319,30 +332,32 @@ impl Node {
             inboxes.returned,
             stopped.clone(),
         ));
-        let cluster = || Arc::clone(&self.cluster);
+        let node = &self.cluster;
+        let (groups, regions) = (|| Arc::clone(&node.groups), || Arc::clone(&node.regions));
         if let Some(every) = verify_every {
-            self.spawn(run_verify(cluster(), every, stopped.clone()));
+            self.spawn(run_verify(groups(), every, stopped.clone()));
         }
         // A simulation has no sinks, no second region and no configuration file.
-        if self.cluster.backend.storage().is_some() {
-            self.spawn(run_new_regions(cluster(), stopped.clone()));
-            self.spawn(run_exports(cluster(), stopped.clone()));
-            self.spawn(run_standby(cluster(), stopped.clone()));
-            self.spawn(run_lost_directory(cluster(), stopped.clone()));
+        if self.cluster.groups.backend.storage().is_some() {
+            let (membership, vitals) = (Arc::clone(&node.membership), Arc::clone(&node.vitals));
+            self.spawn(run_new_regions(regions(), membership, stopped.clone()));
+            self.spawn(run_exports(groups(), stopped.clone()));
+            self.spawn(run_standby(Arc::clone(&node.standby), stopped.clone()));
+            self.spawn(run_lost_directory(groups(), vitals, stopped.clone()));
         }
         let observed = Observed {
             topics: Arc::clone(&broker.sys),
             shards: Arc::clone(&self.shards),
             registry: Arc::clone(&broker.registry),
             dispatch: Arc::clone(dispatch),
-            started: self.cluster.started,
+            started: self.cluster.started(),
         };
         self.spawn(sys::run(observed, stopped.clone()));
         self.spawn(areas::run(Arc::clone(&broker.areas), stopped.clone()));
         let tracking = || Arc::clone(&broker.tracking);
         self.spawn(run_redirects(tracking(), inboxes.redirected));
         self.spawn(run_crossings(tracking(), stopped.clone()));
-        self.spawn(run_regions(cluster(), stopped.clone()));
-        self.spawn(run_region_moves(cluster(), stopped.clone()));
+        self.spawn(run_regions(regions(), stopped.clone()));
+        self.spawn(run_region_moves(regions(), stopped.clone()));
     }
 }

@@ -102,7 +102,7 @@ impl Sender {
     }
 
     async fn forget(&self, message: &Message) {
-        if let Err(error) = remove(&self.node.cluster, &message.browser).await {
+        if let Err(error) = remove(&self.node.cluster.meta, &message.browser).await {
             // The answer to the next message is the same.
             tracing::debug!(%error, "Could not remove the subscription of a browser yet");
         }

@@ -40,7 +40,7 @@ pub struct PushSink {
 impl PushSink {
     /// Creates the sink for the browsers that `node` knows. It continues from `cursors`.
     pub fn new(options: Arc<PushOptions>, node: Arc<Node>, cursors: Arc<dyn CursorStore>) -> Self {
-        let mut changed = node.cluster.meta_changed();
+        let mut changed = node.cluster.meta.changed();
         // So that the first batch reads the subscriptions.
         changed.mark_changed();
         PushSink {

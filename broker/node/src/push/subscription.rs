@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::encryption::BrowserKeys;
 use meridian_auth::{Auth, Regions};
-use meridian_cluster::Member;
+use meridian_cluster::MetaLog;
 use meridian_core::shards::Refused;
 
 /// Number of browsers.
@@ -119,24 +119,22 @@ pub fn subscriptions(meta: &MetaState) -> Vec<Subscription> {
 }
 
 /// Saves a subscription in place of an earlier one of the same browser.
-pub async fn save(cluster: &Member, mut new: Subscription) -> Result<(), SaveError> {
-    let known = subscriptions(&cluster.meta.lock());
+pub async fn save(meta: &MetaLog, mut new: Subscription) -> Result<(), SaveError> {
+    let known = subscriptions(&meta.lock());
     let same = known.iter().find(|known| known.endpoint == new.endpoint);
     new.place = same.map_or_else(|| new.number(), |same| same.place);
     if let Some(old) = displaced(&new, &known)? {
-        cluster.change_fact(facts::delete(&old.key())).await?;
+        meta.change_fact(facts::delete(&old.key())).await?;
     }
-    Ok(cluster
-        .change_fact(facts::put_json(&new.key(), &new))
-        .await?)
+    Ok(meta.change_fact(facts::put_json(&new.key(), &new)).await?)
 }
 
 /// Ends a subscription.
-pub async fn remove(cluster: &Member, ended: &Subscription) -> Result<(), Refused> {
-    let known = subscriptions(&cluster.meta.lock());
+pub async fn remove(meta: &MetaLog, ended: &Subscription) -> Result<(), Refused> {
+    let known = subscriptions(&meta.lock());
     // A node of 56a3658 may have given its key to another browser by now.
     match known.iter().find(|known| known.endpoint == ended.endpoint) {
-        Some(known) => cluster.change_fact(facts::delete(&known.key())).await,
+        Some(known) => meta.change_fact(facts::delete(&known.key())).await,
         None => Ok(()),
     }
 }

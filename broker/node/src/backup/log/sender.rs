@@ -76,7 +76,7 @@ struct Packed {
 
 /// Sends entries, once in each `every` if there are any.
 pub(in crate::backup) async fn run(schedule: Arc<Schedule>, node: Arc<Node>, every: Duration) {
-    let Some(storage) = node.cluster.backend.storage().cloned() else {
+    let Some(storage) = node.cluster.groups.backend.storage().cloned() else {
         return;
     };
     metrics::counter!("meridian_backup_log_bytes_total").increment(0);
@@ -118,13 +118,13 @@ pub(in crate::backup) async fn run(schedule: Arc<Schedule>, node: Arc<Node>, eve
 fn groups(node: &Node) -> impl Iterator<Item = (&str, &AnyGroup)> {
     let shards = node.shards.iter();
     let shards = shards.map(|shard| (shard.name.as_str(), &*shard.group));
-    std::iter::once((META, &**node.cluster.meta_group())).chain(shards)
+    std::iter::once((META, &**node.cluster.meta.group())).chain(shards)
 }
 
 /// The present moment; `None` while the states on this node do not fit together. As in a backup,
 /// the meta group comes last and has all fences of the shards. Blocks.
 fn moment(node: &Node, storage: &Storage) -> io::Result<Option<Moment>> {
-    let names = node.cluster.group_names();
+    let names = node.cluster.groups.names();
     let (meta, shards) = names.split_at(1);
     let Some(mut entries) = last_applied(storage, shards)? else {
         return Ok(None);
@@ -138,7 +138,7 @@ fn moment(node: &Node, storage: &Storage) -> io::Result<Option<Moment>> {
     let has_shards = (meta.regions()).all(|region| entries.contains_key(&region.name));
     drop(meta);
     Ok((has_fences && has_shards).then(|| Moment {
-        at_ms: node.cluster.dispatch.clocks.now_ms(),
+        at_ms: node.cluster.tracking.dispatch.clocks.now_ms(),
         last_entries: last_entries(entries),
     }))
 }
@@ -280,7 +280,7 @@ impl Sender {
         let bytes = sealed.len() as u64;
         // An object of the same name would be replaced.
         let earliest_ms = self.schedule.sending().sent_ms.map_or(0, |last| last + 1);
-        let sent_ms = (self.node.cluster.dispatch.clocks.now_ms()).max(earliest_ms);
+        let sent_ms = (self.node.cluster.tracking.dispatch.clocks.now_ms()).max(earliest_ms);
         (archive.put_log((cluster_id, self.node.id), sent_ms, sealed)).await?;
         self.schedule.sending.lock().sent_ms = Some(sent_ms);
         metrics::counter!("meridian_backup_log_bytes_total").increment(bytes);

@@ -34,7 +34,7 @@ impl Watch {
 
     /// Reports the shards that are late. `now` is the last moment of this node.
     pub(super) fn check(&mut self, node: &Node, noted: &Progress, now: Option<&Moment>) {
-        let now = now.filter(|_| node.cluster.meta_group().is_leader());
+        let now = now.filter(|_| node.cluster.meta.group().is_leader());
         let late = self.late(noted, now, Instant::now());
         if late.is_empty() {
             node.cluster.problems.resolve(STALLED, "");

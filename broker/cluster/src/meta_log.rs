@@ -1,64 +1,160 @@
-//! Changes the state of the meta group: the fences and the members.
+//! Reads and changes the state of the meta group: fences, members, shards and facts.
 //!
 //! `API, membership ─► **change** ─► the meta group's leader`. Any node takes a change, and sends
 //! it to the leader. If a change follows from the present record, the leader makes it only while it
 //! has the same record: another change may have come first, and the replica of the node that takes
 //! the change may lag behind.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1;
-use meridian_raft::{ProposeError, long_copy};
-use meridian_shard::{MetaReply, MetaState, log, replacing, still_replaces};
+use meridian_raft::{Group, ProposeError, long_copy};
+use meridian_shard::{MetaReply, MetaState, log, replacing, standby, still_replaces};
+use parking_lot::Mutex;
 use prost::Message as _;
-use tokio::sync::MutexGuard;
+use serde_json::Value;
+use tokio::sync::{MutexGuard, watch};
 
-use super::Member;
+use meridian_base::clock::LeaderClock;
 use meridian_base::runtime;
-use meridian_core::shards::{Refused, Shard};
+use meridian_core::agreed::LogFormat;
+use meridian_core::delivery::Peers;
+use meridian_core::replicas::Replicas;
+use meridian_core::shards::{MetaMachine, Refused};
 
 /// How long a change may take.
 const CHANGE_MAX: Duration = Duration::from_secs(10);
 /// How long this node waits for its own copy of a fact.
 const OWN_COPY_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long the leader of the meta group may take to say where its log ends, and this node to apply
+/// the entries up to there.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause before a change is tried again that another one has overtaken. This node learns of the
 /// other one meanwhile.
 const TRY_AGAIN: Duration = Duration::from_millis(20);
 /// How long a change may wait for the ones before it, and for each step of the comparison.
 const TURN_MAX: Duration = Duration::from_secs(2);
 
-impl Member {
-    /// Changes the fences in the meta group, and then in every shard. Returns their revision when
-    /// all shards judge by them, as far as this node's replicas show. Returns `None`, and changes
-    /// nothing, if the change names its revision and another change has made that one first.
-    ///
-    /// # Errors
-    /// [`Refused`]; a shard that was missed is given all fences as soon as it can take them.
-    pub async fn change_fences(&self, mut change: log::PutFences) -> Result<Option<u64>, Refused> {
-        change.seed = true;
-        let entry = log::MetaEntry {
-            put_fences: Some(change),
-            ..Default::default()
-        };
-        let revision = match self.change(entry).await? {
-            MetaReply::Fences(revision) => revision,
-            MetaReply::Overtaken => return Ok(None),
-            _ => return Err(Refused::Unknown),
-        };
-        let deadline = runtime::now() + Duration::from_secs(10);
-        let behind = |shard: &Shard| shard.state.lock().fences().revision < revision;
-        while self.shards.iter().any(behind) {
-            if runtime::now() > deadline {
-                return Err(Refused::Unknown);
-            }
-            runtime::sleep(Duration::from_millis(1)).await;
+/// This node's replica of the meta group, and its way to the leader.
+pub struct MetaLog {
+    pub(super) id: NodeId,
+    state: Arc<Mutex<MetaState>>,
+    group: Group<MetaMachine>,
+    /// Counts the changes of `state`.
+    changed: watch::Sender<u64>,
+    peers: Peers,
+    clock: Mutex<LeaderClock>,
+    /// Held by the leader while it makes a change that follows from a record.
+    replacement_turn: tokio::sync::Mutex<()>,
+}
+
+impl MetaLog {
+    pub(super) fn new(group: Group<MetaMachine>, replicas: &Replicas) -> Self {
+        MetaLog {
+            id: replicas.tracking.id,
+            state: Arc::clone(&replicas.meta),
+            group,
+            changed: replicas.meta_changed.clone(),
+            peers: replicas.dispatch.peers.clone(),
+            clock: Mutex::new(LeaderClock::new(Arc::clone(&replicas.shared.clocks), 0)),
+            replacement_turn: tokio::sync::Mutex::default(),
         }
-        Ok(Some(revision))
     }
 
-    /// Makes a change like [`Member::change`]. If it sets or deletes a fact, waits until this
+    /// This node's copy of the state.
+    pub fn lock(&self) -> parking_lot::MutexGuard<'_, MetaState> {
+        self.state.lock()
+    }
+
+    /// Follows the changes of that copy.
+    #[must_use]
+    pub fn changed(&self) -> watch::Receiver<u64> {
+        self.changed.subscribe()
+    }
+
+    #[must_use]
+    pub fn group(&self) -> &Group<MetaMachine> {
+        &self.group
+    }
+
+    /// Changes the cluster's entry for a member. Returns `None` if there is no such member.
+    ///
+    /// # Errors
+    /// [`Refused`].
+    pub async fn change_member(
+        &self,
+        id: NodeId,
+        change: impl Fn(&mut log::ClusterNode),
+    ) -> Result<Option<()>, Refused> {
+        let changed = self.update(|meta| {
+            let Some(mut member) = meta.nodes().get(&id).cloned() else {
+                return Err(());
+            };
+            change(&mut member);
+            Ok(entry_of(member))
+        });
+        let is_done = changed.await? == Ok(MetaReply::Done);
+        Ok(is_done.then_some(()))
+    }
+
+    /// Whether this node is to lead no group, because it is to be stopped or to leave.
+    #[must_use]
+    pub fn is_draining(&self) -> bool {
+        let meta = self.lock();
+        meta.nodes()
+            .get(&self.id)
+            .is_some_and(|member| member.draining || member.leaving)
+    }
+
+    /// The nodes that stand by.
+    #[must_use]
+    pub fn standbys(&self) -> BTreeSet<NodeId> {
+        standby::standbys(&self.lock())
+    }
+
+    /// Whether this node stands by.
+    #[must_use]
+    pub fn is_standby(&self) -> bool {
+        self.standbys().contains(&self.id)
+    }
+
+    /// Waits until this node's copy of the meta group has all entries that the leader had at the
+    /// call. Returns whether it has.
+    pub(super) async fn catch_up(&self) -> bool {
+        let group = &self.group;
+        let Some(leader) = group.status().leader else {
+            return false;
+        };
+        if leader == self.id {
+            return group.linearize(CATCH_UP_TIMEOUT).await.is_ok();
+        }
+        let question = v1::request::Body::Status(v1::Status {});
+        let answer = self.peers.ask(leader, question, CATCH_UP_TIMEOUT);
+        let Ok(v1::reply::Body::Status(status)) = answer.await else {
+            return false;
+        };
+        let status: Value = serde_json::from_slice(&status).unwrap_or_default();
+        let mut groups = status["groups"].as_array().into_iter().flatten();
+        // A node that no longer leads may lack the latest entries.
+        let end = groups.find(|group| group["group"] == "meta" && group["leader"] == leader.0);
+        let Some(end) = end.and_then(|meta| meta["last_index"].as_u64()) else {
+            return false;
+        };
+        let begun = runtime::now();
+        while group.status().applied_index < end {
+            if runtime::since(begun) > CATCH_UP_TIMEOUT {
+                return false;
+            }
+            runtime::sleep(Duration::from_millis(10)).await;
+        }
+        true
+    }
+
+    /// Makes a change like [`MetaLog::change`]. If it sets or deletes a fact, waits until this
     /// node's copy shows that.
     ///
     /// # Errors
@@ -77,9 +173,9 @@ impl Member {
         timeout: Duration,
         is_met: impl Fn(&MetaState) -> bool,
     ) -> bool {
-        let mut changed = self.meta_changed();
+        let mut changed = self.changed();
         let met = async {
-            while !is_met(&self.meta.lock()) {
+            while !is_met(&self.lock()) {
                 // The sender lives as long as `self`.
                 let _closed = changed.changed().await;
             }
@@ -88,9 +184,9 @@ impl Member {
     }
 
     /// Moves the facts out of their old records, once the log has format 6.
-    pub(crate) async fn move_facts(&self) {
-        let is_due = self.meta_group().is_leader() && !self.meta.lock().facts_are_moved();
-        if !is_due || !self.log_format.has_newest_begun().await {
+    pub(crate) async fn move_facts(&self, log_format: &LogFormat) {
+        let is_due = self.group.is_leader() && !self.lock().facts_are_moved();
+        if !is_due || !log_format.has_newest_begun().await {
             return;
         }
         let entry = log::MetaEntry {
@@ -117,7 +213,7 @@ impl Member {
         let deadline = runtime::now() + CHANGE_MAX;
         loop {
             let planned = {
-                let meta = self.meta.lock();
+                let meta = self.lock();
                 plan(&meta).map(|entry| replacing(&meta, entry))
             };
             let entry = match planned {
@@ -140,11 +236,11 @@ impl Member {
     /// [`Refused`].
     pub async fn change(&self, entry: log::MetaEntry) -> Result<MetaReply, Refused> {
         let deadline = runtime::now() + CHANGE_MAX;
-        let entry = self.meta.lock().in_log_format(entry);
+        let entry = self.lock().in_log_format(entry);
         let bytes = entry.encoded_len();
         let copy = || long_copy(bytes, || entry.clone());
         let changed = loop {
-            let tried = match self.meta_group().status().leader {
+            let tried = match self.group.status().leader {
                 Some(leader) if leader == self.id => self.change_here(copy()).await,
                 Some(leader) => self.change_at(leader, copy()).await,
                 None => Err(Refused::Unavailable),
@@ -165,19 +261,19 @@ impl Member {
     /// # Errors
     /// [`Refused`].
     pub async fn change_here(&self, entry: log::MetaEntry) -> Result<MetaReply, Refused> {
-        let mut entry = self.meta.lock().in_log_format(entry);
+        let mut entry = self.lock().in_log_format(entry);
         // Kept until the change is applied, so that the next one is compared with its result.
         let _turn = match entry.replaces {
             Some(_) => Some(self.turn_to_replace().await?),
             None => None,
         };
-        if !still_replaces(&self.meta.lock(), &mut entry) {
+        if !still_replaces(&self.lock(), &mut entry) {
             return Ok(MetaReply::Overtaken);
         }
-        entry.proposed_at_ms = self.meta_clock.lock().stamp();
+        entry.proposed_at_ms = self.clock.lock().stamp();
         let bytes = entry.encoded_len();
         let command = long_copy(bytes, move || Bytes::from(entry.encode_to_vec()));
-        let proposed = self.meta_group().propose(command);
+        let proposed = self.group.propose(command);
         match runtime::timeout(CHANGE_MAX, proposed).await {
             Ok(Ok(reply)) => reply.ok_or(Refused::Unknown),
             Ok(Err(ProposeError::NotLeader { .. } | ProposeError::NoSpace)) => {
@@ -192,7 +288,7 @@ impl Member {
     async fn turn_to_replace(&self) -> Result<MutexGuard<'_, ()>, Refused> {
         let turn = runtime::timeout(TURN_MAX, self.replacement_turn.lock()).await;
         let turn = turn.map_err(|_| Refused::Unavailable)?;
-        let group = self.meta_group();
+        let group = &self.group;
         let confirmed = group.linearize(TURN_MAX).await;
         confirmed.map_err(|_| Refused::Unavailable)?;
         // An earlier change of unknown outcome may still be on its way.
@@ -209,7 +305,15 @@ impl Member {
 
     async fn change_at(&self, leader: NodeId, entry: log::MetaEntry) -> Result<MetaReply, Refused> {
         let request = v1::request::Body::Change(entry);
-        outcome(self.dispatch.peers.ask(leader, request, CHANGE_MAX).await?)
+        outcome(self.peers.ask(leader, request, CHANGE_MAX).await?)
+    }
+}
+
+/// The change that adds a node, or replaces its entry.
+pub(super) fn entry_of(member: log::ClusterNode) -> log::MetaEntry {
+    log::MetaEntry {
+        put_node: Some(log::PutNode { node: Some(member) }),
+        ..Default::default()
     }
 }
 

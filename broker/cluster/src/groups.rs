@@ -1,0 +1,104 @@
+//! The groups of this node, and its connections to their other members.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use meridian_proto::NodeId;
+use meridian_raft::{AnyGroup, Transport};
+use meridian_shard::{MetaReply, log};
+
+use super::meta_log::MetaLog;
+use meridian_base::runtime;
+use meridian_core::delivery::{Peers, received_within};
+use meridian_core::shards::{GroupBackend, Refused, Shard, Shards};
+
+/// The replicas of the meta group and of the shards on this node.
+pub struct LocalGroups {
+    /// Number of the node.
+    pub id: NodeId,
+    /// Whether this is a cluster of one that no other node can join.
+    pub is_alone: bool,
+    pub meta: Arc<MetaLog>,
+    pub shards: Arc<Shards>,
+    pub backend: Arc<GroupBackend>,
+    pub transport: Transport,
+    pub peers: Peers,
+}
+
+impl LocalGroups {
+    /// The meta group, and the groups of the shards.
+    pub(super) fn iter(&self) -> impl Iterator<Item = &AnyGroup> {
+        let shards = self.shards.iter().map(|shard| &*shard.group);
+        std::iter::once(&**self.meta.group()).chain(shards)
+    }
+
+    /// The groups of this node: `meta`, and the shards.
+    #[must_use]
+    pub fn names(&self) -> Vec<String> {
+        let shards = self.shards.iter().map(|shard| shard.name.clone());
+        std::iter::once("meta".to_owned()).chain(shards).collect()
+    }
+
+    /// Returns the status of a group on this node.
+    #[must_use]
+    pub fn status(&self, group: &str) -> Option<meridian_raft::GroupStatus> {
+        match self.shards.named(group) {
+            Some(shard) => Some(shard.group.status()),
+            None => (group == "meta").then(|| self.meta.group().status()),
+        }
+    }
+
+    /// Transfers the leadership of a group to another node.
+    pub async fn transfer(&self, group: &str, to: NodeId) -> Result<(), String> {
+        // Nothing is written until that node takes over, or another election ends. It must
+        // therefore be there.
+        let answers = |peer: &meridian_raft::PeerStatus| {
+            peer.node == to && peer.connected && received_within(peer, Duration::from_secs(2))
+        };
+        if to != self.id && !self.transport.peers().iter().any(answers) {
+            return Err(format!("node {to} does not answer"));
+        }
+        let transferred = if group == "meta" {
+            self.meta.group().transfer_leader(to).await
+        } else {
+            let shard = self.shards.named(group).ok_or("unknown group")?;
+            shard.group.transfer_leader(to).await
+        };
+        transferred.map_err(|error| error.to_string())
+    }
+
+    /// The identity of this node's cluster as text; empty while there is none.
+    #[must_use]
+    pub fn cluster_id(&self) -> String {
+        let id = self.backend.cluster_id().ok().flatten();
+        id.map(|id| id.to_string()).unwrap_or_default()
+    }
+
+    /// Changes the fences in the meta group, and then in every shard. Returns their revision when
+    /// all shards judge by them, as far as this node's replicas show. Returns `None`, and changes
+    /// nothing, if the change names its revision and another change has made that one first.
+    ///
+    /// # Errors
+    /// [`Refused`]; a shard that was missed is given all fences as soon as it can take them.
+    pub async fn change_fences(&self, mut change: log::PutFences) -> Result<Option<u64>, Refused> {
+        change.seed = true;
+        let entry = log::MetaEntry {
+            put_fences: Some(change),
+            ..Default::default()
+        };
+        let revision = match self.meta.change(entry).await? {
+            MetaReply::Fences(revision) => revision,
+            MetaReply::Overtaken => return Ok(None),
+            _ => return Err(Refused::Unknown),
+        };
+        let deadline = runtime::now() + Duration::from_secs(10);
+        let behind = |shard: &Shard| shard.state.lock().fences().revision < revision;
+        while self.shards.iter().any(behind) {
+            if runtime::now() > deadline {
+                return Err(Refused::Unknown);
+            }
+            runtime::sleep(Duration::from_millis(1)).await;
+        }
+        Ok(Some(revision))
+    }
+}

@@ -1,0 +1,205 @@
+//! Closes the sessions of connections that have ended with their node, or were never answered.
+
+use std::collections::{BTreeMap, BTreeSet, btree_map};
+use std::time::Duration;
+
+use futures::future::join_all;
+use meridian_proto::NodeId;
+use meridian_shard::{ConnectionEpoch, NodeRun, log};
+
+use super::groups::LocalGroups;
+use super::other_nodes::{LIVE_PEERS, OtherNodes};
+use meridian_base::runtime;
+use meridian_core::router::ShardIndex;
+use meridian_core::session::Registry;
+use meridian_core::shards::Refused;
+
+/// How long to wait for a shard that did not answer, before it is asked another time.
+const ANSWER_MAX: Duration = Duration::from_secs(1);
+/// How long to wait for other CONNECTs of a refused client that connects again and again.
+const TURN_MAX: Duration = Duration::from_secs(1);
+
+/// Closes the sessions of connections that ended with earlier runs of this node. `closed` has the
+/// shards that are done. Shards are opened one after the other, which takes long if they have much
+/// data, so each one counts for itself.
+pub(super) async fn close_own(groups: &LocalGroups, boot: u64, closed: &mut BTreeSet<ShardIndex>) {
+    for shard in groups.shards.iter() {
+        let index = shard.index;
+        if closed.contains(&index) {
+            continue;
+        }
+        // The entries that this replica still lacks may hold more of them.
+        if !shard.leading.has_caught_up() || shard.group.status().leader.is_none() {
+            continue;
+        }
+        let own = |run: NodeRun| run.node == NodeId(0) || run.node == groups.id && run.boot != boot;
+        if close(groups, index, own).await + leave(groups, index, own).await == 0 {
+            closed.insert(index);
+        }
+    }
+}
+
+/// Closes sessions that their home shard opened too late, after their clients were refused because
+/// it did not answer. No client is connected, and no other node would report that.
+pub(super) async fn close_unanswered(groups: &LocalGroups, boot: u64, registry: &Registry) {
+    let mut answers = BTreeMap::new();
+    for (home, client_id) in registry.take_unanswered() {
+        let shard = groups.shards.get(home);
+        if let btree_map::Entry::Vacant(unknown) = answers.entry(home) {
+            // Commands that were on their way then are applied by now, or never will be.
+            let drained = runtime::timeout(ANSWER_MAX, shard.drained()).await;
+            unknown.insert(matches!(drained, Ok(Ok(()))));
+        }
+        if !answers[&home] {
+            registry.unanswered(home, &client_id);
+            continue;
+        }
+        // The client cannot connect meanwhile. One that tries to all the time does not delay the
+        // others.
+        let turn = runtime::timeout(TURN_MAX, registry.turn(&client_id)).await;
+        let Ok(_turn) = turn else {
+            registry.unanswered(home, &client_id);
+            continue;
+        };
+        let record = {
+            let state = shard.state.lock();
+            state
+                .session(&client_id)
+                .map(|session| session.record.clone())
+        };
+        let is_served = |epoch| {
+            let session = registry.get(&client_id);
+            session.is_some_and(|session| session.serves(epoch))
+        };
+        let is_own = |record: &log::Session| {
+            record.connected && record.node == groups.id.0 && record.boot == boot
+        };
+        let Some(record) = record.filter(is_own) else {
+            continue;
+        };
+        if !is_served(ConnectionEpoch(record.connection_epoch)) {
+            let close = log::CloseSession {
+                client_id: record.client_id,
+                connection_epoch: record.connection_epoch,
+                // The client was never connected [MQTT-3.1.2-8].
+                publish_will: false,
+                expiry_s: record.expiry_s,
+                unsent_from: None,
+            };
+            shard.submit(log::command::Body::CloseSession(close)).await;
+        }
+    }
+}
+
+/// Closes the sessions of lost nodes, in the shards that this node leads.
+pub(super) async fn close_lost(others: &OtherNodes) {
+    let groups = &others.groups;
+    let led: Vec<ShardIndex> = (groups.shards.iter())
+        .filter(|shard| shard.leading.has_lease(&shard.group))
+        .map(|shard| shard.index)
+        .collect();
+    let mut silent = BTreeSet::new();
+    for index in &led {
+        let state = groups.shards.get(*index).state.lock();
+        let runs = state.connected_runs().chain(state.carrying_runs());
+        silent.extend(runs.map(|run| run.node));
+    }
+    let live_peers = others.live_peers();
+    let members = groups.meta.lock().nodes().clone();
+    let is_there = |id: &NodeId, live: &[NodeId]| live.contains(id) && members.contains_key(id);
+    silent.retain(|id| *id != NodeId(0) && *id != groups.id && !is_there(id, &live_peers));
+    // Perhaps only the path from that node to this one is cut, so the other nodes are asked.
+    if silent.iter().any(|id| members.contains_key(id)) {
+        let asked = live_peers
+            .iter()
+            .map(|other| others.peers_of(*other, LIVE_PEERS));
+        for live in join_all(asked).await {
+            silent.retain(|id| !is_there(id, &live));
+        }
+    }
+    if silent.is_empty() {
+        return;
+    }
+    for index in led {
+        close(groups, index, |run| silent.contains(&run.node)).await;
+        leave(groups, index, |run| silent.contains(&run.node)).await;
+    }
+}
+
+/// Reports to the devices of a shard that the connections to a `dead` run of a node have ended.
+/// Returns the number of such runs. Goes in parts: an entry for all devices would block the shard.
+async fn leave(groups: &LocalGroups, index: ShardIndex, dead: impl Fn(NodeRun) -> bool) -> usize {
+    const DEVICES_MAX: usize = 1000;
+    let shard = groups.shards.get(index);
+    let runs = {
+        let state = shard.state.lock();
+        let runs = state.carrying_runs();
+        runs.filter(|run| dead(*run)).count()
+    };
+    let mut after = (runs > 0).then(String::new);
+    while let Some(behind) = after {
+        let (mut ended, last) = {
+            let state = shard.state.lock();
+            state.lost_connections((behind.as_str(), DEVICES_MAX), &dead)
+        };
+        after = last;
+        let Some(awaited) = ended.pop() else {
+            tokio::task::yield_now().await;
+            continue;
+        };
+        for left in ended {
+            shard.submit(log::command::Body::DevicesLeft(left)).await;
+        }
+        let awaited = log::command::Body::DevicesLeft(awaited);
+        if let Err(error) = shard.propose(awaited).await {
+            tracing::debug!(shard = shard.name, %error, "Could not report devices of lost connections yet");
+            break;
+        }
+    }
+    runs
+}
+
+/// The run of the node that serves the session, or served it last.
+fn run_of(record: &log::Session) -> NodeRun {
+    NodeRun {
+        node: NodeId(record.node),
+        boot: record.boot,
+    }
+}
+
+/// Closes the sessions that count as connected to a `dead` run of a node. Returns their number.
+async fn close(groups: &LocalGroups, index: ShardIndex, dead: impl Fn(NodeRun) -> bool) -> usize {
+    let shard = groups.shards.get(index);
+    let sessions: Vec<log::Session> = {
+        let state = shard.state.lock();
+        if !state.connected_runs().any(&dead) {
+            return 0;
+        }
+        state
+            .sessions()
+            .map(|session| &session.record)
+            .filter(|record| record.connected && dead(run_of(record)))
+            .cloned()
+            .collect()
+    };
+    let count = sessions.len();
+    let mut last: Result<_, Refused> = Ok(meridian_shard::Reply::Done);
+    for (at, session) in sessions.into_iter().enumerate() {
+        let command = log::command::Body::CloseSession(log::CloseSession {
+            client_id: session.client_id,
+            connection_epoch: session.connection_epoch,
+            publish_will: true,
+            expiry_s: session.expiry_s,
+            unsent_from: None,
+        });
+        if at + 1 == count {
+            last = shard.propose(command).await;
+        } else {
+            shard.submit(command).await;
+        }
+    }
+    if let Err(error) = last {
+        tracing::debug!(shard = shard.name, %error, "Could not close lost connections yet");
+    }
+    count
+}

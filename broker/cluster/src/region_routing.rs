@@ -1,0 +1,103 @@
+//! A region gets a shard of its own while nodes run. Each node opens the shard, and sends the
+//! region's topics there from one moment on.
+//!
+//! `meta group: shard map ─► **routing** ─► shards, the map in force`. Each node has its own
+//! moment: its copy of the region's shard has everything, and its copies of the region's earlier
+//! shards take nothing more of it. Until then, publications go to the earlier shards. If they come
+//! too late, the log refuses them there, and they follow the region. `region_moves` brings the
+//! shards to that state.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use meridian_shard::log;
+use tokio::sync::watch;
+
+use super::region_removal::follow_removals;
+use super::regions::{POLL_INTERVAL, RegionShards, is_drained};
+use meridian_base::runtime;
+use meridian_core::router::Stage;
+
+/// Interval between two checks while no region is moving, in addition to the changes of the map.
+const POLL_INTERVAL_IDLE: Duration = Duration::from_secs(2);
+
+/// Keeps this node's shards and its map as the meta group's map wants them, until `stop` is set.
+pub async fn run(local: Arc<RegionShards>, mut stop: watch::Receiver<bool>) {
+    let mut changed = local.groups.meta.changed();
+    while !*stop.borrow() {
+        changed.mark_unchanged();
+        if let Err(error) = local.open_shards().await {
+            tracing::error!(%error, "Could not start the shard of a region yet");
+        }
+        follow_removals(&local).await;
+        let unrouted = local.unrouted();
+        // One after the other: a later one may come from an earlier one's shard.
+        if let Some(region) = unrouted.first()
+            && local.has_arrived(region)
+        {
+            route(&local, region).await;
+            continue;
+        }
+        let is_removing = local
+            .groups
+            .meta
+            .lock()
+            .regions()
+            .any(|region| region.removing);
+        let is_idle = unrouted.is_empty() && !is_removing;
+        let pause = if is_idle {
+            POLL_INTERVAL_IDLE
+        } else {
+            POLL_INTERVAL
+        };
+        tokio::select! {
+            biased;
+            () = runtime::sleep(pause) => {}
+            _ = changed.changed() => {}
+            _ = stop.changed() => {}
+        }
+    }
+}
+
+/// Sends the region's topics to its shard from now on, behind all publications that this node has
+/// on their way.
+async fn route(local: &RegionShards, region: &log::Region) {
+    let map = local.groups.shards.map();
+    let Some(shard) = map.named(&region.name) else {
+        return;
+    };
+    let current_map = &local.groups.shards.current_map;
+    current_map.replace(map.with_stage(shard, Stage::Held));
+    drop(map);
+    let begun = runtime::now();
+    // A publication that was routed by an earlier map waits for room, or for its device, and not
+    // for long.
+    while !current_map.is_followed() {
+        runtime::sleep(Duration::from_millis(1)).await;
+    }
+    for source in region
+        .sources
+        .iter()
+        .filter_map(|name| local.groups.shards.named(name))
+    {
+        while !is_drained(source).await {
+            tracing::debug!(
+                region = region.name,
+                source = source.name,
+                "Waiting for commands that are still being processed"
+            );
+            runtime::sleep(POLL_INTERVAL).await;
+        }
+    }
+    let redirected = local.replicas.tracking.redirects.queued();
+    while !local.replicas.tracking.redirects.are_done(redirected) {
+        runtime::sleep(Duration::from_millis(1)).await;
+    }
+    let map = local.groups.shards.map().with_stage(shard, Stage::Routed);
+    local.groups.shards.current_map.replace(map);
+    tracing::info!(
+        region = region.name,
+        held_ms = u64::try_from(runtime::since(begun).as_millis()).unwrap_or(u64::MAX),
+        "The region has its own shard"
+    );
+}

@@ -1,0 +1,83 @@
+//! The steps that the move and the removal of a region share.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use meridian_proto::NodeId;
+use meridian_proto::cluster::v1::{self, reply, request};
+use meridian_shard::log::{self, command::Body};
+
+use super::regions::RegionShards;
+use meridian_core::delivery::received_within;
+use meridian_core::shards::{Refused, Shard};
+
+/// A node is waited for if a message of it arrived within this time.
+const SILENCE_MAX: Duration = Duration::from_secs(2);
+/// How long a node may take to report its progress.
+const ASK_MAX: Duration = Duration::from_secs(1);
+/// Size of one part of an export, in bytes.
+const PART_BYTES: usize = 1 << 20;
+
+/// Returns the progress of every member; `None` for a member that is away.
+pub(super) async fn standings(
+    local: &RegionShards,
+    region: &str,
+) -> BTreeMap<NodeId, Option<v1::RegionStanding>> {
+    let mut members: Vec<NodeId> = local.groups.meta.lock().nodes().keys().copied().collect();
+    if members.is_empty() {
+        members.push(local.groups.id);
+    }
+    let peers = local.groups.transport.peers();
+    let is_there = |id: NodeId| {
+        let peer = peers.iter().find(|peer| peer.node == id);
+        peer.is_some_and(|peer| peer.connected && received_within(peer, SILENCE_MAX))
+    };
+    let asked = members.into_iter().map(|id| {
+        let is_there = is_there(id);
+        async move {
+            if id == local.groups.id {
+                return (id, Some(local.standing(region)));
+            }
+            if !is_there {
+                return (id, None);
+            }
+            let request = request::Body::RegionStanding(region.to_owned());
+            let standing = match local.groups.peers.ask(id, request, ASK_MAX).await {
+                Ok(reply::Body::RegionStanding(standing)) => standing,
+                // The node is there, but not that far yet.
+                _ => v1::RegionStanding::default(),
+            };
+            (id, Some(standing))
+        }
+    });
+    futures::future::join_all(asked).await.into_iter().collect()
+}
+
+/// Copies the region's data from `source`, from the position that the import has reached.
+/// `returns`: the region loses its own shard, which is `source`.
+pub(super) async fn import(
+    shard: &Shard,
+    source: &Shard,
+    region: &log::Region,
+    returns: bool,
+) -> Result<(), String> {
+    loop {
+        let stands = shard.state.lock().imported(&source.name);
+        if stands.complete {
+            return Ok(());
+        }
+        let mut part = {
+            let state = source.state.lock();
+            state.export(&region.name, &stands.upto, PART_BYTES)
+        };
+        part.sources.clone_from(&region.sources);
+        part.returns = returns;
+        proposed(shard, Body::ImportRegion(part)).await?;
+    }
+}
+
+pub(super) async fn proposed(shard: &Shard, command: Body) -> Result<(), String> {
+    let proposed = shard.propose(command).await;
+    let describe = |error: Refused| format!("{}: {error}", shard.name);
+    proposed.map(|_| ()).map_err(describe)
+}

@@ -1,0 +1,108 @@
+//! The status of this node and of the others, for operators and for other nodes.
+
+use std::time::Duration;
+
+use meridian_proto::NodeId;
+use meridian_raft::SpaceLevel;
+use meridian_shard::label_of;
+use serde_json::{Value, json};
+
+use super::accepted::accepted;
+use super::links::Links;
+use super::member::Member;
+use super::other_nodes::{CONNECTED_PEERS, LIVE_PEERS};
+use super::questions::ask_status;
+use super::unreachable::{Cause, ONE_WAY_STEP, without_data};
+use meridian_base::runtime;
+
+/// Returns the status of this node and its groups, as it sees them.
+#[must_use]
+pub fn own_status(node: &Member) -> Value {
+    let group = |name: &str, status: meridian_raft::GroupStatus| {
+        json!({
+            "group": name, "leader": status.leader, "term": status.term, "voters": status.voters,
+            "learners": status.learners, "joint": status.joint, "last_index": status.last_index,
+            "applied_index": status.applied_index,
+        })
+    };
+    let mut groups = vec![group("meta", node.meta.group().status())];
+    groups.extend(
+        node.groups
+            .shards
+            .iter()
+            .map(|shard| group(&shard.name, shard.group.status())),
+    );
+    let counters = &node.tracking.dispatch.counters;
+    let space = node.vitals.space();
+    let (missing, unknown) = node.regions.region_differences();
+    let unrouted: Vec<String> = node
+        .regions
+        .unrouted()
+        .into_iter()
+        .map(|region| label_of(&region).to_owned())
+        .collect();
+    let now_s = runtime::wall_ms().div_euclid(1000);
+    let standby_lag = node.standby.lag().filter(|_| node.meta.is_standby());
+    let certificates = node.certificates.get().map(|known| known.to_json(now_s));
+    json!({
+        "id": node.id, "disk": {
+            "level": disk_level_name(space.level()), "free_bytes": space.free(), "min_free_bytes": space.min_free(),
+            "slow": node.vitals.is_slow(),
+            "flush_ms": node.vitals.flush_time().map(|flush| flush.as_secs_f64() * 1000.0),
+        },
+        "regions_unrouted": unrouted, "regions_not_configured": missing, "regions_only_configured": unknown,
+        "settings_differ": node.agreed.differences(),
+        "settings_unusable": node.agreed.mistakes(), "cluster_id": node.groups.cluster_id(),
+        "accepted": accepted(&node.meta.lock()).contains(&node.id),
+        "version": env!("CARGO_PKG_VERSION"), "uptime_s": node.uptime().as_secs(),
+        "connections": counters.connections(), "boot": node.boot,
+        "messages_received": counters.received_by_qos().iter().sum::<u64>(),
+        "messages_sent": counters.sent_by_qos().iter().sum::<u64>(),
+        "waiting_for": node.readiness.waiting_for(),
+        "not_ready": node.readiness.not_ready().map(|reason| reason.to_json()),
+        "certificates": certificates, "groups": groups, LIVE_PEERS: node.others.live_peers(),
+        CONNECTED_PEERS: node.others.connected_peers(), "problems": node.problems.to_json(),
+        "configured_id": node.configured_id.get(),
+        "one_way": node.links.one_way_links(),
+        "standby_lag_s": standby_lag.map(|lag| lag.as_secs_f64()),
+    })
+}
+
+/// Returns the name of `level` in the API.
+fn disk_level_name(level: SpaceLevel) -> &'static str {
+    match level {
+        SpaceLevel::Ample => "ample",
+        SpaceLevel::Low => "low",
+        SpaceLevel::Exhausted => "exhausted",
+    }
+}
+
+/// Asks a member for its status over a connection of its own. If that fails, the reason and the
+/// next step are in `unreachable`.
+pub async fn probe(links: &Links, id: NodeId, patience: Duration) -> Value {
+    let address = (links.groups.meta.lock().nodes().get(&id)).map(|member| member.address.clone());
+    let Some(address) = address else {
+        return json!({ "id": id });
+    };
+    let reason = match ask_status(&links.groups.transport, &address, patience).await {
+        Ok(status) if status["id"] == id.0 => return status,
+        Ok(status) if status["id"].is_null() => {
+            return json!({ "id": id, "unreachable": without_data(&status) });
+        }
+        Ok(status) => format!("{address}: the address belongs to node {}", status["id"]),
+        Err(reason) => reason,
+    };
+    let cause = Cause::of(&reason);
+    let peers = links.groups.transport.peers();
+    let peer = peers.iter().find(|peer| peer.node == id);
+    let unreachable = match peer.and_then(|peer| links.one_way_link(peer)) {
+        Some(link) => {
+            json!({ "code": "one_way", "reason": link.reason(), "next_step": ONE_WAY_STEP })
+        }
+        None => {
+            let reason = cause.explain(links.groups.id, id, &reason);
+            json!({ "code": cause.code(), "reason": reason, "next_step": cause.next_step() })
+        }
+    };
+    json!({ "id": id, "unreachable": unreachable })
+}
