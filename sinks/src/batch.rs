@@ -4,7 +4,7 @@
 
 use prost::Message as _;
 
-use crate::pipeline::PipelineOptions;
+use crate::pipeline_options::PipelineOptions;
 use crate::sink::{Content, Cursors, EventSource, ReadError, Record};
 
 /// A batch takes no more records once its messages have this many bytes.

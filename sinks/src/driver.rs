@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use crate::any::Driven;
 use crate::batch::{Collected, collect};
 use crate::foreign_cursors::ForeignCursors;
-use crate::pipeline::PipelineOptions;
+use crate::pipeline_options::PipelineOptions;
 use crate::replay::{ReplayState, ReplayStatus};
 use crate::replay_retry::ReplayRetry;
 use crate::sink::{Cursors, EventSource, Growth as _, Record, SinkError, cursors_before};

@@ -21,6 +21,7 @@ pub mod kafka;
 pub mod mqtt;
 pub mod objects;
 mod pipeline;
+mod pipeline_options;
 pub mod redis;
 mod replay;
 mod replay_retry;
@@ -38,7 +39,8 @@ pub use dead_letters::DeadLetters;
 pub use filter::Filter;
 pub use meridian_events::TopicSelector;
 pub use meridian_http_client as http;
-pub use pipeline::{Pipeline, PipelineOptions};
+pub use pipeline::Pipeline;
+pub use pipeline_options::PipelineOptions;
 pub use replay::{Place, ReplayError, ReplayRange, ReplayRequest, ReplayState, ReplayStatus};
 pub use secret::ConfiguredSecret;
 #[allow(deprecated, reason = "sinks with the earlier name keep working")]

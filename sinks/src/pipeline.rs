@@ -10,52 +10,14 @@ use tokio::task::JoinHandle;
 
 use crate::any::{AnySink, Driven};
 use crate::driver::Driver;
-use crate::filter::Filter;
 use crate::foreign_cursors::ForeignCursors;
+use crate::pipeline_options::PipelineOptions;
 use crate::replay::{ReplayError, ReplayRequest, ReplayState, ReplayStatus};
 use crate::sink::{Cursors, EventSource, Sink};
 use crate::status::{Lag, SinkState, SinkStatus, lock};
 
 /// Interval at which the metrics for lag and state are updated.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
-
-/// Settings of a pipeline.
-#[derive(Debug, Clone)]
-pub struct PipelineOptions {
-    /// Selects the events that the sink gets.
-    pub filter: Filter,
-    /// Whether the sink starts paused; see [`Pipeline::set_paused`].
-    pub paused: bool,
-    /// The cursors to report until the destination has reported its own. A sink that starts paused
-    /// does not ask for them.
-    pub cursors: Cursors,
-    /// Longest time after which the destination gets its cursors although the sink has only skipped
-    /// records since.
-    pub cursors_age_max: Duration,
-    /// Maximum number of log records in a batch.
-    pub batch_max: usize,
-    /// Time limit for a write, after which it counts as failed.
-    pub write_timeout: Duration,
-    /// Pause after the first failure. It doubles with each further one.
-    pub retry_min: Duration,
-    /// Longest pause between two attempts.
-    pub retry_max: Duration,
-}
-
-impl Default for PipelineOptions {
-    fn default() -> Self {
-        PipelineOptions {
-            filter: Filter::default(),
-            paused: false,
-            cursors: Cursors::new(),
-            cursors_age_max: Duration::from_secs(10),
-            batch_max: 2000,
-            write_timeout: Duration::from_secs(30),
-            retry_min: Duration::from_millis(100),
-            retry_max: Duration::from_secs(30),
-        }
-    }
-}
 
 /// Finds the offsets of a replay in the event logs.
 type Resolve = dyn Fn(&ReplayRequest) -> Result<ReplayStatus, ReplayError> + Send + Sync;
