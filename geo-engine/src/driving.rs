@@ -5,7 +5,8 @@
 use crate::alert::{AlertFacts, AlertKind};
 use crate::bytes::{Reader, Writer};
 use crate::fix::Fix;
-use crate::overspeed::{Overspeed, SpeedRule};
+use crate::overspeed::Overspeed;
+use crate::speed_rule::SpeedRule;
 
 /// A battery counts as charged again when it is this much above the limit, percent. Without the
 /// margin, a value that varies around the limit would give an alert each time.

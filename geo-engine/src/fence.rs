@@ -9,9 +9,9 @@ use crate::corridor::Stretch;
 use crate::distance::Surroundings;
 use crate::fix::Fix;
 use crate::glob;
-use crate::overspeed::SpeedRule;
 use crate::polygon::Polygon;
 use crate::schedule::Schedule;
+use crate::speed_rule::SpeedRule;
 
 /// One revision of a fence. [`Fence::from_geojson`] creates and validates it.
 #[derive(Debug, Clone, Default, PartialEq)]

@@ -48,6 +48,7 @@ mod receiver;
 mod remembered;
 mod ring;
 mod schedule;
+mod speed_rule;
 mod status;
 mod suppressed;
 mod swapped;

@@ -2,14 +2,7 @@
 
 use crate::alert::{AlertFacts, AlertKind};
 use crate::bytes::{Reader, Writer};
-
-/// A speed limit, in all places or in a fence.
-#[derive(Debug, Clone, Copy, PartialEq)]
-pub(crate) struct SpeedRule {
-    pub(crate) limit_mps: f64,
-    /// An overspeed is reported after it has lasted this long, milliseconds.
-    pub(crate) after_ms: i64,
-}
+use crate::speed_rule::SpeedRule;
 
 /// A device is faster than the limit.
 #[derive(Debug, Clone, Copy, PartialEq)]

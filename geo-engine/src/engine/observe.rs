@@ -1,8 +1,7 @@
 //! Applies a fix from the log to the state of its device. Returns the report and the alerts.
 
-use std::sync::Arc;
-
 use super::admit::has_news;
+use super::report::{Class, Report};
 use super::{Elapsed, GeoEngine, Remark, Tracked};
 use crate::alert::{AlertFacts, AlertKind};
 use crate::device::{Device, Pace};
@@ -17,54 +16,6 @@ use crate::remembered::{alarm_id, position_id};
 use crate::status::Status;
 use crate::suppressed::Suppressed;
 use crate::visit::{self, Subject};
-
-/// Classification of a fix.
-#[derive(Debug, Clone, PartialEq)]
-pub enum Class {
-    /// The first fix of its device, or later than all before.
-    Accepted,
-    /// Not later than the last accepted fix. It is forwarded, but does not change the device's
-    /// position.
-    Late,
-    /// Received before.
-    Duplicate,
-    /// Impossible.
-    Rejected(RejectReason),
-}
-
-/// A position that is forwarded.
-#[derive(Debug, Clone, PartialEq)]
-pub struct Report {
-    /// Distance from the last reported position, in metres; `None` for the first fix and for a late
-    /// one.
-    pub distance_m: Option<f64>,
-    /// Speed since the last accepted fix, in metres per second; `None` for the first fix and for a
-    /// late one.
-    pub speed_calc_mps: Option<f64>,
-    /// Sum of the distances between accepted fixes, in metres.
-    pub odometer_calc_m: f64,
-    /// Ids of the fences that contain the device, sorted; empty for a late fix.
-    pub fences: Vec<Arc<str>>,
-    /// Number of accepted fixes that were filtered since the last report.
-    pub suppressed: u64,
-    /// Whether it is late.
-    pub late: bool,
-}
-
-impl Report {
-    /// The report of an accepted fix. The visits and the odometer in `state` include the fix.
-    pub(super) fn of(state: &Device, distance_m: Option<f64>, speed_calc_mps: Option<f64>) -> Self {
-        let inside = state.visits.iter().filter(|visit| visit.inside);
-        Report {
-            distance_m,
-            speed_calc_mps,
-            odometer_calc_m: state.odometer_m,
-            fences: inside.map(|visit| visit.fence.clone()).collect(),
-            suppressed: state.suppressed,
-            late: false,
-        }
-    }
-}
 
 /// Result of a fix.
 #[derive(Debug, Clone, PartialEq)]

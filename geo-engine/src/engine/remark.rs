@@ -2,7 +2,7 @@
 //!
 //! `status, or a fix that is no new position ─► **remark** ─► alerts, report`.
 
-use super::observe::{Class, Report};
+use super::report::{Class, Report};
 use super::{GeoEngine, Tracked};
 use crate::alert::AlertFacts;
 use crate::device::Device;
