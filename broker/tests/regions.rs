@@ -2,6 +2,7 @@
 //! repeated.
 
 mod devices;
+pub(crate) mod fences;
 mod moving;
 mod removal;
 mod restarting;

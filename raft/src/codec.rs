@@ -6,7 +6,7 @@ pub(crate) mod messages;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use meridian_proto::raft::v1;
@@ -16,11 +16,15 @@ use openraft::impls::BasicNode;
 use openraft::impls::leader_id_adv::LeaderId;
 use openraft::{LogId, Membership, StoredMembership, Vote};
 
+use crate::attachment::Attachment;
+
 /// The content of a proposed entry.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) enum Payload {
     /// A command, opaque.
     Command(Bytes),
+    /// A command with an attachment.
+    Attached(Bytes, Arc<Attachment>),
     /// Makes every replica take the fingerprint of its state.
     Fingerprint,
 }
@@ -35,6 +39,7 @@ impl fmt::Display for Payload {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Payload::Command(command) => write!(f, "{} bytes", command.len()),
+            Payload::Attached(_, attachment) => write!(f, "attachment {}", attachment.id),
             Payload::Fingerprint => f.write_str("fingerprint"),
         }
     }
@@ -139,6 +144,13 @@ pub(crate) fn entry_to_disk(entry: &Entry) -> v1::Entry {
         EntryPayload::Normal(Payload::Command(command)) => {
             v1::entry::Payload::Command(command.clone())
         }
+        EntryPayload::Normal(Payload::Attached(command, attachment)) => {
+            v1::entry::Payload::Attached(v1::AttachedCommand {
+                attachment: attachment.bytes.clone(),
+                command: command.clone(),
+                attachment_id: attachment.id.clone(),
+            })
+        }
         EntryPayload::Normal(Payload::Fingerprint) => v1::entry::Payload::Fingerprint(true),
         EntryPayload::Membership(membership) => {
             v1::entry::Payload::Membership(membership_to_disk(membership))
@@ -165,6 +177,15 @@ pub(crate) fn entry_from_disk(entry: v1::Entry) -> io::Result<Entry> {
     let payload = match entry.payload.ok_or_else(damaged)? {
         v1::entry::Payload::Blank(_) => EntryPayload::Blank,
         v1::entry::Payload::Command(command) => EntryPayload::Normal(Payload::Command(command)),
+        v1::entry::Payload::Attached(attached) => {
+            let (id, bytes) = (attached.attachment_id, attached.attachment);
+            if id.is_empty() || id.contains('\0') {
+                let invalid = "an entry of the Raft log has an attachment without a valid id";
+                return Err(io::Error::new(io::ErrorKind::InvalidData, invalid));
+            }
+            let attachment = Arc::new(Attachment { id, bytes });
+            EntryPayload::Normal(Payload::Attached(attached.command, attachment))
+        }
         v1::entry::Payload::Fingerprint(_) => EntryPayload::Normal(Payload::Fingerprint),
         v1::entry::Payload::Membership(membership) => {
             EntryPayload::Membership(membership_from_disk(&membership)?)

@@ -26,6 +26,7 @@ use tokio::sync::watch;
 pub use options::GroupOptions;
 pub use start::OpenGroupError;
 
+use crate::attachment::Attachment;
 use crate::codec::{Payload, Types};
 use crate::database::space::{Space, SpaceLevel};
 use crate::group::stand_in::GroupStandIn;
@@ -135,9 +136,22 @@ impl<S: StateMachine + Sync> Group<S> {
     /// [`ProposeError`]. After `Unknown` the command may still be applied; after any other error it
     /// is not.
     pub async fn propose(&self, command: Bytes) -> Result<S::Reply, ProposeError> {
+        self.propose_with(command, None).await
+    }
+
+    /// Like [`Group::propose`], with an attachment that other groups get, too. All members must
+    /// read version 6. A stand-in gets one command, which begins with the attachment.
+    ///
+    /// # Errors
+    /// [`ProposeError`].
+    pub async fn propose_with(
+        &self,
+        command: Bytes,
+        attachment: Option<Arc<Attachment>>,
+    ) -> Result<S::Reply, ProposeError> {
         let reply = self
             .group
-            .propose_any(command)
+            .propose_any(command, attachment)
             .await?
             .downcast::<S::Reply>();
         reply.map(|reply| *reply).map_err(|_| ProposeError::Unknown)
@@ -155,12 +169,21 @@ impl AnyGroup {
         }
     }
 
-    fn propose_any(&self, command: Bytes) -> BoxFuture<'_, Result<AnyReply, ProposeError>> {
+    fn propose_any(
+        &self,
+        command: Bytes,
+        attachment: Option<Arc<Attachment>>,
+    ) -> BoxFuture<'_, Result<AnyReply, ProposeError>> {
         Box::pin(async move {
             if let Backend::StandIn(group, _) = &self.backend {
-                return group.propose(command).await;
+                let whole = attachment.map(|attachment| [&attachment.bytes[..], &command].concat());
+                return group.propose(whole.map_or(command, Bytes::from)).await;
             }
-            let written = self.write(Payload::Command(command)).await?;
+            let payload = match attachment {
+                Some(attachment) => Payload::Attached(command, attachment),
+                None => Payload::Command(command),
+            };
+            let written = self.write(payload).await?;
             let answer = written.data.0.into_inner();
             let reply = answer.unwrap_or_else(std::sync::PoisonError::into_inner);
             reply.ok_or(ProposeError::Unknown)

@@ -10,6 +10,7 @@
 //! Layers, from the top: `offline`, `group`, `replica`, `storage` and `transport`, `database`.
 #![forbid(unsafe_code)]
 
+mod attachment;
 mod codec;
 mod database;
 #[doc(hidden)]
@@ -26,6 +27,7 @@ mod storage;
 mod transport;
 mod versions;
 
+pub use attachment::Attachment;
 pub use database::cluster_id::{ClusterId, NamedCluster};
 pub use database::directory_lock::wait_until_free;
 pub use database::flush_times::FlushTimes;

@@ -13,6 +13,8 @@ pub struct Committed {
     pub index: u64,
     /// The proposed bytes.
     pub payload: Bytes,
+    /// The content of the [`crate::Attachment`] that was proposed with them.
+    pub attachment: Option<Bytes>,
 }
 
 /// A deterministic state machine: the same commands produce the same state on every replica.

@@ -102,3 +102,29 @@ async fn each_run_of_a_store_has_a_higher_number() {
     }
     cluster.shutdown().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn attachments_reach_a_new_node_from_the_stored_log_and_in_a_snapshot() {
+    let attachments = [vec![0; 700_000], vec![1; 700_000], vec![0; 700_000]];
+    let mut cluster = Cluster::start_with(1, short_log()).await;
+    for attachment in &attachments {
+        cluster.propose_with("large", Some(attachment)).await;
+    }
+    // The state was not flushed, so it follows from the log again.
+    cluster.kill(1).await;
+    cluster.open(1, GroupInit::Bootstrap).await;
+    cluster.add(2, GroupInit::Join).await;
+    cluster.become_members(&[1, 2]).await;
+    cluster.agreed().await;
+    assert!(cluster.nodes[&2].attached() == attachments);
+    assert_eq!(cluster.nodes[&2].group.status().purged_index, 0);
+
+    purge_beyond(&cluster, 50).await;
+    cluster.add(3, GroupInit::Join).await;
+    cluster.become_members(&[1, 2, 3]).await;
+    cluster.agreed().await;
+    cluster.kill(3).await;
+    cluster.open(3, GroupInit::Join).await;
+    assert!(cluster.nodes[&3].attached() == attachments);
+    cluster.shutdown().await;
+}

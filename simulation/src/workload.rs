@@ -162,18 +162,21 @@ fn has_fences(cluster: &Cluster) -> bool {
 }
 
 async fn put_fences(environment: Environment) {
+    // A large change is an attachment of its entries.
+    let padding = " ".repeat(20_000 * rng(&environment, "fences").usize(..2));
     let cluster = environment.cluster;
     loop {
         for id in NODES {
             let Some(node) = cluster.node(id) else {
                 continue;
             };
+            let feature_json = format!("{FENCE}{padding}");
             // The task belongs to the node, so a crash ends it.
             let put = async move {
                 let change = log::PutFences {
                     upserts: vec![log::FenceRecord {
                         id: "yard".to_owned(),
-                        feature_json: FENCE.to_owned(),
+                        feature_json,
                         rev: 0,
                         extended: true,
                     }],

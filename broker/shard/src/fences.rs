@@ -6,7 +6,8 @@
 //!
 //! The result of an entry must not depend on the other shards of the node. So a shard takes a
 //! shared set only if its own entry makes the same fences. Equal revisions do not prove that: after
-//! `cluster recover`, the meta group can use a revision a second time.
+//! `cluster recover`, the meta group can use a revision a second time. The locks here guard only
+//! these caches, and no result depends on their content.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
@@ -125,6 +126,28 @@ struct FenceSet {
     index: OnceLock<Arc<FenceIndex>>,
     /// `None` if a record of the change was invalid, or if the set was read from the store.
     origin: Option<Origin>,
+    /// The last attached change of this set, so that only the first shard decodes it.
+    attached: Mutex<Option<(String, Outcome<Weak<FenceSet>>)>>,
+}
+
+/// The result of a change.
+#[derive(Debug)]
+pub(crate) struct Outcome<Fences = FenceStore> {
+    pub(crate) after: Fences,
+    /// The change without its fences.
+    pub(crate) header: log::PutFences,
+    /// The fences that it deletes, by id.
+    pub(crate) gone: Arc<[v1::FenceRef]>,
+}
+
+impl<Fences> Outcome<Fences> {
+    fn with<Other>(&self, after: Other) -> Outcome<Other> {
+        Outcome {
+            after,
+            header: self.header.clone(),
+            gone: Arc::clone(&self.gone),
+        }
+    }
 }
 
 /// The change that has made a set.
@@ -144,6 +167,7 @@ impl FenceSet {
             fences,
             index: OnceLock::new(),
             origin,
+            attached: Mutex::default(),
         }
     }
 
@@ -216,6 +240,11 @@ pub struct FenceStore {
 
 impl FenceStore {
     pub(crate) fn restore(store: &dyn Reads, revision: u64, catalog: FenceCatalog) -> Self {
+        Self::of_records(store, catalog).restored(revision, None)
+    }
+
+    /// The fences that have records of their own in `store`.
+    pub(crate) fn of_records(store: &dyn Reads, catalog: FenceCatalog) -> Self {
         let mut fences = Fences::new();
         store.scan(keys::FENCE, &mut |_, value| {
             if let Ok(record) = log::FenceRecord::decode(value) {
@@ -223,45 +252,93 @@ impl FenceStore {
             }
         });
         FenceStore {
-            set: catalog.share(revision, FenceSet::new(fences, None)),
-            revision,
+            set: Arc::new(FenceSet::new(fences, None)),
+            revision: 0,
             catalog,
         }
     }
 
-    /// The fences after a change, with their index. `None` if the change is not newer than the
-    /// fences here, or if a revision between them is missing. In the second case the shard gets all
-    /// fences.
-    pub(crate) fn after(&self, put: &log::PutFences) -> Option<FenceStore> {
-        let follows = put.replace_all || put.revision == self.revision + 1;
-        if put.revision <= self.revision || !follows {
+    /// The fences of `revision`: those of [`FenceStore::of_records`], and a `later` change.
+    pub(crate) fn restored(self, revision: u64, later: Option<&log::PutFences>) -> Self {
+        let fences = match later {
+            Some(put) => self.set.after(put, &self.catalog).fences,
+            None => self.set.fences.clone(),
+        };
+        FenceStore {
+            set: self.catalog.share(revision, FenceSet::new(fences, None)),
+            revision,
+            catalog: self.catalog,
+        }
+    }
+
+    /// Whether a change is newer than the fences here, and no revision between them is missing. If
+    /// one is missing, the shard gets all fences.
+    fn takes(&self, put: &log::PutFences) -> bool {
+        put.revision > self.revision && (put.replace_all || put.revision == self.revision + 1)
+    }
+
+    fn with_set(&self, set: Arc<FenceSet>, revision: u64) -> Self {
+        FenceStore {
+            set,
+            revision,
+            catalog: self.catalog.clone(),
+        }
+    }
+
+    /// The fences after a change, with their index. `None` if the change has no effect.
+    pub(crate) fn after(&self, put: &log::PutFences) -> Option<Outcome> {
+        if !self.takes(put) {
             return None;
         }
         let known = self.catalog.set(put.revision);
         let known = known.filter(|known| known.is_after(&self.set, put));
-        let after = FenceStore {
-            set: known.unwrap_or_else(|| {
-                let set = self.set.after(put, &self.catalog);
-                self.catalog.share(put.revision, set)
-            }),
-            revision: put.revision,
-            catalog: self.catalog.clone(),
-        };
+        let set = known.unwrap_or_else(|| {
+            let set = self.set.after(put, &self.catalog);
+            self.catalog.share(put.revision, set)
+        });
+        let after = self.with_set(set, put.revision);
         after.index();
-        Some(after)
+        let changed = self.set.changed_by(put).into_iter();
+        let gone = changed.filter(|stored| after.get(&stored.record.id).is_none());
+        let gone = gone.map(|stored| v1::FenceRef {
+            id: stored.record.id.clone(),
+            name: stored.fence.name().to_owned(),
+            rev: stored.fence.rev(),
+        });
+        Some(Outcome {
+            gone: gone.collect(),
+            header: log::PutFences {
+                revision: put.revision,
+                replace_all: put.replace_all,
+                seed: put.seed,
+                ..Default::default()
+            },
+            after,
+        })
     }
 
-    /// The fences here that `put` deletes, by id. `after`: the fences that it makes.
-    pub(crate) fn deleted(&self, put: &log::PutFences, after: &FenceStore) -> Vec<v1::FenceRef> {
-        let changed = self.set.changed_by(put).into_iter();
-        changed
-            .filter(|stored| after.get(&stored.record.id).is_none())
-            .map(|stored| v1::FenceRef {
-                id: stored.record.id.clone(),
-                name: stored.fence.name().to_owned(),
-                rev: stored.fence.rev(),
-            })
-            .collect()
+    /// Like [`FenceStore::after`]. The other shards with these fences wait for the first one, and
+    /// take its result.
+    pub(crate) fn after_attached(&self, attached: &log::AttachedFences) -> Option<Outcome> {
+        if attached.id.is_empty() {
+            return None;
+        }
+        let last = self.set.attached.lock();
+        let mut last = last.unwrap_or_else(PoisonError::into_inner);
+        if let Some((_, known)) = last.as_ref().filter(|(id, _)| *id == attached.id)
+            && let Some(set) = known.after.upgrade()
+        {
+            let after = self.with_set(set, known.header.revision);
+            return self.takes(&known.header).then(|| known.with(after));
+        }
+        let outcome = self.after(&log::PutFences::decode(attached.change.clone()).ok()?)?;
+        let set = Arc::downgrade(&outcome.after.set);
+        *last = Some((attached.id.clone(), outcome.with(set)));
+        Some(outcome)
+    }
+
+    pub(crate) fn ids(&self) -> Vec<Arc<str>> {
+        self.set.fences.keys().cloned().collect()
     }
 
     /// Keeps the fences for the shards of this node, so that none of them builds the set again.
@@ -368,7 +445,11 @@ mod tests {
         let mut prepared = PreparedFences::new(fences.clone(), put.clone());
         assert!(prepared.make(fences));
         prepared.write(store);
-        prepared.gone.into_iter().map(|fence| fence.name).collect()
+        prepared
+            .gone
+            .iter()
+            .map(|fence| fence.name.clone())
+            .collect()
     }
 
     fn put(revision: u64, ids: &[&str]) -> log::PutFences {
@@ -429,6 +510,23 @@ mod tests {
         for fences in [added, restarted] {
             assert!(Arc::ptr_eq(&fences.set, &meta.set));
         }
+    }
+
+    #[test]
+    fn only_the_first_shard_of_a_node_decodes_an_attached_change() {
+        let catalog = FenceCatalog::default();
+        let empty = || FenceStore::restore(&MemoryStore::default(), 0, catalog.clone());
+        let (first, second) = (empty(), empty());
+        let mut attached = log::AttachedFences {
+            id: "one".to_owned(),
+            change: put(1, &["a"]).encode_to_vec().into(),
+        };
+        let made = first.after_attached(&attached).expect("a change");
+        attached.change = "not read".into();
+        let taken = second.after_attached(&attached).expect("a change");
+        assert!(taken.after.is_same(&made.after));
+        attached.id = "two".to_owned();
+        assert!(second.after_attached(&attached).is_none());
     }
 
     #[test]

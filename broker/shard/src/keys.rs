@@ -6,6 +6,10 @@
 pub(crate) const META: &[u8] = b"m";
 pub(crate) const FACT: &[u8] = b"t/";
 pub(crate) const FENCE: &[u8] = b"f/";
+/// Changes of the fences since the records of [`FENCE`], by revision.
+pub(crate) const FENCE_JOURNAL: &[u8] = b"j/";
+/// The parts of attached changes in the journal, by revision and number.
+pub(crate) const FENCE_PART: &[u8] = b"k/";
 pub(crate) const DEVICE: &[u8] = b"d/";
 /// Ids of earlier positions of a device, by slot.
 pub(crate) const IDS: &[u8] = b"h/";

@@ -8,21 +8,42 @@ use std::sync::Arc;
 use meridian_proto::v1;
 use prost::Message as _;
 
+use crate::fence_journal::{self, FenceJournal};
 use crate::fences::FenceStore;
 use crate::keys;
 use crate::log::{self, command::Body};
 use crate::store::Writes;
 
+/// A command that changes the fences of a shard.
+#[derive(Debug)]
+pub enum FenceCommand {
+    /// Each shard has a copy of the change.
+    Put(log::PutFences),
+    /// The shards of a node share the change.
+    Attached(log::AttachedFences),
+}
+
+impl From<log::PutFences> for FenceCommand {
+    fn from(put: log::PutFences) -> Self {
+        FenceCommand::Put(put)
+    }
+}
+
 /// Takes the change of the fences out of an entry that has no other command. A change of many
 /// fences always has an entry of its own.
-pub fn take_only_fences(entry: &mut log::Entry) -> Option<log::PutFences> {
-    match &mut entry.commands[..] {
-        [
-            log::Command {
-                body: Some(Body::PutFences(put)),
-                connection: None,
-            },
-        ] => Some(std::mem::take(put)),
+pub fn take_only_fences(entry: &mut log::Entry) -> Option<FenceCommand> {
+    let [
+        log::Command {
+            body,
+            connection: None,
+        },
+    ] = &mut entry.commands[..]
+    else {
+        return None;
+    };
+    match body.as_mut()? {
+        Body::PutFences(put) => Some(FenceCommand::Put(std::mem::take(put))),
+        Body::AttachedFences(attached) => Some(FenceCommand::Attached(std::mem::take(attached))),
         _ => None,
     }
 }
@@ -31,12 +52,17 @@ pub fn take_only_fences(entry: &mut log::Entry) -> Option<log::PutFences> {
 /// that the state does not free it either.
 #[derive(Debug)]
 pub struct PreparedFences {
+    /// Without its fences if the change is attached.
     pub(crate) put: Arc<log::PutFences>,
+    attached: Option<log::AttachedFences>,
     before: FenceStore,
     /// `None` if the change has no effect, and after it was made.
     after: Option<FenceStore>,
     /// The fences that it deletes, by id.
-    pub(crate) gone: Vec<v1::FenceRef>,
+    pub(crate) gone: Arc<[v1::FenceRef]>,
+    is_journaled: bool,
+    /// The journal that the change makes superfluous.
+    replaced: FenceJournal,
     is_made: bool,
     /// Former changes that the state has forgotten.
     pub(crate) forgotten: Vec<Arc<log::PutFences>>,
@@ -45,14 +71,24 @@ pub struct PreparedFences {
 impl PreparedFences {
     /// Calculates a change of `before`, the fences that the state has until it makes the change.
     #[must_use]
-    pub fn new(before: FenceStore, put: log::PutFences) -> Self {
-        let after = before.after(&put);
-        let gone = after.iter().flat_map(|after| before.deleted(&put, after));
+    pub fn new(before: FenceStore, command: impl Into<FenceCommand>) -> Self {
+        let (outcome, put, attached) = match command.into() {
+            FenceCommand::Put(put) => (before.after(&put), put, None),
+            FenceCommand::Attached(attached) => {
+                let outcome = before.after_attached(&attached);
+                let header = outcome.as_ref().map(|outcome| outcome.header.clone());
+                (outcome, header.unwrap_or_default(), Some(attached))
+            }
+        };
+        let (after, gone) = outcome.map(|outcome| (outcome.after, outcome.gone)).unzip();
         PreparedFences {
-            gone: gone.collect(),
+            gone: gone.unwrap_or_default(),
             put: Arc::new(put),
+            attached,
             before,
             after,
+            is_journaled: false,
+            replaced: FenceJournal::default(),
             is_made: false,
             forgotten: Vec::new(),
         }
@@ -91,12 +127,34 @@ impl PreparedFences {
         true
     }
 
+    /// Adds the change, which a shard has made, to the shard's journal if it belongs there.
+    pub(crate) fn add_to(&mut self, journal: &mut FenceJournal) {
+        let keeps_journal = !journal.is_empty() && !self.put.replace_all;
+        self.is_journaled = self.attached.is_some() || keeps_journal;
+        if self.is_journaled && journal.is_empty() {
+            *journal = FenceJournal::behind(&self.before);
+        }
+        if self.put.replace_all {
+            self.replaced = std::mem::take(journal);
+        }
+        if self.is_journaled {
+            journal.add(
+                &self.put,
+                self.attached.as_ref().map(|attached| attached.change.len()),
+            );
+        }
+    }
+
     /// Writes the change if the state has made it.
     pub fn write(&self, writes: &mut dyn Writes) {
         if !self.is_made {
             return;
         }
-        for fence in &self.gone {
+        self.replaced.delete(writes);
+        if self.is_journaled {
+            return fence_journal::write(&self.put, self.attached.as_ref(), writes);
+        }
+        for fence in self.gone.iter() {
             writes.delete(&keys::named(keys::FENCE, &fence.id));
         }
         for record in &self.put.upserts {

@@ -28,11 +28,12 @@ use crate::connections::Connections;
 use crate::effect::{Applied, Effect, Reply};
 use crate::event::EventLog;
 use crate::exactly_once_ids::ExactlyOnceIds;
+use crate::fence_journal::FenceJournal;
 use crate::fences::{FenceCatalog, FenceStore};
 use crate::keys;
 use crate::leader_terms::LeaderTerms;
 use crate::log::{self, command::Body};
-use crate::prepared_fences::PreparedFences;
+use crate::prepared_fences::{FenceCommand, PreparedFences};
 use crate::regions::Regions;
 use crate::retained::RetainedMessages;
 use crate::session::{QueueLimits, Sessions};
@@ -57,6 +58,7 @@ pub struct ShardState {
     sink_cursors: BTreeMap<String, u64>,
     applied_batches: AppliedBatches,
     fences: FenceStore,
+    fence_journal: FenceJournal,
     /// Set while devices are reviewed.
     fence_change: Option<log::FenceChange>,
     engine: GeoEngine,
@@ -81,7 +83,7 @@ impl ShardState {
                 meta = found;
             }
         });
-        let fences = FenceStore::restore(store, meta.fences_revision, catalog);
+        let (fence_journal, fences) = FenceJournal::restore(store, meta.fences_revision, catalog);
         let regions = Regions::restore(&meta);
         let mut retained = RetainedMessages::restore(store);
         retained.leave_where(|topic| regions.is_topic_sealed(topic));
@@ -118,6 +120,7 @@ impl ShardState {
             sink_cursors: meta.sink_cursors,
             applied_batches: AppliedBatches::restore(meta.origins),
             fences,
+            fence_journal,
             fence_change: meta.fence_change,
             engine,
             sessions: Sessions::restore(store, meta.subscriptions_revision),
@@ -224,7 +227,8 @@ impl ShardState {
             Body::Settle(settle) => self.sessions.settle(&settle, writes),
             Body::Release(release) => self.release(&release, writes),
             Body::Forget(forget) => self.forget(&forget, writes),
-            Body::PutFences(put) => self.put_fences(put, writes),
+            Body::PutFences(put) => self.put_fences(FenceCommand::Put(put), writes),
+            Body::AttachedFences(put) => self.put_fences(FenceCommand::Attached(put), writes),
             Body::WillPublished(done) => {
                 self.sessions.will_published(&done, writes);
                 Reply::Done

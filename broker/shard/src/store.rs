@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
+
 /// Takes the changes of one batch of entries. The caller makes them durable together with the
 /// applied index.
 pub trait Writes {
@@ -13,12 +15,25 @@ pub trait Writes {
     fn append_event(&mut self, offset: u64, record: &[u8]);
     /// Deletes all events below `offset`.
     fn purge_events_below(&mut self, offset: u64);
+    /// Sets `key` to a value that other shards have, too. A store may keep one copy for all values
+    /// with this `id`.
+    fn attach(&mut self, key: &[u8], _id: &str, value: Bytes) {
+        self.put(key, &value);
+    }
+    /// Removes a key of [`Writes::attach`].
+    fn detach(&mut self, key: &[u8]) {
+        self.delete(key);
+    }
 }
 
 /// Reads the state as it was last made durable.
 pub trait Reads {
     /// Calls `visit` with each key that starts with `prefix`, in order, and its value.
     fn scan(&self, prefix: &[u8], visit: &mut dyn FnMut(&[u8], &[u8]));
+    /// The same for the keys of [`Writes::attach`].
+    fn scan_attached(&self, prefix: &[u8], visit: &mut dyn FnMut(&[u8], &[u8])) {
+        self.scan(prefix, visit);
+    }
 }
 
 /// A store in memory, for simulation, tests and benchmarks.

@@ -9,7 +9,7 @@ use meridian_shard::{
 };
 use proptest::prelude::*;
 
-use commands::{FENCE, entries};
+use commands::{FENCE, entries, fence_changes, fences_command};
 
 /// A replica: its state, and the store with its durable data.
 struct Replica {
@@ -155,6 +155,31 @@ proptest! {
             prop_assert_eq!(&steady.store, &restarted.store);
             prop_assert_eq!(steady.state.next_due_ms(i64::MAX), restarted.state.next_due_ms(i64::MAX));
         }
+    }
+
+    #[test]
+    fn attached_changes_give_the_same_fences_as_others_also_after_each_restart(changes in fence_changes()) {
+        let (mut plain, mut steady, mut restarted) = (Replica::new(), Replica::new(), Replica::new());
+        let entry = |body| log::Entry {
+            commands: vec![log::Command { body: Some(body), connection: None }],
+            ..Default::default()
+        };
+        let records = |of: &Replica| of.state.fences().records().cloned().collect::<Vec<_>>();
+        for (put, is_attached) in changes {
+            plain.apply(&entry(Body::PutFences(put.clone())));
+            let entry = entry(fences_command(put, is_attached));
+            steady.apply_in_steps(&entry);
+            restarted.apply(&entry);
+            restarted = Replica::restored(restarted.store);
+            prop_assert_eq!(&steady.store, &restarted.store);
+            prop_assert_eq!(records(&steady), records(&plain));
+            prop_assert_eq!(records(&restarted), records(&plain));
+        }
+        let none = log::PutFences { revision: 100, replace_all: true, ..Default::default() };
+        steady.apply(&entry(Body::PutFences(none)));
+        let left = steady.store.state.keys().filter(|key| key.starts_with(b"j/") || key.starts_with(b"k/"));
+        prop_assert_eq!(left.count(), 0);
+        prop_assert!(Replica::restored(steady.store).state.fences().is_empty());
     }
 
     #[test]

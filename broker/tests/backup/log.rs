@@ -4,6 +4,7 @@ use std::time::SystemTime;
 
 use super::*;
 use crate::membership::configure;
+use crate::regions::fences::{entered, put_large_fence};
 
 const OFTEN: &str = "log_every = \"1s\"";
 
@@ -78,6 +79,32 @@ fn a_restoration_has_all_changes_or_those_until_a_time_and_a_named_backup_has_no
         !is_done && output.contains("no backup of this cluster"),
         "{output}"
     );
+}
+
+#[test]
+fn a_restoration_has_the_large_fences_of_its_time() {
+    let [folder, other] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let mut node = Broker::start(&section(folder.path(), OFTEN));
+    scheduled_after(&node, "");
+    put_large_fence(&node, "first");
+    let between = copied(&node);
+    put_large_fence(&node, "second");
+    copied(&node);
+    lose(&mut node);
+    // The restored nodes must not add backups.
+    configure(&node, |line| match line.starts_with("path = ") {
+        true => format!("path = {:?}", other.path().join("missing")),
+        false => line.to_owned(),
+    });
+    for (until, expected) in [(&*between, "first"), ("latest", "second")] {
+        succeeds(restore(
+            &node,
+            &[folder.path().to_str().unwrap(), "--until", until],
+        ));
+        start(&mut node);
+        assert_eq!(entered(&node, "hel", "truck"), expected);
+        lose(&mut node);
+    }
 }
 
 #[test]

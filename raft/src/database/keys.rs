@@ -3,6 +3,8 @@
 /// Precedes the keys of the state machine, so that they cannot collide with the group's own keys.
 pub(crate) const USER: u8 = b'u';
 pub(crate) const APPLIED: u8 = b'a';
+/// Precedes the keys of the state machine whose values are attachments. The rows have the ids.
+pub(crate) const ATTACHED: u8 = b'v';
 /// Sorts before [`USER`], so that a snapshot begins with it.
 pub(crate) const TERM_STARTS: u8 = b't';
 const INSTALLING: &[u8] = b"installing";

@@ -2,6 +2,7 @@
 //!
 //! `storage ─► **database** ─► disk`.
 
+pub(crate) mod attachments;
 pub(crate) mod cluster_id;
 mod column_families;
 pub(crate) mod directory_lock;
@@ -29,6 +30,7 @@ pub use error::OpenError;
 pub use open_count::all_closed;
 
 use crate::long_work::in_place;
+use attachments::Attachments;
 use directory_lock::DirectoryLock;
 use open_count::OpenStore;
 use reclaim::Reclaiming;
@@ -52,6 +54,7 @@ pub(crate) struct Database {
     pub(crate) path: PathBuf,
     on_failure: Arc<dyn Fn(&str) + Send + Sync>,
     pub(crate) reclaiming: Reclaiming,
+    pub(crate) attachments: Attachments,
     /// The successor that was recorded since the store was opened.
     pub(crate) successor: tokio::sync::watch::Sender<Option<Successor>>,
     // The lock and the counter come after `db`, so that they are dropped after RocksDB has closed.
@@ -72,6 +75,7 @@ impl Database {
             path: path.to_owned(),
             on_failure,
             reclaiming: Reclaiming::default(),
+            attachments: Attachments::default(),
             successor: tokio::sync::watch::Sender::new(None),
             _lock: lock,
             _open: OpenStore::new(),

@@ -17,6 +17,7 @@ use rocksdb::{ColumnFamilyRef, WriteBatch, WriteOptions};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::codec::Types;
+use crate::database::attachments::Held;
 use crate::database::flush_times::FlushTimes;
 use crate::database::space::Space;
 use crate::database::watermark::Watermark;
@@ -35,6 +36,8 @@ const BATCH_BYTES_MAX: usize = 16 << 20;
 /// A change in one column.
 pub(crate) enum Change {
     Put(Column, Vec<u8>, Vec<u8>),
+    /// Stores the attachment of a log entry that is put in the same submission.
+    Attach(Held),
     Delete(Column, Vec<u8>),
     /// Deletes from the first key to before the second.
     DeleteRange(Column, Vec<u8>, Vec<u8>),
@@ -131,18 +134,26 @@ fn fail(round: Vec<Submission>, reason: &str) {
 
 fn write(store: &Database, round: &[Submission], fsync: bool) -> Result<(), rocksdb::Error> {
     let mut batch = WriteBatch::default();
+    let (mut held, mut sweeps) = (Vec::new(), false);
     for change in round.iter().flat_map(|submission| &submission.changes) {
         match change {
+            Change::Attach(attachment) => held.push(attachment),
             Change::Put(column, key, value) => batch.put_cf(&column_of(store, *column), key, value),
             Change::Delete(column, key) => batch.delete_cf(&column_of(store, *column), key),
             Change::DeleteRange(column, from, to) => {
+                sweeps |= *column == Column::Log;
                 batch.delete_range_cf(&column_of(store, *column), from, to)
             }
         }
     }
+    store.attach(&mut batch, Column::Log, held)?;
     let mut options = WriteOptions::default();
     options.set_sync(fsync);
-    store.write(batch, &options)
+    store.write(batch, &options)?;
+    match sweeps {
+        true => store.sweep(Column::Log, &options),
+        false => Ok(()),
+    }
 }
 
 fn column_of(store: &Database, column: Column) -> ColumnFamilyRef<'_> {
@@ -152,6 +163,7 @@ fn column_of(store: &Database, column: Column) -> ColumnFamilyRef<'_> {
 fn size(submission: &Submission) -> usize {
     let change = |change: &Change| match change {
         Change::Put(_, key, value) => key.len() + value.len(),
+        Change::Attach((key, attachment)) => key.len() + attachment.bytes.len(),
         Change::Delete(_, key) => key.len(),
         Change::DeleteRange(_, from, to) => from.len() + to.len(),
     };

@@ -20,6 +20,7 @@ use prost::Message as _;
 use rocksdb::{Direction, IteratorMode};
 use tokio::sync::oneshot;
 
+use crate::attachment::Attachment;
 use crate::codec::{self, Entry, Id, Payload, Types};
 use crate::database::Column;
 use crate::database::keys::{numbered, prefix};
@@ -226,7 +227,9 @@ impl LogStore {
             let column = self.storage.inner.column(Column::Log);
             let from = numbered(&self.prefix, start);
             let mode = IteratorMode::From(&from, Direction::Forward);
-            for row in self.storage.inner.db.iterator_cf(&column, mode) {
+            // The attachment of an entry may be deleted after a purge or a truncation.
+            let moment = self.storage.inner.db.snapshot();
+            for row in moment.iterator_cf(&column, mode) {
                 let (key, value) = row.map_err(|error| self.storage.inner.unreadable(error))?;
                 let Some(Ok(index)) = key.strip_prefix(&self.prefix[..]).map(<[u8; 8]>::try_from)
                 else {
@@ -235,7 +238,13 @@ impl LogStore {
                 if u64::from_be_bytes(index) >= on_disk_end {
                     break;
                 }
-                let entry = decode(&value)?;
+                let mut entry = decode(&value)?;
+                if let Some(attachment) = attachment_of(&mut entry) {
+                    *attachment = self
+                        .storage
+                        .inner
+                        .attached_to_log(&moment, &attachment.id)?;
+                }
                 if !fits(&entry, entries.is_empty()) {
                     return Ok(entries);
                 }
@@ -350,20 +359,21 @@ impl RaftLogStorage<Types> for LogStore {
     {
         let entries: Vec<Entry> = entries.into_iter().collect();
         let bytes: usize = entries.iter().map(payload_bytes).sum();
-        let encode = |entry: &Entry| codec::entry_to_disk(entry).encode_to_vec();
         let values: Vec<Vec<u8>> = long_copy(bytes, || entries.iter().map(encode).collect());
         let mut changes = Vec::new();
         let committed = {
             let mut shared = self.shared();
-            for (entry, value) in entries.into_iter().zip(values) {
+            for (mut entry, value) in entries.into_iter().zip(values) {
                 let id = entry.log_id();
+                let key = numbered(&self.prefix, id.index());
+                if let Some(attachment) = attachment_of(&mut entry) {
+                    *attachment = self.storage.inner.attachments.share(Arc::clone(attachment));
+                    shared.bytes_since_snapshot += attachment.bytes.len() as u64;
+                    changes.push(Change::Attach((key.clone(), Arc::clone(attachment))));
+                }
                 shared.cached_bytes += payload_bytes(&entry);
                 shared.bytes_since_snapshot += value.len() as u64;
-                changes.push(Change::Put(
-                    Column::Log,
-                    numbered(&self.prefix, id.index()),
-                    value,
-                ));
+                changes.push(Change::Put(Column::Log, key, value));
                 shared.cache.insert(id.index(), entry);
                 shared.last = Some(id);
             }
@@ -416,14 +426,33 @@ impl LogStore {
     }
 }
 
-/// Size of an entry's command.
+/// Size of an entry's command, with its attachment.
 pub(crate) fn payload_bytes(entry: &Entry) -> usize {
     match &entry.payload {
         EntryPayload::Normal(Payload::Command(command)) => command.len(),
+        EntryPayload::Normal(Payload::Attached(command, attachment)) => {
+            command.len() + attachment.bytes.len()
+        }
         EntryPayload::Normal(Payload::Fingerprint)
         | EntryPayload::Blank
         | EntryPayload::Membership(_) => 0,
     }
+}
+
+fn attachment_of(entry: &mut Entry) -> Option<&mut Arc<Attachment>> {
+    match &mut entry.payload {
+        EntryPayload::Normal(Payload::Attached(_, attachment)) => Some(attachment),
+        _ => None,
+    }
+}
+
+/// The row of an entry, which has only the id of its attachment.
+fn encode(entry: &Entry) -> Vec<u8> {
+    let mut entry = codec::entry_to_disk(entry);
+    if let Some(v1::entry::Payload::Attached(attached)) = &mut entry.payload {
+        attached.attachment = Bytes::new();
+    }
+    entry.encode_to_vec()
 }
 
 fn decode(value: &[u8]) -> io::Result<Entry> {

@@ -8,7 +8,7 @@ use futures::{Stream, StreamExt};
 use meridian_proto::raft::v1;
 use openraft::alias::{SnapshotMetaOf, SnapshotOf, StoredMembershipOf};
 use openraft::entry::{EntryPayload, RaftEntry};
-use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
+use openraft::storage::{ApplyResponder, EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{OptionalSend, Snapshot, SnapshotMeta, StoredMembership};
 use prost::Message as _;
 
@@ -18,7 +18,7 @@ use crate::replica::fingerprint::Fingerprints;
 use crate::replica::log_store::{LogStore, payload_bytes};
 use crate::replica::snapshot::{self, SnapshotData};
 use crate::replica::term_starts::TermStarts;
-use crate::state_machine::{AnyMachine, Committed};
+use crate::state_machine::{AnyMachine, AnyReply, Committed};
 use crate::storage::{StateWrites, Storage};
 
 /// Maximum of commands in one batch of changes.
@@ -110,26 +110,28 @@ impl Machine {
             let id = entry.log_id();
             self.applied = Some(id);
             has_new_leader |= self.term_starts.lock().add(id);
-            let is_command = match entry.payload {
-                EntryPayload::Normal(Payload::Command(payload)) => {
-                    commands.push(Committed {
-                        index: id.index(),
-                        payload,
-                    });
-                    true
+            let command = match entry.payload {
+                EntryPayload::Normal(Payload::Command(payload)) => Some((payload, None)),
+                EntryPayload::Normal(Payload::Attached(payload, attachment)) => {
+                    Some((payload, Some(attachment.bytes.clone())))
                 }
                 EntryPayload::Normal(Payload::Fingerprint) => {
                     // A fingerprint entry is the last one of its batch.
                     fingerprint = Some(id.index());
-                    false
+                    None
                 }
                 EntryPayload::Membership(membership) => {
                     self.membership = StoredMembership::new(Some(id), membership);
-                    false
+                    None
                 }
-                EntryPayload::Blank => false,
+                EntryPayload::Blank => None,
             };
-            responders.push((is_command, responder));
+            responders.push((command.is_some(), responder));
+            commands.extend(command.map(|(payload, attachment)| Committed {
+                index: id.index(),
+                payload,
+                attachment,
+            }));
         }
         let bytes = commands.iter().map(|command| command.payload.len());
         let bytes = WRITES_PER_COMMAND * bytes.sum::<usize>();
@@ -137,15 +139,14 @@ impl Machine {
         if has_new_leader {
             writes.put_term_starts(&self.term_starts.lock().to_bytes());
         }
-        let mut replies = if commands.is_empty() {
+        let replies = if commands.is_empty() {
             Vec::new()
         } else {
             self.user
                 .as_mut()
                 .expect("it was given back")
                 .apply(&commands, &mut writes)
-        }
-        .into_iter();
+        };
         let applied =
             codec::applied_to_disk(self.applied.as_ref(), &self.membership).encode_to_vec();
         if let Err(error) = writes.commit(&applied) {
@@ -158,16 +159,22 @@ impl Machine {
         if let Some(index) = fingerprint {
             self.fingerprints.take(&self.storage, &self.group, index);
         }
-        for (is_command, responder) in responders {
-            let reply = if is_command { replies.next() } else { None };
-            if let Some(responder) = responder {
-                responder.send(Answer(Mutex::new(reply)));
-            }
-        }
+        respond(responders, replies);
         if let Some(applied) = self.applied {
             self.log.trim_cache(applied.index());
         }
         Ok(())
+    }
+}
+
+/// Answers the proposers of entries. Only the entries that are marked as commands have a reply.
+fn respond(responders: Vec<(bool, Option<ApplyResponder<Types>>)>, replies: Vec<AnyReply>) {
+    let mut replies = replies.into_iter();
+    for (is_command, responder) in responders {
+        let reply = if is_command { replies.next() } else { None };
+        if let Some(responder) = responder {
+            responder.send(Answer(Mutex::new(reply)));
+        }
     }
 }
 

@@ -3,10 +3,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rocksdb::{Direction, IteratorMode, ReadOptions, WriteBatch, WriteOptions};
+use rocksdb::{Direction, IteratorMode, ReadOptions, WriteBatch};
 
 use super::Storage;
-use crate::database::keys::{APPLIED, TERM_STARTS, USER, numbered, prefix};
+use crate::attachment::Attachment;
+use crate::database::attachments::Held;
+use crate::database::keys::{APPLIED, ATTACHED, TERM_STARTS, USER, numbered, prefix};
 use crate::database::reclaim::reclaim;
 use crate::database::space::{Space, SpaceLevel};
 use crate::database::{Column, Database};
@@ -38,6 +40,8 @@ struct EngineWrites {
     batch: WriteBatch,
     /// Events below this key are purged.
     purged: Option<Vec<u8>>,
+    held: Vec<Held>,
+    has_detached: bool,
 }
 
 impl StateWrites {
@@ -53,6 +57,8 @@ impl StateWrites {
             prefix: prefix(group),
             batch: WriteBatch::with_capacity_bytes(bytes),
             purged: None,
+            held: Vec::new(),
+            has_detached: false,
         }))
     }
 
@@ -83,6 +89,35 @@ impl StateWrites {
                 engine
                     .batch
                     .delete_cf(&engine.inner.column(Column::State), key);
+            }
+            WritesTo::StandIn(writes) => writes.delete(key),
+        }
+    }
+
+    /// Sets `key` to a value that the node stores once for all its groups. Values with one `id`
+    /// must be equal; an id has no NUL. These keys are apart from the others, and from
+    /// fingerprints. So an ordinary value of the state should name the id.
+    pub fn attach(&mut self, key: &[u8], id: &str, bytes: Bytes) {
+        match &mut self.0 {
+            WritesTo::Engine(engine) => {
+                let key = [&engine.prefix, &[ATTACHED][..], key].concat();
+                let column = engine.inner.column(Column::State);
+                engine.batch.put_cf(&column, &key, id);
+                let id = id.to_owned();
+                engine.held.push((key, Arc::new(Attachment { id, bytes })));
+            }
+            WritesTo::StandIn(writes) => writes.put(key, &bytes),
+        }
+    }
+
+    /// Removes a key of [`StateWrites::attach`].
+    pub fn detach(&mut self, key: &[u8]) {
+        match &mut self.0 {
+            WritesTo::Engine(engine) => {
+                let key = [&engine.prefix, &[ATTACHED][..], key].concat();
+                let column = engine.inner.column(Column::State);
+                engine.batch.delete_cf(&column, key);
+                engine.has_detached = true;
             }
             WritesTo::StandIn(writes) => writes.delete(key),
         }
@@ -145,9 +180,8 @@ impl EngineWrites {
         let key = [&self.prefix, &[APPLIED][..]].concat();
         self.batch
             .put_cf(&self.inner.column(Column::State), key, applied);
-        let mut options = WriteOptions::default();
-        options.disable_wal(true);
-        self.inner.write(self.batch, &options)?;
+        self.inner
+            .write_state(self.batch, &self.held, self.has_detached)?;
         let purged = self
             .purged
             .filter(|_| self.space.level() > SpaceLevel::Ample && !self.space.is_lost());
@@ -192,6 +226,20 @@ impl StateReader {
         }
     }
 
+    /// Like [`StateReader::scan`], for the keys of [`StateWrites::attach`].
+    ///
+    /// # Panics
+    /// If the store cannot be read.
+    pub fn scan_attached(&self, prefix: &[u8], visit: &mut dyn FnMut(&[u8], &[u8])) {
+        match &self.0 {
+            ReadsFrom::Engine(engine) => {
+                let scanned = engine.scan_attached(prefix, visit);
+                scanned.unwrap_or_else(|error| panic!("{error}"));
+            }
+            ReadsFrom::StandIn(state) => state.scan(prefix, visit),
+        }
+    }
+
     /// Up to `max` events from offset `from` on.
     ///
     /// # Errors
@@ -223,6 +271,24 @@ impl EngineReader {
             }
             visit(&key[own..], &value);
         }
+    }
+
+    fn scan_attached(
+        &self,
+        prefix: &[u8],
+        visit: &mut dyn FnMut(&[u8], &[u8]),
+    ) -> std::io::Result<()> {
+        let from = [&self.prefix, &[ATTACHED][..], prefix].concat();
+        let (moment, column) = (self.inner.db.snapshot(), self.inner.column(Column::State));
+        for row in moment.iterator_cf(&column, IteratorMode::From(&from, Direction::Forward)) {
+            let (key, id) = row.map_err(|error| self.inner.unreadable(error))?;
+            if !key.starts_with(&from) {
+                break;
+            }
+            let value = self.inner.attached(&moment, Column::State, &id)?;
+            visit(&key[self.prefix.len() + 1..], &value);
+        }
+        Ok(())
     }
 
     fn events(&self, from: u64, max: usize) -> std::io::Result<Vec<(u64, Bytes)>> {

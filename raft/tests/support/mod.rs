@@ -16,7 +16,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use meridian_proto::NodeId;
 use meridian_raft::{
-    Committed, Fingerprint, FingerprintOf, Group, GroupInit, GroupOptions, Handler,
+    Attachment, Committed, Fingerprint, FingerprintOf, Group, GroupInit, GroupOptions, Handler,
     MembersProgress, ProposeError, StateMachine, StateReader, StateWrites, Storage, StorageOptions,
     Transport, TransportOptions, Volume,
 };
@@ -48,6 +48,9 @@ impl StateMachine for Record {
             .map(|entry| {
                 let key = [b"c", &self.count.to_be_bytes()[..]].concat();
                 writes.put(&key, &entry.payload);
+                if let Some(bytes) = &entry.attachment {
+                    writes.attach(&key, &Attachment::id_of(bytes), bytes.clone());
+                }
                 if entry.payload == DIVERGE {
                     // A state machine must never do this: the value differs on each replica.
                     let own = APPLIED_HERE.fetch_add(1, Ordering::Relaxed);
@@ -92,6 +95,14 @@ impl Node {
             commands.push(Bytes::copy_from_slice(command));
         });
         commands
+    }
+
+    /// The attachments of these commands.
+    pub fn attached(&self) -> Vec<Vec<u8>> {
+        let mut all = Vec::new();
+        let reader = self.storage.reader(GROUP);
+        reader.scan_attached(b"c", &mut |_, bytes| all.push(bytes.to_vec()));
+        all
     }
 
     pub fn events(&self) -> Vec<(u64, Bytes)> {
@@ -316,12 +327,17 @@ impl Cluster {
     /// Proposes a command to the leader until it is acknowledged. Repeats it only if it was
     /// certainly not applied.
     pub async fn propose(&self, command: &str) {
+        self.propose_with(command, None).await;
+    }
+
+    pub async fn propose_with(&self, command: &str, attachment: Option<&[u8]>) {
+        let attachment = attachment.map(|bytes| Arc::new(Attachment::new(bytes.to_vec().into())));
         let started = Instant::now();
         while started.elapsed() < Duration::from_secs(15) {
             let leader = self.leader().await;
             match self.nodes[&leader]
                 .group
-                .propose(Bytes::from(command.to_owned()))
+                .propose_with(Bytes::from(command.to_owned()), attachment.clone())
                 .await
             {
                 Ok(_) => return,
@@ -351,6 +367,7 @@ impl Cluster {
         let expected = leader.applied();
         for node in self.nodes.values() {
             assert_eq!(node.applied(), expected, "node {}", node.id);
+            assert!(node.attached() == leader.attached(), "node {}", node.id);
             assert_eq!(node.events(), leader.events(), "node {}", node.id);
         }
         expected

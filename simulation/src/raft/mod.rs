@@ -429,6 +429,7 @@ impl Group {
                 Some(Committed {
                     index: *index,
                     payload,
+                    attachment: None,
                 })
             })
             .collect();

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use bytes::{Bytes, BytesMut};
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1;
-use meridian_raft::{AnyGroup, Group, ProposeError, Transport, long_copy};
+use meridian_raft::{AnyGroup, Attachment, Group, ProposeError, Transport, long_copy};
 use meridian_shard::{Admission, log};
 use parking_lot::Mutex;
 use prost::Message as _;
@@ -88,6 +88,15 @@ impl Leader {
 
     /// Appends an entry as the leader. Entries from other nodes come here, too.
     pub async fn append_here(&self, entry: Bytes) -> Result<(), AppendError> {
+        self.append_with(entry, None).await
+    }
+
+    /// The same for an entry that may have further fields in an attachment.
+    pub(super) async fn append_with(
+        &self,
+        entry: Bytes,
+        attachment: Option<Arc<Attachment>>,
+    ) -> Result<(), AppendError> {
         let has_majority = |ago: Duration| ago < MAJORITY_MAX;
         let leads = self.group.quorum_acked().is_some_and(has_majority);
         if !leads || !self.knows_time() || !self.serving.permits() {
@@ -96,7 +105,8 @@ impl Leader {
         let now_ms = self.clock.lock().stamp();
         let stamped = long_copy(entry.len(), || stamp(entry, now_ms));
         metrics::counter!("meridian_shard_entries_total").increment(1);
-        match runtime::timeout(APPEND_MAX, self.group.propose(stamped)).await {
+        let proposed = self.group.propose_with(stamped, attachment);
+        match runtime::timeout(APPEND_MAX, proposed).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(ProposeError::Stopped)) => Err(AppendError::Stopped),
             Ok(Err(_)) | Err(_) => Err(AppendError::NotNow),

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use meridian_raft::{Committed, StateMachine, StateReader, StateWrites, long_work};
 use meridian_shard::{
     Applied, Effect, FenceCatalog, MetaReply, MetaState, NodeRun, PreparedFences, Reads,
@@ -79,6 +80,18 @@ impl ShardMachine {
     }
 }
 
+/// The entry of a shard's log. An attachment has further fields of the entry.
+///
+/// # Errors
+/// The bytes are no entry.
+pub fn decode_entry(committed: &Committed) -> Result<log::Entry, prost::DecodeError> {
+    let mut entry = log::Entry::decode(committed.payload.clone())?;
+    if let Some(attachment) = &committed.attachment {
+        entry.merge(attachment.clone())?;
+    }
+    Ok(entry)
+}
+
 impl StateMachine for ShardMachine {
     type Reply = ();
 
@@ -88,7 +101,7 @@ impl StateMachine for ShardMachine {
         let mut store = Store(writes);
         let mut own: Vec<Applied> = Vec::new();
         for committed in entries {
-            match log::Entry::decode(committed.payload.clone()) {
+            match decode_entry(committed) {
                 Ok(entry) => {
                     let is_own = entry.node == self.run.node.0 && entry.boot == self.run.boot;
                     let applied = self.apply_one(entry, &mut store, &mut effects);
@@ -216,6 +229,12 @@ impl Writes for Store<'_> {
     fn purge_events_below(&mut self, offset: u64) {
         self.0.purge_events_below(offset);
     }
+    fn attach(&mut self, key: &[u8], id: &str, value: Bytes) {
+        self.0.attach(key, id, value);
+    }
+    fn detach(&mut self, key: &[u8]) {
+        self.0.detach(key);
+    }
 }
 
 /// Lets a state read from the store of the node.
@@ -225,11 +244,13 @@ impl Reads for Stored<'_> {
     fn scan(&self, prefix: &[u8], visit: &mut dyn FnMut(&[u8], &[u8])) {
         self.0.scan(prefix, visit);
     }
+    fn scan_attached(&self, prefix: &[u8], visit: &mut dyn FnMut(&[u8], &[u8])) {
+        self.0.scan_attached(prefix, visit);
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
     use meridian_proto::NodeId;
     use meridian_raft::stand_in::StateStandIn;
     use meridian_shard::MemoryStore;

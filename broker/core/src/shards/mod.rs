@@ -32,8 +32,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use bytes::Bytes;
 use meridian_mqtt::topic::TopicName;
-use meridian_raft::{Group, StateReader};
+use meridian_raft::{Attachment, Group, StateReader};
 use meridian_shard::{Admission, Offset, Reply, ShardState, log};
 use parking_lot::Mutex;
 use prost::Message as _;
@@ -48,7 +49,7 @@ use intake::Gate;
 pub use intake::Intake;
 pub(crate) use leader::{Leader, Leading};
 pub use machine::{EffectSink, MetaMachine, ShardMachine};
-pub use machine::{Store, Stored};
+pub use machine::{Store, Stored, decode_entry};
 pub use open::{Core, Shared};
 pub(crate) use pipeline::ENTRY_FIXES_MAX;
 pub use proposal::Refused;
@@ -179,6 +180,16 @@ impl Shard {
             Ok(Err(_)) => Err(Refused::Unavailable),
             Err(_) => Err(Refused::Unknown),
         }
+    }
+
+    /// Appends an entry that other shards get, too, if this node leads. The entry has no origin, so
+    /// its commands must do no harm if they are applied twice.
+    pub(crate) async fn propose_attached(&self, entry: Arc<Attachment>) -> Result<(), Refused> {
+        if !self.gate.takes_commands() {
+            return Err(Refused::Unavailable);
+        }
+        let appended = self.leader.append_with(Bytes::new(), Some(entry)).await;
+        appended.map_err(|_| Refused::Unknown)
     }
 
     /// Proposes a command without waiting for its outcome.

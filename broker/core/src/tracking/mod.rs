@@ -9,10 +9,11 @@
 //! - `reports` makes publishes of the messages about devices that their topics do not name.
 //! - `crossing` moves the state of a device that publishes to another region, and `redirect` sends
 //!   publishes after it.
-//! - `settings` writes the settings and the fences into the logs, and `review` compares the devices
-//!   with changed fences.
+//! - `settings` writes the settings into the logs, and `fence_changes` the fences. `review`
+//!   compares the devices with changed fences.
 
 mod crossing;
+mod fence_changes;
 mod fixes;
 mod judge;
 mod parts;
@@ -28,6 +29,7 @@ use meridian_proto::NodeId;
 use meridian_raft::Transport;
 
 pub use crossing::{Crossed, Freshness, run as run_crossings};
+pub use fence_changes::FenceAttachments;
 pub use fixes::run as run_fixes;
 pub use parts::{LargeMessages, may_need_parts};
 pub use redirect::run as run_redirects;
@@ -61,4 +63,5 @@ pub struct Tracking {
     pub crossed: Crossed,
     /// Limits the messages that are sent in parts at a time.
     pub large_messages: LargeMessages,
+    pub fence_attachments: FenceAttachments,
 }

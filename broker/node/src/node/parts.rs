@@ -173,6 +173,7 @@ fn tracking(options: &NodeOptions, base: &Base, meta: &Meta, backend: &GroupBack
         freshness: Freshness::default(),
         crossed: Crossed::default(),
         large_messages: LargeMessages::default(),
+        fence_attachments: Default::default(),
     }
 }
 

@@ -11,7 +11,7 @@ use meridian_proto::v1;
 use super::ShardState;
 use crate::effect::{Effect, Reply};
 use crate::log::{self, event};
-use crate::prepared_fences::PreparedFences;
+use crate::prepared_fences::{FenceCommand, PreparedFences};
 use crate::store::Writes;
 
 /// Limit of deleted fences that keep their names for alerts. Beyond it, alerts carry only the id.
@@ -39,6 +39,13 @@ impl ShardState {
         self.fence_change.is_some()
     }
 
+    /// Whether the stored changes of the fences are mostly outdated. The next change should then
+    /// replace all fences.
+    #[must_use]
+    pub fn has_long_fence_journal(&self) -> bool {
+        self.fence_journal.is_too_long(self.fences.bytes())
+    }
+
     /// Whether a review would change the set of fences that a device is inside of.
     #[must_use]
     pub fn needs_review(&self, device: &str) -> bool {
@@ -52,7 +59,7 @@ impl ShardState {
         self.engine.visits_any(device, fences)
     }
 
-    pub(super) fn put_fences(&mut self, put: log::PutFences, writes: &mut dyn Writes) -> Reply {
+    pub(super) fn put_fences(&mut self, put: FenceCommand, writes: &mut dyn Writes) -> Reply {
         let mut prepared = PreparedFences::new(self.fences.clone(), put);
         let reply = self.make_fence_change(&mut prepared);
         prepared.write(writes);
@@ -63,6 +70,7 @@ impl ShardState {
         if !prepared.make(&mut self.fences) {
             return Reply::Done;
         }
+        prepared.add_to(&mut self.fence_journal);
         self.engine.set_fences(self.fences.index());
         if prepared.put.seed {
             let change = self.fence_change.get_or_insert_default();

@@ -353,23 +353,68 @@ fn settle() -> impl Strategy<Value = Body> {
 }
 
 fn put_fences() -> impl Strategy<Value = Body> {
-    (0..6_u64, prop::option::of(any::<bool>()), any::<bool>()).prop_map(
-        |(revision, readable, replace_all)| {
+    (
+        0..6_u64,
+        prop::option::of(any::<bool>()),
+        any::<[bool; 2]>(),
+    )
+        .prop_map(|(revision, readable, [replace_all, is_attached])| {
             let record = |readable| log::FenceRecord {
                 id: "f".into(),
                 feature_json: if readable { FENCE } else { "no fence" }.into(),
                 rev: revision,
                 extended: true,
             };
-            Body::PutFences(log::PutFences {
+            let put = log::PutFences {
                 revision,
                 upserts: readable.map(record).into_iter().collect(),
                 removes: vec![],
                 replace_all,
                 seed: false,
-            })
-        },
-    )
+            };
+            fences_command(put, is_attached)
+        })
+}
+
+pub(super) fn fences_command(put: log::PutFences, is_attached: bool) -> Body {
+    if !is_attached {
+        return Body::PutFences(put);
+    }
+    Body::AttachedFences(log::AttachedFences {
+        id: format!("{put:?}"),
+        change: prost::Message::encode_to_vec(&put).into(),
+    })
+}
+
+/// Consecutive changes of four fences, and whether each is attached.
+pub(super) fn fence_changes() -> impl Strategy<Value = Vec<(log::PutFences, bool)>> {
+    let id = || (0..4_u8).prop_map(|number| format!("f{number}"));
+    let change = (
+        prop::collection::vec((id(), prop::bool::weighted(0.9)), 0..3),
+        prop::collection::vec(id(), 0..2),
+        prop::bool::weighted(0.15),
+        any::<bool>(),
+    );
+    prop::collection::vec(change, 1..12).prop_map(|changes| {
+        let changes = (1..).zip(changes);
+        let changes = changes.map(|(revision, (upserts, removes, replace_all, is_attached))| {
+            let record = |(id, readable)| log::FenceRecord {
+                id,
+                feature_json: if readable { FENCE } else { "no fence" }.into(),
+                rev: revision,
+                extended: true,
+            };
+            let put = log::PutFences {
+                revision,
+                upserts: upserts.into_iter().map(record).collect(),
+                removes,
+                replace_all,
+                seed: true,
+            };
+            (put, is_attached)
+        });
+        changes.collect()
+    })
 }
 
 /// With `counts_messages`, every message counts, and not only new positions.

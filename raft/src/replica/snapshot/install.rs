@@ -8,15 +8,18 @@
 
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 
+use bytes::Bytes;
 use meridian_proto::raft::v1;
 use prost::Message as _;
 use rocksdb::{Snapshot, WriteBatch, WriteOptions};
 
 use super::Received;
 use super::file::{self, Reader, incoming_folder};
+use crate::attachment::Attachment;
 use crate::database::keys::installation_mark;
-use crate::database::keys::{applied_key, prefix, prefix_end};
+use crate::database::keys::{ATTACHED, applied_key, prefix, prefix_end};
 use crate::database::writer::Change;
 use crate::database::{Column, STATE_COLUMNS};
 use crate::storage::Storage;
@@ -139,18 +142,18 @@ pub(crate) fn load(storage: &Storage, group: &str, path: &Path) -> io::Result<v1
     let (mut reader, applied) = Reader::open(path)?;
     let mut unflushed = 0;
     while let Some(rows) = reader.next()? {
-        let mut batch = WriteBatch::default();
-        for row in rows.rows {
+        let (mut batch, mut held) = (WriteBatch::default(), Vec::new());
+        for mut row in rows.rows {
             unflushed += row.key.len() + row.value.len();
-            batch.put_cf(
-                &inner.column(STATE_COLUMNS[row.column as usize]),
-                [&own[..], &row.key].concat(),
-                &row.value,
-            );
+            let column = STATE_COLUMNS[row.column as usize];
+            let key = [&own[..], &row.key].concat();
+            if column == Column::State && row.key.first() == Some(&ATTACHED) {
+                held.push((key.clone(), Arc::new(take_attachment(&mut row.value)?)));
+            }
+            batch.put_cf(&inner.column(column), key, &row.value);
         }
         inner
-            .db
-            .write_opt(batch, &unlogged)
+            .write_state(batch, &held, false)
             .map_err(io::Error::other)?;
         if unflushed > UNFLUSHED_MAX {
             storage.flush_states().map_err(io::Error::other)?;
@@ -163,12 +166,21 @@ pub(crate) fn load(storage: &Storage, group: &str, path: &Path) -> io::Result<v1
         applied_key(group),
         applied.encode_to_vec(),
     );
+    // The former state may have held attachments.
     inner
-        .db
-        .write_opt(batch, &unlogged)
+        .write_state(batch, &[], true)
         .map_err(io::Error::other)?;
     storage.flush_states().map_err(io::Error::other)?;
     Ok(applied)
+}
+
+/// Takes the attachment out of the value of a row in a snapshot, and leaves its id.
+fn take_attachment(value: &mut Bytes) -> io::Result<Attachment> {
+    let end = value.iter().position(|byte| *byte == 0);
+    let end = end.ok_or_else(|| io::Error::other("an attachment in the snapshot has no id"))?;
+    let bytes = value.split_off(end).slice(1..);
+    let id = String::from_utf8(value.to_vec()).map_err(io::Error::other)?;
+    Ok(Attachment { id, bytes })
 }
 
 #[cfg(test)]

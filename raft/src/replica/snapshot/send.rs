@@ -9,7 +9,7 @@ use rocksdb::{Direction, IteratorMode, ReadOptions, Snapshot};
 use tokio::sync::mpsc;
 
 use super::CHUNK_BYTES;
-use crate::database::keys::{applied_key, prefix};
+use crate::database::keys::{ATTACHED, applied_key, prefix};
 use crate::database::{Column, STATE_COLUMNS};
 use crate::storage::Storage;
 
@@ -93,13 +93,19 @@ pub(crate) fn read_chunks(
             if column == Column::State && *key == *applied_key(group) {
                 continue;
             }
+            let mut value = value.into_vec();
+            if column == Column::State && rest.first() == Some(&ATTACHED) {
+                // The receiver may lack the attachment, so it follows its id and a NUL.
+                let attached = storage.inner.attached(snapshot, column, &value)?;
+                value = [&value, &[0][..], &attached].concat();
+            }
             let row_bytes = key.len() + value.len();
             bytes += row_bytes;
             let is_last = ends_chunk(rest, row_bytes, bytes);
             rows.rows.push(v1::SnapshotRow {
                 column: number,
                 key: Bytes::copy_from_slice(rest),
-                value: value.into_vec().into(),
+                value: value.into(),
             });
             if is_last {
                 bytes = 0;

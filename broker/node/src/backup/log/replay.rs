@@ -7,8 +7,7 @@ use std::sync::Arc;
 use futures::{StreamExt as _, stream};
 use meridian_proto::raft::v1;
 use meridian_raft::{Committed, Replay, Restoration, StateMachine, StateReader, StateWrites};
-use meridian_shard::{FenceCatalog, MemoryStore, ShardState, log};
-use prost::Message as _;
+use meridian_shard::{FenceCatalog, MemoryStore, ShardState};
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 
@@ -17,7 +16,7 @@ use super::object::id_of;
 use super::plan::{Plan, READ_AHEAD};
 use crate::backup::META;
 use crate::backup::archive::Archive;
-use meridian_core::shards::{MetaMachine, Store, Stored};
+use meridian_core::shards::{MetaMachine, Store, Stored, decode_entry};
 
 /// Maximum of entries whose changes are written together.
 const BATCH_MAX: usize = 256;
@@ -124,7 +123,7 @@ impl StateMachine for OfflineShard {
 
     fn apply(&mut self, entries: &[Committed], writes: &mut StateWrites) -> Vec<()> {
         for committed in entries {
-            match log::Entry::decode(committed.payload.clone()) {
+            match decode_entry(committed) {
                 Ok(entry) => drop(self.state.apply(entry, &mut Store(writes), &mut Vec::new())),
                 // The replicas have skipped it, too.
                 Err(error) => {

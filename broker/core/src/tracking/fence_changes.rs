@@ -1,0 +1,192 @@
+//! Writes the changes of the fences into the log of a shard.
+//!
+//! `meta group ─► **fence changes** ─► the shard's log ─► review`.
+//!
+//! A large change is an attachment of the entry: a node encodes, stores and decodes it once for all
+//! its shards.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Weak};
+
+use meridian_geo_engine::Fence;
+use meridian_raft::{Attachment, long_copy, long_work};
+use meridian_shard::log::{self, command::Body};
+use meridian_shard::{FenceStore, MetaState, ShardState};
+use parking_lot::Mutex;
+use prost::Message as _;
+
+use super::{Tracking, review};
+use crate::shards::{Refused, Shard};
+
+/// A change of at least this size is attached.
+const ATTACHED_BYTES_MIN: usize = 16 << 10;
+
+/// A change that a shard lacks.
+enum Missed {
+    Change(Arc<log::PutFences>),
+    All(FenceStore),
+}
+
+impl Missed {
+    fn bytes(&self) -> usize {
+        match self {
+            Missed::Change(put) => put.encoded_len(),
+            Missed::All(fences) => fences.bytes(),
+        }
+    }
+
+    fn to_change(&self) -> log::PutFences {
+        match self {
+            Missed::Change(put) => (**put).clone(),
+            Missed::All(fences) => fences.as_change(true),
+        }
+    }
+}
+
+/// The attachments that the shards of this node use at present, by revision and by whether they
+/// have all fences. The meta group uses no revision twice in one process.
+#[derive(Default)]
+pub struct FenceAttachments(tokio::sync::Mutex<HashMap<(u64, bool), Weak<Attachment>>>);
+
+impl FenceAttachments {
+    async fn of(&self, missed: &Missed, bytes: usize) -> Arc<Attachment> {
+        let key = match missed {
+            Missed::Change(put) => (put.revision, false),
+            Missed::All(fences) => (fences.revision, true),
+        };
+        let mut known = self.0.lock().await;
+        known.retain(|_, attachment| attachment.strong_count() > 0);
+        if let Some(attachment) = known.get(&key).and_then(Weak::upgrade) {
+            return attachment;
+        }
+        let attachment = Arc::new(long_work(bytes, || attachment(&missed.to_change())));
+        known.insert(key, Arc::downgrade(&attachment));
+        attachment
+    }
+}
+
+/// The entry with a change, without the time that each leader adds.
+fn attachment(put: &log::PutFences) -> Attachment {
+    let change = put.encode_to_vec();
+    let attached = log::AttachedFences {
+        id: Attachment::id_of(&change),
+        change: change.into(),
+    };
+    let entry = log::Entry {
+        commands: vec![log::Command {
+            body: Some(Body::AttachedFences(attached)),
+            connection: None,
+        }],
+        ..Default::default()
+    };
+    Attachment::new(entry.encode_to_vec().into())
+}
+
+/// Gives a shard that this node leads the fences of the meta group, and reviews its devices.
+pub(super) async fn update(
+    tracking: &Tracking,
+    shard: &Shard,
+    meta: &Mutex<MetaState>,
+) -> Result<(), Refused> {
+    let changes = missed(&shard.state, meta);
+    // An unfinished review may concern any fence.
+    let mut changed: Option<Vec<Arc<Fence>>> = (!shard.state.lock().is_reviewing()).then(Vec::new);
+    for missed in changes {
+        let ids = match &missed {
+            Missed::Change(put) => review::changed_ids(put),
+            Missed::All(_) => None,
+        };
+        let concerned = || Some(review::fences(&shard.state.lock(), ids.as_ref()?));
+        let before = concerned();
+        let revision = shard.state.lock().fences().revision;
+        propose(tracking, shard, &missed).await?;
+        // An earlier attempt may have made the change before `before` was read.
+        let is_new = shard.state.lock().fences().revision > revision;
+        let versions = before.zip(concerned()).filter(|_| is_new);
+        changed = changed.zip(versions).map(|(mut all, (before, after))| {
+            all.extend(before.into_iter().chain(after));
+            all
+        });
+    }
+    if !shard.state.lock().is_reviewing() {
+        return Ok(());
+    }
+    review::run(shard, changed.filter(|fences| !fences.is_empty())).await
+}
+
+async fn propose(tracking: &Tracking, shard: &Shard, missed: &Missed) -> Result<(), Refused> {
+    let bytes = missed.bytes();
+    if bytes >= ATTACHED_BYTES_MIN && tracking.log_format.may_write_newest().await {
+        let attachment = tracking.fence_attachments.of(missed, bytes).await;
+        return shard.propose_attached(attachment).await;
+    }
+    let put = long_copy(bytes, || missed.to_change());
+    shard.propose(Body::PutFences(put)).await.map(drop)
+}
+
+/// The changes that bring the fences of a shard up to date.
+fn missed(shard: &Mutex<ShardState>, meta: &Mutex<MetaState>) -> Vec<Missed> {
+    let (revision, has_long_journal) = {
+        let state = shard.lock();
+        (state.fences().revision, state.has_long_fence_journal())
+    };
+    let meta = meta.lock();
+    if revision >= meta.fences().revision {
+        return Vec::new();
+    }
+    match meta.since(revision).filter(|_| !has_long_journal) {
+        Some(changes) => changes.into_iter().map(Missed::Change).collect(),
+        None => vec![Missed::All(meta.fences().clone())],
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use meridian_shard::{FenceCatalog, MemoryStore};
+
+    use super::*;
+
+    /// A change of one fence with 100 kB.
+    fn large_change() -> log::MetaEntry {
+        let feature = serde_json::json!({
+            "type": "Feature", "id": "yard", "geometry": { "type": "Point", "coordinates": [1, 2] },
+            "properties": { "radius_m": 5, "note": "x".repeat(100_000) },
+        });
+        let put = log::PutFences {
+            upserts: vec![log::FenceRecord {
+                id: "yard".to_owned(),
+                feature_json: feature.to_string(),
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        log::MetaEntry {
+            put_fences: Some(put),
+            ..Default::default()
+        }
+    }
+
+    #[test]
+    fn a_shard_gets_the_changes_that_it_lacks_and_all_fences_when_its_journal_is_long() {
+        let mut store = MemoryStore::default();
+        let shard = Mutex::new(ShardState::restore("hel", FenceCatalog::default(), &store));
+        let meta = Mutex::new(MetaState::default());
+        let mut replacements = Vec::new();
+        for revision in 1..=30 {
+            meta.lock()
+                .apply(&large_change(), &mut MemoryStore::default());
+            let [change] = &missed(&shard, &meta)[..] else {
+                panic!("revision {revision} is not one change");
+            };
+            replacements.extend(matches!(change, Missed::All(_)).then_some(revision));
+            let entry = log::Entry::decode(attachment(&change.to_change()).bytes().clone());
+            let entry = entry.expect("an entry");
+            shard.lock().apply(entry, &mut store, &mut Vec::new());
+            assert_eq!(shard.lock().fences().revision, revision);
+            assert!(missed(&shard, &meta).is_empty());
+            let stored: usize = store.state.values().map(Vec::len).sum();
+            assert!(stored < 1_400_000, "{stored} bytes");
+        }
+        assert_eq!(replacements, [14, 27]);
+    }
+}
