@@ -43,6 +43,11 @@ pub(crate) fn regions_of(serving: usize, standby: usize, keys: &str) -> Cluster 
             .push(Broker::join_standby(at + 1, &seeds, &config));
         stands_by(&cluster, at);
     }
+    // A replica stores how far its log is committed only with the next entry. Without one, a node
+    // that is killed now would not know that it stands by until it reaches the leader again.
+    cluster.until("a further entry in the meta log", |cluster| {
+        cluster.nodes[0].post("shards/meta/verify") == 200
+    });
     let seeds: Vec<String> = addresses(&cluster);
     for node in &cluster.nodes {
         configure(node, |line| match line.starts_with("seeds = ") {
