@@ -1,10 +1,8 @@
 //! `meridian serve`: starts a node from a configuration, and runs it until it is told to stop.
 //!
-//! `options` converts the configuration for the node, `watched` lists the files that a running node
-//! reads again, and `shown` is the configuration for operators.
+//! `listeners` opens the sockets, and `watched` lists the files that a running node reads again.
 
-mod options;
-mod shown;
+mod listeners;
 mod watched;
 mod witness;
 
@@ -21,24 +19,23 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
+use listeners::{ListenError, ListenerKeys, shared_limits, start_for_clients, start_http};
 use meridian_api::running_sinks::Sinks;
 use meridian_api::{self as admin, Api, HttpServer, PageServers, Sessions};
-use meridian_auth::certificates::{Certificates, ExpiryLog};
-use meridian_auth::tls::{Tls, TlsError};
+use meridian_auth::certificates::ExpiryLog;
+use meridian_auth::peer::ListenerKind;
+use meridian_auth::tls::TlsError;
 use meridian_base::clock::wall_ms;
 use meridian_base::descriptors;
 use meridian_base::memory::{self, Memory};
 use meridian_base::reload::{self, Reloads};
 use meridian_base::startup::{StartError, Startup};
 use meridian_base::telemetry;
-use meridian_config::{API, Config, Listeners, PlainListener, is_loopback};
+use meridian_config::Config;
 use meridian_core::spans;
-use meridian_gateways::ingest::{Coap, Dtls, Ingest};
-use meridian_gateways::listener::{ConnectionLimits, Listener, SharedLimits, Transport};
+use meridian_gateways::listener::Listener;
 use meridian_node::backup::{AuthPaths, Schedule};
 use meridian_node::node::Node;
-use options::node_options;
-use shown::shown;
 use watched::{refresh_token_keys, watched};
 pub use witness::serve_as_witness;
 
@@ -58,39 +55,18 @@ pub enum ServeError {
     #[error(transparent)]
     Tls(#[from] TlsError),
     /// An address.
-    #[error("{listener} cannot listen on {address}: {source}; {}", next_step(.source))]
-    Bind {
-        /// The kind of listener.
-        listener: &'static str,
-        /// Its address.
-        address: SocketAddr,
-        /// The error of the system.
-        source: io::Error,
-    },
+    #[error(transparent)]
+    Listen(#[from] ListenError),
     /// The handler of SIGHUP cannot be installed.
     #[error("could not install signal handlers: {0}")]
     Signals(io::Error),
-}
-
-/// Helps an operator whose address the system has refused.
-fn next_step(error: &io::Error) -> &'static str {
-    match error.kind() {
-        io::ErrorKind::PermissionDenied => {
-            "ports below 1024 need the capability CAP_NET_BIND_SERVICE"
-        }
-        io::ErrorKind::AddrNotAvailable => "this machine does not have the address",
-        _ => "is another broker running there?",
-    }
 }
 
 /// A node with its listeners, API and sinks.
 pub struct Server {
     /// The node.
     pub node: Arc<Node>,
-    /// Addresses of the listeners: `tcp`, `tls`, `ws`, `wss`, `quic`, `http_ingest`, `coap`,
-    /// `coaps`, `http`.
-    pub addresses: Vec<(&'static str, SocketAddr)>,
-    listeners: Vec<Listener>,
+    listeners: Vec<(ListenerKind, Listener)>,
     http: Option<HttpServer>,
     sinks: Arc<Sinks>,
     schedule: Option<Arc<Schedule>>,
@@ -110,19 +86,15 @@ impl Server {
         let metrics = telemetry::install();
         let files_max = descriptors::raise();
         // Certificates first: an invalid one is reported before a long replay.
-        let (mut secured, certificates) = load_certificates(config)?;
-        let dtls = load_dtls(config, &secured)?;
+        let (keys, certificates) = ListenerKeys::load(config)?;
         // With an expired certificate the start may wait for ever, so the warning comes first.
         let mut expiry_log = ExpiryLog::default();
         expiry_log.check(&certificates, wall_ms().div_euclid(1000));
         // Before any address is bound: the process that has the data may have the addresses, too.
         wait_for_data(&config.node.data_dir).await?;
         let startup = Arc::new(Startup::default());
-        let http = match config.listeners.http {
-            None => None,
-            Some(bind) => Some(start_http(bind, &secured, &startup).await?),
-        };
-        let node = Node::start(node_options(config), &startup).await?;
+        let http = start_http(config, &keys, &startup).await?;
+        let node = Node::start(config.node_options(), &startup).await?;
         node.cluster.configured_id.get_or_init(|| config.node.id);
         trace_publications(config, node.id);
         refresh_token_keys(config, &node);
@@ -133,153 +105,34 @@ impl Server {
         node.spawn(expiry_log.run(certificates));
         let sinks = Arc::new(Sinks::start(config, &node));
         let (stop, stopped) = watch::channel(false);
-        let sources = watched(config, &secured, dtls.as_ref(), &node);
+        let sources = watched(config, &keys, &node);
         let problems = node.cluster.problems.clone();
         let (reloads, watcher) = reload::watch(sources, problems.clone(), hangup, stopped);
         let memory = Arc::clone(&node.broker.memory);
         let schedule = schedule_backups(config, &node);
-        let mut server = Server {
+        let limits = shared_limits(&config.limits, files_max);
+        node.spawn(limits.clone().report_shortages(problems));
+        let server = Server {
+            upkeep: tokio::spawn(keep_up(metrics.clone(), memory)),
+            listeners: start_for_clients(config, &keys, &limits, &node.broker)?,
             watcher,
             node,
-            addresses: Vec::new(),
-            listeners: Vec::new(),
             http,
             sinks,
             schedule,
             stop,
-            upkeep: tokio::spawn(keep_up(metrics.clone(), memory)),
         };
-        let shared_limits = SharedLimits::new(ConnectionLimits {
-            total_max: descriptors::connections_max(
-                config.limits.max_connections,
-                config.limits.max_sessions,
-                files_max,
-            ),
-            elsewhere: config.limits.per_address,
-            loopback: config.limits.per_loopback_address,
-        });
-        let shortages = shared_limits.clone().report_shortages(problems);
-        server.node.spawn(shortages);
-        // Its listener has datagrams.
-        secured.retain(|listener| listener.name != "coaps");
-        server.listen(&config.listeners, secured, &shared_limits)?;
-        server.listen_for_coap(&config.listeners, dtls, &shared_limits)?;
         server.serve_api(config, metrics, reloads);
         Ok(server)
     }
 
-    /// Opens the listeners for clients: those without a certificate, and `secured`.
-    fn listen(
-        &mut self,
-        listeners: &Listeners,
-        secured: Vec<SecuredListener>,
-        shared_limits: &SharedLimits,
-    ) -> Result<(), ServeError> {
-        let origins = |listener| {
-            let listed = listeners.allowed_origins.get(listener);
-            Arc::new(listed.cloned().unwrap_or_default())
-        };
-        let plain = [
-            ("tcp", listeners.tcp, Transport::Tcp),
-            ("ws", listeners.ws, Transport::WebSocket(origins("ws"))),
-        ];
-        let plain = plain.into_iter().filter_map(|(name, listener, transport)| {
-            let PlainListener {
-                bind,
-                proxy_protocol,
-            } = listener?;
-            Some((name, bind, proxy_protocol, transport))
-        });
-        let ingest = listeners.http_ingest.as_ref();
-        let ingest = ingest.map(|ingest| {
-            let server = Ingest::new(&ingest.options, Arc::clone(&self.node.broker));
-            (&ingest.socket, Arc::new(server))
-        });
-        let plain_ingest = ingest.iter().filter(|(socket, _)| socket.tls().is_none());
-        let plain_ingest = plain_ingest.map(|(socket, server)| {
-            let transport = Transport::HttpIngest(None, Arc::clone(server));
-            let (bind, proxied) = (socket.bind(), socket.proxy_protocol());
-            ("http_ingest", bind, proxied, transport)
-        });
-        let is_quic = |listener: &SecuredListener| listener.name == "quic";
-        let (quic, secured): (Vec<_>, Vec<_>) = secured.into_iter().partition(is_quic);
-        for SecuredListener { bind, tls, .. } in quic {
-            let broker = Arc::clone(&self.node.broker);
-            let listener = Listener::start_quic(bind, tls, shared_limits.clone(), broker);
-            self.add_listener("quic", bind, listener)?;
-        }
-        let secured = secured.into_iter().filter(|listener| listener.name != API);
-        let secured = secured.map(|listener| {
-            let transport = match (listener.name, &ingest) {
-                ("tls", _) => Transport::Tls(listener.tls),
-                ("http_ingest", Some((_, server))) => {
-                    Transport::HttpIngest(Some(listener.tls), Arc::clone(server))
-                }
-                _ => Transport::SecureWebSocket(listener.tls, origins("wss")),
-            };
-            (
-                listener.name,
-                listener.bind,
-                listener.proxy_protocol,
-                transport,
-            )
-        });
-        for (name, bind, proxied, transport) in plain.chain(secured).chain(plain_ingest) {
-            let broker = Arc::clone(&self.node.broker);
-            let listener = Listener::start(bind, transport, proxied, shared_limits.clone(), broker);
-            self.add_listener(name, bind, listener)?;
-        }
-        Ok(())
-    }
-
-    fn add_listener(
-        &mut self,
-        name: &'static str,
-        bind: SocketAddr,
-        listener: io::Result<Listener>,
-    ) -> Result<(), ServeError> {
-        let listener = listener.map_err(|source| ServeError::Bind {
-            listener: name,
-            address: bind,
-            source,
-        })?;
-        self.addresses.push((name, listener.address));
-        self.listeners.push(listener);
-        Ok(())
-    }
-
-    /// Opens the listeners for devices over CoAP.
-    fn listen_for_coap(
-        &mut self,
-        listeners: &Listeners,
-        dtls: Option<Arc<Dtls>>,
-        shared_limits: &SharedLimits,
-    ) -> Result<(), ServeError> {
-        let listeners = &listeners.coap;
-        let plain = listeners.plain.map(|plain| ("coap", plain.bind, None));
-        let secured = listeners.secured.as_ref();
-        let secured = secured.map(|secured| ("coaps", secured.bind, dtls));
-        let opened: Vec<_> = plain.into_iter().chain(secured).collect();
-        if opened.is_empty() {
-            return Ok(());
-        }
-        let broker = Arc::clone(&self.node.broker);
-        let coap = Arc::new(Coap::new(broker));
-        for (name, bind, dtls) in opened {
-            let (limits, coap) = (shared_limits.clone(), Arc::clone(&coap));
-            let listener = Listener::start_coap(bind, dtls, limits, coap);
-            self.add_listener(name, bind, listener)?;
-        }
-        Ok(())
-    }
-
     /// Serves the API on the HTTP listener, if there is one.
-    fn serve_api(&mut self, config: &Config, metrics: PrometheusHandle, reloads: Reloads) {
+    fn serve_api(&self, config: &Config, metrics: PrometheusHandle, reloads: Reloads) {
         let Some(http) = &self.http else {
             return;
         };
         let page_servers = self.page_servers(config);
-        let mut shown = shown(config, self.node.id);
+        let mut shown = config.shown(self.node.id);
         shown["dashboard"] = page_servers.to_json();
         let AuthPaths {
             users: users_file,
@@ -291,7 +144,7 @@ impl Server {
             metrics,
             reloads,
             token: config.auth.api_token.clone(),
-            loopback: is_loopback(http.address.ip()),
+            loopback: http.address.ip().is_loopback(),
             users_file,
             acl_file,
             schedule: self.schedule.clone(),
@@ -302,31 +155,31 @@ impl Server {
             sessions: Sessions::default(),
         });
         http.serve(admin::router(api));
-        self.addresses.push(("http", http.address));
     }
 
     /// The servers that the dashboard connects to: the WebSocket listeners of this node at their
     /// addresses for clients, and those of the configuration.
     fn page_servers(&self, config: &Config) -> PageServers {
-        let listener = |name: &str| {
-            let port = self.address(name)?.port();
-            let advertised = config.listeners.advertised.get(name).cloned();
-            Some(advertised.unwrap_or_else(|| format!(":{port}")))
+        let listener = |kind| {
+            let (_, address) = self.addresses().find(|(known, _)| *known == kind)?;
+            let advertised = config.listeners.get(kind)?.advertise.clone();
+            Some(advertised.unwrap_or_else(|| format!(":{}", address.port())))
         };
         PageServers {
             config: config.dashboard.clone(),
-            ws: listener("ws"),
-            wss: listener("wss"),
+            ws: listener(ListenerKind::WebSocket),
+            wss: listener(ListenerKind::SecureWebSocket),
         }
     }
 
-    /// Address of the listener `name`.
-    #[must_use]
-    pub fn address(&self, name: &str) -> Option<SocketAddr> {
-        self.addresses
+    /// The addresses of the listeners, with the ports that the system has chosen.
+    pub fn addresses(&self) -> impl Iterator<Item = (ListenerKind, SocketAddr)> {
+        let api = self
+            .http
             .iter()
-            .find(|(known, _)| *known == name)
-            .map(|(_, address)| *address)
+            .map(|http| (ListenerKind::Api, http.address));
+        let for_clients = self.listeners.iter();
+        (for_clients.map(|(kind, listener)| (*kind, listener.address))).chain(api)
     }
 
     /// Stops in the reverse order: new clients and requests, sinks, connected clients, the store.
@@ -354,7 +207,7 @@ impl Server {
         } = self;
         stop.send_replace(true);
         node.broker.areas.close();
-        for listener in listeners {
+        for (_, listener) in listeners {
             listener.stop().await;
         }
         let http = async {
@@ -375,36 +228,6 @@ impl Server {
     }
 }
 
-/// A listener with a certificate that was read.
-struct SecuredListener {
-    name: &'static str,
-    bind: SocketAddr,
-    proxy_protocol: bool,
-    tls: Arc<Tls>,
-}
-
-/// Reads the certificates of the listeners and of the cluster.
-fn load_certificates(config: &Config) -> Result<(Vec<SecuredListener>, Certificates), TlsError> {
-    let mut secured = Vec::new();
-    let mut certificates = Certificates::default();
-    for (name, listener, protocol) in config.listeners.secured() {
-        let tls = Arc::new(Tls::load(listener.files(protocol))?);
-        certificates.add_listener(name, Arc::clone(&tls));
-        secured.push(SecuredListener {
-            name,
-            bind: listener.bind,
-            proxy_protocol: listener.proxy_protocol,
-            tls,
-        });
-    }
-    if let Some((cert, _, authority)) =
-        (config.cluster.options.as_ref()).and_then(|cluster| cluster.tls.as_ref())
-    {
-        certificates.add_cluster(cert, authority)?;
-    }
-    Ok((secured, certificates))
-}
-
 /// Sends traces of publications to a receiver, if there is one. The node works without it.
 fn trace_publications(config: &Config, node: NodeId) {
     let options = &config.tracing;
@@ -416,21 +239,15 @@ fn trace_publications(config: &Config, node: NodeId) {
     }
 }
 
-/// Reads the files for DTLS. `secured` has the certificate of its listener, if there is one.
-fn load_dtls(config: &Config, secured: &[SecuredListener]) -> Result<Option<Arc<Dtls>>, TlsError> {
-    let Some(listener) = &config.listeners.coap.secured else {
-        return Ok(None);
-    };
-    let tls = secured.iter().find(|listener| listener.name == "coaps");
-    let tls = tls.map(|listener| Arc::clone(&listener.tls));
-    Dtls::load(listener.files(), tls).map(|dtls| Some(Arc::new(dtls)))
-}
-
 /// The files of the users and the access rules, for backups.
 fn auth_paths(config: &Config) -> AuthPaths {
     AuthPaths {
-        users: config.auth.users.as_ref().map(|file| file.path.clone()),
-        acl: config.auth.acl.as_ref().map(|file| file.path.clone()),
+        users: config
+            .auth
+            .users_file
+            .as_ref()
+            .map(|file| file.path.clone()),
+        acl: config.auth.acl_file.as_ref().map(|file| file.path.clone()),
     }
 }
 
@@ -440,24 +257,6 @@ fn schedule_backups(config: &Config, node: &Arc<Node>) -> Option<Arc<Schedule>> 
     let schedule = Arc::new(schedule);
     schedule.start(node);
     Some(schedule)
-}
-
-/// Starts the HTTP listener, which has no API yet.
-async fn start_http(
-    bind: SocketAddr,
-    secured: &[SecuredListener],
-    startup: &Arc<Startup>,
-) -> Result<HttpServer, ServeError> {
-    let mut secured = secured.iter();
-    let secured = secured.find(|listener| listener.name == API);
-    let tls = secured.map(|listener| Arc::clone(&listener.tls));
-    HttpServer::start(bind, tls, Arc::clone(startup))
-        .await
-        .map_err(|source| ServeError::Bind {
-            listener: "http",
-            address: bind,
-            source,
-        })
 }
 
 /// Waits until a previous process of this node has released its data.

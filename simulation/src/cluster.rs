@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::num::NonZeroU16;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -12,16 +11,13 @@ use futures::FutureExt as _;
 use meridian_access::Access;
 use meridian_auth::Auth;
 use meridian_auth::peer::{ListenerKind, Peer};
-use meridian_base::memory::Memory;
-use meridian_base::throttle::PublishRates;
 use meridian_cluster::{Calls, ClusterOptions};
 use meridian_core::agreed::SharedSettings;
 use meridian_core::geo::{DeviceRegions, Encoding, InputPattern};
+use meridian_core::limits::LimitsConfig;
 use meridian_core::router::Sharding;
-use meridian_core::session::{MailboxLimits, PerUser, SessionQuota, SharedStrategy};
-use meridian_core::shards::EventLimits;
+use meridian_core::session::SharedStrategy;
 use meridian_gateways::connection;
-use meridian_mqtt::session::Limits;
 use meridian_node::node::{Identity, Node, NodeOptions};
 use meridian_proto::NodeId;
 use meridian_raft::stand_in::{AnyMachine, GroupStandIn, NodeStandIn, StateStandIn};
@@ -421,44 +417,26 @@ impl Cluster {
             inputs,
             device_regions: DeviceRegions::default(),
             settings: shards,
-            session_limits: Limits {
-                connect_timeout: Duration::from_secs(10),
-                receive_maximum: NonZeroU16::MAX,
+            limits: LimitsConfig {
+                receive_maximum: u16::MAX,
                 max_inflight: 16,
-                max_packet: 1 << 20,
-                topic_alias_maximum: 0,
-                server_keep_alive_max_s: u16::MAX,
-                session_expiry_max_s: u32::MAX,
-                outbox_messages_max: 10_000,
+                max_keep_alive: Duration::MAX,
+                max_session_expiry: Duration::MAX,
+                max_queued: 10_000,
+                device_rate: None,
+                max_memory: Some(u64::MAX),
+                max_event_bytes: u64::MAX,
+                max_unread_bytes: 0,
+                max_unread_age: Duration::ZERO,
+                ..LimitsConfig::default()
             },
-            mailbox_limits: MailboxLimits {
-                messages_max: 10_000,
-                bytes_max: 64 << 20,
-            },
-            offline_messages_max: 10_000,
-            subscriptions_max: 100,
             shared: SharedStrategy::Fair,
-            event_limits: EventLimits {
-                kept: 1_000_000,
-                kept_bytes_max: u64::MAX,
-                unread_bytes_max: 0,
-                unread_age_max: Duration::ZERO,
-            },
             has_sinks: false,
             uncopied_bytes_max: None,
             sink_topics: Vec::new(),
             auth: Auth::new(true, None),
             access: Access::new(None, false),
-            publish_rates: PublishRates::default(),
-            user_publish_rates: PublishRates::default(),
-            device_rate: None,
-            retained_per_user_max: PerUser::default(),
-            memory: Memory::default(),
             purge_retained: false,
-            session_quota: SessionQuota {
-                total_max: 10_000,
-                per_user_max: PerUser::default(),
-            },
             cluster: Some(cluster_options(id)),
             client_addresses: BTreeMap::new(),
             server_reference: false,

@@ -77,7 +77,7 @@ fn limits(node: &Node, id: &str, queued_messages: &Value) -> Value {
     let session = &node.broker.session_limits;
     let state = node.shards.get(node.shards.home_of(id)).state.lock();
     json!({
-        "subscriptions": node.broker.subscriptions_max, "packet_bytes": session.max_packet,
+        "subscriptions": node.broker.limits.max_subscriptions, "packet_bytes": session.max_packet,
         "inflight": session.max_inflight, "session_expiry_s": session.session_expiry_max_s,
         "queued_messages": queued_messages, "queued_bytes": state.settings().queue_bytes_max,
     })

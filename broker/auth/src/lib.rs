@@ -8,6 +8,7 @@
 pub mod certificates;
 mod error;
 mod http;
+mod listener_kind;
 pub mod peer;
 mod roles;
 mod sign_in;

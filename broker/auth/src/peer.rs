@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use meridian_mqtt::text::Text;
 
+pub use crate::listener_kind::ListenerKind;
 use crate::tls::CertificateCheck;
 
 /// The origin of a connection.
@@ -23,44 +24,6 @@ pub struct Peer {
     /// Whether the client is a web page of a foreign origin. A browser connects for any page that
     /// it shows, so such a page must prove a user.
     pub is_foreign_page: bool,
-}
-
-/// The kind of listener that accepted a client.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ListenerKind {
-    /// TCP.
-    Tcp,
-    /// TLS.
-    Tls,
-    /// WebSocket.
-    WebSocket,
-    /// WebSocket over TLS.
-    SecureWebSocket,
-    /// QUIC.
-    Quic,
-    /// HTTP for devices.
-    HttpIngest,
-    /// CoAP over UDP.
-    Coap,
-    /// CoAP over DTLS.
-    SecureCoap,
-}
-
-impl ListenerKind {
-    /// Returns its name in the configuration.
-    #[must_use]
-    pub fn name(self) -> &'static str {
-        match self {
-            ListenerKind::Tcp => "tcp",
-            ListenerKind::Tls => "tls",
-            ListenerKind::WebSocket => "ws",
-            ListenerKind::SecureWebSocket => "wss",
-            ListenerKind::Quic => "quic",
-            ListenerKind::HttpIngest => "http_ingest",
-            ListenerKind::Coap => "coap",
-            ListenerKind::SecureCoap => "coaps",
-        }
-    }
 }
 
 /// Addresses that count as one: an IPv4 address, or the /64 network of an IPv6 address, since a

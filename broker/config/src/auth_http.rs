@@ -1,46 +1,50 @@
 //! `[auth.http]`: a service of the operator that authenticates clients.
 
-use std::path::Path;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_settings::Reader;
+use meridian_auth::{HttpAuth, HttpOptions};
+use meridian_base::request_headers::RequestHeader;
+use meridian_settings::units::{DURATION, SECOND};
+use meridian_settings::{Key, Reader, keys};
 use meridian_sinks::http::HttpTarget;
 
-use super::{SECOND, read_headers, units};
-use meridian_auth::{HttpAuth, HttpOptions};
+use crate::secrets::headers_key;
 
 const SECTION: &str = "auth.http";
 
-/// Reads `[auth.http]`:
-///
-/// - `url`: address of the service.
-/// - `timeout`: how long it may take to answer; after that the client is refused. Default 5s.
-/// - `max_calls`: simultaneous calls; further ones wait. Default 64.
-/// - `ca`: PEM; the authorities that are trusted instead of the system's.
-/// - `allow_cleartext`: whether `http://` may leave this machine, with passwords. Default false.
-/// - `headers`: headers of every call, such as a token by which the service recognises the broker.
-pub(super) fn read(reader: &mut Reader, base: &Path) -> Option<Arc<HttpAuth>> {
+keys! {
+    /// `[auth.http]`, as it is written.
+    struct AuthServiceKeys {
+        /// Address of a service that is asked about each client before all other methods.
+        url: Option<String> = Key::hidden("URL"),
+        /// How long it may take to answer; after that the client is refused.
+        timeout: Duration = Key::measured(&DURATION, SECOND / 10..=60 * SECOND).or("5s"),
+        /// Simultaneous calls; further ones wait.
+        max_calls: usize = Key::count(1..=256).or(64).narrow(),
+        /// PEM; the authorities that are trusted instead of the system's.
+        ca: Option<PathBuf> = Key::path(),
+        /// Whether `http://` may leave this machine, with passwords.
+        allow_cleartext: bool = Key::boolean().or(false),
+        /// Headers of every call, such as a token by which the service recognises the broker.
+        headers: Vec<RequestHeader> = headers_key(),
+    }
+}
+
+pub(super) fn read(reader: &mut Reader) -> Option<Arc<HttpAuth>> {
     if !reader.has_section(SECTION) {
+        reader.show(SECTION, ());
         return None;
     }
     let key = |name: &str| format!("{SECTION}.{name}");
-    let url = reader.text(&key("url"));
-    let ca = reader.path(&key("ca"), base);
-    let timeout = reader.measured(
-        &key("timeout"),
-        &units::DURATION,
-        Duration::from_millis(100)..=60 * SECOND,
-    );
-    let calls_max = reader.number(&key("max_calls"), 64, 1, 256);
-    let allow_cleartext = reader.boolean(&key("allow_cleartext"), false);
-    let headers = read_headers(reader, &key("headers"));
-    let Some(url) = url else {
+    let keys = AuthServiceKeys::read(reader, SECTION);
+    let Some(url) = keys.url else {
         reader.mistake(&key("url"), "is missing: write https://host/path".into());
         return None;
     };
-    let target = HttpTarget::new(&url, ca.as_deref()).and_then(|target| {
-        if allow_cleartext {
+    let target = HttpTarget::new(&url, keys.ca.as_deref()).and_then(|target| {
+        if keys.allow_cleartext {
             return Ok(target);
         }
         let kept = target.with_cleartext_on_loopback();
@@ -57,11 +61,12 @@ pub(super) fn read(reader: &mut Reader, base: &Path) -> Option<Arc<HttpAuth>> {
             return None;
         }
     };
+    reader.show(&key("url"), target.place());
     let options = HttpOptions {
         target,
-        timeout: timeout.unwrap_or(5 * SECOND),
-        calls_max: usize::try_from(calls_max).unwrap_or(usize::MAX),
-        headers,
+        timeout: keys.timeout,
+        calls_max: keys.max_calls,
+        headers: keys.headers,
     };
     match HttpAuth::new(options) {
         Ok(service) => Some(Arc::new(service)),

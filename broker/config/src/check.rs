@@ -15,10 +15,10 @@ use meridian_mqtt::topic::TopicName;
 use meridian_raft::{TlsError as ClusterTlsError, TransportTls};
 use meridian_settings::{Mistake, Reader, unusual_character};
 
-use super::{
-    API, AuthConfig, Config, LimitsConfig, SinkKind, TlsListener, coap, http_ingest, is_loopback,
-};
-use meridian_auth::tls::{IdentityField, Tls, TlsError};
+use crate::{AuthConfig, Config, ListenerConfig, SinkKind};
+use meridian_auth::peer::ListenerKind;
+use meridian_auth::tls::{IdentityField, Tls, TlsError, TlsFiles};
+use meridian_core::limits::LimitsConfig;
 use meridian_gateways::ingest::Dtls;
 use meridian_node::backup::Cipher;
 
@@ -52,61 +52,6 @@ struct Findings<'a> {
     warnings: Vec<Mistake>,
 }
 
-/// The properties of an MQTT listener that matter here.
-struct MqttListener {
-    name: &'static str,
-    bind: SocketAddr,
-    is_encrypted: bool,
-    proxy_protocol: bool,
-}
-
-impl MqttListener {
-    /// Whether clients of other machines can reach it.
-    fn is_open(&self) -> bool {
-        !is_loopback(self.bind.ip()) || self.proxy_protocol
-    }
-}
-
-fn mqtt_listeners(config: &Config) -> Vec<MqttListener> {
-    let listeners = &config.listeners;
-    let plain = [("tcp", listeners.tcp), ("ws", listeners.ws)].map(|(name, listener)| {
-        listener.map(|listener| MqttListener {
-            name,
-            bind: listener.bind,
-            is_encrypted: false,
-            proxy_protocol: listener.proxy_protocol,
-        })
-    });
-    let secured = [
-        ("tls", &listeners.tls),
-        ("wss", &listeners.wss),
-        ("quic", &listeners.quic),
-    ];
-    let secured = secured.map(|(name, listener)| {
-        listener.as_ref().map(|listener| MqttListener {
-            name,
-            bind: listener.bind,
-            is_encrypted: true,
-            proxy_protocol: listener.proxy_protocol,
-        })
-    });
-    let ingest = listeners.http_ingest.as_ref().map(|ingest| MqttListener {
-        name: http_ingest::NAME,
-        bind: ingest.socket.bind(),
-        is_encrypted: ingest.socket.tls().is_some(),
-        proxy_protocol: ingest.socket.proxy_protocol(),
-    });
-    let coap = config.listeners.coap.addresses();
-    let coap = coap.map(|(name, bind)| MqttListener {
-        name,
-        bind,
-        is_encrypted: name == coap::SECURED,
-        proxy_protocol: false,
-    });
-    let listeners = plain.into_iter().chain(secured).chain([ingest]);
-    listeners.flatten().chain(coap).collect()
-}
-
 impl Findings<'_> {
     fn warn(&mut self, key: &str, detail: impl Into<String>) {
         self.warnings.push(Mistake::new(key, detail));
@@ -115,15 +60,12 @@ impl Findings<'_> {
     /// No two listeners share an address and a port.
     fn addresses(&mut self, config: &Config) {
         // UDP has ports of its own.
-        let datagrams = config.listeners.coap.addresses();
-        let datagrams: Vec<&str> = datagrams.map(|(name, _)| name).collect();
-        let mut bound: Vec<(String, SocketAddr)> = mqtt_listeners(config)
-            .iter()
-            .filter(|listener| listener.name != "quic" && !datagrams.contains(&listener.name))
-            .map(|listener| (format!("listeners.{}.bind", listener.name), listener.bind))
+        let listeners = config.listeners.for_clients();
+        let mut bound: Vec<(String, SocketAddr)> = listeners
+            .chain(config.listeners.get(ListenerKind::Api))
+            .filter(|listener| !listener.kind.has_datagrams())
+            .map(|listener| (format!("{}.bind", listener.section()), listener.bind))
             .collect();
-        let http = config.listeners.http;
-        bound.extend(http.map(|bind| ("listeners.http.bind".to_owned(), bind)));
         let cluster = config.cluster.options.as_ref();
         bound.extend(cluster.map(|cluster| ("cluster.bind".to_owned(), cluster.bind)));
         // Where an address was refused, the default is in its place.
@@ -142,7 +84,7 @@ impl Findings<'_> {
 
     /// The keys of devices for DTLS.
     fn device_keys(&mut self, config: &Config) {
-        let Some(secured) = &config.listeners.coap.secured else {
+        let Some(secured) = config.listeners.get(ListenerKind::SecureCoap) else {
             return;
         };
         let key = "listeners.coaps.psk_file";
@@ -159,8 +101,8 @@ impl Findings<'_> {
 
     /// Certificates, keys, authorities and revocation lists of the listeners.
     fn certificates(&mut self, config: &Config) {
-        for (name, listener, protocol) in config.listeners.secured() {
-            let section = format!("listeners.{name}");
+        for (listener, files) in config.listeners.secured() {
+            let section = listener.section();
             let is_read = |key| !self.reader.has_mistake(&format!("{section}.{key}"));
             if !["cert", "key", "client_ca", "client_crl"]
                 .into_iter()
@@ -168,9 +110,9 @@ impl Findings<'_> {
             {
                 continue;
             }
-            match Tls::load(listener.files(protocol)) {
+            match Tls::load(files.clone()) {
                 Err(error) => {
-                    let key = key_of(listener, &error);
+                    let key = key_of(files, &error);
                     self.reader
                         .mistake(&format!("{section}.{key}"), error.to_string());
                 }
@@ -178,10 +120,10 @@ impl Findings<'_> {
                     &format!("{section}.cert"),
                     format!(
                         "{} has expired: clients will refuse it until it is renewed",
-                        listener.cert.display()
+                        files.cert.display()
                     ),
                 ),
-                Ok(_) => self.readable_file(&format!("{section}.key"), &listener.key),
+                Ok(_) => self.readable_file(&format!("{section}.key"), &files.key),
             }
         }
     }
@@ -206,7 +148,7 @@ impl Findings<'_> {
             );
         }
         let Some((cert, key, ca)) = cluster.tls.clone() else {
-            if !is_loopback(cluster.bind.ip()) {
+            if !cluster.bind.ip().is_loopback() {
                 self.reader.mistake(
                     "cluster.cert",
                     format!(
@@ -283,7 +225,7 @@ impl Findings<'_> {
                 self.readable_file(&format!("sinks.{name}.path"), &options.path);
             }
         }
-        if let Some(users) = &config.auth.users {
+        if let Some(users) = &config.auth.users_file {
             self.readable_file("auth.users_file", &users.path);
         }
         if let Some(push) = &config.push {
@@ -317,15 +259,14 @@ impl Findings<'_> {
     /// Checks which clients can connect, and whether they can harm each other.
     fn clients(&mut self, config: &Config) {
         let auth = &config.auth;
-        let listeners = mqtt_listeners(config);
+        let listeners: Vec<&ListenerConfig> = config.listeners.for_clients().collect();
         let names_users =
-            |tls: &TlsListener| tls.client_ca.is_some() && tls.identity != IdentityField::Off;
-        let mut secured = config.listeners.secured();
-        let coap = config.listeners.coap.secured.as_ref();
-        let has_device_keys = coap.is_some_and(|coap| coap.psk_file.is_some());
-        let by_certificate =
-            secured.any(|(name, tls, _)| name != API && names_users(tls)) || has_device_keys;
-        let proves_users = auth.users.is_some() || auth.tokens.is_some() || auth.http.is_some();
+            |tls: &TlsFiles| tls.client_ca.is_some() && tls.identity != IdentityField::Off;
+        let by_certificate = listeners.iter().any(|listener| {
+            listener.tls.as_ref().is_some_and(names_users) || listener.psk_file.is_some()
+        });
+        let proves_users =
+            auth.users_file.is_some() || auth.tokens.is_some() || auth.http.is_some();
         let is_read = !self.reader.has_mistake("auth") && !self.reader.has_mistake("listeners");
         if !listeners.is_empty()
             && is_read
@@ -346,8 +287,8 @@ impl Findings<'_> {
         if proves_users || by_certificate {
             self.publish_rates(&config.limits);
         }
-        let open: Vec<&MqttListener> = listeners
-            .iter()
+        let open: Vec<&ListenerConfig> = listeners
+            .into_iter()
             .filter(|listener| listener.is_open())
             .collect();
         if open.is_empty() {
@@ -359,16 +300,17 @@ impl Findings<'_> {
         }
         let clear = open.iter().filter(|listener| {
             // Behind a proxy, the connections of clients may well be encrypted.
-            !listener.is_encrypted && !listener.proxy_protocol && proves_users
+            let is_encrypted = listener.tls.is_some() || listener.psk_file.is_some();
+            !is_encrypted && !listener.proxy_protocol && proves_users
         });
         for listener in clear {
-            let encrypted = match listener.name {
-                http_ingest::NAME => "set its cert and key",
-                "coap" => "use listeners.coaps",
+            let encrypted = match listener.kind {
+                ListenerKind::HttpIngest => "set its cert and key",
+                ListenerKind::Coap => "use listeners.coaps",
                 _ => "use listeners.tls or listeners.wss",
             };
             self.warn(
-                &format!("listeners.{}.bind", listener.name),
+                &format!("{}.bind", listener.section()),
                 format!(
                     "passwords are sent to {} without encryption: {encrypted}, or bind to 127.0.0.1",
                     listener.bind
@@ -381,7 +323,7 @@ impl Findings<'_> {
     /// Checks that the rates of a client and those of its user limit something together. `off` is
     /// no contradiction if the clients have no limit either.
     fn publish_rates(&mut self, limits: &LimitsConfig) {
-        let (client, user) = (limits.publish_rates, limits.user_publish_rates);
+        let (client, user) = limits.publish_rates();
         for (name, client, user) in [
             ("publish_rate", client.messages, user.messages),
             ("publish_bytes_rate", client.bytes, user.bytes),
@@ -404,7 +346,7 @@ impl Findings<'_> {
     /// Checks that there are users, and that tokens for other services are refused.
     fn credentials(&mut self, auth: &AuthConfig) {
         if auth
-            .users
+            .users_file
             .as_ref()
             .is_some_and(|users| users.content.is_empty())
         {
@@ -427,13 +369,13 @@ impl Findings<'_> {
     /// Checks that clients cannot use the data and the client ids of others. With `has_users`,
     /// there are users to tell apart.
     fn rights(&mut self, auth: &AuthConfig, has_users: bool) {
-        if auth.acl.is_none() && auth.http.is_none() {
+        if auth.acl_file.is_none() && auth.http.is_none() {
             let detail = "is not set, so each client can read all positions and send commands to all devices: \
                         write access rules (docs/guide/access-rules.md)";
             self.warn("auth.acl_file", detail);
         }
         let binds_ids = auth
-            .acl
+            .acl_file
             .as_ref()
             .is_some_and(|acl| acl.content.bind_client_ids());
         if has_users && !auth.bind_client_id && !binds_ids {
@@ -445,11 +387,11 @@ impl Findings<'_> {
 
     /// Positions over HTTP go to one topic, which must be an input.
     fn positions_over_http(&mut self, config: &Config) {
-        if config.listeners.http_ingest.is_none() {
+        if config.listeners.get(ListenerKind::HttpIngest).is_none() {
             return;
         }
         let topic = TopicName::from_static("gps/region/device/position");
-        let mut inputs = config.geo.input.iter();
+        let mut inputs = config.geo.inputs.iter();
         let input = inputs.find(|input| input.read(&topic).is_some());
         if input.is_none() {
             let detail = "lacks gps/{region}/{device}/position, so listeners.http_ingest refuses positions: add it";
@@ -462,7 +404,7 @@ impl Findings<'_> {
     }
 
     fn api(&mut self, config: &Config) {
-        let Some(bind) = config.listeners.http else {
+        let Some(ListenerConfig { bind, tls, .. }) = config.listeners.get(ListenerKind::Api) else {
             return;
         };
         let token = config.auth.api_token.as_ref();
@@ -472,10 +414,10 @@ impl Findings<'_> {
             );
             self.warn("auth.api_token", detail);
         }
-        if is_loopback(bind.ip()) || self.reader.has_mistake("auth.api_token") {
+        if bind.ip().is_loopback() || self.reader.has_mistake("auth.api_token") {
             return;
         }
-        let (users, tokens) = (config.auth.users.as_ref(), config.auth.tokens.as_ref());
+        let (users, tokens) = (config.auth.users_file.as_ref(), config.auth.tokens.as_ref());
         let gives_roles = users.is_some_and(|users| users.content.has_grants())
             || tokens.is_some_and(|tokens| tokens.demands().grants.role.is_some());
         if token.is_none() && !gives_roles {
@@ -483,7 +425,7 @@ impl Findings<'_> {
                 "is not set, and no user has a role, so the HTTP API on {bind} serves only /healthz and /readyz"
             );
             self.warn("auth.api_token", detail);
-        } else if config.listeners.http_tls.is_none() {
+        } else if tls.is_none() {
             let detail = format!(
                 "passwords and tokens are sent to {bind} without encryption: set listeners.http.cert and key, or bind to \
                  127.0.0.1 and use a proxy with TLS"
@@ -526,11 +468,11 @@ impl Findings<'_> {
 }
 
 /// The key of the file that `error` is about.
-fn key_of(listener: &TlsListener, error: &TlsError) -> &'static str {
+fn key_of(files: &TlsFiles, error: &TlsError) -> &'static str {
     match error {
-        TlsError::File { path, .. } if *path == listener.cert => "cert",
-        TlsError::File { path, .. } if Some(path) == listener.client_ca.as_ref() => "client_ca",
-        TlsError::File { path, .. } if Some(path) == listener.client_crl.as_ref() => "client_crl",
+        TlsError::File { path, .. } if *path == files.cert => "cert",
+        TlsError::File { path, .. } if Some(path) == files.client_ca.as_ref() => "client_ca",
+        TlsError::File { path, .. } if Some(path) == files.client_crl.as_ref() => "client_crl",
         TlsError::File { .. } | TlsError::Pair { .. } => "key",
     }
 }

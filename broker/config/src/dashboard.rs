@@ -1,38 +1,28 @@
 //! `[dashboard]`: the web page of the HTTP listener.
 
-use meridian_settings::Reader;
+use meridian_settings::{Key, keys};
 
-/// `[dashboard]`: the web page at `/` of the HTTP listener.
-#[derive(Debug, Clone, Default)]
-pub struct DashboardConfig {
-    /// `nodes`: addresses of the dashboards of all nodes, such as `http://10.0.0.1:18083`. When the
-    /// node of an open page stops, the page continues on another one of them. Default none.
-    pub nodes: Vec<String>,
-    /// `tiles`: address of the pictures of another map, such as
-    /// `https://tiles.example.com/{z}/{x}/{y}.png`. Default none: the built-in map has coasts,
-    /// borders and towns, and needs no internet.
-    pub tiles: Option<String>,
-    /// `tiles_credit`: the text that the owner of `tiles` requires on the map. Default none.
-    pub tiles_credit: Option<String>,
-    /// `tiles_credit_url`: the page that this text links to, such as
-    /// `https://www.openstreetmap.org/copyright`. Default none.
-    pub tiles_credit_url: Option<String>,
+keys! {
+    /// `[dashboard]`: the web page at `/` of the HTTP listener.
+    #[derive(Debug, Clone, Default)]
+    pub struct DashboardConfig {
+        /// Addresses of the dashboards of all nodes, such as `http://10.0.0.1:18083`. When the node
+        /// of an open page stops, the page continues on another one of them.
+        nodes: Vec<String> = Key::list("URLs", &[]).each(node_address),
+        /// Address of the pictures of another map, such as
+        /// `https://tiles.example.com/{z}/{x}/{y}.png`. The built-in map has coasts, borders and
+        /// towns, and needs no internet.
+        tiles: Option<String> = Key::parsed("URL", tiles_address),
+        /// The text that the owner of `tiles` requires on the map.
+        tiles_credit: Option<String> = Key::text(),
+        /// The page that this text links to, such as `https://www.openstreetmap.org/copyright`.
+        tiles_credit_url: Option<String> = Key::parsed("URL", link),
+    }
 }
 
-pub(super) fn read(reader: &mut Reader) -> DashboardConfig {
-    let nodes = reader.text_list("dashboard.nodes", &[]);
-    for (at, node) in nodes.iter().enumerate() {
-        if origin_of(node).is_none() {
-            let detail = format!("`{node}` is not an address: write http://10.0.0.1:18083");
-            reader.mistake(&format!("dashboard.nodes[{at}]"), detail);
-        }
-    }
-    DashboardConfig {
-        nodes,
-        tiles: reader.parsed("dashboard.tiles", tiles),
-        tiles_credit: reader.text("dashboard.tiles_credit"),
-        tiles_credit_url: reader.parsed("dashboard.tiles_credit_url", link),
-    }
+fn node_address(text: &str) -> Result<String, String> {
+    let wrong = || format!("`{text}` is not an address: write http://10.0.0.1:18083");
+    origin_of(text).map(|_| text.to_owned()).ok_or_else(wrong)
 }
 
 fn link(text: &str) -> Result<String, String> {
@@ -40,7 +30,7 @@ fn link(text: &str) -> Result<String, String> {
     origin_of(text).map(|_| text.to_owned()).ok_or_else(wrong)
 }
 
-fn tiles(text: &str) -> Result<String, String> {
+fn tiles_address(text: &str) -> Result<String, String> {
     let has_all = ["{z}", "{x}", "{y}"].iter().all(|part| text.contains(part));
     if has_all && origin_of(text).is_some() {
         return Ok(text.to_owned());

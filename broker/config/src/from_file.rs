@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use meridian_settings::Reader;
+use meridian_settings::{Key, Reader};
 
 use meridian_base::reload::{self, FileStates};
 
@@ -29,33 +29,26 @@ impl<T> Clone for FromFile<T> {
 }
 
 impl<T> FromFile<T> {
-    fn load<E: ToString>(
+    /// Loads the file at `path`. A failure is a mistake at `key`.
+    pub(super) fn load<E: ToString>(
+        reader: &mut Reader,
+        key: &str,
         path: PathBuf,
         load: impl FnOnce(&Path) -> Result<T, E>,
-    ) -> Result<Self, String> {
+    ) -> Option<Self> {
         let file_states = reload::file_states(std::slice::from_ref(&path));
-        let content = Arc::new(load(&path).map_err(|error| error.to_string())?);
-        Ok(FromFile {
+        let content = load(&path).map_err(|error| reader.mistake(key, error.to_string()));
+        Some(FromFile {
+            content: Arc::new(content.ok()?),
             path,
             file_states,
-            content,
         })
     }
 }
 
-/// Reads the file that `key` names.
-pub(super) fn read_file<T, E: ToString>(
-    reader: &mut Reader,
-    base: &Path,
-    key: &str,
-    load: impl FnOnce(&Path) -> Result<T, E>,
-) -> Option<FromFile<T>> {
-    let path = reader.path(key, base)?;
-    match FromFile::load(path, load) {
-        Ok(file) => Some(file),
-        Err(error) => {
-            reader.mistake(key, error);
-            None
-        }
-    }
+/// A key that names a file, which `load` reads.
+pub(super) fn file_key<T: 'static, E: ToString + 'static>(
+    load: fn(&Path) -> Result<T, E>,
+) -> Key<'static, Option<FromFile<T>>> {
+    Key::path().then(move |reader, key, path| FromFile::load(reader, key, path?, load))
 }

@@ -1,66 +1,63 @@
 //! The configuration: one TOML file, `MERIDIAN__SECTION__KEY` in the environment over it, and all
 //! mistakes reported together.
 //!
-//! `meridian-settings` parses the values, and reports unknown keys. Each section has a file here,
-//! which defines the valid values of its keys. `[subscriptions]` and `[durability]`, with few keys,
-//! are in this file.
+//! Each key is one item of a `keys!` block, in the file of its section. `[limits]` and `[sharding]`
+//! are in `meridian-core`, which uses them as they are. `[subscriptions]` and `[durability]`, with
+//! few keys, are in this file.
 
 mod address;
 mod auth;
 mod auth_http;
+mod auth_tokens;
 mod backup;
+mod bucket;
 mod check;
 mod cluster;
-mod coap;
 mod dashboard;
 mod from_file;
 mod geo;
-mod http_ingest;
-mod limits;
 mod listeners;
 mod node;
+mod node_options;
 mod push;
 mod review;
-mod sharding;
+mod secrets;
 mod sinks;
 mod spans;
 mod upgrade;
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
-pub use auth::{AuthConfig, TokenKeys};
-pub use backup::read_bucket_keys;
+pub use auth::AuthConfig;
+pub use auth_tokens::TokenKeys;
+pub use backup::read_backup_path;
+pub use bucket::read_bucket_keys;
 pub use cluster::ClusterConfig;
-pub use coap::{CoapListeners, PlainCoap, SecuredCoap};
 pub use dashboard::{DashboardConfig, is_plain_host, origin_of};
 pub use from_file::FromFile;
-pub use geo::{GeoConfig, MAX_FUTURE_MAX};
-pub use http_ingest::{HttpIngest, IngestSocket};
-pub use limits::LimitsConfig;
-pub use listeners::API;
-pub use listeners::{Listeners, PlainListener, TlsListener};
+pub use geo::{DeviceScope, GeoConfig};
+pub use listeners::{ListenerConfig, Listeners};
+use meridian_auth::peer::ListenerKind;
 use meridian_base::reload::{self, FileStates};
-use meridian_base::request_headers::{self, RequestHeader};
-use meridian_base::secret::Secret;
+use meridian_core::geo::DeviceRegions;
+use meridian_core::limits::LimitsConfig;
 use meridian_core::router::Sharding;
 use meridian_core::session::SharedStrategy;
 use meridian_node::backup::ScheduleOptions;
 use meridian_node::push::PushOptions;
-use meridian_settings::Reader;
+use meridian_proto::NodeId;
+use meridian_settings::{Key, Reader, keys};
 pub use meridian_settings::{Mistake, environment, region_mistake, units, unusual_character};
 pub use node::NodeConfig;
 pub use review::Review;
+use serde_json::{Value, json};
 use sinks::read_sinks;
 pub use sinks::{SinkConfig, SinkKind};
 pub use spans::TracingConfig;
 use upgrade::Undecided;
 
-const SECOND: Duration = Duration::from_secs(1);
-const DAY: Duration = Duration::from_secs(86_400);
 /// The largest `limits.max_packet` in a cluster, bytes: half the size of a frame between nodes.
 const CLUSTER_PACKET_MAX: u32 = 32 << 20;
 
@@ -75,13 +72,8 @@ pub struct Config {
     pub cluster: ClusterConfig,
     /// `[sharding]`
     pub sharding: Sharding,
-    /// `[subscriptions] shared`: how members of a shared subscription are chosen. The same on all
-    /// nodes. Default fair.
-    ///
-    /// `fair`: each member gets as many messages as the others. `sticky`: all messages of a device
-    /// (the third level of topics under `sharding.roots`; elsewhere of a topic) go to one member as
-    /// long as that is present.
-    pub shared: SharedStrategy,
+    /// `[subscriptions]`
+    pub subscriptions: SubscriptionsConfig,
     /// `[listeners]`
     pub listeners: Listeners,
     /// `[dashboard]`
@@ -90,15 +82,8 @@ pub struct Config {
     pub auth: AuthConfig,
     /// `[limits]`
     pub limits: LimitsConfig,
-    /// `[durability] fsync`: flush to disk before acknowledging. Default true.
-    pub fsync: bool,
-    /// `[durability] min_free`: bytes to keep free on the volume of `node.data_dir`, at least 1MB.
-    /// With less, the node leads no shard that another node can lead, and refuses publications that
-    /// need the log.
-    ///
-    /// Default by the size of the volume: a twentieth, at least 512MB and at most 4GB, and never
-    /// more than a quarter.
-    pub min_free: Option<u64>,
+    /// `[durability]`
+    pub durability: DurabilityConfig,
     /// `[geo]`
     pub geo: GeoConfig,
     /// `[tracing]`
@@ -117,6 +102,36 @@ pub struct Config {
     /// The files and folders that it names, each with its key.
     paths: Vec<(String, PathBuf)>,
     undecided: Undecided,
+    /// All keys with their values, without secrets.
+    keys: Value,
+}
+
+keys! {
+    /// `[subscriptions]`. `roots` are those of `[sharding]`.
+    #[derive(Debug, Clone)]
+    pub struct SubscriptionsConfig(roots: &[String]) {
+        /// How members of a shared subscription are chosen. The same on all nodes. `fair`: each
+        /// member gets as many messages as the others. `sticky`: all messages of a device (the
+        /// third level of topics under `sharding.roots`; elsewhere of a topic) go to one member as
+        /// long as that is present.
+        shared: SharedStrategy =
+            Key::parsed("`fair`, `sticky`", |name| shared_strategy(name, roots)).or("fair"),
+    }
+}
+
+keys! {
+    /// `[durability]`
+    #[derive(Debug, Clone)]
+    pub struct DurabilityConfig {
+        /// Flush to disk before acknowledging.
+        fsync: bool = Key::boolean().or(true),
+        /// Space to keep free on the volume of `node.data_dir`. With less, the node leads no shard
+        /// that another node can lead, and refuses publications that need the log.
+        min_free: Option<u64> = Key::measured(&units::BYTES, 1 << 20..=1 << 45).by_default(
+            "a twentieth of the volume, at least 512MB and at most 4GB, and never more than a \
+             quarter",
+        ),
+    }
 }
 
 /// The file of a configuration.
@@ -209,11 +224,12 @@ impl Config {
         environment: impl IntoIterator<Item = (String, String)>,
         check: impl FnOnce(&mut Reader, &Config) -> Vec<Mistake>,
     ) -> Result<Self, ConfigError> {
-        let mut reader =
-            Reader::parse(text, environment).map_err(|mistake| ConfigError(vec![mistake]))?;
+        let reader = Reader::parse(text, environment);
+        let mut reader = (reader.map_err(|mistake| ConfigError(vec![mistake]))?).in_folder(base);
         let mut config = read(&mut reader, base);
         config.paths = reader.paths().to_vec();
         config.warnings = check(&mut reader, &config);
+        config.keys = reader.shown();
         let mistakes = reader.finish();
         if mistakes.is_empty() {
             Ok(config)
@@ -221,39 +237,65 @@ impl Config {
             Err(ConfigError(mistakes))
         }
     }
+
+    /// All keys as operators may see them, with the warnings. `id` is the number of the node, which
+    /// the cluster may have assigned.
+    #[must_use]
+    pub fn shown(&self, id: NodeId) -> Value {
+        let mut shown = self.keys.clone();
+        shown["node"]["id"] = json!(id);
+        let users = self.auth.users_file.as_ref();
+        shown["auth"]["users"] = json!(users.map(|users| users.content.len()));
+        if self.backup.is_none() {
+            shown["backup"] = Value::Null;
+        }
+        // Clients of the API expect a list of names at `sinks`.
+        let sinks = std::mem::replace(&mut shown["sinks"], self.sinks.keys().cloned().collect());
+        shown["sink_keys"] = if sinks.is_null() { json!({}) } else { sinks };
+        let warning = |warning: &Mistake| json!({ "key": warning.key, "detail": warning.what });
+        shown["warnings"] = self.warnings.iter().map(warning).collect();
+        shown
+    }
+
+    /// The regions of devices that report to `listener` and name no region.
+    #[must_use]
+    pub fn regions_at<'a>(&'a self, listener: &'a ListenerConfig) -> &'a DeviceRegions {
+        listener.regions.as_ref().unwrap_or(&self.geo.regions)
+    }
 }
 
+/// Reads all sections, in the order of the reference.
 fn read(reader: &mut Reader, base: &Path) -> Config {
-    let undecided = Undecided::new(reader);
-    let regions = geo::read_device_regions(reader, "geo");
-    let listeners = listeners::read(reader, base, regions.as_ref());
-    let cluster = cluster::read(reader, base);
-    let node = node::read(reader, base, &cluster);
-    let sharding = sharding::read(reader);
-    let regions = regions.unwrap_or_else(|| geo::default_regions(&listeners, &sharding));
-    let mut sinks = read_sinks(reader, base, node.id);
+    let node = NodeConfig::read(reader, "node", base);
+    let cluster = cluster::read(reader);
+    node::check(reader, &node, &cluster);
+    let sharding = Sharding::read(reader, "sharding");
+    let listeners = Listeners::read(reader);
+    let is_private = !listeners.for_clients().any(ListenerConfig::is_open);
+    let mut sinks = read_sinks(reader, node.id);
     let config = Config {
+        auth: AuthConfig::read(reader, "auth", is_private),
+        limits: LimitsConfig::read(reader, "limits"),
+        geo: GeoConfig::read(reader, "geo", &other_regions(&listeners, &sharding)),
+        subscriptions: SubscriptionsConfig::read(reader, "subscriptions", &sharding.roots),
+        durability: DurabilityConfig::read(reader, "durability"),
+        backup: backup::read(reader),
+        push: push::read(reader, &mut sinks),
+        dashboard: DashboardConfig::read(reader, "dashboard"),
+        tracing: TracingConfig::read(reader, "tracing"),
+        node,
+        cluster,
+        sharding,
+        listeners,
+        sinks,
         file: None,
         warnings: Vec::new(),
         changes: Vec::new(),
         paths: Vec::new(),
-        undecided,
-        shared: read_shared(reader, &sharding.roots),
-        cluster,
-        push: push::read(reader, base, &mut sinks),
-        sinks,
-        node,
-        sharding,
-        auth: auth::read(reader, base, listeners.are_private()),
-        listeners,
-        dashboard: dashboard::read(reader),
-        limits: limits::read(reader),
-        fsync: reader.boolean("durability.fsync", true),
-        min_free: reader.measured("durability.min_free", &units::BYTES, 1 << 20..=1 << 45),
-        geo: geo::read(reader, regions),
-        tracing: spans::read(reader, base),
-        backup: backup::read(reader, base),
+        undecided: Undecided::new(reader),
+        keys: Value::Null,
     };
+    config.auth.check(reader);
     if config.cluster.options.is_some() && config.limits.max_packet > CLUSTER_PACKET_MAX {
         reader.mistake(
             "limits.max_packet",
@@ -264,49 +306,27 @@ fn read(reader: &mut Reader, base: &Path) -> Config {
     config
 }
 
-fn read_shared(reader: &mut Reader, roots: &[String]) -> SharedStrategy {
-    let sticky = reader.parsed("subscriptions.shared", |text| match text {
-        "fair" => Ok(false),
-        "sticky" => Ok(true),
-        other => Err(format!("unknown strategy `{other}`: write fair or sticky")),
-    });
-    if sticky == Some(true) {
-        SharedStrategy::Sticky {
+/// The regions of devices whose topic names none, if `[geo]` does not have them.
+fn other_regions(listeners: &Listeners, sharding: &Sharding) -> DeviceRegions {
+    match (
+        listeners.get(ListenerKind::HttpIngest),
+        &sharding.regions[..],
+    ) {
+        // A device has one region, also if it reports over HTTP and over MQTT.
+        (Some(ingest), _) => ingest.regions.clone().unwrap_or_default(),
+        (None, [only]) => DeviceRegions::new(Vec::new(), only.clone()),
+        (None, _) => DeviceRegions::default(),
+    }
+}
+
+fn shared_strategy(name: &str, roots: &[String]) -> Result<SharedStrategy, String> {
+    match name {
+        "fair" => Ok(SharedStrategy::Fair),
+        "sticky" => Ok(SharedStrategy::Sticky {
             roots: roots.to_owned(),
-        }
-    } else {
-        SharedStrategy::Fair
+        }),
+        other => Err(format!("unknown strategy `{other}`: write fair or sticky")),
     }
-}
-
-/// Reads a secret, which must not be empty: an empty one protects nothing, and mostly comes from an
-/// unset variable.
-fn read_secret(reader: &mut Reader, key: &str) -> Option<Secret<String>> {
-    let text = reader.text(key)?;
-    if text.trim().is_empty() {
-        let detail = "is empty; is an environment variable unset? Create a secret with `openssl rand -hex 32`";
-        reader.mistake(key, detail.to_owned());
-        return None;
-    }
-    Some(Secret::new(text))
-}
-
-/// Reads the section with the headers of requests to a service.
-fn read_headers(reader: &mut Reader, section: &str) -> Vec<RequestHeader> {
-    let mut headers = Vec::new();
-    for (name, value) in reader.texts_below(section) {
-        match request_headers::parse(&name, &value) {
-            Ok(header) => headers.push(header),
-            Err(detail) => reader.mistake(&format!("{section}.{name}"), detail.to_owned()),
-        }
-    }
-    headers
-}
-
-/// Whether `address` can be reached from this machine only.
-#[must_use]
-pub fn is_loopback(address: IpAddr) -> bool {
-    address.is_loopback()
 }
 
 #[cfg(test)]

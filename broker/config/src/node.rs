@@ -2,66 +2,61 @@
 
 use std::path::{Path, PathBuf};
 
-use meridian_proto::NodeId;
-use meridian_settings::Reader;
-
-use super::ClusterConfig;
 use meridian_cluster::IdentityFile;
+use meridian_proto::NodeId;
+use meridian_settings::{Key, Reader, keys};
+
+use crate::cluster::ClusterConfig;
 
 /// The systemd unit of the package creates the folder of this file.
 const PACKAGE_IDENTITY: &str = "/var/lib/meridian-identity/node.json";
 const PACKAGE_DATA: &str = "/var/lib/meridian";
 const PACKAGE_CONFIGURATION: &str = "/etc/meridian";
 
-/// `[node]`: the identity of this node.
-#[derive(Debug, Clone)]
-pub struct NodeConfig {
-    /// `id`: a number from 1, which names the node for life. Default 1.
-    pub id: NodeId,
-    /// `data_dir`: the folder of all data. Default `./meridian-data`.
-    pub data_dir: PathBuf,
-    /// `identity_file`: a file on another volume than `data_dir` in which the node notes its
-    /// cluster, or `off`. With it, an empty data directory begins no new cluster. Default
-    /// `/var/lib/meridian-identity/node.json` for the service of the package; otherwise `data_dir`
-    /// with `.identity` behind it for a node of a cluster, and `off` for a node without one.
-    pub identity_file: Option<IdentityFile>,
-    /// `zone`: free text, such as a data centre. Replicas are spread over the zones. Default none.
-    pub zone: Option<String>,
-    /// `standby`: this node belongs to the region that stands by: it has all data, but neither
-    /// votes nor serves clients before `meridian cluster promote`. Default false.
-    pub standby: bool,
-    /// `witness`: this node has no data and serves no clients. It decides whether the region that
-    /// stands by may take over, for the nodes that name it in `cluster.witness`. Default false.
-    pub witness: bool,
+keys! {
+    /// `[node]`. `folder` has the configuration file.
+    #[derive(Debug, Clone)]
+    pub struct NodeConfig(folder: &Path) {
+        /// The number that names the node for life.
+        id: NodeId = Key::count(1..=u32::MAX.into()).or(1).then(|_, _, id| NodeId(id)),
+        /// The folder of all data. Unlike other paths, it is relative to the working directory.
+        data_dir: PathBuf = Key::new("path", |reader, key| reader.path_from(key, Path::new("")))
+            .or("./meridian-data"),
+        /// A file on another volume than `data_dir` in which the node notes its cluster. With it,
+        /// an empty data directory begins no new cluster.
+        identity_file: Option<IdentityFile> = Key::new("path, or off", |reader, key| {
+            read_identity_file(reader, key, &data_dir, folder)
+        })
+        .by_default(format!(
+            "`{PACKAGE_IDENTITY}` for the service of the package; otherwise `data_dir` with \
+             `.identity` behind it for a node of a cluster, and `off` for a node without one"
+        )),
+        /// Free text, such as a data centre. Replicas are spread over the zones.
+        zone: Option<String> = Key::text(),
+        /// This node belongs to the region that stands by: it has all data, but neither votes nor
+        /// serves clients before `meridian cluster promote`.
+        standby: bool = Key::boolean().or(false),
+        /// This node has no data and serves no clients. It decides whether the region that stands
+        /// by may take over, for the nodes that name it in `cluster.witness`.
+        witness: bool = Key::boolean().or(false),
+    }
 }
 
-pub(super) fn read(reader: &mut Reader, base: &Path, cluster: &ClusterConfig) -> NodeConfig {
-    // Unlike other paths, it is relative to the working directory of the process.
-    let data_dir = reader.path("node.data_dir", Path::new(""));
-    let data_dir = data_dir.unwrap_or_else(|| PathBuf::from("./meridian-data"));
-    let identity_file = match reader.path("node.identity_file", base) {
-        Some(path) if path == base.join("off") => None,
-        Some(path) => Some(IdentityFile {
-            path,
-            is_configured: true,
-        }),
-        None => default_identity_file(&data_dir, base, cluster.options.is_some()).map(|path| {
-            IdentityFile {
-                path,
-                is_configured: false,
-            }
-        }),
+fn read_identity_file(
+    reader: &mut Reader,
+    key: &str,
+    data_dir: &Path,
+    folder: &Path,
+) -> Option<IdentityFile> {
+    let path = match reader.path(key) {
+        Some(path) => Some(path).filter(|path| *path != folder.join("off")),
+        None => default_identity_file(data_dir, folder, reader.is_given("cluster.bind")),
     };
-    let node = NodeConfig {
-        id: NodeId(reader.number("node.id", 1, 1, u64::from(u32::MAX))),
-        data_dir,
-        identity_file,
-        zone: reader.text("node.zone"),
-        standby: reader.boolean("node.standby", false),
-        witness: reader.boolean("node.witness", false),
-    };
-    check(reader, &node, cluster);
-    node
+    reader.show(key, path.as_ref().map(|path| path.display().to_string()));
+    Some(IdentityFile {
+        path: path?,
+        is_configured: reader.is_given(key) && !reader.has_mistake(key),
+    })
 }
 
 /// A node without a cluster gets one only as a service: tests and trials delete their data to begin
@@ -83,7 +78,7 @@ fn default_identity_file(data_dir: &Path, base: &Path, is_in_cluster: bool) -> O
     Some(data_dir.with_file_name(name))
 }
 
-fn check(reader: &mut Reader, node: &NodeConfig, cluster: &ClusterConfig) {
+pub(super) fn check(reader: &mut Reader, node: &NodeConfig, cluster: &ClusterConfig) {
     let absolute = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
     let file = node
         .identity_file

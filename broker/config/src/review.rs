@@ -68,7 +68,7 @@ impl Review {
             );
         }
         // A service for authentication can give each client rules of its own.
-        if let Some(acl) = &config.auth.acl
+        if let Some(acl) = &config.auth.acl_file
             && acl.content.is_empty()
             && config.auth.http.is_none()
         {

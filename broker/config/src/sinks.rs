@@ -5,12 +5,13 @@ mod tokens;
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_proto::NodeId;
 use meridian_settings::Reader;
+use meridian_settings::units::{self, DAY, SECOND};
 use meridian_sinks::file::{FileFormat, FileOptions};
 use meridian_sinks::grpc::GrpcOptions;
 use meridian_sinks::kafka::{Format, KafkaOptions};
@@ -21,8 +22,15 @@ use meridian_sinks::timescale::TimescaleOptions;
 use meridian_sinks::webhook::WebhookOptions;
 use meridian_sinks::{DeadLetters, Filter, TlsFiles, TopicSelector};
 
-use super::{DAY, SECOND, units};
+use crate::bucket::read_bucket_keys;
 use meridian_node::push::PushOptions;
+
+/// Default of `timeout`.
+const BATCH_TIMEOUT: Duration = Duration::from_secs(30);
+/// Default of `batch_max`.
+const BATCH_MAX: u16 = 2000;
+/// Default of `batch_max` for a webhook.
+const WEBHOOK_BATCH_MAX: u16 = 100;
 
 /// `[sinks.NAME]`
 #[derive(Debug, Clone)]
@@ -31,15 +39,30 @@ pub struct SinkConfig {
     /// topics whose messages it gets, too; without `events`, it gets only these. Default none.
     pub filter: Filter,
     /// `timeout`: how long the destination may take for a batch before it counts as hanging.
-    /// Default 30s.
     pub timeout: Duration,
-    /// `batch_max`: events of one batch. Default 2000, and 100 for a webhook.
+    /// `batch_max`: events of one batch.
     pub batch_max: usize,
     /// `dead_letters_max`: how many more events the destination may reject than accept before the
-    /// sink stops. Default 100.
+    /// sink stops.
     pub dead_letters_max: u64,
     /// `type`, and what goes with it.
     pub kind: SinkKind,
+}
+
+impl SinkConfig {
+    /// A sink that gets all alerts, with the defaults of all other keys.
+    pub(super) fn for_alerts(kind: SinkKind) -> Self {
+        SinkConfig {
+            filter: Filter {
+                events: vec!["alert".to_owned()],
+                ..Filter::default()
+            },
+            timeout: BATCH_TIMEOUT,
+            batch_max: BATCH_MAX.into(),
+            dead_letters_max: DeadLetters::MAX,
+            kind,
+        }
+    }
 }
 
 /// `type`
@@ -73,11 +96,7 @@ pub enum SinkKind {
 /// The valid values of `type`.
 const KINDS: &str = "file, grpc, kafka, mqtt, redis, timescale or webhook";
 
-pub(super) fn read_sinks(
-    reader: &mut Reader,
-    base: &Path,
-    node: NodeId,
-) -> BTreeMap<String, SinkConfig> {
+pub(super) fn read_sinks(reader: &mut Reader, node: NodeId) -> BTreeMap<String, SinkConfig> {
     let mut sinks = BTreeMap::new();
     for name in reader.subsections("sinks") {
         let plain = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
@@ -90,17 +109,16 @@ pub(super) fn read_sinks(
         let mut section = Section {
             reader: &mut *reader,
             name: &name,
-            base,
         };
         let timeout = section.timeout();
         let filter = section.filter();
         let r#type = section.text("type");
         let batch_max = if r#type.as_deref() == Some("webhook") {
-            100
+            WEBHOOK_BATCH_MAX
         } else {
-            2000
+            BATCH_MAX
         };
-        let batch_max = section.number("batch_max", batch_max, 1, 100_000);
+        let batch_max = section.number("batch_max", batch_max.into(), 1, 100_000);
         let max = DeadLetters::MAX;
         let dead_letters_max = section.number("dead_letters_max", max, 0, 1_000_000_000);
         let kind = match r#type.as_deref() {
@@ -172,7 +190,6 @@ fn topics_mistake(filter: &Filter, kind: &SinkKind) -> Option<(&'static str, Str
 struct Section<'a> {
     reader: &'a mut Reader,
     name: &'a str,
-    base: &'a Path,
 }
 
 impl Section<'_> {
@@ -206,13 +223,16 @@ impl Section<'_> {
     /// `rotate_size` and `rotate_age`.
     fn rotation(&mut self, defaults: FileOptions) -> FileOptions {
         let rotate_bytes = self.key("rotate_size");
-        let rotate_bytes = self
-            .reader
-            .measured(&rotate_bytes, &units::BYTES, 1024..=1 << 40);
+        let rotate_bytes = self.reader.measured_or(
+            &rotate_bytes,
+            &units::BYTES,
+            1024..=1 << 40,
+            defaults.rotate_bytes,
+        );
         let ages = SECOND..=365 * DAY;
         let rotate_age = self.duration_or_off("rotate_age", ages, defaults.rotate_age);
         FileOptions {
-            rotate_bytes: rotate_bytes.unwrap_or(defaults.rotate_bytes),
+            rotate_bytes,
             rotate_age,
             ..defaults
         }
@@ -239,18 +259,9 @@ impl Section<'_> {
             self.mistake("keep", detail.into());
         }
         let files = self.rotation(FileOptions::parquet(""));
-        let allow_cleartext = self.key("allow_cleartext");
         let keys = BucketKeys {
             path: self.text("path").unwrap_or_default(),
-            endpoint: self.text("endpoint"),
-            s3_region: self.text("s3_region"),
-            access_key_id: self.text("access_key_id"),
-            secret_access_key: self.text("secret_access_key"),
-            secret_access_key_file: self.path("secret_access_key_file"),
-            session_token: self.text("session_token"),
-            session_token_file: self.path("session_token_file"),
-            ca: self.path("ca"),
-            allow_cleartext: self.reader.boolean(&allow_cleartext, false),
+            ..read_bucket_keys(self.reader, &format!("sinks.{}", self.name))
         };
         match BucketOptions::new(keys) {
             Ok(mut bucket) => {
@@ -493,14 +504,14 @@ impl Section<'_> {
 
     fn path(&mut self, key: &str) -> Option<PathBuf> {
         let key = self.key(key);
-        self.reader.path(&key, self.base)
+        self.reader.path(&key)
     }
 
     fn timeout(&mut self) -> Duration {
         let key = self.key("timeout");
         let range = Duration::from_millis(100)..=60 * 60 * SECOND;
-        let timeout = self.reader.measured(&key, &units::DURATION, range);
-        timeout.unwrap_or(30 * SECOND)
+        self.reader
+            .measured_or(&key, &units::DURATION, range, BATCH_TIMEOUT)
     }
 
     fn duration_or_off(
@@ -519,8 +530,9 @@ impl Section<'_> {
         self.reader.number(&key, default, min, max)
     }
 
+    /// Reads the address of the remote server. It is hidden: any part of it may be a secret.
     fn needed(&mut self, key: &str, value: &str) -> Option<String> {
-        let text = self.text(key);
+        let text = self.reader.hidden_text(&self.key(key));
         if text.is_none() {
             self.mistake(key, format!("is missing: write {value}"));
         }

@@ -1,43 +1,40 @@
 //! `[tracing]`: traces of publications for OpenTelemetry.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use meridian_settings::{Reader, units};
+use meridian_base::request_headers::RequestHeader;
+use meridian_settings::units::RATIO;
+use meridian_settings::{Key, Reader, keys};
 use meridian_sinks::http::HttpTarget;
 
-use super::read_headers;
-use meridian_base::request_headers::RequestHeader;
+use crate::secrets::headers_key;
 
-/// The part of the publications that is traced by default.
-const RATIO: f64 = 0.01;
-
-/// `[tracing]`: traces of publications for OpenTelemetry.
-#[derive(Debug, Clone)]
-pub struct TracingConfig {
-    /// - `endpoint`: address of a receiver of OTLP over HTTP, such as `http://127.0.0.1:4318`.
-    ///   Spans have topics and client ids, but no payloads. Default none: nothing is traced.
-    /// - `ca`: PEM; the authorities that are trusted for the receiver instead of the system's.
-    pub endpoint: Option<HttpTarget>,
-    /// `headers`: headers of every request, such as the API key of a hosted receiver. Default none.
-    pub headers: Vec<RequestHeader>,
-    /// `ratio`: the part of the publications that is traced, up to 1. The same on all nodes.
-    /// Default 0.01. A message with the user property `traceparent` is traced if its client has set
-    /// the flag `sampled` there.
-    pub ratio: f64,
+keys! {
+    /// `[tracing]`
+    #[derive(Debug, Clone)]
+    pub struct TracingConfig {
+        /// PEM; the authorities that are trusted for the receiver instead of the system's.
+        ca: Option<PathBuf> = Key::path(),
+        /// Address of a receiver of OTLP over HTTP, such as `http://127.0.0.1:4318`. Without it,
+        /// nothing is traced. Spans have topics and client ids, but no payloads.
+        endpoint: Option<HttpTarget> =
+            Key::new("URL", |reader, key| read_endpoint(reader, key, ca.as_deref())),
+        /// Headers of every request, such as the API key of a hosted receiver.
+        headers: Vec<RequestHeader> = headers_key(),
+        /// The part of the publications that is traced. The same on all nodes. A message with the
+        /// user property `traceparent` is traced if its client has set the flag `sampled` there.
+        ratio: f64 = Key::measured(&RATIO, 0.000_001..=1.0).or(0.01),
+    }
 }
 
-pub(super) fn read(reader: &mut Reader, base: &Path) -> TracingConfig {
-    let ratio = reader.measured("tracing.ratio", &units::RATIO, 0.000_001..=1.0);
-    let ca = reader.path("tracing.ca", base);
-    let endpoint = reader.parsed("tracing.endpoint", |text| endpoint(text, ca.as_deref()));
-    if let Some(detail) = endpoint.as_ref().and_then(|target| target.check_ca().err()) {
+fn read_endpoint(reader: &mut Reader, key: &str, ca: Option<&Path>) -> Option<HttpTarget> {
+    let target = endpoint(&reader.hidden_text(key)?, ca);
+    let target = target.map_err(|detail| reader.mistake(key, detail)).ok()?;
+    if let Err(detail) = target.check_ca() {
         reader.mistake("tracing.ca", detail);
     }
-    TracingConfig {
-        endpoint,
-        headers: read_headers(reader, "tracing.headers"),
-        ratio: ratio.unwrap_or(RATIO),
-    }
+    reader.show(key, target.place());
+    Some(target)
 }
 
 /// Reads an address. Without a path, it gets the usual one of OTLP.

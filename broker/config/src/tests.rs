@@ -7,11 +7,13 @@ mod inputs;
 mod keys;
 mod limits;
 mod listeners;
+mod reference;
+mod shown;
 mod sinks;
 mod upgrade;
 mod warnings;
 
-use meridian_proto::NodeId;
+use std::time::Duration;
 
 use super::*;
 
@@ -29,17 +31,11 @@ fn load(text: &str, environment: &[(&str, &str)]) -> Result<Config, Vec<String>>
 #[test]
 fn without_a_file_the_broker_listens_on_loopback_only_and_admits_anonymous_clients() {
     let config = Config::load(None, []).unwrap();
-    assert!(
-        [
-            config.listeners.tcp.map(|plain| plain.bind),
-            config.listeners.ws.map(|plain| plain.bind),
-            config.listeners.http
-        ]
-        .iter()
-        .flatten()
-        .all(|bind| bind.ip().is_loopback())
-    );
-    assert!(config.auth.allow_anonymous && config.fsync);
+    let binds = ListenerKind::ALL.into_iter();
+    let binds = binds.filter_map(|kind| Some(config.listeners.get(kind)?.bind.to_string()));
+    let expected = ["127.0.0.1:1883", "127.0.0.1:8083", "127.0.0.1:18083"];
+    assert_eq!(binds.collect::<Vec<_>>(), expected);
+    assert!(config.auth.allow_anonymous && config.durability.fsync);
     assert_eq!(config.geo.max_silence, Some(Duration::from_secs(300)));
 }
 
@@ -88,10 +84,7 @@ fn the_environment_lies_over_the_file() {
         ],
     )
     .unwrap();
-    assert_eq!(
-        (config.geo.min_distance_m, config.node.id),
-        (70.0, NodeId(9))
-    );
+    assert_eq!((config.geo.min_distance, config.node.id), (70.0, NodeId(9)));
 }
 
 #[test]
@@ -219,9 +212,12 @@ fn the_documented_sample_is_accepted() {
     );
     let config = load(&SAMPLE.replace("AUTH", &auth), &[]).unwrap();
     assert_eq!(config.limits.max_packet, 256 << 10);
-    assert_eq!(config.limits.publish_rates.messages, Some(100));
-    assert!(config.auth.users.is_some() && config.auth.acl.is_some());
-    assert_eq!(config.listeners.tls.unwrap().bind.port(), 8883);
+    assert_eq!(config.limits.publish_rate, Some(100));
+    assert!(config.auth.users_file.is_some() && config.auth.acl_file.is_some());
+    assert_eq!(
+        config.listeners.get(ListenerKind::Tls).unwrap().bind.port(),
+        8883
+    );
     assert_eq!(config.limits.max_sessions, 1_000_000);
     assert!(
         config
@@ -234,11 +230,14 @@ fn the_documented_sample_is_accepted() {
 
 #[test]
 fn members_of_a_group_share_fairly_unless_it_is_said() {
-    assert_eq!(load("", &[]).unwrap().shared, SharedStrategy::Fair);
+    assert_eq!(
+        load("", &[]).unwrap().subscriptions.shared,
+        SharedStrategy::Fair
+    );
     let sticky = "[subscriptions]\nshared = \"sticky\"\n[sharding]\nroots = [\"fleet\"]";
     let roots = vec!["fleet".to_owned()];
     assert_eq!(
-        load(sticky, &[]).unwrap().shared,
+        load(sticky, &[]).unwrap().subscriptions.shared,
         SharedStrategy::Sticky { roots }
     );
     let mistakes = load("[subscriptions]\nshared = \"random\"", &[]).unwrap_err();
@@ -301,7 +300,7 @@ fn a_value_in_the_environment_may_look_like_one_of_another_type() {
     let config = load("", &environment).unwrap();
     assert_eq!(config.sharding.regions, ["49"]);
     assert_eq!(config.node.zone.as_deref(), Some("true"));
-    assert!(!config.fsync);
+    assert!(!config.durability.fsync);
 }
 
 #[test]

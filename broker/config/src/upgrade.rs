@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
 
+use meridian_auth::peer::ListenerKind;
 use meridian_raft::{StoredStates, is_of_4864ffe};
 use meridian_settings::{Mistake, Reader, unusual_character};
 use meridian_shard::log::{self, command::Body};
@@ -18,7 +19,7 @@ use meridian_shard::{
 use meridian_sinks::DeadLetters;
 use prost::Message as _;
 
-use super::{Config, SinkKind, is_loopback};
+use crate::{Config, SinkKind};
 
 /// The group with the fences and the regions.
 const META: &str = "meta";
@@ -33,7 +34,6 @@ pub(super) struct Undecided {
 }
 
 impl Undecided {
-    /// To be called before the keys are read.
     pub(super) fn new(reader: &Reader) -> Self {
         let is_undecided = |key| !reader.is_given(key);
         Undecided {
@@ -127,11 +127,10 @@ fn device_scope(config: &Config, stored: &Stored) -> Option<Mistake> {
 
 /// Programs on this machine that send no token.
 fn api_token(config: &Config) -> Option<Mistake> {
-    let bind = config
-        .listeners
-        .http
-        .filter(|bind| is_loopback(bind.ip()))?;
-    config.auth.api_token.as_ref()?;
+    let bind = config.listeners.get(ListenerKind::Api)?.bind;
+    if config.auth.api_token.is_none() || !bind.ip().is_loopback() {
+        return None;
+    }
     let detail = format!(
         "is set, so programs on this machine need it on {bind}, too, and Prometheus for /metrics: send it \
          (`Authorization: Bearer TOKEN`), or remove api_token to serve this machine without one as in release 4864ffe"
@@ -171,7 +170,7 @@ fn device_rate(config: &Config) -> Option<Mistake> {
     let rate = limits
         .device_rate
         .filter(|_| config.undecided.device_rate)?;
-    let reason = match limits.publish_rates.messages {
+    let reason = match limits.publish_rate {
         None => "is not set",
         Some(client) if client > USUAL_RATE => "is not set, and follows limits.publish_rate",
         Some(_) => return None,

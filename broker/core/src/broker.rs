@@ -14,9 +14,10 @@ use meridian_shard::Reply;
 
 use crate::areas::Areas;
 use crate::delivery::Dispatch;
+use crate::limits::LimitsConfig;
 use crate::references::References;
 use crate::router::{Outgoing, text};
-use crate::session::{ConnectionId, ConnectionIds, Registry, SessionQuota};
+use crate::session::{ConnectionId, ConnectionIds, Registry};
 use crate::shards::{FixesItem, Refused, RetainedQuota, Shards};
 use crate::sys::SysTopics;
 use crate::tracking::Tracking;
@@ -55,10 +56,10 @@ pub struct Broker {
     pub tracking: Arc<Tracking>,
     /// The nodes that clients may use instead of this one.
     pub references: Arc<References>,
-    /// Limits of a session.
+    /// The keys of `[limits]`.
+    pub limits: LimitsConfig,
+    /// Those of them that the MQTT session applies.
     pub session_limits: Arc<Limits>,
-    /// Subscriptions of one session.
-    pub subscriptions_max: usize,
     /// Authentication of clients.
     pub auth: Auth,
     /// Topics to which clients may publish and subscribe.
@@ -80,8 +81,6 @@ pub struct Broker {
     pub failed_handshakes: LogPace,
     /// Reports refusals by limits.
     pub limit_log: LimitLog,
-    /// Number of sessions that may outlive their connections.
-    pub session_quota: SessionQuota,
     /// Number of retained messages that each user may have.
     pub retained_quota: Arc<RetainedQuota>,
     /// Memory use of the process.

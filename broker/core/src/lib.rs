@@ -12,6 +12,7 @@ pub mod broker;
 pub mod dead_letters;
 pub mod delivery;
 pub mod geo;
+pub mod limits;
 mod offset;
 pub mod references;
 pub mod replicas;

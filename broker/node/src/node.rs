@@ -4,6 +4,7 @@
 mod parts;
 mod right_to_serve;
 mod start;
+mod transport;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -11,23 +12,21 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use meridian_mqtt::reason::ReasonCode;
-use meridian_mqtt::session::Limits;
 use meridian_proto::NodeId;
 use meridian_shard::log;
 use tokio::sync::watch;
 
 use meridian_access::Access;
 use meridian_auth::Auth;
-use meridian_base::memory::Memory;
 use meridian_base::runtime::{self, Tasks};
-use meridian_base::throttle::PublishRates;
 use meridian_cluster::{ClusterOptions, IdentityFile, Member};
 use meridian_core::agreed::SharedSettings;
 use meridian_core::broker::Broker;
 use meridian_core::geo::{DeviceRegions, InputPattern};
+use meridian_core::limits::LimitsConfig;
 use meridian_core::router::Sharding;
-use meridian_core::session::{MailboxLimits, PerUser, SessionQuota, SharedStrategy};
-use meridian_core::shards::{EventLimits, Shard, Shards};
+use meridian_core::session::SharedStrategy;
+use meridian_core::shards::{Shard, Shards};
 
 /// Options of a node; the configuration file documents them.
 pub struct NodeOptions {
@@ -49,18 +48,10 @@ pub struct NodeOptions {
     pub device_regions: DeviceRegions,
     /// Settings by which shards judge fixes.
     pub settings: log::Settings,
-    /// Limits of a session.
-    pub session_limits: Limits,
-    /// Limits of a session's mailbox.
-    pub mailbox_limits: MailboxLimits,
-    /// Messages that wait for an offline client.
-    pub offline_messages_max: u64,
-    /// Subscriptions of one session.
-    pub subscriptions_max: usize,
+    /// The keys of `[limits]`.
+    pub limits: LimitsConfig,
     /// How members of a shared subscription are chosen.
     pub shared: SharedStrategy,
-    /// Limits of the shards' event logs.
-    pub event_limits: EventLimits,
     /// Whether there are sinks. If so, the shards keep all events until the sinks report what they
     /// have read.
     pub has_sinks: bool,
@@ -73,18 +64,6 @@ pub struct NodeOptions {
     pub auth: Auth,
     /// Topics to which clients may publish and subscribe.
     pub access: Access,
-    /// Publish rates of one client.
-    pub publish_rates: PublishRates,
-    /// Publish rates of one user, over all its clients on this node.
-    pub user_publish_rates: PublishRates,
-    /// Messages of one device each second, over all protocols and nodes; `None`: no limit.
-    pub device_rate: Option<u64>,
-    /// Number of sessions that may outlive their connections.
-    pub session_quota: SessionQuota,
-    /// Number of retained messages of one user.
-    pub retained_per_user_max: PerUser,
-    /// Memory limit of the process.
-    pub memory: Memory,
     /// Whether a retained message is cleared when its publisher loses the right to publish it.
     pub purge_retained: bool,
     /// How the node finds the other nodes; `None`: a cluster of one.

@@ -3,13 +3,15 @@
 //!
 //! Exactly one call of [`Reader`] reads each key. A key that was not read at the end is reported as
 //! a mistake, together with the most similar key. This crate knows no key itself:
-//! `broker/config/src` asks for them.
+//! other crates define theirs with [`keys!`].
 #![forbid(unsafe_code)]
 
+mod key;
 mod reader;
 pub mod units;
 
+pub use key::Key;
 pub use reader::{
-    Kind, Mistake, Reader, environment, parse_table, region_mistake, toml_mistake,
+    KeyDescription, Kind, Mistake, Reader, environment, parse_table, region_mistake, toml_mistake,
     unusual_character,
 };

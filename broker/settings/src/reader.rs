@@ -5,6 +5,7 @@ use std::fmt;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
+use serde_json::{Value as Json, json};
 use toml::Value;
 
 use crate::units::{self, Unit};
@@ -43,20 +44,46 @@ pub enum Kind {
     Measured(String),
 }
 
+/// A key as the reference describes it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct KeyDescription {
+    /// Path of the section from which the program has read it.
+    pub section: String,
+    /// Its name in the section.
+    pub name: String,
+    /// Its meaning.
+    pub text: String,
+    /// The valid values.
+    pub values: String,
+    /// The default.
+    pub default: String,
+}
+
+/// Operators see this in place of a secret.
+const HIDDEN: &str = "***";
 /// Prefix of environment variables that set a key.
 const PREFIX: &str = "MERIDIAN__";
 
 /// Keys of one configuration. The program reads each of them once.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Reader {
+    /// The folder at which relative paths begin.
+    folder: PathBuf,
     /// Values that are not read yet, by path.
     values: BTreeMap<String, Value>,
+    /// Paths that have a value in the file or in the environment.
+    given: BTreeSet<String>,
     sections: BTreeSet<String>,
-    /// Paths that the program has read or can suggest, and their kind of value.
+    /// Paths that the program has read, and their kind of value.
     known: BTreeMap<String, Kind>,
+    /// Paths in sections that are absent.
+    suggested: Vec<String>,
     ignored: Vec<String>,
     /// Files and folders that were read, each with its key.
     paths: Vec<(String, PathBuf)>,
+    descriptions: Vec<KeyDescription>,
+    /// The values in force as operators see them, by path.
+    shown: BTreeMap<String, Json>,
     mistakes: Vec<Mistake>,
 }
 
@@ -199,14 +226,7 @@ impl Reader {
         environment: impl IntoIterator<Item = (String, String)>,
     ) -> Result<Self, Mistake> {
         let table = parse_table(text)?;
-        let mut reader = Reader {
-            values: BTreeMap::new(),
-            sections: BTreeSet::new(),
-            known: BTreeMap::new(),
-            ignored: Vec::new(),
-            paths: Vec::new(),
-            mistakes: Vec::new(),
-        };
+        let mut reader = Reader::default();
         reader.flatten("", table);
         for (name, value) in environment {
             let Some(path) = name.strip_prefix(PREFIX) else {
@@ -216,7 +236,15 @@ impl Reader {
             reader.add_sections(&path);
             reader.values.insert(path, Value::String(value));
         }
+        reader.given = reader.values.keys().cloned().collect();
         Ok(reader)
+    }
+
+    /// Lets relative paths begin at `folder` instead of the working directory.
+    #[must_use]
+    pub fn in_folder(mut self, folder: &Path) -> Self {
+        folder.clone_into(&mut self.folder);
+        self
     }
 
     fn flatten(&mut self, path: &str, table: toml::Table) {
@@ -263,7 +291,8 @@ impl Reader {
             .collect()
     }
 
-    /// Reads all keys below `section`. For sections in which the user chooses the names.
+    /// Reads all keys below `section`. For sections in which the user chooses the names. Operators
+    /// see only these names.
     pub fn texts_below(&mut self, section: &str) -> Vec<(String, String)> {
         let prefix = format!("{section}.");
         let keys: Vec<String> = self
@@ -284,12 +313,17 @@ impl Reader {
             };
             Some((key[prefix.len()..].to_owned(), text))
         };
-        keys.into_iter().filter_map(read).collect()
+        let texts: Vec<(String, String)> = keys.into_iter().filter_map(read).collect();
+        let names = texts.iter().map(|(name, _)| (name.as_str(), HIDDEN));
+        self.show(section, names.collect::<Json>());
+        texts
     }
 
-    /// Lets a mistake suggest `key`, although its section is absent.
-    pub fn suggest(&mut self, key: String) {
-        self.known.entry(key).or_insert(Kind::Other);
+    /// Lets a mistake suggest the keys that `read` reads, although their section is absent.
+    pub fn suggest<T>(&mut self, read: impl FnOnce(&mut Reader) -> T) {
+        let mut empty = Reader::default();
+        read(&mut empty);
+        self.suggested.extend(empty.known.into_keys());
     }
 
     /// Accepts unknown keys in `section`.
@@ -317,7 +351,7 @@ impl Reader {
         self.values.remove(key)
     }
 
-    /// Keys that the program has read or can suggest, with their kind of value.
+    /// Keys that the program has read, with their kind of value.
     #[must_use]
     pub fn known(&self) -> &BTreeMap<String, Kind> {
         &self.known
@@ -329,10 +363,42 @@ impl Reader {
         &self.paths
     }
 
-    /// Whether `key` has a value. To be called before the key is read.
+    /// The descriptions of the keys that were read as a [`Key`](crate::Key), in that order.
+    #[must_use]
+    pub fn descriptions(&self) -> &[KeyDescription] {
+        &self.descriptions
+    }
+
+    pub(crate) fn describe(&mut self, description: KeyDescription) {
+        self.descriptions.push(description);
+    }
+
+    /// Lets the next read of `key` find `text`.
+    pub(crate) fn set_default(&mut self, key: &str, text: String) {
+        self.values.insert(key.to_owned(), Value::String(text));
+    }
+
+    /// Replaces the value that operators see at `key`.
+    pub fn show(&mut self, key: &str, value: impl Into<Json>) {
+        self.shown.insert(key.to_owned(), value.into());
+    }
+
+    /// The keys that were read, by section, with their values in force and without secrets. A
+    /// number is in its base unit, which ends its name: `connect_timeout_s`.
+    #[must_use]
+    pub fn shown(&self) -> Json {
+        let mut sections = json!({});
+        for (key, value) in &self.shown {
+            let place = key.split('.').fold(&mut sections, |at, name| &mut at[name]);
+            value.clone_into(place);
+        }
+        sections
+    }
+
+    /// Whether `key` has a value in the file or in the environment.
     #[must_use]
     pub fn is_given(&self, key: &str) -> bool {
-        self.values.contains_key(key)
+        self.given.contains(key)
     }
 
     /// The text at `key`, if it has one. To be called before the key is read.
@@ -343,7 +409,16 @@ impl Reader {
 
     /// Reads text, or a whole number as text.
     pub fn text(&mut self, key: &str) -> Option<String> {
-        match self.take(key)? {
+        let text = self.hidden_text(key);
+        self.show(key, text.clone());
+        text
+    }
+
+    /// Reads text that is or may contain a secret. Operators see only whether it is set.
+    pub fn hidden_text(&mut self, key: &str) -> Option<String> {
+        let value = self.take(key);
+        self.show(key, value.as_ref().map(|_| HIDDEN));
+        match value? {
             Value::String(text) => Some(text),
             Value::Integer(number) => Some(number.to_string()),
             other => {
@@ -353,19 +428,24 @@ impl Reader {
         }
     }
 
-    /// Reads the path of a file or folder. A relative path begins at `base`.
-    pub fn path(&mut self, key: &str, base: &Path) -> Option<PathBuf> {
+    /// Reads the path of a file or folder.
+    pub fn path(&mut self, key: &str) -> Option<PathBuf> {
+        self.path_from(key, &self.folder.clone())
+    }
+
+    /// Reads a path that begins at `folder` if it is relative.
+    pub fn path_from(&mut self, key: &str, folder: &Path) -> Option<PathBuf> {
         let text = self.text(key)?;
-        match path_mistake(&text) {
-            None => {
-                self.paths.push((key.to_owned(), base.join(&text)));
-                Some(base.join(text))
-            }
-            Some(mistake) => {
-                self.mistake(key, mistake);
-                None
-            }
+        if let Some(mistake) = path_mistake(&text) {
+            self.mistake(key, mistake);
+            return None;
         }
+        let path = folder.join(text);
+        self.show(key, path.display().to_string());
+        if self.is_given(key) {
+            self.paths.push((key.to_owned(), path.clone()));
+        }
+        Some(path)
     }
 
     /// Reads text, and converts it with `read`.
@@ -382,25 +462,29 @@ impl Reader {
 
     /// `true` or `false`.
     pub fn boolean(&mut self, key: &str, default: bool) -> bool {
-        let Some(value) = self.take(key) else {
-            return default;
-        };
+        let value = self.optional_boolean(key).unwrap_or(default);
+        self.show(key, value);
+        value
+    }
+
+    pub(crate) fn optional_boolean(&mut self, key: &str) -> Option<bool> {
+        let value = self.take(key)?;
         let read = match &value {
             Value::Boolean(value) => Some(*value),
             // All values of the environment are text.
             Value::String(text) => text.parse().ok(),
             _ => None,
         };
-        read.unwrap_or_else(|| {
+        if read.is_none() {
             self.mistake(key, format!("must be true or false, not {value}"));
-            default
-        })
+        }
+        self.show(key, read);
+        read
     }
 
     /// A whole number from `min` to `max`.
     pub fn number(&mut self, key: &str, default: u64, min: u64, max: u64) -> u64 {
-        self.measured(key, &units::COUNT, min..=max)
-            .unwrap_or(default)
+        self.measured_or(key, &units::COUNT, min..=max, default)
     }
 
     /// Reads a value with a unit, within `range`. Returns `None` if the key is absent, or if its
@@ -411,11 +495,23 @@ impl Reader {
         unit: &Unit<T>,
         range: RangeInclusive<T>,
     ) -> Option<T> {
-        self.ranged(key, unit.in_words(&range), |text| unit.within(text, &range))
+        self.ranged(key, unit, &range, false).flatten()
     }
 
-    /// Does the same as [`Reader::measured`], but also accepts `off` for none. Returns `default` if
-    /// the key is absent or wrong.
+    /// Does the same as [`Reader::measured`], but returns `default` if the key is absent or wrong.
+    pub fn measured_or<T: PartialOrd>(
+        &mut self,
+        key: &str,
+        unit: &Unit<T>,
+        range: RangeInclusive<T>,
+        default: T,
+    ) -> T {
+        let value = self.measured(key, unit, range).unwrap_or(default);
+        self.show_measured(key, unit, Some(&value));
+        value
+    }
+
+    /// Does the same as [`Reader::measured_or`], but also accepts `off` for none.
     pub fn measured_or_off<T: PartialOrd>(
         &mut self,
         key: &str,
@@ -423,28 +519,39 @@ impl Reader {
         range: RangeInclusive<T>,
         default: Option<T>,
     ) -> Option<T> {
-        let allowed = format!("{}, or off", unit.in_words(&range));
-        let read = |text: &str| units::or_off(text, |text| unit.within(text, &range));
-        self.ranged(key, allowed, read).unwrap_or(default)
+        let value = self.ranged(key, unit, &range, true).unwrap_or(default);
+        self.show_measured(key, unit, value.as_ref());
+        value
     }
 
-    /// Reads every number of the configuration, so that none is without a range.
-    fn ranged<T>(
+    /// Reads every number of the configuration, so that none is without a range. `Some(None)`
+    /// stands for `off`.
+    pub(crate) fn ranged<T: PartialOrd>(
         &mut self,
         key: &str,
-        allowed: String,
-        read: impl Fn(&str) -> Result<T, String>,
-    ) -> Option<T> {
+        unit: &Unit<T>,
+        range: &RangeInclusive<T>,
+        accepts_off: bool,
+    ) -> Option<Option<T>> {
+        let or_off = if accepts_off { ", or off" } else { "" };
+        let allowed = format!("{}{or_off}", unit.in_words(range));
         let value = self.take(key);
         self.known
             .insert(key.to_owned(), Kind::Measured(allowed.clone()));
-        let value = value?;
-        let text = match &value {
-            Value::String(text) => text.clone(),
+        self.show_measured(key, unit, None);
+        let text = match value? {
+            Value::String(text) => text,
             other => other.to_string(),
         };
-        match read(&text) {
-            Ok(value) => Some(value),
+        let read = match accepts_off {
+            true => units::or_off(&text, |text| unit.within(text, range)),
+            false => unit.within(&text, range).map(Some),
+        };
+        match read {
+            Ok(value) => {
+                self.show_measured(key, unit, value.as_ref());
+                Some(value)
+            }
             Err(problem) => {
                 self.mistake(key, format!("{problem}; it must be {allowed}"));
                 None
@@ -452,10 +559,14 @@ impl Reader {
         }
     }
 
+    fn show_measured<T>(&mut self, key: &str, unit: &Unit<T>, value: Option<&T>) {
+        self.show(&format!("{key}{}", unit.suffix), value.map(unit.number));
+    }
+
     /// Reads a list of texts, or one text with commas.
     pub fn text_list(&mut self, key: &str, default: &[&str]) -> Vec<String> {
         let default = || default.iter().map(|&text| text.to_owned()).collect();
-        match self.take(key) {
+        let list: Vec<String> = match self.take(key) {
             None => default(),
             Some(Value::Array(list)) => {
                 let texts: Option<Vec<String>> = list
@@ -477,7 +588,9 @@ impl Reader {
                 );
                 default()
             }
-        }
+        };
+        self.show(key, list.clone());
+        list
     }
 
     /// Reads a list of topic levels. A repeated level is a mistake.
@@ -509,6 +622,7 @@ impl Reader {
             let near = self
                 .known
                 .keys()
+                .chain(&self.suggested)
                 .map(|known| {
                     let distance = strsim::damerau_levenshtein(key, known);
                     // Prefers a key of the same section to one that is as near elsewhere.

@@ -3,21 +3,39 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+/// One second.
+pub const SECOND: Duration = Duration::from_secs(1);
+/// One day.
+pub const DAY: Duration = Duration::from_secs(86_400);
+
 /// Functions that read and show values of one kind.
 pub struct Unit<T> {
     read: fn(&str) -> Result<T, String>,
     show: fn(&T) -> String,
+    /// The value in the base unit, for programs.
+    pub(crate) number: fn(&T) -> serde_json::Value,
+    /// The base unit, as the end of a name.
+    pub(crate) suffix: &'static str,
 }
 
 /// Whole numbers.
 pub const COUNT: Unit<u64> = Unit {
     read: count,
     show: u64::to_string,
+    number: |&number| number.into(),
+    suffix: "",
+};
+/// Whole percent.
+pub const PERCENT: Unit<u64> = Unit {
+    suffix: "_pct",
+    ..COUNT
 };
 /// [`ratio`].
 pub const RATIO: Unit<f64> = Unit {
     read: ratio,
     show: f64::to_string,
+    number: |&number| number.into(),
+    suffix: "",
 };
 /// [`duration`].
 pub const DURATION: Unit<Duration> = Unit {
@@ -36,6 +54,8 @@ pub const DURATION: Unit<Duration> = Unit {
             |(factor, unit)| format!("{}{unit}", ms / factor),
         )
     },
+    number: |duration| duration.as_secs_f64().into(),
+    suffix: "_s",
 };
 /// [`bytes()`].
 pub const BYTES: Unit<u64> = Unit {
@@ -50,26 +70,36 @@ pub const BYTES: Unit<u64> = Unit {
             |(shift, unit)| format!("{}{unit}", bytes >> shift),
         )
     },
+    number: |&number| number.into(),
+    suffix: "",
 };
 /// [`metres`].
 pub const METRES: Unit<f64> = Unit {
     read: metres,
     show: |metres| format!("{metres}m"),
+    number: |&number| number.into(),
+    suffix: "_m",
 };
 /// [`metres_per_second`].
 pub const SPEED: Unit<f64> = Unit {
     read: metres_per_second,
     show: |speed| format!("{speed}m/s"),
+    number: |&number| number.into(),
+    suffix: "_mps",
 };
 /// [`per_second`].
 pub const RATE: Unit<u64> = Unit {
     read: per_second,
     show: |rate| format!("{rate}/s"),
+    number: |&number| number.into(),
+    suffix: "_per_s",
 };
 /// [`bytes_per_second`].
 pub const BYTES_RATE: Unit<u64> = Unit {
     read: bytes_per_second,
     show: |rate| format!("{}/s", (BYTES.show)(rate)),
+    number: |&number| number.into(),
+    suffix: "_per_s",
 };
 
 impl<T: PartialOrd> Unit<T> {

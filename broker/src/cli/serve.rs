@@ -117,8 +117,8 @@ pub(super) fn run(args: &ServeArgs) -> Outcome {
 }
 
 fn log_start(server: &Server, config: &Config) {
-    for (name, address) in &server.addresses {
-        tracing::info!(listener = name, %address, "Listening");
+    for (kind, address) in server.addresses() {
+        tracing::info!(listener = kind.name(), %address, "Listening");
     }
     let data_dir = config.node.data_dir.display();
     if server.node.cluster.readiness.not_ready().is_none() {

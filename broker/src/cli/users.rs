@@ -262,7 +262,7 @@ fn unread_note(file: &Path, is_new: bool, config: &Path) -> Option<String> {
     let of_service = || {
         let text = std::fs::read_to_string(config).ok()?;
         let mut reader = Reader::parse(&text, []).ok()?;
-        reader.path("auth.users_file", config.parent()?)
+        reader.path_from("auth.users_file", config.parent()?)
     };
     match of_service() {
         Some(read) if read.canonicalize().is_ok_and(|read| read == file) => None,

@@ -3,8 +3,10 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use super::SecuredListener;
+use super::listeners::ListenerKeys;
 use meridian_access::Rules;
+use meridian_auth::peer::ListenerKind;
+use meridian_auth::tls::Tls;
 use meridian_auth::{KeyRefresh, Tokens, Users};
 use meridian_base::audit::{Entry, Outcome};
 use meridian_base::clock::wall_ms;
@@ -16,16 +18,21 @@ use meridian_node::node::Node;
 /// Parts of `config` that may change while the node runs.
 pub(super) fn watched(
     config: &Config,
-    secured: &[SecuredListener],
-    dtls: Option<&Arc<Dtls>>,
+    keys: &ListenerKeys,
     node: &Arc<Node>,
 ) -> Vec<reload::Source> {
     let mut sources = Vec::new();
     if let Some(file) = &config.file {
         sources.push(new_regions(file, node));
     }
-    sources.extend(config.auth.acl.iter().map(|acl| access_rules(acl, node)));
-    sources.extend(config.auth.users.iter().map(|file| users(file, node)));
+    sources.extend(
+        config
+            .auth
+            .acl_file
+            .iter()
+            .map(|acl| access_rules(acl, node)),
+    );
+    sources.extend(config.auth.users_file.iter().map(|file| users(file, node)));
     if let Some(TokenKeys::File(keys)) = &config.auth.tokens {
         let (node, path) = (Arc::clone(node), keys.path.clone());
         let demands = keys.content.demands().clone();
@@ -42,8 +49,12 @@ pub(super) fn watched(
             }),
         });
     }
-    sources.extend(secured.iter().map(|listener| certificates(listener, node)));
-    sources.extend(dtls.map(device_keys));
+    sources.extend(
+        keys.tls
+            .iter()
+            .map(|(kind, tls)| certificates(*kind, tls, node)),
+    );
+    sources.extend(keys.dtls.iter().map(device_keys));
     sources
 }
 
@@ -121,10 +132,10 @@ fn record(node: &Node, action: &'static str, object: String) {
     });
 }
 
-fn certificates(listener: &SecuredListener, node: &Arc<Node>) -> reload::Source {
-    let (tls, node) = (Arc::clone(&listener.tls), Arc::clone(node));
+fn certificates(kind: ListenerKind, tls: &Arc<Tls>, node: &Arc<Node>) -> reload::Source {
+    let (tls, node) = (Arc::clone(tls), Arc::clone(node));
     reload::Source {
-        name: format!("certificates of listeners.{}", listener.name),
+        name: format!("certificates of listeners.{}", kind.name()),
         files: tls.files(),
         read: tls.file_states().clone(),
         reload: Box::new(move || {

@@ -6,7 +6,8 @@ use axum::Router;
 use axum::routing::get;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::{ServeError, load_certificates, start_http};
+use super::ServeError;
+use super::listeners::{ListenerKeys, start_http};
 use meridian_base::startup::Startup;
 use meridian_cluster::{ClusterOptions, start_witness};
 use meridian_config::Config;
@@ -23,12 +24,9 @@ pub async fn serve_as_witness(
 ) -> Result<(), ServeError> {
     // `systemctl reload` would end a process without a handler. A witness reads no files again.
     let _hangup = signal(SignalKind::hangup()).map_err(ServeError::Signals)?;
-    let (secured, _) = load_certificates(config)?;
+    let (keys, _) = ListenerKeys::load(config)?;
     let transport = start_witness(cluster, &config.node.data_dir).await?;
-    let http = match config.listeners.http {
-        None => None,
-        Some(bind) => Some(start_http(bind, &secured, &Arc::new(Startup::default())).await?),
-    };
+    let http = start_http(config, &keys, &Arc::new(Startup::default())).await?;
     if let Some(http) = &http {
         let no_api = || async {
             Problem::not_found(

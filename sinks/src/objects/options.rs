@@ -16,8 +16,6 @@ const SCHEME: Scheme = Scheme {
     plain: ("http", 80),
     tls: ("https", 443),
 };
-/// Region of the signatures if none is configured. Most servers other than Amazon's accept it.
-const DEFAULT_REGION: &str = "us-east-1";
 /// The mistake of a session token that cannot be sent.
 pub(super) const NO_TOKEN: &str = "has spaces or other characters than ASCII: copy the token again";
 
@@ -28,7 +26,7 @@ pub struct BucketKeys {
     pub path: String,
     /// `endpoint`: URL of the server. Default: Amazon's server of the region.
     pub endpoint: Option<String>,
-    /// `s3_region`: region of the bucket. Default `us-east-1`.
+    /// `s3_region`: region of the bucket.
     pub s3_region: Option<String>,
     /// `access_key_id`
     pub access_key_id: Option<String>,
@@ -67,13 +65,18 @@ pub struct BucketOptions {
 }
 
 impl BucketOptions {
+    /// Region of the signatures if none is configured. Most servers other than Amazon's accept it.
+    pub const DEFAULT_REGION: &str = "us-east-1";
+
     /// Checks the settings.
     ///
     /// # Errors
     /// The wrong key, and a message that says how to correct it. It contains no secret.
     pub fn new(keys: BucketKeys) -> Result<Self, (&'static str, String)> {
         let (bucket, folder) = parse_path(&keys.path).map_err(|problem| ("path", problem))?;
-        let region = keys.s3_region.unwrap_or_else(|| DEFAULT_REGION.to_owned());
+        let region = keys
+            .s3_region
+            .unwrap_or_else(|| Self::DEFAULT_REGION.to_owned());
         let is_plain = |c: char| c.is_ascii_alphanumeric() || c == '-';
         if region.is_empty() || !region.chars().all(is_plain) {
             return Err(("s3_region", "must have letters, digits and - only".into()));

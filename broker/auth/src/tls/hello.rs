@@ -120,7 +120,7 @@ mod tests {
     use tokio::io::AsyncWriteExt as _;
     use tokio::net::TcpListener;
 
-    use super::super::{AlpnProtocol, IdentityField, Tls, TlsFiles};
+    use super::super::{IdentityField, ListenerKind, Tls, TlsFiles};
     use super::*;
 
     fn vector(length_bytes: usize, content: &[u8]) -> Vec<u8> {
@@ -193,7 +193,7 @@ mod tests {
             client_crl: None,
             identity: IdentityField::Off,
             tls12: true,
-            protocol: AlpnProtocol::Mqtt,
+            listener: ListenerKind::Tls,
         };
         Tls::load(files).unwrap()
     }

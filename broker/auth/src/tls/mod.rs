@@ -25,28 +25,12 @@ use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 use x509_parser::certificate::X509Certificate;
 
+use crate::listener_kind::ListenerKind;
 pub use identity::IdentityField;
 use identity::NamedClients;
 use meridian_base::reload::{self, FileStates};
 pub use trust::CertificateCheck;
 use trust::{Narrowed, Trust};
-
-/// The protocol inside TLS, by its ALPN names. A client that offers names, and none of these, is
-/// refused (RFC 7301 §3.2), so that no attacker can make a browser speak with the wrong service
-/// (the ALPACA attack). A client that offers no names is accepted.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum AlpnProtocol {
-    /// MQTT. Clients made for another broker offer `x-amzn-mqtt-ca`.
-    Mqtt,
-    /// WebSocket.
-    WebSocket,
-    /// HTTP/1.1.
-    Http1,
-    /// Both versions of HTTP. A client that offers both gets HTTP/2.
-    Http,
-    /// CoAP. Its clients offer no names.
-    Coap,
-}
 
 /// The files of one listener, PEM.
 #[derive(Debug, Clone)]
@@ -64,8 +48,8 @@ pub struct TlsFiles {
     pub identity: IdentityField,
     /// Whether TLS 1.2 is offered too.
     pub tls12: bool,
-    /// The protocol inside TLS.
-    pub protocol: AlpnProtocol,
+    /// The listener, which determines the protocol inside TLS.
+    pub listener: ListenerKind,
 }
 
 impl TlsFiles {
@@ -331,14 +315,10 @@ fn server_config(
         Some(trust) => builder.with_client_cert_verifier(trust.verifier()),
     };
     let mut config = builder.with_single_cert(chain, key).map_err(pair)?;
-    config.alpn_protocols = match files.protocol {
-        AlpnProtocol::Mqtt => vec![b"mqtt".to_vec(), b"x-amzn-mqtt-ca".to_vec()],
-        AlpnProtocol::WebSocket | AlpnProtocol::Http1 => vec![b"http/1.1".to_vec()],
-        AlpnProtocol::Http => vec![b"h2".to_vec(), b"http/1.1".to_vec()],
-        AlpnProtocol::Coap => Vec::new(),
-    };
+    let names = files.listener.alpn_names().iter();
+    config.alpn_protocols = names.map(|name| name.as_bytes().to_vec()).collect();
     // Browsers have larger buffers than devices.
-    if files.protocol != AlpnProtocol::Http1 {
+    if files.listener != ListenerKind::Api {
         config.max_fragment_size = Some(hello::max_fragment_size(hello::RECORD_BYTES_MAX));
     }
     Ok(Arc::new(config))

@@ -33,8 +33,6 @@ pub use refresh::KeyRefresh;
 const TOKEN_BYTES_MAX: usize = u16::MAX as usize;
 /// How far the clock of the issuer may be ahead (RFC 7519 §4.1.5).
 const NOT_BEFORE_LEEWAY_S: f64 = 60.0;
-/// Default of [`Demands::client_id_claim`].
-const CLIENT_ID_CLAIM: &str = "client_id";
 
 /// Keys, and the claims that a token must have.
 #[derive(Debug, Clone, Default)]
@@ -59,9 +57,14 @@ pub struct Demands {
 }
 
 impl Demands {
+    /// Default of [`Demands::client_id_claim`].
+    pub const CLIENT_ID_CLAIM: &str = "client_id";
+
     /// Name of the claim that binds a token to a client id.
     pub(super) fn binding_claim(&self) -> &str {
-        self.client_id_claim.as_deref().unwrap_or(CLIENT_ID_CLAIM)
+        self.client_id_claim
+            .as_deref()
+            .unwrap_or(Self::CLIENT_ID_CLAIM)
     }
 }
 

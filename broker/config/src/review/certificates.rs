@@ -15,7 +15,7 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
 
 use super::Review;
-use crate::{Config, is_loopback};
+use crate::Config;
 use meridian_auth::tls::Validity;
 use meridian_base::clock::wall_ms;
 use meridian_cluster::ClusterOptions;
@@ -42,15 +42,15 @@ impl Review {
 
     /// Clients may skip these checks, so all findings are doubts.
     pub(super) fn listener_certificates(&mut self, config: &Config) {
-        for (name, listener, _) in config.listeners.secured() {
-            let chain = read_pem(&listener.cert);
+        for (listener, files) in config.listeners.secured() {
+            let chain = read_pem(&files.cert);
             let leaf = chain.as_ref().ok().and_then(|chain| chain.first());
             // The check before this review has reported a file that cannot be used.
             let Some(Ok((_, leaf))) = leaf.map(|leaf| x509_parser::parse_x509_certificate(leaf))
             else {
                 continue;
             };
-            let (key, file) = (format!("listeners.{name}.cert"), listener.cert.display());
+            let (key, file) = (format!("{}.cert", listener.section()), files.cert.display());
             let from_s = Validity::of(&leaf).from_s;
             if from_s > wall_ms().div_euclid(1000) {
                 let detail = format!(
@@ -59,7 +59,7 @@ impl Review {
                 );
                 self.doubt(&key, detail);
             }
-            if !is_loopback(listener.bind.ip()) && is_only_for_loopback(&leaf) {
+            if !listener.bind.ip().is_loopback() && is_only_for_loopback(&leaf) {
                 let detail = format!(
                     "{file} is valid for localhost only, so clients on other machines will refuse it: issue it with \
                      the names and addresses that they use, as in subjectAltName=DNS:mqtt.example.com,IP:10.0.0.1"
@@ -147,7 +147,7 @@ fn is_only_for_loopback(certificate: &X509Certificate<'_>) -> bool {
         GeneralName::IPAddress(bytes) => {
             let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
             let address = v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from));
-            address.is_ok_and(is_loopback)
+            address.is_ok_and(|address| address.is_loopback())
         }
         _ => false,
     };

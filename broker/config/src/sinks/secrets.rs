@@ -4,7 +4,7 @@ use meridian_sinks::ConfiguredSecret;
 use meridian_sinks::kafka::KafkaOptions;
 
 use super::Section;
-use crate::read_secret;
+use crate::secrets::read_secret;
 
 impl Section<'_> {
     /// Reads a secret from `key`, or from the file at `key` with the suffix `_file`.

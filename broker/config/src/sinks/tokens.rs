@@ -8,8 +8,9 @@ impl Section<'_> {
     /// `[sinks.NAME.oauth]`: an identity provider that issues access tokens for the brokers.
     pub(super) fn oauth(&mut self) -> Option<TokenSource> {
         let is_given = self.reader.has_section(&self.key("oauth"));
-        let [url, client_id, scope, audience] = ["token_url", "client_id", "scope", "audience"]
-            .map(|key| self.text(&format!("oauth.{key}")));
+        let url = self.reader.hidden_text(&self.key("oauth.token_url"));
+        let [client_id, scope, audience] =
+            ["client_id", "scope", "audience"].map(|key| self.text(&format!("oauth.{key}")));
         let extensions = self.reader.texts_below(&self.key("oauth.extensions"));
         let secret = self.secret("oauth.client_secret", is_given);
         let ca = self.path("oauth.ca");

@@ -13,7 +13,7 @@ fn an_access_file_that_is_broken_or_missing_is_refused_at_the_start() {
     let mistakes = load(&config, &[]).unwrap_err();
     assert!(mistakes[0].contains("rule[0].publish[0]"), "{mistakes:?}");
     std::fs::write(&path, "").unwrap();
-    assert!(load(&config, &[]).unwrap().auth.acl.is_some());
+    assert!(load(&config, &[]).unwrap().auth.acl_file.is_some());
     let both = load(&format!("{config}publish_geo = true"), &[]).unwrap_err();
     assert!(both[0].starts_with("auth.publish_geo: "), "{both:?}");
     let purge = load("[auth]\npurge_retained = true", &[]).unwrap_err();

@@ -17,7 +17,7 @@ const RECEIVED_MS: i64 = 1_797_932_000_123;
 
 fn inputs(text: &str) -> GeoInputs {
     let config = Config::parse(text, Path::new(""), []).unwrap();
-    GeoInputs::new(config.geo.input, config.geo.regions)
+    GeoInputs::new(config.geo.inputs, config.geo.regions)
 }
 
 fn message(topic: &'static str, payload: impl ToString) -> Outgoing {

@@ -28,7 +28,7 @@ lon = "/lon"
 "#;
 
 fn inputs(text: &str) -> Vec<String> {
-    let inputs = load(text, &[]).unwrap().geo.input;
+    let inputs = load(text, &[]).unwrap().geo.inputs;
     inputs.iter().map(ToString::to_string).collect()
 }
 
@@ -84,8 +84,8 @@ fn devices_without_a_region_in_their_topic_have_the_region_of_devices_over_http(
         let regions = &config.geo.regions;
         assert_eq!(regions.of("truck", None), truck, "{text}");
         assert_eq!(regions.of("bus-1", None), bus, "{text}");
-        let ingest = config.listeners.http_ingest;
-        let ingest = ingest.map(|ingest| ingest.options.regions.of("truck", None).to_owned());
+        let ingest = config.listeners.get(ListenerKind::HttpIngest);
+        let ingest = ingest.map(|ingest| config.regions_at(ingest).of("truck", None).to_owned());
         assert_eq!(ingest.as_deref(), over_http, "{text}");
     }
 }

@@ -31,20 +31,24 @@ fn the_largest_packet_is_what_mqtt_can_say() {
 #[test]
 fn limits_apply_to_loopback_addresses_only_if_they_are_configured() {
     let limits = load("", &[]).unwrap().limits;
-    assert_eq!(limits.per_address.max, Some(4096));
+    assert_eq!(limits.max_connections_per_address.elsewhere, Some(4096));
     assert!(
-        limits.per_loopback_address.max.is_none() && limits.per_loopback_address.rate.is_none()
+        limits.max_connections_per_address.loopback.is_none()
+            && limits.connection_rate_per_address.loopback.is_none()
     );
-    assert!(limits.publish_rates.messages.is_none() && limits.publish_rates.bytes.is_none());
+    assert!(limits.publish_rate.is_none() && limits.publish_bytes_rate.is_none());
     let text = "[limits]\nmax_connections_per_address = 7\nconnection_rate_per_address = \"off\"\npublish_rate = \"100/s\"\npublish_bytes_rate = \"1MB/s\"\nuser_publish_rate = \"1000/s\"\nuser_publish_bytes_rate = \"2MB/s\"";
     let limits = load(text, &[]).unwrap().limits;
     assert_eq!(
-        (limits.per_address.max, limits.per_address.rate),
+        (
+            limits.max_connections_per_address.elsewhere,
+            limits.connection_rate_per_address.elsewhere
+        ),
         (Some(7), None)
     );
-    assert_eq!(limits.per_loopback_address.max, Some(7));
+    assert_eq!(limits.max_connections_per_address.loopback, Some(7));
     assert_eq!(
-        (limits.publish_rates.messages, limits.publish_rates.bytes),
+        (limits.publish_rate, limits.publish_bytes_rate),
         (Some(100), Some(1 << 20))
     );
     for (text, rate) in [
@@ -57,7 +61,7 @@ fn limits_apply_to_loopback_addresses_only_if_they_are_configured() {
         let limits = load(&format!("[limits]\n{text}"), &[]).unwrap().limits;
         assert_eq!(limits.device_rate, rate, "{text}");
     }
-    let of_user = limits.user_publish_rates;
+    let (_, of_user) = limits.publish_rates();
     assert_eq!(
         (of_user.messages, of_user.bytes),
         (Some(1000), Some(2 << 20))

@@ -6,7 +6,10 @@ use super::*;
 fn off_loopback_anonymous_clients_are_refused_by_default() {
     let config = load("[listeners.tcp]\nbind = \"0.0.0.0:1883\"", &[]).unwrap();
     assert!(!config.auth.allow_anonymous);
-    assert!(config.listeners.ws.is_none(), "only what is named runs");
+    assert!(
+        config.listeners.get(ListenerKind::WebSocket).is_none(),
+        "only what is named runs"
+    );
 }
 
 /// A proxy on this machine forwards clients from anywhere, and all of them seem to be local.
@@ -48,18 +51,18 @@ fn the_listener_for_http_has_tls_if_it_has_a_certificate_and_knows_regions() {
                 [listeners.http_ingest.regions]\n\"bus-*\" = \"oulu\"\n\"v1.*\" = \"turku\"";
     let config = load(text, &[]).unwrap();
     assert!(config.auth.allow_anonymous, "it is on loopback");
-    let ingest = config.listeners.http_ingest.unwrap();
-    assert!(ingest.socket.tls().is_none());
-    assert_eq!(ingest.socket.bind(), "127.0.0.1:8085".parse().unwrap());
+    let ingest = config.listeners.get(ListenerKind::HttpIngest).unwrap();
+    assert!(ingest.tls.is_none());
+    assert_eq!(ingest.bind, "127.0.0.1:8085".parse().unwrap());
     for (device, region) in [("bus-1", "oulu"), ("v1.7", "turku"), ("truck", "hel")] {
-        assert_eq!(ingest.options.regions.of(device, None), region);
+        assert_eq!(config.regions_at(ingest).of(device, None), region);
     }
     let text = "[listeners.http_ingest]\nbind = \"0.0.0.0:443\"\ncert = \"c\"\nkey = \"k\"\n\
                 [limits]\npublish_rate = \"off\"";
     let config = load(text, &[]).unwrap();
     assert!(!config.auth.allow_anonymous);
-    let ingest = config.listeners.http_ingest.unwrap();
-    assert!(ingest.socket.tls().is_some());
+    let ingest = config.listeners.get(ListenerKind::HttpIngest).unwrap();
+    assert!(ingest.tls.is_some());
     for (text, key) in [
         ("key = \"k\"", "listeners.http_ingest.cert: is missing"),
         ("region = \"a/b\"", "listeners.http_ingest.region: "),
@@ -78,11 +81,18 @@ fn the_listener_for_http_has_tls_if_it_has_a_certificate_and_knows_regions() {
 fn coap_with_dtls_needs_keys_of_devices_or_a_certificate() {
     let config = load("[listeners.coap]\n[listeners.coaps]\npsk_file = \"k\"", &[]).unwrap();
     assert!(config.auth.allow_anonymous, "both are on loopback");
-    let coap = config.listeners.coap;
-    assert_eq!(coap.plain.unwrap().bind.port(), 5683);
-    let secured = coap.secured.unwrap();
+    assert_eq!(
+        config
+            .listeners
+            .get(ListenerKind::Coap)
+            .unwrap()
+            .bind
+            .port(),
+        5683
+    );
+    let secured = config.listeners.get(ListenerKind::SecureCoap).unwrap();
     assert_eq!(secured.bind.port(), 5684);
-    assert!(secured.certificate.is_none());
+    assert!(secured.tls.is_none());
     for (text, key) in [
         ("", "listeners.coaps: needs the keys of devices"),
         ("cert = \"c\"", "listeners.coaps.key: is missing"),
@@ -121,5 +131,16 @@ fn two_listeners_conflict_where_the_system_would_refuse_the_second() {
         ("0.0.0.0:1", "[::1]:1"),
     ] {
         assert!(!conflict(tcp, ws), "{tcp} {ws}");
+    }
+}
+
+#[test]
+fn a_listener_without_proxy_headers_says_why() {
+    for name in ["http", "quic"] {
+        let section = format!("[listeners.{name}]\ncert = \"c\"\nkey = \"k\"\nproxy_protocol = ");
+        assert!(load(&format!("{section}false"), &[]).is_ok(), "{name}");
+        let mistakes = load(&format!("{section}true"), &[]).unwrap_err();
+        let expected = format!("listeners.{name}.proxy_protocol: is not supported");
+        assert!(mistakes[0].starts_with(&expected), "{mistakes:?}");
     }
 }

@@ -1,24 +1,24 @@
 //! The shard map that the configuration describes.
 
+use meridian_settings::{Key, keys};
 use regex::Regex;
 
 use super::shard_map::ShardMap;
 
-/// `[sharding]`: maps topics to shards.
-#[derive(Debug, Clone)]
-pub struct Sharding {
-    /// `roots`: first levels of topics whose second level is a region. Default `gps`, `geo`, `cmd`.
-    pub roots: Vec<String>,
-    /// `regions`: one shard each. Default none.
-    ///
-    /// A new cluster takes its map from the regions of its first node. From then on the map is in
-    /// force, and a region that is added here is added to the map.
-    pub regions: Vec<String>,
-    /// `default_shards`: the number of shards for all other topics, by hash, 1…64. Default 4.
-    pub default_shards: u16,
-    /// `client_region`: a pattern with a group `region`, which extracts the region from a client
-    /// id. Default none.
-    pub client_region: Option<Regex>,
+keys! {
+    /// `[sharding]`: maps topics to shards.
+    #[derive(Debug, Clone)]
+    pub struct Sharding {
+        /// First levels of topics whose second level is a region.
+        roots: Vec<String> = Key::levels(&["gps", "geo", "cmd"]),
+        /// One shard each. A new cluster takes its map from the regions of its first node. From
+        /// then on the map is in force, and a region that is added here is added to the map.
+        regions: Vec<String> = Key::levels(&[]),
+        /// The number of shards for all other topics, by hash.
+        default_shards: u16 = Key::count(1..=64).or(4).narrow(),
+        /// A pattern with a group `region`, which extracts the region from a client id.
+        client_region: Option<Regex> = Key::parsed("regular expression", region_pattern),
+    }
 }
 
 impl Sharding {
@@ -31,5 +31,18 @@ impl Sharding {
             self.default_shards,
             self.client_region.clone(),
         )
+    }
+}
+
+fn region_pattern(text: &str) -> Result<Regex, String> {
+    let pattern = Regex::new(text).map_err(|error| error.to_string())?;
+    let named = pattern
+        .capture_names()
+        .flatten()
+        .any(|name| name == "region");
+    if named {
+        Ok(pattern)
+    } else {
+        Err("the pattern needs a group (?<region>…)".to_owned())
     }
 }

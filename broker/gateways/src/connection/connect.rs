@@ -182,7 +182,12 @@ impl<S: Stream> Connection<S> {
         let expiry_s = connect.expiry_s().min(longest_s);
         let known = shard.state.lock().session(client_id).is_some();
         let is_new = known_handle.is_none_or(|handle| !handle.is_persistent());
-        if expiry_s > 0 && is_new && !broker.registry.has_room(user, broker.session_quota) {
+        if expiry_s > 0
+            && is_new
+            && !broker
+                .registry
+                .has_room(user, broker.limits.session_quota())
+        {
             return Err(ReasonCode::QuotaExceeded);
         }
         // In a cluster, a client id has one connection across all nodes, so the log records each of

@@ -200,7 +200,7 @@ impl<S: Stream> Connection<S> {
         let count = handle.filters.lock().len();
         let limit = match count {
             _ if !is_new => None,
-            _ if count >= self.broker.subscriptions_max => Some(Limit::Subscriptions),
+            _ if count >= self.broker.limits.max_subscriptions => Some(Limit::Subscriptions),
             MODEST_MAX.. if self.broker.memory.is_short() => Some(Limit::Memory),
             _ => None,
         };

@@ -17,6 +17,7 @@ use meridian_base::clock::Clocks;
 use meridian_base::device_rates::DeviceRates;
 use meridian_base::limit_log::LimitLog;
 use meridian_base::log_pace::LogPace;
+use meridian_base::memory::Memory;
 use meridian_base::throttle::SharedRates;
 use meridian_cluster::{Member, MemberOptions};
 use meridian_core::agreed::{Agreed, LogFormat, SinkTopics};
@@ -26,6 +27,7 @@ use meridian_core::delivery::{
     Dispatch, FollowUp, FollowUps, OfflineQueueLimit, Peers, RedeliveryQueue, ReturnedMessage,
 };
 use meridian_core::geo::{FixHistory, GeoInputs};
+use meridian_core::limits::MAILBOX_LIMITS;
 use meridian_core::replicas::Replicas;
 use meridian_core::router::CurrentMap;
 use meridian_core::session::{ConnectionIds, Registry, Subscriptions};
@@ -76,7 +78,7 @@ pub(super) struct Inboxes {
 /// Creates the parts that all shards use, and the receiving ends of their queues. `boot` is the
 /// number of this run of the node.
 pub(super) fn base(
-    options: &mut NodeOptions,
+    options: &NodeOptions,
     boot: u64,
     transport: Transport,
     stopped: watch::Receiver<bool>,
@@ -85,12 +87,12 @@ pub(super) fn base(
     let (redeliveries, returned) = RedeliveryQueue::channel();
     let (redirects, redirected) = Redirects::channel();
     let clocks = Arc::new(Clocks::default());
-    let memory = Arc::new(std::mem::take(&mut options.memory));
+    let memory = Arc::new(Memory::new(options.limits.max_memory));
     let dispatch = Dispatch {
         peers: Peers::new(transport.clone()),
         subscriptions: Subscriptions::new(options.shared.clone()),
-        limits: options.mailbox_limits,
-        offline_queue: OfflineQueueLimit::new(options.offline_messages_max, Arc::clone(&memory)),
+        limits: MAILBOX_LIMITS,
+        offline_queue: OfflineQueueLimit::new(options.limits.max_queued, Arc::clone(&memory)),
         memory,
         redeliveries,
         counters: Arc::default(),
@@ -188,7 +190,7 @@ fn replicas(
     Replicas {
         backend: Arc::clone(backend),
         shared: base.shared,
-        event_limits: options.event_limits,
+        event_limits: options.limits.of_events(),
         shards: base.shards,
         registry: base.registry,
         dispatch: base.dispatch,
@@ -209,7 +211,7 @@ fn member(options: &NodeOptions, incarnation: u64, replicas: Replicas, meta: Met
         data_dir: &options.data_dir,
         sharding: &options.sharding,
         server_reference: options.server_reference,
-        device_rates: DeviceRates::new(options.device_rate),
+        device_rates: DeviceRates::new(options.limits.device_rate),
     };
     Member::new(options, replicas, meta.group)
 }
@@ -218,7 +220,9 @@ fn member(options: &NodeOptions, incarnation: u64, replicas: Replicas, meta: Met
 fn broker(options: NodeOptions, cluster: &Member) -> Broker {
     let dispatch = Arc::clone(&cluster.tracking.dispatch);
     let memory = Arc::clone(&dispatch.memory);
-    let retained_quota = RetainedQuota::new(options.retained_per_user_max, Arc::clone(&memory));
+    let limits = options.limits;
+    let (client_rates, user_rates) = limits.publish_rates();
+    let retained_quota = RetainedQuota::new(limits.max_retained_per_user, Arc::clone(&memory));
     let positions = Arc::new(LocalPositions::new(Arc::clone(&cluster.groups.shards)));
     let connected_members = {
         let dispatch = Arc::clone(&dispatch);
@@ -240,18 +244,17 @@ fn broker(options: NodeOptions, cluster: &Member) -> Broker {
         areas: Arc::new(areas),
         tracking: Arc::clone(&cluster.tracking),
         references: Arc::clone(&cluster.references),
-        session_limits: Arc::new(options.session_limits),
-        subscriptions_max: options.subscriptions_max,
+        session_limits: Arc::new(limits.of_session()),
+        limits,
         auth: options.auth,
         access: Arc::new(options.access),
         sys: Arc::new(SysTopics::default()),
-        client_rates: SharedRates::new(options.publish_rates),
-        user_rates: SharedRates::new(options.user_publish_rates),
+        client_rates: SharedRates::new(client_rates),
+        user_rates: SharedRates::new(user_rates),
         device_rates: Arc::clone(&cluster.device_rates),
         refusals: LogPace::new(REFUSALS_LOGGED_PER_S),
         failed_handshakes: LogPace::with_burst(HANDSHAKES_LOGGED_PER_S, HANDSHAKES_LOGGED_AT_ONCE),
         limit_log: LimitLog::new(Arc::clone(&cluster.clients.traces)),
-        session_quota: options.session_quota,
         retained_quota: Arc::new(retained_quota),
         memory,
         connection_ids: ConnectionIds::default(),

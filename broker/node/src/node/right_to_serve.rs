@@ -8,7 +8,7 @@ use std::sync::Arc;
 use meridian_raft::Storage;
 use tokio::sync::oneshot;
 
-use super::start::bind;
+use super::transport::bind;
 use super::{Node, NodeOptions};
 use meridian_base::small_file;
 use meridian_base::startup::{StartError, Startup};

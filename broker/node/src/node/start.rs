@@ -6,25 +6,22 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_proto::NodeId;
 use meridian_raft::stand_in::NodeStandIn;
-use meridian_raft::{
-    BindError, GroupInit, GroupOptions, Handler, SpaceLevel, Storage, StorageOptions, Transport,
-    TransportOptions,
-};
+use meridian_raft::{GroupInit, GroupOptions, SpaceLevel, Storage, StorageOptions, Transport};
 use tokio::sync::watch;
 
 use super::parts::{Inboxes, Meta, Parts, base};
 use super::right_to_serve::{lost_data, refuse_replaced};
+use super::transport::bind;
 use super::{Identity, Node, NodeOptions};
 use meridian_base::runtime;
 use meridian_base::startup::{REACH_MAX, StartError, Startup};
 use meridian_cluster::{
-    Calls, ClusterOptions, FirstStart, MAJORITY_MAX, Newcomer, absent_nodes, adopt_settings,
-    adopt_sink_topics, bootstrap_or_join, missing_section_in, role_on_disk, run_exports,
-    run_kept_out, run_links, run_lost_directory, run_members, run_new_regions, run_presence,
-    run_readiness, run_region_moves, run_regions, run_removal, run_seeds, run_standby, run_verify,
-    run_vitals, watch_lease,
+    Calls, FirstStart, MAJORITY_MAX, Newcomer, absent_nodes, adopt_settings, adopt_sink_topics,
+    bootstrap_or_join, missing_section_in, role_on_disk, run_exports, run_kept_out, run_links,
+    run_lost_directory, run_members, run_new_regions, run_presence, run_readiness,
+    run_region_moves, run_regions, run_removal, run_seeds, run_standby, run_verify, run_vitals,
+    watch_lease,
 };
 use meridian_core::areas;
 use meridian_core::delivery::{run_follow_ups, run_purge, run_redeliveries};
@@ -36,26 +33,6 @@ use meridian_core::tracking::{run_crossings, run_redirects};
 const ELECTION_MAX: Duration = Duration::from_secs(30);
 /// After this time without a leader, a starting node of a cluster reports what it waits for.
 const ELECTION_USUAL: Duration = Duration::from_secs(3);
-
-/// Opens the transport to other nodes. `is_member`: this node has data of its cluster.
-pub(super) async fn bind(
-    node: NodeId,
-    cluster: &ClusterOptions,
-    storage: &Storage,
-    calls: &Arc<Calls>,
-    is_member: bool,
-) -> Result<Transport, BindError> {
-    let options = TransportOptions {
-        node,
-        cluster: cluster.name.clone(),
-        bind: cluster.bind,
-        advertise: cluster.advertise.clone(),
-        tls: cluster.transport_tls(),
-        versions: storage.versions(),
-        is_member,
-    };
-    Transport::bind(options, Arc::clone(calls) as Arc<dyn Handler>).await
-}
 
 impl Node {
     /// Opens the data directory, replays the log, and restores the sessions.
@@ -159,7 +136,7 @@ impl Node {
         let verify_every = (options.cluster.as_ref()).and_then(|cluster| cluster.verify_every);
         let identity_file = options.identity_file.take();
         let (stop, stopped) = watch::channel(false);
-        let (base, inboxes) = base(&mut options, identity.boot, transport, stopped.clone());
+        let (base, inboxes) = base(&options, identity.boot, transport, stopped.clone());
         let meta = Meta::open(&backend, &base.shared).await?;
         let parts = Parts { base, meta, stop };
         let node = Arc::new(Node::new(options, identity.incarnation, backend, parts));

@@ -9,7 +9,7 @@ use clap::{ArgGroup, Args};
 use meridian_settings::Reader;
 use meridian_sinks::objects::{BucketKeys, BucketOptions};
 
-use meridian_config::{environment, read_bucket_keys};
+use meridian_config::{environment, read_backup_path, read_bucket_keys};
 use meridian_node::backup::{Archive, Cipher, Place};
 
 /// The folder of all backups.
@@ -189,16 +189,9 @@ impl Configured {
     /// Returns `None` if the file names no folder for backups.
     fn read(file: &Path) -> Result<Option<Self>, String> {
         let mut reader = read_config(Some(file))?;
-        let base = file.parent().unwrap_or(Path::new(""));
-        let is_bucket = reader
-            .peek("backup.path")
-            .is_some_and(|path| path.starts_with("s3://"));
-        let folder = match is_bucket {
-            true => reader.text("backup.path").map(PathBuf::from),
-            false => reader.path("backup.path", base),
-        };
-        let bucket = read_bucket_keys(&mut reader, base);
-        let key_file = reader.path("backup.key_file", base);
+        let folder = read_backup_path(&mut reader, "backup.path");
+        let bucket = read_bucket_keys(&mut reader, "backup");
+        let key_file = reader.path("backup.key_file");
         if reader.has_mistake("backup") {
             let file = file.display();
             return Err(format!(
@@ -247,7 +240,8 @@ pub(super) fn read_config(file: Option<&Path>) -> Result<Reader, String> {
     };
     let named = |error: &dyn std::fmt::Display| format!("{}: {error}", file.display());
     let text = std::fs::read_to_string(file).map_err(|error| named(&error))?;
-    Reader::parse(&text, environment()?).map_err(|mistake| named(&mistake))
+    let reader = Reader::parse(&text, environment()?).map_err(|mistake| named(&mistake))?;
+    Ok(reader.in_folder(file.parent().unwrap_or(Path::new(""))))
 }
 
 #[cfg(test)]

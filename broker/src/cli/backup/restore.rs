@@ -360,7 +360,6 @@ fn unfinished(path: &Path) -> PathBuf {
 
 /// The files of users and access rules that a configuration names.
 fn auth_paths(config: Option<&Path>) -> Result<Vec<(Content, PathBuf)>, String> {
-    let base = config.and_then(Path::parent).unwrap_or(Path::new(""));
     let mut reader = read_config(config)?;
     let keys = [
         (Content::Users, "auth.users_file"),
@@ -368,6 +367,6 @@ fn auth_paths(config: Option<&Path>) -> Result<Vec<(Content, PathBuf)>, String> 
     ];
     let paths = keys
         .into_iter()
-        .filter_map(|(content, key)| Some((content, reader.path(key, base)?)));
+        .filter_map(|(content, key)| Some((content, reader.path(key)?)));
     Ok(paths.collect())
 }
