@@ -133,7 +133,8 @@ impl Server {
         };
         let page_servers = self.page_servers(config);
         let mut shown = config.shown(self.node.id);
-        shown["dashboard"] = page_servers.to_json();
+        shown["dashboard"]["ws"] = page_servers.ws.clone().into();
+        shown["dashboard"]["wss"] = page_servers.wss.clone().into();
         let AuthPaths {
             users: users_file,
             acl: acl_file,

@@ -169,8 +169,11 @@ pub(super) async fn config(State(api): Shared, caller: Caller) -> Json<Value> {
     if caller.grant.role >= Role::Operator {
         return Json(config.clone());
     }
+    // These two keys name regions and devices that the caller may not be allowed to see.
+    let mut geo = config["geo"].as_object().cloned().unwrap_or_default();
+    geo.retain(|key, _| key != "region" && key != "regions");
     Json(json!({
-        "node": { "id": config["node"]["id"] }, "geo": config["geo"], "dashboard": config["dashboard"],
+        "node": { "id": config["node"]["id"] }, "geo": geo, "dashboard": config["dashboard"],
     }))
 }
 

@@ -275,3 +275,17 @@ fn the_api_with_a_certificate_speaks_tls_to_the_command_line_and_over_websockets
     send(&mut socket, &json!({ "type": "connection_init" }));
     assert_eq!(receive(&mut socket)["type"], "connection_ack");
 }
+
+#[test]
+fn a_viewer_sees_no_other_region_in_the_configuration() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = viewer_and_admin(folder.path());
+    let broker = Broker::start(&format!(
+        "[auth]\nusers_file = {file:?}\n[geo]\nregion = \"oulu\"\nregions.bus-1 = \"oulu\"\n"
+    ));
+    let (_, of_admin) = get(&broker, "config", &password("bob"));
+    assert_eq!(of_admin["geo"]["regions"]["bus-1"], "oulu");
+    let (_, of_viewer) = get(&broker, "config", &password("ann"));
+    assert_eq!(of_viewer["geo"]["min_distance_m"], 50.0);
+    assert!(!of_viewer.to_string().contains("oulu"), "{of_viewer}");
+}

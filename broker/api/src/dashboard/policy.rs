@@ -2,7 +2,6 @@
 
 use axum::http::uri::Authority;
 use axum::http::{HeaderMap, HeaderValue, header};
-use serde_json::{Value, json};
 
 use meridian_config::{DashboardConfig, is_plain_host, origin_of};
 
@@ -23,21 +22,6 @@ pub struct PageServers {
 }
 
 impl PageServers {
-    /// The part of `GET config` for the page.
-    #[must_use]
-    pub fn to_json(&self) -> Value {
-        let DashboardConfig {
-            nodes,
-            tiles,
-            tiles_credit,
-            tiles_credit_url,
-        } = &self.config;
-        json!({
-            "ws": self.ws, "wss": self.wss, "nodes": nodes, "tiles": tiles, "tiles_credit": tiles_credit,
-            "tiles_credit_url": tiles_credit_url,
-        })
-    }
-
     /// The security policy of the page, for the host that `request` names.
     pub(super) fn policy(&self, request: &HeaderMap) -> HeaderValue {
         let host = request.get(header::HOST);
