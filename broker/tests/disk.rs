@@ -102,6 +102,31 @@ fn with_little_disk_space_only_messages_that_must_be_stored_are_refused() {
 }
 
 #[test]
+fn with_little_disk_space_qos_0_for_a_sink_reaches_subscribers_from_mqtt_and_the_api() {
+    let sink = "[sinks.audit]\ntype = \"file\"\npath = \"events.ndjson\"\ntopics = [\"t/#\"]\n";
+    let broker = Broker::start(&(wanting(14) + sink));
+    let mut client = connect(&broker, Version::V5, Login::new("client"));
+    let from_api = |topic: &str, qos: u8| {
+        let message = serde_json::json!({ "topic": topic, "payload": "api", "qos": qos });
+        let request = ureq::post(broker.api("publish")).config();
+        let request = request.http_status_as_error(false).build();
+        let request = request.header("content-type", "application/json");
+        request.send(message.to_string()).unwrap().status().as_u16()
+    };
+    broker.until("the log takes no publications", || {
+        from_api("t/0", 1) == 503
+    });
+    client.subscribe(&["t/1"], QoS::AtMostOnce);
+    assert_eq!(from_api("t/1", 0), 204);
+    client.send("t/1", "mqtt").unwrap();
+    let got = client.messages_until(2).into_iter();
+    let payloads: Vec<String> = got.map(|(_, payload)| payload).collect();
+    assert_eq!(payloads, ["api", "mqtt"]);
+    let not_logged = r#"meridian_messages_dropped_total{reason="not_logged"}"#;
+    assert_eq!(metric(&broker, not_logged), 2.0);
+}
+
+#[test]
 fn a_nearly_full_disk_keeps_stored_messages() {
     let mut broker = Broker::start("");
     let mut client = connect(

@@ -5,7 +5,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_mqtt::packet::QoS;
 use meridian_mqtt::session::Limits;
 use meridian_mqtt::text::Text;
 use meridian_mqtt::topic::TopicName;
@@ -13,10 +12,11 @@ use meridian_proto::NodeId;
 use meridian_shard::Reply;
 
 use crate::areas::Areas;
+use crate::decision::{Decision, PublicationFacts, PublicationRefusal, PublicationTarget, decide};
 use crate::delivery::Dispatch;
 use crate::limits::LimitsConfig;
 use crate::references::References;
-use crate::router::{Outgoing, text};
+use crate::router::{Outgoing, ShardIndex, text};
 use crate::session::{ConnectionId, ConnectionIds, Registry};
 use crate::shards::{FixesItem, Refused, RetainedQuota, Shards};
 use crate::sys::SysTopics;
@@ -259,49 +259,90 @@ impl Broker {
         Ok(())
     }
 
+    /// Carries out [`Decision::Deliver`]. `is_for_sinks`: the message is lost for sinks.
+    pub fn deliver_without_log(&self, message: &Outgoing, is_for_sinks: bool) {
+        if is_for_sinks {
+            metrics::counter!("meridian_messages_dropped_total", "reason" => "not_logged")
+                .increment(1);
+        }
+        self.dispatch.everywhere(message, None);
+    }
+
     async fn publish_one(&self, message: Outgoing, resend: bool) -> Result<(), Refused> {
         let map = self.shards.map_without_hold(&message.topic).await;
-        let shard = self.shards.get(map.of_topic(&message.topic));
+        let facts = PublicationFacts {
+            // The callers check the rights. Only operators retain messages, and without a quota.
+            is_authorized: true,
+            is_over_quota: false,
+            input: self.tracking.geo.input(&message.topic),
+            qos: message.qos,
+            retain: message.retain,
+            is_for_sinks: self.tracking.sink_topics.wants(&message.topic),
+            is_resent: resend,
+        };
+        let decision = decide(&facts, || {
+            let shard = self.shards.get(map.of_topic(&message.topic));
+            PublicationTarget::new(shard.index, &shard.gate, map.holds(&message.topic))
+        });
         // The region may move on while the message is proposed: a message that comes too late for
         // one shard is sent to the next one, below.
         drop(map);
-        let tracking = &self.tracking;
-        if let Some((region, device)) = tracking.geo.input(&message.topic) {
-            if !tracking.is_at_home(shard, region, device)
-                || !tracking.is_newest_in(shard.index, device)
-            {
-                let brought = tracking.bring(device, region, shard.index).await;
-                if !matches!(brought, Ok(()) | Err(Refused::Moved)) {
-                    return brought;
+        match decision {
+            Decision::Refuse(refusal) => {
+                count_refused(refusal);
+                Err(Refused::Unavailable)
+            }
+            Decision::SendAgain => Err(Refused::Unavailable),
+            Decision::Deliver => {
+                self.deliver_without_log(&message, facts.is_for_sinks);
+                Ok(())
+            }
+            Decision::AlreadyKnown { .. } => Ok(()),
+            Decision::Log(shard) => {
+                let command = message.to_command(None);
+                match self.shards.get(shard).propose(command).await? {
+                    // The region is just moving to a shard of its own.
+                    Reply::Moved(_) => self.publish_to_next(&message).await.map(drop),
+                    _ => Ok(()),
                 }
             }
-            let device = tracking.device_key(region, device).into_owned();
-            let item = FixesItem {
-                message,
-                once: None,
-                resend,
-                connection: None,
-                carrier: None,
-                part: None,
-            };
-            return tracking.publish_fixes(shard.index, device, item).await;
-        }
-        let is_for_sinks = tracking.sink_topics.wants(&message.topic);
-        if message.qos == QoS::AtMostOnce && !message.retain && !is_for_sinks {
-            self.dispatch.everywhere(&message, None);
-            return Ok(());
-        }
-        if !shard.gate.takes_publications() {
-            return Err(Refused::Unavailable);
-        }
-        match shard.propose(message.to_command(None)).await? {
-            // The region is just moving to a shard of its own.
-            Reply::Moved(_) => {
-                let redirected = self.publish_to_next(&message).await;
-                redirected.map(|_| ())
+            Decision::Judge {
+                shard,
+                region,
+                device,
+            } => {
+                let device = self.bring_device(shard, region, device).await?;
+                let item = FixesItem {
+                    message,
+                    once: None,
+                    resend,
+                    connection: None,
+                    carrier: None,
+                    part: None,
+                };
+                self.tracking.publish_fixes(shard, device, item).await
             }
-            _ => Ok(()),
         }
+    }
+
+    /// Moves the state of a device to `shard`, unless it is there. Returns the key of the device.
+    async fn bring_device(
+        &self,
+        shard: ShardIndex,
+        region: &str,
+        device: &str,
+    ) -> Result<String, Refused> {
+        let tracking = &self.tracking;
+        let is_there = tracking.is_at_home(self.shards.get(shard), region, device)
+            && tracking.is_newest_in(shard, device);
+        if !is_there {
+            match tracking.bring(device, region, shard).await {
+                // A region that moves now returns the fixes, and they follow it.
+                Ok(()) | Err(Refused::Moved) => {}
+                Err(refused) => return Err(refused),
+            }
+        }
+        Ok(tracking.device_key(region, device).into_owned())
     }
 
     /// Proposes the message to the shard to which its region moves, and waits for that shard.
@@ -324,6 +365,11 @@ impl Broker {
         let routed = runtime::timeout(MOVED_MAX, routed).await;
         routed.unwrap_or(Err(Refused::Moved))
     }
+}
+
+/// Counts a publication that is refused.
+pub fn count_refused(refusal: PublicationRefusal) {
+    metrics::counter!("meridian_messages_dropped_total", "reason" => refusal.label()).increment(1);
 }
 
 /// An identifier for a client that brought none [MQTT-3.1.3-6].

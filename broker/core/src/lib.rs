@@ -10,6 +10,7 @@ pub mod areas;
 pub mod bridge_state;
 pub mod broker;
 pub mod dead_letters;
+pub mod decision;
 pub mod delivery;
 pub mod geo;
 pub mod limits;

@@ -45,7 +45,7 @@ use device_counts::DeviceCounts;
 pub use exports::Exports;
 pub use fixes_queue::FixesItem;
 pub use fixes_queue::{FixesPublish, FixesQueue, FixesWaiter};
-use intake::Gate;
+pub use intake::Gate;
 pub use intake::Intake;
 pub(crate) use leader::{Leader, Leading};
 pub use machine::{EffectSink, MetaMachine, ShardMachine};

@@ -9,7 +9,6 @@ mod areas;
 mod closing;
 mod connect;
 mod crossing;
-mod decision;
 mod deliver;
 mod devices;
 mod encoding;

@@ -1,4 +1,4 @@
-//! PUBLISH and PUBREL of the client. `decision.rs` decides what becomes of a publication.
+//! PUBLISH and PUBREL of the client. [`decide`] says what becomes of a publication.
 
 use std::sync::Arc;
 
@@ -9,13 +9,16 @@ use meridian_mqtt::topic::TopicName;
 use meridian_shard::log;
 
 use super::crossing::{Crossing, PublishedDevice};
-use super::decision::{Decision, Destination, Facts, Refusal, decide};
 use super::devices::carrier;
 use super::releases::{Search, holder};
 use super::traced::describe_publication;
 use super::{Connection, Link, Stream, submit};
 use meridian_base::limit_log::Limit;
 use meridian_core::bridge_state;
+use meridian_core::broker::count_refused;
+use meridian_core::decision::{
+    Decision, PublicationFacts, PublicationRefusal, PublicationTarget, decide,
+};
 use meridian_core::router::{Outgoing, Owner, ShardIndex, ShardMap};
 use meridian_core::shards::{
     FixesItem, FixesPublish, FixesWaiter, Proposal, Refused, Reserved, Waiter,
@@ -234,7 +237,7 @@ impl<S: Stream> Connection<S> {
             reserved: reserved.unwrap_or_default(),
         };
         let message = &publication.message;
-        let facts = Facts {
+        let facts = PublicationFacts {
             is_authorized,
             is_over_quota,
             input: self.broker.tracking.geo.input(&message.topic),
@@ -251,14 +254,8 @@ impl<S: Stream> Connection<S> {
         }
         match decide(&facts, || self.destination(map, link, &publication)) {
             Decision::Refuse(refusal) => self.refuse_publication(&publication, refusal),
-            Decision::Disconnect => self.session.disconnect(ReasonCode::ServerUnavailable, None),
-            Decision::Deliver => {
-                if is_for_sinks {
-                    metrics::counter!("meridian_messages_dropped_total", "reason" => "not_logged")
-                        .increment(1);
-                }
-                self.broker.dispatch.everywhere(message, None);
-            }
+            Decision::SendAgain => self.session.disconnect(ReasonCode::ServerUnavailable, None),
+            Decision::Deliver => self.broker.deliver_without_log(message, is_for_sinks),
             Decision::AlreadyKnown { shard, holder } => self.already_known(id, shard, holder),
             Decision::Log(shard) => return self.submission(shard, publication, None),
             Decision::Judge {
@@ -314,7 +311,12 @@ impl<S: Stream> Connection<S> {
     }
 
     /// Looks up the shard of a publication, and what may prevent the shard from taking it.
-    fn destination(&self, map: &ShardMap, link: &Link, publication: &Publication) -> Destination {
+    fn destination(
+        &self,
+        map: &ShardMap,
+        link: &Link,
+        publication: &Publication,
+    ) -> PublicationTarget {
         let topic = &publication.message.topic;
         let shard = map.of_topic(topic);
         let gate = &self.broker.shards.get(shard).gate;
@@ -330,14 +332,11 @@ impl<S: Stream> Connection<S> {
             let holder = others.find(|other| other.state.lock().holds(once));
             holder.map(|holder| holder.index)
         });
-        Destination {
-            shard,
-            is_held: map.holds(topic),
+        PublicationTarget {
             follows_refused: link.handle.is_refused(link.connection),
             is_refusing: self.session.is_refusing(),
-            takes_publications: gate.takes_publications(),
-            takes_commands: gate.takes_commands(),
             holder,
+            ..PublicationTarget::new(shard, gate, map.holds(topic))
         }
     }
 
@@ -394,7 +393,7 @@ impl<S: Stream> Connection<S> {
         };
         // For fixes, it is known only here that the log needs them.
         if !shard.gate.takes_publications() {
-            count_refused();
+            count_refused(PublicationRefusal::DiskFull);
             waiter.answer(Err(Refused::Unavailable), &shard.admission);
             return None;
         }
@@ -407,20 +406,17 @@ impl<S: Stream> Connection<S> {
     }
 
     /// Drops a publication, and tells the client if it expects an answer.
-    fn refuse_publication(&mut self, publication: &Publication, refusal: Refusal) {
+    fn refuse_publication(&mut self, publication: &Publication, refusal: PublicationRefusal) {
         let Publication { message, id, .. } = publication;
         self.trace_refusal(message, refusal);
+        count_refused(refusal);
         let (client, topic) = (&message.publisher, &message.topic);
         let reason = match refusal {
-            Refusal::NotAuthorized => {
-                metrics::counter!("meridian_messages_dropped_total", "reason" => "not_authorized")
-                    .increment(1);
+            PublicationRefusal::NotAuthorized => {
                 tracing::debug!(%client, %topic, "Publication refused: not authorized");
                 ReasonCode::NotAuthorized
             }
-            Refusal::OverQuota => {
-                metrics::counter!("meridian_messages_dropped_total", "reason" => "retained_quota")
-                    .increment(1);
+            PublicationRefusal::OverQuota => {
                 self.refused_by(match self.broker.memory.is_short() {
                     true => Limit::Memory,
                     false => Limit::Retained,
@@ -432,15 +428,13 @@ impl<S: Stream> Connection<S> {
                 );
                 ReasonCode::QuotaExceeded
             }
-            Refusal::DiskFull => {
-                count_refused();
+            PublicationRefusal::DiskFull => {
                 if let Some(id) = id {
                     self.refuse_for_now(*id);
                 }
                 return;
             }
-            Refusal::DiskFullForResent => {
-                count_refused();
+            PublicationRefusal::DiskFullForResent => {
                 if self.broker.references.lacks_disk() {
                     self.send_elsewhere();
                 } else {
@@ -482,8 +476,4 @@ impl<S: Stream> Connection<S> {
         }
         None
     }
-}
-
-fn count_refused() {
-    metrics::counter!("meridian_messages_dropped_total", "reason" => "disk_full").increment(1);
 }

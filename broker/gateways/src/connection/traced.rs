@@ -7,13 +7,13 @@ use meridian_mqtt::reason::ReasonCode;
 use meridian_mqtt::session::EndedBy;
 use meridian_mqtt::text::Text;
 
-use super::decision::Refusal;
 use super::refusals::{self, NothingSent};
 use super::{CLOSED_BY_CLIENT, CLOSED_BY_SESSION, Connection, Stream};
 use meridian_access::Wanted;
 use meridian_base::client_trace::Subject;
 use meridian_base::limit_log::Limit;
 use meridian_base::runtime;
+use meridian_core::decision::PublicationRefusal;
 use meridian_core::router::Outgoing;
 
 impl<S: Stream> Connection<S> {
@@ -94,12 +94,16 @@ impl<S: Stream> Connection<S> {
     }
 
     /// Reports a publication that is not accepted, with the rule or the limit behind that.
-    pub(super) fn trace_refusal(&self, message: &Outgoing, refusal: Refusal) {
+    pub(super) fn trace_refusal(&self, message: &Outgoing, refusal: PublicationRefusal) {
         self.trace("refused", || {
             let cause = match refusal {
-                Refusal::NotAuthorized => self.why_refused(Wanted::Publish(&message.topic)),
-                Refusal::OverQuota => "the user has as many retained messages as it may".to_owned(),
-                Refusal::DiskFull | Refusal::DiskFullForResent => {
+                PublicationRefusal::NotAuthorized => {
+                    self.why_refused(Wanted::Publish(&message.topic))
+                }
+                PublicationRefusal::OverQuota => {
+                    "the user has as many retained messages as it may".to_owned()
+                }
+                PublicationRefusal::DiskFull | PublicationRefusal::DiskFullForResent => {
                     "the disks of the shard are full".to_owned()
                 }
             };

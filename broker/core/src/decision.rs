@@ -1,55 +1,72 @@
-//! Decides what becomes of a publication of the client.
+//! Decides what becomes of a publication over MQTT, HTTP, CoAP or the API.
 //!
-//! `PUBLISH ─► **decision** ─► publish`. Pure code: `publish.rs` looks up the facts, and carries
-//! the decision out.
+//! `publication ─► **decision** ─► subscribers, log, or back to the client`. Pure code: an MQTT
+//! connection or `Broker::publish` looks up the facts, and carries the decision out.
 
 use meridian_mqtt::packet::QoS;
 
-use meridian_core::router::ShardIndex;
+use crate::router::ShardIndex;
+use crate::shards::Gate;
 
 /// A publication, as far as its client and its topic determine what becomes of it.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Facts<'a> {
+pub struct PublicationFacts<'a> {
     /// The access rules let the client publish to the topic.
-    pub(super) is_authorized: bool,
+    pub is_authorized: bool,
     /// The user may have no further retained message.
-    pub(super) is_over_quota: bool,
+    pub is_over_quota: bool,
     /// The region and the device, if the topic is an input of positions.
-    pub(super) input: Option<(&'a str, &'a str)>,
-    pub(super) qos: QoS,
-    pub(super) retain: bool,
+    pub input: Option<(&'a str, &'a str)>,
+    pub qos: QoS,
+    pub retain: bool,
     /// Sinks get the messages of the topic, from the log.
-    pub(super) is_for_sinks: bool,
+    pub is_for_sinks: bool,
     /// The client has sent it before, and expects an answer.
-    pub(super) is_resent: bool,
+    pub is_resent: bool,
 }
 
 /// The shard that a publication is for, and what prevents the shard from taking it.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Destination {
-    pub(super) shard: ShardIndex,
+pub struct PublicationTarget {
+    pub shard: ShardIndex,
     /// The region of the topic is being moved, and its publications must wait.
-    pub(super) is_held: bool,
+    pub is_held: bool,
     /// An earlier publication of the connection was refused, and the connection ends.
-    pub(super) follows_refused: bool,
+    pub follows_refused: bool,
     /// An earlier publication was refused for now, and the client does not know it yet.
-    pub(super) is_refusing: bool,
+    pub is_refusing: bool,
     /// The disks have room for publications.
-    pub(super) takes_publications: bool,
+    pub takes_publications: bool,
     /// The disks have room for other commands.
-    pub(super) takes_commands: bool,
+    pub takes_commands: bool,
     /// Another shard that has the publication from an earlier attempt.
-    pub(super) holder: Option<ShardIndex>,
+    pub holder: Option<ShardIndex>,
+}
+
+impl PublicationTarget {
+    /// The target for a publisher whose earlier publications do not matter.
+    #[must_use]
+    pub fn new(shard: ShardIndex, gate: &Gate, is_held: bool) -> Self {
+        PublicationTarget {
+            shard,
+            is_held,
+            follows_refused: false,
+            is_refusing: false,
+            takes_publications: gate.takes_publications(),
+            takes_commands: gate.takes_commands(),
+            holder: None,
+        }
+    }
 }
 
 /// The way of a publication: to a log, to subscribers only, or back to the client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Decision<'a> {
+pub enum Decision<'a> {
     /// It is dropped, and the client is told if it expects an answer.
-    Refuse(Refusal),
-    /// The connection ends without an answer. The client sends the publication again over a new
-    /// one.
-    Disconnect,
+    Refuse(PublicationRefusal),
+    /// It is not taken now. An MQTT connection ends without an answer, and the client sends the
+    /// publication again over a new one.
+    SendAgain,
     /// It goes to live subscribers at once, and to no log. So it does not reach sinks.
     Deliver,
     /// It is acknowledged: `holder` has it from an earlier attempt, when the topic did not belong
@@ -70,7 +87,7 @@ pub(super) enum Decision<'a> {
 
 /// Why a publication is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Refusal {
+pub enum PublicationRefusal {
     NotAuthorized,
     OverQuota,
     /// The disks have no room for it.
@@ -80,24 +97,36 @@ pub(super) enum Refusal {
     DiskFullForResent,
 }
 
-/// Decides about a publication. `destination` is called only for one that is not refused and that
+impl PublicationRefusal {
+    /// The value of `meridian_messages_dropped_total{reason}`.
+    #[must_use]
+    pub fn label(self) -> &'static str {
+        match self {
+            Self::NotAuthorized => "not_authorized",
+            Self::OverQuota => "retained_quota",
+            Self::DiskFull | Self::DiskFullForResent => "disk_full",
+        }
+    }
+}
+
+/// Decides about a publication. `target` is called only for one that is not refused and that
 /// needs a log.
-pub(super) fn decide<'a>(
-    facts: &Facts<'a>,
-    destination: impl FnOnce() -> Destination,
+pub fn decide<'a>(
+    facts: &PublicationFacts<'a>,
+    target: impl FnOnce() -> PublicationTarget,
 ) -> Decision<'a> {
     if !facts.is_authorized {
-        return Decision::Refuse(Refusal::NotAuthorized);
+        return Decision::Refuse(PublicationRefusal::NotAuthorized);
     }
     if facts.is_over_quota {
-        return Decision::Refuse(Refusal::OverQuota);
+        return Decision::Refuse(PublicationRefusal::OverQuota);
     }
     // Such a message need not survive a restart, so only sinks need it in the log.
     let is_volatile = facts.input.is_none() && facts.qos == QoS::AtMostOnce && !facts.retain;
     if is_volatile && !facts.is_for_sinks {
         return Decision::Deliver;
     }
-    let to = destination();
+    let to = target();
     let is_free = !to.is_held && !to.follows_refused && !to.is_refusing && to.takes_publications;
     if is_volatile && !is_free {
         // Subscribers do not lose the message because sinks do.
@@ -107,7 +136,7 @@ pub(super) fn decide<'a>(
     // and later publications must not overtake it. The client sends all of them again over a new
     // connection.
     if to.is_held || to.follows_refused {
-        return Decision::Disconnect;
+        return Decision::SendAgain;
     }
     let has_room = match facts.input {
         // Whether fixes need the log is known only after they were judged.
@@ -116,8 +145,8 @@ pub(super) fn decide<'a>(
     };
     if !has_room || to.is_refusing {
         return Decision::Refuse(match facts.is_resent {
-            true => Refusal::DiskFullForResent,
-            false => Refusal::DiskFull,
+            true => PublicationRefusal::DiskFullForResent,
+            false => PublicationRefusal::DiskFull,
         });
     }
     let shard = to.shard;
@@ -134,13 +163,14 @@ pub(super) fn decide<'a>(
 
 #[cfg(test)]
 mod tests {
+    use super::PublicationRefusal::{DiskFull, DiskFullForResent};
     use super::*;
 
     const SHARD: ShardIndex = ShardIndex(2);
     const FORMER: ShardIndex = ShardIndex(1);
 
     /// A QoS 1 message that nothing prevents.
-    const MESSAGE: Facts<'static> = Facts {
+    const MESSAGE: PublicationFacts<'static> = PublicationFacts {
         is_authorized: true,
         is_over_quota: false,
         input: None,
@@ -149,7 +179,7 @@ mod tests {
         is_for_sinks: false,
         is_resent: false,
     };
-    const FREE: Destination = Destination {
+    const FREE: PublicationTarget = PublicationTarget {
         shard: SHARD,
         is_held: false,
         follows_refused: false,
@@ -161,67 +191,70 @@ mod tests {
 
     #[test]
     fn a_message_that_is_refused_or_needs_no_log_has_no_destination() {
-        let volatile = Facts {
+        let volatile = PublicationFacts {
             qos: QoS::AtMostOnce,
             ..MESSAGE
         };
-        let forbidden = Facts {
+        let forbidden = PublicationFacts {
             is_authorized: false,
             is_over_quota: true,
             ..volatile
         };
-        let too_many = Facts {
+        let too_many = PublicationFacts {
             is_over_quota: true,
             ..MESSAGE
         };
         for (facts, expected) in [
             (volatile, Decision::Deliver),
-            (forbidden, Decision::Refuse(Refusal::NotAuthorized)),
-            (too_many, Decision::Refuse(Refusal::OverQuota)),
+            (
+                forbidden,
+                Decision::Refuse(PublicationRefusal::NotAuthorized),
+            ),
+            (too_many, Decision::Refuse(PublicationRefusal::OverQuota)),
         ] {
-            let decision = decide(&facts, || panic!("{facts:?} needs no destination"));
+            let decision = decide(&facts, || panic!("{facts:?} needs no target"));
             assert_eq!(decision, expected, "{facts:?}");
         }
     }
 
     #[test]
     fn a_message_that_needs_a_log_gets_there_unless_something_prevents_it() {
-        let retained = Facts {
+        let retained = PublicationFacts {
             qos: QoS::AtMostOnce,
             retain: true,
             ..MESSAGE
         };
-        let fixes = Facts {
+        let fixes = PublicationFacts {
             qos: QoS::AtMostOnce,
             input: Some(("hel", "bus-1")),
             ..MESSAGE
         };
-        let resent = Facts {
+        let resent = PublicationFacts {
             is_resent: true,
             ..MESSAGE
         };
-        let held = Destination {
+        let held = PublicationTarget {
             is_held: true,
             takes_publications: false,
             ..FREE
         };
-        let late = Destination {
+        let late = PublicationTarget {
             follows_refused: true,
             ..FREE
         };
-        let low = Destination {
+        let low = PublicationTarget {
             takes_publications: false,
             ..FREE
         };
-        let full = Destination {
+        let full = PublicationTarget {
             takes_commands: false,
             ..low
         };
-        let refusing = Destination {
+        let refusing = PublicationTarget {
             is_refusing: true,
             ..FREE
         };
-        let known = Destination {
+        let known = PublicationTarget {
             holder: Some(FORMER),
             ..FREE
         };
@@ -234,52 +267,52 @@ mod tests {
             shard: SHARD,
             holder: FORMER,
         };
-        for (facts, destination, expected) in [
+        for (facts, target, expected) in [
             (MESSAGE, FREE, Decision::Log(SHARD)),
             (retained, FREE, Decision::Log(SHARD)),
             (resent, FREE, Decision::Log(SHARD)),
             (fixes, FREE, judge),
-            (MESSAGE, held, Decision::Disconnect),
-            (fixes, late, Decision::Disconnect),
-            (MESSAGE, low, Decision::Refuse(Refusal::DiskFull)),
-            (resent, low, Decision::Refuse(Refusal::DiskFullForResent)),
+            (MESSAGE, held, Decision::SendAgain),
+            (fixes, late, Decision::SendAgain),
+            (MESSAGE, low, Decision::Refuse(DiskFull)),
+            (resent, low, Decision::Refuse(DiskFullForResent)),
             (fixes, low, judge),
-            (fixes, full, Decision::Refuse(Refusal::DiskFull)),
-            (MESSAGE, refusing, Decision::Refuse(Refusal::DiskFull)),
+            (fixes, full, Decision::Refuse(DiskFull)),
+            (MESSAGE, refusing, Decision::Refuse(DiskFull)),
             (resent, known, already_known),
         ] {
-            let decision = decide(&facts, || destination);
-            assert_eq!(decision, expected, "{facts:?} {destination:?}");
+            let decision = decide(&facts, || target);
+            assert_eq!(decision, expected, "{facts:?} {target:?}");
         }
     }
 
     #[test]
     fn a_message_for_sinks_needs_the_log_and_reaches_subscribers_without_it() {
-        let for_sinks = Facts {
+        let for_sinks = PublicationFacts {
             qos: QoS::AtMostOnce,
             is_for_sinks: true,
             ..MESSAGE
         };
         assert_eq!(decide(&for_sinks, || FREE), Decision::Log(SHARD));
-        let held = Destination {
+        let held = PublicationTarget {
             is_held: true,
             ..FREE
         };
-        let late = Destination {
+        let late = PublicationTarget {
             follows_refused: true,
             ..FREE
         };
-        let refusing = Destination {
+        let refusing = PublicationTarget {
             is_refusing: true,
             ..FREE
         };
-        let full = Destination {
+        let full = PublicationTarget {
             takes_publications: false,
             ..FREE
         };
-        for destination in [held, late, refusing, full] {
-            let decision = decide(&for_sinks, || destination);
-            assert_eq!(decision, Decision::Deliver, "{destination:?}");
+        for target in [held, late, refusing, full] {
+            let decision = decide(&for_sinks, || target);
+            assert_eq!(decision, Decision::Deliver, "{target:?}");
         }
     }
 }
