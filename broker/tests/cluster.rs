@@ -14,7 +14,7 @@ use rumqttc::QoS;
 use rumqttc::mqttbytes::v4::{Packet as WirePacket, Subscribe};
 
 use crate::support::client::{Client, Login, Received, WAIT};
-use crate::support::{Broker, Cluster};
+use crate::support::Cluster;
 use crate::wire::{Receiver, Wire};
 
 const CONFIG: &str = "[sharding]\nregions = [\"hel\"]\ndefault_shards = 2\n";
@@ -150,16 +150,6 @@ fn concurrent_connects_with_one_client_id_leave_one_owner_and_disconnect_all_oth
     assert_eq!((taken_over.len(), others), (claims - 1, vec![None]));
 }
 
-/// The entries of all logs, as a node has applied them.
-fn entries(node: &Broker) -> f64 {
-    let metrics = node.metrics();
-    let of_shards = metrics.lines().filter_map(|line| {
-        let of_shard = line.strip_prefix("meridian_raft_applied_index{")?;
-        of_shard.rsplit_once(' ')?.1.parse::<f64>().ok()
-    });
-    of_shards.sum()
-}
-
 /// Otherwise each new attempt waits behind two entries for every abandoned one.
 #[test]
 fn a_client_that_disconnects_before_its_connect_is_handled_writes_nothing_to_any_log() {
@@ -171,14 +161,14 @@ fn a_client_that_disconnects_before_its_connect_is_handled_writes_nothing_to_any
         expiry_s: 600,
         ..Login::new("impatient")
     };
-    let before = entries(node);
+    let before = node.log_entries();
     for _ in 0..GIVEN_UP {
         let mut client = Client::tcp(node.mqtt, Version::V5);
         client.send_packet(&login.packet(Version::V5)).unwrap();
     }
     let mut patient = Client::tcp(node.mqtt, Version::V5);
     assert_eq!(patient.login(login).reason, ReasonCode::Success);
-    let written = entries(node) - before;
+    let written = node.log_entries() - before;
     assert!(written < GIVEN_UP as f64, "{written}");
 }
 
@@ -188,7 +178,7 @@ fn a_pubrel_for_an_unknown_message_writes_nothing_to_the_log() {
     let cluster = Cluster::start(3, CONFIG);
     let node = &cluster.nodes[0];
     let mut client = Wire::connect(node.mqtt, "releaser", false);
-    let before = entries(node);
+    let before = node.log_entries();
     for pkid in 1..=UNKNOWN_IDS {
         let pubrel = rumqttc::mqttbytes::v4::PubRel::new(pkid);
         client.send(&WirePacket::PubRel(pubrel));
@@ -196,14 +186,14 @@ fn a_pubrel_for_an_unknown_message_writes_nothing_to_the_log() {
     for _ in 0..UNKNOWN_IDS {
         assert!(matches!(client.receive(), WirePacket::PubComp(_)));
     }
-    let after = entries(node);
+    let after = node.log_entries();
     // Some entries are the nodes' own.
     assert!(after - before < 100.0, "{before} -> {after}");
     // Published one at a time, so that each has an entry of its own.
     for number in 0..150 {
         client.publish("t/a", QoS::ExactlyOnce, &number.to_string());
     }
-    let published = entries(node);
+    let published = node.log_entries();
     assert!(published - after >= 150.0, "{after} -> {published}");
 }
 

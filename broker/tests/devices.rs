@@ -246,6 +246,80 @@ fn a_wrong_first_fix_costs_two_fixes_also_across_a_region_border_and_a_leader_ch
 }
 
 #[test]
+fn unusable_messages_of_an_unknown_device_need_no_log_entry_each() {
+    const MESSAGES: u16 = 500;
+    let broker = Broker::start("");
+    let mut client = client(broker.mqtt, "gateway");
+    let future = format!(r#"{{"ts":{},"lat":60.0,"lon":25.0}}"#, now_s() + 864_000);
+    for (device, payload) in [
+        ("no-json", "hello"),
+        ("no-place", r#"{"speed_mps":3}"#),
+        ("wrong-clock", &future),
+    ] {
+        let topic = format!("gps/hel/{device}/position");
+        let before = broker.log_entries();
+        let packet = |id| publication(&topic, payload, QoS::AtLeastOnce, id);
+        // Without a wait for each answer, so that earlier messages are still under way.
+        let packets: Vec<Packet> = (1..=MESSAGES).map(packet).collect();
+        for burst in packets.chunks(20) {
+            client.send_packets(burst).expect("sent");
+            let answers = client.answers(burst.len());
+            assert!(
+                answers.iter().all(|reason| !reason.is_error()),
+                "{answers:?}"
+            );
+        }
+        // Some entries are the node's own.
+        let written = broker.log_entries() - before;
+        assert!(written < f64::from(MESSAGES / 2), "{device}: {written}");
+    }
+    assert_eq!(broker.get("devices")["data"], json!([]));
+}
+
+#[test]
+fn first_fixes_in_several_regions_that_follow_unusable_messages_keep_their_order() {
+    let broker = Broker::start("[sharding]\nregions = [\"hel\", \"tku\"]\n");
+    let mut watcher = client(broker.mqtt, "watcher");
+    watcher.subscribe(&["geo/+/truck/position"], QoS::AtMostOnce);
+    let start_s = now_s() - 1000;
+    let regions = ["hel", "tku", "hel", "tku"];
+    let mut messages = vec![("hel", "hello".to_owned()); 3];
+    messages.extend((0_u32..).zip(regions).map(|(number, region)| {
+        let (ts, lat) = (
+            start_s + u64::from(number) * 100,
+            f64::from(number) / 1000.0,
+        );
+        let fix = json!({ "ts": ts, "lat": 60.0 + lat, "lon": 25.0 });
+        (region, fix.to_string())
+    }));
+    let packet = |(id, (region, payload)): (u16, &(&str, String))| {
+        let topic = format!("gps/{region}/truck/position");
+        publication(&topic, payload, QoS::AtLeastOnce, id)
+    };
+    let packets: Vec<Packet> = (1..).zip(&messages).map(packet).collect();
+    let mut truck = client(broker.mqtt, "truck");
+    truck.send_packets(&packets).expect("sent");
+    let answers = truck.answers(packets.len());
+    assert!(
+        answers.iter().all(|reason| !reason.is_error()),
+        "{answers:?}"
+    );
+    // Each position but the first has a distance only if the state has followed the device.
+    let mut positions = Vec::new();
+    while positions.len() < regions.len() {
+        // An empty message clears the retained position of the former region.
+        let got = watcher.messages_until(1).into_iter();
+        positions.extend(got.filter_map(|(_, text)| serde_json::from_str::<Value>(&text).ok()));
+    }
+    positions.sort_by_key(|position| position["ts"].as_u64());
+    for (number, position) in positions.iter().enumerate() {
+        assert_eq!(position["region"], regions[number], "{position}");
+        assert_eq!(position["late"], false, "{position}");
+        assert_eq!(position["distance_m"].is_number(), number > 0, "{position}");
+    }
+}
+
+#[test]
 fn devices_of_one_name_in_two_regions_are_separate_if_so_configured() {
     let broker =
         Broker::start("[geo]\ndevice_scope = \"region\"\n[sharding]\nregions = [\"ann\"]\n");

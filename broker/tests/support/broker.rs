@@ -213,6 +213,16 @@ impl Broker {
         answer.body_mut().read_to_string().unwrap()
     }
 
+    /// The entries of all logs, as this node has applied them.
+    pub fn log_entries(&self) -> f64 {
+        let metrics = self.metrics();
+        let of_shards = metrics.lines().filter_map(|line| {
+            let of_shard = line.strip_prefix("meridian_raft_applied_index{")?;
+            of_shard.rsplit_once(' ')?.1.parse::<f64>().ok()
+        });
+        of_shards.sum()
+    }
+
     pub fn process_id(&self) -> u32 {
         self.child.id()
     }

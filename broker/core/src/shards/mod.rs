@@ -235,6 +235,13 @@ impl Shard {
         self.leading.leads() && !self.fixes_under_way.lock().has(device)
     }
 
+    /// Whether publishes of `device` wait for the leader, or its fixes for the log.
+    pub fn has_fixes_under_way(&self, device: &str) -> bool {
+        // In the order of their way, so that they cannot pass between the two looks.
+        let is_queued = self.fixes_under_way.lock().has(device);
+        is_queued || self.admission.lock().is_under_way(device)
+    }
+
     /// Sends fixes to the leader of the shard, in the order of the calls.
     pub(crate) async fn submit_fixes(&self, mut fixes: Box<FixesPublish>) {
         // Copied, so that the waiting message does not keep the whole receive buffer alive.

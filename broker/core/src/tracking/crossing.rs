@@ -305,6 +305,11 @@ impl Tracking {
         state.is_sealed(region, device)
     }
 
+    /// Whether a replica of this node has a state of the device, or a trace of one.
+    pub fn knows_device(&self, device: &str) -> bool {
+        self.find_device(device).is_some()
+    }
+
     /// The shard that has the state of a device, as far as this node knows.
     pub fn shard_of_device(&self, device: &str) -> Option<ShardIndex> {
         match self.find_device(device)? {

@@ -20,7 +20,7 @@ pub(super) struct PublishedDevice {
     /// The key of the device.
     pub(super) key: String,
     /// Set if its state may be in another shard than the one that its fixes go to: its region, and
-    /// the shards to which this connection has sent its fixes before.
+    /// the shards in which earlier fixes from this connection must be applied first.
     pub(super) crossing: Option<(String, BTreeSet<ShardIndex>)>,
 }
 
@@ -41,7 +41,15 @@ impl Link {
             && !devices.comes_from_another(shard, &key)
             && (!devices.is_first(shard, &key) || broker.tracking.is_newest_in(shard, &key));
         let crossing = (!is_at_home).then(|| {
-            let before = devices.shards_of(&key);
+            let mut before = devices.shards_of(&key);
+            // To wait for a shard costs a log entry, and a device whose messages are all unusable
+            // never gets a state. Messages for one region keep their order without that wait.
+            if !before.is_empty() && !broker.tracking.knows_device(&key) {
+                if devices.stays_in(region, &key) {
+                    before.remove(&shard);
+                }
+                before.retain(|shard| broker.shards.get(*shard).has_fixes_under_way(&key));
+            }
             (region.to_owned(), before)
         });
         devices.note(shard, &key);
@@ -52,7 +60,7 @@ impl Link {
 /// Fixes of a device whose state may be in another shard.
 pub(super) struct Crossing {
     pub(super) region: String,
-    /// The shards to which this connection has sent fixes of the device before.
+    /// The shards in which earlier fixes of the device from this connection may be under way.
     pub(super) before: BTreeSet<ShardIndex>,
     pub(super) fixes: Box<FixesPublish>,
 }

@@ -33,6 +33,8 @@ pub(super) struct Devices {
     known: Vec<(ShardIndex, Box<str>)>,
     /// The shard that got the last fixes, for each device that has been in several shards.
     latest: BTreeMap<Box<str>, ShardIndex>,
+    /// The region of the last message, for each device that has sent several without a state.
+    stateless: BTreeMap<Box<str>, Box<str>>,
 }
 
 impl Devices {
@@ -84,6 +86,19 @@ impl Devices {
             }
             self.known.insert(at, (shard, device.into()));
         }
+    }
+
+    /// Notes a further message of a remembered device whose state is not in `region`. Returns
+    /// whether the last such message was for the same region.
+    pub(super) fn stays_in(&mut self, region: &str, device: &str) -> bool {
+        if (self.stateless.get(device)).is_some_and(|last| **last == *region) {
+            return true;
+        }
+        self.stateless.remove(device);
+        if region.len() <= NAME_BYTES_MAX {
+            self.stateless.insert(device.into(), region.into());
+        }
+        false
     }
 
     /// Reports to the devices' shards that `connection` has ended. `on_purpose`: the client has
@@ -202,5 +217,23 @@ mod tests {
         devices.note(ShardIndex(0), &"x".repeat(NAME_BYTES_MAX + 1));
         assert_eq!(devices.known.len(), DEVICES_MAX);
         assert!(!devices.is_first(ShardIndex(2), "beyond"));
+    }
+
+    #[test]
+    fn a_device_stays_only_in_the_region_of_its_last_message() {
+        let mut devices = Devices::default();
+        let long = "x".repeat(NAME_BYTES_MAX + 1);
+        for (region, device, stays) in [
+            ("hel", "a", false),
+            ("hel", "b", false),
+            ("hel", "a", true),
+            ("tku", "a", false),
+            ("hel", "a", false),
+            ("hel", "b", true),
+            (&long, "b", false),
+            ("hel", "b", false),
+        ] {
+            assert_eq!(devices.stays_in(region, device), stays, "{region} {device}");
+        }
     }
 }
