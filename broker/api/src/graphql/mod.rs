@@ -6,10 +6,13 @@
 //!
 //! Subscriptions come through a WebSocket (`socket`), from the events that this node applies
 //! (`live`). `device_changes` and `fence_changes` begin with the present state. `pings` finds out
-//! when a client has vanished.
+//! when a client has vanished. `limits` refuses queries that are too large, and `large_queries`
+//! has the others checked on another thread.
 
 mod device_changes;
 mod fence_changes;
+mod large_queries;
+mod limits;
 mod live;
 mod media_type;
 mod mutation;
@@ -22,7 +25,8 @@ mod types;
 use std::sync::{Arc, LazyLock};
 
 use async_graphql::{
-    Context, Error, ErrorExtensionValues, Request, Result, SDLExportOptions, Schema, Value as Input,
+    Context, Error, ErrorExtensionValues, Executor as _, Request, Result, SDLExportOptions, Schema,
+    Value as Input,
 };
 use axum::Extension;
 use axum::body::Body;
@@ -37,6 +41,8 @@ use super::caller::Caller;
 use super::client::Client;
 use super::request::{self, LIMIT_MAX, Parameters};
 use super::{Api, Shared};
+use large_queries::LargeQueries;
+use limits::QueryLimits;
 use meridian_gateways::http::{Problem, read_body};
 use mutation::Mutation;
 use query::Query;
@@ -46,10 +52,6 @@ use subscription::Subscription;
 const BODY_MAX: usize = 4 << 20;
 /// Default number of results in one list.
 const LIMIT: usize = 100;
-/// Levels of a query. The queries with which tools read the schema have 15.
-const DEPTH_MAX: usize = 20;
-/// Fields that one query may return: each counts once for every entry of its list.
-const COMPLEXITY_MAX: usize = 500_000;
 /// Number of fields as which a search of the event logs counts.
 const LOG_COMPLEXITY: usize = 20_000;
 /// Number of fields as which a list of fences counts. All fences together may have 60 MiB, and each
@@ -62,11 +64,9 @@ const DEVICE_COMPLEXITY: usize = 100;
 
 type ApiSchema = Schema<Query, Mutation, Subscription>;
 
-static SCHEMA: LazyLock<ApiSchema> = LazyLock::new(|| {
-    Schema::build(Query, Mutation, Subscription)
-        .limit_depth(DEPTH_MAX)
-        .limit_complexity(COMPLEXITY_MAX)
-        .finish()
+static SCHEMA: LazyLock<LargeQueries<ApiSchema>> = LazyLock::new(|| {
+    let schema = Schema::build(Query, Mutation, Subscription);
+    LargeQueries::new(schema.extension(QueryLimits).finish())
 });
 
 /// The schema in the language of GraphQL.
@@ -75,7 +75,7 @@ pub fn schema_text() -> String {
     let options = SDLExportOptions::new()
         .prefer_single_line_descriptions()
         .use_space_ident();
-    SCHEMA.sdl_with_options(options)
+    SCHEMA.schema.sdl_with_options(options)
 }
 
 /// `POST graphql`: a query or a mutation.
@@ -183,21 +183,6 @@ mod tests {
             exported.trim_end() == schema_text().trim_end(),
             "run `cargo run -p meridian -- graphql-schema > docs/reference/schema.graphql`"
         );
-    }
-
-    #[tokio::test]
-    async fn deep_and_expensive_queries_are_refused_before_they_run() {
-        let types = "ofType { ".repeat(DEPTH_MAX) + "name" + &" }".repeat(DEPTH_MAX);
-        let deep = format!("{{ __schema {{ types {{ {types} }} }} }}");
-        let alerts = |number| format!("a{number}: alerts(limit: 1) {{ data {{ ts }} }} ");
-        let reads = COMPLEXITY_MAX / LOG_COMPLEXITY;
-        let expensive: String = (0..=reads).map(alerts).collect();
-        let expensive = format!("{{ {expensive} }}");
-        for (query, expected) in [(deep, "too deep"), (expensive, "too complex")] {
-            let answer = SCHEMA.execute(query.as_str()).await;
-            let message = &answer.errors[0].message;
-            assert!(message.contains(expected), "{message}");
-        }
     }
 
     #[test]
