@@ -13,8 +13,8 @@ use meridian_mqtt::reason::ReasonCode;
 use rumqttc::QoS;
 use rumqttc::mqttbytes::v4::{Packet as WirePacket, Subscribe};
 
-use crate::support::client::{Client, Login, Received, WAIT};
 use crate::support::Cluster;
+use crate::support::client::{Client, Login, Received, WAIT};
 use crate::wire::{Receiver, Wire};
 
 const CONFIG: &str = "[sharding]\nregions = [\"hel\"]\ndefault_shards = 2\n";

@@ -7,19 +7,17 @@
 use std::sync::Arc;
 
 use meridian_mqtt::packet::{MessageProperties, PublishProperties, QoS};
-use meridian_mqtt::reason::ReasonCode;
 use meridian_mqtt::session::Delivery;
 use meridian_mqtt::text::Text;
 use meridian_mqtt::topic::TopicFilter;
 
-use super::{Connection, OUTPUT_HIGH, Stream, count_dropped, rights};
+use super::scope::{SessionScope, count_withheld};
 use meridian_access::Rights;
 use meridian_base::runtime;
 use meridian_core::areas::{
     AreaError, AreaFilter, AreaSubscription, Change, DeviceChange, GroupMember, Remembered, Start,
-    too_many_devices,
 };
-use meridian_core::router::text;
+use meridian_core::broker::Broker;
 use meridian_core::session::Mail;
 
 /// Maximum number of areas that a client follows at a time. Each costs memory for the devices in
@@ -37,9 +35,12 @@ pub(super) fn may_subscribe(rights: &Rights, filter: &TopicFilter) -> bool {
     }
 }
 
-/// The geo-subscriptions of one connection.
+/// The geo-subscriptions of one connection. Most have none.
 #[derive(Default)]
-pub(super) struct FollowedAreas {
+pub(super) struct ClientAreas(Option<Box<FollowedAreas>>);
+
+#[derive(Default)]
+struct FollowedAreas {
     all: Vec<FollowedArea>,
     /// Limits the devices in all areas together.
     remembered: Arc<Remembered>,
@@ -53,36 +54,48 @@ struct FollowedArea {
     subscription: Arc<AreaSubscription>,
 }
 
-impl FollowedAreas {
+impl ClientAreas {
     /// Ends the subscriptions with these filters.
     pub(super) fn forget(&mut self, gone: &[TopicFilter]) {
-        self.all.retain(|area| !gone.contains(&area.filter));
+        if let Some(areas) = &mut self.0 {
+            areas.all.retain(|area| !gone.contains(&area.filter));
+        }
     }
-}
 
-impl<S: Stream> Connection<S> {
+    /// The filters of all subscriptions.
+    pub(super) fn filters(&self) -> Vec<TopicFilter> {
+        let all = self.0.iter().flat_map(|areas| &areas.all);
+        all.map(|area| area.filter.clone()).collect()
+    }
+
     /// Checks whether an area exists, and whether the client may follow it. `is_new`: the client
     /// does not follow it yet.
-    pub(super) fn check_area(&self, area: &AreaFilter, is_new: bool) -> Result<(), AreaError> {
-        let followed = self.context.areas.as_ref();
+    pub(super) fn check(
+        &self,
+        broker: &Broker,
+        area: &AreaFilter,
+        is_new: bool,
+    ) -> Result<(), AreaError> {
+        let followed = self.0.as_ref();
         let followed = followed.map_or(0, |areas| areas.all.len());
-        if is_new && (followed >= AREAS_MAX || self.broker.memory.is_short()) {
+        if is_new && (followed >= AREAS_MAX || broker.memory.is_short()) {
             return Err(AreaError::TooMany);
         }
-        self.broker.areas.check(&area.place)
+        broker.areas.check(&area.place)
     }
 
     /// Begins to follow an area. If the client had this subscription and does not want its
     /// beginning again, it goes on.
-    pub(super) fn follow_area(
+    pub(super) fn follow(
         &mut self,
+        scope: &SessionScope<'_>,
         filter: TopicFilter,
         mut area: AreaFilter,
         (wants_positions, is_new): (bool, bool),
         subscription_id: Option<u32>,
     ) {
-        let Some(link) = &self.link else { return };
-        let areas = self.context.areas.get_or_insert_default();
+        let link = scope.link;
+        let areas = self.0.get_or_insert_default();
         let known = areas.all.iter_mut().find(|known| known.filter == filter);
         if let Some(known) = known
             && !wants_positions
@@ -102,8 +115,8 @@ impl<S: Stream> Connection<S> {
             client_id: link.handle.client_id.clone(),
         });
         let remembered = Arc::clone(&areas.remembered);
-        let subscription = self.broker.areas.subscribe(area, start, remembered, wake);
-        areas.forget(std::slice::from_ref(&filter));
+        let subscription = scope.broker.areas.subscribe(area, start, remembered, wake);
+        areas.all.retain(|known| known.filter != filter);
         areas.all.push(FollowedArea {
             filter,
             subscription_id,
@@ -113,79 +126,48 @@ impl<S: Stream> Connection<S> {
 
     /// Follows the areas of a persistent session from the beginning: the devices in them have
     /// changed while the client was away.
-    pub(super) fn follow_areas_again(&mut self) {
-        let Some(link) = &self.link else { return };
-        let handle = Arc::clone(&link.handle);
+    pub(super) fn follow_again(&mut self, scope: &SessionScope<'_>) {
+        let handle = &scope.link.handle;
         let read = |filter: &TopicFilter| {
             let area = AreaFilter::read(filter)?.ok()?;
             Some((filter.clone(), area))
         };
         let filters: Vec<_> = handle.filters.lock().iter().filter_map(read).collect();
         for (filter, area) in filters {
-            let route = self.broker.dispatch.subscriptions.get(&handle, &filter);
+            let route = scope.broker.dispatch.subscriptions.get(handle, &filter);
             let subscription_id = route.and_then(|route| route.options.subscription_id);
-            self.follow_area(filter, area, (true, true), subscription_id);
+            self.follow(scope, filter, area, (true, true), subscription_id);
         }
     }
 
     /// A geo-subscription has something to take.
-    pub(super) fn note_area_change(&mut self) {
-        if let Some(areas) = &mut self.context.areas {
+    pub(super) fn note_change(&mut self) {
+        if let Some(areas) = &mut self.0 {
             areas.has_news = true;
         }
     }
 
     /// Whether the areas of the client have more devices than it may follow.
     pub(super) fn has_too_many_devices(&self) -> bool {
-        let areas = self.context.areas.as_ref();
-        let areas = areas.filter(|areas| areas.has_news && self.link.is_some());
+        let areas = self.0.as_ref().filter(|areas| areas.has_news);
         areas.is_some_and(|areas| areas.all.iter().any(|area| area.subscription.is_over()))
     }
 
-    /// Ends all geo-subscriptions of the client, and tells it why. They are also removed from a
-    /// persistent session, which would otherwise begin with the same areas again.
-    pub(super) async fn end_areas(&mut self) {
-        let (Some(link), Some(areas)) = (&self.link, &self.context.areas) else {
-            return;
-        };
-        let gone: Vec<TopicFilter> = areas.all.iter().map(|area| area.filter.clone()).collect();
-        for filter in &gone {
-            self.broker
-                .dispatch
-                .subscriptions
-                .remove(&link.handle, filter);
-        }
-        tracing::info!(client = %link.client_id, "The areas of the client have too many devices: disconnecting");
-        // If that fails, the connection ends, too.
-        if self.forget(&gone).await.is_ok() {
-            let explanation = text(&too_many_devices());
-            self.session
-                .disconnect_with(ReasonCode::QuotaExceeded, explanation);
-        }
-    }
-
-    /// Hands changes to the session while the client takes them. Returns whether there were any.
-    pub(super) fn send_area_changes(&mut self) -> bool {
-        let context = &mut *self.context;
-        let Some(areas) = context.areas.as_mut().filter(|areas| areas.has_news) else {
+    /// Hands some changes to the session. Returns whether there were any.
+    pub(super) fn send_changes(&mut self, scope: &mut SessionScope<'_>) -> bool {
+        let Some(areas) = self.0.as_mut().filter(|areas| areas.has_news) else {
             return false;
         };
-        if self.ended.is_some() || self.output.len() >= OUTPUT_HIGH {
-            return false;
-        }
         let now = runtime::now();
         let room = in_turn(&mut areas.all, TAKEN_MAX, |area| {
             let Some(change) = area.subscription.take() else {
                 return false;
             };
-            if !context.rights.may_receive(&change.topic) {
-                rights::count_withheld();
+            if !scope.context.rights.may_receive(&change.topic) {
+                count_withheld();
                 return true;
             }
-            let delivery = delivery(change, area.subscription_id);
-            if let Err(dropped) = self.session.deliver(delivery, now) {
-                count_dropped(dropped, &self.broker.counters);
-            }
+            scope.deliver(delivery(change, area.subscription_id), now);
             true
         });
         areas.has_news = room == 0;

@@ -1,14 +1,17 @@
 //! Closes a connection: the last packet, the end of the session, and the report to its home shard.
 
-use std::pin::Pin;
 use std::sync::{Arc, Weak};
-use std::task::Poll;
 use std::time::Duration;
 
 use meridian_mqtt::session::WillFate;
 use meridian_shard::log;
 
-use super::{Connection, Ended, Link, Stream, groups, unsent_retained};
+use super::conversation::{Conversation, Ended};
+use super::link::Link;
+use super::packets::PacketStream;
+use super::read_limits::PublishRates;
+use super::stream::Stream;
+use super::{groups, unsent_retained};
 use meridian_base::runtime;
 use meridian_core::broker::Broker;
 use meridian_core::router::ShardIndex;
@@ -20,110 +23,93 @@ const CLOSE_AGAIN: Duration = Duration::from_secs(1);
 /// How long a closing connection may take to accept its last packet.
 const LINGER: Duration = Duration::from_secs(2);
 
-impl<S: Stream> Connection<S> {
-    /// Writes what is left, ends the session, and closes.
-    pub(super) async fn finish(&mut self) {
-        // A client that sent DISCONNECT may be back as soon as the socket is closed. By then, its
-        // session must know of the DISCONNECT and have no will [MQTT-3.14.4-3].
-        let is_in_order = |ended: &Ended| ended.will == WillFate::Discard;
-        if self.ended.as_ref().is_some_and(is_in_order) {
-            Box::pin(self.end_session()).await;
-        }
-        let last = std::future::poll_fn(|context| {
-            while !self.output.is_empty() {
-                match Pin::new(&mut self.stream).poll_write(context, &self.output) {
-                    Poll::Ready(Ok(written)) if written > 0 => {
-                        self.broker.counters.bytes_sent(written);
-                        let _written = self.output.split_to(written);
-                    }
-                    Poll::Ready(_) => return Poll::Ready(()),
-                    Poll::Pending => return Poll::Pending,
-                }
-            }
-            Pin::new(&mut self.stream)
-                .poll_shutdown(context)
-                .map(|_| ())
-        });
-        // A client that takes no more data loses its last packet. The broker does not wait longer
-        // for it.
-        let _slow = runtime::timeout(LINGER, last).await;
-        Box::pin(self.end_session()).await;
-        // Reads what the client had sent meanwhile. If unread data were left at the close, the
-        // system would reset the connection, and the client could lose the last packet.
-        let drained = std::future::poll_fn(|context| {
-            loop {
-                self.input.clear();
-                match self.poll_read(context) {
-                    Poll::Ready(Ok(read)) if read > 0 => {}
-                    Poll::Ready(_) => return Poll::Ready(()),
-                    Poll::Pending => return Poll::Pending,
-                }
-            }
-        });
-        let _slow = runtime::timeout(LINGER, drained).await;
+/// Writes what is left, ends the session, and closes.
+pub(super) async fn finish(
+    conversation: &mut Conversation,
+    packets: &mut PacketStream<impl Stream>,
+    rates: &mut PublishRates,
+) {
+    // A client that sent DISCONNECT may be back as soon as the socket is closed. By then, its
+    // session must know of the DISCONNECT and have no will [MQTT-3.14.4-3].
+    let is_in_order = |ended: &Ended| ended.will == WillFate::Discard;
+    if conversation.ended.as_ref().is_some_and(is_in_order) {
+        Box::pin(end_session(conversation, rates)).await;
     }
+    let last = packets.shut_down(&conversation.broker.counters);
+    // A client that takes no more data loses its last packet. The broker does not wait longer
+    // for it.
+    let _slow = runtime::timeout(LINGER, last).await;
+    Box::pin(end_session(conversation, rates)).await;
+    // Reads what the client had sent meanwhile. If unread data were left at the close, the
+    // system would reset the connection, and the client could lose the last packet.
+    let drained = packets.discard_input(&conversation.broker.counters);
+    let _slow = runtime::timeout(LINGER, drained).await;
+}
 
-    /// Reports to the home shard how the connection ended.
-    async fn end_session(&mut self) {
-        let Some(mut link) = self.link.take() else {
-            return;
+/// Reports to the home shard how the connection ended.
+async fn end_session(conversation: &mut Conversation, rates: &mut PublishRates) {
+    let Some(accepted) = conversation.accepted.take() else {
+        return;
+    };
+    let (link, parts) = *accepted;
+    let (broker, session) = (&conversation.broker, &conversation.session);
+    rates.count_published(broker);
+    if let Some(devices) = parts.publications.devices {
+        let ended = conversation.ended.as_ref();
+        let on_purpose = ended.is_some_and(|ended| ended.will == WillFate::Discard);
+        devices.leave(broker, link.connection, on_purpose);
+    }
+    let mut shared_delivery = parts.shared.unfinished(session);
+    // A newer connection with this client id announces itself here, and waits until the mailbox
+    // is closed.
+    let is_overtaken = !link.handle.belongs_to(link.connection);
+    if !is_overtaken {
+        let unsent_from = parts.queue.unsent_from(session);
+        close_session(broker, &link, conversation.ended.take(), unsent_from).await;
+    }
+    let scans = parts.subscriptions.scans;
+    Box::pin(unsent_retained::keep(scans, &link, broker)).await;
+    let rest = link.handle.close(link.connection);
+    if !is_overtaken && !link.handle.is_persistent() {
+        broker
+            .registry
+            .remove(&link.handle, &broker.dispatch.subscriptions);
+    }
+    let mut successors = Vec::new();
+    for mail in rest.into_iter().flatten() {
+        match mail {
+            Mail::Successor(sender) => successors.push(sender),
+            other => shared_delivery.extend(other.into_shared_delivery()),
+        }
+    }
+    shared_delivery.extend(link.handle.take_left());
+    drop(successors);
+    // Only now, because the session is no longer a member.
+    groups::give_to_others(&broker.dispatch, shared_delivery).await;
+}
+
+async fn close_session(broker: &Arc<Broker>, link: &Link, ended: Option<Ended>, unsent_from: u64) {
+    let ended = ended.unwrap_or(Ended {
+        will: WillFate::Publish,
+        session_expiry_s: 0,
+    });
+    if let Some(logged) = link.logged {
+        let close = log::CloseSession {
+            client_id: link.client_id.as_str().to_owned(),
+            connection_epoch: logged.connection_epoch.0,
+            publish_will: ended.will == WillFate::Publish,
+            expiry_s: ended.session_expiry_s,
+            unsent_from: Some(unsent_from),
         };
-        self.context.count_published(&self.broker);
-        if let Some(devices) = link.devices.take() {
-            let ended = self.ended.as_ref();
-            let on_purpose = ended.is_some_and(|ended| ended.will == WillFate::Discard);
-            devices.leave(&self.broker, link.connection, on_purpose);
-        }
-        let mut shared_delivery = self.unfinished(&mut link);
-        // A newer connection with this client id announces itself here, and waits until the mailbox
-        // is closed.
-        let is_overtaken = !link.handle.belongs_to(link.connection);
-        if !is_overtaken {
-            self.close_session(&link).await;
-        }
-        Box::pin(unsent_retained::keep(&mut link, &self.broker)).await;
-        let rest = link.handle.close(link.connection);
-        if !is_overtaken && !link.handle.is_persistent() {
-            self.broker
-                .registry
-                .remove(&link.handle, &self.broker.dispatch.subscriptions);
-        }
-        let mut successors = Vec::new();
-        for mail in rest.into_iter().flatten() {
-            match mail {
-                Mail::Successor(sender) => successors.push(sender),
-                other => shared_delivery.extend(other.into_shared_delivery()),
+        let home = broker.shards.get(link.home);
+        let body = log::command::Body::CloseSession(close.clone());
+        match home.propose(body).await {
+            Err(Refused::Unavailable) => {
+                let broker = Arc::downgrade(broker);
+                let _detached = runtime::spawn(close_later(broker, link.home, close));
             }
-        }
-        shared_delivery.extend(link.handle.take_left());
-        drop(successors);
-        // Only now, because the session is no longer a member.
-        groups::give_to_others(&self.broker.dispatch, shared_delivery).await;
-    }
-
-    async fn close_session(&mut self, link: &Link) {
-        let ended = self.ended.take().unwrap_or(Ended {
-            will: WillFate::Publish,
-            session_expiry_s: 0,
-        });
-        if let Some(logged) = link.logged {
-            let close = log::CloseSession {
-                client_id: link.client_id.as_str().to_owned(),
-                connection_epoch: logged.connection_epoch.0,
-                publish_will: ended.will == WillFate::Publish,
-                expiry_s: ended.session_expiry_s,
-                unsent_from: Some(self.unsent_from(link)),
-            };
-            let home = self.broker.shards.get(link.home);
-            let body = log::command::Body::CloseSession(close.clone());
-            match home.propose(body).await {
-                Err(Refused::Unavailable) => {
-                    let broker = Arc::downgrade(&self.broker);
-                    let _detached = runtime::spawn(close_later(broker, link.home, close));
-                }
-                // Done, or still on its way with an unknown outcome.
-                Ok(_) | Err(Refused::Unknown | Refused::Moved) => {}
-            }
+            // Done, or still on its way with an unknown outcome.
+            Ok(_) | Err(Refused::Unknown | Refused::Moved) => {}
         }
     }
 }

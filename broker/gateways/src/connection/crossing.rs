@@ -5,8 +5,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::Link;
-use super::subscribe::NEW_LEADER_MAX;
+use super::devices::Devices;
+use super::published::NEW_LEADER_MAX;
 use meridian_base::runtime;
 use meridian_core::broker::Broker;
 use meridian_core::router::ShardIndex;
@@ -24,17 +24,16 @@ pub(super) struct PublishedDevice {
     pub(super) crossing: Option<(String, BTreeSet<ShardIndex>)>,
 }
 
-impl Link {
+impl PublishedDevice {
     /// Looks up where the state of a device is, and notes that fixes of the device go to `shard`.
     pub(super) fn locate(
-        &mut self,
+        devices: &mut Devices,
         broker: &Broker,
         shard: ShardIndex,
         region: &str,
         device: &str,
     ) -> PublishedDevice {
         let key = broker.tracking.device_key(region, device).into_owned();
-        let devices = self.devices.get_or_insert_default();
         let is_at_home = broker
             .tracking
             .is_at_home(broker.shards.get(shard), region, device)

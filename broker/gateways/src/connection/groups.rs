@@ -9,70 +9,107 @@
 //! lost.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Instant;
 
 use meridian_mqtt::packet::QoS;
-use meridian_mqtt::reason::ReasonCode;
-use meridian_mqtt::session::LOOSE_HANDLES;
+use meridian_mqtt::session::{Delivery, Dropped, LOOSE_HANDLES, Session};
 use meridian_mqtt::topic::TopicFilter;
 use meridian_shard::log;
 
-use super::rights::count_withheld;
-use super::{Connection, Link, Stream};
+use super::scope::{SessionScope, count_dropped, count_withheld};
 use meridian_core::delivery::Dispatch;
 use meridian_core::session::SharedDelivery;
 use meridian_core::shards::{Proposal, Waiter};
 
-impl Link {
-    /// Whether the client has left the shared subscriptions that have chosen it for a message. No
-    /// subscription is shared where `groups` is empty.
-    pub(super) fn has_left(&self, groups: &[TopicFilter]) -> bool {
-        if groups.is_empty() {
-            return false;
-        }
-        let filters = self.handle.filters.lock();
-        !groups.iter().any(|group| filters.contains(group))
-    }
-
-    /// Withholds entry `seq` of the queue, which the client may no longer have. The shared
-    /// subscriptions that chose the client choose another member.
-    pub(super) fn withhold(&mut self, seq: u64, queued: &log::QueuedMessage) {
-        if let Some(shared_delivery) = SharedDelivery::from_queued(queued) {
-            let shared = self.shared.get_or_insert_default();
-            shared.withheld.push((seq, shared_delivery));
-        } else {
-            count_withheld();
-            let acknowledged = self.acknowledged.get_or_insert_default();
-            acknowledged.settled.push(seq);
-        }
-    }
-}
-
 /// Messages that shared subscriptions have chosen a client for. Most connections have none.
 #[derive(Default)]
-pub(super) struct SharedMessages {
+pub(super) struct SharedMessages(Option<Box<ChosenMessages>>);
+
+#[derive(Default)]
+struct ChosenMessages {
     /// Those that the session has and the client has not acknowledged, by the handle of the
     /// delivery.
-    pub(super) taken: BTreeMap<u64, SharedDelivery>,
+    taken: BTreeMap<u64, SharedDelivery>,
     /// Those that are for other members, because the client may not have them any more.
-    pub(super) returned: Vec<SharedDelivery>,
+    returned: Vec<SharedDelivery>,
     /// The same for entries of the client's queue, by their sequence numbers. They are still in the
     /// queue.
-    pub(super) withheld: Vec<(u64, SharedDelivery)>,
+    withheld: Vec<(u64, SharedDelivery)>,
 }
 
-impl<S: Stream> Connection<S> {
+impl SharedMessages {
+    /// Hands a message from the mailbox to the session. A QoS 1 or 2 message of a shared
+    /// subscription is kept until the client has acknowledged it.
+    pub(super) fn deliver(
+        &mut self,
+        scope: &mut SessionScope<'_>,
+        mut delivery: Delivery,
+        shared_delivery: Option<Box<SharedDelivery>>,
+        now: Instant,
+    ) {
+        let may_receive = scope.context.rights.may_receive(&delivery.topic);
+        let link = scope.link;
+        let is_for_others = |shared_delivery: &SharedDelivery| {
+            let is_withheld = !may_receive && shared_delivery.qos > QoS::AtMostOnce;
+            is_withheld || link.has_left(&shared_delivery.groups)
+        };
+        match shared_delivery {
+            Some(shared_delivery) if is_for_others(&shared_delivery) => {
+                let shared = self.0.get_or_insert_default();
+                return shared.returned.push(*shared_delivery);
+            }
+            _ if !may_receive => return count_withheld(),
+            _ => {}
+        }
+        if let Some(shared_delivery) =
+            shared_delivery.filter(|shared_delivery| shared_delivery.qos > QoS::AtMostOnce)
+        {
+            let all = &mut self.0.get_or_insert_default().taken;
+            let last = all.last_key_value();
+            let handle = last.map_or(LOOSE_HANDLES, |(handle, _)| handle + 1);
+            delivery.handle = handle;
+            all.insert(handle, *shared_delivery);
+        }
+        let handle = delivery.handle;
+        if let Err(dropped) = scope.session.deliver(delivery, now) {
+            let shared = self.0.as_mut();
+            let shared_delivery = shared.and_then(|shared| shared.taken.remove(&handle));
+            if dropped == Dropped::Closed
+                && let Some(shared_delivery) = shared_delivery
+            {
+                return link.handle.leave(shared_delivery);
+            }
+            if dropped == Dropped::Full {
+                link.handle.backlog.dropped();
+            }
+            count_dropped(dropped, &scope.broker.counters);
+        }
+    }
+
+    /// The client has acknowledged the delivery with this handle.
+    pub(super) fn acknowledged(&mut self, handle: u64) {
+        if let Some(shared) = &mut self.0 {
+            shared.taken.remove(&handle);
+        }
+    }
+
+    /// Keeps entry `seq` of the queue for [`SharedMessages::give_back`].
+    pub(super) fn withhold(&mut self, seq: u64, shared_delivery: SharedDelivery) {
+        let shared = self.0.get_or_insert_default();
+        shared.withheld.push((seq, shared_delivery));
+    }
+
     /// Takes the messages of shared subscriptions that the client was not sent and that `is_wanted`
     /// selects, by the handle of the delivery. The session still has the deliveries.
     pub(super) fn take_unsent(
         &mut self,
+        scope: &SessionScope<'_>,
         is_wanted: impl Fn(&SharedDelivery) -> bool,
     ) -> BTreeMap<u64, SharedDelivery> {
-        let Some(link) = &mut self.link else {
-            return BTreeMap::new();
-        };
-        let unsent: BTreeSet<u64> = self.session.unsent().collect();
+        let link = scope.link;
+        let unsent: BTreeSet<u64> = scope.session.unsent().collect();
         let mut taken = BTreeMap::new();
-        if let Some(shared) = &mut link.shared {
+        if let Some(shared) = &mut self.0 {
             let is_taken = |handle: &u64, shared_delivery: &mut SharedDelivery| {
                 unsent.contains(handle) && is_wanted(shared_delivery)
             };
@@ -80,7 +117,7 @@ impl<S: Stream> Connection<S> {
         }
         // Messages that the log knows are in the session's queue.
         if link.logged.is_some() {
-            let state = self.broker.shards.get(link.home).state.lock();
+            let state = scope.broker.shards.get(link.home).state.lock();
             if let Some(session) = state.session(&link.client_id) {
                 let queued = unsent.iter().filter_map(|seq| {
                     let queued = session.queue.get(seq)?.queued.as_ref()?;
@@ -94,7 +131,11 @@ impl<S: Stream> Connection<S> {
 
     /// The client has left these subscriptions: messages that it was not sent yet go to other
     /// members.
-    pub(super) async fn leave_groups(&mut self, left: &[TopicFilter]) {
+    pub(super) async fn leave_groups(
+        &mut self,
+        scope: &mut SessionScope<'_>,
+        left: &[TopicFilter],
+    ) {
         if left.iter().all(|filter| filter.share().is_none()) {
             return;
         }
@@ -104,76 +145,89 @@ impl<S: Stream> Connection<S> {
                 .iter()
                 .all(|group| left.contains(group))
         };
-        let returned = self.take_unsent(is_left);
+        let returned = self.take_unsent(scope, is_left);
         let handles: BTreeSet<u64> = returned.keys().copied().collect();
-        self.give_unsent_to_others(returned).await;
-        self.session
+        give_unsent_to_others(scope, returned).await;
+        scope
+            .session
             .withdraw(|delivery| !handles.contains(&delivery.handle));
     }
 
-    /// Has the shared subscriptions choose other members for messages that
-    /// [`Connection::take_unsent`] has returned. The caller withdraws them from the session
-    /// afterwards, which removes them from the queue.
-    pub(super) async fn give_unsent_to_others(
-        &mut self,
-        mut unsent: BTreeMap<u64, SharedDelivery>,
-    ) {
-        let loose = unsent.split_off(&LOOSE_HANDLES);
-        give_to_others(&self.broker.dispatch, loose.into_values()).await;
-        self.return_queued(unsent).await;
-    }
-
-    /// Has the shared subscriptions choose other members for entries of the client's queue. Returns
-    /// the entries that may now be removed from the queue.
-    ///
-    /// The messages go into the log that has the queue. The commands of this node keep their order
-    /// there, so no crash can leave a message neither in the queue nor with the other members. If
-    /// the log takes no commands, the connection ends, and the next one returns the rest.
-    async fn return_queued(
-        &mut self,
-        entries: impl IntoIterator<Item = (u64, SharedDelivery)>,
-    ) -> Vec<u64> {
-        let mut returned = Vec::new();
-        let Some(link) = &self.link else {
-            return returned;
-        };
-        let home = self.broker.shards.get(link.home);
-        for (seq, shared_delivery) in entries {
-            let proposal = Proposal {
-                command: log::command::Body::Returned(shared_delivery.into_queued()),
-                connection: None,
-                waiter: Waiter::None,
-            };
-            if !home.submit_with(Box::new(proposal)).await {
-                self.session.disconnect(ReasonCode::ServerUnavailable, None);
-                break;
-            }
-            returned.push(seq);
-        }
-        returned
-    }
-
-    /// Whether there are messages for [`Connection::give_back`].
+    /// Whether there are messages for [`SharedMessages::give_back`].
     pub(super) fn has_returned(&self) -> bool {
-        let shared = self.link.as_ref().and_then(|link| link.shared.as_ref());
+        let shared = self.0.as_ref();
         shared.is_some_and(|shared| !shared.returned.is_empty() || !shared.withheld.is_empty())
     }
 
     /// Has the shared subscriptions choose other members for messages that the session did not get.
-    pub(super) async fn give_back(&mut self) {
-        let link = self.link.as_mut();
-        let Some(shared) = link.and_then(|link| link.shared.as_mut()) else {
-            return;
+    /// Returns the entries that may now be removed from the queue.
+    pub(super) async fn give_back(&mut self, scope: &mut SessionScope<'_>) -> Vec<u64> {
+        let Some(shared) = &mut self.0 else {
+            return Vec::new();
         };
         let returned = std::mem::take(&mut shared.returned);
         let withheld = std::mem::take(&mut shared.withheld);
-        give_to_others(&self.broker.dispatch, returned).await;
-        let mut removable = self.return_queued(withheld).await;
-        if let Some(link) = self.link.as_mut().filter(|_| !removable.is_empty()) {
-            let acknowledged = link.acknowledged.get_or_insert_default();
-            acknowledged.settled.append(&mut removable);
-        }
+        give_to_others(&scope.broker.dispatch, returned).await;
+        return_queued(scope, withheld).await
     }
+
+    /// Returns the messages of shared subscriptions that the client has not acknowledged, in their
+    /// order. A QoS 2 message that was sent is not among them: it must not go to another member
+    /// [MQTT-4.8.2-5].
+    pub(super) fn unfinished(self, session: &Session) -> Vec<SharedDelivery> {
+        let unsent: BTreeSet<u64> = session.unsent().collect();
+        // The queue still has what was withheld from it. The next connection returns it.
+        let ChosenMessages {
+            taken, returned, ..
+        } = *self.0.unwrap_or_default();
+        let taken = taken.into_iter();
+        taken
+            .filter(|(handle, shared_delivery)| {
+                shared_delivery.qos == QoS::AtLeastOnce || unsent.contains(handle)
+            })
+            .map(|(_, shared_delivery)| shared_delivery)
+            .chain(returned)
+            .collect()
+    }
+}
+
+/// Has the shared subscriptions choose other members for messages that
+/// [`SharedMessages::take_unsent`] has returned. The caller withdraws them from the session
+/// afterwards, which removes them from the queue.
+pub(super) async fn give_unsent_to_others(
+    scope: &mut SessionScope<'_>,
+    mut unsent: BTreeMap<u64, SharedDelivery>,
+) {
+    let loose = unsent.split_off(&LOOSE_HANDLES);
+    give_to_others(&scope.broker.dispatch, loose.into_values()).await;
+    return_queued(scope, unsent).await;
+}
+
+/// Has the shared subscriptions choose other members for entries of the client's queue. Returns
+/// the entries that may now be removed from the queue.
+///
+/// The messages go into the log that has the queue. The commands of this node keep their order
+/// there, so no crash can leave a message neither in the queue nor with the other members. If
+/// the log takes no commands, the connection ends, and the next one returns the rest.
+async fn return_queued(
+    scope: &mut SessionScope<'_>,
+    entries: impl IntoIterator<Item = (u64, SharedDelivery)>,
+) -> Vec<u64> {
+    let mut returned = Vec::new();
+    let home = scope.broker.shards.get(scope.link.home);
+    for (seq, shared_delivery) in entries {
+        let proposal = Proposal {
+            command: log::command::Body::Returned(shared_delivery.into_queued()),
+            connection: None,
+            waiter: Waiter::None,
+        };
+        if !home.submit_with(Box::new(proposal)).await {
+            scope.disconnect_unavailable();
+            break;
+        }
+        returned.push(seq);
+    }
+    returned
 }
 
 /// Has the shared subscriptions choose other members for these messages.

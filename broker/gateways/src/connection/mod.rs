@@ -3,166 +3,96 @@
 //! `bytes ─► codec ─► session ─► **acts**`. The loop reads, decodes, hands the packets to the
 //! session, carries out the session's output, and writes. The session decides what the client may
 //! do. The router decides where a message goes.
+//!
+//! Only this file has the whole connection. It lends each part what the part needs:
+//!
+//! | part | state |
+//! | --- | --- |
+//! | `packets` | the stream and its buffers |
+//! | `read_limits`, `events` | the reasons not to read, and to wake up |
+//! | `rights`, `link` | the identity of the client, and its place in the broker |
+//! | `publish`, `releases`, `devices` | publications of the client |
+//! | `subscribe`, `retained`, `areas` | retained messages and areas of its subscriptions |
+//! | `queue`, `groups` | messages for the client that wait for an acknowledgement |
 
 mod alarm;
 mod areas;
 mod closing;
 mod connect;
+mod conversation;
 mod crossing;
-mod deliver;
 mod devices;
 mod encoding;
 mod events;
 mod feed;
 mod groups;
+mod link;
 mod mail;
+mod opening;
 mod pace;
 mod packets;
 mod publish;
+mod published;
 mod queue;
+mod read_limits;
 mod refusals;
 mod releases;
 mod retained;
 mod rights;
+mod scope;
 mod stream;
 mod stuck;
+mod submission;
 mod subscribe;
 mod traced;
 mod unsent_retained;
+mod unsubscribe;
 
-use deliver::count_dropped;
-use devices::Devices;
 pub(crate) use encoding::in_protobuf;
 pub(crate) use refusals::{NothingSent, explained, handshake_failed, log as log_refused};
-use rights::ClientContext;
 pub use stream::Stream;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::future::poll_fn;
 use std::sync::Arc;
-use std::task::Poll;
-use std::time::Duration;
+use std::task::{Context, Poll};
+use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
-use meridian_mqtt::codec::{self, Decoder};
-use meridian_mqtt::packet::{PacketId, Version};
+use futures::future::BoxFuture;
+use meridian_mqtt::codec::CodecError;
+use meridian_mqtt::packet::{Packet, Publish, QoS};
 use meridian_mqtt::reason::ReasonCode;
-use meridian_mqtt::session::{Output, Session, WillFate};
-use meridian_mqtt::text::Text;
-use meridian_shard::{ConnectionEpoch, SessionEpoch, log};
+use meridian_mqtt::session::{Output, Session};
+use meridian_mqtt::topic::TopicName;
 
-use alarm::Alarm;
-use events::Event;
-use groups::SharedMessages;
+use conversation::Conversation;
+use events::{Event, Wakeups};
 use meridian_auth::peer::Peer;
+use meridian_base::limit_log::Limit;
 use meridian_base::runtime;
 use meridian_core::broker::Broker;
-use meridian_core::router::ShardIndex;
-use meridian_core::session::{ConnectionId, Mail, SessionHandle};
-use publish::{Published, Submission};
+use pace::PacketCounts;
+use packets::PacketStream;
+use publish::Publishing;
+use read_limits::ReadLimits;
+use rights::ClientContext;
+use scope::count_dropped;
+use submission::submit;
+use traced::{CLOSED_BY_CLIENT, CLOSED_BY_SESSION};
 
-/// High-water mark of the output buffer, in bytes. Above it, reading from the client stops.
-const OUTPUT_HIGH: usize = 256 << 10;
 /// Limit for the reads of data that a client had sent before its connection failed.
 const REST_READS_MAX: usize = 256;
+/// Size of an incomplete packet, in bytes, above which its connection ends while memory is short.
+const UNFINISHED_HIGH: usize = 256 << 10;
 
-/// The session has ended the connection.
-const CLOSED_BY_SESSION: &str = "closed by the session";
-/// The client has closed the connection without DISCONNECT.
-const CLOSED_BY_CLIENT: &str = "closed by the client";
-
-/// State of a connection whose CONNECT was accepted.
-struct Link {
-    handle: Arc<SessionHandle>,
-    /// Id of this connection, by which the handle recognises it.
-    connection: ConnectionId,
-    client_id: Text,
-    home: ShardIndex,
-    /// The session's and the connection's epoch, if the home shard knows the session.
-    logged: Option<Logged>,
-    /// The last entry of the replicated queue that went to the session.
-    queue_high: u64,
-    /// The last entry that an earlier connection may have sent.
-    resumed_upto: u64,
-    /// Entries of the queue that the session has.
-    queue_taken: usize,
-    /// There may be more in the queue.
-    queue_more: bool,
-    /// Nothing more is taken until the log has some of the client's acknowledgements.
-    queue_held: bool,
-    /// Scans for the retained messages of new subscriptions.
-    scans: Option<Box<retained::Scans>>,
-    /// Acknowledgements of the client that are still to be reported to its home shard.
-    acknowledged: Option<Box<Acknowledged>>,
-    /// Shards that have the client's unreleased QoS 2 publications.
-    #[expect(
-        clippy::box_collection,
-        reason = "most have none, and hold no more than a pointer for it"
-    )]
-    publication_shards: Option<Box<BTreeMap<PacketId, ShardIndex>>>,
-    /// PUBRELs for publications that this node does not know, and searches for.
-    releases: Option<Arc<releases::Releases>>,
-    /// Devices whose fixes the client has published.
-    devices: Option<Box<Devices>>,
-    /// Messages that shared subscriptions have chosen the client for.
-    shared: Option<Box<SharedMessages>>,
-    /// Shards whose logs may still lack something that the client has published.
-    published: Published,
-}
-
-/// Entries of the replicated queue.
-#[derive(Debug, Default)]
-struct Acknowledged {
-    /// Entries that are finished and leave the queue.
-    settled: Vec<u64>,
-    /// QoS 2 entries that the client has received. Their flows go on once the log has recorded it.
-    received: Vec<(u64, PacketId)>,
-}
-
-#[derive(Debug, Clone, Copy)]
-struct Logged {
-    epoch: SessionEpoch,
-    connection_epoch: ConnectionEpoch,
-}
-
-impl Link {
-    /// Returns the name of this connection in the log, if the log knows it.
-    fn connection_in_log(&self) -> Option<log::Connection> {
-        self.logged.map(|logged| log::Connection {
-            client_id: self.client_id.as_str().to_owned(),
-            session_epoch: logged.epoch.0,
-            connection_epoch: logged.connection_epoch.0,
-        })
-    }
-}
-
-/// How a connection ended.
-struct Ended {
-    will: WillFate,
-    session_expiry_s: u32,
-}
+/// Work that has to wait. It is boxed, so that an idle connection needs no room for it.
+type PendingWork<'a> = BoxFuture<'a, ()>;
 
 struct Connection<S> {
-    stream: S,
-    broker: Arc<Broker>,
-    context: Box<ClientContext>,
-    decoder: Decoder,
-    session: Session,
-    version: Version,
-    /// The largest packet that the client takes, bytes.
-    packet_bytes_max: u32,
-    input: BytesMut,
-    output: BytesMut,
-    mail: VecDeque<Mail>,
-    link: Option<Box<Link>>,
-    alarm: Alarm,
-    ended: Option<Ended>,
-    /// Whether the connection has mail, and lets other tasks run once before it takes it.
-    gathering: bool,
-    /// Counts for [`Alarm::poll_in_turn`].
-    busy_polls: u8,
-    /// Whether a scan for retained messages goes on that has found none yet. The client is served
-    /// meanwhile.
-    searching: bool,
+    packets: PacketStream<S>,
+    limits: Box<ReadLimits>,
+    wakeups: Wakeups,
+    conversation: Conversation,
 }
 
 /// Serves one client from its first byte to its last.
@@ -172,32 +102,29 @@ pub async fn serve<S: Stream>(stream: S, peer: Box<Peer>, broker: Arc<Broker>) {
     let deadline = session
         .poll_timeout()
         .unwrap_or(now + Duration::from_secs(3600));
-    let mut connection = Connection {
-        stream,
-        context: Box::new(ClientContext::new(*peer, &broker, now)),
-        decoder: Decoder::server(broker.session_limits.max_packet),
-        session,
-        version: Version::V5,
-        packet_bytes_max: codec::PACKET_BYTES_MAX,
-        input: BytesMut::new(),
-        output: BytesMut::new(),
-        mail: VecDeque::new(),
-        link: None,
-        alarm: Alarm::new(deadline),
-        ended: None,
-        gathering: false,
-        busy_polls: 0,
-        searching: false,
-        broker,
-    };
-    let broker = Arc::clone(&connection.broker);
     broker.counters.connected();
+    let mut connection = Connection {
+        packets: PacketStream::new(stream, peer.address, broker.session_limits.max_packet),
+        limits: Box::new(ReadLimits::new(now)),
+        wakeups: Wakeups::new(deadline),
+        conversation: Conversation {
+            context: Box::new(ClientContext::new(*peer, &broker)),
+            broker,
+            session,
+            accepted: None,
+            ended: None,
+        },
+    };
     let reason = connection.run().await;
-    connection.report_end(reason);
-    tracing::debug!(peer = %connection.context.peer.address, reason, "Connection closed");
+    let (conversation, packets) = (&mut connection.conversation, &mut connection.packets);
+    let has_input = !packets.input.is_empty();
+    let tracer = conversation.tracer();
+    tracer.report_end(&conversation.session, reason, has_input);
+    tracing::debug!(peer = %conversation.context.peer.address, reason, "Connection closed");
+    let rates = &mut connection.limits.rates;
     // Boxed, because it runs only once: the connection's future needs no room for it all the time.
-    Box::pin(connection.finish()).await;
-    broker.counters.disconnected();
+    Box::pin(closing::finish(conversation, packets, rates)).await;
+    conversation.broker.counters.disconnected();
 }
 
 impl<S: Stream> Connection<S> {
@@ -206,10 +133,9 @@ impl<S: Stream> Connection<S> {
         loop {
             self.act().await;
             // Once for all packets of one read: many acknowledgements become one command.
-            let settled = self.settle();
-            let settled = settled.map(|(shard, proposal)| Submission::Command(shard, proposal));
-            submit(&self.broker, settled).await;
-            if self.ended.is_some() {
+            let settled = self.conversation.settle();
+            submit(&self.conversation.broker, settled).await;
+            if self.conversation.ended.is_some() {
                 return CLOSED_BY_SESSION;
             }
             self.note_backlog();
@@ -217,9 +143,8 @@ impl<S: Stream> Connection<S> {
             if self.renew_rights() {
                 continue;
             }
-            self.look_whether_stuck(runtime::now());
             self.set_alarm();
-            let event = std::future::poll_fn(|context| self.poll_event(context)).await;
+            let event = poll_fn(|context| self.poll_event(context)).await;
             // Before the mail is handled: messages that the client may no longer have go to other
             // members of their group, and the client must not be one of them.
             if self.renew_rights() {
@@ -229,36 +154,34 @@ impl<S: Stream> Connection<S> {
                 Event::Read => {
                     let counts = self.decode().await;
                     let now = runtime::now();
-                    if self.context.pace.read(counts, now) {
-                        self.set_receive_low_water(true);
-                    }
+                    self.limits.read(&self.packets, counts, now);
                     // A client that always has more to read never comes to its alarm.
-                    self.end_if_expired(now);
+                    self.conversation.end_if_expired(now);
                 }
                 Event::Wrote | Event::Idle => {}
                 Event::Eof => {
-                    self.lost();
+                    self.conversation.lost();
                     return CLOSED_BY_CLIENT;
                 }
                 Event::Failed(error) => {
-                    tracing::debug!(peer = %self.context.peer.address, %error, "Connection failed");
-                    self.context.fault = Some(format!("the connection failed: {error}").into());
+                    let context = &mut self.conversation.context;
+                    tracing::debug!(peer = %context.peer.address, %error, "Connection failed");
+                    context.fault = Some(format!("the connection failed: {error}").into());
                     Box::pin(self.drain_input()).await;
-                    self.lost();
+                    self.conversation.lost();
                     return "failed";
                 }
                 Event::Mail {
                     queue_grew,
                     oldest_ms,
                 } => {
-                    let successors = self.take_mail(queue_grew, oldest_ms);
-                    if !successors.is_empty() {
-                        Box::pin(self.put_off(successors)).await;
+                    if let Some(waiting) = self.take_mail(queue_grew, oldest_ms) {
+                        waiting.await;
                     }
                 }
-
                 Event::Overtaken => {
-                    self.session.disconnect(ReasonCode::SessionTakenOver, None);
+                    let session = &mut self.conversation.session;
+                    session.disconnect(ReasonCode::SessionTakenOver, None);
                 }
                 Event::Timeout => {
                     if self.timeout(runtime::now()) {
@@ -269,126 +192,291 @@ impl<S: Stream> Connection<S> {
         }
     }
 
+    /// Reports how much waits to be sent to the client.
+    fn note_backlog(&self) {
+        if let Some(link) = self.conversation.link() {
+            let backlog = &link.handle.backlog;
+            let (messages, bytes) = self.conversation.session.waiting();
+            backlog.note(messages, bytes + self.packets.output.len());
+            backlog.note_stuck(self.packets.is_full());
+            backlog.note_throttled(self.limits.is_held());
+        }
+    }
+
+    fn renew_rights(&mut self) -> bool {
+        let certificates = self.packets.stream.certificates();
+        self.conversation.renew_rights(certificates)
+    }
+
+    /// Wakes up no later than the first deadline.
+    fn set_alarm(&mut self) {
+        let session = &mut self.conversation.session;
+        self.limits
+            .look_whether_stuck(&self.packets, session, runtime::now());
+        let expires = self.conversation.context.identity.expires();
+        let first = expires
+            .into_iter()
+            .chain(self.limits.deadline(session))
+            .min();
+        self.wakeups.alarm.set(first);
+    }
+
+    fn poll_event(&mut self, context: &mut Context<'_>) -> Poll<Event> {
+        let (link, counters) = (self.conversation.link(), &self.conversation.broker.counters);
+        self.wakeups
+            .poll_event(&mut self.packets, &self.limits, link, counters, context)
+    }
+
+    /// Handles the deadlines that have passed. Returns whether a client that published too fast may
+    /// be read from again.
+    fn timeout(&mut self, now: Instant) -> bool {
+        let conversation = &mut self.conversation;
+        self.limits.end_pause(&self.packets, now);
+        if conversation.end_if_expired(now) {
+            return false;
+        }
+        let link = conversation.accepted.as_deref().map(|(link, _)| link);
+        let stream = &mut self.packets.stream;
+        let (session, memory) = (&mut conversation.session, &conversation.broker.memory);
+        self.limits.timeout(stream, session, link, memory, now)
+    }
+
+    fn take_mail(&mut self, queue_grew: bool, oldest_ms: Option<i64>) -> Option<PendingWork<'_>> {
+        let (mut scope, parts) = self.conversation.parts()?;
+        if let Some(received_ms) = oldest_ms {
+            scope.broker.counters.delivered(received_ms);
+        }
+        let mail = std::mem::take(&mut self.wakeups.mail);
+        let successors = mail::take_mail(mail, &mut scope, parts, &mut self.packets);
+        parts.queue.more |= queue_grew;
+        if successors.is_empty() {
+            return None;
+        }
+        let (limits, packets) = (&mut self.limits, &mut self.packets);
+        Some(Box::pin(limits.put_off(successors, packets, scope.link)))
+    }
+
     /// Reads the rest after the connection has failed. It may contain a DISCONNECT [MQTT-3.14.4-3].
     async fn drain_input(&mut self) {
         for _ in 0..REST_READS_MAX {
-            self.output.clear();
-            let read = std::future::poll_fn(|context| Poll::Ready(self.poll_read(context))).await;
+            self.packets.output.clear();
+            let (packets, counters) = (&mut self.packets, &self.conversation.broker.counters);
+            let read = poll_fn(|context| Poll::Ready(packets.poll_read(counters, context))).await;
             match read {
                 Poll::Ready(Ok(1..)) => {
                     self.decode().await;
-                    if self.ended.is_some() {
+                    if self.conversation.ended.is_some() {
                         break;
                     }
                 }
-                Poll::Pending if self.has_unread() => tokio::task::yield_now().await,
+                Poll::Pending if self.packets.has_unread() => tokio::task::yield_now().await,
                 Poll::Ready(_) | Poll::Pending => break,
             }
         }
-        self.output.clear();
+        self.packets.output.clear();
     }
 
-    /// The network connection has ended without a DISCONNECT, so the will is published
-    /// [MQTT-3.1.2-8].
-    fn lost(&mut self) {
-        let session_expiry_s = self.session.session_expiry_s();
-        self.ended.get_or_insert(Ended {
-            will: WillFate::Publish,
-            session_expiry_s,
+    /// Hands the whole packets of the input to the session, and carries out its output for each.
+    async fn decode(&mut self) -> PacketCounts {
+        let mut counts = PacketCounts::default();
+        while self.receive_next(&mut counts) {
+            self.act().await;
+        }
+        if self.packets.input.is_empty() {
+            self.packets.input = BytesMut::new();
+        }
+        let counters = &self.conversation.broker.counters;
+        counters.packets_received(counts.packets());
+        counts
+    }
+
+    /// Hands the next packet to the session. Returns false if there is none, or it has to wait.
+    fn receive_next(&mut self, counts: &mut PacketCounts) -> bool {
+        let conversation = &mut self.conversation;
+        if conversation.ended.is_some() || self.limits.is_held() {
+            return false;
+        }
+        let (before, mut refused) = (self.packets.input.len(), None);
+        let next = self.packets.next_packet(&mut refused);
+        if let Some(refused) = &refused {
+            conversation.context.is_refused = true;
+            let peer = &conversation.context.peer;
+            refusals::log_refused_version(&conversation.broker, peer, refused);
+        }
+        let input = &mut self.packets.input;
+        match next {
+            Ok(Some(packet)) => {
+                counts.add(matches!(
+                    &packet,
+                    Packet::Publish(publish) if publish.qos == QoS::AtMostOnce
+                ));
+                let now = runtime::now();
+                if matches!(packet, Packet::Publish(_)) {
+                    let bytes = before - input.len();
+                    self.limits.rates.throttle.published(bytes as u64, now);
+                }
+                conversation.session.receive(packet, now);
+                return true;
+            }
+            // Thousands of clients may send a large packet at the same time.
+            Ok(None) if input.len() > UNFINISHED_HIGH && conversation.broker.memory.is_short() => {
+                conversation.tracer().refused_by(Limit::Memory);
+                conversation
+                    .session
+                    .disconnect(ReasonCode::QuotaExceeded, None);
+                input.clear();
+            }
+            // On a slow network, a large packet takes longer than the keep alive, and the client
+            // can send no ping in the middle of it.
+            Ok(None) if !input.is_empty() => conversation.session.listened(runtime::now()),
+            Ok(None) => {}
+            Err(error) => self.malformed(&error),
+        }
+        false
+    }
+
+    fn malformed(&mut self, error: &CodecError) {
+        let conversation = &mut self.conversation;
+        metrics::counter!("meridian_malformed_packets_total").increment(1);
+        if error.reason == ReasonCode::PacketTooLarge {
+            conversation.tracer().refused_by(Limit::Packet);
+        }
+        tracing::debug!(peer = %conversation.context.peer.address, rule = error.rule, "Invalid packet received");
+        conversation.context.fault = Some(match refusals::is_proxy_header(&self.packets.input) {
+            true if conversation.accepted.is_none() => refusals::UNEXPECTED_PROXY_HEADER.into(),
+            _ => format!("invalid packet: {}", error.rule).into(),
         });
+        if let (None, Some(version)) = (&conversation.accepted, error.version) {
+            self.packets.version = version;
+        }
+        conversation.session.malformed(error);
+        self.packets.input.clear();
     }
 
-    /// Carries out all output of the session.
+    /// Carries out all output of the session, and gives it the messages that wait for the client.
     async fn act(&mut self) {
         loop {
-            if self.context.take_back {
-                Box::pin(self.take_back()).await;
+            if self.conversation.context.take_back {
+                Box::pin(self.conversation.take_back()).await;
             }
-            while let Some(output) = self.session.poll_output() {
-                match output {
-                    Output::Send(packet) => self.send(&packet),
-                    Output::Connect(connect) => Box::pin(self.connect(connect)).await,
-                    Output::Publish { publish } => {
-                        if let Some(later) = self.try_publish(publish) {
-                            Box::pin(self.publish_later(later)).await;
-                        }
-                    }
-                    Output::Release(id) => {
-                        let submission = self.release(id);
-                        submit(&self.broker, submission).await;
-                    }
-                    Output::Subscribe(subscribe) => Box::pin(self.subscribe(subscribe)).await,
-                    Output::Unsubscribe(unsubscribe) => {
-                        Box::pin(self.unsubscribe(unsubscribe)).await
-                    }
-                    Output::Dropped(dropped) => count_dropped(dropped, &self.broker.counters),
-                    Output::Acknowledged { handle } => self.settled(handle),
-                    Output::Received { handle, packet_id } => self.received(handle, packet_id),
-                    Output::Overtaken { handle } => {
-                        let again = self.owe_again(handle);
-                        submit(&self.broker, again).await;
-                    }
-                    Output::Close {
-                        will,
-                        session_expiry_s,
-                    } => {
-                        self.ended.get_or_insert(Ended {
-                            will,
-                            session_expiry_s,
-                        });
-                    }
+            while let Some(output) = self.conversation.session.poll_output() {
+                if let Some(waiting) = self.carry_out(output) {
+                    waiting.await;
                 }
             }
-            self.count_sent();
-            let settled = self
-                .settle()
-                .map(|(shard, proposal)| Submission::Command(shard, proposal));
-            submit(&self.broker, settled).await;
-            if self.ended.is_some() {
+            self.packets.count_sent(&self.conversation.broker.counters);
+            let settled = self.conversation.settle();
+            submit(&self.conversation.broker, settled).await;
+            if self.conversation.ended.is_some() {
                 return;
             }
-            if self.has_too_many_devices() {
-                Box::pin(self.end_areas()).await;
+            let may_send = !self.packets.is_full();
+            let Some((mut scope, parts)) = self.conversation.parts() else {
+                return;
+            };
+            let subscriptions = &mut parts.subscriptions;
+            if subscriptions.areas.has_too_many_devices() {
+                Box::pin(unsubscribe::end_areas(scope, subscriptions)).await;
                 continue;
             }
-            let has_pulled = self.pull_queue() | self.send_area_changes();
-            if self.has_returned() {
-                Box::pin(self.give_back()).await;
+            let has_pulled = parts.queue.pull(&mut scope, &mut parts.shared)
+                | (may_send && subscriptions.areas.send_changes(&mut scope));
+            if parts.shared.has_returned() {
+                for seq in Box::pin(parts.shared.give_back(&mut scope)).await {
+                    parts.queue.remove(seq);
+                }
             }
-            if !has_pulled {
-                if self.room_for_retained() == 0 {
-                    return;
-                }
-                self.searching = !Box::pin(self.bring_retained()).await;
-                if self.searching {
-                    return;
-                }
+            if has_pulled {
+                continue;
+            }
+            let scans = &mut subscriptions.scans;
+            let Some(room @ 1..) = may_send.then(|| scans.room(&scope, &parts.queue)) else {
+                return;
+            };
+            let has_found = Box::pin(scans.bring(&mut scope, &mut parts.queue, room)).await;
+            self.wakeups.searching = !has_found;
+            if !has_found {
+                return;
             }
         }
     }
-}
 
-/// Waits only if the shard has no room. Only then is memory allocated for the waiting.
-async fn submit(broker: &Broker, submission: Option<Submission>) {
-    match submission {
-        Some(Submission::Command(shard, proposal)) => {
-            let shard = broker.shards.get(shard);
-            if let Err(proposal) = shard.try_submit(proposal) {
-                Box::pin(shard.submit_with(proposal)).await;
+    /// Hands one output of the session to its part. Returns the work that has to wait.
+    fn carry_out(&mut self, output: Output) -> Option<PendingWork<'_>> {
+        let may_send = self.conversation.ended.is_none() && !self.packets.is_full();
+        match output {
+            Output::Send(packet) => self.packets.send(&packet, &mut self.conversation.session),
+            Output::Connect(packet) => {
+                let (conversation, rates) = (&mut self.conversation, &mut self.limits.rates);
+                let answer = connect::connect(packet, conversation, &mut self.packets, rates);
+                return Some(Box::pin(answer));
             }
+            Output::Publish { publish } => return self.publish(publish),
+            Output::Release(id) => {
+                let (mut scope, parts) = self.conversation.parts()?;
+                let release = parts.publications.unreleased.release(&mut scope, id)?;
+                let release = release.try_submit(scope.broker)?;
+                return Some(Box::pin(submit(scope.broker, Some(release))));
+            }
+            Output::Subscribe(packet) => {
+                let (scope, parts) = self.conversation.parts()?;
+                let (published, queue) = (&mut parts.publications.published, &mut parts.queue);
+                let subscriptions = &mut parts.subscriptions;
+                let answer = subscriptions.subscribe(scope, packet, published, queue, may_send);
+                return Some(Box::pin(answer));
+            }
+            Output::Unsubscribe(packet) => {
+                let (scope, parts) = self.conversation.parts()?;
+                let (published, shared) = (&mut parts.publications.published, &mut parts.shared);
+                let known = &mut parts.subscriptions;
+                let answer = unsubscribe::unsubscribe(scope, packet, known, published, shared);
+                return Some(Box::pin(answer));
+            }
+            Output::Dropped(dropped) => count_dropped(dropped, &self.conversation.broker.counters),
+            Output::Acknowledged { handle } => {
+                let (_, parts) = self.conversation.parts()?;
+                parts.queue.settled(&mut parts.shared, handle);
+            }
+            Output::Received { handle, packet_id } => {
+                let (_, parts) = self.conversation.parts()?;
+                parts.queue.received(handle, packet_id);
+            }
+            Output::Overtaken { handle } => {
+                let (scope, parts) = self.conversation.parts()?;
+                let again = parts.queue.owe_again(scope.broker, scope.link, handle);
+                return Some(Box::pin(submit(scope.broker, again)));
+            }
+            Output::Close {
+                will,
+                session_expiry_s,
+            } => self.conversation.end(will, session_expiry_s),
         }
-        Some(Submission::Fixes(shard, fixes)) => {
-            Box::pin(broker.tracking.send_fixes(shard, fixes)).await;
+        None
+    }
+
+    fn publish(&mut self, publish: Publish) -> Option<PendingWork<'_>> {
+        let (scope, parts) = self.conversation.parts()?;
+        let is_feed = |topic: &TopicName| scope.broker.tracking.geo.is_feed(topic);
+        let is_feed = publish.topic.as_ref().is_some_and(is_feed);
+        let mut publishing = Publishing {
+            scope,
+            publications: &mut parts.publications,
+            rates: &mut self.limits.rates,
+        };
+        if is_feed {
+            return Some(Box::pin(feed::publish(publishing, publish)));
         }
-        Some(Submission::Crossing(shard, crossing)) => {
-            Box::pin(crossing.submit(broker, shard)).await;
-        }
-        None => {}
+        let later = publishing.try_publish(publish)?;
+        Some(Box::pin(publishing.publish_later(later)))
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use meridian_core::session::SessionHandle;
+
+    use super::conversation::SessionParts;
+    use super::link::Link;
     use super::*;
 
     /// The future that serves a connection lives as long as the connection does.
@@ -402,7 +490,7 @@ mod tests {
         let sizes = [
             ("future", size_of_future(serve)),
             ("session", size_of::<Session>()),
-            ("link", size_of::<Link>()),
+            ("link", size_of::<(Link, SessionParts)>()),
             ("handle", size_of::<SessionHandle>()),
         ];
         let sum: usize = sizes.iter().map(|(_, size)| size).sum();

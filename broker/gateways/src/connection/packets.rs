@@ -1,31 +1,82 @@
 //! Reads the client's packets from its stream, and encodes the packets for the client.
 
+use std::future::poll_fn;
 use std::io;
+use std::net::SocketAddr;
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use bytes::BytesMut;
-use meridian_mqtt::codec::{self, CodecError, EncodeError};
-use meridian_mqtt::packet::{Packet, QoS};
-use meridian_mqtt::reason::ReasonCode;
+use meridian_mqtt::codec::{self, CodecError, Decoder, EncodeError, RefusedConnect};
+use meridian_mqtt::packet::{Connect, Packet, Version};
+use meridian_mqtt::session::Session;
 use tokio::io::ReadBuf;
 
-use super::pace::PacketCounts;
-use super::{Connection, Stream, encoding, refusals, stream};
-use meridian_base::limit_log::Limit;
-use meridian_base::runtime;
+use super::encoding;
+use super::stream::{self, Stream};
+use meridian_base::counters::{Counters, SentPackets};
 
 /// Bytes of one read.
 const READ_BYTES: usize = 64 << 10;
 /// First size of the output buffer, bytes. It would grow in many small steps while the messages of
 /// a batch are encoded.
 const OUTPUT_BYTES_MIN: usize = 2 << 10;
-/// Size of an incomplete packet, in bytes, above which its connection ends while memory is short.
-const UNFINISHED_HIGH: usize = 256 << 10;
+/// High-water mark of the output buffer, in bytes. Above it, reading from the client stops.
+const OUTPUT_HIGH: usize = 256 << 10;
 
-impl<S: Stream> Connection<S> {
+/// The stream of a client with its buffers, and the form that packets have on it.
+pub(super) struct PacketStream<S> {
+    pub(super) stream: S,
+    /// For the log.
+    address: SocketAddr,
+    decoder: Decoder,
+    pub(super) version: Version,
+    /// The largest packet that the client takes, bytes.
+    packet_bytes_max: u32,
+    /// Whether the client gets positions and alerts in protobuf.
+    wants_protobuf: bool,
+    pub(super) input: BytesMut,
+    pub(super) output: BytesMut,
+    /// The last packets to the client.
+    sent: SentPackets,
+}
+
+impl<S: Stream> PacketStream<S> {
+    /// `max_packet`: the largest packet that the client may send, bytes.
+    pub(super) fn new(stream: S, address: SocketAddr, max_packet: u32) -> Self {
+        PacketStream {
+            stream,
+            address,
+            decoder: Decoder::server(max_packet),
+            version: Version::V5,
+            packet_bytes_max: codec::PACKET_BYTES_MAX,
+            wants_protobuf: false,
+            input: BytesMut::new(),
+            output: BytesMut::new(),
+            sent: SentPackets::default(),
+        }
+    }
+
+    /// Adopts the options of a CONNECT that later packets depend on.
+    pub(super) fn adopt_options(&mut self, connect: &Connect) {
+        self.version = connect.version;
+        if let Some(max) = connect.properties.maximum_packet_size {
+            self.packet_bytes_max = max;
+        }
+        self.wants_protobuf = encoding::wants_protobuf(connect);
+    }
+
+    /// Whether the client has more data to take than may wait for it.
+    pub(super) fn is_full(&self) -> bool {
+        self.output.len() >= OUTPUT_HIGH
+    }
+
     /// Reads into a buffer that belongs to the thread, so that an idle connection holds none.
-    pub(super) fn poll_read(&mut self, context: &mut Context<'_>) -> Poll<io::Result<usize>> {
+    pub(super) fn poll_read(
+        &mut self,
+        counters: &Counters,
+        context: &mut Context<'_>,
+    ) -> Poll<io::Result<usize>> {
         thread_local! {
             static BUFFER: std::cell::RefCell<Vec<u8>> = std::cell::RefCell::new(vec![0; READ_BYTES]);
         }
@@ -33,7 +84,7 @@ impl<S: Stream> Connection<S> {
             let mut read = ReadBuf::new(buffer);
             match Pin::new(&mut self.stream).poll_read(context, &mut read) {
                 Poll::Ready(Ok(())) => {
-                    self.broker.counters.bytes_received(read.filled().len());
+                    counters.bytes_received(read.filled().len());
                     self.input.extend_from_slice(read.filled());
                     Poll::Ready(Ok(read.filled().len()))
                 }
@@ -43,84 +94,64 @@ impl<S: Stream> Connection<S> {
         })
     }
 
-    fn next_packet(&mut self) -> Result<Option<Packet>, CodecError> {
-        let mut refused = None;
-        let next = self
-            .decoder
-            .decode_or_explain(&mut self.input, &mut refused);
-        if let Some(refused) = &refused {
-            self.log_refused_version(refused);
+    /// Writes some of the waiting bytes. Without any, it is ready only for an error.
+    pub(super) fn poll_write(
+        &mut self,
+        counters: &Counters,
+        context: &mut Context<'_>,
+    ) -> Poll<io::Result<()>> {
+        if self.output.is_empty() {
+            ready!(Pin::new(&mut self.stream).poll_flush(context))?;
+            return Poll::Pending;
         }
-        next
+        let written = ready!(Pin::new(&mut self.stream).poll_write(context, &self.output))?;
+        if written == 0 {
+            return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
+        }
+        counters.bytes_sent(written);
+        if written == self.output.len() {
+            // An idle connection holds no buffer.
+            self.output = BytesMut::new();
+        } else {
+            let _written = self.output.split_to(written);
+        }
+        Poll::Ready(Ok(()))
     }
 
-    pub(super) async fn decode(&mut self) -> PacketCounts {
-        let mut counts = PacketCounts::default();
-        while self.ended.is_none() && self.held_until().is_none() {
-            let before = self.input.len();
-            match self.next_packet() {
-                Ok(Some(packet)) => {
-                    counts.add(matches!(
-                        &packet,
-                        Packet::Publish(publish) if publish.qos == QoS::AtMostOnce
-                    ));
-                    let now = runtime::now();
-                    if matches!(packet, Packet::Publish(_)) {
-                        let bytes = before - self.input.len();
-                        self.context.throttle.published(bytes as u64, now);
-                    }
-                    self.session.receive(packet, now);
-                    self.act().await;
-                }
-                Ok(None) => {
-                    // Thousands of clients may send a large packet at the same time.
-                    if self.input.len() > UNFINISHED_HIGH && self.broker.memory.is_short() {
-                        self.refused_by(Limit::Memory);
-                        self.session.disconnect(ReasonCode::QuotaExceeded, None);
-                        self.input.clear();
-                    }
-                    // On a slow network, a large packet takes longer than the keep alive, and the
-                    // client can send no ping in the middle of it.
-                    if !self.input.is_empty() {
-                        self.session.listened(runtime::now());
-                    }
-                    break;
-                }
-                Err(error) => {
-                    metrics::counter!("meridian_malformed_packets_total").increment(1);
-                    if error.reason == ReasonCode::PacketTooLarge {
-                        self.refused_by(Limit::Packet);
-                    }
-                    tracing::debug!(peer = %self.context.peer.address, rule = error.rule, "Invalid packet received");
-                    self.context.fault = Some(match refusals::is_proxy_header(&self.input) {
-                        true if self.link.is_none() => refusals::UNEXPECTED_PROXY_HEADER.into(),
-                        _ => format!("invalid packet: {}", error.rule).into(),
-                    });
-                    if let (None, Some(version)) = (&self.link, error.version) {
-                        self.version = version;
-                    }
-                    self.session.malformed(&error);
-                    self.input.clear();
-                    break;
-                }
-            }
+    /// Writes all waiting bytes, and closes the stream for writing.
+    pub(super) async fn shut_down(&mut self, counters: &Counters) -> io::Result<()> {
+        while !self.output.is_empty() {
+            poll_fn(|context| self.poll_write(counters, context)).await?;
         }
-        if self.input.is_empty() {
-            self.input = BytesMut::new();
-        }
-        self.broker.counters.packets_received(counts.packets());
-        counts
+        poll_fn(|context| Pin::new(&mut self.stream).poll_shutdown(context)).await
     }
 
-    pub(super) fn send(&mut self, packet: &Packet) {
+    /// Reads and discards all data until the stream ends or fails.
+    pub(super) async fn discard_input(&mut self, counters: &Counters) {
+        self.input.clear();
+        while let Ok(1..) = poll_fn(|context| self.poll_read(counters, context)).await {
+            self.input.clear();
+        }
+    }
+
+    /// Takes the next packet from the input. `refused` is set for a version that is not served.
+    pub(super) fn next_packet(
+        &mut self,
+        refused: &mut Option<RefusedConnect>,
+    ) -> Result<Option<Packet>, CodecError> {
+        self.decoder.decode_or_explain(&mut self.input, refused)
+    }
+
+    /// Encodes a packet of `session`, which learns if it is too large for the client.
+    pub(super) fn send(&mut self, packet: &Packet, session: &mut Session) {
         let adapted = match packet {
-            Packet::Publish(publish) if self.context.wants_protobuf => {
+            Packet::Publish(publish) if self.wants_protobuf => {
                 encoding::in_protobuf(publish).map(Packet::Publish)
             }
             _ => (self.decoder.protocol()).and_then(|protocol| protocol.adapt(packet)),
         };
         let packet = adapted.as_ref().unwrap_or(packet);
-        self.context.sent.add(packet);
+        self.sent.add(packet);
         if self.output.capacity() == 0 {
             self.output.reserve(OUTPUT_BYTES_MIN);
         }
@@ -136,17 +167,17 @@ impl<S: Stream> Connection<S> {
                 // An idle connection holds no buffer.
                 self.output = BytesMut::new();
             }
-            tracing::debug!(peer = %self.context.peer.address, %error, "Could not encode a packet");
+            tracing::debug!(peer = %self.address, %error, "Could not encode a packet");
             if matches!(error, EncodeError::TooLarge { .. }) {
-                self.session.unsendable(packet);
+                session.unsendable(packet);
             }
         }
     }
 
     /// Counts the packets that were encoded since the last call.
-    pub(super) fn count_sent(&mut self) {
-        let sent = std::mem::take(&mut self.context.sent);
-        self.broker.counters.packets_sent(&sent);
+    pub(super) fn count_sent(&mut self, counters: &Counters) {
+        let sent = std::mem::take(&mut self.sent);
+        counters.packets_sent(&sent);
     }
 
     /// Whether data have come that are still unread, as far as the operating system can tell.
@@ -166,7 +197,7 @@ impl<S: Stream> Connection<S> {
         if let Some(socket) = self.stream.socket()
             && let Err(error) = stream::set_receive_low_water(socket, is_raised)
         {
-            tracing::debug!(peer = %self.context.peer.address, %error, "Could not set SO_RCVLOWAT");
+            tracing::debug!(peer = %self.address, %error, "Could not set SO_RCVLOWAT");
         }
     }
 }

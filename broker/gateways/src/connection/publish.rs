@@ -1,18 +1,22 @@
-//! PUBLISH and PUBREL of the client. [`decide`] says what becomes of a publication.
+//! PUBLISH of the client. [`decide`] says what becomes of a publication.
 
 use std::sync::Arc;
 
 use meridian_mqtt::packet::{PacketId, Publish, QoS};
 use meridian_mqtt::reason::ReasonCode;
-use meridian_mqtt::session::Matched;
+use meridian_mqtt::session::{Matched, Session};
 use meridian_mqtt::topic::TopicName;
 use meridian_shard::log;
 
-use super::crossing::{Crossing, PublishedDevice};
-use super::devices::carrier;
-use super::releases::{Search, holder};
+use super::crossing::PublishedDevice;
+use super::devices::{Devices, carrier};
+use super::link::Link;
+use super::published::Published;
+use super::read_limits::PublishRates;
+use super::releases::UnreleasedPublications;
+use super::scope::SessionScope;
+use super::submission::{Submission, submit};
 use super::traced::describe_publication;
-use super::{Connection, Link, Stream, submit};
 use meridian_base::limit_log::Limit;
 use meridian_core::bridge_state;
 use meridian_core::broker::count_refused;
@@ -20,59 +24,54 @@ use meridian_core::decision::{
     Decision, PublicationFacts, PublicationRefusal, PublicationTarget, decide,
 };
 use meridian_core::router::{Outgoing, Owner, ShardIndex, ShardMap};
-use meridian_core::shards::{
-    FixesItem, FixesPublish, FixesWaiter, Proposal, Refused, Reserved, Waiter,
-};
+use meridian_core::shards::{FixesItem, FixesWaiter, Proposal, Refused, Reserved, Waiter};
 use meridian_core::spans;
 use meridian_core::tracking::may_need_parts;
 
-/// Something to be written to a shard's log.
-pub(super) enum Submission {
-    Command(ShardIndex, Box<Proposal>),
-    /// Fixes for the shard's leader to judge.
-    Fixes(ShardIndex, Box<FixesPublish>),
-    /// Fixes that first wait for the device's state to arrive in the shard.
-    Crossing(ShardIndex, Box<Crossing>),
+/// All that a connection remembers of the publications of its client.
+#[derive(Default)]
+pub(super) struct ClientPublications {
+    /// Shards whose logs may still lack something that the client has published.
+    pub(super) published: Published,
+    pub(super) unreleased: UnreleasedPublications,
+    /// Devices whose fixes the client has published.
+    pub(super) devices: Option<Box<Devices>>,
+    /// Messages to feeds of which either the message or the positions are not in the log yet.
+    pub(super) awaited: Vec<PacketId>,
 }
 
-impl Submission {
-    /// Whether it may go to its shard in parts, which are routed one by one.
-    pub(super) fn may_need_parts(&self) -> bool {
-        match self {
-            Submission::Command(..) => false,
-            Submission::Fixes(_, fixes) => may_need_parts(&fixes.item.message),
-            Submission::Crossing(_, crossing) => may_need_parts(&crossing.fixes.item.message),
+impl ClientPublications {
+    /// Answers a publication that is in the log. A message to a feed is answered the second time:
+    /// when the message and the positions in it are there.
+    pub(super) fn committed(&mut self, session: &mut Session, id: PacketId) {
+        let mut awaited = self.awaited.iter();
+        match awaited.position(|awaited| *awaited == id) {
+            Some(at) => {
+                self.awaited.swap_remove(at);
+            }
+            None => session.published(id, Ok(Matched::Some)),
         }
     }
-}
 
-/// The shards that have publications of a connection whose effect may still be to come. The
-/// client's next request must find them in effect.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum Published {
-    #[default]
-    Nowhere,
-    To(ShardIndex),
-    /// Only one shard is remembered, so that an idle connection holds no list.
-    ToSeveral,
-}
-
-impl Published {
-    pub(super) fn add(&mut self, shard: ShardIndex) {
-        *self = match *self {
-            Published::Nowhere => Published::To(shard),
-            Published::To(before) if before == shard => Published::To(shard),
-            Published::To(_) | Published::ToSeveral => Published::ToSeveral,
-        };
-    }
-
-    /// Whether publications may still be on their way to `shard`.
-    pub(super) fn may_include(self, shard: ShardIndex) -> bool {
-        match self {
-            Published::Nowhere => false,
-            Published::To(one) => one == shard,
-            Published::ToSeveral => true,
+    /// Notes that a publication goes to `shard`. Returns the name of this connection in the log, if
+    /// the publication must not be applied after commands of a newer one.
+    fn note(
+        &mut self,
+        link: &Link,
+        shard: ShardIndex,
+        publication: &Publication,
+    ) -> Option<log::Connection> {
+        self.published.add(shard);
+        let has_name = publication.once.is_some();
+        if let Some(id) = publication.id.filter(|_| has_name) {
+            self.unreleased.insert(id, shard);
         }
+        // A late copy of a QoS 2 or retained message would undo later ones. A late copy of any
+        // other message is only one delivery more.
+        if !has_name && !publication.message.retain {
+            return None;
+        }
+        link.connection_in_log()
     }
 }
 
@@ -89,110 +88,54 @@ struct Publication {
     reserved: Option<Box<Reserved>>,
 }
 
-impl Link {
-    /// Returns the exactly-once id of a QoS 2 publication of a persistent session. It contains the
-    /// packet identifier, so that a resend is recognised. Other publications have none.
-    fn once(&self, id: Option<PacketId>, qos: QoS) -> Option<log::Once> {
-        if qos != QoS::ExactlyOnce || !self.handle.is_persistent() {
-            return None;
-        }
-        let (id, logged) = (id?, self.logged?);
-        Some(log::Once {
-            client_id: self.client_id.as_str().to_owned(),
-            epoch: logged.epoch.0,
-            packet_id: u32::from(id.0.get()),
-        })
+/// Returns the exactly-once id of a QoS 2 publication of a persistent session. It contains the
+/// packet identifier, so that a resend is recognised. Other publications have none.
+fn once(link: &Link, id: Option<PacketId>, qos: QoS) -> Option<log::Once> {
+    if qos != QoS::ExactlyOnce || !link.handle.is_persistent() {
+        return None;
     }
-
-    /// Notes that a publication goes to `shard`. Returns the name of this connection in the log, if
-    /// the publication must not be applied after commands of a newer one.
-    fn note(&mut self, shard: ShardIndex, publication: &Publication) -> Option<log::Connection> {
-        self.published.add(shard);
-        let has_name = publication.once.is_some();
-        if let Some(id) = publication.id.filter(|_| has_name) {
-            self.publication_shards
-                .get_or_insert_default()
-                .insert(id, shard);
-        }
-        // A late copy of a QoS 2 or retained message would undo later ones. A late copy of any
-        // other message is only one delivery more.
-        if !has_name && !publication.message.retain {
-            return None;
-        }
-        self.connection_in_log()
-    }
-
-    /// Returns the submission of fixes that the leader of `shard` is to judge.
-    fn to_leader(
-        &self,
-        shard: ShardIndex,
-        device: PublishedDevice,
-        item: FixesItem,
-        id: Option<PacketId>,
-    ) -> Submission {
-        let waiter = id.map_or(FixesWaiter::None, |id| FixesWaiter::Publisher {
-            session: self.handle.clone(),
-            connection: self.connection,
-            id,
-        });
-        let fixes = Box::new(FixesPublish {
-            device: device.key,
-            item,
-            is_redirected: false,
-            waiter,
-        });
-        let Some((region, before)) = device.crossing else {
-            return Submission::Fixes(shard, fixes);
-        };
-        let crossing = Crossing {
-            region,
-            before,
-            fixes,
-        };
-        Submission::Crossing(shard, Box::new(crossing))
-    }
+    let (id, logged) = (id?, link.logged?);
+    Some(log::Once {
+        client_id: link.client_id.as_str().to_owned(),
+        epoch: logged.epoch.0,
+        packet_id: u32::from(id.0.get()),
+    })
 }
 
 /// A publication that has to wait.
 pub(super) enum Later {
     /// Its region is just getting a shard of its own.
     Held(Publish),
-    /// It is about devices that its topic does not name.
-    Feed(Publish),
     /// The shard has no room for it. The map by which it was routed is kept until it is on its way:
     /// see [`meridian_core::router::CurrentMap::replace`].
     Full(Arc<ShardMap>, Submission),
 }
 
-impl<S: Stream> Connection<S> {
+/// Takes the publications of one client.
+pub(super) struct Publishing<'a> {
+    pub(super) scope: SessionScope<'a>,
+    pub(super) publications: &'a mut ClientPublications,
+    pub(super) rates: &'a mut PublishRates,
+}
+
+impl Publishing<'_> {
     /// Handles a publication if it can go at once. Returns it otherwise.
-    pub(super) fn try_publish(&mut self, publish: Publish) -> Option<Box<Later>> {
-        let is_feed = |topic: &TopicName| self.broker.tracking.geo.is_feed(topic);
-        if publish.topic.as_ref().is_some_and(is_feed) {
-            return Some(Box::new(Later::Feed(publish)));
-        }
-        let map = self.broker.shards.map();
+    pub(super) fn try_publish(&mut self, publish: Publish) -> Option<Later> {
+        let map = self.scope.broker.shards.map();
         let is_held = |topic: &TopicName| map.holds(topic);
         if publish.topic.as_ref().is_some_and(is_held) {
-            return Some(Box::new(Later::Held(publish)));
+            return Some(Later::Held(publish));
         }
-        let submission = match self.publish(publish, &map)? {
-            Submission::Command(index, proposal) => {
-                let shard = self.broker.shards.get(index);
-                Submission::Command(index, shard.try_submit(proposal).err()?)
-            }
-            fixes @ (Submission::Fixes(..) | Submission::Crossing(..)) => fixes,
-        };
-        Some(Box::new(Later::Full(map, submission)))
+        let submission = self.publish(publish, &map)?;
+        Some(Later::Full(map, submission.try_submit(self.scope.broker)?))
     }
 
     /// Handles a delayed publication as soon as it can go.
-    pub(super) async fn publish_later(&mut self, later: Box<Later>) {
-        let (map, submission) = match *later {
-            Later::Feed(publish) => return Box::pin(self.publish_feed(publish)).await,
+    pub(super) async fn publish_later(mut self, later: Later) {
+        let (map, submission) = match later {
             Later::Full(map, submission) => (map, Some(submission)),
             Later::Held(publish) => {
-                let shards = &self.broker.shards;
+                let shards = &self.scope.broker.shards;
                 let map = match &publish.topic {
                     Some(topic) => shards.map_without_hold(topic).await,
                     None => shards.map(),
@@ -203,28 +146,27 @@ impl<S: Stream> Connection<S> {
         };
         let is_routed_again = submission.as_ref().is_some_and(Submission::may_need_parts);
         let map = (!is_routed_again).then_some(map);
-        submit(&self.broker, submission).await;
+        submit(self.scope.broker, submission).await;
         drop(map);
     }
 
     /// Handles a publication. Returns the submission for its shard, if it needs one.
     pub(super) fn publish(&mut self, mut publish: Publish, map: &ShardMap) -> Option<Submission> {
         let begun = spans::begin();
-        let link = self.link.as_ref()?;
+        let (broker, link) = (self.scope.broker, self.scope.link);
         let topic = publish.topic.take()?;
-        let counters = &self.broker.counters;
-        counters.received(publish.qos, publish.payload.len());
-        let rights = &self.context.rights;
+        broker.counters.received(publish.qos, publish.payload.len());
+        let rights = &self.scope.context.rights;
         let is_authorized =
             bridge_state::may_publish(rights, &link.client_id, &topic, &publish.payload);
-        let is_for_sinks = self.broker.tracking.sink_topics.wants(&topic);
+        let is_for_sinks = broker.tracking.sink_topics.wants(&topic);
         let (id, resend) = (publish.packet_id, publish.dup);
-        let once = link.once(id, publish.qos);
-        let message = self.outgoing(link, topic, publish, is_for_sinks);
+        let once = once(link, id, publish.qos);
+        let message = self.outgoing(topic, publish, is_for_sinks);
         // No room is reserved for a message that the client may not publish.
         let reserved = if is_authorized {
-            let quota = &self.broker.retained_quota;
-            quota.reserve(&message, &self.broker.shards)
+            let quota = &broker.retained_quota;
+            quota.reserve(&message, &broker.shards)
         } else {
             Ok(None)
         };
@@ -240,22 +182,23 @@ impl<S: Stream> Connection<S> {
         let facts = PublicationFacts {
             is_authorized,
             is_over_quota,
-            input: self.broker.tracking.geo.input(&message.topic),
+            input: broker.tracking.geo.input(&message.topic),
             qos: message.qos,
             retain: message.retain,
             is_for_sinks,
             is_resent: resend && id.is_some(),
         };
-        self.trace("publish", || describe_publication(message));
+        let tracer = self.scope.tracer();
+        tracer.trace("publish", || describe_publication(message));
         spans::end(begun, spans::RECEIVE, message);
         // A client that may not publish for a device must not use up the rate of that device.
         if let (true, Some((_, device))) = (is_authorized, facts.input) {
-            self.context.published_about(device, &self.broker);
+            self.rates.published_about(device, broker);
         }
-        match decide(&facts, || self.destination(map, link, &publication)) {
+        match decide(&facts, || self.destination(map, &publication)) {
             Decision::Refuse(refusal) => self.refuse_publication(&publication, refusal),
-            Decision::SendAgain => self.session.disconnect(ReasonCode::ServerUnavailable, None),
-            Decision::Deliver => self.broker.deliver_without_log(message, is_for_sinks),
+            Decision::SendAgain => self.scope.disconnect_unavailable(),
+            Decision::Deliver => broker.deliver_without_log(message, is_for_sinks),
             Decision::AlreadyKnown { shard, holder } => self.already_known(id, shard, holder),
             Decision::Log(shard) => return self.submission(shard, publication, None),
             Decision::Judge {
@@ -263,25 +206,30 @@ impl<S: Stream> Connection<S> {
                 region,
                 device,
             } => {
-                let link = self.link.as_mut()?;
-                let device = link.locate(&self.broker, shard, region, device);
+                let device = self.locate(shard, region, device);
                 return self.submission(shard, publication, Some(device));
             }
         }
         None
     }
 
+    /// Looks up where the state of a device is, and notes that fixes of the device go to `shard`.
+    pub(super) fn locate(
+        &mut self,
+        shard: ShardIndex,
+        region: &str,
+        device: &str,
+    ) -> PublishedDevice {
+        let devices = self.publications.devices.get_or_insert_default();
+        PublishedDevice::locate(devices, self.scope.broker, shard, region, device)
+    }
+
     /// Answers a resent publication that the shard `holder` knows. Its topic belongs to `shard`.
     fn already_known(&mut self, id: Option<PacketId>, shard: ShardIndex, holder: ShardIndex) {
-        let Some(link) = &mut self.link else {
-            return;
-        };
-        link.published.add(shard);
+        self.publications.published.add(shard);
         if let Some(id) = id {
-            link.publication_shards
-                .get_or_insert_default()
-                .insert(id, holder);
-            self.committed(id);
+            self.publications.unreleased.insert(id, holder);
+            self.publications.committed(self.scope.session, id);
         }
     }
 
@@ -289,7 +237,6 @@ impl<S: Stream> Connection<S> {
     /// user.
     pub(super) fn outgoing(
         &self,
-        link: &Link,
         topic: TopicName,
         publish: Publish,
         is_for_sinks: bool,
@@ -300,41 +247,33 @@ impl<S: Stream> Connection<S> {
             qos: publish.qos,
             retain: publish.retain,
             properties: publish.properties,
-            publisher: link.client_id.clone(),
+            publisher: self.scope.link.client_id.clone(),
             owner: if publish.retain || is_for_sinks {
-                self.context.owner()
+                self.scope.context.owner()
             } else {
                 Owner::default()
             },
-            received_ms: self.broker.dispatch.clocks.message_ms(),
+            received_ms: self.scope.broker.dispatch.clocks.message_ms(),
         }
     }
 
     /// Looks up the shard of a publication, and what may prevent the shard from taking it.
-    fn destination(
-        &self,
-        map: &ShardMap,
-        link: &Link,
-        publication: &Publication,
-    ) -> PublicationTarget {
+    fn destination(&self, map: &ShardMap, publication: &Publication) -> PublicationTarget {
+        let (shards, link) = (&self.scope.broker.shards, self.scope.link);
         let topic = &publication.message.topic;
         let shard = map.of_topic(topic);
-        let gate = &self.broker.shards.get(shard).gate;
+        let gate = &shards.get(shard).gate;
         // If the region has got a shard of its own since the first attempt, the earlier shard may
         // know a resent publication.
         let resent = publication.once.as_ref().filter(|_| publication.resend);
         let holder = resent.and_then(|once| {
-            let mut others = self
-                .broker
-                .shards
-                .iter()
-                .filter(|other| other.index != shard);
+            let mut others = shards.iter().filter(|other| other.index != shard);
             let holder = others.find(|other| other.state.lock().holds(once));
             holder.map(|holder| holder.index)
         });
         PublicationTarget {
             follows_refused: link.handle.is_refused(link.connection),
-            is_refusing: self.session.is_refusing(),
+            is_refusing: self.scope.session.is_refusing(),
             holder,
             ..PublicationTarget::new(shard, gate, map.holds(topic))
         }
@@ -349,9 +288,9 @@ impl<S: Stream> Connection<S> {
         publication: Publication,
         device: Option<PublishedDevice>,
     ) -> Option<Submission> {
-        let link = self.link.as_mut()?;
-        let shard = self.broker.shards.get(index);
-        let connection = link.note(index, &publication);
+        let link = self.scope.link;
+        let shard = self.scope.broker.shards.get(index);
+        let connection = self.publications.note(link, index, &publication);
         let Publication {
             message,
             id,
@@ -365,17 +304,18 @@ impl<S: Stream> Connection<S> {
                 once,
                 resend,
                 connection: connection.clone(),
-                carrier: carrier(&self.broker, link.connection),
+                carrier: carrier(self.scope.broker, link.connection),
                 part: None,
             };
             let is_direct = shard.judges_here(&device.key) && !may_need_parts(&item.message);
             if device.crossing.is_some() || !is_direct {
-                return Some(link.to_leader(index, device, item, id));
+                let waiter = fixes_waiter(link, id);
+                return Some(Submission::of_fixes(index, device, item, waiter));
             }
             let sender = id.map(|_| (&*link.handle, link.connection));
-            let Some(to_log) = self.broker.tracking.judge(index, item, sender) else {
+            let Some(to_log) = self.scope.broker.tracking.judge(index, item, sender) else {
                 if let Some(id) = id {
-                    self.session.published(id, Ok(Matched::Some));
+                    self.scope.session.published(id, Ok(Matched::Some));
                 }
                 return None;
             };
@@ -408,7 +348,8 @@ impl<S: Stream> Connection<S> {
     /// Drops a publication, and tells the client if it expects an answer.
     fn refuse_publication(&mut self, publication: &Publication, refusal: PublicationRefusal) {
         let Publication { message, id, .. } = publication;
-        self.trace_refusal(message, refusal);
+        let tracer = self.scope.tracer();
+        tracer.trace_refusal(message, refusal);
         count_refused(refusal);
         let (client, topic) = (&message.publisher, &message.topic);
         let reason = match refusal {
@@ -417,7 +358,7 @@ impl<S: Stream> Connection<S> {
                 ReasonCode::NotAuthorized
             }
             PublicationRefusal::OverQuota => {
-                self.refused_by(match self.broker.memory.is_short() {
+                tracer.refused_by(match self.scope.broker.memory.is_short() {
                     true => Limit::Memory,
                     false => Limit::Retained,
                 });
@@ -430,50 +371,30 @@ impl<S: Stream> Connection<S> {
             }
             PublicationRefusal::DiskFull => {
                 if let Some(id) = id {
-                    self.refuse_for_now(*id);
+                    self.scope.refuse_for_now(*id);
                 }
                 return;
             }
             PublicationRefusal::DiskFullForResent => {
-                if self.broker.references.lacks_disk() {
-                    self.send_elsewhere();
+                if self.scope.broker.references.lacks_disk() {
+                    self.scope.send_elsewhere();
                 } else {
-                    self.session.disconnect(ReasonCode::ServerUnavailable, None);
+                    self.scope.disconnect_unavailable();
                 }
                 return;
             }
         };
         if let Some(id) = id {
-            self.session.published(*id, Err(reason));
+            self.scope.session.published(*id, Err(reason));
         }
     }
+}
 
-    /// Handles PUBREL: the packet identifier may be used again as soon as the log has released it
-    /// [MQTT-4.3.3-12].
-    pub(super) fn release(&mut self, id: PacketId) -> Option<Submission> {
-        let link = self.link.as_mut()?;
-        let (Some(in_log), true) = (link.connection_in_log(), link.handle.is_persistent()) else {
-            self.session.not_found(id);
-            return None;
-        };
-        let known = link
-            .publication_shards
-            .as_mut()
-            .and_then(|shards| shards.remove(&id));
-        let search = || Search {
-            broker: self.broker.clone(),
-            session: link.handle.clone(),
-            connection: link.connection,
-            in_log: in_log.clone(),
-        };
-        if let Some(shard) = known.or_else(|| holder(&self.broker, &in_log, id)) {
-            return Some(search().release(shard, id));
-        }
-        if self.broker.is_alone {
-            self.session.not_found(id);
-        } else {
-            link.releases.get_or_insert_default().look_for(id, search);
-        }
-        None
-    }
+/// Returns the receiver of the outcome of fixes: the connection, if its client expects an answer.
+fn fixes_waiter(link: &Link, id: Option<PacketId>) -> FixesWaiter {
+    id.map_or(FixesWaiter::None, |id| FixesWaiter::Publisher {
+        session: link.handle.clone(),
+        connection: link.connection,
+        id,
+    })
 }

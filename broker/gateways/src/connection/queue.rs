@@ -1,19 +1,23 @@
 //! The client's replicated queue: the messages for the client, and its acknowledgements.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use meridian_mqtt::packet::PacketId;
-use meridian_mqtt::session::{Dropped, LOOSE_HANDLES};
+use meridian_mqtt::packet::{PacketId, QoS};
+use meridian_mqtt::session::{Dropped, LOOSE_HANDLES, Resume, Session};
 use meridian_mqtt::topic::TopicFilter;
-use meridian_shard::{ConnectionEpoch, OpenedSession, ShardState, log, message_bytes};
+use meridian_shard::{
+    ConnectionEpoch, OpenedSession, ShardState, log, message_bytes, packet_id_of,
+};
 
-use super::publish::Submission;
-use super::{Acknowledged, Connection, Link, Stream, count_dropped};
+use super::groups::SharedMessages;
+use super::link::Link;
+use super::scope::{SessionScope, count_dropped, count_withheld};
+use super::submission::Submission;
 use meridian_base::runtime;
 use meridian_core::broker::Broker;
-use meridian_core::router::{Outgoing, ShardIndex, qos};
-use meridian_core::session::SessionHandle;
+use meridian_core::router::{Outgoing, qos};
+use meridian_core::session::{SessionHandle, SharedDelivery};
 use meridian_core::shards::{Proposal, Waiter};
 use meridian_core::spans;
 
@@ -31,27 +35,286 @@ struct NextEntries {
     is_held: bool,
 }
 
-impl Link {
+/// How far a connection has come in the queue of its session.
+#[derive(Default)]
+pub(super) struct QueueProgress {
+    /// The last entry of the replicated queue that went to the session.
+    high: u64,
+    /// The last entry that an earlier connection may have sent.
+    resumed_upto: u64,
+    /// Entries of the queue that the session has.
+    pub(super) taken: usize,
+    /// There may be more in the queue.
+    pub(super) more: bool,
+    /// Nothing more is taken until the log has some of the client's acknowledgements.
+    held: bool,
+    /// Acknowledgements of the client that are still to be reported to its home shard.
+    acknowledged: Option<Box<Acknowledged>>,
+}
+
+/// Entries of the replicated queue.
+#[derive(Debug, Default)]
+struct Acknowledged {
+    /// Entries that are finished and leave the queue.
+    settled: Vec<u64>,
+    /// QoS 2 entries that the client has received. Their flows go on once the log has recorded it.
+    received: Vec<(u64, PacketId)>,
+}
+
+impl QueueProgress {
+    /// Returns the queue entries that the client may have received on an earlier connection. They
+    /// are sent again as redeliveries.
+    pub(super) fn resume(
+        &mut self,
+        scope: &SessionScope<'_>,
+        shared: &mut SharedMessages,
+        opened: OpenedSession,
+    ) -> Vec<Resume> {
+        let link = scope.link;
+        let sent = sent_before(&opened, link.handle.sent_upto());
+        let now_ms = scope.broker.dispatch.clocks.message_ms();
+        let mut resume = Vec::new();
+        for (seq, entry) in opened.queue.into_iter().take(sent) {
+            let packet_id = PacketId(packet_id_of(seq));
+            let queued = entry.queued.as_ref();
+            let message = queued
+                .and_then(|queued| queued.message.as_ref())
+                .and_then(Outgoing::from_message);
+            let withheld = message
+                .as_ref()
+                .is_some_and(|message| !scope.context.rights.may_receive(&message.topic));
+            self.high = seq;
+            if withheld {
+                if let Some(queued) = queued.filter(|queued| qos(queued.qos) == QoS::AtLeastOnce) {
+                    self.withhold(shared, seq, queued);
+                    continue;
+                }
+                // The client may know of this QoS 2 flow. PUBREL ends it without revealing the
+                // message.
+                count_withheld();
+            }
+            self.taken += 1;
+            resume.push(match (queued, message) {
+                (Some(queued), Some(message)) if !withheld => Resume::Publish(message.delivery(
+                    qos(queued.qos),
+                    queued.retain,
+                    queued.subscription_ids.clone(),
+                    now_ms,
+                    seq.try_into().ok(),
+                )),
+                _ => Resume::Released {
+                    packet_id,
+                    handle: seq,
+                },
+            });
+        }
+        link.handle.set_sent_upto(self.high);
+        self.resumed_upto = self.high;
+        resume
+    }
+
     /// Takes up to `room` entries that follow the last one that the session got, as
     /// [`take_entries`] does. Notes whether there may be more.
     fn next_entries(
         &mut self,
         broker: &Broker,
+        link: &Link,
         room: usize,
     ) -> Option<Vec<(u64, log::QueuedMessage)>> {
-        let connection = self.logged?.connection_epoch;
+        let connection = link.logged?.connection_epoch;
         let NextEntries { entries, is_held } = {
-            let state = broker.shards.get(self.home).state.lock();
-            take_entries(&state, &self.handle, connection, self.queue_high, room)?
+            let state = broker.shards.get(link.home).state.lock();
+            take_entries(&state, &link.handle, connection, self.high, room)?
         };
-        self.queue_more = entries.len() == room || is_held;
+        self.more = entries.len() == room || is_held;
         if is_held {
             // The next command reports when the log has the acknowledgements, even if there is none
             // left to send.
-            self.queue_held = true;
+            self.held = true;
             self.acknowledged.get_or_insert_default();
         }
         Some(entries)
+    }
+
+    /// Takes as many entries from the queue as the session has room for. Returns whether it took
+    /// any.
+    pub(super) fn pull(
+        &mut self,
+        scope: &mut SessionScope<'_>,
+        shared: &mut SharedMessages,
+    ) -> bool {
+        let link = scope.link;
+        if !self.more || self.held || self.taken >= TAKEN_MAX {
+            return false;
+        }
+        let room = TAKEN_MAX - self.taken;
+        let Some(entries) = self.next_entries(scope.broker, link, room) else {
+            return false;
+        };
+        let now_ms = scope.broker.dispatch.clocks.message_ms();
+        let now = runtime::now();
+        for (seq, queued) in &entries {
+            self.high = *seq;
+            self.taken += 1;
+            let message = queued.message.as_ref().and_then(Outgoing::from_message);
+            // The client may have lost the right to a message that an earlier subscription brought.
+            // It may also have left the shared subscription that chose it.
+            let is_withheld = message
+                .as_ref()
+                .is_some_and(|message| !scope.context.rights.may_receive(&message.topic));
+            let groups: Vec<TopicFilter> = (queued.groups.iter())
+                .filter_map(|group| group.parse().ok())
+                .collect();
+            if is_withheld || link.has_left(&groups) {
+                self.withhold(shared, *seq, queued);
+                self.taken -= 1;
+                continue;
+            }
+            let delivered = message.map(|message| {
+                spans::end(spans::begin(), spans::DELIVER, &message);
+                let delivery = message.delivery(
+                    qos(queued.qos),
+                    queued.retain,
+                    queued.subscription_ids.clone(),
+                    now_ms,
+                    (*seq).try_into().ok(),
+                );
+                scope.session.deliver(delivery, now)
+            });
+            match delivered {
+                Some(Ok(())) => {}
+                // The entry stays in the queue. It is taken again later, or by the next connection.
+                Some(Err(Dropped::Full | Dropped::Closed)) => {
+                    self.high = seq - 1;
+                    self.taken -= 1;
+                    self.more = true;
+                    return false;
+                }
+                // It will never be sent to this client.
+                Some(Err(Dropped::Expired | Dropped::TooLarge)) | None => {
+                    if let Some(Err(dropped)) = delivered {
+                        count_dropped(dropped, &scope.broker.counters);
+                    }
+                    self.remove(*seq);
+                    self.taken -= 1;
+                }
+            }
+        }
+        !entries.is_empty()
+    }
+
+    /// Withholds entry `seq`, which the client may no longer have. The shared subscriptions that
+    /// chose the client choose another member.
+    fn withhold(&mut self, shared: &mut SharedMessages, seq: u64, queued: &log::QueuedMessage) {
+        if let Some(shared_delivery) = SharedDelivery::from_queued(queued) {
+            shared.withhold(seq, shared_delivery);
+        } else {
+            count_withheld();
+            self.remove(seq);
+        }
+    }
+
+    /// Has the log remove entry `seq`, which the session does not have.
+    pub(super) fn remove(&mut self, seq: u64) {
+        self.acknowledged.get_or_insert_default().settled.push(seq);
+    }
+
+    /// The client has acknowledged the delivery with this handle.
+    pub(super) fn settled(&mut self, shared: &mut SharedMessages, handle: u64) {
+        if handle >= LOOSE_HANDLES {
+            shared.acknowledged(handle);
+        } else if handle > 0 {
+            self.remove(handle);
+            self.taken = self.taken.saturating_sub(1);
+        }
+    }
+
+    /// Moves message `seq` of the queue behind all others. It is sent again from there, with
+    /// another packet identifier.
+    pub(super) fn owe_again(
+        &mut self,
+        broker: &Broker,
+        link: &Link,
+        seq: u64,
+    ) -> Option<Submission> {
+        let queued = {
+            let state = broker.shards.get(link.home).state.lock();
+            let (session, limits) = (state.session(&link.client_id)?, state.settings());
+            let queued = session.queue.get(&seq)?.queued.clone()?;
+            let bytes = queued.message.as_ref().map_or(0, message_bytes);
+            let has_room = session.queue_bytes + bytes <= limits.queue_bytes_max
+                && (session.queue.len() as u64) < limits.queue_messages_max;
+            // Without room, the message would be lost. It stays where it is, and the next
+            // connection sends it again.
+            has_room.then_some(queued)?
+        };
+        let command = link.add_to_session(Vec::new(), vec![queued])?;
+        tracing::debug!(
+            client = %link.client_id,
+            "Client acknowledged many later messages, but not this one: redelivering it"
+        );
+        // The log settles the entry after the command below.
+        self.remove(seq);
+        self.taken = self.taken.saturating_sub(1);
+        let proposal = Proposal {
+            command,
+            connection: None,
+            waiter: Waiter::None,
+        };
+        Some(Submission::Command(link.home, Box::new(proposal)))
+    }
+
+    /// The client has received the QoS 2 entry `seq`.
+    pub(super) fn received(&mut self, seq: u64, id: PacketId) {
+        let acknowledged = self.acknowledged.get_or_insert_default();
+        acknowledged.received.push((seq, id));
+    }
+
+    /// Returns the client's acknowledgements, for its home shard. PUBREL is sent when they are
+    /// applied.
+    pub(super) fn settle(&mut self, link: &Link) -> Option<Submission> {
+        self.acknowledged.as_ref()?;
+        let session_epoch = link.logged?.epoch.0;
+        let Acknowledged { settled, received } = *self.acknowledged.take()?;
+        let (received, ids): (Vec<u64>, Vec<PacketId>) = received.into_iter().unzip();
+        let command = log::command::Body::Settle(log::Settle {
+            client_id: link.client_id.as_str().to_owned(),
+            session_epoch,
+            settled,
+            received,
+        });
+        let waiter = if ids.is_empty() && !self.held {
+            Waiter::None
+        } else {
+            Waiter::Receiver {
+                session: Arc::clone(&link.handle),
+                connection: link.connection,
+                ids,
+            }
+        };
+        Some(Submission::Command(
+            link.home,
+            Box::new(Proposal {
+                command,
+                // Positions in the queue are never reused, so a late copy does no harm.
+                connection: None,
+                waiter,
+            }),
+        ))
+    }
+
+    /// The log has the acknowledgements of the last [`QueueProgress::settle`].
+    pub(super) fn committed(&mut self) {
+        self.held = false;
+    }
+
+    /// Returns the queue position from which on the client was certainly sent nothing.
+    pub(super) fn unsent_from(&self, session: &Session) -> u64 {
+        let unsent: BTreeSet<u64> = session.unsent().collect();
+        // An earlier connection may have sent the entries before these.
+        let mut taken = (self.resumed_upto + 1..=self.high).rev();
+        let last_sent = taken.find(|seq| !unsent.contains(seq));
+        last_sent.unwrap_or(self.resumed_upto) + 1
     }
 }
 
@@ -103,7 +366,7 @@ fn sent_at_most(queue: &BTreeMap<u64, log::QueueEntry>, after: u64, room: usize)
 
 /// Returns how many entries of the queue, beginning with the oldest one, earlier connections may
 /// have sent. `taken_upto` is the last entry that they took, if this node knows it.
-pub(super) fn sent_before(opened: &OpenedSession, taken_upto: Option<u64>) -> usize {
+fn sent_before(opened: &OpenedSession, taken_upto: Option<u64>) -> usize {
     let may_be_sent = |(at, (seq, entry)): (usize, &(u64, log::QueueEntry))| {
         let was_taken = match taken_upto {
             Some(taken_upto) => *seq <= taken_upto,
@@ -116,166 +379,6 @@ pub(super) fn sent_before(opened: &OpenedSession, taken_upto: Option<u64>) -> us
     // Entries are sent in their order: those before one that was sent were sent, too.
     let last = opened.queue.iter().enumerate().rposition(may_be_sent);
     last.map_or(0, |last| last + 1)
-}
-
-impl<S: Stream> Connection<S> {
-    /// Takes as many entries from the queue as the session has room for. Returns whether it took
-    /// any.
-    pub(super) fn pull_queue(&mut self) -> bool {
-        let Some(link) = &mut self.link else {
-            return false;
-        };
-        if !link.queue_more || link.queue_held || link.queue_taken >= TAKEN_MAX {
-            return false;
-        }
-        let room = TAKEN_MAX - link.queue_taken;
-        let Some(entries) = link.next_entries(&self.broker, room) else {
-            return false;
-        };
-        let now_ms = self.broker.dispatch.clocks.message_ms();
-        let now = runtime::now();
-        for (seq, queued) in &entries {
-            link.queue_high = *seq;
-            link.queue_taken += 1;
-            let message = queued.message.as_ref().and_then(Outgoing::from_message);
-            // The client may have lost the right to a message that an earlier subscription brought.
-            // It may also have left the shared subscription that chose it.
-            let is_withheld = message
-                .as_ref()
-                .is_some_and(|message| !self.context.rights.may_receive(&message.topic));
-            let groups: Vec<TopicFilter> = (queued.groups.iter())
-                .filter_map(|group| group.parse().ok())
-                .collect();
-            if is_withheld || link.has_left(&groups) {
-                link.withhold(*seq, queued);
-                link.queue_taken -= 1;
-                continue;
-            }
-            let delivered = message.map(|message| {
-                spans::end(spans::begin(), spans::DELIVER, &message);
-                let delivery = message.delivery(
-                    qos(queued.qos),
-                    queued.retain,
-                    queued.subscription_ids.clone(),
-                    now_ms,
-                    (*seq).try_into().ok(),
-                );
-                self.session.deliver(delivery, now)
-            });
-            match delivered {
-                Some(Ok(())) => {}
-                // The entry stays in the queue. It is taken again later, or by the next connection.
-                Some(Err(Dropped::Full | Dropped::Closed)) => {
-                    link.queue_high = seq - 1;
-                    link.queue_taken -= 1;
-                    link.queue_more = true;
-                    return false;
-                }
-                // It will never be sent to this client.
-                Some(Err(Dropped::Expired | Dropped::TooLarge)) | None => {
-                    if let Some(Err(dropped)) = delivered {
-                        count_dropped(dropped, &self.broker.counters);
-                    }
-                    link.acknowledged.get_or_insert_default().settled.push(*seq);
-                    link.queue_taken -= 1;
-                }
-            }
-        }
-        !entries.is_empty()
-    }
-
-    pub(super) fn settled(&mut self, seq: u64) {
-        let Some(link) = &mut self.link else { return };
-        if seq >= LOOSE_HANDLES {
-            if let Some(shared) = &mut link.shared {
-                shared.taken.remove(&seq);
-            }
-        } else if seq > 0 {
-            let acknowledged = link.acknowledged.get_or_insert_default();
-            acknowledged.settled.push(seq);
-            link.queue_taken = link.queue_taken.saturating_sub(1);
-        }
-    }
-
-    /// Moves message `seq` of the queue behind all others. It is sent again from there, with
-    /// another packet identifier.
-    pub(super) fn owe_again(&mut self, seq: u64) -> Option<Submission> {
-        let link = self.link.as_ref()?;
-        let (home, session_epoch) = (link.home, link.logged?.epoch.0);
-        let client_id = link.client_id.as_str().to_owned();
-        let queued = {
-            let state = self.broker.shards.get(home).state.lock();
-            let (session, limits) = (state.session(&client_id)?, state.settings());
-            let queued = session.queue.get(&seq)?.queued.clone()?;
-            let bytes = queued.message.as_ref().map_or(0, message_bytes);
-            let has_room = session.queue_bytes + bytes <= limits.queue_bytes_max
-                && (session.queue.len() as u64) < limits.queue_messages_max;
-            // Without room, the message would be lost. It stays where it is, and the next
-            // connection sends it again.
-            has_room.then_some(queued)?
-        };
-        tracing::debug!(
-            client = client_id,
-            "Client acknowledged many later messages, but not this one: redelivering it"
-        );
-        // The log settles the entry after the command below.
-        self.settled(seq);
-        let command = log::command::Body::Subscribe(log::Subscribe {
-            client_id,
-            session_epoch,
-            subscriptions: Vec::new(),
-            retained: vec![queued],
-        });
-        Some(Submission::Command(
-            home,
-            Box::new(Proposal {
-                command,
-                connection: None,
-                waiter: Waiter::None,
-            }),
-        ))
-    }
-
-    pub(super) fn received(&mut self, seq: u64, id: PacketId) {
-        if let Some(link) = &mut self.link {
-            let acknowledged = link.acknowledged.get_or_insert_default();
-            acknowledged.received.push((seq, id));
-        }
-    }
-
-    /// Returns the client's acknowledgements, for its home shard. PUBREL is sent when they are
-    /// applied.
-    pub(super) fn settle(&mut self) -> Option<(ShardIndex, Box<Proposal>)> {
-        let link = self.link.as_mut()?;
-        link.acknowledged.as_ref()?;
-        let session_epoch = link.logged?.epoch.0;
-        let Acknowledged { settled, received } = *link.acknowledged.take()?;
-        let (received, ids): (Vec<u64>, Vec<PacketId>) = received.into_iter().unzip();
-        let command = log::command::Body::Settle(log::Settle {
-            client_id: link.client_id.as_str().to_owned(),
-            session_epoch,
-            settled,
-            received,
-        });
-        let waiter = if ids.is_empty() && !link.queue_held {
-            Waiter::None
-        } else {
-            Waiter::Receiver {
-                session: Arc::clone(&link.handle),
-                connection: link.connection,
-                ids,
-            }
-        };
-        Some((
-            link.home,
-            Box::new(Proposal {
-                command,
-                // Positions in the queue are never reused, so a late copy does no harm.
-                connection: None,
-                waiter,
-            }),
-        ))
-    }
 }
 
 #[cfg(test)]

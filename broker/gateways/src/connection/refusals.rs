@@ -2,6 +2,7 @@
 //!
 //! A client often shows no more than "connection refused", so the operator needs the cause.
 
+use std::borrow::Cow;
 use std::io;
 use std::net::SocketAddr;
 
@@ -11,8 +12,8 @@ use meridian_mqtt::reason::ReasonCode;
 use meridian_mqtt::text::Text;
 use rustls::AlertDescription;
 
-use super::{Connection, Stream};
 use meridian_auth::LoginError;
+use meridian_auth::peer::Peer;
 use meridian_base::client_trace::{Subject, short_name};
 use meridian_base::limit_log::Limit;
 use meridian_core::broker::Broker;
@@ -83,75 +84,61 @@ impl Refusal {
     }
 }
 
-impl<S: Stream> Connection<S> {
-    /// Refuses the client, and counts and logs the refusal.
-    pub(super) fn refuse(&mut self, connect: &Connect, reason: ReasonCode, refusal: Refusal) {
-        if (refusal, reason) == (Refusal::Session, ReasonCode::QuotaExceeded) {
+/// The answer to a CONNECT that is refused, with its cause.
+pub(super) struct ConnectRefusal {
+    pub(super) reason: ReasonCode,
+    pub(super) refusal: Refusal,
+    explanation: Cow<'static, str>,
+}
+
+impl Refusal {
+    /// Refuses a client with the code `reason`.
+    pub(super) fn with(self, reason: ReasonCode) -> ConnectRefusal {
+        ConnectRefusal {
+            reason,
+            refusal: self,
+            explanation: self.explanation(reason).into(),
+        }
+    }
+
+    /// Refuses a client with the code and the words of a failed login.
+    pub(super) fn because(self, error: &LoginError) -> ConnectRefusal {
+        ConnectRefusal {
+            explanation: error.to_string().into(),
+            ..self.with(error.reason())
+        }
+    }
+}
+
+impl ConnectRefusal {
+    /// Counts the refusal. Also logs it, unless the client has hung up.
+    pub(super) fn report(&self, broker: &Broker, peer: &Peer, connect: &Connect) {
+        if (self.refusal, self.reason) == (Refusal::Session, ReasonCode::QuotaExceeded) {
             Limit::Sessions.count();
         }
-        self.refuse_because(connect, reason, refusal, refusal.explanation(reason));
-    }
-
-    /// Refuses the credentials of the client.
-    pub(super) fn refuse_login(&mut self, connect: &Connect, error: &LoginError) {
-        let explanation = error.to_string();
-        self.refuse_because(connect, error.reason(), Refusal::Credentials, &explanation);
-    }
-
-    /// Refuses a client whose credentials are bound to another client id.
-    pub(super) fn refuse_client_id(&mut self, connect: &Connect, error: &LoginError) {
-        self.refuse_because(
-            connect,
-            error.reason(),
-            Refusal::ClientId,
-            &error.to_string(),
-        );
-    }
-
-    fn refuse_because(
-        &mut self,
-        connect: &Connect,
-        reason: ReasonCode,
-        refusal: Refusal,
-        explanation: &str,
-    ) {
-        metrics::counter!("meridian_connections_refused_total", "reason" => refusal.label())
+        metrics::counter!("meridian_connections_refused_total", "reason" => self.refusal.label())
             .increment(1);
-        self.context.is_refused = true;
-        let peer = &self.context.peer;
-        if refusal != Refusal::Gone {
+        if self.refusal != Refusal::Gone {
             let user = connect.username.as_ref().or(peer.user.as_ref());
-            let cause = explained(reason, explanation);
+            let cause = explained(self.reason, &self.explanation);
             let from = (peer.address, peer.listener.name());
-            log(&self.broker, from, (Some(&connect.client_id), user), &cause);
-        } else {
-            self.trace("hung up", || "while it waited for its turn".to_owned());
+            log(broker, from, (Some(&connect.client_id), user), &cause);
         }
-        self.session.refuse(reason, None);
     }
+}
 
-    /// Reports that a limit has refused an action of the client.
-    pub(super) fn refused_by(&self, limit: Limit) {
-        let listener = self.context.peer.listener.name();
-        let limit_log = &self.broker.limit_log;
-        limit_log.refused(limit, self.subject(), listener);
-    }
-
-    /// Tells the operator of a CONNECT in a version of MQTT that is not served.
-    pub(super) fn log_refused_version(&mut self, refused: &RefusedConnect) {
-        self.context.is_refused = true;
-        let connect = refused.connect.as_ref();
-        let client_id = connect.map(|connect| &connect.client_id);
-        let user = connect.and_then(|connect| connect.username.as_ref());
-        let cause = format!(
-            "unsupported protocol '{}' level {}; supported are MQTT 3.1, 3.1.1 and 5.0",
-            short_name(&refused.protocol),
-            refused.level
-        );
-        let peer = &self.context.peer;
-        let from = (peer.address, peer.listener.name());
-        log(&self.broker, from, (client_id, user), &cause);
-    }
+/// Tells the operator of a CONNECT in a version of MQTT that is not served.
+pub(super) fn log_refused_version(broker: &Broker, peer: &Peer, refused: &RefusedConnect) {
+    let connect = refused.connect.as_ref();
+    let client_id = connect.map(|connect| &connect.client_id);
+    let user = connect.and_then(|connect| connect.username.as_ref());
+    let cause = format!(
+        "unsupported protocol '{}' level {}; supported are MQTT 3.1, 3.1.1 and 5.0",
+        short_name(&refused.protocol),
+        refused.level
+    );
+    let from = (peer.address, peer.listener.name());
+    log(broker, from, (client_id, user), &cause);
 }
 
 /// The cause if a load balancer writes a header that the listener does not expect.

@@ -1,11 +1,12 @@
-//! PUBRELs for publications that this node does not know: another node may have taken them, on an
-//! earlier connection.
+//! PUBRELs of the client. This node may not know their publications: another node may have taken
+//! them, on an earlier connection.
 //!
 //! `PUBREL ─► **releases** ─► Release in the log that has the publication`. Identifiers that arrive
 //! during a search wait for the next search. A search looks in this node's replicas, once they have
 //! caught up. A client that makes identifiers up therefore costs an occasional read, and no log
 //! entry.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,8 +15,8 @@ use meridian_mqtt::reason::ReasonCode;
 use meridian_shard::log;
 use parking_lot::Mutex;
 
-use super::publish::Submission;
-use super::submit;
+use super::scope::SessionScope;
+use super::submission::{Submission, submit};
 use meridian_base::runtime;
 use meridian_core::broker::Broker;
 use meridian_core::router::ShardIndex;
@@ -25,22 +26,79 @@ use meridian_core::shards::{Proposal, Shard, Waiter};
 /// How long a shard may be without a leader before the client is told to try elsewhere.
 const NEW_LEADER_MAX: Duration = Duration::from_secs(10);
 
+/// The QoS 2 publications of a client that wait for their PUBREL.
+#[derive(Default)]
+pub(super) struct UnreleasedPublications {
+    /// The shards that have them.
+    #[expect(
+        clippy::box_collection,
+        reason = "most have none, and hold no more than a pointer for it"
+    )]
+    shards: Option<Box<BTreeMap<PacketId, ShardIndex>>>,
+    /// PUBRELs for publications that this node does not know, and searches for.
+    searches: Option<Arc<Releases>>,
+}
+
+impl UnreleasedPublications {
+    /// Notes that `shard` has the publication `id`.
+    pub(super) fn insert(&mut self, id: PacketId, shard: ShardIndex) {
+        self.shards.get_or_insert_default().insert(id, shard);
+    }
+
+    /// The publication `id` has followed its region to `shard`.
+    pub(super) fn rerouted(&mut self, id: PacketId, shard: ShardIndex) {
+        if let Some(known) = self.shards.as_mut().and_then(|known| known.get_mut(&id)) {
+            *known = shard;
+        }
+    }
+
+    /// Handles PUBREL: the packet identifier may be used again as soon as the log has released it
+    /// [MQTT-4.3.3-12].
+    pub(super) fn release(
+        &mut self,
+        scope: &mut SessionScope<'_>,
+        id: PacketId,
+    ) -> Option<Submission> {
+        let link = scope.link;
+        let (Some(in_log), true) = (link.connection_in_log(), link.handle.is_persistent()) else {
+            scope.session.not_found(id);
+            return None;
+        };
+        let known = self.shards.as_mut().and_then(|shards| shards.remove(&id));
+        let search = || Search {
+            broker: scope.broker.clone(),
+            session: link.handle.clone(),
+            connection: link.connection,
+            in_log: in_log.clone(),
+        };
+        if let Some(shard) = known.or_else(|| holder(scope.broker, &in_log, id)) {
+            return Some(search().release(shard, id));
+        }
+        if scope.broker.is_alone {
+            scope.session.not_found(id);
+        } else {
+            self.searches.get_or_insert_default().look_for(id, search);
+        }
+        None
+    }
+}
+
 /// Identifiers for the next search; `None` while no search runs.
 #[derive(Debug, Default)]
-pub(super) struct Releases(Mutex<Option<Vec<PacketId>>>);
+struct Releases(Mutex<Option<Vec<PacketId>>>);
 
 /// The connection for which a search runs.
-pub(super) struct Search {
-    pub(super) broker: Arc<Broker>,
-    pub(super) session: Arc<SessionHandle>,
-    pub(super) connection: ConnectionId,
+struct Search {
+    broker: Arc<Broker>,
+    session: Arc<SessionHandle>,
+    connection: ConnectionId,
     /// Its name in the log.
-    pub(super) in_log: log::Connection,
+    in_log: log::Connection,
 }
 
 impl Releases {
     /// Looks for the publication `id`, and releases it.
-    pub(super) fn look_for(self: &Arc<Self>, id: PacketId, search: impl FnOnce() -> Search) {
+    fn look_for(self: &Arc<Self>, id: PacketId, search: impl FnOnce() -> Search) {
         let mut wanted = self.0.lock();
         if let Some(wanted) = wanted.as_mut() {
             wanted.push(id);
@@ -84,7 +142,7 @@ impl Search {
     }
 
     /// Returns the command that frees packet identifier `id` in `shard`, which has the publication.
-    pub(super) fn release(&self, shard: ShardIndex, id: PacketId) -> Submission {
+    fn release(&self, shard: ShardIndex, id: PacketId) -> Submission {
         let once = log::Once {
             client_id: self.in_log.client_id.clone(),
             epoch: self.in_log.session_epoch,
@@ -104,11 +162,7 @@ impl Search {
 }
 
 /// The shard that has the publication, as far as this node's replicas know.
-pub(super) fn holder(
-    broker: &Broker,
-    connection: &log::Connection,
-    id: PacketId,
-) -> Option<ShardIndex> {
+fn holder(broker: &Broker, connection: &log::Connection, id: PacketId) -> Option<ShardIndex> {
     let holds = |shard: &&Shard| {
         let state = shard.state.lock();
         state.holds_name(&connection.client_id, connection.session_epoch, id.0.get())

@@ -10,14 +10,14 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use meridian_mqtt::packet::QoS;
-use meridian_mqtt::reason::ReasonCode;
 use meridian_mqtt::session::Delivery;
 use meridian_mqtt::topic::TopicFilter;
 use meridian_mqtt::topic_map::Cursor;
 use meridian_shard::{Offset, Reply, log};
 use prost::Message as _;
 
-use super::{Connection, OUTPUT_HIGH, Stream, count_dropped};
+use super::queue::QueueProgress;
+use super::scope::SessionScope;
 use meridian_base::runtime;
 use meridian_core::broker::Broker;
 use meridian_core::router::{Outgoing, ShardIndex, ShardMap};
@@ -58,15 +58,6 @@ pub(super) struct Scans {
 }
 
 impl Scans {
-    pub(super) fn push(&mut self, scan: Scan) {
-        self.open.push_back(scan);
-    }
-
-    /// Drops the scans of subscriptions that have ended or begin anew.
-    pub(super) fn forget(&mut self, gone: &[TopicFilter]) {
-        self.open.retain(|scan| !gone.contains(&scan.filter));
-    }
-
     /// Keeps only the scans that find messages for a queue, and whose subscription `lasts`.
     pub(super) fn keep_queued(&mut self, lasts: impl Fn(&TopicFilter) -> bool) {
         self.open
@@ -173,102 +164,101 @@ impl Page {
     }
 }
 
-impl<S: Stream> Connection<S> {
+/// The scans of a connection. Most of the time it has none.
+#[derive(Default)]
+pub(super) struct RetainedScans(pub(super) Option<Box<Scans>>);
+
+impl RetainedScans {
+    /// Drops the scans of subscriptions that have ended or begin anew.
+    pub(super) fn forget(&mut self, gone: &[TopicFilter]) {
+        if let Some(scans) = &mut self.0 {
+            scans.open.retain(|scan| !gone.contains(&scan.filter));
+        }
+    }
+
+    pub(super) fn push(&mut self, scan: Scan) {
+        self.0.get_or_insert_default().open.push_back(scan);
+    }
+
     /// Returns how many retained messages may be brought now: none if no scan is open, or if the
     /// client has enough to take.
-    pub(super) fn room_for_retained(&self) -> usize {
-        let Some(link) = self.link.as_ref().filter(|link| link.scans.is_some()) else {
-            return 0;
-        };
-        let is_behind = self.output.len() >= OUTPUT_HIGH
-            || self.session.waiting().0 >= PAGE_MESSAGES_MAX
-            || link.queue_more;
-        if self.ended.is_some() || is_behind {
+    pub(super) fn room(&self, scope: &SessionScope<'_>, queue: &QueueProgress) -> usize {
+        if self.0.is_none() || scope.session.waiting().0 >= PAGE_MESSAGES_MAX || queue.more {
             return 0;
         }
+        let link = scope.link;
         if !link.handle.is_persistent() {
             return PAGE_MESSAGES_MAX;
         }
-        let state = self.broker.shards.get(link.home).state.lock();
+        let state = scope.broker.shards.get(link.home).state.lock();
         // The other half is for messages that are published meanwhile.
         let half = state.settings().queue_messages_max.div_ceil(2);
         let half = usize::try_from(half).unwrap_or(usize::MAX);
-        if link.queue_taken > half.min(PAGE_MESSAGES_MAX) / 2 {
+        if queue.taken > half.min(PAGE_MESSAGES_MAX) / 2 {
             return 0;
         }
         // Acknowledged entries may still be in the queue. They are removed before new ones are
         // added.
-        let queued = match link.queue_taken {
+        let queued = match queue.taken {
             0 => 0,
             _ => (state.session(&link.client_id)).map_or(0, |session| session.queue.len()),
         };
         half.saturating_sub(queued).min(PAGE_MESSAGES_MAX)
     }
 
-    /// Returns the next page, with no more messages than there is room for.
-    pub(super) fn next_retained(&mut self) -> Page {
-        let room = self.room_for_retained();
-        let Some(link) = self.link.as_mut().filter(|_| room > 0) else {
+    /// Returns the next page, with no more than `room` messages.
+    pub(super) fn next_page(&mut self, scope: &SessionScope<'_>, room: usize) -> Page {
+        let Some(scans) = self.0.as_mut().filter(|_| room > 0) else {
             return Page::default();
         };
-        let is_persistent = link.handle.is_persistent();
-        let Some(scans) = &mut link.scans else {
-            return Page::default();
-        };
-        let page = scans.next_page(&self.broker, room, is_persistent);
+        let page = scans.next_page(scope.broker, room, scope.link.handle.is_persistent());
         if scans.open.is_empty() {
-            link.scans = None;
+            self.0 = None;
         }
         page
     }
 
     /// Brings the next page. Returns false if it was empty, though more topics may be left to
     /// visit.
-    pub(super) async fn bring_retained(&mut self) -> bool {
-        let page = self.next_retained();
+    pub(super) async fn bring(
+        &mut self,
+        scope: &mut SessionScope<'_>,
+        queue: &mut QueueProgress,
+        room: usize,
+    ) -> bool {
+        let page = self.next_page(scope, room);
         let has_found = !page.is_empty();
         if !has_found {
             // Many topics may have been visited for nothing: other tasks have their turn.
             tokio::task::yield_now().await;
         }
-        if let Some(link) = &self.link
-            && let (Some(logged), false) = (link.logged, page.queued.is_empty())
+        let link = scope.link;
+        if !page.queued.is_empty()
+            && let Some(command) = link.add_to_session(Vec::new(), page.queued.clone())
         {
-            let found = page.queued.clone();
-            let command = log::command::Body::Subscribe(log::Subscribe {
-                client_id: link.client_id.as_str().to_owned(),
-                session_epoch: logged.epoch.0,
-                subscriptions: Vec::new(),
-                retained: page.queued,
-            });
-            let home = self.broker.shards.get(link.home);
+            let home = scope.broker.shards.get(link.home);
             match home.propose_from(link.connection_in_log(), command).await {
                 Ok(Reply::Done) => {}
                 refused => {
                     // With an unknown outcome, the messages are still on their way to the queue.
-                    if !matches!(refused, Err(Refused::Unknown))
-                        && let Some(link) = &mut self.link
-                    {
-                        link.scans.get_or_insert_default().refused = found;
+                    if !matches!(refused, Err(Refused::Unknown)) {
+                        self.0.get_or_insert_default().refused = page.queued;
                     }
-                    self.session.disconnect(ReasonCode::ServerUnavailable, None);
+                    scope.disconnect_unavailable();
                     return true;
                 }
             }
-            if let Some(link) = &mut self.link {
-                link.queue_more = true;
-            }
+            queue.more = true;
         }
-        self.send_retained(page.direct);
+        send_retained(scope, page.direct);
         has_found
     }
+}
 
-    pub(super) fn send_retained(&mut self, messages: Vec<Delivery>) {
-        let now = runtime::now();
-        for delivery in messages {
-            if let Err(dropped) = self.session.deliver(delivery, now) {
-                count_dropped(dropped, &self.broker.counters);
-            }
-        }
+/// Hands retained messages that are in no queue to the session.
+pub(super) fn send_retained(scope: &mut SessionScope<'_>, messages: Vec<Delivery>) {
+    let now = runtime::now();
+    for delivery in messages {
+        scope.deliver(delivery, now);
     }
 }

@@ -4,19 +4,57 @@ use std::fmt::Write as _;
 
 use meridian_mqtt::packet::{Connect, Subscription, Version};
 use meridian_mqtt::reason::ReasonCode;
-use meridian_mqtt::session::EndedBy;
+use meridian_mqtt::session::{EndedBy, Session};
 use meridian_mqtt::text::Text;
 
+use super::link::Link;
 use super::refusals::{self, NothingSent};
-use super::{CLOSED_BY_CLIENT, CLOSED_BY_SESSION, Connection, Stream};
+use super::rights::ClientContext;
 use meridian_access::Wanted;
 use meridian_base::client_trace::Subject;
 use meridian_base::limit_log::Limit;
 use meridian_base::runtime;
+use meridian_core::broker::Broker;
 use meridian_core::decision::PublicationRefusal;
 use meridian_core::router::Outgoing;
 
-impl<S: Stream> Connection<S> {
+/// The session has ended the connection.
+pub(super) const CLOSED_BY_SESSION: &str = "closed by the session";
+/// The client has closed the connection without DISCONNECT.
+pub(super) const CLOSED_BY_CLIENT: &str = "closed by the client";
+
+/// Reports the actions of one client. It changes nothing of the connection.
+pub(super) struct ClientTracer<'a> {
+    broker: &'a Broker,
+    context: &'a ClientContext,
+    /// `None` until the client is accepted.
+    link: Option<&'a Link>,
+}
+
+impl<'a> ClientTracer<'a> {
+    pub(super) fn new(
+        broker: &'a Broker,
+        context: &'a ClientContext,
+        link: Option<&'a Link>,
+    ) -> Self {
+        ClientTracer {
+            broker,
+            context,
+            link,
+        }
+    }
+
+    fn client_id(&self) -> &str {
+        self.link.map_or("", |link| link.client_id.as_str())
+    }
+
+    /// Reports that a limit has refused an action of the client.
+    pub(super) fn refused_by(&self, limit: Limit) {
+        let listener = self.context.peer.listener.name();
+        let limit_log = &self.broker.limit_log;
+        limit_log.refused(limit, self.subject(), listener);
+    }
+
     /// Adds a line to the traces of this client. `detail` runs only if there are any.
     pub(super) fn trace(&self, event: &'static str, detail: impl FnOnce() -> String) {
         let traces = &self.broker.client_traces;
@@ -25,13 +63,12 @@ impl<S: Stream> Connection<S> {
         }
     }
 
-    pub(super) fn subject(&self) -> Subject<'_> {
+    fn subject(&self) -> Subject<'_> {
         let peer = &self.context.peer;
         let user = self.context.identity.user.as_ref().or(peer.user.as_ref());
-        let client_id = self.link.as_ref().map(|link| &link.client_id);
         Subject {
             address: peer.address,
-            client_id: client_id.map_or("", Text::as_str),
+            client_id: self.client_id(),
             user: user.map_or("", Text::as_str),
         }
     }
@@ -112,20 +149,21 @@ impl<S: Stream> Connection<S> {
     }
 
     fn why_refused(&self, wanted: Wanted<'_>) -> String {
-        let client_id = self.link.as_ref().map(|link| &link.client_id);
         let identity = &self.context.identity;
         self.broker.why_refused(
-            client_id.map_or("", Text::as_str),
+            self.client_id(),
             identity.user.as_deref(),
             identity.rules.as_deref(),
             wanted,
         )
     }
 
-    /// Records how the connection ended. `reason`: why its loop has ended.
-    pub(super) fn report_end(&self, reason: &'static str) {
+    /// Records how the connection ended. `reason`: why its loop has ended. `has_input`: bytes of an
+    /// incomplete packet are left.
+    pub(super) fn report_end(&self, session: &Session, reason: &'static str, has_input: bool) {
         let fault = self.context.fault.as_deref();
-        let cause = match (fault, self.session.ended_by()) {
+        let has_sent = reason != CLOSED_BY_CLIENT || has_input || fault.is_some();
+        let cause = match (fault, session.ended_by()) {
             (Some(fault), _) => fault.to_owned(),
             (None, Some(EndedBy::Client(ReasonCode::Success))) => {
                 "disconnected by the client".to_owned()
@@ -137,39 +175,34 @@ impl<S: Stream> Connection<S> {
                 format!("disconnected by the broker: {reason}")
             }
             (None, None) if self.link.is_some() => format!("{reason}, without DISCONNECT"),
-            (None, None) => self.why_no_connect(reason),
+            (None, None) => self.why_no_connect(reason, has_sent),
         };
         let traces = &self.broker.client_traces;
         let listener = self.context.peer.listener.name();
-        if self.session.ended_by() == Some(EndedBy::Server(ReasonCode::ReceiveMaximumExceeded)) {
+        if session.ended_by() == Some(EndedBy::Server(ReasonCode::ReceiveMaximumExceeded)) {
             self.refused_by(Limit::ReceiveMaximum);
         }
         if self.link.is_some() {
             traces.ended(self.subject(), listener, &cause);
         } else if !self.context.is_refused {
             let from = (self.context.peer.address, listener);
-            refusals::never_connected(&self.broker, from, &cause, !self.has_sent_nothing(reason));
+            refusals::never_connected(self.broker, from, &cause, has_sent);
         }
     }
 
     /// Says why a connection has ended without a CONNECT and without an invalid packet.
-    fn why_no_connect(&self, reason: &'static str) -> String {
+    fn why_no_connect(&self, reason: &'static str, has_sent: bool) -> String {
         let longest = self.broker.session_limits.connect_timeout;
         if runtime::since(self.context.peer.since) >= longest {
             let longest = humantime::format_duration(longest);
             format!("no complete CONNECT came within {longest} (limits.connect_timeout)")
         } else if reason == CLOSED_BY_SESSION {
             "the first packet was no CONNECT".to_owned()
-        } else if self.has_sent_nothing(reason) {
+        } else if !has_sent {
             NothingSent.to_string()
         } else {
             format!("the connection ended before the CONNECT was complete: {reason}")
         }
-    }
-
-    /// Whether the client has closed the connection without a byte.
-    fn has_sent_nothing(&self, reason: &'static str) -> bool {
-        reason == CLOSED_BY_CLIENT && self.input.is_empty() && self.context.fault.is_none()
     }
 }
 

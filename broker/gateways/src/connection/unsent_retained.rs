@@ -6,7 +6,8 @@
 
 use meridian_shard::{SessionEpoch, log, message_bytes};
 
-use super::Link;
+use super::link::Link;
+use super::retained::RetainedScans;
 use meridian_core::broker::Broker;
 use meridian_core::shards::{Proposal, Waiter};
 
@@ -56,8 +57,8 @@ impl Room {
 ///
 /// Does not wait until the log has them. The commands of this node keep their order, so its next
 /// connection of the client finds them in the queue.
-pub(super) async fn keep(link: &mut Link, broker: &Broker) {
-    let Some(mut scans) = link.scans.take() else {
+pub(super) async fn keep(scans: RetainedScans, link: &Link, broker: &Broker) {
+    let Some(mut scans) = scans.0 else {
         return;
     };
     let logged = link.logged.filter(|_| link.handle.is_persistent());
@@ -88,12 +89,9 @@ pub(super) async fn keep(link: &mut Link, broker: &Broker) {
             continue;
         }
         room.take(&retained);
-        let command = log::command::Body::Subscribe(log::Subscribe {
-            client_id: link.client_id.as_str().to_owned(),
-            session_epoch: epoch.0,
-            subscriptions: Vec::new(),
-            retained,
-        });
+        let Some(command) = link.add_to_session(Vec::new(), retained) else {
+            return;
+        };
         let proposal = Proposal {
             command,
             // The next connection of the client may already be in the log.

@@ -1,0 +1,65 @@
+//! The shards to which a connection has published, and the wait for them before its next request.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use meridian_base::runtime;
+use meridian_core::broker::Broker;
+use meridian_core::router::ShardIndex;
+
+/// How long a client waits for a shard whose leader was lost: longer than an election takes.
+pub(super) const NEW_LEADER_MAX: Duration = Duration::from_secs(3);
+
+/// The shards that have publications of a connection whose effect may still be to come. The
+/// client's next request must find them in effect.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Published {
+    #[default]
+    Nowhere,
+    To(ShardIndex),
+    /// Only one shard is remembered, so that an idle connection holds no list.
+    ToSeveral,
+}
+
+impl Published {
+    pub(super) fn add(&mut self, shard: ShardIndex) {
+        *self = match *self {
+            Published::Nowhere => Published::To(shard),
+            Published::To(before) if before == shard => Published::To(shard),
+            Published::To(_) | Published::ToSeveral => Published::ToSeveral,
+        };
+    }
+
+    /// Whether publications may still be on their way to `shard`.
+    pub(super) fn may_include(self, shard: ShardIndex) -> bool {
+        match self {
+            Published::Nowhere => false,
+            Published::To(one) => one == shard,
+            Published::ToSeveral => true,
+        }
+    }
+
+    /// Waits until this node's replicas of `shards` have every acknowledged publication, and all
+    /// that this client has published before: packets of one connection take effect in their order.
+    /// The retained messages are then the latest ones, and earlier publications are no new events.
+    ///
+    /// While a shard has no leader, older retained messages must do, and the subscription receives
+    /// the entries that this replica lacks as events.
+    pub(super) async fn catch_up(&mut self, broker: &Broker, shards: BTreeSet<ShardIndex>) {
+        let published = *self;
+        if let Published::To(shard) = published
+            && shards.contains(&shard)
+        {
+            *self = Published::Nowhere;
+        }
+        let caught_up = shards.into_iter().map(|index| async move {
+            let shard = broker.shards.get(index);
+            if published.may_include(index) {
+                let _no_leader = runtime::timeout(NEW_LEADER_MAX, shard.drained()).await;
+            } else if !broker.is_alone {
+                shard.catch_up(NEW_LEADER_MAX).await;
+            }
+        });
+        futures::future::join_all(caught_up).await;
+    }
+}

@@ -1,0 +1,79 @@
+//! Commands and fixes of a connection on their way to a shard.
+
+use super::crossing::{Crossing, PublishedDevice};
+use meridian_core::broker::Broker;
+use meridian_core::router::ShardIndex;
+use meridian_core::shards::{FixesItem, FixesPublish, FixesWaiter, Proposal};
+use meridian_core::tracking::may_need_parts;
+
+/// Something to be written to a shard's log.
+pub(super) enum Submission {
+    Command(ShardIndex, Box<Proposal>),
+    /// Fixes for the shard's leader to judge.
+    Fixes(ShardIndex, Box<FixesPublish>),
+    /// Fixes that first wait for the device's state to arrive in the shard.
+    Crossing(ShardIndex, Box<Crossing>),
+}
+
+impl Submission {
+    /// Fixes that the leader of `shard` is to judge.
+    pub(super) fn of_fixes(
+        shard: ShardIndex,
+        device: PublishedDevice,
+        item: FixesItem,
+        waiter: FixesWaiter,
+    ) -> Self {
+        let fixes = Box::new(FixesPublish {
+            device: device.key,
+            item,
+            is_redirected: false,
+            waiter,
+        });
+        let Some((region, before)) = device.crossing else {
+            return Submission::Fixes(shard, fixes);
+        };
+        let crossing = Crossing {
+            region,
+            before,
+            fixes,
+        };
+        Submission::Crossing(shard, Box::new(crossing))
+    }
+
+    /// Whether it may go to its shard in parts, which are routed one by one.
+    pub(super) fn may_need_parts(&self) -> bool {
+        match self {
+            Submission::Command(..) => false,
+            Submission::Fixes(_, fixes) => may_need_parts(&fixes.item.message),
+            Submission::Crossing(_, crossing) => may_need_parts(&crossing.fixes.item.message),
+        }
+    }
+
+    /// Submits a command if its shard has room. Returns a submission that has to wait.
+    pub(super) fn try_submit(self, broker: &Broker) -> Option<Self> {
+        let Submission::Command(shard, proposal) = self else {
+            return Some(self);
+        };
+        let proposal = broker.shards.get(shard).try_submit(proposal).err()?;
+        Some(Submission::Command(shard, proposal))
+    }
+}
+
+/// Waits only if the shard has no room. Only then is memory allocated for the waiting.
+pub(super) async fn submit(broker: &Broker, submission: Option<Submission>) {
+    match submission {
+        Some(Submission::Command(shard, proposal)) => {
+            let shard = broker.shards.get(shard);
+            if let Err(proposal) = shard.try_submit(proposal) {
+                Box::pin(shard.submit_with(proposal)).await;
+            }
+        }
+        Some(Submission::Fixes(shard, fixes)) => {
+            Box::pin(broker.tracking.send_fixes(shard, fixes)).await;
+        }
+        Some(Submission::Crossing(shard, crossing)) => {
+            Box::pin(crossing.submit(broker, shard)).await;
+        }
+        None => {}
+    }
+}
