@@ -11,8 +11,10 @@ use meridian_geo_engine::{DecodeError, Fix, FixError};
 use meridian_mqtt::packet::{MessageProperties, PublishProperties, QoS, Version};
 use meridian_mqtt::text::Text;
 use meridian_mqtt::topic::TopicName;
+use ring::hmac;
+use ring::rand::SystemRandom;
 
-use super::login::{LoginKeys, Sender};
+use super::sender::Sender;
 use crate::connection::{explained, log_refused};
 use meridian_access::Rights;
 use meridian_auth::peer::ListenerKind;
@@ -25,6 +27,16 @@ use meridian_core::broker::Broker;
 use meridian_core::geo::{Outcome, rejected};
 use meridian_core::router::{Outgoing, Owner};
 use meridian_core::shards::Refused;
+
+/// Makes the tags of credentials.
+pub(super) struct LoginKeys(pub(super) hmac::Key);
+
+impl Default for LoginKeys {
+    fn default() -> Self {
+        let key = hmac::Key::generate(hmac::HMAC_SHA256, &SystemRandom::new());
+        LoginKeys(key.expect("the system gives random bytes"))
+    }
+}
 
 /// See the module.
 pub(super) struct Backend {

@@ -15,16 +15,14 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use meridian_mqtt::reason::ReasonCode;
 use meridian_mqtt::text::Text;
-use meridian_mqtt::topic::TopicName;
 use parking_lot::Mutex;
 use ring::hmac;
-use ring::rand::SystemRandom;
 use rustls::pki_types::CertificateDer;
 
 use super::AGAIN_AFTER;
-use super::backend::Backend;
+use super::backend::{Backend, LoginKeys};
+use super::sender::Sender;
 use crate::http::Problem;
-use meridian_access::Rights;
 use meridian_auth::peer::{ListenerKind, Peer};
 use meridian_auth::tls::CertificateCheck;
 use meridian_auth::{Credentials, Identity, LoginError};
@@ -54,16 +52,6 @@ struct Certificate {
 /// Credentials and the requested client id, as a tag under a key that exists only in this process.
 type LoginKey = [u8; 32];
 
-/// Makes the tags of credentials.
-pub(super) struct LoginKeys(hmac::Key);
-
-impl Default for LoginKeys {
-    fn default() -> Self {
-        let key = hmac::Key::generate(hmac::HMAC_SHA256, &SystemRandom::new());
-        LoginKeys(key.expect("the system gives random bytes"))
-    }
-}
-
 /// Credentials of a request, and the client id that it asks for.
 #[derive(Clone, Default, PartialEq, Eq)]
 #[cfg_attr(test, derive(Debug))]
@@ -85,19 +73,6 @@ pub(super) struct Login {
     from: (SocketAddr, ListenerKind),
     /// For the device that the last message was about.
     last: Mutex<Option<Arc<Sender>>>,
-}
-
-/// The client as the publisher of messages about one device.
-pub(super) struct Sender {
-    /// The device; empty for messages that are about none.
-    device: Box<str>,
-    pub(super) client_id: Text,
-    pub(super) user: Option<Text>,
-    rights: Arc<Rights>,
-    /// Its address and listener.
-    pub(super) from: (SocketAddr, ListenerKind),
-    /// The name under which its publications are counted.
-    pub(super) counted_as: Box<str>,
 }
 
 impl Claim {
@@ -347,23 +322,6 @@ impl Login {
         });
         *self.last.lock() = Some(Arc::clone(&sender));
         Ok(sender)
-    }
-}
-
-impl Sender {
-    /// Whether the access rules let the client publish to `topic`.
-    pub(super) fn check(&self, topic: &TopicName) -> Result<(), Problem> {
-        if self.rights.may_publish(topic) {
-            return Ok(());
-        }
-        metrics::counter!("meridian_messages_dropped_total", "reason" => "not_authorized")
-            .increment(1);
-        let detail = format!(
-            "the access rules do not let the client {} publish to {topic}",
-            self.client_id,
-            topic = topic.as_str()
-        );
-        Err(Problem::forbidden(detail).at("topic"))
     }
 }
 

@@ -20,6 +20,7 @@ mod overland;
 mod owntracks;
 mod publisher;
 mod routes;
+mod sender;
 mod traccar;
 
 use std::sync::Arc;

@@ -1,0 +1,41 @@
+//! A client that has logged in, with its rights for the messages about one device.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use meridian_mqtt::text::Text;
+use meridian_mqtt::topic::TopicName;
+
+use crate::http::Problem;
+use meridian_access::Rights;
+use meridian_auth::peer::ListenerKind;
+
+/// The client as the publisher of messages about one device.
+pub(super) struct Sender {
+    /// The device; empty for messages that are about none.
+    pub(super) device: Box<str>,
+    pub(super) client_id: Text,
+    pub(super) user: Option<Text>,
+    pub(super) rights: Arc<Rights>,
+    /// Its address and listener.
+    pub(super) from: (SocketAddr, ListenerKind),
+    /// The name under which its publications are counted.
+    pub(super) counted_as: Box<str>,
+}
+
+impl Sender {
+    /// Whether the access rules let the client publish to `topic`.
+    pub(super) fn check(&self, topic: &TopicName) -> Result<(), Problem> {
+        if self.rights.may_publish(topic) {
+            return Ok(());
+        }
+        metrics::counter!("meridian_messages_dropped_total", "reason" => "not_authorized")
+            .increment(1);
+        let detail = format!(
+            "the access rules do not let the client {} publish to {topic}",
+            self.client_id,
+            topic = topic.as_str()
+        );
+        Err(Problem::forbidden(detail).at("topic"))
+    }
+}
