@@ -242,8 +242,8 @@ impl Session {
             Event::Request(id, request) => self.begin(id, request),
             Event::Notified => {
                 if let Some(observer) = &self.observer {
-                    // A session that has ended says so with a notice.
-                    let _told = observer.commands.send(Command::Notified);
+                    // A session that has ended says so with a notice. `ask` leaves the room.
+                    let _told = observer.commands.try_send(Command::Notified);
                 }
             }
             // The session keeps the messages that the client has not acknowledged.
@@ -321,9 +321,12 @@ impl Session {
     /// Sends a command to the observer, whose reply answers the request.
     fn ask(&mut self, id: RequestId, command: impl FnOnce(oneshot::Sender<Response>) -> Command) {
         let (reply, answer) = oneshot::channel();
-        if let Some(observer) = &self.observer {
-            // If the session has just ended, the reply is dropped, which is an answer, too.
-            let _sent = observer.commands.send(command(reply));
+        // The last place is for `Command::Notified`. Without room, or if the session has just
+        // ended, the reply is dropped, which is an answer, too.
+        if let Some(observer) = &self.observer
+            && observer.commands.capacity() > 1
+        {
+            let _sent = observer.commands.try_send(command(reply));
         }
         self.work.push(Box::pin(async move {
             let ended = || Response::new(Status::ServiceUnavailable).text("send it again");

@@ -42,6 +42,8 @@ const SESSION_EXPIRY_S: u32 = 86_400;
 const RECEIVE_MAXIMUM: NonZeroU16 = NonZeroU16::new(16).expect("it is above 0");
 /// Messages that wait for the client, above which those of QoS 0 are dropped.
 const WAITING_MAX: usize = 64;
+/// Commands or notices that wait. A client has at most 32 open requests, and one notification.
+const CHANNEL_MAX: usize = 64;
 /// Bytes between the connection and the observer.
 const PIPE_BYTES: usize = 16 << 10;
 
@@ -81,8 +83,8 @@ pub(super) enum Notice {
 /// The caller's end. The session is left when it is dropped, and keeps its messages.
 pub(super) struct Observer {
     pub(super) client_id: Text,
-    pub(super) commands: mpsc::UnboundedSender<Command>,
-    pub(super) notices: mpsc::UnboundedReceiver<Notice>,
+    pub(super) commands: mpsc::Sender<Command>,
+    pub(super) notices: mpsc::Receiver<Notice>,
 }
 
 impl Observer {
@@ -100,8 +102,8 @@ impl Observer {
         // registers again is never woken in between.
         let max_age_s = broker.session_limits.server_keep_alive_max_s.into();
         runtime::spawn(connection::serve(stream, peer, broker));
-        let (commands, receiver) = mpsc::unbounded_channel();
-        let (sender, notices) = mpsc::unbounded_channel();
+        let (commands, receiver) = mpsc::channel(CHANNEL_MAX);
+        let (sender, notices) = mpsc::channel(CHANNEL_MAX);
         let session = Session {
             stream: client_end,
             mqtt: ClientSession::new(Version::V5),
@@ -168,8 +170,8 @@ impl Session {
     async fn run(
         mut self,
         subscriber: Subscriber,
-        mut commands: mpsc::UnboundedReceiver<Command>,
-        notices: mpsc::UnboundedSender<Notice>,
+        mut commands: mpsc::Receiver<Command>,
+        notices: mpsc::Sender<Notice>,
     ) {
         let ended = match self.connect(subscriber).await {
             Ok(()) => self.serve(&mut commands, &notices).await,
@@ -177,10 +179,6 @@ impl Session {
         };
         let Err(Closed(reason)) = ended else { return };
         tracing::debug!(%reason, "The session of an observing client has ended");
-        for observation in self.observed {
-            // The receiver is gone if the client is.
-            let _told = notices.send(Notice::Ended(observation.token, Status::ServiceUnavailable));
-        }
         commands.close();
         let asked = self.asked.into_iter().map(|asked| asked.reply);
         let mut replies: Vec<_> = asked.collect();
@@ -192,6 +190,11 @@ impl Session {
         }
         for reply in replies {
             let _told = reply.send(refused(reason));
+        }
+        for observation in self.observed {
+            let ended = Notice::Ended(observation.token, Status::ServiceUnavailable);
+            // The receiver is gone if the client is.
+            let _told = notices.send(ended).await;
         }
     }
 
@@ -217,14 +220,14 @@ impl Session {
 
     async fn serve(
         &mut self,
-        commands: &mut mpsc::UnboundedReceiver<Command>,
-        notices: &mpsc::UnboundedSender<Notice>,
+        commands: &mut mpsc::Receiver<Command>,
+        notices: &mpsc::Sender<Notice>,
     ) -> Result<(), Closed> {
         let mut ping_at = self.next_ping();
         loop {
             while let Some(notice) = self.next_notice() {
                 let is_dropped = matches!(notice, Notice::Ended(..));
-                let _told = notices.send(notice);
+                let _told = notices.send(notice).await;
                 if is_dropped {
                     // In the queue, the message would end each further observation, too.
                     self.command(Command::Notified).await?;
