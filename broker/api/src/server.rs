@@ -30,14 +30,12 @@ use meridian_auth::tls::Tls;
 use meridian_base::descriptors;
 use meridian_base::log_pace::LogPace;
 use meridian_base::startup::Startup;
+use meridian_gateways::http::{HEAD_BYTES_MAX, SHUTDOWN_TIMEOUT, UNREAD_TIMEOUT};
 
-/// How long a client may read nothing of an answer. Without this limit it would keep its connection
-/// for ever, because its next request waits behind the answer.
-const TAKEN_MAX: Duration = Duration::from_secs(30);
 /// Silence after which the kernel probes the client. An answer that lasts, such as a trace, may
 /// have nothing to send for long, and a vanished client must not keep its place meanwhile.
 const PROBE_AFTER: Duration = Duration::from_secs(15);
-/// Interval between two probes without an answer. After [`TAKEN_MAX`], the connection is over.
+/// Interval between two probes without an answer. The connection ends after [`UNREAD_TIMEOUT`].
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a request's head may take, including the wait for it on an idle connection.
 const HEAD_MAX: Duration = Duration::from_secs(10);
@@ -45,14 +43,10 @@ const HEAD_MAX: Duration = Duration::from_secs(10);
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 /// Failed TLS handshakes that are logged each second, at most.
 const HANDSHAKES_LOGGED_PER_S: u32 = 1;
-/// Largest head, bytes; a larger one is answered 431.
-const HEAD_BYTES_MAX: usize = 64 << 10;
 /// Simultaneous connections; further ones wait in the kernel's queue.
 const CONNECTIONS_MAX: u32 = 512;
 /// Pause after an error of `accept`, such as no free descriptor.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// How long pending requests may take once the node stops.
-const SHUTDOWN_MAX: Duration = Duration::from_secs(5);
 
 /// The HTTP API on its socket.
 pub struct HttpServer {
@@ -159,7 +153,7 @@ async fn accept(
     }
     drop(listener);
     // Each connection returns its slot when it ends.
-    let ended = tokio::time::timeout(SHUTDOWN_MAX, slots.acquire_many(slots_max));
+    let ended = tokio::time::timeout(SHUTDOWN_TIMEOUT, slots.acquire_many(slots_max));
     if ended.await.is_err() {
         tracing::warn!("Aborted running HTTP requests: the node stops");
     }
@@ -178,7 +172,7 @@ fn log_failed_handshake(pace: &LogPace, address: SocketAddr, error: &io::Error) 
 /// Lets the kernel end the connection if the client vanishes, or takes nothing of an answer.
 fn limit_silence(stream: &TcpStream) -> io::Result<()> {
     let socket = SockRef::from(stream);
-    socket.set_tcp_user_timeout(Some(TAKEN_MAX))?;
+    socket.set_tcp_user_timeout(Some(UNREAD_TIMEOUT))?;
     let probes = TcpKeepalive::new()
         .with_time(PROBE_AFTER)
         .with_interval(PROBE_INTERVAL);
@@ -210,7 +204,7 @@ where
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(HEAD_MAX)
-        .max_buf_size(HEAD_BYTES_MAX)
+        .max_buf_size(HEAD_BYTES_MAX as usize)
         .serve_connection(TokioIo::new(stream), service)
         .with_upgrades();
     let mut connection = pin!(connection);
@@ -244,6 +238,9 @@ mod tests {
         let limit = socket.tcp_user_timeout().expect("an option");
         assert_eq!(limit, Some(Duration::from_secs(30)));
         // One lost probe does not end the connection.
-        assert!(first + 2 * interval < TAKEN_MAX, "{first:?}, {interval:?}");
+        assert!(
+            first + 2 * interval < UNREAD_TIMEOUT,
+            "{first:?}, {interval:?}"
+        );
     }
 }

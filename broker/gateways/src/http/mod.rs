@@ -1,4 +1,4 @@
-//! Parts that all HTTP listeners share: the bodies of requests, and errors as problem documents.
+//! Parts of all HTTP listeners: limits, bodies of requests, and errors as problem documents.
 
 mod problem;
 
@@ -13,6 +13,14 @@ use http_body_util::{BodyExt as _, LengthLimitError, Limited};
 use meridian_raft::long_copy;
 
 pub use problem::Problem;
+
+/// Largest head of a request, bytes; a larger one is answered 431.
+pub const HEAD_BYTES_MAX: u32 = 64 << 10;
+/// How long a client may read nothing of an answer. Without this limit it would keep its connection
+/// for ever, because its next request waits behind the answer.
+pub const UNREAD_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long running requests may take once the node stops.
+pub const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Time limit for the body of a request, or for the next part of one from a device.
 const BODY_TIME_MAX: Duration = Duration::from_secs(30);

@@ -20,19 +20,14 @@ use super::deadline::{Activity, Bounded};
 use super::login::Client;
 use super::routes::protocol;
 use crate::connection::Stream;
+use crate::http::{HEAD_BYTES_MAX, SHUTDOWN_TIMEOUT, UNREAD_TIMEOUT};
 use meridian_auth::peer::Peer;
 
-/// Largest head, bytes; a larger one is answered 431.
-const HEAD_BYTES_MAX: u32 = 64 << 10;
 /// Simultaneous requests on one HTTP/2 connection.
 const STREAMS_MAX: u32 = 100;
 /// Bytes of one request's body that may be on their way, and of all on one HTTP/2 connection.
 const STREAM_WINDOW_BYTES: u32 = 64 << 10;
 const CONNECTION_WINDOW_BYTES: u32 = 1 << 20;
-/// How long a client may read nothing of an answer.
-const TAKEN_MAX: Duration = Duration::from_secs(30);
-/// How long running requests may take once the node stops.
-const SHUTDOWN_MAX: Duration = Duration::from_secs(5);
 
 /// The settings of both versions of HTTP.
 pub(super) fn builder() -> auto::Builder<TokioExecutor> {
@@ -63,7 +58,7 @@ pub(crate) async fn serve(
 ) {
     let address = peer.address;
     if let Some(socket) = stream.outlet()
-        && let Err(error) = SockRef::from(&socket).set_tcp_user_timeout(Some(TAKEN_MAX))
+        && let Err(error) = SockRef::from(&socket).set_tcp_user_timeout(Some(UNREAD_TIMEOUT))
     {
         tracing::debug!(%address, %error, "Could not set TCP_USER_TIMEOUT");
     }
@@ -95,7 +90,7 @@ pub(crate) async fn serve(
         ended = connection.as_mut() => ended,
         _ = stop.changed() => {
             connection.as_mut().graceful_shutdown();
-            let ended = tokio::time::timeout(SHUTDOWN_MAX, connection.as_mut()).await;
+            let ended = tokio::time::timeout(SHUTDOWN_TIMEOUT, connection.as_mut()).await;
             // The client sends the requests without an answer again.
             ended.unwrap_or(Ok(()))
         }
