@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
+use utoipa::ToSchema;
 
 use crate::sink::{Cursors, EventSource};
 
@@ -62,7 +63,7 @@ pub enum ReplayError {
 }
 
 /// State of a replay.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum ReplayState {
     /// Waiting for the sink, which is paused or cannot write.
@@ -78,7 +79,7 @@ pub enum ReplayState {
 }
 
 /// A replay and its progress.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 pub struct ReplayStatus {
     /// The current state.
     pub state: ReplayState,
@@ -93,7 +94,7 @@ pub struct ReplayStatus {
 }
 
 /// The range within one shard's log.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ToSchema)]
 pub struct ReplayRange {
     /// The first offset.
     pub from: u64,

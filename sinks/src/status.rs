@@ -3,12 +3,13 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use serde::Serialize;
+use utoipa::ToSchema;
 
 use crate::replay::ReplayStatus;
 use crate::sink::{Cursors, EventSource};
 
 /// State of a sink.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum SinkState {
     /// The sink delivers events.
@@ -43,7 +44,8 @@ impl SinkState {
 }
 
 /// The status of a sink.
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Serialize, ToSchema)]
+#[schema(as = Sink)]
 pub struct SinkStatus {
     /// The sink's name in the configuration.
     pub name: String,
@@ -66,19 +68,22 @@ pub struct SinkStatus {
     pub missed: u64,
     /// The last error; absent after the next success.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
     pub last_error: Option<String>,
     /// Whether the next events of a shard wait for the second region. The destination has no fault
     /// then, and gets the events of other shards.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub waits_for_standby: bool,
-    /// A message about the destination for the operator although the sink works; see
-    /// [`Sink::notice`](crate::Sink::notice).
+    /// A message about the destination for the operator although the sink works.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
     pub notice: Option<String>,
     /// The most recent replay since the start.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
     pub replay: Option<ReplayStatus>,
     /// For each shard, the first offset that the destination does not have.
+    #[schema(value_type = std::collections::BTreeMap<String, u64>)]
     pub cursors: Cursors,
     /// The cursors that the destination has stored. They are lower if the sink has skipped records
     /// since.
@@ -122,7 +127,7 @@ impl SinkStatus {
 }
 
 /// The distance between a sink and the end of the event logs.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, ToSchema)]
 pub struct Lag {
     /// Number of log records that the sink has not processed yet.
     #[serde(rename = "lag_events")]

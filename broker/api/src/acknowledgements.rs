@@ -10,16 +10,19 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::State;
-use axum::http::{StatusCode, Uri};
+use axum::http::StatusCode;
 use meridian_proto::v1;
 use meridian_shard::{MetaState, Offset, facts, log};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 use tokio::sync::Mutex;
+use utoipa::ToSchema;
 
 use super::caller::Caller;
-use super::request::{self, Name, Parameters};
+use super::request::{self, LIMIT_MAX, Name, Parameters};
 use super::{Api, Shared, events};
+use crate::answer::{Long, Paged};
+use crate::event_schemas::Acknowledged;
+use crate::shared_parameters::Paging;
 use meridian_base::clock::wall_ms;
 use meridian_gateways::http::Problem;
 use meridian_node::node::Node;
@@ -48,8 +51,11 @@ pub(super) struct Acknowledgement {
 
 impl Acknowledgement {
     /// The member `acknowledged` of an alert.
-    pub(super) fn to_json(&self) -> Value {
-        json!({ "by": self.by, "at_ms": self.at_ms })
+    pub(super) fn answer(&self) -> Acknowledged {
+        Acknowledged {
+            by: self.by.clone(),
+            at_ms: Long(self.at_ms),
+        }
     }
 
     /// The place in the order of the acknowledgements. Times have 13 digits until the year 2286, so
@@ -80,30 +86,63 @@ pub(super) fn by_event(meta: &MetaState) -> HashMap<String, Acknowledgement> {
     known.map(|one| (one.event_id.clone(), one)).collect()
 }
 
-/// `since`: only alerts of this time or later. The ids suffice for a page that knows the alerts.
+/// An acknowledgement, with the id of its alert.
+#[derive(Serialize, ToSchema)]
+pub(super) struct AcknowledgedAlert {
+    event_id: String,
+    #[serde(flatten)]
+    acknowledged: Acknowledged,
+}
+
+type AcknowledgedPage = Paged<AcknowledgedAlert>;
+
+/// The ids of the acknowledged alerts, for programs that know the alerts.
+#[utoipa::path(
+    get, path = "/api/v1/alerts/acknowledged", operation_id = "listAcknowledgedAlerts",
+    params(
+        ("since" = Option<String>, Query,
+            description = "Only alerts of this time or later: epoch milliseconds or seconds, or \
+            RFC 3339"),
+        Paging<LIMIT_MAX>,
+    ),
+    responses(
+        (status = 200, body = AcknowledgedPage,
+            description = "One page, in the order of the acknowledgements"),
+    ),
+)]
 pub(super) async fn list(
     State(api): Shared,
     caller: Caller,
-    uri: Uri,
-) -> Result<Json<Value>, Problem> {
-    let parameters = Parameters::read(&uri, &["since", "limit", "cursor"])?;
+    parameters: Parameters,
+) -> Result<Json<AcknowledgedPage>, Problem> {
     let since_ms = events::since(&parameters)?;
     let mut found = all(&api.node.cluster.meta.lock());
     found.retain(|one| one.ts >= since_ms && caller.regions().has(&one.region));
     let entries = found.iter().map(|one| {
-        let mut entry = one.to_json();
-        entry["event_id"] = json!(one.event_id);
+        let entry = AcknowledgedAlert {
+            event_id: one.event_id.clone(),
+            acknowledged: one.answer(),
+        };
         (one.place_in_list(), entry)
     });
-    request::page(&parameters, entries.collect())
+    request::page(&parameters, entries.collect()).map(Json)
 }
 
-/// Acknowledges an alert. The first acknowledgement counts.
+/// Acknowledge an alert for all users. The first acknowledgement counts.
+#[utoipa::path(
+    put, path = "/api/v1/alerts/{event_id}/acknowledged", operation_id = "acknowledgeAlert",
+    params(("event_id" = String, Path, description = "`event_id` of the alert")),
+    responses(
+        (status = 200, body = Acknowledged,
+            description = "The acknowledgement, which may be an earlier one"),
+        (status = 404), (status = 503),
+    ),
+)]
 pub(super) async fn add(
     State(api): Shared,
     caller: Caller,
     Name(id): Name,
-) -> Result<Json<Value>, Problem> {
+) -> Result<Json<Acknowledged>, Problem> {
     let alert = find(&api, id.clone()).await?;
     let alert = alert.filter(|alert| caller.regions().has(&alert.region));
     let alert = alert.ok_or_else(|| {
@@ -112,7 +151,7 @@ pub(super) async fn add(
     let _one_at_a_time = ONE_AT_A_TIME.lock().await;
     let known = all(&api.node.cluster.meta.lock());
     if let Some(earlier) = known.iter().find(|one| one.event_id == id) {
-        return Ok(Json(earlier.to_json()));
+        return Ok(Json(earlier.answer()));
     }
     let user = caller.user.as_deref();
     let new = Acknowledgement {
@@ -127,10 +166,15 @@ pub(super) async fn add(
         change(&api, facts::delete(&old.key())).await?;
     }
     change(&api, facts::put_json(&new.key(), &new)).await?;
-    Ok(Json(new.to_json()))
+    Ok(Json(new.answer()))
 }
 
-/// Opens an acknowledged alert again.
+/// Open an acknowledged alert again.
+#[utoipa::path(
+    delete, path = "/api/v1/alerts/{event_id}/acknowledged", operation_id = "reopenAlert",
+    params(("event_id" = String, Path, description = "`event_id` of the alert")),
+    responses((status = 204, description = "The alert is open"), (status = 404), (status = 503)),
+)]
 pub(super) async fn remove(
     State(api): Shared,
     caller: Caller,

@@ -1,19 +1,48 @@
 //! Past alerts from the shards' event logs.
 
+use async_graphql::InputObject;
 use axum::Json;
 use axum::extract::State;
-use axum::http::Uri;
 use meridian_geo_engine::AlertKind;
 use meridian_proto::v1;
 use meridian_shard::log;
-use meridian_sinks::json as event_json;
-use serde_json::Value;
+use serde::Serialize;
+use serde_json::{Value, json};
+use utoipa::IntoParams;
 
 use super::caller::Caller;
 use super::request::{LIMIT_MAX, Parameters};
 use super::{Api, Shared, acknowledgements, events};
+use crate::answer::Paged;
+use crate::event_schemas::{AlertAnswer, alert_json};
+use crate::shared_parameters::{OrderParameter, Paging};
 use meridian_auth::Regions;
 use meridian_gateways::http::Problem;
+
+/// The alerts that a request asks for.
+#[derive(Serialize, IntoParams, InputObject)]
+#[into_params(parameter_in = Query)]
+#[graphql(rename_fields = "snake_case")]
+pub(super) struct AlertFilter {
+    /// Only alerts of this device.
+    device: Option<String>,
+    /// Only alerts of this region.
+    region: Option<String>,
+    /// Only alerts of this fence, by its id.
+    fence: Option<String>,
+    /// Only alerts of this type, such as geofenceEnter.
+    #[serde(rename = "type")]
+    #[graphql(name = "type")]
+    kind: Option<String>,
+    /// `false`: only open alerts. `true`: only acknowledged ones.
+    acknowledged: Option<bool>,
+    /// Start of the range: epoch milliseconds or seconds, or RFC 3339.
+    since: Option<String>,
+    /// End of the range, included.
+    until: Option<String>,
+}
+
+pub(super) type AlertPage = Paged<AlertAnswer>;
 
 /// Selects alerts.
 #[derive(Debug, Default)]
@@ -58,26 +87,20 @@ impl Filter {
     }
 }
 
-/// `device`, `region`, `fence`, `type`, `acknowledged`; `since` and `until`, times; `order`,
-/// `limit`, `cursor`.
+/// Past alerts, as far back as the event logs reach.
+///
+/// A page with a cursor may have few alerts or none, because each request reads a limited part of
+/// the logs.
+#[utoipa::path(
+    get, path = "/api/v1/alerts", operation_id = "listAlerts",
+    params(AlertFilter, OrderParameter, Paging<LIMIT_MAX>),
+    responses((status = 200, body = AlertPage, description = "One page"), (status = 503)),
+)]
 pub(super) async fn list(
     State(api): Shared,
     caller: Caller,
-    uri: Uri,
-) -> Result<Json<Value>, Problem> {
-    let known = [
-        "device",
-        "region",
-        "fence",
-        "type",
-        "acknowledged",
-        "since",
-        "until",
-        "order",
-        "limit",
-        "cursor",
-    ];
-    let parameters = Parameters::read(&uri, &known)?;
+    parameters: Parameters,
+) -> Result<Json<Paged<Value>>, Problem> {
     let found = find(&api, caller.regions(), &parameters, LIMIT_MAX).await;
     found.map(Json)
 }
@@ -89,7 +112,7 @@ pub(super) async fn find(
     regions: &Regions,
     parameters: &Parameters,
     limit: usize,
-) -> Result<Value, Problem> {
+) -> Result<Paged<Value>, Problem> {
     let limit = parameters.limit(limit)?;
     let filter = Filter::read(parameters, regions)?;
     let wanted = parameters.boolean("acknowledged")?;
@@ -100,18 +123,11 @@ pub(super) async fn find(
             if wanted.is_some_and(|wanted| wanted != acknowledged.is_some()) {
                 return None;
             }
-            let mut shown = as_json(alert)?;
-            shown["acknowledged"] = acknowledged.map_or(Value::Null, |one| one.to_json());
+            let mut shown = alert_json(alert)?;
+            shown["acknowledged"] = json!(acknowledged.map(|one| one.answer()));
             Some((alert.ts_ms, shown))
         }
         _ => None,
     };
     events::page(api, parameters, limit, pick).await
-}
-
-pub(super) fn as_json(alert: &v1::Alert) -> Option<Value> {
-    let mut text = Vec::new();
-    event_json::write_alert(&mut text, alert);
-    // The text was just written as JSON.
-    serde_json::from_slice(&text).ok()
 }

@@ -4,13 +4,16 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::extract::State;
-use axum::http::Uri;
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1::{reply, request};
+use serde::Serialize;
 use serde_json::{Value, json};
+use utoipa::ToSchema;
 
 use super::request::Parameters;
 use super::{Shared, events};
+use crate::shared_parameters::LimitParameter;
+use meridian_base::audit::Entry;
 use meridian_gateways::http::Problem;
 
 /// Default number of changes in one answer.
@@ -18,9 +21,42 @@ const LIMIT: usize = 100;
 /// Time limit for the answer of one node.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 
-/// `limit`, `since`. Newest first. `meta.missing` has the nodes that did not answer.
-pub(super) async fn list(State(api): Shared, uri: Uri) -> Result<Json<Value>, Problem> {
-    let parameters = Parameters::read(&uri, &["limit", "since"])?;
+#[derive(Serialize, ToSchema)]
+pub(super) struct AuditAnswer {
+    // The entries stay as the nodes have sent them.
+    #[schema(value_type = Vec<Entry>)]
+    data: Vec<Value>,
+    meta: AuditMeta,
+}
+
+#[derive(Serialize, ToSchema)]
+struct AuditMeta {
+    /// Always null: the list has one page.
+    #[schema(required)]
+    cursor: Option<String>,
+    /// Nodes that did not answer.
+    #[schema(value_type = Vec<u64>)]
+    missing: Vec<NodeId>,
+}
+
+/// The last changes that were made through this API, on all nodes, newest first.
+///
+/// Each node keeps the last 500 changes of each kind in memory, until it stops. The log has them
+/// all, with the target `audit`.
+#[utoipa::path(
+    get, path = "/api/v1/audit", operation_id = "listChanges",
+    params(
+        LimitParameter<LIMIT>,
+        ("since" = Option<String>, Query,
+            description = "Only changes of this time or later: epoch milliseconds or seconds, or \
+            RFC 3339"),
+    ),
+    responses((status = 200, body = AuditAnswer, description = "The changes")),
+)]
+pub(super) async fn list(
+    State(api): Shared,
+    parameters: Parameters,
+) -> Result<Json<AuditAnswer>, Problem> {
     let limit = parameters.limit(LIMIT)?;
     let since_ms = events::since(&parameters)?;
     let own = json!(api.node.cluster.audit.newest(limit));
@@ -47,7 +83,12 @@ pub(super) async fn list(State(api): Shared, uri: Uri) -> Result<Json<Value>, Pr
     changes.retain(|change| change["ts"].as_i64() >= Some(since_ms));
     changes.sort_by_key(|change| std::cmp::Reverse(change["ts"].as_i64()));
     changes.truncate(limit);
-    Ok(Json(
-        json!({ "data": changes, "meta": { "cursor": null, "missing": missing } }),
-    ))
+    let meta = AuditMeta {
+        cursor: None,
+        missing,
+    };
+    Ok(Json(AuditAnswer {
+        data: changes,
+        meta,
+    }))
 }

@@ -10,8 +10,9 @@ use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use futures::{StreamExt as _, stream};
-use serde::Deserialize;
-use serde_json::{Value, json};
+use meridian_proto::NodeId;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use super::{Shared, request};
 use meridian_base::clock::wall_ms;
@@ -24,7 +25,16 @@ const CLOCK_DIFFERENCE_MAX_MS: i64 = 60_000;
 /// Largest body of `PUT backup`, bytes.
 const BODY_BYTES_MAX: usize = 4096;
 
-/// `POST backup`: the answer is a stream of [`meridian_node::backup`].
+/// Send the data of the cluster, for `meridian backup create`.
+#[utoipa::path(
+    post, path = "/api/v1/backup", operation_id = "createBackup",
+    responses(
+        (status = 200, content_type = "application/octet-stream",
+            description = "A stream that `meridian backup create` reads; it is complete only with \
+            its last part"),
+        (status = 409), (status = 503),
+    ),
+)]
 pub(super) async fn create(State(api): Shared) -> Result<Response, Problem> {
     let paths = AuthPaths {
         users: api.users_file.clone(),
@@ -43,13 +53,20 @@ pub(super) async fn create(State(api): Shared) -> Result<Response, Problem> {
 }
 
 /// The body of `PUT backup`.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct StoredBackup {
+    /// Time of the data in the backup.
+    #[schema(format = DateTime)]
     taken_at: String,
 }
 
-/// `PUT backup`: a backup with the data of `taken_at` was stored.
+/// Note that a backup was stored completely, for the metric `meridian_backup_age_seconds`.
+#[utoipa::path(
+    put, path = "/api/v1/backup", operation_id = "noteBackup",
+    request_body = StoredBackup,
+    responses((status = 204, description = "The time was noted"), (status = 503)),
+)]
 pub(super) async fn stored(State(api): Shared, body: Body) -> Result<StatusCode, Problem> {
     let body = read_body(body, BODY_BYTES_MAX).await?;
     let stored: StoredBackup = request::object(&body)?;
@@ -67,8 +84,63 @@ pub(super) async fn stored(State(api): Shared, body: Body) -> Result<StatusCode,
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// `GET backup`: the schedule of this node, and the last backup of the cluster.
-pub(super) async fn schedule(State(api): Shared) -> Json<Value> {
+/// The schedule in the configuration of this node, and the backups that the cluster knows.
+#[derive(Serialize, ToSchema)]
+pub(super) struct BackupStatus {
+    /// Null if the configuration has no schedule.
+    #[schema(required)]
+    schedule: Option<BackupPlan>,
+    /// Time of the data in the last complete backup.
+    #[schema(required, format = DateTime)]
+    last_at: Option<String>,
+    /// When the next backup is due.
+    #[schema(required, format = DateTime)]
+    next_at: Option<String>,
+    /// The node that makes the backups now.
+    #[schema(required, value_type = Option<u64>)]
+    leader: Option<NodeId>,
+    /// The last error of this node, until a backup of it succeeds.
+    #[schema(required)]
+    failure: Option<String>,
+    /// Name of the last scheduled backup of this cluster.
+    #[schema(required)]
+    last_scheduled: Option<String>,
+    /// When the schedule last read a whole backup.
+    #[schema(required, format = DateTime)]
+    verified_at: Option<String>,
+    /// How this node sends the log of the shards that it leads; null without such a copy.
+    #[schema(required)]
+    log: Option<BackupLogStatus>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct BackupPlan {
+    /// Folder of the backups.
+    place: String,
+    every_s: u64,
+    keep_s: u64,
+    encrypted: bool,
+}
+
+#[derive(Serialize, ToSchema)]
+struct BackupLogStatus {
+    every_s: u64,
+    /// How long the oldest entry has waited to be sent.
+    lag_s: u64,
+    /// When this node last sent entries.
+    #[schema(required, format = DateTime)]
+    sent_at: Option<String>,
+    /// The last error, until entries are sent again.
+    #[schema(required)]
+    failure: Option<String>,
+}
+
+/// Show the schedule of the backups, and the time of the last one.
+#[utoipa::path(
+    get, path = "/api/v1/backup", operation_id = "getBackupSchedule",
+    responses((status = 200, body = BackupStatus, description = "The schedule")),
+)]
+pub(super) async fn schedule(State(api): Shared) -> Json<BackupStatus> {
     let last = backup::last_s(&api.node).map(Duration::from_secs);
     let at = |since: Duration| {
         let time = UNIX_EPOCH.checked_add(since)?;
@@ -77,18 +149,22 @@ pub(super) async fn schedule(State(api): Shared) -> Json<Value> {
     let schedule = api.schedule.as_ref();
     let shown = schedule.map(|schedule| {
         let options = &schedule.options;
-        json!({
-            "place": options.place.to_string(), "every_s": options.every.as_secs(),
-            "keep_s": options.keep.as_secs(), "encrypted": options.key_file.is_some(),
-        })
+        BackupPlan {
+            place: options.place.to_string(),
+            every_s: options.every.as_secs(),
+            keep_s: options.keep.as_secs(),
+            encrypted: options.key_file.is_some(),
+        }
     });
     let next = schedule.and_then(|schedule| last?.checked_add(schedule.options.every));
     let log = schedule.and_then(|schedule| {
         let (every, sending) = (schedule.options.log_every?, schedule.sending());
-        Some(json!({
-            "every_s": every.as_secs(), "lag_s": sending.lag().as_secs(),
-            "sent_at": sending.sent_ms.map(time_text), "failure": sending.failure,
-        }))
+        Some(BackupLogStatus {
+            every_s: every.as_secs(),
+            lag_s: sending.lag().as_secs(),
+            sent_at: sending.sent_ms.map(time_text),
+            failure: sending.failure.clone(),
+        })
     });
     let scheduled = LastBackup::read(&api.node);
     let verified = scheduled.as_ref().and_then(|last| last.verified_s);
@@ -96,16 +172,16 @@ pub(super) async fn schedule(State(api): Shared) -> Json<Value> {
     let group = api.node.cluster.meta.group();
     let schedule = schedule.filter(|_| group.is_leader());
     let failure = schedule.and_then(|schedule| schedule.failure());
-    Json(json!({
-        "schedule": shown,
-        "last_at": last.and_then(at),
-        "next_at": next.and_then(at),
-        "leader": group.status().leader,
-        "failure": failure,
-        "last_scheduled": scheduled.map(|last| last.name),
-        "verified_at": verified.map(Duration::from_secs).and_then(at),
-        "log": log,
-    }))
+    Json(BackupStatus {
+        schedule: shown,
+        last_at: last.and_then(at),
+        next_at: next.and_then(at),
+        leader: group.status().leader,
+        failure,
+        last_scheduled: scheduled.map(|last| last.name),
+        verified_at: verified.map(Duration::from_secs).and_then(at),
+        log,
+    })
 }
 
 /// The age of the data in the last complete backup.

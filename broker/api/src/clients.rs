@@ -6,17 +6,21 @@ use std::collections::{BTreeSet, HashMap};
 
 use axum::Json;
 use axum::extract::State;
-use axum::http::Uri;
 use meridian_mqtt::topic::TopicFilter;
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1::{self, reply, request};
 use meridian_shard::Session;
-use serde_json::{Value, json};
+use serde::Serialize;
+use utoipa::ToSchema;
 
 use super::Shared;
 use super::operate::STATUS_MAX;
 use super::request::{LIMIT_MAX, Name, Parameters};
+use crate::answer::Paged;
+use crate::shared_parameters::Paging;
+use meridian_base::client_trace::PastConnectionReport;
 use meridian_base::runtime;
+use meridian_cluster::{BacklogReport, NodeClients};
 use meridian_core::session::{BacklogSnapshot, SessionHandle};
 use meridian_gateways::http::Problem;
 use meridian_node::node::Node;
@@ -24,28 +28,138 @@ use meridian_node::node::Node;
 /// Ended connections of one client in an answer.
 const ENDED_SHOWN: usize = 10;
 
-/// Sessions in the order of their client ids; the cursor is the last client id. With `slow=true`,
-/// only clients connected here that read too slowly. With `details=true`, the other nodes are asked
-/// for the connections.
-pub(super) async fn list(State(api): Shared, uri: Uri) -> Result<Json<Value>, Problem> {
-    let parameters = Parameters::read(&uri, &["limit", "cursor", "slow", "details"])?;
+/// A session, with the connection of its client.
+#[derive(Serialize, ToSchema)]
+#[schema(as = Client)]
+pub(super) struct ClientAnswer {
+    client_id: String,
+    connected: bool,
+    /// Node to which the client is connected.
+    #[schema(required, value_type = Option<u64>)]
+    node: Option<NodeId>,
+    persistent: bool,
+    /// The shard that has the queue of a persistent session.
+    #[schema(required)]
+    home: Option<String>,
+    /// Authenticated user that owns the session.
+    #[schema(required)]
+    user: Option<String>,
+    subscriptions: Vec<String>,
+    #[serde(flatten)]
+    backlog: BacklogReport,
+    /// Messages in the queue of the session, which all nodes have.
+    queued_messages: usize,
+    /// Bytes of these messages.
+    queued_bytes: u64,
+    /// Whether the client has to wait before it publishes again, because it, its user or the device
+    /// with its id publishes too fast.
+    throttled: bool,
+    /// Address of the client, while it is connected. In lists only with `details`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    address: Option<String>,
+    /// Listener that accepted the client; present with `address`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    listener: Option<String>,
+    /// Version of MQTT; present with `address`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    protocol: Option<String>,
+    /// Begin of the connection; present with `address`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false, format = DateTime)]
+    connected_at: Option<String>,
+    /// The last connection that has ended; null if no node remembers one. In lists only with
+    /// `details`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<PastConnectionAnswer>)]
+    last_disconnect: Option<Option<PastConnectionAnswer>>,
+}
+
+type ClientPage = Paged<ClientAnswer>;
+
+/// A connection that was refused or has ended.
+#[derive(Clone, Serialize, ToSchema)]
+#[schema(as = PastConnection)]
+struct PastConnectionAnswer {
+    #[schema(value_type = u64)]
+    node: NodeId,
+    #[serde(flatten)]
+    past: PastConnectionReport,
+}
+
+/// A client with its past connections and its limits.
+#[derive(Serialize, ToSchema)]
+pub(super) struct ClientDetails {
+    #[serde(flatten)]
+    client: ClientAnswer,
+    /// Refused connections of the client, subscriptions and messages that a limit has refused,
+    /// oldest first, and failed handshakes from its addresses. Each node remembers the latest ones
+    /// of all clients.
+    refused: Vec<PastConnectionAnswer>,
+    /// Connections that have ended, oldest first.
+    ended: Vec<PastConnectionAnswer>,
+    limits: ClientLimitsAnswer,
+}
+
+/// The limits that apply to each client.
+#[derive(Serialize, ToSchema)]
+#[schema(as = ClientLimits)]
+struct ClientLimitsAnswer {
+    subscriptions: usize,
+    packet_bytes: u32,
+    inflight: u16,
+    session_expiry_s: u32,
+    #[schema(required)]
+    queued_messages: Option<u64>,
+    queued_bytes: u64,
+}
+
+/// The sessions of all nodes, by client id.
+#[utoipa::path(
+    get, path = "/api/v1/clients", operation_id = "listClients",
+    params(
+        Paging<LIMIT_MAX>,
+        ("slow" = Option<bool>, Query,
+            description = "`true`: only clients of this node that read too slowly: messages have \
+            waited for them for a second, or were dropped on this connection"),
+        ("details" = Option<bool>, Query,
+            description = "`true`: asks all nodes for the connections, and adds address, protocol, \
+            time and last disconnect"),
+    ),
+    responses((status = 200, body = ClientPage, description = "One page")),
+)]
+pub(super) async fn list(
+    State(api): Shared,
+    parameters: Parameters,
+) -> Result<Json<ClientPage>, Problem> {
     let limit = parameters.limit(LIMIT_MAX)?;
     let is_slow = parameters.boolean("slow")?.unwrap_or(false);
     let after = parameters.get("cursor").unwrap_or_default();
     let mut ids = client_ids(&api.node, after, limit + 1, is_slow);
     let has_more = ids.len() > limit;
     ids.truncate(limit);
-    let mut data: Vec<Value> = ids.iter().filter_map(|id| session(&api.node, id)).collect();
+    let mut data: Vec<ClientAnswer> = ids.iter().filter_map(|id| session(&api.node, id)).collect();
     if parameters.boolean("details")?.unwrap_or(false) {
         let known = ask_nodes(&api.node, ids.clone(), Vec::new()).await;
         add_connections(&mut data, &known);
     }
     let cursor = ids.last().filter(|_| has_more);
-    Ok(Json(json!({ "data": data, "meta": { "cursor": cursor } })))
+    Ok(Json(Paged::new(data, cursor.cloned())))
 }
 
-/// One client: its session, its connection, and why earlier connections were refused or ended.
-pub(super) async fn show(State(api): Shared, Name(id): Name) -> Result<Json<Value>, Problem> {
+/// One client: its session, its connection, its limits, and why earlier connections were refused or
+/// ended.
+#[utoipa::path(
+    get, path = "/api/v1/clients/{id}", operation_id = "getClient",
+    params(("id" = String, Path, description = "Id of the client")),
+    responses((status = 200, body = ClientDetails, description = "The client"), (status = 404)),
+)]
+pub(super) async fn show(
+    State(api): Shared,
+    Name(id): Name,
+) -> Result<Json<ClientDetails>, Problem> {
     let node = &api.node;
     let mut known = ask_nodes(node, vec![id.clone()], Vec::new()).await;
     // A handshake that fails names no client, so the address has to tell.
@@ -53,10 +167,11 @@ pub(super) async fn show(State(api): Shared, Name(id): Name) -> Result<Json<Valu
     if !addresses.is_empty() {
         known = ask_nodes(node, vec![id.clone()], addresses).await;
     }
-    let (refused, mut ended) = (in_order(&known, "refused"), in_order(&known, "ended"));
+    let refused = in_order(&known, |node| &node.refused);
+    let mut ended = in_order(&known, |node| &node.ended);
     ended.drain(..ended.len().saturating_sub(ENDED_SHOWN));
     let stored = session(node, &id);
-    let is_connected = known.iter().any(|node| !node["connections"][&id].is_null());
+    let is_connected = known.iter().any(|node| node.connections.contains_key(&id));
     if stored.is_none() && !is_connected && refused.is_empty() && ended.is_empty() {
         return Err(Problem::not_found(format!(
             "no node has seen a client \"{id}\" lately; `meridian trace --client` shows its next attempt"
@@ -65,22 +180,27 @@ pub(super) async fn show(State(api): Shared, Name(id): Name) -> Result<Json<Valu
     let unknown = || describe(node, &id, None, Stored::default());
     let mut client = [stored.unwrap_or_else(unknown)];
     add_connections(&mut client, &known);
-    let [mut client] = client;
-    client["refused"] = refused.into();
-    client["ended"] = ended.into();
-    client["limits"] = limits(node, &id, &api.config["limits"]["max_queued"]);
-    Ok(Json(client))
+    let [client] = client;
+    let limits = limits(node, &id, api.config["limits"]["max_queued"].as_u64());
+    Ok(Json(ClientDetails {
+        client,
+        refused,
+        ended,
+        limits,
+    }))
 }
 
-/// The limits that apply to each client.
-fn limits(node: &Node, id: &str, queued_messages: &Value) -> Value {
+fn limits(node: &Node, id: &str, queued_messages: Option<u64>) -> ClientLimitsAnswer {
     let session = &node.broker.session_limits;
     let state = node.shards.get(node.shards.home_of(id)).state.lock();
-    json!({
-        "subscriptions": node.broker.limits.max_subscriptions, "packet_bytes": session.max_packet,
-        "inflight": session.max_inflight, "session_expiry_s": session.session_expiry_max_s,
-        "queued_messages": queued_messages, "queued_bytes": state.settings().queue_bytes_max,
-    })
+    ClientLimitsAnswer {
+        subscriptions: node.broker.limits.max_subscriptions,
+        packet_bytes: session.max_packet,
+        inflight: session.max_inflight,
+        session_expiry_s: session.session_expiry_max_s,
+        queued_messages,
+        queued_bytes: state.settings().queue_bytes_max,
+    }
 }
 
 /// The first `count` client ids behind `after`, in order.
@@ -136,7 +256,7 @@ impl Stored {
 }
 
 /// A session as this node knows it; `None` if it has ended.
-fn session(node: &Node, id: &str) -> Option<Value> {
+fn session(node: &Node, id: &str) -> Option<ClientAnswer> {
     let handle = node.broker.registry.get(id);
     let home = handle.as_ref().and_then(|handle| handle.home);
     let home = home.map_or_else(|| node.shards.home_of(id), |home| home.shard);
@@ -148,7 +268,7 @@ fn session(node: &Node, id: &str) -> Option<Value> {
     is_known.then(|| describe(node, id, handle.as_deref(), stored.unwrap_or_default()))
 }
 
-fn describe(node: &Node, id: &str, handle: Option<&SessionHandle>, stored: Stored) -> Value {
+fn describe(node: &Node, id: &str, handle: Option<&SessionHandle>, stored: Stored) -> ClientAnswer {
     let at = match handle {
         Some(handle) if handle.is_online() => Some(node.id),
         Some(handle) => handle.away(),
@@ -165,16 +285,24 @@ fn describe(node: &Node, id: &str, handle: Option<&SessionHandle>, stored: Store
     let user = owner.map_or(stored.owner.as_str(), |owner| owner);
     let queue_home = handle.and_then(SessionHandle::queue_home);
     let behind = handle.map_or_else(BacklogSnapshot::default, SessionHandle::backlog_snapshot);
-    json!({
-        "client_id": id, "connected": at.is_some(), "node": at,
-        "persistent": queue_home.is_some(),
-        "home": queue_home.map(|home| node.shards.get(home.shard).name.as_str()),
-        "user": Some(user).filter(|user| !user.is_empty()),
-        "waiting_messages": behind.messages, "waiting_bytes": behind.bytes,
-        "behind_ms": behind.for_ms, "dropped": behind.dropped,
-        "queued_messages": stored.queued_messages, "queued_bytes": stored.queued_bytes,
-        "throttled": is_throttled(node, id, handle), "subscriptions": subscriptions,
-    })
+    ClientAnswer {
+        client_id: id.to_owned(),
+        connected: at.is_some(),
+        node: at,
+        persistent: queue_home.is_some(),
+        home: queue_home.map(|home| node.shards.get(home.shard).name.clone()),
+        user: (!user.is_empty()).then(|| user.to_owned()),
+        subscriptions,
+        backlog: behind.into(),
+        queued_messages: stored.queued_messages,
+        queued_bytes: stored.queued_bytes,
+        throttled: is_throttled(node, id, handle),
+        address: None,
+        listener: None,
+        protocol: None,
+        connected_at: None,
+        last_disconnect: None,
+    }
 }
 
 /// Whether the client has to wait before it publishes again. It may be a device that publishes
@@ -189,7 +317,7 @@ pub(super) async fn ask_nodes(
     node: &Node,
     client_ids: Vec<String>,
     addresses: Vec<String>,
-) -> Vec<Value> {
+) -> Vec<NodeClients> {
     let asked = v1::AskClients {
         client_ids,
         addresses,
@@ -206,20 +334,18 @@ pub(super) async fn ask_nodes(
             }
         }
     });
-    let answers: Vec<Option<Value>> = futures::future::join_all(answers).await;
+    let answers: Vec<Option<NodeClients>> = futures::future::join_all(answers).await;
     known.extend(answers.into_iter().flatten());
     known
 }
 
 /// The addresses from which the clients have connected, without ports.
-pub(super) fn addresses_of(known: &[Value]) -> Vec<String> {
+pub(super) fn addresses_of(known: &[NodeClients]) -> Vec<String> {
     let mut addresses = BTreeSet::new();
     for node in known {
-        let connections = node["connections"].as_object().into_iter().flatten();
-        let present = connections.map(|(_, connection)| connection);
-        let past = ["refused", "ended"].map(|list| node[list].as_array().into_iter().flatten());
-        for connection in present.chain(past.into_iter().flatten()) {
-            let address = connection["address"].as_str().unwrap_or_default();
+        let present = node.connections.values().map(|present| &present.address);
+        let past = node.refused.iter().chain(&node.ended);
+        for address in present.chain(past.map(|past| &past.address)) {
             if let Ok(address) = address.parse::<std::net::SocketAddr>() {
                 addresses.insert(address.ip().to_canonical().to_string());
             }
@@ -229,49 +355,42 @@ pub(super) fn addresses_of(known: &[Value]) -> Vec<String> {
 }
 
 /// The entries of `list` on all nodes, oldest first, each with its node.
-fn in_order(known: &[Value], list: &str) -> Vec<Value> {
+fn in_order(
+    known: &[NodeClients],
+    list: fn(&NodeClients) -> &[PastConnectionReport],
+) -> Vec<PastConnectionAnswer> {
     let mut all = Vec::new();
-    for node in known {
-        for entry in node[list].as_array().into_iter().flatten() {
-            let mut entry = entry.clone();
-            entry["node"] = node["node"].clone();
-            all.push(entry);
-        }
+    for of_node in known {
+        let (node, entries) = (of_node.node, list(of_node).iter().cloned());
+        all.extend(entries.map(|past| PastConnectionAnswer { node, past }));
     }
-    all.sort_by(|a, b| a["time"].as_str().cmp(&b["time"].as_str()));
+    all.sort_by(|a, b| a.past.time.cmp(&b.past.time));
     all
 }
 
 /// Adds to each client its connection, and the last one that has ended.
-fn add_connections(clients: &mut [Value], known: &[Value]) {
-    let ended = in_order(known, "ended");
-    let ended = ended
-        .iter()
-        .filter_map(|ended| Some((ended["client_id"].as_str()?, ended)));
+fn add_connections(clients: &mut [ClientAnswer], known: &[NodeClients]) {
+    let ended = in_order(known, |node| &node.ended);
     // A later entry replaces an earlier one.
-    let ended: HashMap<&str, &Value> = ended.collect();
-    let mut present: HashMap<&str, Vec<(&Value, &Value)>> = HashMap::new();
-    for node in known {
-        for (client, connection) in node["connections"].as_object().into_iter().flatten() {
-            let connections = present.entry(client).or_default();
-            connections.push((&node["node"], connection));
-        }
-    }
+    let ended: HashMap<&String, _> = (ended.iter())
+        .map(|one| (&one.past.client_id, one))
+        .collect();
     for client in clients {
-        let id = client["client_id"].as_str().unwrap_or_default().to_owned();
-        client["last_disconnect"] = ended
-            .get(&*id)
-            .map_or(Value::Null, |ended| (*ended).clone());
-        let connections = present.get(&*id).map_or(&[][..], Vec::as_slice);
+        let id = &client.client_id;
+        client.last_disconnect = Some(ended.get(id).copied().cloned());
+        let present =
+            (known.iter()).filter_map(|node| Some((node.node, node.connections.get(id)?)));
         // Two nodes have one during a takeover. This node may not know yet which one counts.
-        let current = connections.iter().find(|(at, _)| **at == client["node"]);
-        let Some((at, connection)) = current.or(connections.first()) else {
+        let current = present.min_by_key(|(at, _)| Some(*at) != client.node);
+        let Some((at, connection)) = current else {
             continue;
         };
-        client["node"] = (*at).clone();
-        client["connected"] = true.into();
-        for (name, value) in connection.as_object().into_iter().flatten() {
-            client[name.as_str()] = value.clone();
-        }
+        client.node = Some(at);
+        client.connected = true;
+        client.backlog = connection.backlog;
+        client.address = Some(connection.address.clone());
+        client.listener = Some(connection.listener.clone());
+        client.protocol = Some(connection.protocol.clone());
+        client.connected_at = Some(connection.connected_at.clone());
     }
 }

@@ -2,25 +2,50 @@
 
 use axum::Json;
 use axum::extract::{Path, State};
-use axum::http::{StatusCode, Uri};
+use axum::http::StatusCode;
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1::{self, reply, request};
 use meridian_raft::Fingerprint;
 use meridian_shard::{MetaState, log, standby};
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
+use utoipa::openapi::ObjectBuilder;
+use utoipa::{IntoParams, ToSchema};
 
 use super::Shared;
 use super::operate::STATUS_MAX;
 use super::request::Parameters;
 use super::unknown_node::unknown_node;
+use crate::answer::one_of;
 use meridian_cluster::NotPromoted;
 use meridian_gateways::http::Problem;
 use meridian_node::node::Node;
 
-/// `POST nodes/{id}/accept`, `drain`, `undrain`, `leave` or `evict`.
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Path)]
+pub(super) struct NodeOperation {
+    /// Number of the node.
+    #[param(value_type = u64)]
+    id: NodeId,
+    #[param(schema_with = operations)]
+    what: String,
+}
+
+fn operations() -> ObjectBuilder {
+    one_of(&["drain", "undrain", "leave", "evict", "accept"])
+}
+
+/// Drain a node or undo that, remove a running node, or remove a lost one.
+#[utoipa::path(
+    post, path = "/api/v1/nodes/{id}/{what}", operation_id = "changeNode",
+    params(NodeOperation),
+    responses(
+        (status = 202, description = "The operation has begun and continues in the background"),
+        (status = 404), (status = 503),
+    ),
+)]
 pub(super) async fn change_node(
     State(api): Shared,
-    Path((id, what)): Path<(NodeId, String)>,
+    Path(NodeOperation { id, what }): Path<NodeOperation>,
 ) -> Result<StatusCode, Problem> {
     let node = &api.node;
     refuse_alone(node)?;
@@ -70,7 +95,18 @@ pub(super) async fn change_node(
     }
 }
 
-/// `POST shards/{name}/transfer/{to}`: makes a node the leader of a shard, and keeps it there.
+/// Make another node the leader of a shard; it stays the leader.
+#[utoipa::path(
+    post, path = "/api/v1/shards/{name}/transfer/{to}", operation_id = "transferShard",
+    params(
+        ("name" = String, Path, description = "Name of the shard, or `meta`"),
+        ("to" = u64, Path, description = "Number of the node"),
+    ),
+    responses(
+        (status = 202, description = "The transfer has begun"),
+        (status = 404), (status = 409), (status = 503),
+    ),
+)]
 pub(super) async fn transfer(
     State(api): Shared,
     Path((name, to)): Path<(String, NodeId)>,
@@ -146,8 +182,19 @@ async fn hand_over(node: &Node, group: &str, leader: NodeId, to: NodeId) -> Resu
     }
 }
 
-/// `POST shards/{name}/move/{from}/{to}`: replaces one voter of a shard by another node. The move
-/// continues in the background; the shard's voters show its progress.
+/// Replace a voter of a shard by another node.
+#[utoipa::path(
+    post, path = "/api/v1/shards/{name}/move/{from}/{to}", operation_id = "moveShard",
+    params(
+        ("name" = String, Path, description = "Name of the shard, or `meta`"),
+        ("from" = u64, Path, description = "Number of the node that is a voter now"),
+        ("to" = u64, Path, description = "Number of the node that becomes a voter"),
+    ),
+    responses(
+        (status = 202, description = "The move has begun; the voters show its progress"),
+        (status = 404), (status = 409), (status = 503),
+    ),
+)]
 pub(super) async fn move_copy(
     State(api): Shared,
     Path((name, from, to)): Path<(String, NodeId, NodeId)>,
@@ -205,7 +252,14 @@ fn objection_to_move(
     }
 }
 
-/// `POST cluster/rebalance`: places all groups by rule again, and forgets the manual placements.
+/// Place all replicas and leaders automatically again, and undo manual placements.
+#[utoipa::path(
+    post, path = "/api/v1/cluster/rebalance", operation_id = "rebalance",
+    responses(
+        (status = 202, description = "The operation has begun and continues in the background"),
+        (status = 503),
+    ),
+)]
 pub(super) async fn rebalance(State(api): Shared) -> Result<StatusCode, Problem> {
     refuse_alone(&api.node)?;
     let placed = api.node.cluster.meta.lock().placed_groups();
@@ -220,11 +274,27 @@ pub(super) async fn rebalance(State(api): Shared) -> Result<StatusCode, Problem>
     Ok(StatusCode::ACCEPTED)
 }
 
-/// `POST cluster/promote`: lets the region of this node serve clients, and the other one stand by.
-/// With `forced=true`, this node begins a new cluster with its data, and starts again for that.
-/// With `replace=true`, it does so although other nodes answer.
-pub(super) async fn promote(State(api): Shared, uri: Uri) -> Result<StatusCode, Problem> {
-    let parameters = Parameters::read(&uri, &["forced", "replace"])?;
+/// Let the region of the called node serve clients, and the other region stand by.
+#[utoipa::path(
+    post, path = "/api/v1/cluster/promote", operation_id = "promote",
+    params(
+        ("forced" = Option<bool>, Query,
+            description = "Begin a new cluster with the data of the called node, although the \
+            other region does not answer. Acknowledged messages may be lost. The node starts \
+            again"),
+        ("replace" = Option<bool>, Query,
+            description = "With `forced`: begin the new cluster although other nodes answer. Their \
+            cluster stops serving, and its newer data are lost"),
+    ),
+    responses(
+        (status = 202, description = "The operation has begun and continues in the background"),
+        (status = 409), (status = 503),
+    ),
+)]
+pub(super) async fn promote(
+    State(api): Shared,
+    parameters: Parameters,
+) -> Result<StatusCode, Problem> {
     let is_forced = parameters.boolean("forced")?.unwrap_or(false);
     refuse_alone(&api.node)?;
     let promoted = if is_forced {
@@ -242,27 +312,68 @@ pub(super) async fn promote(State(api): Shared, uri: Uri) -> Result<StatusCode, 
     }
 }
 
-/// `POST shards/{name}/verify`: compares all replicas at one entry of the log.
+#[derive(Serialize, ToSchema)]
+pub(super) struct ShardComparison {
+    shard: String,
+    /// Index of the log entry.
+    index: u64,
+    /// Whether all replicas were compared and are equal.
+    equal: bool,
+    replicas: Vec<ComparedReplica>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct ComparedReplica {
+    #[schema(value_type = u64)]
+    node: NodeId,
+    /// SHA-256 of all data of the replica.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    hash: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    keys: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    events: Option<u64>,
+    /// Reason why the replica could not be compared.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    error: Option<String>,
+}
+
+/// Compare all replicas of a shard at one entry of its log.
+#[utoipa::path(
+    post, path = "/api/v1/shards/{name}/verify", operation_id = "verifyShard",
+    params(("name" = String, Path, description = "Name of the shard, or `meta`")),
+    responses(
+        (status = 200, body = ShardComparison, description = "The result"),
+        (status = 404), (status = 503),
+    ),
+)]
 pub(super) async fn verify(
     State(api): Shared,
     Path(name): Path<String>,
-) -> Result<Json<Value>, Problem> {
+) -> Result<Json<ShardComparison>, Problem> {
     if api.node.cluster.groups.status(&name).is_none() {
         return Err(Problem::not_found(format!("there is no shard {name}")));
     }
     let compared = meridian_cluster::compare_replicas(&api.node.cluster.groups, &name)
         .await
         .map_err(Problem::unavailable)?;
-    let replica = |(node, taken): (&NodeId, &Result<Fingerprint, String>)| match taken {
-        Ok(taken) => json!({
-            "node": node, "hash": taken.hash, "keys": taken.keys, "events": taken.events,
-        }),
-        Err(reason) => json!({ "node": node, "error": reason }),
+    let replica = |(node, taken): (&NodeId, &Result<Fingerprint, String>)| ComparedReplica {
+        node: *node,
+        hash: taken.as_ref().ok().map(|taken| taken.hash.clone()),
+        keys: taken.as_ref().ok().map(|taken| taken.keys),
+        events: taken.as_ref().ok().map(|taken| taken.events),
+        error: taken.as_ref().err().cloned(),
     };
-    let replicas: Vec<Value> = compared.replicas.iter().map(replica).collect();
-    Ok(Json(json!({
-        "shard": name, "index": compared.index, "equal": compared.all_equal(), "replicas": replicas,
-    })))
+    Ok(Json(ShardComparison {
+        shard: name,
+        index: compared.index,
+        equal: compared.all_equal(),
+        replicas: compared.replicas.iter().map(replica).collect(),
+    }))
 }
 
 fn is_member(node: &Node, id: NodeId) -> bool {

@@ -4,22 +4,27 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use async_graphql::{InputObject, SimpleObject};
 use axum::Json;
 use axum::extract::State;
-use axum::http::Uri;
 use meridian_geo_engine::{DeviceView, device_name};
 use meridian_proto::cluster::v1::{reply, request};
-use meridian_proto::v1;
 use meridian_shard::{device_key, log};
-use meridian_sinks::json as event_json;
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::Value;
+use utoipa::openapi::ObjectBuilder;
+use utoipa::{IntoParams, ToSchema};
 
 use super::caller::Caller;
 use super::request::{Name, Parameters};
 use super::{Api, Shared, events};
+use crate::answer::{Long, Paged, one_of};
+use crate::event_schemas::{FixAnswer, ReportedPosition, position_json};
+use crate::shared_parameters::{DeviceInPath, OrderParameter, Paging, RegionOfDevice};
 use meridian_auth::Regions;
 use meridian_base::clock::wall_ms;
 use meridian_base::runtime;
+use meridian_core::geo::ExplainedFix;
 use meridian_core::shards::Shard;
 use meridian_gateways::http::Problem;
 use meridian_node::node::Node;
@@ -32,6 +37,87 @@ const CHUNK: usize = 2000;
 const EXPLAINED_MAX: usize = 50;
 /// Time limit for the answer of one node.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
+
+const PRESENCES: [&str; 3] = ["online", "offline", "inactive"];
+const MOTIONS: [&str; 2] = ["moving", "parked"];
+
+/// A device with its state.
+#[derive(Serialize, ToSchema, SimpleObject)]
+#[schema(as = Device)]
+#[graphql(name = "Device", rename_fields = "snake_case")]
+pub(super) struct DeviceAnswer {
+    device: String,
+    /// Region to which the device publishes.
+    region: String,
+    /// online, offline or inactive.
+    #[schema(schema_with = presences)]
+    state: &'static str,
+    /// moving or parked.
+    #[schema(schema_with = motions)]
+    motion: &'static str,
+    /// Time at which the device arrived at its position, epoch milliseconds.
+    #[schema(value_type = i64)]
+    since: Long,
+    /// Time of the last message, epoch milliseconds.
+    #[schema(value_type = i64)]
+    heard: Long,
+    /// Seconds since the last message.
+    #[schema(value_type = i64)]
+    age_s: Long,
+    /// Ids of the fences in which the device is.
+    fences: Vec<String>,
+    // Always present. The schema of GraphQL has it as optional.
+    #[schema(value_type = f64, required)]
+    odometer_m: Option<f64>,
+    /// Whether the device has to wait before it publishes again (`limits.device_rate`).
+    throttled: bool,
+    position: FixAnswer,
+}
+
+pub(super) type DevicePage = Paged<DeviceAnswer>;
+pub(super) type TrackPage = Paged<ReportedPosition>;
+type ExplanationPage = Paged<ExplainedFix>;
+
+fn presences() -> ObjectBuilder {
+    one_of(&PRESENCES)
+}
+
+fn motions() -> ObjectBuilder {
+    one_of(&MOTIONS)
+}
+
+fn states() -> ObjectBuilder {
+    one_of(&[&PRESENCES[..], &MOTIONS].concat()).description(Some("Only devices in this state."))
+}
+
+/// The devices that a request asks for.
+#[derive(Serialize, IntoParams, InputObject)]
+#[into_params(parameter_in = Query)]
+#[graphql(rename_fields = "snake_case")]
+pub(super) struct DeviceFilter {
+    /// Only devices whose id contains this text.
+    q: Option<String>,
+    /// Only devices of this region.
+    region: Option<String>,
+    /// Only devices in this fence.
+    fence: Option<String>,
+    /// online, offline, inactive, moving or parked.
+    #[param(schema_with = states)]
+    state: Option<String>,
+}
+
+/// The part of a track that a request asks for.
+#[derive(Serialize, IntoParams, InputObject)]
+#[into_params(parameter_in = Query)]
+#[graphql(rename_fields = "snake_case")]
+pub(super) struct TrackFilter {
+    /// Required if devices of different regions have the same id (`geo.device_scope`).
+    region: Option<String>,
+    /// Start of the range: epoch milliseconds or seconds, or RFC 3339.
+    since: Option<String>,
+    /// End of the range, included.
+    until: Option<String>,
+}
 
 /// Selects the devices of a list.
 #[derive(Default)]
@@ -48,7 +134,7 @@ impl Filter {
     /// Reads `q`, `region`, `fence` and `state`. `regions`: those that the caller sees.
     pub(super) fn read(parameters: &Parameters, regions: &Regions) -> Result<Self, Problem> {
         let given = |name| parameters.get(name).map(str::to_owned);
-        let states = ["online", "offline", "inactive", "moving", "parked"];
+        let states = [&PRESENCES[..], &MOTIONS].concat();
         if given("state").is_some_and(|state| !states.contains(&state.as_str())) {
             return Err(Problem::invalid(
                 "state",
@@ -79,14 +165,19 @@ impl Filter {
     }
 }
 
-/// `q`: part of the name; `region`, `fence`, `state`; `limit`, `cursor`. Ordered by name.
+/// Devices, by id.
+///
+/// If `geo.device_scope` is `region`, the devices are sorted by region first.
+#[utoipa::path(
+    get, path = "/api/v1/devices", operation_id = "listDevices",
+    params(DeviceFilter, Paging<LIMIT>),
+    responses((status = 200, body = DevicePage, description = "One page")),
+)]
 pub(super) async fn list(
     State(api): Shared,
     caller: Caller,
-    uri: Uri,
-) -> Result<Json<Value>, Problem> {
-    let known = ["q", "region", "fence", "state", "limit", "cursor"];
-    let parameters = Parameters::read(&uri, &known)?;
+    parameters: Parameters,
+) -> Result<Json<DevicePage>, Problem> {
     find(&api, caller.regions(), &parameters).await.map(Json)
 }
 
@@ -95,7 +186,7 @@ pub(super) async fn find(
     api: &Api,
     regions: &Regions,
     parameters: &Parameters,
-) -> Result<Value, Problem> {
+) -> Result<DevicePage, Problem> {
     let limit = parameters.limit(LIMIT)?;
     let filter = Filter::read(parameters, regions)?;
     let after = parameters.get("cursor").unwrap_or_default();
@@ -103,7 +194,7 @@ pub(super) async fn find(
 }
 
 /// Up to `limit` devices of all shards after the key `after`, and the cursor of the next page.
-pub(super) async fn page(api: &Api, filter: &Filter, after: &str, limit: usize) -> Value {
+pub(super) async fn page(api: &Api, filter: &Filter, after: &str, limit: usize) -> DevicePage {
     let mut found: Vec<(String, DeviceView)> = Vec::new();
     for shard in api.node.shards.iter() {
         found.extend(matching(shard, filter, after, limit + 1).await);
@@ -113,11 +204,11 @@ pub(super) async fn page(api: &Api, filter: &Filter, after: &str, limit: usize) 
     found.truncate(limit);
     let cursor = found.last().filter(|_| more).map(|(key, _)| key.clone());
     let now_ms = wall_ms();
-    let data: Vec<Value> = found
+    let data = found
         .iter()
         .map(|(key, device)| shown(api, key, device, now_ms))
         .collect();
-    json!({ "data": data, "meta": { "cursor": cursor } })
+    Paged::new(data, cursor)
 }
 
 /// Up to `limit` devices of a shard after the key `after`. Lets other tasks run between the parts
@@ -150,13 +241,18 @@ pub(super) async fn matching(
     }
 }
 
+/// All data about one device.
+#[utoipa::path(
+    get, path = "/api/v1/devices/{device}", operation_id = "getDevice",
+    params(DeviceInPath, RegionOfDevice),
+    responses((status = 200, body = DeviceAnswer, description = "The device"), (status = 404)),
+)]
 pub(super) async fn get(
     State(api): Shared,
     caller: Caller,
     Name(device): Name,
-    uri: Uri,
-) -> Result<Json<Value>, Problem> {
-    let parameters = Parameters::read(&uri, &["region"])?;
+    parameters: Parameters,
+) -> Result<Json<DeviceAnswer>, Problem> {
     find_one(&api, caller.regions(), &device, &parameters).map(Json)
 }
 
@@ -166,7 +262,7 @@ pub(super) fn find_one(
     regions: &Regions,
     device: &str,
     parameters: &Parameters,
-) -> Result<Value, Problem> {
+) -> Result<DeviceAnswer, Problem> {
     let key = key(api, regions, device, parameters)?;
     let view = view(&api.node, &key).filter(|view| regions.has(&view.region));
     let view = view.ok_or_else(|| unknown(device))?;
@@ -181,14 +277,19 @@ pub(super) fn view(node: &Node, key: &str) -> Option<DeviceView> {
     views.max_by_key(|view| view.last.ts_ms)
 }
 
-/// Why the last fixes of a device were reported, or not: oldest first.
+/// Reasons why the last 50 fixes of the device were reported, filtered, late or rejected, oldest
+/// first.
+#[utoipa::path(
+    get, path = "/api/v1/devices/{device}/explain", operation_id = "explainDevice",
+    params(DeviceInPath, RegionOfDevice),
+    responses((status = 200, body = ExplanationPage, description = "The fixes"), (status = 404)),
+)]
 pub(super) async fn explain(
     State(api): Shared,
     caller: Caller,
     Name(device): Name,
-    uri: Uri,
-) -> Result<Json<Value>, Problem> {
-    let parameters = Parameters::read(&uri, &["region"])?;
+    parameters: Parameters,
+) -> Result<Json<Paged<Value>>, Problem> {
     let key = key(&api, caller.regions(), &device, &parameters)?;
     // The region of a device without an accepted fix is not known.
     if caller.regions().names().is_some()
@@ -220,18 +321,24 @@ pub(super) async fn explain(
     if fixes.is_empty() && api.node.broker.tracking.shard_of_device(&key).is_none() {
         return Err(unknown(&device));
     }
-    Ok(Json(json!({ "data": fixes, "meta": { "cursor": null } })))
+    Ok(Json(Paged::new(fixes, None)))
 }
 
-/// The reported positions of a device between two times, as far back as the event logs reach.
+/// Reported positions of the device between two times, as far back as the event logs reach.
+///
+/// A page with a cursor may have few positions or none, because each request reads a limited part
+/// of the logs.
+#[utoipa::path(
+    get, path = "/api/v1/devices/{device}/track", operation_id = "getTrack",
+    params(DeviceInPath, TrackFilter, OrderParameter, Paging<LIMIT>),
+    responses((status = 200, body = TrackPage, description = "One page"), (status = 503)),
+)]
 pub(super) async fn track(
     State(api): Shared,
     caller: Caller,
     Name(device): Name,
-    uri: Uri,
-) -> Result<Json<Value>, Problem> {
-    let known = ["region", "since", "until", "order", "limit", "cursor"];
-    let parameters = Parameters::read(&uri, &known)?;
+    parameters: Parameters,
+) -> Result<Json<Paged<Value>>, Problem> {
     let found = track_of(&api, caller.regions(), device, &parameters).await;
     found.map(Json)
 }
@@ -242,7 +349,7 @@ pub(super) async fn track_of(
     regions: &Regions,
     device: String,
     parameters: &Parameters,
-) -> Result<Value, Problem> {
+) -> Result<Paged<Value>, Problem> {
     let limit = parameters.limit(LIMIT)?;
     let region = parameters.get("region").map(str::to_owned);
     let regions = regions.clone();
@@ -254,7 +361,7 @@ pub(super) async fn track_of(
                     .as_ref()
                     .is_none_or(|region| *region == position.region) =>
         {
-            Some((position.position.as_ref()?.ts_ms, as_json(position)?))
+            Some((position.position.as_ref()?.ts_ms, position_json(position)?))
         }
         _ => None,
     };
@@ -323,23 +430,21 @@ fn motion(device: &DeviceView) -> &'static str {
 }
 
 /// A device as the answers show it.
-pub(super) fn shown(api: &Api, key: &str, device: &DeviceView, now_ms: i64) -> Value {
+pub(super) fn shown(api: &Api, key: &str, device: &DeviceView, now_ms: i64) -> DeviceAnswer {
     let heard_ms = device.heard_ms.unwrap_or(device.last.ts_ms);
     let rates = &api.node.broker.device_rates;
     let throttled = rates.ready(device_name(key), runtime::now()).is_some();
-    json!({
-        "device": device_name(key), "region": device.region, "state": device.presence.as_str(),
-        "motion": motion(device), "since": device.since_ms,
-        "heard": heard_ms, "age_s": now_ms.saturating_sub(heard_ms).max(0) / 1000,
-        "fences": device.fences.iter().map(|fence| &**fence).collect::<Vec<_>>(),
-        "odometer_m": device.odometer_m, "throttled": throttled,
-        "position": super::positions::of_fix(&device.last),
-    })
-}
-
-pub(super) fn as_json(position: &v1::EnrichedPosition) -> Option<Value> {
-    let mut text = Vec::new();
-    event_json::write_position(&mut text, position);
-    // The text was just written as JSON.
-    serde_json::from_slice(&text).ok()
+    DeviceAnswer {
+        device: device_name(key).to_owned(),
+        region: device.region.clone(),
+        state: device.presence.as_str(),
+        motion: motion(device),
+        since: Long(device.since_ms),
+        heard: Long(heard_ms),
+        age_s: Long(now_ms.saturating_sub(heard_ms).max(0) / 1000),
+        fences: device.fences.iter().map(ToString::to_string).collect(),
+        odometer_m: Some(device.odometer_m),
+        throttled,
+        position: FixAnswer::from(&device.last),
+    }
 }

@@ -10,10 +10,10 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use meridian_shard::{Offset, log};
-use serde_json::{Value, json};
 
 use super::request::{Parameters, time_ms, wrong_cursor};
 use super::{Api, newest};
+use crate::answer::{Long, Paged};
 use meridian_base::clock::wall_ms;
 use meridian_core::shards::Shard;
 use meridian_gateways::http::Problem;
@@ -28,7 +28,7 @@ pub(super) const CHUNK: usize = 512;
 const PAGES_MAX: usize = 40;
 
 /// Returns the result for an event, with the event's own time; `None` if the event is not wanted.
-pub(super) type Pick = dyn Fn(&log::Event) -> Option<(i64, Value)>;
+pub(super) type Pick<T> = dyn Fn(&log::Event) -> Option<(i64, T)>;
 
 /// The times of the wanted events, both included.
 #[derive(Debug, Clone, Copy)]
@@ -62,12 +62,12 @@ fn time(parameters: &Parameters, name: &str, default: i64) -> Result<i64, Proble
 }
 
 /// One page of the results of `pick`, by the parameters `since`, `until`, `order` and `cursor`.
-pub(super) async fn page(
+pub(super) async fn page<T: Send + 'static>(
     api: &Api,
     parameters: &Parameters,
     limit: usize,
-    pick: impl Fn(&log::Event) -> Option<(i64, Value)> + Send + 'static,
-) -> Result<Value, Problem> {
+    pick: impl Fn(&log::Event) -> Option<(i64, T)> + Send + 'static,
+) -> Result<Paged<T>, Problem> {
     let range = Range {
         since_ms: since(parameters)?,
         until_ms: time(parameters, "until", i64::MAX)?,
@@ -98,7 +98,7 @@ pub(super) async fn page(
             true => newest::read_page(&node, range, from, limit, &pick)?,
             false => read_page(&node, range, from, limit, &pick)?,
         };
-        page["meta"]["log_since"] = json!(log_since(&node)?);
+        page.meta.log_since = Some(log_since(&node)?.map(Long));
         Ok(page)
     })
     .await
@@ -130,24 +130,22 @@ pub(super) async fn from_disk<T: Send + 'static>(
 
 /// All results of `pick`, in the order of their own times: those of `since_ms` or later. `None` if
 /// there are too many events.
-pub(super) async fn all(
+pub(super) async fn all<T: Send + 'static>(
     api: &Api,
     since_ms: i64,
-    pick: impl Fn(&log::Event) -> Option<(i64, Value)> + Send + 'static,
-) -> Result<Option<Vec<Value>>, Problem> {
+    pick: impl Fn(&log::Event) -> Option<(i64, T)> + Send + 'static,
+) -> Result<Option<Vec<T>>, Problem> {
     let node = Arc::clone(&api.node);
     let range = Range {
         since_ms,
         until_ms: i64::MAX,
     };
-    let read = move || -> io::Result<Option<Vec<Value>>> {
+    let read = move || -> io::Result<Option<Vec<T>>> {
         let (mut found, mut from) = (Vec::new(), None);
         for _ in 0..PAGES_MAX {
-            let mut page = read_page(&node, range, from, usize::MAX, &pick)?;
-            if let Value::Array(data) = page["data"].take() {
-                found.extend(data);
-            }
-            let Some(cursor) = page["meta"]["cursor"].as_str() else {
+            let page = read_page(&node, range, from, usize::MAX, &pick)?;
+            found.extend(page.data);
+            let Some(cursor) = page.meta.cursor else {
                 return Ok(Some(found));
             };
             from = cursor
@@ -201,13 +199,13 @@ pub(super) fn first_since(node: &Node, shard: &Shard, since_ms: i64) -> io::Resu
     first_logged_since(shard, logged_since_ms)
 }
 
-fn read_page(
+fn read_page<T>(
     node: &Node,
     range: Range,
     from: Option<Vec<u64>>,
     limit: usize,
-    pick: &Pick,
-) -> io::Result<Value> {
+    pick: &Pick<T>,
+) -> io::Result<Paged<T>> {
     let mut readers = Vec::new();
     for shard in node.shards.iter() {
         let next = match &from {
@@ -220,7 +218,7 @@ fn read_page(
             read: VecDeque::new(),
         });
     }
-    let mut found: Vec<(i64, Value)> = Vec::new();
+    let mut found: Vec<(i64, T)> = Vec::new();
     let mut seen = 0;
     let more = loop {
         let Some(event) = next_by_time(&mut readers)? else {
@@ -233,15 +231,16 @@ fn read_page(
         }
     };
     found.sort_by_key(|(ts_ms, _)| *ts_ms);
-    let data: Vec<Value> = found.into_iter().map(|(_, value)| value).collect();
+    let data = found.into_iter().map(|(_, value)| value).collect();
     let places = readers.last().map_or(0, |last| last.shard.index.at() + 1);
     let mut offsets = vec!["0".to_owned(); places];
     for reader in &readers {
         offsets[reader.shard.index.at()] = reader.next.0.to_string();
     }
     let next = offsets.join(".");
-    let cursor = more.then_some(&next);
-    Ok(json!({ "data": data, "meta": { "cursor": cursor, "next": next } }))
+    let mut page = Paged::new(data, more.then(|| next.clone()));
+    page.meta.next = Some(next);
+    Ok(page)
 }
 
 /// One shard's events from `next` on, a chunk in memory at a time.

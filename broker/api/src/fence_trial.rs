@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use meridian_geo_engine::{Fence, FenceIndex, device_name};
 use meridian_shard::log;
-use serde_json::{Value, json};
+use serde::Serialize;
+use utoipa::ToSchema;
 
 use meridian_auth::Regions;
 use meridian_core::shards::Shard;
@@ -17,8 +18,25 @@ const DEVICES_MAX: usize = 1_000;
 /// Devices that are compared while their shard is locked.
 const CHUNK: usize = 2_000;
 
+/// The devices that would enter or leave a fence.
+#[derive(Serialize, ToSchema)]
+pub(super) struct FenceTrial {
+    /// Number of these devices.
+    affected: usize,
+    /// At most 1000 of them.
+    devices: Vec<AffectedDevice>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct AffectedDevice {
+    device: String,
+    region: String,
+    enters: Vec<String>,
+    leaves: Vec<String>,
+}
+
 /// The changes for all devices of `regions` if the fences of `change` were put.
-pub(super) fn compare(node: &Node, change: &log::PutFences, regions: &Regions) -> Value {
+pub(super) fn compare(node: &Node, change: &log::PutFences, regions: &Regions) -> FenceTrial {
     let put = change.upserts.iter();
     // They were validated before.
     let put =
@@ -40,7 +58,10 @@ pub(super) fn compare(node: &Node, change: &log::PutFences, regions: &Regions) -
             }
         });
     }
-    json!({ "affected": affected, "devices": listed })
+    FenceTrial {
+        affected,
+        devices: listed,
+    }
 }
 
 /// Compares the areas at the last position of each device, without the times and the tolerances of
@@ -49,7 +70,7 @@ fn for_each_change(
     shard: &Shard,
     indexes: &[FenceIndex; 2],
     regions: &Regions,
-    mut found: impl FnMut(Value),
+    mut found: impl FnMut(AffectedDevice),
 ) {
     let mut after: Arc<str> = "".into();
     loop {
@@ -72,12 +93,12 @@ fn for_each_change(
                     let only = ids.iter().filter(|id| !others.contains(id));
                     only.map(|id| (*id).to_owned()).collect()
                 };
-                found(json!({
-                    "device": name,
-                    "region": device.region,
-                    "enters": only_in(&inside, &now),
-                    "leaves": only_in(&now, &inside),
-                }));
+                found(AffectedDevice {
+                    device: name.to_owned(),
+                    region: device.region.clone(),
+                    enters: only_in(&inside, &now),
+                    leaves: only_in(&now, &inside),
+                });
             }
         }
         match keys.last() {

@@ -4,10 +4,11 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
+use async_graphql::SimpleObject;
 use axum::Json;
 use axum::body::{Body, Bytes};
 use axum::extract::State;
-use axum::http::{HeaderMap, StatusCode, Uri, header};
+use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use jiff::Timestamp;
 use meridian_geo_engine::{
@@ -17,14 +18,19 @@ use meridian_geo_engine::{
 use meridian_raft::{long_copy, long_work};
 use meridian_shard::{FenceStore, log};
 use prost::Message as _;
+use serde::Serialize;
 use serde_json::{Map, Value, json};
+use utoipa::ToSchema;
 
 use super::caller::Caller;
 use super::condition::{Condition, Version, tagged, unchanged};
-use super::fence_trial;
+use super::fence_trial::{self, FenceTrial};
 use super::own_properties::{self, as_given, set_aside};
-use super::request::{self, Name, Parameters};
+use super::request::{self, Lenient, Name, Parameters};
 use super::{Api, Shared, positions};
+use crate::answer::Long;
+use crate::fence_schemas::{FenceCollection, FenceFeature};
+use crate::shared_parameters::{FenceFileParameters, IfChanged, IfMatch, Paging};
 use meridian_auth::Regions;
 use meridian_gateways::http::{Problem, read_body};
 
@@ -50,15 +56,22 @@ fn is_own(fence: &Fence, regions: &Regions) -> bool {
     regions.names().is_none() || !own.is_empty() && own.iter().all(|region| regions.has(region))
 }
 
-/// A FeatureCollection of the fences that the caller sees, by id. Without `limit`, it has all of
-/// them.
+/// Fences, by id.
+#[utoipa::path(
+    get, path = "/api/v1/fences", operation_id = "listFences",
+    params(Paging<0>, IfChanged),
+    responses(
+        (status = 200, body = FenceCollection, headers(("ETag" = String)),
+            description = "A FeatureCollection"),
+        (status = 304, description = "Nothing has changed since the answer with this `ETag`"),
+    ),
+)]
 pub(super) async fn list(
     State(api): Shared,
     caller: Caller,
     headers: HeaderMap,
-    uri: Uri,
+    Lenient(parameters): Lenient,
 ) -> Result<Response, Problem> {
-    let parameters = Parameters::read_known(&uri, &["limit", "cursor"])?;
     let fences = api.node.cluster.meta.lock().fences().clone();
     let version = Version::seen_with(caller.regions(), fences.revision);
     if let Some(unchanged) = unchanged(&headers, version)? {
@@ -109,6 +122,18 @@ pub(super) fn page<'a>(
     Ok((page, last.map(|last| last.id.as_str())))
 }
 
+/// One fence, as it was stored.
+#[utoipa::path(
+    get, path = "/api/v1/fences/{id}", operation_id = "getFence",
+    params(("id" = String, Path, description = "Id of the fence"), IfChanged),
+    responses(
+        (status = 200, body = FenceFeature, content_type = "application/geo+json",
+            headers(("ETag" = String)),
+            description = "The Feature"),
+        (status = 304, description = "Nothing has changed since the answer with this `ETag`"),
+        (status = 404),
+    ),
+)]
 pub(super) async fn get(
     State(api): Shared,
     caller: Caller,
@@ -146,17 +171,37 @@ pub(super) fn check_parameter(api: &Api, regions: &Regions, id: &str) -> Result<
     found.map_err(|problem| problem.at("fence"))
 }
 
-/// Puts one fence. The answer warns of properties without effect.
+/// Add or replace one fence.
+#[utoipa::path(
+    put, path = "/api/v1/fences/{id}", operation_id = "putFence",
+    params(
+        ("id" = String, Path,
+            description = "Id of the fence; also used for a Feature without an id"),
+        IfMatch,
+        ("If-None-Match" = Option<String>, Header, nullable = false,
+            description = "`*`: only if the object does not exist yet; otherwise the answer is \
+            412"),
+    ),
+    request_body(content(
+        (FenceFeature = "application/geo+json"), (FenceFeature = "application/json"),
+    )),
+    responses(
+        (status = 200, body = StoredFence, headers(("ETag" = String)),
+            description = "The fence was replaced"),
+        (status = 201, body = StoredFence, headers(("ETag" = String)),
+            description = "The fence was added"),
+        (status = 412), (status = 503),
+    ),
+)]
 pub(super) async fn put(
     State(api): Shared,
     caller: Caller,
     Name(id): Name,
     headers: HeaderMap,
-    uri: Uri,
+    // With `dry_run`, which only lists of fences have, the client expects no change.
+    _refuses_all: Parameters,
     body: Body,
 ) -> Result<Response, Problem> {
-    // With `dry_run`, which only lists of fences have, the client expects no change.
-    Parameters::read(&uri, &[])?;
     let condition = Condition::read(&headers)?;
     let body = read_body(body, BODY_MAX).await?;
     let stored = store(&api, caller.regions(), &id, &body, &condition).await?;
@@ -165,15 +210,33 @@ pub(super) async fn put(
     } else {
         StatusCode::OK
     };
-    let answer = (status, Json(json!({ "warnings": stored.warnings })));
-    Ok(tagged(answer.into_response(), stored.revision))
+    let revision = stored.revision;
+    Ok(tagged((status, Json(stored)).into_response(), revision))
 }
 
-/// A fence that was put.
-pub(super) struct Stored {
+/// A fence that was stored.
+#[derive(Serialize, ToSchema)]
+pub(super) struct StoredFence {
+    #[serde(skip)]
     is_new: bool,
+    #[serde(skip)]
     pub(super) revision: u64,
+    /// Properties without effect, such as misspelt ones, and those whose value is not valid.
     pub(super) warnings: Vec<String>,
+}
+
+/// Fences that were stored.
+#[derive(Serialize, ToSchema, SimpleObject)]
+pub(super) struct StoredFences {
+    /// Number of fences in the request.
+    #[schema(value_type = i64)]
+    fences: Long,
+    /// Properties without effect, such as misspelt ones, and those whose value is not valid.
+    warnings: Vec<String>,
+    #[graphql(skip)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    dry_run: Option<FenceTrial>,
 }
 
 /// Stores a Feature as the fence `id`, for a caller with these regions. A Feature without an id
@@ -184,7 +247,7 @@ pub(super) async fn store(
     id: &str,
     body: &[u8],
     condition: &Condition,
-) -> Result<Stored, Problem> {
+) -> Result<StoredFence, Problem> {
     let stored = api.node.cluster.meta.lock().fences().clone();
     let is_new = stored.get(id).is_none();
     let (record, mut warnings) = long_work(body.len(), || read_one(id, body, &stored))?;
@@ -194,7 +257,7 @@ pub(super) async fn store(
     };
     warnings.extend(swapped_fences(api, regions, &wanted));
     let revision = change(api, regions, wanted, condition, Some(id)).await?;
-    Ok(Stored {
+    Ok(StoredFence {
         is_new,
         revision,
         warnings,
@@ -256,45 +319,74 @@ fn names(id: &Value, path: &str) -> bool {
     }
 }
 
-/// Replaces all fences by those of a FeatureCollection, or changes nothing. `id_property`: the
-/// property with each fence's id. `dry_run`: changes nothing, and answers which devices would be in
-/// other fences.
+/// Replace all fences by those of a FeatureCollection, or change nothing.
+///
+/// The body may have 64 MiB.
+#[utoipa::path(
+    put, path = "/api/v1/fences", operation_id = "replaceFences",
+    params(FenceFileParameters, IfMatch),
+    request_body(content(
+        (FenceCollection = "application/geo+json"), (FenceCollection = "application/json"),
+    )),
+    responses(
+        (status = 200, body = StoredFences, headers(("ETag" = String)),
+            description = "The fences are replaced in all shards"),
+        (status = 412), (status = 503),
+    ),
+)]
 pub(super) async fn replace(
     State(api): Shared,
     caller: Caller,
     headers: HeaderMap,
-    uri: Uri,
+    parameters: Parameters,
     body: Body,
 ) -> Result<Response, Problem> {
-    put_all(&api, caller.regions(), &headers, &uri, body, true).await
+    put_all(&api, caller.regions(), &headers, &parameters, body, true).await
 }
 
-/// Adds the fences of a FeatureCollection, or changes nothing.
+/// Add or replace the fences of a FeatureCollection, or change nothing; other fences stay.
+///
+/// The body may have 64 MiB.
+#[utoipa::path(
+    post, path = "/api/v1/fences", operation_id = "addFences",
+    params(FenceFileParameters, IfMatch),
+    request_body(content(
+        (FenceCollection = "application/geo+json"), (FenceCollection = "application/json"),
+    )),
+    responses(
+        (status = 200, body = StoredFences, headers(("ETag" = String)),
+            description = "The fences are stored in all shards"),
+        (status = 412), (status = 503),
+    ),
+)]
 pub(super) async fn add(
     State(api): Shared,
     caller: Caller,
     headers: HeaderMap,
-    uri: Uri,
+    parameters: Parameters,
     body: Body,
 ) -> Result<Response, Problem> {
-    put_all(&api, caller.regions(), &headers, &uri, body, false).await
+    put_all(&api, caller.regions(), &headers, &parameters, body, false).await
 }
 
 async fn put_all(
     api: &Api,
     regions: &Regions,
     headers: &HeaderMap,
-    uri: &Uri,
+    parameters: &Parameters,
     body: Body,
     replace_all: bool,
 ) -> Result<Response, Problem> {
-    let parameters = Parameters::read(uri, &["id_property", "dry_run"])?;
     let condition = Condition::read(headers)?;
     let body = read_body(body, BODY_MAX).await?;
     let id_property = parameters.get("id_property").map(str::to_owned);
     let (wanted, mut warnings) = read_change(api, body, id_property, replace_all).await?;
     warnings.extend(swapped_fences(api, regions, &wanted));
-    let count = wanted.upserts.len();
+    let mut answer = StoredFences {
+        fences: Long::from(wanted.upserts.len() as u64),
+        warnings,
+        dry_run: None,
+    };
     if parameters
         .get("dry_run")
         .is_some_and(|value| value != "false")
@@ -304,30 +396,30 @@ async fn put_all(
         let compare = move || fence_trial::compare(&node, &wanted, &regions);
         let changes = tokio::task::spawn_blocking(compare).await;
         let changes = changes.map_err(|error| Problem::unavailable(error.to_string()))?;
-        return Ok(
-            Json(json!({ "fences": count, "warnings": warnings, "dry_run": changes }))
-                .into_response(),
-        );
+        answer.dry_run = Some(changes);
+        return Ok(Json(answer).into_response());
     }
     let revision = change(api, regions, wanted, &condition, None).await?;
-    let answer = Json(json!({ "fences": count, "warnings": warnings }));
     let version = Version::seen_with(regions, revision);
-    Ok(tagged(answer.into_response(), version))
+    Ok(tagged(Json(answer).into_response(), version))
 }
 
 /// Stores the fences of a FeatureCollection for a caller with these regions, or changes nothing.
-/// Returns their number, and warnings of properties without effect.
 pub(super) async fn store_all(
     api: &Api,
     regions: &Regions,
     body: Bytes,
     replace_all: bool,
-) -> Result<(usize, Vec<String>), Problem> {
+) -> Result<StoredFences, Problem> {
     let (wanted, mut warnings) = read_change(api, body, None, replace_all).await?;
     warnings.extend(swapped_fences(api, regions, &wanted));
-    let count = wanted.upserts.len();
+    let fences = Long::from(wanted.upserts.len() as u64);
     change(api, regions, wanted, &Condition::default(), None).await?;
-    Ok((count, warnings))
+    Ok(StoredFences {
+        fences,
+        warnings,
+        dry_run: None,
+    })
 }
 
 /// The change by which the fences of a FeatureCollection are stored, and warnings of properties
@@ -410,14 +502,22 @@ fn wrong_in(error: &FenceError, file: &Value) -> Problem {
     Problem::invalid(place, error.in_words(file))
 }
 
+/// Remove one fence.
+#[utoipa::path(
+    delete, path = "/api/v1/fences/{id}", operation_id = "removeFence",
+    params(("id" = String, Path, description = "Id of the fence"), IfMatch),
+    responses(
+        (status = 204, description = "The fence was removed"),
+        (status = 404), (status = 412), (status = 422), (status = 503),
+    ),
+)]
 pub(super) async fn remove(
     State(api): Shared,
     caller: Caller,
     Name(id): Name,
     headers: HeaderMap,
-    uri: Uri,
+    _refuses_all: Parameters,
 ) -> Result<StatusCode, Problem> {
-    Parameters::read(&uri, &[])?;
     let condition = Condition::read(&headers)?;
     remove_one(&api, caller.regions(), &id, &condition).await?;
     Ok(StatusCode::NO_CONTENT)

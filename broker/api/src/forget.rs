@@ -12,14 +12,15 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::extract::State;
-use axum::http::Uri;
 use meridian_geo_engine::{DeviceView, Residence};
 use meridian_shard::{DeviceTopics, QueueSearch, log};
-use serde_json::{Value, json};
+use serde::Serialize;
+use utoipa::ToSchema;
 
 use super::devices::{Filter, key, matching, unknown};
 use super::request::{Name, Parameters};
 use super::{Api, Shared, events, forget_feeds};
+use crate::shared_parameters::{DeviceInPath, RegionOfDevice};
 use meridian_auth::Regions;
 use meridian_base::clock::wall_ms;
 use meridian_base::runtime;
@@ -142,13 +143,31 @@ impl Forgotten {
     }
 }
 
-/// Deletes one device.
+#[derive(Serialize, ToSchema)]
+pub(super) struct DeletedDevices {
+    /// Number of deleted devices.
+    devices: usize,
+    /// Number of events whose content was deleted from the event logs.
+    events: usize,
+}
+
+/// Delete a device.
+///
+/// This deletes its state, its retained messages, its events, and their copies in the queues of
+/// sessions and in dead letters. All nodes must answer. Data that sinks have written stay.
+#[utoipa::path(
+    delete, path = "/api/v1/devices/{device}", operation_id = "forgetDevice",
+    params(DeviceInPath, RegionOfDevice),
+    responses(
+        (status = 200, body = DeletedDevices, description = "The device was deleted"),
+        (status = 404), (status = 503),
+    ),
+)]
 pub(super) async fn forget(
     State(api): Shared,
     Name(device): Name,
-    uri: Uri,
-) -> Result<Json<Value>, Problem> {
-    let parameters = Parameters::read(&uri, &["region"])?;
+    parameters: Parameters,
+) -> Result<Json<DeletedDevices>, Problem> {
     // Only an admin forgets devices, and sees all regions.
     let key = key(&api, &Regions::default(), &device, &parameters)?;
     catch_up(&api).await?;
@@ -158,13 +177,29 @@ pub(super) async fn forget(
     }
     match erase_dead_letters(&api, &forgotten).await? {
         0 => Err(unknown(&device)),
-        _ => Ok(Json(json!({ "devices": 1, "events": 0 }))),
+        _ => Ok(Json(DeletedDevices {
+            devices: 1,
+            events: 0,
+        })),
     }
 }
 
-/// `silent_for`: deletes all devices that have sent nothing for so long.
-pub(super) async fn forget_silent(State(api): Shared, uri: Uri) -> Result<Json<Value>, Problem> {
-    let parameters = Parameters::read(&uri, &["silent_for"])?;
+/// Delete all devices that have sent nothing for a long time.
+#[utoipa::path(
+    delete, path = "/api/v1/devices", operation_id = "forgetSilentDevices",
+    params(
+        ("silent_for" = String, Query,
+            description = "The time without a message, such as `90days`"),
+    ),
+    responses(
+        (status = 200, body = DeletedDevices, description = "The devices were deleted"),
+        (status = 503),
+    ),
+)]
+pub(super) async fn forget_silent(
+    State(api): Shared,
+    parameters: Parameters,
+) -> Result<Json<DeletedDevices>, Problem> {
     let silent = parameters.get("silent_for").map(humantime::parse_duration);
     let Some(Ok(silent)) = silent else {
         return Err(Problem::invalid(
@@ -187,7 +222,10 @@ pub(super) async fn forget_silent(State(api): Shared, uri: Uri) -> Result<Json<V
         );
     }
     if keys.is_empty() {
-        return Ok(Json(json!({ "devices": 0, "events": 0 })));
+        return Ok(Json(DeletedDevices {
+            devices: 0,
+            events: 0,
+        }));
     }
     forget_all(&api, &Forgotten::new(&api.node, keys)).await
 }
@@ -239,7 +277,10 @@ async fn erase_dead_letters(api: &Api, forgotten: &Forgotten) -> Result<u64, Pro
     })
 }
 
-async fn forget_all(api: &Api, forgotten: &Arc<Forgotten>) -> Result<Json<Value>, Problem> {
+async fn forget_all(
+    api: &Api,
+    forgotten: &Arc<Forgotten>,
+) -> Result<Json<DeletedDevices>, Problem> {
     if let Some(region) = moving_region(&api.node) {
         return Err(Problem::unavailable(format!(
             "the data of region {region} are moving to its own shard, so nothing was deleted: try again when \
@@ -290,7 +331,10 @@ async fn forget_all(api: &Api, forgotten: &Arc<Forgotten>) -> Result<Json<Value>
         ))
     })?;
     let devices = forgotten.keys.len();
-    Ok(Json(json!({ "devices": devices, "events": erased })))
+    Ok(Json(DeletedDevices {
+        devices,
+        events: erased,
+    }))
 }
 
 /// The region that is getting its own shard, if there is one. Its devices and retained messages are

@@ -14,7 +14,11 @@ use meridian_base::startup::{REACH_MAX, Startup};
 use meridian_cluster::{NotReady, disk_full};
 use meridian_node::node::Node;
 
-/// The process is alive.
+/// Liveness of the process.
+#[utoipa::path(
+    get, path = "/healthz", operation_id = "healthz",
+    responses((status = 200, body = String, description = "The process runs")),
+)]
 pub(super) async fn alive() -> &'static str {
     "ok\n"
 }
@@ -32,12 +36,31 @@ pub(super) async fn starting_in_order(State(startup): State<Arc<Startup>>) -> im
     )
 }
 
-/// Whether clients can be served; if not, the reason and the next step.
+/// Readiness of the node for clients.
+#[utoipa::path(
+    get, path = "/readyz", operation_id = "readyz",
+    responses(
+        (status = 200, body = String, description = "The node is ready"),
+        (status = 503, body = String,
+            description = "The node is not ready; the text has the reason and the next step"),
+    ),
+)]
 pub(super) async fn ready(State(api): Shared) -> impl IntoResponse {
     readiness(&api.node)
 }
 
-/// Same as [`ready`], for the readiness probe of an ordered start.
+/// Readiness for an ordered start, in which each node starts only when the one before is ready.
+#[utoipa::path(
+    get, path = "/readyz/ordered", operation_id = "readyzOrdered",
+    responses(
+        (status = 200, body = String,
+            description = "The node is ready, or it has waited for 5 s for nodes that do not \
+            answer, so the next one can start"),
+        (status = 503, body = String,
+            description = "The node is not ready, although enough other nodes answer; the text has \
+            the reason and the next step"),
+    ),
+)]
 pub(super) async fn ready_in_order(State(api): Shared) -> impl IntoResponse {
     let node = &api.node;
     let lacks_nodes = node.cluster.uptime() >= REACH_MAX && node.cluster.readiness.lacks_nodes();
@@ -69,6 +92,11 @@ fn readiness(node: &Node) -> (StatusCode, String) {
     (StatusCode::OK, "ready\n".to_owned())
 }
 
+/// The metrics, in the Prometheus text format.
+#[utoipa::path(
+    get, path = "/metrics", operation_id = "metrics",
+    responses((status = 200, body = String, description = "The metrics")),
+)]
 pub(super) async fn metrics(State(api): Shared) -> impl IntoResponse {
     let node = &api.node;
     metrics::gauge!("meridian_connections").set(node.broker.counters.connections() as f64);

@@ -7,9 +7,9 @@ use std::io;
 use std::sync::Arc;
 
 use meridian_shard::{Offset, log};
-use serde_json::{Value, json};
 
 use super::events::{CHUNK, Pick, Range, SCAN_MAX, first_since};
+use crate::answer::Paged;
 use meridian_core::shards::Shard;
 use meridian_node::node::Node;
 
@@ -18,13 +18,13 @@ pub(super) const CURSOR: &str = "newest.";
 
 /// One page of the results of `pick` in `range`. `below`: the offsets of the shards at which the
 /// previous page ended.
-pub(super) fn read_page(
+pub(super) fn read_page<T>(
     node: &Node,
     range: Range,
     below: Option<Vec<u64>>,
     limit: usize,
-    pick: &Pick,
-) -> io::Result<Value> {
+    pick: &Pick<T>,
+) -> io::Result<Paged<T>> {
     let mut readers = Vec::new();
     for shard in node.shards.iter() {
         let end = match &below {
@@ -39,7 +39,7 @@ pub(super) fn read_page(
             read: Vec::new(),
         });
     }
-    let mut found: Vec<(i64, Value)> = Vec::new();
+    let mut found: Vec<(i64, T)> = Vec::new();
     let mut seen = 0;
     let more = loop {
         let Some(event) = last_by_time(&mut readers)? else {
@@ -52,9 +52,9 @@ pub(super) fn read_page(
         }
     };
     found.sort_by_key(|(ts_ms, _)| std::cmp::Reverse(*ts_ms));
-    let data: Vec<Value> = found.into_iter().map(|(_, value)| value).collect();
+    let data = found.into_iter().map(|(_, value)| value).collect();
     let cursor = more.then(|| cursor(&readers));
-    Ok(json!({ "data": data, "meta": { "cursor": cursor } }))
+    Ok(Paged::new(data, cursor))
 }
 
 /// The offsets at which the page ended, in the order of the shard map.

@@ -25,7 +25,7 @@ const ADMIN: Option<Role> = Some(Role::Admin);
 /// Method, path, role, action. An empty action: the call changes nothing, or its changes have names
 /// of their own.
 #[rustfmt::skip]
-const TABLE: &[(&str, &str, Option<Role>, &str)] = &[
+pub(super) const TABLE: &[(&str, &str, Option<Role>, &str)] = &[
     ("post",   "/api/v1/session", NOBODY, ""),
     ("get",    "/api/v1/session", VIEWER, ""),
     ("delete", "/api/v1/session", VIEWER, ""),
@@ -111,21 +111,10 @@ pub(super) fn permission(method: &Method, path: &str) -> Permission {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
-    use super::super::GUARDED;
     use super::*;
 
     #[test]
     fn every_call_has_a_role_and_each_change_a_name_in_the_audit_log() {
-        let routed = GUARDED
-            .iter()
-            .flat_map(|(path, methods)| methods.iter().map(move |method| (*method, *path)));
-        let routed: BTreeSet<(&str, &str)> = routed.collect();
-        let rows = TABLE.iter().map(|(method, path, ..)| (*method, *path));
-        let listed: BTreeSet<(&str, &str)> = rows.collect();
-        assert_eq!(listed, routed);
-        assert_eq!(listed.len(), TABLE.len(), "a call is listed twice");
         for (method, path, role, action) in TABLE {
             let is_session = *path == "/api/v1/session";
             // A mutation of GraphQL has the name of the same change by a route of its own.

@@ -11,7 +11,7 @@ use std::time::Duration;
 use axum::Extension;
 use axum::body::Body;
 use axum::extract::State;
-use axum::http::{HeaderMap, Uri, header};
+use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse as _, Response};
 use futures::StreamExt as _;
 use serde_json::json;
@@ -48,15 +48,41 @@ static STREAMS: LazyLock<Arc<Semaphore>> = LazyLock::new(|| {
     Arc::new(Semaphore::new(most))
 });
 
-/// `bbox=w,s,e,n`, `circle=lon,lat,m` or `fence=id`; also `filter`, a filter of position topics.
+/// Devices in a box, a circle or a fence, and their changes, as server-sent events.
+///
+/// Requires one of `bbox`, `circle` and `fence`. The event `reset` comes first: forget all devices
+/// except those in `keep` (`region/device`). Each other event is a reported position with the
+/// member `change`: `present`, `entered`, `moved` or `left`. With `Accept: text/event-stream`, a
+/// node that has too many streams answers with the event `refused` in place of 503.
+#[utoipa::path(
+    get, path = "/api/v1/positions/stream", operation_id = "followPositions",
+    params(
+        ("bbox" = Option<String>, Query,
+            description = "`west,south,east,north`, degrees, edges included; with west above east \
+            it crosses the antimeridian (RFC 7946 §5.2)"),
+        ("circle" = Option<String>, Query, description = "`lon,lat,radius`, degrees and metres"),
+        ("fence" = Option<String>, Query,
+            description = "Id of a fence: the devices inside it to which it applies"),
+        ("filter" = Option<String>, Query,
+            description = "Topic filter that selects devices by the topics of their positions. \
+            Default: `geo/+/+/position`"),
+        ("Last-Event-ID" = Option<String>, Header, nullable = false,
+            description = "Last id of an earlier stream with the same parameters, from any node: \
+            positions that were seen are not sent again"),
+    ),
+    responses(
+        (status = 200, body = String, content_type = "text/event-stream",
+            description = "An endless stream. A comment comes every 15 s without news"),
+        (status = 404), (status = 503),
+    ),
+)]
 pub(super) async fn follow(
     State(api): Shared,
     caller: Caller,
     Extension(proof): Extension<Proof>,
     headers: HeaderMap,
-    uri: Uri,
+    parameters: Parameters,
 ) -> Result<Response, Problem> {
-    let parameters = Parameters::read(&uri, &["bbox", "circle", "fence", "filter"])?;
     let place = place(&api, caller.regions(), &parameters)?;
     let topics = match parameters.get("filter") {
         None => all_positions(),

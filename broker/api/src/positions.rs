@@ -2,17 +2,23 @@
 
 use std::cmp::Ordering;
 
+use async_graphql::{InputObject, SimpleObject};
 use axum::Json;
 use axum::extract::State;
-use axum::http::{HeaderValue, Uri};
+use axum::http::HeaderValue;
 use axum::response::{IntoResponse as _, Response};
-use meridian_geo_engine::{Area, Coordinate, Fix, Located, Page, Residence, device_name};
+use meridian_geo_engine::{Area, Coordinate, Located, Page, Residence, device_name};
 use meridian_shard::ShardState;
-use serde_json::{Value, json};
+use serde::Serialize;
+use utoipa::openapi::ObjectBuilder;
+use utoipa::{IntoParams, ToSchema};
 
 use super::caller::Caller;
 use super::request::{LIMIT_MAX, Name, Parameters, wrong_cursor};
 use super::{Api, Shared, events, fences};
+use crate::answer::{Paged, one_of};
+use crate::event_schemas::FixAnswer;
+use crate::shared_parameters::{DeviceInPath, Paging, RegionOfDevice};
 use meridian_auth::Regions;
 use meridian_core::shards::Shard;
 use meridian_gateways::http::Problem;
@@ -28,17 +34,81 @@ const READ_AGAIN: std::time::Duration = std::time::Duration::from_millis(20);
 /// Half the earth's circumference and a little more, metres: everything is within it.
 const RADIUS_MAX_M: f64 = 20_100_000.0;
 
-/// `consistency=cache`, the default: reads this node's replica. `consistency=linearizable`: reads
-/// from the leaders, each confirmed by a majority; no fix that was acknowledged before is missing.
+/// The last position of a device.
+#[derive(Serialize, ToSchema, SimpleObject)]
+#[schema(as = Position)]
+#[graphql(name = "Position", rename_fields = "snake_case")]
+pub(super) struct PositionAnswer {
+    device: String,
+    region: String,
+    #[serde(flatten)]
+    #[graphql(flatten)]
+    fix: FixAnswer,
+    /// Distance from the requested point.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    distance_m: Option<f64>,
+}
+
+pub(super) type PositionPage = Paged<PositionAnswer>;
+
+/// Needs exactly one of near, bbox and fence.
+#[derive(Serialize, IntoParams, InputObject)]
+#[into_params(parameter_in = Query)]
+#[graphql(rename_fields = "snake_case")]
+pub(super) struct PositionFilter {
+    /// `lon,lat`, degrees. Alone: the nearest devices, in one answer.
+    #[param(value_type = Option<String>)]
+    near: Option<Vec<f64>>,
+    /// With `near`: all devices within this distance, metres.
+    #[param(minimum = 0, maximum = 20_100_000)]
+    radius_m: Option<f64>,
+    /// `west,south,east,north`, degrees, edges included; with west above east it crosses the
+    /// antimeridian (RFC 7946 §5.2).
+    #[param(value_type = Option<String>)]
+    bbox: Option<Vec<f64>>,
+    /// Id of a fence: the devices inside it to which it applies.
+    fence: Option<String>,
+    /// With `bbox` or `fence`: only devices whose last fix is of this time or later: epoch
+    /// milliseconds or seconds, or RFC 3339.
+    since: Option<String>,
+}
+
+#[derive(IntoParams)]
+#[into_params(parameter_in = Query)]
+struct PositionRead<'a> {
+    #[param(schema_with = consistencies)]
+    consistency: Option<&'a str>,
+}
+
+fn consistencies() -> ObjectBuilder {
+    let description = "`cache`: the replica of this node, which is milliseconds behind the leader. \
+        `linearizable`: the state of the leaders, after a majority has confirmed them (ReadIndex), \
+        with every acknowledged fix. Without a majority, the answer is 503 within 5 s.";
+    let names = one_of(&["cache", "linearizable"]).default(Some("cache".into()));
+    names.description(Some(description))
+}
+
+/// Last position of one device.
+#[utoipa::path(
+    get, path = "/api/v1/positions/{device}", operation_id = "getPosition",
+    params(DeviceInPath, PositionRead, RegionOfDevice),
+    responses(
+        (status = 200, body = PositionAnswer, description = "The last position"),
+        (status = 404), (status = 503),
+    ),
+)]
 pub(super) async fn get(
     State(api): Shared,
     caller: Caller,
     Name(device): Name,
-    uri: Uri,
+    parameters: Parameters,
 ) -> Result<Response, Problem> {
-    let parameters = Parameters::read(&uri, &["consistency", "region"])?;
     let device = super::devices::key(&api, caller.regions(), &device, &parameters)?;
-    match parameters.get("consistency") {
+    let read = PositionRead {
+        consistency: parameters.get("consistency"),
+    };
+    match read.consistency {
         None | Some("cache") => cached(&api, &device, caller.regions()),
         Some("linearizable") => linearizable(&api, &device, caller.regions()).await,
         Some(_) => Err(Problem::invalid(
@@ -138,17 +208,24 @@ enum Place {
     Fence(String),
 }
 
-/// `near=lon,lat&limit=k`, `near=lon,lat&radius_m=r`, `bbox=w,s,e,n`, or `fence=id`; the last two
-/// also with `since`.
+/// Last positions of devices: the nearest ones, or those within a radius, a box or a fence.
+///
+/// Requires one of `near`, `bbox` and `fence`.
+#[utoipa::path(
+    get, path = "/api/v1/positions", operation_id = "findPositions",
+    params(PositionFilter, Paging<LIMIT>),
+    responses(
+        (status = 200, body = PositionPage,
+            description = "The devices, the nearest first if there is a distance, otherwise sorted \
+            like `/api/v1/devices`"),
+        (status = 404),
+    ),
+)]
 pub(super) async fn query(
     State(api): Shared,
     caller: Caller,
-    uri: Uri,
-) -> Result<Json<Value>, Problem> {
-    let known = [
-        "near", "radius_m", "bbox", "fence", "since", "limit", "cursor",
-    ];
-    let parameters = Parameters::read(&uri, &known)?;
+    parameters: Parameters,
+) -> Result<Json<PositionPage>, Problem> {
     find(&api, caller.regions(), &parameters).await.map(Json)
 }
 
@@ -157,7 +234,7 @@ pub(super) async fn find(
     api: &Api,
     regions: &Regions,
     parameters: &Parameters,
-) -> Result<Value, Problem> {
+) -> Result<PositionPage, Problem> {
     let limit = parameters.limit(LIMIT)?;
     let place = place(parameters)?;
     if matches!(place, Place::Nearest(_) | Place::Within(..)) && parameters.get("since").is_some() {
@@ -181,15 +258,12 @@ pub(super) async fn find(
             page(api, parameters, limit, regions, ask).await?
         }
     };
-    let mut meta = json!({ "cursor": cursor });
+    let mut page = Paged::new(found.iter().map(position).collect(), cursor);
     // With `since`, an empty answer only says that nothing has moved.
-    if parameters.get("since").is_none()
-        && let Some(hint) = hint(api, &place, &found, regions)
-    {
-        meta["hint"] = hint.into();
+    if parameters.get("since").is_none() {
+        page.meta.hint = hint(api, &place, &found, regions);
     }
-    let data: Vec<Value> = found.iter().map(position).collect();
-    Ok(json!({ "data": data, "meta": meta }))
+    Ok(page)
 }
 
 pub(super) fn nearest(api: &Api, at: Coordinate, limit: usize, regions: &Regions) -> Vec<Located> {
@@ -442,44 +516,11 @@ fn has_moved(api: &Api, shard: &Shard, device: &str) -> bool {
     to.is_some_and(|to| to.state.lock().residence(device).moves() > Some(moves))
 }
 
-fn position(located: &Located) -> Value {
-    let mut value = of_fix(&located.fix);
-    value["device"] = device_name(&located.device).into();
-    value["region"] = located.region.as_str().into();
-    if let Some(distance_m) = located.distance_m {
-        value["distance_m"] = distance_m.into();
+fn position(located: &Located) -> PositionAnswer {
+    PositionAnswer {
+        device: device_name(&located.device).to_owned(),
+        region: located.region.as_str().to_owned(),
+        fix: FixAnswer::from(&located.fix),
+        distance_m: located.distance_m,
     }
-    value
-}
-
-/// A fix as JSON, with the field names of a payload.
-pub(super) fn of_fix(fix: &Fix) -> Value {
-    let mut value = json!({
-        "ts": fix.ts_ms, "lat": fix.at.lat_deg(), "lon": fix.at.lon_deg(),
-    });
-    let numbers = [
-        ("speed_mps", fix.speed_mps),
-        ("course_deg", fix.course_deg),
-        ("accuracy_m", fix.accuracy_m),
-        ("alt_m", fix.alt_m),
-        ("battery_pct", fix.battery_pct),
-        ("odometer_m", fix.odometer_m),
-    ];
-    for (name, number) in numbers {
-        if let Some(number) = number {
-            value[name] = number.into();
-        }
-    }
-    if let Some(ignition) = fix.ignition {
-        value["ignition"] = ignition.into();
-    }
-    if let Some(alarm) = &fix.alarm {
-        value["alarm"] = alarm.as_str().into();
-    }
-    let attrs = fix.attrs.as_deref().map(serde_json::from_str);
-    // The attributes were valid JSON when the fix was accepted.
-    if let Some(Ok(attrs)) = attrs {
-        value["attrs"] = attrs;
-    }
-    value
 }

@@ -11,16 +11,14 @@ mod tests;
 
 use axum::Json;
 use axum::extract::State;
-use axum::http::Uri;
 use meridian_auth::Role;
-use meridian_gateways::http::Problem;
 use serde_json::{Value, json};
 
 use super::Shared;
 use super::caller::Caller;
 use super::operate;
 pub use answer::ClusterProblem;
-use answer::{ClusterProblems, items};
+use answer::ClusterProblems;
 pub use find::find_problems;
 
 /// The problems of the cluster, the worst first
@@ -33,17 +31,12 @@ pub use find::find_problems;
     operation_id = "listProblems",
     responses((status = 200, description = "All problems, the worst first.", body = ClusterProblems))
 )]
-pub(super) async fn list(
-    State(api): Shared,
-    caller: Caller,
-) -> Result<Json<ClusterProblems>, Problem> {
-    let entries = |page: Value| Vec::from_iter(items(&page["data"]).cloned());
-    let nodes = entries(json!(
-        operate::nodes(State(api.clone()), Uri::default()).await?.0
-    ));
-    let shards = entries(json!(
-        operate::shards(State(api.clone()), Uri::default()).await?.0
-    ));
+pub(super) async fn list(State(api): Shared, caller: Caller) -> Json<ClusterProblems> {
+    let mut nodes = operate::statuses(&api.node).await;
+    nodes.sort_by_key(|node| node.id);
+    let nodes: Vec<Value> = nodes.iter().map(|node| json!(node)).collect();
+    let shards = operate::shard_answers(&api);
+    let shards: Vec<Value> = shards.iter().map(|(_, shard)| json!(shard)).collect();
     // Lower roles may read neither the sinks nor this part of the configuration.
     let (sinks, config) = if caller.grant.role >= Role::Operator {
         let sinks = api.sinks.status().into_iter().map(|sink| json!(sink));
@@ -52,5 +45,5 @@ pub(super) async fn list(
         (Vec::new(), &Value::Null)
     };
     let data = find_problems(&nodes, &shards, &sinks, config);
-    Ok(Json(ClusterProblems { data }))
+    Json(ClusterProblems { data })
 }

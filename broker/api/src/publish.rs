@@ -11,6 +11,7 @@ use meridian_mqtt::packet::{MessageProperties, PublishProperties, QoS};
 use meridian_mqtt::text::Text;
 use meridian_mqtt::topic::TopicName;
 use serde::Deserialize;
+use utoipa::ToSchema;
 
 use super::Shared;
 use super::caller::Caller;
@@ -23,22 +24,31 @@ use meridian_gateways::http::{Problem, read_body};
 /// Room for the JSON around a payload, bytes: more than the longest topic needs.
 const FRAME_BYTES_MAX: usize = 512 << 10;
 
-/// The body of `POST publish`.
-#[derive(Debug, Deserialize)]
+/// A message. It has `payload` or `payload_base64`, not both.
+#[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct Publish {
+    /// Topic name without wildcards, not below `$`.
     topic: String,
     payload: Option<String>,
+    #[schema(content_encoding = "base64")]
     payload_base64: Option<String>,
+    /// Content type of the payload (MQTT 5.0): `application/x-protobuf` for fixes in protobuf.
     content_type: Option<String>,
+    /// 0, the default, or 1.
     #[serde(default)]
+    #[schema(maximum = 1)]
     qos: u8,
     #[serde(default)]
     retain: bool,
 }
 
-/// `{"topic":…,"payload":…|"payload_base64":…,"content_type":…,"qos":0|1,"retain":false}`: returns
-/// when the message is durable.
+/// Publish a message; if it must be stored, the answer is sent when it is durable.
+#[utoipa::path(
+    post, path = "/api/v1/publish", operation_id = "publish",
+    request_body = Publish,
+    responses((status = 204, description = "The message was published"), (status = 503)),
+)]
 pub(super) async fn publish(
     State(api): Shared,
     caller: Caller,

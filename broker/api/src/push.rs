@@ -2,20 +2,23 @@
 
 use axum::body::Body;
 use axum::extract::State;
-use axum::http::{StatusCode, Uri};
+use axum::http::StatusCode;
 use axum::{Extension, Json};
 use meridian_geo_engine::AlertKind;
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use super::Shared;
 use super::caller::Caller;
 use super::recording::Object;
-use super::request::{self, Name, Parameters};
+use super::request::{self, LIMIT_MAX, Name, Parameters};
 use super::sessions::now_s;
+use crate::answer::Paged;
+use crate::shared_parameters::Paging;
 use meridian_gateways::http::{Problem, read_body};
 use meridian_node::push::{
-    self, BrowserKeys, Endpoint, PushOptions, SaveError, Subscription, Units, subscriptions,
+    self, BrowserKeys, BrowserReport, Endpoint, PushOptions, SaveError, Subscription, Units,
+    subscriptions,
 };
 
 /// Largest subscription, bytes. The address of a browser needs up to 700 of them.
@@ -24,53 +27,93 @@ const BODY_BYTES_MAX: usize = 4 << 10;
 const LANGUAGE_BYTES_MAX: usize = 35;
 
 /// The body of `POST push/subscriptions`.
-#[derive(Deserialize)]
+#[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
+#[schema(as = BrowserRequest)]
 struct Wanted {
     subscription: BrowserSubscription,
+    /// Types of alerts; empty for all.
     #[serde(default)]
     types: Vec<String>,
+    /// Patterns of devices, regardless of case: `*` matches any characters, `?` matches one. Empty
+    /// for all.
     #[serde(default)]
     devices: Vec<String>,
+    /// Ids of fences; empty for all alerts, also those without a fence.
     #[serde(default)]
     fences: Vec<String>,
+    /// Language of the notifications. Default: `en`.
     language: Option<String>,
     #[serde(default)]
     units: Units,
 }
 
 /// The `PushSubscription` of a browser, as JSON. Browsers add other members.
-#[derive(Deserialize)]
+#[derive(Deserialize, ToSchema)]
 struct BrowserSubscription {
     endpoint: String,
     keys: BrowserKeys,
 }
 
-/// The key with which a page subscribes at its browser; null without `[push]`.
-pub(super) async fn key(State(api): Shared) -> Json<Value> {
-    let key = api.push.as_ref().map(|push| push.key.public());
-    Json(json!({ "public_key": key }))
+#[derive(Serialize, ToSchema)]
+#[schema(as = PushKey)]
+pub(super) struct PushKeyAnswer {
+    /// The public key of the cluster in Base64 for URLs; null if the configuration has no section
+    /// `push`.
+    #[schema(required)]
+    public_key: Option<String>,
 }
 
-/// The browsers of the caller.
+type BrowserPage = Paged<BrowserReport>;
+
+/// The key with which a page subscribes at its browser (`applicationServerKey`).
+#[utoipa::path(
+    get, path = "/api/v1/push", operation_id = "getPushKey",
+    responses((status = 200, body = PushKeyAnswer, description = "The key")),
+)]
+pub(super) async fn key(State(api): Shared) -> Json<PushKeyAnswer> {
+    let key = api.push.as_ref().map(|push| push.key.public());
+    Json(PushKeyAnswer {
+        public_key: key.map(|key| key.to_string()),
+    })
+}
+
+/// The browsers of the user that get notifications of alerts, by id.
+#[utoipa::path(
+    get, path = "/api/v1/push/subscriptions", operation_id = "listBrowsers",
+    params(Paging<LIMIT_MAX>),
+    responses((status = 200, body = BrowserPage, description = "One page")),
+)]
 pub(super) async fn list(
     State(api): Shared,
     caller: Caller,
-    uri: Uri,
-) -> Result<Json<Value>, Problem> {
-    let parameters = Parameters::read(&uri, &["limit", "cursor"])?;
+    parameters: Parameters,
+) -> Result<Json<BrowserPage>, Problem> {
     let known = subscriptions(&api.node.cluster.meta.lock()).into_iter();
     let own = known.filter(|known| known.user == caller.user);
-    let entries = own.map(|own| (own.id(), own.to_json()));
-    request::page(&parameters, entries.collect())
+    let entries = own.map(|own| (own.id(), own.report()));
+    request::page(&parameters, entries.collect()).map(Json)
 }
 
-/// Subscribes a browser, or renews its subscription.
+/// Send notifications of alerts to a browser, or renew this.
+///
+/// `push.hosts` must allow its push service. The browser gets the alerts of the regions that the
+/// user sees. An alert that is older than an hour is not sent. A subscription ends when the browser
+/// unsubscribes, and when its user loses the role. If the user is not in `auth.users_file`, it also
+/// ends 30 days after the last request.
+#[utoipa::path(
+    post, path = "/api/v1/push/subscriptions", operation_id = "subscribeBrowser",
+    request_body = Wanted,
+    responses(
+        (status = 200, body = BrowserReport, description = "The subscription"),
+        (status = 409), (status = 503),
+    ),
+)]
 pub(super) async fn subscribe(
     State(api): Shared,
     caller: Caller,
     body: Body,
-) -> Result<(Extension<Object>, Json<Value>), Problem> {
+) -> Result<(Extension<Object>, Json<BrowserReport>), Problem> {
     let options = api.push.as_ref().ok_or_else(|| {
         let detail =
             "the node sends no notifications: an administrator sets push.key_file, on all nodes";
@@ -95,7 +138,7 @@ pub(super) async fn subscribe(
         user: caller.user,
         renewed_s: now_s(),
     };
-    let answer = subscription.to_json();
+    let answer = subscription.report();
     let object = Object(subscription.id());
     let saved = push::save(&api.node.cluster.meta, subscription).await;
     saved.map_err(|error| match error {
@@ -133,7 +176,15 @@ fn check(wanted: &Wanted, options: &PushOptions) -> Result<(), Problem> {
     }
 }
 
-/// Ends the subscription of a browser of the caller.
+/// Send no notifications to a browser of the user any more.
+#[utoipa::path(
+    delete, path = "/api/v1/push/subscriptions/{id}", operation_id = "unsubscribeBrowser",
+    params(("id" = String, Path, description = "Id of the browser")),
+    responses(
+        (status = 204, description = "The subscription has ended"),
+        (status = 404), (status = 503),
+    ),
+)]
 pub(super) async fn unsubscribe(
     State(api): Shared,
     caller: Caller,

@@ -2,38 +2,104 @@
 
 use axum::Json;
 use axum::extract::State;
-use axum::http::{StatusCode, Uri};
+use axum::http::StatusCode;
 use meridian_shard::{Unremovable, is_whole, label_of, log};
-use serde_json::{Value, json};
+use serde::Serialize;
+use utoipa::ToSchema;
 
 use super::Shared;
-use super::request::{self, Name, Parameters};
+use super::request::{self, LIMIT_MAX, Lenient, Name};
+use crate::answer::Paged;
+use crate::shared_parameters::Paging;
 use meridian_cluster::NotRemoved;
 use meridian_config::{region_mistake, unusual_character};
 use meridian_core::router::Stage;
 use meridian_gateways::http::Problem;
 use meridian_node::node::Node;
 
-/// `GET regions`: in the order in which they were added.
-pub(super) async fn list(State(api): Shared, uri: Uri) -> Result<Json<Value>, Problem> {
-    let parameters = Parameters::read_known(&uri, &["limit", "cursor"])?;
+/// A region with its own shard, as this node sees it.
+#[derive(Serialize, ToSchema)]
+#[schema(as = Region)]
+pub(super) struct RegionAnswer {
+    /// Name of the region, or of a part of one.
+    region: String,
+    state: RegionState,
+    #[serde(flatten)]
+    shard: Option<RegionShard>,
+}
+
+type RegionPage = Paged<RegionAnswer>;
+
+/// `active`: this node routes the topics of the region to its shard.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+enum RegionState {
+    Opening,
+    Moving,
+    Active,
+    Removing,
+}
+
+#[derive(Serialize, ToSchema)]
+struct RegionShard {
+    /// Name of the shard. It differs from the name of the region if an earlier shard of the region
+    /// was removed.
+    shard: String,
+    /// Whether all nodes route the topics to the shard, and no data are left in other shards.
+    settled: bool,
+    /// Shards that had the topics before; empty for a region of the first configuration.
+    came_from: Vec<String>,
+    /// For a part of a region: first and last hash of its devices.
+    #[schema(required)]
+    hashes: Option<String>,
+}
+
+/// The regions with their own shard, in the order in which they were added.
+#[utoipa::path(
+    get, path = "/api/v1/regions", operation_id = "listRegions",
+    params(Paging<LIMIT_MAX>),
+    responses((status = 200, body = RegionPage, description = "One page")),
+)]
+pub(super) async fn list(
+    State(api): Shared,
+    Lenient(parameters): Lenient,
+) -> Result<Json<RegionPage>, Problem> {
     let map = api.node.cluster.meta.lock().map().cloned();
     let regions = map.iter().flat_map(|map| &map.regions);
     // A removed region keeps its place.
     let present = regions.enumerate().filter(|(_, region)| !region.removed);
     let entries = present.map(|(place, region)| (place, describe(&api.node, region)));
-    request::page(&parameters, entries.collect())
+    request::page(&parameters, entries.collect()).map(Json)
 }
 
-/// `PUT regions/{name}`: gives a region a shard of its own, online. The move continues in the
-/// background; the region's state shows its progress.
+/// Give a region its own shard, online.
+///
+/// Can be repeated. Positions, fence states and retained messages of the region move to its shard;
+/// existing sessions stay in their shard until they end.
+#[utoipa::path(
+    put, path = "/api/v1/regions/{name}", operation_id = "addRegion",
+    params(
+        ("name" = String, Path,
+            description = "Name of the region: a topic level other than `meta`, not beginning with \
+            `$` or `default-`"),
+        ("any_name" = Option<bool>, Query,
+            description = "Whether the name may contain characters other than letters, digits, \
+            `-`, `_` and `.`. By default they are refused as a probable typing error"),
+    ),
+    responses(
+        (status = 200, body = RegionAnswer, description = "The region already has its own shard"),
+        (status = 202, body = RegionAnswer,
+            description = "The region was added; its state shows the progress"),
+        (status = 409), (status = 503),
+    ),
+)]
 pub(super) async fn add(
     State(api): Shared,
     Name(name): Name,
-    uri: Uri,
-) -> Result<(StatusCode, Json<Value>), Problem> {
+    Lenient(parameters): Lenient,
+) -> Result<(StatusCode, Json<RegionAnswer>), Problem> {
     let node = &api.node;
-    let any_name = Parameters::read_known(&uri, &["any_name"])?.boolean("any_name")?;
+    let any_name = parameters.boolean("any_name")?;
     if let Some(mistake) = region_mistake(&name) {
         return Err(Problem::invalid("name", mistake));
     }
@@ -67,7 +133,11 @@ pub(super) async fn add(
     let described = match &region {
         Some(region) => describe(node, region),
         // This node's copy of the map is updated a moment later.
-        None => json!({ "region": name, "state": "opening" }),
+        None => RegionAnswer {
+            region: name,
+            state: RegionState::Opening,
+            shard: None,
+        },
     };
     let status = if added {
         StatusCode::ACCEPTED
@@ -77,13 +147,25 @@ pub(super) async fn add(
     Ok((status, Json(described)))
 }
 
-/// `DELETE regions/{name}`: removes the shard of a region that holds nothing, online. The topics
-/// return to the shards that have them without it. This continues in the background, until the list
-/// no longer has the region.
+/// Remove the shard of an empty region, online.
+///
+/// Its topics return to the shards that had them before. The request is refused while the region
+/// has devices, sessions, retained messages, or positions and alerts that a sink has not written;
+/// the answer lists them.
+#[utoipa::path(
+    delete, path = "/api/v1/regions/{name}", operation_id = "removeRegion",
+    params(("name" = String, Path, description = "Name of the region")),
+    responses(
+        (status = 202, body = RegionAnswer,
+            description = "The shard is empty and accepts no more data. It is removed when the \
+            list of regions no longer has it"),
+        (status = 404), (status = 409), (status = 503),
+    ),
+)]
 pub(super) async fn remove(
     State(api): Shared,
     Name(name): Name,
-) -> Result<(StatusCode, Json<Value>), Problem> {
+) -> Result<(StatusCode, Json<RegionAnswer>), Problem> {
     let removed = meridian_cluster::remove_region(&api.node.cluster.regions, &name).await;
     removed.map_err(|error| {
         let detail = error.to_string();
@@ -93,17 +175,31 @@ pub(super) async fn remove(
             _ => Problem::conflict(detail),
         }
     })?;
-    let removing = json!({ "region": name, "state": "removing" });
+    let removing = RegionAnswer {
+        region: name,
+        state: RegionState::Removing,
+        shard: None,
+    };
     Ok((StatusCode::ACCEPTED, Json(removing)))
 }
 
-/// `POST shards/{name}/split`: moves half of the devices of a region's shard to a new one, online.
-/// The split continues in the background; the state of the new shard among the regions shows its
-/// progress.
+/// Move half of the devices of a region's shard to a new shard, online.
+///
+/// A repetition has no effect while the split is running. After that, it splits the remaining half.
+#[utoipa::path(
+    post, path = "/api/v1/shards/{name}/split", operation_id = "splitShard",
+    params(("name" = String, Path, description = "Name of the shard: a region, or a part of one")),
+    responses(
+        (status = 202, body = RegionAnswer,
+            description = "The split has begun; the state of the new part among the regions shows \
+            its progress"),
+        (status = 404), (status = 409), (status = 503),
+    ),
+)]
 pub(super) async fn split(
     State(api): Shared,
     Name(name): Name,
-) -> Result<(StatusCode, Json<Value>), Problem> {
+) -> Result<(StatusCode, Json<RegionAnswer>), Problem> {
     let node = &api.node;
     if node.shards.named(&name).is_none() {
         return Err(Problem::not_found(format!("there is no shard {name}")));
@@ -133,18 +229,28 @@ pub(super) async fn split(
 }
 
 /// A region as this node sees it.
-fn describe(node: &Node, region: &log::Region) -> Value {
+fn describe(node: &Node, region: &log::Region) -> RegionAnswer {
     let standing = node.cluster.regions.standing(&region.name);
     let state = match node.shards.map().stage(&region.name) {
-        _ if region.removing => "removing",
-        Some(Stage::Routed) => "active",
-        Some(Stage::Held) => "moving",
-        _ if standing.sealed => "moving",
-        _ => "opening",
+        _ if region.removing => RegionState::Removing,
+        Some(Stage::Routed) => RegionState::Active,
+        Some(Stage::Held) => RegionState::Moving,
+        _ if standing.sealed => RegionState::Moving,
+        _ => RegionState::Opening,
     };
     let hashes = |part: &log::Part| format!("{:08x}-{:08x}", part.first_hash, part.last_hash);
-    json!({
-        "region": label_of(region), "shard": region.name, "state": state, "settled": region.settled, "came_from": region.sources,
-        "hashes": region.part.as_ref().filter(|_| !is_whole(region)).map(hashes),
-    })
+    RegionAnswer {
+        region: label_of(region).to_owned(),
+        state,
+        shard: Some(RegionShard {
+            shard: region.name.clone(),
+            settled: region.settled,
+            came_from: region.sources.clone(),
+            hashes: region
+                .part
+                .as_ref()
+                .filter(|_| !is_whole(region))
+                .map(hashes),
+        }),
+    }
 }

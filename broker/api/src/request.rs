@@ -2,15 +2,16 @@
 
 use std::fmt::Display;
 use std::str::FromStr;
+use std::sync::Arc;
 
-use axum::Json;
 use axum::extract::{FromRequestParts, Path, Query};
 use axum::http::Uri;
 use axum::http::request::Parts;
 use meridian_geo_engine::parse_iso8601_ms;
 use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
+use serde_json::Value;
 
+use crate::answer::Paged;
 use meridian_gateways::http::Problem;
 
 /// Largest number of results in one answer.
@@ -33,11 +34,42 @@ impl<S: Send + Sync> FromRequestParts<S> for Name {
 #[derive(Debug)]
 pub(super) struct Parameters(Vec<(String, String)>);
 
+/// The parameters of a route that release 4864ffe answered with any parameters: it ignores unknown
+/// ones.
+pub(super) struct Lenient(pub(super) Parameters);
+
+/// The names of the parameters in the description of a route. The router adds them to each request,
+/// so that a handler can read no parameter that the OpenAPI document lacks.
+#[derive(Clone)]
+pub(super) struct Described(pub(super) Arc<[String]>);
+
+fn described(parts: &Parts) -> Vec<&str> {
+    let names = parts.extensions.get::<Described>();
+    let names = names.into_iter().flat_map(|names| names.0.iter());
+    names.map(String::as_str).collect()
+}
+
+impl<S: Send + Sync> FromRequestParts<S> for Parameters {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
+        Parameters::read(&parts.uri, &described(parts))
+    }
+}
+
+impl<S: Send + Sync> FromRequestParts<S> for Lenient {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
+        Parameters::read_known(&parts.uri, &described(parts)).map(Lenient)
+    }
+}
+
 impl Parameters {
     /// Reads the parameters of `uri`; only those in `known` are allowed, because an ignored filter
     /// gives wrong results. Names that begin with `_` are ignored all the same: programs add a
     /// parameter such as `_=1700000000` to each URL, so that no cache answers.
-    pub(super) fn read(uri: &Uri, known: &[&str]) -> Result<Self, Problem> {
+    fn read(uri: &Uri, known: &[&str]) -> Result<Self, Problem> {
         let is_unknown = |name: &str| !name.starts_with('_') && !known.contains(&name);
         let all = pairs(uri)?;
         if let Some((name, _)) = all.iter().find(|(name, _)| is_unknown(name)) {
@@ -51,9 +83,8 @@ impl Parameters {
         Self::select(all, known)
     }
 
-    /// Reads the parameters in `known` of `uri`, and ignores all others. For requests that release
-    /// 4864ffe answered with any parameters.
-    pub(super) fn read_known(uri: &Uri, known: &[&str]) -> Result<Self, Problem> {
+    /// Reads the parameters in `known` of `uri`, and ignores all others.
+    fn read_known(uri: &Uri, known: &[&str]) -> Result<Self, Problem> {
         Self::select(pairs(uri)?, known)
     }
 
@@ -165,10 +196,10 @@ pub(super) fn wrong_cursor() -> Problem {
 ///
 /// The cursor is the place of the last entry on the previous page. So the next page begins at the
 /// right entry, also if that last one was removed meanwhile.
-pub(super) fn page<P: Ord + Display + FromStr>(
+pub(super) fn page<P: Ord + Display + FromStr, T>(
     parameters: &Parameters,
-    mut entries: Vec<(P, Value)>,
-) -> Result<Json<Value>, Problem> {
+    mut entries: Vec<(P, T)>,
+) -> Result<Paged<T>, Problem> {
     let limit = parameters.limit(LIMIT_MAX)?;
     entries.sort_by(|(a, _), (b, _)| a.cmp(b));
     if let Some(cursor) = parameters.get("cursor") {
@@ -179,8 +210,8 @@ pub(super) fn page<P: Ord + Display + FromStr>(
     entries.truncate(limit);
     let last = entries.last().filter(|_| has_more);
     let cursor = last.map(|(place, _)| place.to_string());
-    let data: Vec<Value> = entries.into_iter().map(|(_, entry)| entry).collect();
-    Ok(Json(json!({ "data": data, "meta": { "cursor": cursor } })))
+    let data = entries.into_iter().map(|(_, entry)| entry).collect();
+    Ok(Paged::new(data, cursor))
 }
 
 /// Reads JSON: any value.
@@ -238,6 +269,8 @@ fn kind(value: &Value) -> &'static str {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
@@ -286,7 +319,7 @@ mod tests {
             let cursor = cursor.map(|cursor| ("cursor".to_owned(), cursor.to_owned()));
             let parameters = Parameters::of([limit].into_iter().chain(cursor).collect());
             let entries = places.iter().map(|place| (*place, json!(place)));
-            page(&parameters, entries.collect()).map(|Json(answer)| answer)
+            page(&parameters, entries.collect()).map(|page| json!(page))
         };
         let first = read(&[10, 9, 2, 11], None).expect("a page");
         assert_eq!(first, json!({ "data": [2, 9], "meta": { "cursor": "9" } }));

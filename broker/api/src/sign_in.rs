@@ -6,8 +6,9 @@ use axum::Json;
 use axum::extract::{Request, State};
 use axum::http::{StatusCode, header};
 use bytes::Bytes;
-use serde::Deserialize;
-use serde_json::{Value, json};
+use meridian_auth::{Regions, Role};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use super::caller::{self, Caller, Credentials, Proved, must_sign_in};
 use super::client::Client;
@@ -19,17 +20,59 @@ use meridian_gateways::http::{Problem, read_body};
 const BODY_MAX: usize = 128 << 10;
 
 /// The body of `POST session`.
-#[derive(Deserialize)]
+#[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct SignIn {
     username: Option<String>,
     password: Option<String>,
+    /// Instead of name and password: the API token, or a JSON Web Token.
     token: Option<String>,
 }
 
-/// `{"username":…,"password":…}` or `{"token":…}`; without a body, the Authorization header counts.
-/// Answers with the token of a new session.
-pub(super) async fn begin(State(api): Shared, request: Request) -> Result<Json<Value>, Problem> {
+#[derive(Serialize, ToSchema)]
+struct UserRights {
+    /// Name of the user; null if the API asks for no sign-in.
+    #[schema(required)]
+    user: Option<String>,
+    role: Role,
+    /// Regions that the user sees; null for all.
+    #[schema(required, value_type = Option<Vec<String>>)]
+    regions: Regions,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(super) struct NewSession {
+    #[serde(flatten)]
+    user: UserRights,
+    /// To be sent as `Authorization: Bearer TOKEN`.
+    token: String,
+    /// End of the session, epoch milliseconds: after 12 hours, or earlier with the JSON Web Token.
+    expires: u64,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(super) struct SignedIn {
+    #[serde(flatten)]
+    user: UserRights,
+    /// End of the session, epoch milliseconds; null if the request has none.
+    #[schema(required)]
+    expires: Option<u64>,
+    /// Whether the API requires credentials.
+    sign_in: bool,
+}
+
+/// Sign in, for a token that is valid on every node.
+///
+/// Without a body, the credentials of the Authorization header count.
+#[utoipa::path(
+    post, path = "/api/v1/session", operation_id = "signIn",
+    request_body = Option<SignIn>,
+    responses((status = 200, body = NewSession, description = "The session"), (status = 503)),
+)]
+pub(super) async fn begin(
+    State(api): Shared,
+    request: Request,
+) -> Result<Json<NewSession>, Problem> {
     let client = request.extensions().get::<Arc<Client>>().cloned();
     let client = client.expect("the server adds the client to each request");
     let header = request.headers().get(header::AUTHORIZATION);
@@ -52,10 +95,11 @@ pub(super) async fn begin(State(api): Shared, request: Request) -> Result<Json<V
         .sessions
         .begin(&api.node.cluster, (holder, token_key), &secret, expires_s);
     let token = begun.await.map_err(unavailable)?;
-    let mut answer = describe(&caller);
-    answer["token"] = token.into();
-    answer["expires"] = (1000 * expires_s).into();
-    Ok(Json(answer))
+    Ok(Json(NewSession {
+        user: describe(&caller),
+        token,
+        expires: 1000 * expires_s,
+    }))
 }
 
 fn credentials(given: SignIn) -> Result<Credentials, Problem> {
@@ -82,15 +126,27 @@ fn credentials(given: SignIn) -> Result<Credentials, Problem> {
 }
 
 /// The signed-in user, with role and regions.
-pub(super) async fn show(State(api): Shared, caller: Caller) -> Json<Value> {
-    let mut answer = describe(&caller);
+#[utoipa::path(
+    get, path = "/api/v1/session", operation_id = "showSession",
+    responses((status = 200, body = SignedIn, description = "The user")),
+)]
+pub(super) async fn show(State(api): Shared, caller: Caller) -> Json<SignedIn> {
     let session = caller.session.as_ref();
-    answer["expires"] = session.map(|session| 1000 * session.expires_s).into();
-    answer["sign_in"] = must_sign_in(&api).into();
-    Json(answer)
+    Json(SignedIn {
+        user: describe(&caller),
+        expires: session.map(|session| 1000 * session.expires_s),
+        sign_in: must_sign_in(&api),
+    })
 }
 
-/// Ends the session of the request on all nodes.
+/// End the session of this request on all nodes.
+#[utoipa::path(
+    delete, path = "/api/v1/session", operation_id = "signOut",
+    responses(
+        (status = 204, description = "The session has ended"),
+        (status = 409), (status = 503),
+    ),
+)]
 pub(super) async fn end(State(api): Shared, caller: Caller) -> Result<StatusCode, Problem> {
     let session = caller.session.ok_or_else(|| {
         Problem::conflict(
@@ -102,9 +158,12 @@ pub(super) async fn end(State(api): Shared, caller: Caller) -> Result<StatusCode
     Ok(StatusCode::NO_CONTENT)
 }
 
-fn describe(caller: &Caller) -> Value {
-    let grant = &caller.grant;
-    json!({ "user": caller.user, "role": grant.role, "regions": grant.regions })
+fn describe(caller: &Caller) -> UserRights {
+    UserRights {
+        user: caller.user.clone(),
+        role: caller.grant.role,
+        regions: caller.regions().clone(),
+    }
 }
 
 fn unavailable(error: SessionError) -> Problem {

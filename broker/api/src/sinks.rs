@@ -3,29 +3,55 @@
 use axum::Json;
 use axum::body::Body;
 use axum::extract::State;
-use axum::http::{StatusCode, Uri};
-use meridian_sinks::{Place, ReplayError, ReplayRequest, ReplayStatus, SinkError};
-use serde::Deserialize;
-use serde_json::{Value, json};
+use axum::http::StatusCode;
+use meridian_sinks::{Place, ReplayError, ReplayRequest, ReplayStatus, SinkError, SinkStatus};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use utoipa::ToSchema;
+use utoipa::openapi::{KnownFormat, ObjectBuilder, OneOfBuilder, SchemaFormat, Type};
 
-use super::request::{self, Name, Parameters};
+use super::request::{self, LIMIT_MAX, Lenient, Name};
 use super::{Api, Shared};
+use crate::answer::Paged;
+use crate::shared_parameters::Paging;
 use meridian_gateways::http::{Problem, read_body};
 
 /// Largest body of a request for a replay, bytes.
 const BODY_BYTES_MAX: usize = 64 << 10;
 
-pub(super) async fn list(State(api): Shared, uri: Uri) -> Result<Json<Value>, Problem> {
-    let parameters = Parameters::read_known(&uri, &["limit", "cursor"])?;
+type SinkPage = Paged<SinkStatus>;
+
+/// The sinks with their state and lag, by name.
+#[utoipa::path(
+    get, path = "/api/v1/sinks", operation_id = "listSinks",
+    params(Paging<LIMIT_MAX>),
+    responses((status = 200, body = SinkPage, description = "One page")),
+)]
+pub(super) async fn list(
+    State(api): Shared,
+    Lenient(parameters): Lenient,
+) -> Result<Json<SinkPage>, Problem> {
     let sinks = api.sinks.status().into_iter();
-    let entries = sinks.map(|sink| (sink.name.clone(), json!(sink)));
-    request::page(&parameters, entries.collect())
+    let entries = sinks.map(|sink| (sink.name.clone(), sink));
+    request::page(&parameters, entries.collect()).map(Json)
 }
 
+/// Pause a sink: it stops reading events.
+#[utoipa::path(
+    post, path = "/api/v1/sinks/{name}/pause", operation_id = "pauseSink",
+    params(("name" = String, Path, description = "Name of the sink")),
+    responses((status = 204, description = "The sink is paused"), (status = 404), (status = 503)),
+)]
 pub(super) async fn pause(State(api): Shared, Name(name): Name) -> Result<StatusCode, Problem> {
     set_paused(&api, &name, true)
 }
 
+/// Resume a paused sink, or let a failed sink try again at once.
+#[utoipa::path(
+    post, path = "/api/v1/sinks/{name}/resume", operation_id = "resumeSink",
+    params(("name" = String, Path, description = "Name of the sink")),
+    responses((status = 204, description = "The sink continues"), (status = 404), (status = 503)),
+)]
 pub(super) async fn resume(State(api): Shared, Name(name): Name) -> Result<StatusCode, Problem> {
     set_paused(&api, &name, false)
 }
@@ -40,18 +66,43 @@ fn set_paused(api: &Api, name: &str, paused: bool) -> Result<StatusCode, Problem
     }
 }
 
-/// The body of `POST sinks/{name}/replay`: the two ends are offsets, or times in RFC 3339.
-#[derive(Debug, Deserialize)]
+/// The events to write again.
+#[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct Replay {
+    #[schema(schema_with = offset_or_time)]
     from: Value,
     #[serde(default)]
+    #[schema(schema_with = offset_or_time)]
     to: Value,
+    /// Only this shard.
     shard: Option<String>,
+    /// If older events were already deleted, begin with the oldest one in the event log.
     #[serde(default)]
     held_only: bool,
 }
 
+fn offset_or_time() -> OneOfBuilder {
+    let offset = ObjectBuilder::new().schema_type(Type::Integer);
+    let time = ObjectBuilder::new().schema_type(Type::String);
+    let time = time.format(Some(SchemaFormat::KnownFormat(KnownFormat::DateTime)));
+    let description =
+        "An offset in each shard's event log, or the time at which an event was logged.";
+    let either = OneOfBuilder::new().description(Some(description));
+    either.item(offset.minimum(Some(0))).item(time)
+}
+
+/// Write events again that the sink has already written, for the shards that it writes on this
+/// node.
+#[utoipa::path(
+    post, path = "/api/v1/sinks/{name}/replay", operation_id = "replaySink",
+    params(("name" = String, Path, description = "Name of the sink")),
+    request_body = Replay,
+    responses(
+        (status = 202, body = ReplayStatus, description = "The replay begins"),
+        (status = 404), (status = 409), (status = 503),
+    ),
+)]
 pub(super) async fn replay(
     State(api): Shared,
     Name(name): Name,
@@ -102,6 +153,12 @@ fn place(field: &str, value: &Value) -> Result<Place, Problem> {
     place.ok_or_else(|| Problem::invalid(field, detail))
 }
 
+/// Stop the running replay.
+#[utoipa::path(
+    delete, path = "/api/v1/sinks/{name}/replay", operation_id = "stopReplay",
+    params(("name" = String, Path, description = "Name of the sink")),
+    responses((status = 204, description = "The replay was stopped"), (status = 404)),
+)]
 pub(super) async fn stop_replay(
     State(api): Shared,
     Name(name): Name,
@@ -115,16 +172,37 @@ pub(super) async fn stop_replay(
     }
 }
 
-/// Answers 200 for every result of the test: an unreachable destination is no failure of the
-/// request.
-pub(super) async fn test(State(api): Shared, Name(name): Name) -> Result<Json<Value>, Problem> {
+#[derive(Serialize, ToSchema)]
+pub(super) struct SinkTest {
+    result: SinkTestResult,
+    said: String,
+}
+
+/// `retry`: the destination does not answer. `blocked`: an operator must correct something.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+enum SinkTestResult {
+    Fine,
+    Retry,
+    Blocked,
+}
+
+/// Test the connection to the destination of a sink, without writing an event.
+///
+/// The status is 200 for every result: an unreachable destination is no failure of the request.
+#[utoipa::path(
+    post, path = "/api/v1/sinks/{name}/test", operation_id = "testSink",
+    params(("name" = String, Path, description = "Name of the sink")),
+    responses((status = 200, body = SinkTest, description = "The result"), (status = 404)),
+)]
+pub(super) async fn test(State(api): Shared, Name(name): Name) -> Result<Json<SinkTest>, Problem> {
     let tested = api.sinks.test(&name).await;
-    let (result, message) = match tested.ok_or_else(|| no_such_sink(&name))? {
-        Ok(message) => ("fine", message),
-        Err(SinkError::Retry(message)) => ("retry", message),
-        Err(SinkError::Blocked(message)) => ("blocked", message),
+    let (result, said) = match tested.ok_or_else(|| no_such_sink(&name))? {
+        Ok(message) => (SinkTestResult::Fine, message),
+        Err(SinkError::Retry(message)) => (SinkTestResult::Retry, message),
+        Err(SinkError::Blocked(message)) => (SinkTestResult::Blocked, message),
     };
-    Ok(Json(json!({ "result": result, "said": message })))
+    Ok(Json(SinkTest { result, said }))
 }
 
 fn no_such_sink(name: &str) -> Problem {
@@ -133,6 +211,8 @@ fn no_such_sink(name: &str) -> Problem {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]

@@ -12,13 +12,15 @@ use std::time::{Duration, Instant};
 use axum::Extension;
 use axum::body::{Body, Bytes};
 use axum::extract::State;
-use axum::http::{Uri, header};
+use axum::http::header;
 use axum::response::{IntoResponse as _, Response};
 use futures::{StreamExt as _, stream};
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1::{self, reply, request};
 use ring::rand::{self, SystemRandom};
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use utoipa::ToSchema;
 
 use super::caller::{Caller, Proof};
 use super::clients::{addresses_of, ask_nodes};
@@ -36,13 +38,57 @@ const SECONDS: u64 = 60;
 /// Longest duration of a trace, seconds.
 const SECONDS_MAX: u64 = 3600;
 
+/// One action of a client, or a line about the trace itself.
+#[derive(Serialize, Deserialize, ToSchema)]
+struct TraceLine {
+    #[schema(format = DateTime)]
+    time: String,
+    // A node sends its lines without its number.
+    #[serde(default)]
+    #[schema(required)]
+    node: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    address: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    client_id: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    user: Option<String>,
+    /// For example connect, refused, subscribe, publish or disconnected.
+    event: String,
+    detail: String,
+}
+
+/// The actions of one client on any node, as lines of JSON while they happen.
+///
+/// Give at least one of `client`, `user` and `address`. The answer ends after `seconds`. It never
+/// has a password or a payload.
+#[utoipa::path(
+    get, path = "/api/v1/trace", operation_id = "traceClient",
+    params(
+        ("client" = Option<String>, Query,
+            description = "Id of the client. Connections from its earlier addresses are included \
+            as long as they have not named a client"),
+        ("address" = Option<String>, Query,
+            description = "IP address of the client, without a port"),
+        ("user" = Option<String>, Query, description = "User of the client"),
+        ("seconds" = Option<u64>, Query, minimum = 1, maximum = 3600,
+            description = "Duration of the trace. Default: 60"),
+    ),
+    responses(
+        (status = 200, body = TraceLine, content_type = "application/x-ndjson",
+            description = "One JSON object a line. The first one names the nodes that take part"),
+        (status = 429),
+    ),
+)]
 pub(super) async fn trace(
     State(api): Shared,
     caller: Caller,
     Extension(proof): Extension<Proof>,
-    uri: Uri,
+    parameters: Parameters,
 ) -> Result<Response, Problem> {
-    let parameters = Parameters::read(&uri, &["client", "address", "user", "seconds"])?;
     let given = |name: &str| parameters.get(name).unwrap_or_default().to_owned();
     let mut asked = v1::TraceClients {
         id: new_id(),
@@ -136,7 +182,8 @@ impl Reader {
             }
             let lines = self.read().await;
             if !lines.is_empty() {
-                let lines: String = lines.iter().map(|line| format!("{line}\n")).collect();
+                let lines = lines.iter().map(|line| format!("{}\n", json!(line)));
+                let lines: String = lines.collect();
                 return Some((Ok(lines.into()), self));
             }
             tokio::select! {
@@ -148,7 +195,7 @@ impl Reader {
     }
 
     /// The new lines of all nodes, in the order of their times.
-    async fn read(&mut self) -> Vec<Value> {
+    async fn read(&mut self) -> Vec<TraceLine> {
         let answers = self.ask_all().await;
         let mut lines = Vec::new();
         for (node, answer) in &answers {
@@ -159,13 +206,14 @@ impl Reader {
                     format!("{left_out} lines of this node came too fast, and are missing");
                 lines.push(own_line(*node, "left out", &detail));
             }
-            for line in answer["lines"].as_array().into_iter().flatten() {
-                let mut line = line.clone();
-                line["node"] = node.0.into();
-                lines.push(line);
-            }
+            let theirs = answer["lines"].as_array().into_iter().flatten();
+            let theirs = theirs.filter_map(|line| TraceLine::deserialize(line).ok());
+            lines.extend(theirs.map(|line| TraceLine {
+                node: node.0,
+                ..line
+            }));
         }
-        lines.sort_by(|a, b| a["time"].as_str().cmp(&b["time"].as_str()));
+        lines.sort_by(|a, b| a.time.cmp(&b.time));
         if !std::mem::replace(&mut self.has_begun, true) {
             let nodes: Vec<String> = answers.iter().map(|(node, _)| node.to_string()).collect();
             let detail = format!("on nodes {}", nodes.join(", "));
@@ -205,6 +253,14 @@ impl Reader {
 }
 
 /// A line about the trace itself.
-fn own_line(node: NodeId, event: &str, detail: &str) -> Value {
-    json!({ "time": format_time(runtime::wall_ms()), "node": node, "event": event, "detail": detail })
+fn own_line(node: NodeId, event: &str, detail: &str) -> TraceLine {
+    TraceLine {
+        time: format_time(runtime::wall_ms()),
+        node: node.0,
+        address: None,
+        client_id: None,
+        user: None,
+        event: event.to_owned(),
+        detail: detail.to_owned(),
+    }
 }

@@ -5,16 +5,17 @@
 
 use axum::Json;
 use axum::extract::State;
-use axum::http::Uri;
 use meridian_geo_engine::{AlertKind, Coordinate, STOP_AFTER_MS, STOP_RADIUS_M, distance_m};
 use meridian_proto::v1;
 use meridian_shard::log;
-use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde::Serialize;
+use utoipa::ToSchema;
 
 use super::caller::Caller;
 use super::request::{LIMIT_MAX, Name, Parameters, wrong_cursor};
 use super::{Shared, events};
+use crate::answer::Paged;
+use crate::shared_parameters::{DeviceInPath, Paging, RegionOfDevice};
 use meridian_base::clock::wall_ms;
 use meridian_gateways::http::Problem;
 
@@ -22,39 +23,57 @@ use meridian_gateways::http::Problem;
 const DAY_MS: i64 = 24 * 3_600_000;
 
 /// One entry of the event log about a device.
-#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq)]
 enum Step {
     Reported { at: Moment, odometer_m: f64 },
     Moving { from: Moment },
     Stopped { at: Moment },
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, ToSchema)]
 struct Moment {
+    /// Epoch milliseconds.
     ts: i64,
     lat: f64,
     lon: f64,
 }
 
-#[derive(Debug, Clone, PartialEq, Serialize)]
-struct Trip {
+type TripPage = Paged<Trip>;
+
+/// The way of a device between two stops.
+#[derive(Debug, Clone, PartialEq, Serialize, ToSchema)]
+pub(super) struct Trip {
     start: Moment,
-    /// `None` while the device moves.
+    /// Place of arrival; null while the device moves.
+    #[schema(required)]
     end: Option<Moment>,
     distance_m: f64,
-    /// Duration of the stop after the trip; `None` until the device moves again.
+    /// Duration of the stop after the trip; null until the device moves again.
+    #[schema(required)]
     stop_s: Option<i64>,
 }
 
-/// `since`: trips from this time on; one that was under way begins there. The cursor is the time at
-/// which the last trip began.
+/// Trips of the device between two stops.
+#[utoipa::path(
+    get, path = "/api/v1/devices/{device}/trips", operation_id = "getTrips",
+    params(
+        DeviceInPath, RegionOfDevice,
+        ("since" = Option<String>, Query,
+            description = "Start of the range: epoch milliseconds or seconds, or RFC 3339. A trip \
+            that was under way begins there. Default: one day ago"),
+        Paging<LIMIT_MAX>,
+    ),
+    responses(
+        (status = 200, body = TripPage, description = "The trips, oldest first"),
+        (status = 503),
+    ),
+)]
 pub(super) async fn list(
     State(api): Shared,
     caller: Caller,
     Name(device): Name,
-    uri: Uri,
-) -> Result<Json<Value>, Problem> {
-    let parameters = Parameters::read(&uri, &["region", "since", "limit", "cursor"])?;
+    parameters: Parameters,
+) -> Result<Json<TripPage>, Problem> {
     let limit = parameters.limit(LIMIT_MAX)?;
     let after = parameters.get("cursor").map(str::parse::<i64>).transpose();
     let after = after.map_err(|_| wrong_cursor())?;
@@ -67,23 +86,19 @@ pub(super) async fn list(
     let is_wanted = move |its_region: &str| {
         regions.has(its_region) && region.as_deref().is_none_or(|region| region == its_region)
     };
-    let pick = move |event: &log::Event| {
-        let (ts_ms, step) = step(event, &device, &is_wanted)?;
-        Some((ts_ms, serde_json::to_value(step).ok()?))
-    };
+    let pick = move |event: &log::Event| step(event, &device, &is_wanted);
     let found = events::all(&api, since_ms, pick).await?;
     let Some(steps) = found else {
         let detail = "is too early: the answer would have too many events; choose a later time";
         return Err(Problem::invalid("since", detail));
     };
-    let steps = steps.iter().filter_map(|step| Step::deserialize(step).ok());
-    let mut trips = trips(steps);
+    let mut trips = trips(steps.into_iter());
     trips.retain(|trip| after.is_none_or(|after| trip.start.ts > after));
     let more = trips.len() > limit;
     trips.truncate(limit);
     let last = trips.last().filter(|_| more);
     let cursor = last.map(|last| last.start.ts.to_string());
-    Ok(Json(json!({ "data": trips, "meta": { "cursor": cursor } })))
+    Ok(Json(Paged::new(trips, cursor)))
 }
 
 fn step(event: &log::Event, device: &str, is_wanted: &dyn Fn(&str) -> bool) -> Option<(i64, Step)> {

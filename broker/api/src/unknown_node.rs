@@ -1,7 +1,6 @@
 //! The answer to a request about a node that is not a member.
 
 use meridian_proto::NodeId;
-use serde_json::Value;
 
 use super::operate::statuses;
 use meridian_gateways::http::Problem;
@@ -11,15 +10,16 @@ use meridian_node::node::Node;
 /// still the old one in its file.
 pub(super) async fn unknown_node(node: &Node, id: NodeId) -> Problem {
     let nodes = statuses(node).await;
-    let number = |node: &Value| node["id"].as_u64();
-    let renumbered = nodes.iter().find(|node| node["configured_id"] == id.0);
-    let hint = match renumbered.and_then(number) {
+    let renumbered = nodes
+        .iter()
+        .find(|node| node.report["configured_id"] == id.0);
+    let hint = match renumbered.map(|node| node.id) {
         Some(now) => format!(
             "the node with node.id = {id} in its configuration is now node {now}, because it has joined with an \
              empty data directory; write {now}, or `self` on its machine"
         ),
         None => {
-            let mut numbers: Vec<u64> = nodes.iter().filter_map(number).collect();
+            let mut numbers: Vec<u64> = nodes.iter().map(|node| node.id.0).collect();
             numbers.sort_unstable();
             let numbers: Vec<String> = numbers.iter().map(u64::to_string).collect();
             format!("the nodes are {}", numbers.join(", "))

@@ -10,7 +10,8 @@ use std::time::Duration;
 use meridian_raft::pem_mistake;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
-use serde_json::{Value, json};
+use serde::Serialize;
+use utoipa::ToSchema;
 use x509_parser::certificate::X509Certificate;
 
 use crate::tls::{Tls, TlsError, Validity};
@@ -205,15 +206,26 @@ impl Certificates {
 
     /// The certificates in the form that the API lists them.
     #[must_use]
-    pub fn to_json(&self, now_s: i64) -> Value {
-        let describe = |certificate: &Certificate| {
-            json!({
-                "listener": certificate.role.listener(), "file": certificate.file,
-                "expires_in_s": certificate.validity.until_s - now_s, "warning": certificate.warning(now_s),
-            })
+    pub fn report(&self, now_s: i64) -> Vec<CertificateReport> {
+        let describe = |certificate: &Certificate| CertificateReport {
+            listener: certificate.role.listener(),
+            file: certificate.file.display().to_string(),
+            expires_in_s: certificate.validity.until_s - now_s,
+            warning: certificate.warning(now_s),
         };
         self.all().iter().map(describe).collect()
     }
+}
+
+/// A certificate of a node.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct CertificateReport {
+    listener: &'static str,
+    file: String,
+    expires_in_s: i64,
+    /// Warning that the certificate has expired or will expire soon, with the next step.
+    #[schema(required)]
+    warning: Option<String>,
 }
 
 /// Logs each warning when it begins and once a day from then on.

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 use meridian_proto::NodeId;
 use parking_lot::Mutex;
 use serde::Serialize;
+use utoipa::ToSchema;
 
 /// Entries that are kept of each action, so that a frequent one does not displace the others.
 const ENTRIES_MAX: usize = 500;
@@ -18,13 +19,16 @@ const NAME_CHARS_MAX: usize = 256;
 pub const PUBLISH: &str = "message.publish";
 
 /// One change.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[schema(as = Change)]
 pub struct Entry {
     /// When the change was requested, epoch milliseconds.
     pub ts: i64,
     /// The node that served the request.
+    #[schema(value_type = u64)]
     pub node: NodeId,
-    /// The user; `None` if the API asks for no sign-in.
+    /// The user; `api_token` for the API token; null if the API asks for no sign-in.
+    #[schema(required)]
     pub user: Option<String>,
     /// Address of the client, or of the proxy in between; `file` if a file was changed.
     pub address: String,
@@ -32,13 +36,14 @@ pub struct Entry {
     pub action: &'static str,
     /// The object of the change, such as the id of a fence. Empty if there is none.
     pub object: String,
-    /// Whether it was done.
+    /// Whether it was done. `unknown`: the request ended before the answer.
     pub result: Outcome,
 }
 
 /// Result of a change.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
+#[schema(as = ChangeResult)]
 pub enum Outcome {
     /// The change was made, or has begun.
     Done,

@@ -188,7 +188,7 @@ mod tests {
         }
         log.refused(Limit::Retained, subject, "tcp");
         let past = traces.past_of(&HashSet::from(["homeassistant"]), &[]);
-        let times: Vec<_> = past.refused.iter().map(|past| &past["times"]).collect();
+        let times: Vec<_> = past.refused.iter().map(|past| past.times).collect();
         assert_eq!(times, [500, 1]);
     }
 }

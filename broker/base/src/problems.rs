@@ -7,19 +7,25 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use serde_json::{Value, json};
+use serde::Serialize;
+use utoipa::ToSchema;
 
 /// The present problems of one node. Clones share them.
 #[derive(Debug, Clone, Default)]
 pub struct Problems {
     /// By code, then by subject.
-    present: Arc<Mutex<BTreeMap<&'static str, BTreeMap<String, Problem>>>>,
+    present: Arc<Mutex<BTreeMap<&'static str, BTreeMap<String, Remedy>>>>,
 }
 
-#[derive(Debug)]
-struct Problem {
-    reason: String,
-    next_step: String,
+/// A problem of a node, and how an operator solves it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+pub struct Remedy {
+    /// The kind of problem.
+    pub code: &'static str,
+    /// The problem in words.
+    pub reason: String,
+    /// The next step for the operator.
+    pub next_step: String,
 }
 
 impl Problems {
@@ -35,7 +41,14 @@ impl Problems {
         if !of_code.contains_key(subject) {
             tracing::warn!(code, reason, next_step, "This node has a problem");
         }
-        of_code.insert(subject.to_owned(), Problem { reason, next_step });
+        of_code.insert(
+            subject.to_owned(),
+            Remedy {
+                code,
+                reason,
+                next_step,
+            },
+        );
         measure(code, of_code.len());
     }
 
@@ -53,14 +66,13 @@ impl Problems {
 
     /// The present problems as a list, for the API.
     #[must_use]
-    pub fn to_json(&self) -> Value {
+    pub fn remedies(&self) -> Vec<Remedy> {
         let present = self.present.lock();
-        let all = present.iter().flat_map(|(code, of_code)| {
-            of_code.values().map(move |Problem { reason, next_step }| {
-                json!({ "code": code, "reason": reason, "next_step": next_step })
-            })
-        });
-        all.collect()
+        present
+            .values()
+            .flat_map(BTreeMap::values)
+            .cloned()
+            .collect()
     }
 }
 
@@ -70,6 +82,8 @@ fn measure(code: &'static str, count: usize) {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
@@ -86,7 +100,7 @@ mod tests {
         problems.resolve("file_refused", "keys");
         problems.resolve("another_code", "users");
         let left = json!({ "code": "file_refused", "reason": "line 4", "next_step": "correct it" });
-        assert_eq!(problems.to_json(), json!([left]));
-        assert_eq!(Problems::default().to_json(), json!([]));
+        assert_eq!(json!(problems.remedies()), json!([left]));
+        assert_eq!(Problems::default().remedies(), []);
     }
 }

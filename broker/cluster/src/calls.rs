@@ -148,7 +148,7 @@ async fn answer(node: &Member, from: NodeId, request: request::Body) -> Option<r
             }
         }
         request::Body::AskClients(asked) => {
-            reply::Body::Clients(node.clients.own_clients(&asked).to_string().into())
+            reply::Body::Clients(json!(node.clients.own_clients(&asked)).to_string().into())
         }
         request::Body::TraceClients(asked) => match node.clients.trace_clients(asked) {
             Ok(lines) => reply::Body::ClientLines(lines.to_string().into()),

@@ -13,10 +13,11 @@ use meridian_proto::NodeId;
 use meridian_proto::cluster::v1::{self, reply, request};
 use meridian_raft::{GroupStatus, PeerStatus};
 use parking_lot::Mutex;
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio::sync::watch;
 
 use super::groups::LocalGroups;
+use super::node_report::OneWayReport;
 use super::other_nodes::CONNECTED_PEERS;
 use super::removal::Membership;
 use super::unreachable::{ONE_WAY_STEP, is_away};
@@ -92,8 +93,13 @@ impl OneWay {
         )
     }
 
-    pub(super) fn to_json(&self) -> Value {
-        json!({ "from": self.from, "to": self.to, "reason": self.reason(), "next_step": ONE_WAY_STEP })
+    fn report(&self) -> OneWayReport {
+        OneWayReport {
+            from: self.from,
+            to: self.to,
+            reason: self.reason(),
+            next_step: ONE_WAY_STEP,
+        }
     }
 }
 
@@ -129,10 +135,10 @@ impl Links {
     }
 
     /// The one-way links of this node, for its status.
-    pub(super) fn one_way_links(&self) -> Vec<Value> {
+    pub(super) fn one_way_links(&self) -> Vec<OneWayReport> {
         let peers = self.groups.transport.peers();
         let links = peers.iter().filter_map(|peer| self.one_way_link(peer));
-        links.map(|link| link.to_json()).collect()
+        links.map(|link| link.report()).collect()
     }
 
     /// The number of one-way links of each node that has any, as far as this node knows.

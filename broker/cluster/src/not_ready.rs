@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use serde_json::{Value, json};
+use meridian_base::problems::Remedy;
 
 use super::forks::ForkedGroup;
 use super::unreachable::ONE_WAY_STEP;
@@ -151,10 +151,14 @@ impl NotReady {
         }
     }
 
-    /// The reason as JSON, for the API.
+    /// The reason with its next step, for the API.
     #[must_use]
-    pub fn to_json(&self) -> Value {
-        json!({ "code": self.code(), "reason": self.reason(), "next_step": self.next_step() })
+    pub fn remedy(&self) -> Remedy {
+        Remedy {
+            code: self.code(),
+            reason: self.reason(),
+            next_step: self.next_step().to_owned(),
+        }
     }
 }
 

@@ -3,14 +3,13 @@
 use std::time::Duration;
 
 use meridian_proto::NodeId;
-use meridian_raft::SpaceLevel;
 use meridian_shard::label_of;
 use serde_json::{Value, json};
 
 use super::accepted::accepted;
 use super::links::Links;
 use super::member::Member;
-use super::other_nodes::{CONNECTED_PEERS, LIVE_PEERS};
+use super::node_report::{DiskReport, GroupReport, NodeReport};
 use super::questions::ask_status;
 use super::unreachable::{Cause, ONE_WAY_STEP, without_data};
 use meridian_base::runtime;
@@ -18,12 +17,9 @@ use meridian_base::runtime;
 /// Returns the status of this node and its groups, as it sees them.
 #[must_use]
 pub fn own_status(node: &Member) -> Value {
-    let group = |name: &str, status: meridian_raft::GroupStatus| {
-        json!({
-            "group": name, "leader": status.leader, "term": status.term, "voters": status.voters,
-            "learners": status.learners, "joint": status.joint, "last_index": status.last_index,
-            "applied_index": status.applied_index,
-        })
+    let group = |name: &str, status: meridian_raft::GroupStatus| GroupReport {
+        group: name.to_owned(),
+        raft: status.into(),
     };
     let mut groups = vec![group("meta", node.meta.group().status())];
     groups.extend(
@@ -43,38 +39,47 @@ pub fn own_status(node: &Member) -> Value {
         .collect();
     let now_s = runtime::wall_ms().div_euclid(1000);
     let standby_lag = node.standby.lag().filter(|_| node.meta.is_standby());
-    let certificates = node.certificates.get().map(|known| known.to_json(now_s));
-    json!({
-        "id": node.id, "disk": {
-            "level": disk_level_name(space.level()), "free_bytes": space.free(), "min_free_bytes": space.min_free(),
-            "slow": node.vitals.is_slow(),
-            "flush_ms": node.vitals.flush_time().map(|flush| flush.as_secs_f64() * 1000.0),
+    // The lock must be free again for the calls below.
+    let accepted = accepted(&node.meta.lock()).contains(&node.id);
+    let flush = node.vitals.flush_time();
+    json!(NodeReport {
+        id: node.id,
+        version: env!("CARGO_PKG_VERSION"),
+        uptime_s: node.uptime().as_secs(),
+        boot: node.boot,
+        connections: counters.connections(),
+        messages_received: counters.received_by_qos().iter().sum(),
+        messages_sent: counters.sent_by_qos().iter().sum(),
+        waiting_for: node
+            .readiness
+            .waiting_for()
+            .into_iter()
+            .map(String::from)
+            .collect(),
+        not_ready: node.readiness.not_ready().map(|reason| reason.remedy()),
+        problems: node.problems.remedies(),
+        one_way: node.links.one_way_links(),
+        certificates: node.certificates.get().map(|known| known.report(now_s)),
+        connected_to: node.others.connected_peers(),
+        hears: node.others.live_peers(),
+        regions_unrouted: unrouted,
+        regions_not_configured: missing,
+        regions_only_configured: unknown,
+        settings_differ: node.agreed.differences(),
+        settings_unusable: node.agreed.mistakes(),
+        configured_id: node.configured_id.get().copied(),
+        accepted,
+        cluster_id: node.groups.cluster_id(),
+        disk: DiskReport {
+            level: space.level().into(),
+            free_bytes: space.free(),
+            min_free_bytes: space.min_free(),
+            slow: node.vitals.is_slow(),
+            flush_ms: flush.map(|flush| flush.as_secs_f64() * 1000.0),
         },
-        "regions_unrouted": unrouted, "regions_not_configured": missing, "regions_only_configured": unknown,
-        "settings_differ": node.agreed.differences(),
-        "settings_unusable": node.agreed.mistakes(), "cluster_id": node.groups.cluster_id(),
-        "accepted": accepted(&node.meta.lock()).contains(&node.id),
-        "version": env!("CARGO_PKG_VERSION"), "uptime_s": node.uptime().as_secs(),
-        "connections": counters.connections(), "boot": node.boot,
-        "messages_received": counters.received_by_qos().iter().sum::<u64>(),
-        "messages_sent": counters.sent_by_qos().iter().sum::<u64>(),
-        "waiting_for": node.readiness.waiting_for(),
-        "not_ready": node.readiness.not_ready().map(|reason| reason.to_json()),
-        "certificates": certificates, "groups": groups, LIVE_PEERS: node.others.live_peers(),
-        CONNECTED_PEERS: node.others.connected_peers(), "problems": node.problems.to_json(),
-        "configured_id": node.configured_id.get(),
-        "one_way": node.links.one_way_links(),
-        "standby_lag_s": standby_lag.map(|lag| lag.as_secs_f64()),
+        groups,
+        standby_lag_s: standby_lag.map(|lag| lag.as_secs_f64()),
     })
-}
-
-/// Returns the name of `level` in the API.
-fn disk_level_name(level: SpaceLevel) -> &'static str {
-    match level {
-        SpaceLevel::Ample => "ample",
-        SpaceLevel::Low => "low",
-        SpaceLevel::Exhausted => "exhausted",
-    }
 }
 
 /// Asks a member for its status over a connection of its own. If that fails, the reason and the

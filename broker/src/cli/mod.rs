@@ -131,6 +131,8 @@ enum Command {
     },
     /// Print the GraphQL schema of the HTTP API
     GraphqlSchema,
+    /// Print the OpenAPI document of the HTTP API
+    Openapi,
     /// Write a manual page for each command
     #[command(hide = true)]
     ManPages {
@@ -180,6 +182,10 @@ pub fn run() -> ExitCode {
         Command::Completions { shell } => manual::completions(shell),
         Command::GraphqlSchema => {
             print_stdout!("{}", meridian_api::graphql_schema().trim_end());
+            Ok(())
+        }
+        Command::Openapi => {
+            print_stdout!("{}", meridian_api::openapi_text());
             Ok(())
         }
         Command::ManPages { folder } => manual::pages(&folder),

@@ -1,110 +1,13 @@
-//! Interfaces that other programs rely on: the API's document, the dashboard, the names of metrics.
+//! Interfaces that other programs rely on: the dashboard, and the names of metrics.
 
 use std::collections::BTreeSet;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use meridian_mqtt::packet::Version;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::{call, circle, publish_fix};
-use crate::support::client::{Client, Login};
 use crate::support::{self, Broker};
-
-#[test]
-fn the_api_answers_as_its_document_says() {
-    let broker = Broker::start("[sinks.log]\ntype = \"file\"\npath = \"events.ndjson\"\n");
-    publish_fix(&broker, "d", 24.94, 60.17);
-    call(&broker, "PUT", "fences/f", &circle("f", 24.94).to_string());
-    let mut client = Client::tcp(broker.mqtt, Version::V5);
-    client.login(Login::new("f"));
-    let root = format!("http://127.0.0.1:{}", broker.http);
-    let mut response = ureq::get(format!("{root}/openapi.json")).call().unwrap();
-    assert_eq!(response.headers()["content-type"], "application/json");
-    let text = response.body_mut().read_to_string().unwrap();
-    let document: Value = serde_json::from_str(&text).unwrap();
-    assert!(document["openapi"].as_str().unwrap().starts_with("3.1."));
-    let mut asked = 0;
-    for (path, item) in document["paths"].as_object().unwrap() {
-        let Some(operation) = item.get("get") else {
-            continue;
-        };
-        let url = match path.as_str() {
-            "/api/v1/positions" => format!("{root}{path}?near=24.94,60.17"),
-            "/api/v1/positions/stream" => format!("{root}{path}?bbox=24,60,25,61"),
-            "/api/v1/trace" => format!("{root}{path}?client=f&seconds=1"),
-            _ => format!(
-                "{root}{}",
-                path.replace("{id}", "f").replace("{device}", "d")
-            ),
-        };
-        let mut response = ureq::get(&url).call().unwrap();
-        let described = &operation["responses"][response.status().as_str()]["content"];
-        let kind = response.headers()["content-type"]
-            .to_str()
-            .unwrap()
-            .to_owned();
-        let kind = kind.split(';').next().unwrap();
-        assert!(
-            !described[kind].is_null(),
-            "{path}: {kind} is not in {described}"
-        );
-        asked += 1;
-        // Every member of an answer is documented, and every required one is present.
-        let Some(schema) = described[kind]["schema"].as_object() else {
-            continue;
-        };
-        if kind == "application/json" && path != "/openapi.json" {
-            let text = response.body_mut().read_to_string().unwrap();
-            let answer: Value = serde_json::from_str(&text).unwrap();
-            check(&document, &Value::Object(schema.clone()), &answer, path);
-        }
-    }
-    assert!(asked >= 12, "only {asked} were asked");
-}
-
-/// Checks `value` against the part of JSON Schema that the document uses for answers.
-fn check(document: &Value, schema: &Value, value: &Value, place: &str) {
-    let schema = match schema["$ref"].as_str() {
-        Some(reference) => document.pointer(&reference[1..]).unwrap(),
-        None => schema,
-    };
-    for required in schema["required"].as_array().into_iter().flatten() {
-        assert!(
-            value.get(required.as_str().unwrap()).is_some(),
-            "{place} lacks {required}: {value}"
-        );
-    }
-    if let (Some(described), Some(members)) = (schema["properties"].as_object(), value.as_object())
-    {
-        for (name, member) in members {
-            let free = schema["additionalProperties"] == true;
-            match described.get(name) {
-                Some(schema) => check(document, schema, member, &format!("{place}/{name}")),
-                None => assert!(free, "{place}/{name} is not described"),
-            }
-        }
-    }
-    for (at, item) in value.as_array().into_iter().flatten().enumerate() {
-        check(document, &schema["items"], item, &format!("{place}/{at}"));
-    }
-    let kind = match value {
-        Value::Null => "null",
-        Value::Bool(_) => "boolean",
-        Value::Number(number) if number.is_f64() => "number",
-        Value::Number(_) => "integer",
-        Value::String(_) => "string",
-        Value::Array(_) => "array",
-        Value::Object(_) => "object",
-    };
-    let types: Vec<&str> = match &schema["type"] {
-        Value::String(one) => vec![one],
-        Value::Array(several) => several.iter().filter_map(Value::as_str).collect(),
-        _ => return,
-    };
-    let right = types.contains(&kind) || kind == "integer" && types.contains(&"number");
-    assert!(right, "{place} is {kind}, and not {types:?}");
-}
 
 #[test]
 fn the_dashboard_loads_nothing_from_other_servers() {

@@ -17,8 +17,8 @@ use meridian_shard::{ShardState, device_key, only_clears};
 use parking_lot::Mutex;
 use tokio::sync::SemaphorePermit;
 
-use super::types::{Device, DevicePage};
-use super::{live, typed};
+use super::live;
+use crate::devices::DeviceAnswer;
 use crate::{Api, devices};
 use meridian_base::clock::wall_ms;
 use meridian_base::runtime;
@@ -48,7 +48,7 @@ struct Subscriber {
     filter: devices::Filter,
     /// The key after which the next page of present devices begins; `None` after the last page.
     after: Option<String>,
-    present: VecDeque<Device>,
+    present: VecDeque<DeviceAnswer>,
     /// Regions and names of the devices that have changed.
     changed: BoxStream<'static, Result<(String, String)>>,
     /// Key and state of the last changed device.
@@ -60,7 +60,7 @@ pub(super) fn follow(
     api: &Arc<Api>,
     place: SemaphorePermit<'static>,
     filter: devices::Filter,
-) -> BoxStream<'static, Result<Device>> {
+) -> BoxStream<'static, Result<DeviceAnswer>> {
     let subscriber = Subscriber {
         api: Arc::clone(api),
         filter,
@@ -78,7 +78,7 @@ pub(super) fn follow(
 }
 
 impl Subscriber {
-    async fn next(&mut self) -> Result<Option<Device>> {
+    async fn next(&mut self) -> Result<Option<DeviceAnswer>> {
         loop {
             if let Some(device) = self.present.pop_front() {
                 return Ok(Some(device));
@@ -91,7 +91,6 @@ impl Subscriber {
                     self.api.node.broker.tracking.catch_up_all().await;
                 }
                 let page = devices::page(&self.api, &self.filter, &after, PAGE).await;
-                let page: DevicePage = typed(Ok(page))?;
                 self.present = page.data.into();
                 self.after = page.meta.cursor;
                 continue;
@@ -108,7 +107,7 @@ impl Subscriber {
 
     /// The state of a device that has changed; `None` if the filter does not select it, or if the
     /// client has just got this state.
-    async fn state_of(&mut self, region: &str, name: &str) -> Result<Option<Device>> {
+    async fn state_of(&mut self, region: &str, name: &str) -> Result<Option<DeviceAnswer>> {
         let node = &self.api.node;
         let by_region = node.cluster.agreed.settings().shards.devices_by_region;
         let key = device_key(region, name, by_region).into_owned();
@@ -128,8 +127,7 @@ impl Subscriber {
             return Ok(None);
         }
         let (key, state) = self.last.insert(latest);
-        let device = devices::shown(&self.api, key, state, wall_ms());
-        typed(Ok(device)).map(Some)
+        Ok(Some(devices::shown(&self.api, key, state, wall_ms())))
     }
 }
 

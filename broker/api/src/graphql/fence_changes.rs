@@ -16,7 +16,7 @@ use meridian_shard::FenceStore;
 use tokio::sync::{SemaphorePermit, watch};
 
 use super::live::GATHER;
-use super::query::{fence, long};
+use super::query::fence;
 use super::types::FenceChange;
 use crate::fences;
 use meridian_auth::Regions;
@@ -52,7 +52,7 @@ pub(super) fn follow(
     });
     let ids = waiting.iter().map(|fence| fence.id().to_owned());
     let first = FenceChange {
-        revision: long(fences.revision),
+        revision: fences.revision.into(),
         keep: Some(ids.collect()),
         fence: None,
         removed: None,
@@ -103,7 +103,7 @@ impl Subscriber {
     fn change_of(&self, id: &str) -> Result<FenceChange> {
         let present = fences::find(&self.fences, &self.regions, id).ok();
         Ok(FenceChange {
-            revision: long(self.fences.revision),
+            revision: self.fences.revision.into(),
             keep: None,
             removed: present.is_none().then(|| id.to_owned()),
             fence: present.map(fence).transpose()?,

@@ -15,6 +15,7 @@ mod large_queries;
 mod limits;
 mod live;
 mod media_type;
+mod messages;
 mod mutation;
 mod pings;
 mod query;
@@ -44,6 +45,7 @@ use super::{Api, Shared};
 use large_queries::LargeQueries;
 use limits::QueryLimits;
 use meridian_gateways::http::{Problem, read_body};
+use messages::{GraphqlRequest, GraphqlResult};
 use mutation::Mutation;
 use query::Query;
 use subscription::Subscription;
@@ -78,7 +80,16 @@ pub fn schema_text() -> String {
     SCHEMA.schema.sdl_with_options(options)
 }
 
-/// `POST graphql`: a query or a mutation.
+/// Execute a GraphQL query or mutation.
+///
+/// A mutation needs the role of the REST route that makes the same change. With `Accept:
+/// application/graphql-response+json`, the result has that media type, and a query that cannot be
+/// executed gets 400 with `errors` and without `data`.
+#[utoipa::path(
+    post, path = "/api/v1/graphql", operation_id = "queryGraphql",
+    request_body = GraphqlRequest,
+    responses((status = 200, body = GraphqlResult, description = "The result")),
+)]
 pub(super) async fn answer(
     State(api): Shared,
     caller: Caller,
@@ -93,7 +104,19 @@ pub(super) async fn answer(
     Ok(media_type::respond(&headers, response))
 }
 
-/// `GET graphql`: a WebSocket for subscriptions, or else the text of the schema.
+/// Open a WebSocket for subscriptions, or return the GraphQL schema.
+///
+/// With `Upgrade: websocket` and the subprotocol `graphql-transport-ws`, the connection becomes a
+/// WebSocket. A browser cannot send credentials with the request. It sends them as the member
+/// `Authorization` in the payload of `connection_init`.
+#[utoipa::path(
+    get, path = "/api/v1/graphql", operation_id = "openGraphql",
+    responses(
+        (status = 101, description = "The WebSocket is open"),
+        (status = 200, body = String, description = "Without `Upgrade`: the schema"),
+        (status = 400), (status = 503),
+    ),
+)]
 pub(super) async fn open(
     State(api): Shared,
     request: axum::extract::Request,
@@ -134,11 +157,10 @@ fn parameters(filter: &impl Serialize, others: &Value) -> Parameters {
     Parameters::of(pairs.collect())
 }
 
-/// Converts the answer of a REST route.
-fn typed<T: DeserializeOwned>(answer: Result<Value, Problem>) -> Result<T> {
-    let answer = answer.map_err(refused)?;
-    serde_json::from_value(answer).map_err(|error| {
-        let detail = format!("this node could not convert the answer: {error}");
+/// Reads the JSON of an event.
+fn typed<T: DeserializeOwned>(event: Option<Value>) -> Result<T> {
+    serde_json::from_value(event.unwrap_or_default()).map_err(|error| {
+        let detail = format!("this node could not convert an event: {error}");
         refused(Problem::unavailable(detail))
     })
 }

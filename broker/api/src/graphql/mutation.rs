@@ -7,11 +7,12 @@ use axum::body::Bytes;
 use axum::http::Method;
 use serde_json::Value;
 
-use super::query::long;
-use super::types::{Long, StoredFence, StoredFences};
+use super::types::StoredRevision;
 use super::{api, caller, refused};
+use crate::answer::Long;
 use crate::client::Client;
 use crate::condition::Condition;
+use crate::fences::StoredFences;
 use crate::{fences, guard};
 use meridian_gateways::http::Problem;
 
@@ -30,7 +31,7 @@ impl Mutation {
         id: String,
         feature: Value,
         if_rev: Option<Long>,
-    ) -> Result<Option<StoredFence>> {
+    ) -> Result<Option<StoredRevision>> {
         let (api, regions) = (api(ctx), caller(ctx).regions());
         let change = async {
             let condition = condition(if_rev)?;
@@ -38,8 +39,8 @@ impl Mutation {
             fences::store(api, regions, &id, body.as_bytes(), &condition).await
         };
         let stored = changed(ctx, (&Method::PUT, FENCE), &id, change).await?;
-        Ok(Some(StoredFence {
-            rev: long(stored.revision),
+        Ok(Some(StoredRevision {
+            rev: stored.revision.into(),
             warnings: stored.warnings,
         }))
     }
@@ -57,11 +58,7 @@ impl Mutation {
             true => Method::PUT,
             false => Method::POST,
         };
-        let (count, warnings) = changed(ctx, (&method, FENCES), "", change).await?;
-        Ok(Some(StoredFences {
-            fences: long(count as u64),
-            warnings,
-        }))
+        changed(ctx, (&method, FENCES), "", change).await.map(Some)
     }
 
     /// Removes one fence, and returns its id. With if_rev, only if this is still its revision

@@ -1,17 +1,20 @@
 //! The queries.
 
 use async_graphql::{Context, Object, Result};
+use meridian_gateways::http::Problem;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::types::{
-    AlertFilter, AlertPage, Device, DeviceFilter, DevicePage, Fence, FencePage, Long, Meta, Order,
-    PositionFilter, PositionPage, Track, TrackFilter,
-};
+use super::types::{Order, VersionedFence};
 use super::{
     DEVICE_COMPLEXITY, FENCE_COMPLEXITY, FENCES_COMPLEXITY, LIMIT, api, caller, list_complexity,
     log_complexity, parameters, refused, typed,
 };
+use crate::alerts::{AlertFilter, AlertPage};
+use crate::answer::Paged;
+use crate::devices::{DeviceAnswer, DeviceFilter, DevicePage, TrackFilter, TrackPage};
 use crate::own_properties::as_given;
+use crate::positions::{PositionFilter, PositionPage};
 use crate::{alerts, devices, fences, positions};
 
 pub(super) struct Query;
@@ -28,7 +31,8 @@ impl Query {
         cursor: Option<String>,
     ) -> Result<Option<PositionPage>> {
         let parameters = parameters(&filter, &json!({ "limit": limit, "cursor": cursor }));
-        typed(positions::find(api(ctx), caller(ctx).regions(), &parameters).await)
+        let found = positions::find(api(ctx), caller(ctx).regions(), &parameters).await;
+        found.map(Some).map_err(refused)
     }
 
     /// Devices with their states, by id
@@ -41,7 +45,8 @@ impl Query {
         cursor: Option<String>,
     ) -> Result<Option<DevicePage>> {
         let parameters = parameters(&filter, &json!({ "limit": limit, "cursor": cursor }));
-        typed(devices::find(api(ctx), caller(ctx).regions(), &parameters).await)
+        let found = devices::find(api(ctx), caller(ctx).regions(), &parameters).await;
+        found.map(Some).map_err(refused)
     }
 
     /// One device. Needs the region if devices of different regions have the same id
@@ -51,10 +56,11 @@ impl Query {
         ctx: &Context<'_>,
         id: String,
         region: Option<String>,
-    ) -> Result<Option<Device>> {
+    ) -> Result<Option<DeviceAnswer>> {
         let parameters = parameters(&Value::Null, &json!({ "region": region }));
         let regions = caller(ctx).regions();
-        typed(devices::find_one(api(ctx), regions, &id, &parameters))
+        let found = devices::find_one(api(ctx), regions, &id, &parameters);
+        found.map(Some).map_err(refused)
     }
 
     /// Reported positions of a device between two times, as far back as the event logs reach
@@ -67,11 +73,11 @@ impl Query {
         #[graphql(default_with = "Order::Oldest")] order: Order,
         limit: Option<i32>,
         cursor: Option<String>,
-    ) -> Result<Option<Track>> {
+    ) -> Result<Option<TrackPage>> {
         let others = json!({ "order": order, "limit": limit, "cursor": cursor });
         let parameters = parameters(&filter, &others);
         let regions = caller(ctx).regions();
-        typed(devices::track_of(api(ctx), regions, device, &parameters).await)
+        events(devices::track_of(api(ctx), regions, device, &parameters).await)
     }
 
     /// Past alerts, as far back as the event logs reach
@@ -87,7 +93,7 @@ impl Query {
         let others = json!({ "order": order, "limit": limit, "cursor": cursor });
         let parameters = parameters(&filter, &others);
         let regions = caller(ctx).regions();
-        typed(alerts::find(api(ctx), regions, &parameters, LIMIT).await)
+        events(alerts::find(api(ctx), regions, &parameters, LIMIT).await)
     }
 
     /// Fences, by id
@@ -97,25 +103,19 @@ impl Query {
         ctx: &Context<'_>,
         limit: Option<i32>,
         cursor: Option<String>,
-    ) -> Result<Option<FencePage>> {
+    ) -> Result<Option<Paged<VersionedFence>>> {
         let limit = limit.map_or(json!(LIMIT), |limit| json!(limit));
         let parameters = parameters(&Value::Null, &json!({ "limit": limit, "cursor": cursor }));
         let fences = api(ctx).node.cluster.meta.lock().fences().clone();
         let page = fences::page(&fences, caller(ctx).regions(), &parameters);
         let (records, cursor) = page.map_err(refused)?;
-        let data: Result<Vec<Fence>> = records.into_iter().map(fence).collect();
-        let meta = Meta {
-            cursor: cursor.map(str::to_owned),
-            next: None,
-            log_since: None,
-            hint: None,
-        };
-        Ok(Some(FencePage { data: data?, meta }))
+        let data: Result<Vec<VersionedFence>> = records.into_iter().map(fence).collect();
+        Ok(Some(Paged::new(data?, cursor.map(str::to_owned))))
     }
 
     /// One fence
     #[graphql(complexity = "FENCE_COMPLEXITY + child_complexity")]
-    async fn fence(&self, ctx: &Context<'_>, id: String) -> Result<Option<Fence>> {
+    async fn fence(&self, ctx: &Context<'_>, id: String) -> Result<Option<VersionedFence>> {
         let fences = api(ctx).node.cluster.meta.lock().fences().clone();
         let found = fences::find(&fences, caller(ctx).regions(), &id);
         fence(found.map_err(refused)?).map(Some)
@@ -123,15 +123,17 @@ impl Query {
 }
 
 /// A fence with its revision.
-pub(super) fn fence(record: &meridian_shard::log::FenceRecord) -> Result<Fence> {
-    Ok(Fence {
+pub(super) fn fence(record: &meridian_shard::log::FenceRecord) -> Result<VersionedFence> {
+    Ok(VersionedFence {
         id: record.id.clone(),
-        rev: long(record.rev),
+        rev: record.rev.into(),
         feature: serde_json::from_str(&as_given(&record.feature_json))?,
     })
 }
 
-/// Revisions and numbers of entries never reach the limit.
-pub(super) fn long(number: u64) -> Long {
-    Long(i64::try_from(number).unwrap_or(i64::MAX))
+/// Converts a page of events.
+fn events<T: DeserializeOwned>(page: Result<Paged<Value>, Problem>) -> Result<Option<Paged<T>>> {
+    let Paged { data, meta } = page.map_err(refused)?;
+    let data: Result<Vec<T>> = data.into_iter().map(|event| typed(Some(event))).collect();
+    Ok(Some(Paged { data: data?, meta }))
 }

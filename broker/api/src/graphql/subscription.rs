@@ -7,10 +7,11 @@ use serde_json::{Value, json};
 
 use super::live::follow;
 use super::socket::take_place;
-use super::types::{Alert, Device, FenceChange, ReportedPosition};
+use super::types::FenceChange;
 use super::{api, caller, device_changes, fence_changes, parameters, refused, typed};
+use crate::devices::DeviceAnswer;
+use crate::event_schemas::{AlertAnswer, ReportedPosition, alert_json, position_json};
 use crate::{alerts, devices};
-use meridian_gateways::http::Problem;
 
 pub(super) struct Subscription;
 
@@ -36,7 +37,7 @@ impl Subscription {
                     && is(&region, &position.region)
                     && (fence.as_ref()).is_none_or(|fence| position.fences.contains(fence)) =>
             {
-                Some(converted(devices::as_json(position)))
+                Some(typed(position_json(position)))
             }
             _ => None,
         };
@@ -51,13 +52,13 @@ impl Subscription {
         region: Option<String>,
         fence: Option<String>,
         #[graphql(name = "type")] kind: Option<String>,
-    ) -> Result<BoxStream<'static, Result<Alert>>> {
+    ) -> Result<BoxStream<'static, Result<AlertAnswer>>> {
         let place = take_place()?;
         let others = json!({ "device": device, "region": region, "fence": fence, "type": kind });
         let parameters = parameters(&Value::Null, &others);
         let filter = alerts::Filter::read(&parameters, caller(ctx).regions()).map_err(refused)?;
         let pick = move |event: &Body| match event {
-            Body::Alert(alert) if filter.has(alert) => Some(converted(alerts::as_json(alert))),
+            Body::Alert(alert) if filter.has(alert) => Some(typed(alert_json(alert))),
             _ => None,
         };
         Ok(follow(api(ctx), place, pick))
@@ -71,7 +72,7 @@ impl Subscription {
         region: Option<String>,
         fence: Option<String>,
         state: Option<String>,
-    ) -> Result<BoxStream<'static, Result<Device>>> {
+    ) -> Result<BoxStream<'static, Result<DeviceAnswer>>> {
         let place = take_place()?;
         let others = json!({ "q": q, "region": region, "fence": fence, "state": state });
         let parameters = parameters(&Value::Null, &others);
@@ -85,9 +86,4 @@ impl Subscription {
         let regions = caller(ctx).regions().clone();
         Ok(fence_changes::follow(&api(ctx).node, place, regions))
     }
-}
-
-fn converted<T: serde::de::DeserializeOwned>(event: Option<Value>) -> Result<T> {
-    let unreadable = || Problem::unavailable("this node could not convert an event");
-    typed(event.ok_or_else(unreadable))
 }

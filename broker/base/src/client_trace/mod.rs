@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use serde_json::Value;
 
 use past::Past;
-pub use past::PastConnections;
+pub use past::{PastConnectionReport, PastConnections};
 use trace::{Line, Trace};
 pub use trace::{TooManyTraces, TraceFilter};
 

@@ -5,7 +5,8 @@
 use std::collections::{HashSet, VecDeque};
 use std::net::{IpAddr, SocketAddr};
 
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use super::{Subject, format_time, shortened};
 use crate::runtime;
@@ -17,13 +18,33 @@ const UNNAMED_MAX: usize = 256;
 /// Ended connections that are remembered.
 const ENDED_MAX: usize = 4096;
 
-/// Connections of some clients, oldest first, as JSON.
+/// Connections of some clients, oldest first.
 #[derive(Debug, Default)]
 pub struct PastConnections {
     /// Connections that were refused.
-    pub refused: Vec<Value>,
+    pub refused: Vec<PastConnectionReport>,
     /// Connections that were accepted, and have ended.
-    pub ended: Vec<Value>,
+    pub ended: Vec<PastConnectionReport>,
+}
+
+/// A connection that was refused or has ended.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct PastConnectionReport {
+    /// Empty if the client had not named itself yet.
+    pub client_id: String,
+    /// Empty if the client had no user.
+    pub user: String,
+    /// Address and port of the client.
+    pub address: String,
+    /// The listener that accepted the connection.
+    pub listener: String,
+    /// Why the connection was refused or has ended.
+    pub cause: String,
+    /// When that happened last.
+    #[schema(format = DateTime)]
+    pub time: String,
+    /// How often the same has happened.
+    pub times: u64,
 }
 
 /// A connection that is over.
@@ -60,12 +81,16 @@ impl PastConnection {
         self.ip() == other.ip() && self.client_id == other.client_id && self.cause == other.cause
     }
 
-    fn to_json(&self) -> Value {
-        json!({
-            "client_id": self.client_id, "user": self.user, "address": self.address.to_string(),
-            "listener": self.listener, "cause": self.cause, "time": format_time(self.at_ms),
-            "times": self.times,
-        })
+    fn report(&self) -> PastConnectionReport {
+        PastConnectionReport {
+            client_id: self.client_id.to_string(),
+            user: self.user.to_string(),
+            address: self.address.to_string(),
+            listener: self.listener.to_owned(),
+            cause: self.cause.to_string(),
+            time: format_time(self.at_ms),
+            times: self.times,
+        }
     }
 }
 
@@ -104,12 +129,9 @@ impl Past {
         let refused = self.refused.iter().filter(is_meant);
         let unnamed = self.unnamed.iter().filter(is_near);
         PastConnections {
-            refused: refused
-                .chain(unnamed)
-                .map(PastConnection::to_json)
-                .collect(),
+            refused: refused.chain(unnamed).map(PastConnection::report).collect(),
             ended: (self.ended.iter().filter(is_meant))
-                .map(PastConnection::to_json)
+                .map(PastConnection::report)
                 .collect(),
         }
     }

@@ -72,15 +72,9 @@ fn refused_connections_are_remembered_once_for_each_cause() {
     let address: IpAddr = [192, 0, 2, 1].into();
     let past = traces.past_of(&HashSet::from(["truck"]), &[address]);
     let causes: Vec<_> = (past.refused.iter())
-        .map(|refused| (refused["cause"].as_str().unwrap(), refused["times"].clone()))
+        .map(|refused| (refused.cause.as_str(), refused.times))
         .collect();
-    assert_eq!(
-        causes,
-        [
-            ("wrong password", Value::from(3)),
-            ("no certificate", Value::from(1))
-        ]
-    );
+    assert_eq!(causes, [("wrong password", 3), ("no certificate", 1)]);
     assert_eq!(past.ended.len(), 1);
 }
 

@@ -11,7 +11,10 @@ use ahash::{HashMap, RandomState};
 use meridian_geo_engine::{Coordinate, RejectReason, distance_m};
 use meridian_shard::{FixResult, log};
 use parking_lot::{Mutex, RwLock};
+use serde::Serialize;
 use serde_json::{Value, json};
+use utoipa::ToSchema;
+use utoipa::openapi::{ObjectBuilder, Type};
 
 /// Fixes of one device.
 const FIXES_MAX: usize = 50;
@@ -41,6 +44,37 @@ pub struct Spot {
     pub ts_ms: i64,
     /// The place.
     pub at: Coordinate,
+}
+
+/// Why a fix was reported, or not.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct ExplainedFix {
+    /// Time at which the broker received the fix, epoch milliseconds.
+    heard: i64,
+    /// Time of the measurement.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    ts: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    lat: Option<f64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    lon: Option<f64>,
+    #[schema(schema_with = results)]
+    result: &'static str,
+    /// Code of the reason, if the fix was rejected or corrected.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    reason: Option<String>,
+    /// The reason in words, with the measured value and the setting.
+    detail: String,
+}
+
+fn results() -> ObjectBuilder {
+    let names = "reported filtered late duplicate rejected corrected".split(' ');
+    let text = ObjectBuilder::new().schema_type(Type::String);
+    text.enum_values(Some(names))
 }
 
 #[derive(Debug, Clone)]
@@ -195,18 +229,15 @@ impl PreviousFixes {
             Outcome::Clocked => ("corrected", Some("clock".to_owned())),
             Outcome::Unreadable(_) => ("rejected", Some("malformed".to_owned())),
         };
-        let mut explained = json!({
-            "heard": entry.received_ms, "result": result, "detail": self.detail(entry, settings),
-        });
-        if let Some(reason) = reason {
-            explained["reason"] = reason.into();
-        }
-        if let Some(Spot { ts_ms, at }) = entry.spot {
-            explained["ts"] = ts_ms.into();
-            explained["lat"] = at.lat_deg().into();
-            explained["lon"] = at.lon_deg().into();
-        }
-        explained
+        json!(ExplainedFix {
+            heard: entry.received_ms,
+            ts: entry.spot.map(|spot| spot.ts_ms),
+            lat: entry.spot.map(|spot| spot.at.lat_deg()),
+            lon: entry.spot.map(|spot| spot.at.lon_deg()),
+            result,
+            reason,
+            detail: self.detail(entry, settings),
+        })
     }
 
     fn detail(&self, entry: &Entry, settings: &log::Settings) -> String {

@@ -15,7 +15,7 @@ use meridian_mqtt::topic::{TopicFilter, TopicName};
 use parking_lot::RwLock;
 
 pub use feed::DeviceReport;
-pub use history::{FixHistory, Outcome, Spot};
+pub use history::{ExplainedFix, FixHistory, Outcome, Spot};
 pub use input::{InputError, InputPattern};
 pub use payload::Encoding;
 pub use regions::DeviceRegions;

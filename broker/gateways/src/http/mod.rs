@@ -12,7 +12,7 @@ use bytes::BytesMut;
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
 use meridian_raft::long_copy;
 
-pub use problem::Problem;
+pub use problem::{Problem, ProblemDocument};
 
 /// Largest head of a request, bytes; a larger one is answered 431.
 pub const HEAD_BYTES_MAX: u32 = 64 << 10;

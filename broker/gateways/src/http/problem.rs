@@ -5,7 +5,9 @@ use std::time::Duration;
 use axum::Json;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use serde::Serialize;
 use serde_json::{Value, json};
+use utoipa::ToSchema;
 
 /// An answer that describes an error and its place.
 #[derive(Debug)]
@@ -17,6 +19,19 @@ pub struct Problem {
     field: Option<String>,
     /// When the same request may succeed.
     retry_after: Option<Duration>,
+}
+
+/// A problem document (RFC 9457).
+#[derive(Debug, Serialize, ToSchema)]
+pub struct ProblemDocument {
+    r#type: &'static str,
+    title: &'static str,
+    status: u16,
+    detail: String,
+    /// JSON pointer into the body, or name of a parameter or header.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    field: Option<String>,
 }
 
 impl Problem {
@@ -117,13 +132,13 @@ impl Problem {
 
     /// The problem document.
     pub fn to_json(&self) -> Value {
-        let mut document = json!({
-            "type": "about:blank", "title": self.title, "status": self.status.as_u16(), "detail": self.detail,
-        });
-        if let Some(field) = &self.field {
-            document["field"] = field.as_str().into();
-        }
-        document
+        json!(ProblemDocument {
+            r#type: "about:blank",
+            title: self.title,
+            status: self.status.as_u16(),
+            detail: self.detail.clone(),
+            field: self.field.clone()
+        })
     }
 }
 

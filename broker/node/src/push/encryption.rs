@@ -8,6 +8,7 @@ use ring::error::Unspecified;
 use ring::hmac;
 use ring::rand::{SecureRandom as _, SystemRandom};
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 /// Bytes of the secret of a browser (RFC 8291 §3.2).
 const SECRET_BYTES: usize = 16;
@@ -21,7 +22,7 @@ const RECORD_BYTES: u32 = 4096;
 const LAST_RECORD: u8 = 2;
 
 /// The `keys` of a browser's `PushSubscription`, in Base64 for URLs.
-#[derive(Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct BrowserKeys {
     /// The public key of the browser.
     p256dh: String,

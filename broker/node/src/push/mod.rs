@@ -23,7 +23,9 @@ pub use endpoint::Endpoint;
 pub use endpoint::PushHost;
 pub use key::PushKey;
 pub use sink::PushSink;
-pub use subscription::{SaveError, Subscription, Units, remove, save, subscriptions};
+pub use subscription::{
+    BrowserReport, SaveError, Subscription, Units, remove, save, subscriptions,
+};
 
 /// The settings of `[push]`.
 #[derive(Debug)]

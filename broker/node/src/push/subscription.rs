@@ -3,7 +3,7 @@
 use meridian_shard::{MetaState, facts};
 use ring::digest;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use utoipa::ToSchema;
 
 use super::encryption::BrowserKeys;
 use meridian_auth::{Auth, Regions};
@@ -46,8 +46,29 @@ pub struct Subscription {
     pub renewed_s: u64,
 }
 
+/// A browser that gets notifications.
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = Browser)]
+pub struct BrowserReport {
+    /// Identifies the browser.
+    id: String,
+    /// Address of the browser at its push service.
+    endpoint: String,
+    /// Types of alerts; empty for all.
+    types: Vec<String>,
+    /// Patterns of devices; empty for all.
+    devices: Vec<String>,
+    /// Ids of fences; empty for all alerts, also those without a fence.
+    fences: Vec<String>,
+    /// Language of the notifications.
+    language: String,
+    units: Units,
+    /// Time of the last subscription, epoch milliseconds.
+    renewed: u64,
+}
+
 /// Units of speeds.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Units {
     #[default]
@@ -74,12 +95,17 @@ impl Subscription {
     }
 
     /// The entry of a list in the API.
-    pub fn to_json(&self) -> Value {
-        json!({
-            "id": self.id(), "endpoint": self.endpoint, "types": self.types, "devices": self.devices,
-            "fences": self.fences, "language": self.language, "units": self.units,
-            "renewed": 1000 * self.renewed_s,
-        })
+    pub fn report(&self) -> BrowserReport {
+        BrowserReport {
+            id: self.id(),
+            endpoint: self.endpoint.clone(),
+            types: self.types.clone(),
+            devices: self.devices.clone(),
+            fences: self.fences.clone(),
+            language: self.language.clone(),
+            units: self.units,
+            renewed: 1000 * self.renewed_s,
+        }
     }
 
     /// The regions that the user may see now; `None` if the user has no rights any more.
@@ -161,6 +187,8 @@ fn displaced<'a>(
 #[cfg(test)]
 pub(super) mod tests {
     use meridian_shard::MemoryStore;
+
+    use serde_json::json;
 
     use super::*;
 

@@ -1,0 +1,260 @@
+//! All routes of the API. The router and the OpenAPI document are both made from this list, and a
+//! handler without a description (`#[utoipa::path]`) cannot be on it.
+
+use std::sync::{Arc, LazyLock};
+
+use axum::Extension;
+use axum::http::header;
+use axum::response::IntoResponse;
+use utoipa::openapi::RefOr;
+use utoipa::openapi::path::ParameterIn;
+use utoipa_axum::router::{OpenApiRouter, UtoipaMethodRouter};
+
+use crate::request::Described;
+use crate::{
+    Api, acknowledgements, alerts, audit, backup, clients, cluster, devices, fences, forget,
+    graphql, health, openapi, operate, position_stream, positions, problems, publish, push,
+    regions, sign_in, sinks, trace, trips,
+};
+
+type Routes = OpenApiRouter<Arc<Api>>;
+
+/// The handlers, by their tags in the document.
+macro_rules! tagged {
+    ($($tag:literal: $($($handler:ident)::+),+;)+) => {
+        Routes::default()$($(.routes(describe($tag, utoipa_axum::routes!($($handler)::+))))+)+
+    };
+}
+
+/// The routes that need no credentials.
+pub(crate) fn open() -> Routes {
+    tagged! { "health": health::alive, health::ready, health::ready_in_order; }
+}
+
+/// The routes that need a role; `permissions` names it.
+pub(crate) fn guarded() -> Routes {
+    tagged! {
+        "session": sign_in::show, sign_in::begin, sign_in::end;
+        "fences": fences::list, fences::replace, fences::add;
+        "fences": fences::get, fences::put, fences::remove;
+        "positions": positions::query, position_stream::follow, positions::get;
+        "devices": devices::list, devices::get, devices::explain, devices::track, trips::list;
+        "devices": forget::forget_silent, forget::forget;
+        "alerts": alerts::list;
+        "alerts": acknowledgements::list, acknowledgements::add, acknowledgements::remove;
+        "graphql": graphql::open, graphql::answer;
+        "push": push::key, push::list, push::subscribe, push::unsubscribe;
+        "operate": operate::nodes, cluster::change_node, cluster::rebalance, cluster::promote;
+        "operate": problems::list;
+        "operate": regions::list, regions::add, regions::remove, regions::split;
+        "operate": operate::shards, cluster::transfer, cluster::verify, cluster::move_copy;
+        "operate": clients::list, clients::show, operate::kick, trace::trace;
+        "operate": sinks::list, sinks::pause, sinks::resume, sinks::test;
+        "operate": sinks::replay, sinks::stop_replay;
+        "operate": backup::schedule, backup::create, backup::stored;
+        "operate": publish::publish, operate::config, operate::reload, audit::list;
+        "health": health::metrics, document;
+    }
+}
+
+/// Gives a route its tag, and its requests the names of the described parameters.
+fn describe(
+    tag: &str,
+    (schemas, mut paths, handler): UtoipaMethodRouter<Arc<Api>>,
+) -> UtoipaMethodRouter<Arc<Api>> {
+    let operations = paths.paths.values_mut().flat_map(|item| {
+        [
+            &mut item.get,
+            &mut item.put,
+            &mut item.post,
+            &mut item.delete,
+            &mut item.patch,
+        ]
+    });
+    let mut names = Vec::new();
+    for operation in operations.flatten() {
+        operation.tags = Some(vec![tag.to_owned()]);
+        for parameter in operation.parameters.iter().flatten() {
+            if let RefOr::T(parameter) = parameter
+                && parameter.parameter_in == ParameterIn::Query
+            {
+                names.push(parameter.name.clone());
+            }
+        }
+    }
+    let handler = handler.route_layer(Extension(Described(names.into())));
+    (schemas, paths, handler)
+}
+
+/// The OpenAPI document of the API, as JSON.
+#[must_use]
+pub fn openapi_text() -> &'static str {
+    static TEXT: LazyLock<String> = LazyLock::new(|| {
+        let document = openapi::document(open().into_openapi(), guarded().into_openapi());
+        format!("{document:#}")
+    });
+    &TEXT
+}
+
+/// This document.
+#[utoipa::path(
+    get, path = "/openapi.json", operation_id = "openapi",
+    responses((status = 200, description = "This document",
+        body = std::collections::HashMap<String, serde_json::Value>)),
+)]
+async fn document() -> impl IntoResponse {
+    ([(header::CONTENT_TYPE, "application/json")], openapi_text())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::permissions::TABLE;
+    use crate::request::LIMIT_MAX;
+
+    const METHODS: [&str; 7] = ["get", "put", "post", "delete", "patch", "head", "options"];
+
+    fn document() -> Value {
+        serde_json::from_str(openapi_text()).unwrap()
+    }
+
+    /// Each operation with its path and method.
+    fn operations(document: &Value) -> Vec<(String, String, Value)> {
+        let paths = document["paths"].as_object().unwrap();
+        paths
+            .iter()
+            .flat_map(|(path, item)| {
+                let methods = item.as_object().unwrap().iter();
+                methods
+                    .filter(|(method, _)| METHODS.contains(&method.as_str()))
+                    .map(move |(method, operation)| {
+                        (path.clone(), method.clone(), operation.clone())
+                    })
+            })
+            .collect()
+    }
+
+    #[test]
+    fn each_guarded_route_has_a_row_in_the_table_of_permissions() {
+        let mut operations = operations(&document());
+        operations.retain(|(_, _, operation)| operation["security"] != json!([]));
+        let routed = operations
+            .iter()
+            .map(|(path, method, _)| (&**method, &**path));
+        let rows = TABLE.iter().map(|(method, path, ..)| (*method, *path));
+        let listed: BTreeSet<(&str, &str)> = rows.collect();
+        assert_eq!(
+            listed,
+            routed.collect(),
+            "permissions.rs needs one row for each route"
+        );
+        assert_eq!(listed.len(), TABLE.len(), "a call is listed twice");
+    }
+
+    #[test]
+    fn every_operation_says_what_it_does_takes_and_answers() {
+        let document = document();
+        let mut ids = BTreeSet::new();
+        for (path, method, operation) in operations(&document) {
+            let place = format!("{method} {path}");
+            assert!(
+                operation["summary"]
+                    .as_str()
+                    .is_some_and(|text| !text.is_empty()),
+                "{place}"
+            );
+            let id = operation["operationId"].as_str().unwrap_or_default();
+            assert!(!id.is_empty() && ids.insert(id.to_owned()), "{place}: {id}");
+            let responses = operation["responses"].as_object().unwrap();
+            assert!(
+                responses.keys().any(|status| status.starts_with('2')),
+                "{place}"
+            );
+            let named: BTreeSet<&str> = path.split(['{', '}']).skip(1).step_by(2).collect();
+            let parameters = operation["parameters"]
+                .as_array()
+                .cloned()
+                .unwrap_or_default();
+            let in_path: BTreeSet<&str> = parameters
+                .iter()
+                .filter(|parameter| parameter["in"] == "path" && parameter["required"] == true)
+                .filter_map(|parameter| parameter["name"].as_str())
+                .collect();
+            assert_eq!(in_path, named, "{place}");
+            let is_open = ["/healthz", "/readyz", "/readyz/ordered"].contains(&path.as_str());
+            assert_eq!(operation["security"] == json!([]), is_open, "{place}");
+            assert_eq!(
+                operation["x-role"].is_null(),
+                is_open || id == "signIn",
+                "{place}"
+            );
+        }
+    }
+
+    #[test]
+    fn every_list_tells_the_range_and_the_default_of_its_limit_and_its_order() {
+        for (path, method, operation) in operations(&document()) {
+            let parameters = operation["parameters"].as_array().into_iter().flatten();
+            let named = |name: &str| {
+                let mut parameters = parameters.clone();
+                parameters.find(|parameter| parameter["name"] == name)
+            };
+            let Some(limit) = named("limit") else {
+                continue;
+            };
+            let place = format!("{method} {path}");
+            let schema = &limit["schema"];
+            let range = (&schema["minimum"], &schema["maximum"]);
+            assert_eq!(range, (&json!(1), &json!(LIMIT_MAX)), "{place}");
+            let has_no_default = limit["description"].to_string().contains("without it, all");
+            assert!(schema["default"].is_u64() || has_no_default, "{place}");
+            let answer = &operation["responses"]["200"]["description"];
+            let text = format!("{} {answer}", operation["summary"]);
+            let mut orders = [", by ", " first", " in the order "].iter();
+            let has_order = orders.any(|order| text.contains(order));
+            assert!(named("order").is_some() || has_order, "{place}: {text}");
+        }
+    }
+
+    /// Generated clients have them as the names of their types.
+    #[test]
+    fn the_schemas_of_release_56a3658_keep_their_names() {
+        let names = "Problem Meta Fence FenceCollection Position Alert Acknowledged Node Shard \
+            Client PastConnection ClientDetails TraceLine Sink Replay ReplayStatus SinkTest \
+            Publish Group Region Device ExplainedFix SignedIn Change Browser";
+        let schemas = &document()["components"]["schemas"];
+        for name in names.split_whitespace() {
+            assert!(schemas[name]["properties"].is_object(), "{name}");
+        }
+    }
+
+    #[test]
+    fn every_reference_leads_somewhere() {
+        fn references<'a>(value: &'a Value, found: &mut Vec<&'a str>) {
+            match value {
+                Value::Object(members) => {
+                    for (name, member) in members {
+                        match member {
+                            Value::String(text) if name == "$ref" => found.push(text),
+                            other => references(other, found),
+                        }
+                    }
+                }
+                Value::Array(items) => items.iter().for_each(|item| references(item, found)),
+                _ => {}
+            }
+        }
+        let document = document();
+        let mut found = Vec::new();
+        references(&document, &mut found);
+        assert!(!found.is_empty());
+        for reference in found {
+            let pointer = reference.strip_prefix('#').unwrap_or(reference);
+            assert!(document.pointer(pointer).is_some(), "{reference}");
+        }
+    }
+}

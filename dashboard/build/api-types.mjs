@@ -1,0 +1,29 @@
+// Reads the OpenAPI document from standard input, and prints src/api/schemas.ts: the types of the
+// schemas that src/api/types.ts names. The descriptions stay in the document.
+
+import { readFileSync } from 'node:fs';
+import process from 'node:process';
+import openapiTS, { astToString } from 'openapi-typescript';
+import { format, resolveConfig } from 'prettier';
+
+const TARGET = 'src/api/schemas.ts';
+const HEADER = '// Written by `scripts/dashboard types` from /openapi.json. Do not edit.\n\n';
+
+const { components, ...document } = JSON.parse(readFileSync(process.stdin.fd, 'utf8'));
+const schemas = {};
+
+function addNamed(text, pattern) {
+  for (const [, name] of text.matchAll(pattern)) {
+    if (name in schemas) continue;
+    schemas[name] = components.schemas[name];
+    if (!schemas[name]) throw new Error(`the OpenAPI document has no schema ${name}`);
+    addNamed(JSON.stringify(schemas[name]), /#\/components\/schemas\/(\w+)/g);
+  }
+}
+
+addNamed(readFileSync('src/api/types.ts', 'utf8'), /Schemas\['(\w+)'\]/g);
+const nodes = await openapiTS({ ...document, paths: {}, components: { schemas } });
+const types = nodes.filter((node) => node.name?.text === 'components');
+const text = astToString(types, { formatOptions: { removeComments: true } });
+const options = { ...(await resolveConfig(TARGET)), filepath: TARGET };
+process.stdout.write(await format(HEADER + text, options));

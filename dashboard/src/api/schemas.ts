@@ -1,0 +1,349 @@
+// Written by `scripts/dashboard types` from /openapi.json. Do not edit.
+
+export interface components {
+  schemas: {
+    Acknowledged: {
+      at_ms: number;
+      by: string | null;
+    };
+    Client: {
+      address?: string;
+      behind_ms: number | null;
+      client_id: string;
+      connected: boolean;
+      connected_at?: string;
+      dropped: number;
+      home: string | null;
+      last_disconnect?: components['schemas']['PastConnection'] | null;
+      listener?: string;
+      node: number | null;
+      persistent: boolean;
+      protocol?: string;
+      queued_bytes: number;
+      queued_messages: number;
+      subscriptions: string[];
+      throttled: boolean;
+      user: string | null;
+      waiting_bytes: number;
+      waiting_messages: number;
+    };
+    PastConnection: {
+      address: string;
+      cause: string;
+      client_id: string;
+      listener: string;
+      node: number;
+      time: string;
+      times: number;
+      user: string;
+    };
+    ClusterProblem: {
+      code: string;
+      severity: 'stopped' | 'risk' | 'notice';
+      text: string;
+      values: {
+        names: string[];
+        node?: number | null;
+        reason?: string | null;
+        next_step?: string | null;
+        count?: number | null;
+        wanted?: number | null;
+        duration_ms?: number | null;
+        can_evict?: boolean | null;
+      };
+    };
+    Device: {
+      age_s: number;
+      device: string;
+      fences: string[];
+      heard: number;
+      motion: 'moving' | 'parked';
+      odometer_m: number;
+      position: components['schemas']['Fix'];
+      region: string;
+      since: number;
+      state: 'online' | 'offline' | 'inactive';
+      throttled: boolean;
+    };
+    Fix: {
+      accuracy_m?: number;
+      alarm?: string;
+      alt_m?: number;
+      attrs?: {
+        [key: string]: unknown;
+      };
+      battery_pct?: number;
+      course_deg?: number;
+      ignition?: boolean;
+      lat: number;
+      lon: number;
+      odometer_m?: number;
+      speed_mps?: number;
+      ts: number;
+    };
+    ExplainedFix: {
+      detail: string;
+      heard: number;
+      lat?: number;
+      lon?: number;
+      reason?: string;
+      result: 'reported' | 'filtered' | 'late' | 'duplicate' | 'rejected' | 'corrected';
+      ts?: number;
+    };
+    StoredFences: {
+      dry_run?: components['schemas']['FenceTrial'];
+      fences: number;
+      warnings: string[];
+    };
+    FenceTrial: {
+      affected: number;
+      devices: components['schemas']['AffectedDevice'][];
+    };
+    AffectedDevice: {
+      device: string;
+      enters: string[];
+      leaves: string[];
+      region: string;
+    };
+    Node: {
+      accepted?: boolean;
+      address: string;
+      boot?: number;
+      certificates?: components['schemas']['CertificateReport'][] | null;
+      cluster_id?: string;
+      configured_id?: number | null;
+      connected_to?: number[];
+      connections?: number;
+      disk?: components['schemas']['DiskReport'];
+      draining: boolean;
+      groups?: components['schemas']['Group'][];
+      heard_ms_ago?: number;
+      hears?: number[];
+      id: number;
+      leaving: boolean;
+      messages_received?: number;
+      messages_sent?: number;
+      not_ready?: components['schemas']['Remedy'] | null;
+      one_way?: components['schemas']['OneWayReport'][];
+      problems?: components['schemas']['Remedy'][];
+      regions_not_configured?: string[];
+      regions_only_configured?: string[];
+      regions_unrouted?: string[];
+      settings_differ?: string[];
+      settings_unusable?: string[];
+      shards: number;
+      standby: boolean;
+      standby_lag_s?: number | null;
+      unreachable?: components['schemas']['Remedy'];
+      up: boolean;
+      uptime_s?: number;
+      version?: string;
+      waiting_for?: string[];
+      zone: string;
+    };
+    CertificateReport: {
+      expires_in_s: number;
+      file: string;
+      listener: string;
+      warning: string | null;
+    };
+    DiskReport: {
+      flush_ms: number | null;
+      free_bytes: number;
+      level: components['schemas']['DiskLevel'];
+      min_free_bytes: number;
+      slow: boolean;
+    };
+    DiskLevel: 'ample' | 'low' | 'exhausted';
+    Group: {
+      applied_index: number;
+      group: string;
+      joint: boolean;
+      last_index: number;
+      leader: number | null;
+      learners: {
+        [key: string]: string;
+      };
+      term: number;
+      voters: {
+        [key: string]: string;
+      };
+    };
+    Remedy: {
+      code: string;
+      next_step: string;
+      reason: string;
+    };
+    OneWayReport: {
+      from: number;
+      next_step: string;
+      reason: string;
+      to: number;
+    };
+    Position: {
+      accuracy_m?: number;
+      alarm?: string;
+      alt_m?: number;
+      attrs?: {
+        [key: string]: unknown;
+      };
+      battery_pct?: number;
+      course_deg?: number;
+      device: string;
+      distance_m?: number;
+      ignition?: boolean;
+      lat: number;
+      lon: number;
+      odometer_m?: number;
+      region: string;
+      speed_mps?: number;
+      ts: number;
+    };
+    Browser: {
+      devices: string[];
+      endpoint: string;
+      fences: string[];
+      id: string;
+      language: string;
+      renewed: number;
+      types: string[];
+      units: components['schemas']['Units'];
+    };
+    Units: 'metric' | 'imperial';
+    Shard: {
+      applied_index: number;
+      devices: number;
+      events_first: number;
+      events_next: number;
+      fences_revision: number;
+      joint: boolean;
+      last_index: number;
+      leader: number | null;
+      learners: {
+        [key: string]: string;
+      };
+      placed_leader: number | null;
+      placed_voters: number[];
+      purged_index: number;
+      replication: number;
+      retained: number;
+      sessions: number;
+      settled: boolean;
+      shard: string;
+      term: number;
+      under_replicated: boolean;
+      voters: {
+        [key: string]: string;
+      };
+    };
+    Sink: {
+      cursors: {
+        [key: string]: number;
+      };
+      dead_letters: number;
+      failed: number;
+      lag_events: number;
+      lag_seconds: number;
+      last_error?: string;
+      missed: number;
+      name: string;
+      notice?: string;
+      replay?: components['schemas']['ReplayStatus'];
+      state: components['schemas']['SinkState'];
+      type: string;
+      waits_for_standby?: boolean;
+      written: number;
+    };
+    ReplayStatus: {
+      left: number;
+      missed: number;
+      shards: {
+        [key: string]: components['schemas']['ReplayRange'];
+      };
+      state: components['schemas']['ReplayState'];
+      total: number;
+    };
+    ReplayRange: {
+      from: number;
+      next: number;
+      to: number;
+    };
+    ReplayState: 'waiting' | 'running' | 'done' | 'stopped' | 'incomplete';
+    SinkState: 'running' | 'retrying' | 'blocked' | 'paused';
+    Trip: {
+      distance_m: number;
+      end: components['schemas']['Moment'] | null;
+      start: components['schemas']['Moment'];
+      stop_s: number | null;
+    };
+    Moment: {
+      lat: number;
+      lon: number;
+      ts: number;
+    };
+    Meta: {
+      cursor: string | null;
+      hint?: string;
+      log_since?: number | null;
+      next?: string;
+    };
+    Alert: {
+      acknowledged?: components['schemas']['Acknowledged'] | null;
+      device: string;
+      dwell_ms?: number;
+      event_id: string;
+      fence?: components['schemas']['AlertFence'];
+      limit_mps?: number;
+      offset: number;
+      position?: components['schemas']['Fix'];
+      previous?: components['schemas']['Fix'];
+      reason?: string;
+      received_ts: number;
+      region: string;
+      schema: 'meridian.alert.v1';
+      shard: string;
+      ts: number;
+      type: string;
+      value_mps?: number;
+    };
+    AlertFence: {
+      id: string;
+      name: string;
+      rev: number;
+    };
+    ReportedPosition: {
+      accuracy_m?: number;
+      alarm?: string;
+      alt_m?: number;
+      attrs?: {
+        [key: string]: unknown;
+      };
+      battery_pct?: number;
+      course_deg?: number;
+      device: string;
+      distance_m?: number;
+      event_id: string;
+      fences: string[];
+      ignition?: boolean;
+      lat: number;
+      late: boolean;
+      lon: number;
+      odometer_calc_m?: number;
+      odometer_m?: number;
+      offset: number;
+      received_ts: number;
+      region: string;
+      schema: 'meridian.position.v1';
+      shard: string;
+      speed_calc_mps?: number;
+      speed_mps?: number;
+      suppressed: number;
+      ts: number;
+    };
+  };
+  responses: never;
+  parameters: never;
+  requestBodies: never;
+  headers: never;
+  pathItems: never;
+}
