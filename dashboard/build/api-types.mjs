@@ -3,13 +3,14 @@
 
 import { readFileSync } from 'node:fs';
 import process from 'node:process';
+import { json } from 'node:stream/consumers';
 import openapiTS, { astToString } from 'openapi-typescript';
 import { format, resolveConfig } from 'prettier';
 
 const TARGET = 'src/api/schemas.ts';
 const HEADER = '// Written by `scripts/dashboard types` from /openapi.json. Do not edit.\n\n';
 
-const { components, ...document } = JSON.parse(readFileSync(process.stdin.fd, 'utf8'));
+const { components, ...document } = await json(process.stdin);
 const schemas = {};
 
 function addNamed(text, pattern) {

@@ -1,57 +1,25 @@
 //! The HTTP API: fences, positions, alerts, clients, sinks, health and metrics; and the dashboard,
 //! which uses it.
 //!
-//! `socket ─► server ─► **guard** ─► request ─► handler`. `permissions` has the role that each call
-//! needs. Never on the message path. Lists answer
+//! `socket ─► server ─► access::guard ─► handler`. `routes` lists the handlers, and
+//! `access::permissions` the role that each needs. Never on the message path. Lists answer
 //! `{"data":[…],"meta":{"cursor":…}}`; errors are RFC 9457 problem documents.
 
-mod accept;
-mod acknowledgements;
+mod access;
 mod alerts;
-mod answer;
-mod audit;
-mod backup;
-mod caller;
-mod client;
-mod clients;
-mod cluster;
-mod condition;
 mod dashboard;
 mod devices;
-mod end_session;
-mod event_schemas;
-mod events;
-mod fence_schemas;
-mod fence_trial;
 mod fences;
-mod forget;
-mod forget_feeds;
 mod graphql;
-mod guard;
-mod health;
-mod newest;
+mod history;
+mod http;
+mod located;
 mod openapi;
 mod operate;
-mod own_properties;
-mod permissions;
-mod position_stream;
-mod positions;
-mod problems;
 mod publish;
-mod push;
-mod recording;
-mod regions;
-mod request;
 mod routes;
 pub mod running_sinks;
 mod server;
-mod sessions;
-mod shared_parameters;
-mod sign_in;
-mod sinks;
-mod trace;
-mod trips;
-mod unknown_node;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -65,7 +33,10 @@ use axum::routing::get;
 use metrics_exporter_prometheus::PrometheusHandle;
 use tokio::sync::watch;
 
+use crate::access::guard;
+use crate::operate::health;
 use crate::running_sinks::Sinks;
+pub use access::sessions::Sessions;
 pub use dashboard::PageServers;
 pub use graphql::schema_text as graphql_schema;
 use meridian_base::reload::Reloads;
@@ -75,10 +46,9 @@ use meridian_gateways::http::{Problem, read_small_body};
 use meridian_node::backup::Schedule;
 use meridian_node::node::Node;
 use meridian_node::push::PushOptions;
-pub use problems::{ClusterProblem, find_problems};
+pub use operate::problems::{ClusterProblem, find_problems};
 pub use routes::openapi_text;
 pub use server::HttpServer;
-pub use sessions::Sessions;
 
 /// State of the API's handlers.
 pub struct Api {

@@ -11,7 +11,7 @@ use serde_json::{Map, Value, json};
 use utoipa::PartialSchema as _;
 use utoipa::openapi::OpenApi;
 
-use crate::permissions::permission;
+use crate::access::permissions::permission;
 
 const SCHEMAS: &str = "#/components/schemas/";
 

@@ -13,10 +13,10 @@ use meridian_mqtt::topic::TopicName;
 use serde::Deserialize;
 use utoipa::ToSchema;
 
-use super::Shared;
-use super::caller::Caller;
-use super::recording::Object;
-use super::request;
+use crate::Shared;
+use crate::access::caller::Caller;
+use crate::access::recording::Object;
+use crate::http::request;
 use meridian_base::clock::wall_ms;
 use meridian_core::router::{Outgoing, Owner};
 use meridian_gateways::http::{Problem, read_body};

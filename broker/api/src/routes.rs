@@ -10,12 +10,14 @@ use utoipa::openapi::RefOr;
 use utoipa::openapi::path::ParameterIn;
 use utoipa_axum::router::{OpenApiRouter, UtoipaMethodRouter};
 
-use crate::request::Described;
-use crate::{
-    Api, acknowledgements, alerts, audit, backup, clients, cluster, devices, fences, forget,
-    graphql, health, openapi, operate, position_stream, positions, problems, publish, push,
-    regions, sign_in, sinks, trace, trips,
+use crate::access::sign_in;
+use crate::alerts::{self, acknowledgements, push};
+use crate::devices::{self, forget, position_stream, positions, trips};
+use crate::http::request::Described;
+use crate::operate::{
+    self, audit, backup, clients, cluster, health, problems, regions, sinks, trace,
 };
+use crate::{Api, fences, graphql, openapi, publish};
 
 type Routes = OpenApiRouter<Arc<Api>>;
 
@@ -113,8 +115,8 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::permissions::TABLE;
-    use crate::request::LIMIT_MAX;
+    use crate::access::permissions::TABLE;
+    use crate::http::request::LIMIT_MAX;
 
     const METHODS: [&str; 7] = ["get", "put", "post", "delete", "patch", "head", "options"];
 

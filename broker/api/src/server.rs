@@ -25,7 +25,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinHandle;
 use tokio_rustls::server::TlsStream;
 
-use super::client::Client;
+use crate::access::client::Client;
 use meridian_auth::tls::Tls;
 use meridian_base::descriptors;
 use meridian_base::log_pace::LogPace;
@@ -71,7 +71,7 @@ impl HttpServer {
         let listener = TcpListener::bind(address).await?;
         let address = listener.local_addr()?;
         let (stop, stopped) = watch::channel(false);
-        let (router, served) = watch::channel(super::starting(startup));
+        let (router, served) = watch::channel(crate::starting(startup));
         let task = tokio::spawn(accept(listener, tls, served, stopped));
         Ok(HttpServer {
             address,

@@ -38,19 +38,50 @@ export interface components {
       user: string;
     };
     ClusterProblem: {
-      code: string;
-      severity: 'stopped' | 'risk' | 'notice';
+      code: components['schemas']['ProblemCode'];
+      severity: components['schemas']['ProblemSeverity'];
       text: string;
-      values: {
-        names: string[];
-        node?: number | null;
-        reason?: string | null;
-        next_step?: string | null;
-        count?: number | null;
-        wanted?: number | null;
-        duration_ms?: number | null;
-        can_evict?: boolean | null;
-      };
+      values: components['schemas']['ProblemValues'];
+    };
+    ProblemCode:
+      | 'no_majority'
+      | 'no_leader'
+      | 'voters_changing'
+      | 'too_few_nodes'
+      | 'replicas_catching_up'
+      | 'node_down'
+      | 'one_way_link'
+      | 'no_standby'
+      | 'standby_behind'
+      | 'standby_not_caught_up'
+      | 'drained'
+      | 'not_ready'
+      | 'node_problem'
+      | 'certificate'
+      | 'disk_full'
+      | 'disk_slow'
+      | 'regions_missing'
+      | 'regions_unknown'
+      | 'settings_differ'
+      | 'settings_unusable'
+      | 'waiting_for_majority'
+      | 'sink_blocked'
+      | 'sink_retrying'
+      | 'sink_waits_for_standby'
+      | 'sink_paused'
+      | 'sink_behind'
+      | 'sink_missed'
+      | 'unsafe_setting';
+    ProblemSeverity: 'stopped' | 'risk' | 'notice';
+    ProblemValues: {
+      can_evict?: boolean | null;
+      count?: number | null;
+      duration_ms?: number | null;
+      names: string[];
+      next_step?: string | null;
+      node?: number | null;
+      reason?: string | null;
+      wanted?: number | null;
     };
     Device: {
       age_s: number;

@@ -20,7 +20,7 @@ use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
 use flate2::read::GzDecoder;
 
-use super::{Api, Shared};
+use crate::{Api, Shared};
 use meridian_gateways::http::Problem;
 pub use policy::PageServers;
 

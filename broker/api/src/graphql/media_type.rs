@@ -5,7 +5,7 @@ use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use serde_json::json;
 
-use crate::accept::weight;
+use crate::http::accept::weight;
 
 /// The media type whose status tells whether the request was executed.
 const GRAPHQL_RESPONSE: &str = "application/graphql-response+json";

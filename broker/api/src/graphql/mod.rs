@@ -38,10 +38,10 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::caller::Caller;
-use super::client::Client;
-use super::request::{self, LIMIT_MAX, Parameters};
-use super::{Api, Shared};
+use crate::access::caller::Caller;
+use crate::access::client::Client;
+use crate::http::request::{self, LIMIT_MAX, Parameters};
+use crate::{Api, Shared};
 use large_queries::LargeQueries;
 use limits::QueryLimits;
 use meridian_gateways::http::{Problem, read_body};

@@ -9,11 +9,12 @@ use serde_json::Value;
 
 use super::types::StoredRevision;
 use super::{api, caller, refused};
-use crate::answer::Long;
-use crate::client::Client;
-use crate::condition::Condition;
+use crate::access::client::Client;
+use crate::access::guard;
+use crate::fences;
 use crate::fences::StoredFences;
-use crate::{fences, guard};
+use crate::http::answer::Long;
+use crate::http::condition::Condition;
 use meridian_gateways::http::Problem;
 
 /// The REST routes with the same changes.

@@ -11,11 +11,12 @@ use super::{
     log_complexity, parameters, refused, typed,
 };
 use crate::alerts::{AlertFilter, AlertPage};
-use crate::answer::Paged;
+use crate::devices::positions::{PositionFilter, PositionPage};
+use crate::devices::{self, positions};
 use crate::devices::{DeviceAnswer, DeviceFilter, DevicePage, TrackFilter, TrackPage};
-use crate::own_properties::as_given;
-use crate::positions::{PositionFilter, PositionPage};
-use crate::{alerts, devices, fences, positions};
+use crate::fences::own_properties::as_given;
+use crate::http::answer::Paged;
+use crate::{alerts, fences};
 
 pub(super) struct Query;
 

@@ -29,8 +29,9 @@ use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig
 
 use super::pings::Pings;
 use super::{BODY_MAX, SCHEMA, refused};
-use crate::caller::{Caller, Credentials, Proof};
-use crate::{Api, guard};
+use crate::Api;
+use crate::access::caller::{Caller, Credentials, Proof};
+use crate::access::guard;
 use meridian_auth::Grant;
 use meridian_gateways::http::Problem;
 

@@ -10,7 +10,7 @@ use super::socket::take_place;
 use super::types::FenceChange;
 use super::{api, caller, device_changes, fence_changes, parameters, refused, typed};
 use crate::devices::DeviceAnswer;
-use crate::event_schemas::{AlertAnswer, ReportedPosition, alert_json, position_json};
+use crate::history::schemas::{AlertAnswer, ReportedPosition, alert_json, position_json};
 use crate::{alerts, devices};
 
 pub(super) struct Subscription;

@@ -4,10 +4,10 @@ use async_graphql::{Enum, Object, OutputType, SimpleObject};
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::answer::{Long, PageMeta, Paged};
 use crate::devices::DeviceAnswer;
-use crate::event_schemas::{AlertAnswer, ReportedPosition};
-use crate::positions::PositionAnswer;
+use crate::devices::positions::PositionAnswer;
+use crate::history::schemas::{AlertAnswer, ReportedPosition};
+use crate::http::answer::{Long, PageMeta, Paged};
 
 #[Object(
     concrete(name = "PositionPage", params(PositionAnswer)),

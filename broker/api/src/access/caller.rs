@@ -1,0 +1,322 @@
+//! The caller of the API: its user, its role and its regions.
+//!
+//! `request ─► guard ─► **caller** ─► handler`. A caller is proved by the API token, a session, a
+//! user name with its password, a JSON Web Token, or a client certificate. Without any way to prove
+//! one, all users of this machine are admins.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use axum::extract::FromRequestParts;
+use axum::http::request::Parts;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+
+use crate::Api;
+use crate::access::client::Client;
+use crate::access::sessions::{self, Holder, Session};
+use meridian_auth::{ApiProof, ApiUser, Grant, Regions, Role, SignInError};
+use meridian_base::secret::same;
+use meridian_gateways::http::Problem;
+
+/// How long a password may wait for its turn to be verified.
+const TURN_MAX: Duration = Duration::from_secs(10);
+/// Interval at which the caller of an answer that lasts is proved again.
+const PROVED_AGAIN: Duration = Duration::from_secs(10);
+/// Characters of a refused user name that are logged.
+const NAME_CHARS_MAX: usize = 128;
+/// The name of the user in the audit log that has the API token.
+const API_TOKEN: &str = "api_token";
+
+/// See the module. The handlers get it from the guard.
+#[derive(Debug, Clone)]
+pub(crate) struct Caller {
+    /// Name of the user; `None` if the API asks for no sign-in.
+    pub(crate) user: Option<String>,
+    /// Role and regions.
+    pub(crate) grant: Grant,
+    /// The session, if the request has its token.
+    pub(crate) session: Option<Session>,
+}
+
+/// How a request proves its caller. The handlers get it from the guard.
+#[derive(Clone)]
+pub(crate) struct Proof {
+    pub(crate) client: Arc<Client>,
+    pub(crate) credentials: Option<Credentials>,
+    /// Whether the request names loopback as its host.
+    pub(crate) is_local_name: bool,
+}
+
+/// Credentials of a request.
+#[derive(Clone)]
+pub(crate) struct Credentials {
+    /// `None` for a bearer token.
+    pub(crate) name: Option<String>,
+    pub(crate) password: Bytes,
+}
+
+/// A proved user, with the proof that a session is bound to.
+pub(crate) struct Proved {
+    pub(crate) caller: Caller,
+    pub(crate) holder: Holder,
+    pub(crate) secret: Vec<u8>,
+    /// Fingerprint of the key that signed the JSON Web Token, if the user has one.
+    pub(crate) token_key: Option<String>,
+    /// When the proof expires, epoch seconds.
+    pub(crate) expires_s: Option<u64>,
+}
+
+impl Proof {
+    /// Finds the caller.
+    pub(crate) async fn caller(&self, api: &Api) -> Result<Caller, Problem> {
+        match self.credentials.clone() {
+            _ if !must_sign_in(api) && self.is_local_name => Ok(Caller::local()),
+            _ if !must_sign_in(api) => Err(wrong_host()),
+            Some(credentials) => find(api, &self.client, credentials).await,
+            None => {
+                by_certificate(api, &self.client).unwrap_or_else(|| Err(Problem::unauthorised()))
+            }
+        }
+    }
+
+    /// Whether callers must sign in, and the request has nothing that could prove one.
+    pub(crate) fn is_missing(&self, api: &Api) -> bool {
+        must_sign_in(api)
+            && self.credentials.is_none()
+            && by_certificate(api, &self.client).is_none()
+    }
+
+    /// Returns when the caller no longer has exactly the rights of `grant`. An answer that lasts,
+    /// such as a stream, ends then.
+    pub(crate) async fn lapsed(self, api: Arc<Api>, grant: Grant) {
+        loop {
+            tokio::time::sleep(PROVED_AGAIN).await;
+            let caller = self.caller(&api).await;
+            let is_same = caller.is_ok_and(|caller| caller.grant == grant);
+            if !is_same || !self.client.has_valid_certificate() {
+                return;
+            }
+        }
+    }
+}
+
+impl Credentials {
+    /// Reads an Authorization header: a bearer token, or a user name with a password (RFC 7617).
+    ///
+    /// A browser sends these by itself, to this origin only. Requests that another origin's page
+    /// makes with them change nothing, and that page cannot read the answers.
+    pub(crate) fn read(authorization: &str) -> Option<Self> {
+        let (scheme, credentials) = authorization.split_once(' ')?;
+        if scheme.eq_ignore_ascii_case("bearer") {
+            return Some(Credentials {
+                name: None,
+                password: Bytes::copy_from_slice(credentials.as_bytes()),
+            });
+        }
+        let pair = scheme
+            .eq_ignore_ascii_case("basic")
+            .then(|| STANDARD.decode(credentials));
+        let pair = Bytes::from(pair?.ok()?);
+        let colon = pair.iter().position(|byte| *byte == b':')?;
+        Some(Credentials {
+            name: Some(String::from_utf8(pair[..colon].to_vec()).ok()?),
+            password: pair.slice(colon + 1..),
+        })
+    }
+}
+
+impl Caller {
+    fn new(user: String, grant: Grant) -> Self {
+        Caller {
+            user: Some(user),
+            grant,
+            session: None,
+        }
+    }
+
+    /// A caller on this machine, while the API asks for no sign-in.
+    fn local() -> Self {
+        Caller {
+            user: None,
+            grant: everything(),
+            session: None,
+        }
+    }
+
+    /// The regions that the caller sees.
+    pub(crate) fn regions(&self) -> &Regions {
+        &self.grant.regions
+    }
+}
+
+impl<S: Send + Sync> FromRequestParts<S> for Caller {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<Self, Problem> {
+        let caller = parts.extensions.get::<Caller>().cloned();
+        caller.ok_or_else(Problem::unauthorised)
+    }
+}
+
+fn everything() -> Grant {
+    Grant::new(Role::Admin, Regions::default())
+}
+
+/// Whether callers must sign in.
+pub(crate) fn must_sign_in(api: &Api) -> bool {
+    !api.loopback || api.token.is_some() || api.node.broker.auth.gives_roles()
+}
+
+pub(crate) fn wrong_host() -> Problem {
+    Problem::forbidden(
+        "the Host header must be localhost or a loopback address; to serve the API under another name, set auth.api_token",
+    )
+    .at("Host")
+}
+
+/// Finds the caller that `credentials` prove.
+async fn find(api: &Api, client: &Client, credentials: Credentials) -> Result<Caller, Problem> {
+    if sessions::is_token(&credentials.password) {
+        let session = sessions::read(&credentials.password);
+        if let Some(key) = session.as_ref().and_then(|session| session.token_key()) {
+            let auth = &api.node.broker.auth;
+            auth.look_for_token_key(key, Instant::now() + TURN_MAX)
+                .await;
+        }
+        let ended = || {
+            Err(Problem::not_authenticated(
+                "the session has ended: sign in again",
+            ))
+        };
+        return by_session(api, &credentials.password).unwrap_or_else(ended);
+    }
+    let proved = prove(api, client, credentials).await?;
+    Ok(proved.caller)
+}
+
+/// Finds the caller that a client certificate names.
+fn by_certificate(api: &Api, client: &Client) -> Option<Result<Caller, Problem>> {
+    let name = client.user()?;
+    let (_, grant) = api.node.broker.auth.api_user(name)?;
+    Some(with_role(name, grant))
+}
+
+/// Returns `None` if the session has ended.
+fn by_session(api: &Api, password: &[u8]) -> Option<Result<Caller, Problem>> {
+    let unverified = sessions::read(password)?;
+    let (user, grant, secret) = match unverified.holder() {
+        Holder::ApiToken => {
+            let token = api.token.as_ref()?.expose().as_bytes().to_vec();
+            (API_TOKEN.to_owned(), Some(everything()), token)
+        }
+        Holder::User(name) => {
+            let (hash, grant) = api.node.broker.auth.api_user(name)?;
+            (name.clone(), grant, hash.as_bytes().to_vec())
+        }
+        Holder::Subject(name, grant) => {
+            let is_there = |key: &str| api.node.broker.auth.has_token_key(key);
+            if !unverified.token_key().is_none_or(is_there) {
+                return None;
+            }
+            (name.clone(), Some(grant.clone()), Vec::new())
+        }
+    };
+    let session = unverified.verify(&api.node.cluster.meta.lock(), &secret)?;
+    let caller = with_role(&user, grant);
+    Some(caller.map(|caller| Caller {
+        session: Some(session),
+        ..caller
+    }))
+}
+
+/// Proves a user by the API token, a password or a JSON Web Token.
+pub(crate) async fn prove(
+    api: &Api,
+    client: &Client,
+    credentials: Credentials,
+) -> Result<Proved, Problem> {
+    let Credentials { name, password } = credentials;
+    if let Some(token) = &api.token
+        && same(token.expose().as_bytes(), &password)
+    {
+        return Ok(Proved {
+            caller: Caller::new(API_TOKEN.to_owned(), everything()),
+            holder: Holder::ApiToken,
+            secret: password.to_vec(),
+            token_key: None,
+            expires_s: None,
+        });
+    }
+    let until = Instant::now() + TURN_MAX;
+    let auth = &api.node.broker.auth;
+    let signed_in = auth.sign_in(name.as_deref(), password, client.address, until);
+    let user = signed_in.await.map_err(|error| {
+        log_refusal(api, client, name.as_deref(), error);
+        match error {
+            SignInError::Wrong => Problem::not_authenticated(error.to_string()),
+            SignInError::Busy | SignInError::NoKeys => Problem::unavailable(error.to_string()),
+        }
+    })?;
+    let ApiUser { name, grant, proof } = user;
+    let caller = with_role(&name, grant)?;
+    Ok(match proof {
+        ApiProof::Password(hash) => Proved {
+            caller,
+            holder: Holder::User(name),
+            secret: hash.as_bytes().to_vec(),
+            token_key: None,
+            expires_s: None,
+        },
+        ApiProof::Token { expires, key } => {
+            let since = expires.duration_since(std::time::UNIX_EPOCH);
+            Proved {
+                holder: Holder::Subject(name, caller.grant.clone()),
+                caller,
+                secret: Vec::new(),
+                token_key: Some(key),
+                expires_s: Some(since.map_or(0, |since| since.as_secs())),
+            }
+        }
+    })
+}
+
+fn with_role(name: &str, grant: Option<Grant>) -> Result<Caller, Problem> {
+    let grant = grant.ok_or_else(|| {
+        Problem::forbidden(format!(
+            "user {name} has no role, which the HTTP API requires: an administrator gives one with `meridian user role \
+             {name} viewer`, or in the claim auth.jwt_role_claim of a token"
+        ))
+    })?;
+    Ok(Caller::new(name.to_owned(), grant))
+}
+
+fn log_refusal(api: &Api, client: &Client, name: Option<&str>, error: SignInError) {
+    let Some(left_out) = api.node.broker.refusals.take() else {
+        return;
+    };
+    let name: String = name.unwrap_or("-").chars().take(NAME_CHARS_MAX).collect();
+    tracing::warn!(user = name, address = %client.address, left_out, "Refused a sign-in to the HTTP API: {error}");
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn credentials_are_a_bearer_token_or_a_user_with_a_password() {
+        let read = |header| {
+            let read = Credentials::read(header)?;
+            let password = String::from_utf8(read.password.to_vec()).unwrap();
+            Some((read.name, password))
+        };
+        assert_eq!(read("Bearer a:b"), Some((None, "a:b".to_owned())));
+        // "anna:a:b"
+        let anna = (Some("anna".to_owned()), "a:b".to_owned());
+        assert_eq!(read("basic YW5uYTphOmI="), Some(anna));
+        for none in ["", "Bearer", "Basic ?", "Basic YW5uYQ==", "Digest x"] {
+            assert_eq!(read(none), None, "{none}");
+        }
+    }
+}

@@ -1,0 +1,308 @@
+//! Acknowledged alerts: all dispatchers see that one of them takes care of an alert.
+//!
+//! They are facts in the meta group, which every node has. A new one displaces one whose alert has
+//! left the event log. At the limit, it displaces the oldest one, whose alert is then open again.
+
+use std::collections::HashMap;
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::io;
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::State;
+use axum::http::StatusCode;
+use meridian_proto::v1;
+use meridian_shard::{MetaState, Offset, facts, log};
+use serde::{Deserialize, Serialize};
+use tokio::sync::Mutex;
+use utoipa::ToSchema;
+
+use crate::access::caller::Caller;
+use crate::history::events;
+use crate::history::schemas::Acknowledged;
+use crate::http::answer::{Long, Paged};
+use crate::http::request::{self, LIMIT_MAX, Name, Parameters};
+use crate::http::shared_parameters::Paging;
+use crate::{Api, Shared};
+use meridian_base::clock::wall_ms;
+use meridian_gateways::http::Problem;
+use meridian_node::node::Node;
+
+/// Number of acknowledgements.
+const ACKNOWLEDGEMENTS_MAX: usize = 4000;
+/// Characters that are kept of a user name.
+const NAME_CHARS_MAX: usize = 100;
+
+/// Two changes on this node would otherwise both count as the first one.
+static ONE_AT_A_TIME: Mutex<()> = Mutex::const_new(());
+
+/// An acknowledged alert.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Acknowledgement {
+    /// Ends the key of its fact.
+    place: u64,
+    event_id: String,
+    region: String,
+    /// Time of the alert.
+    ts: i64,
+    /// The user; `None` if the API asked for no sign-in.
+    by: Option<String>,
+    at_ms: i64,
+}
+
+impl Acknowledgement {
+    /// The member `acknowledged` of an alert.
+    pub(crate) fn answer(&self) -> Acknowledged {
+        Acknowledged {
+            by: self.by.clone(),
+            at_ms: Long(self.at_ms),
+        }
+    }
+
+    /// The place in the order of the acknowledgements. Times have 13 digits until the year 2286, so
+    /// these texts have the order of the times.
+    fn place_in_list(&self) -> String {
+        format!("{:013}:{}", self.at_ms, self.event_id)
+    }
+
+    fn key(&self) -> String {
+        facts::key(facts::ACKNOWLEDGED, self.place)
+    }
+
+    /// Whether the event log still has the alert.
+    fn is_logged(&self, node: &Node) -> bool {
+        let place = split(&self.event_id);
+        let shard = place.and_then(|(shard, offset)| Some((node.shards.named(shard)?, offset)));
+        shard.is_some_and(|(shard, offset)| offset >= shard.state.lock().first_offset())
+    }
+}
+
+fn all(meta: &MetaState) -> Vec<Acknowledgement> {
+    meta.facts().json_below(facts::ACKNOWLEDGED)
+}
+
+/// All acknowledgements, by the ids of their alerts.
+pub(crate) fn by_event(meta: &MetaState) -> HashMap<String, Acknowledgement> {
+    let known = all(meta).into_iter();
+    known.map(|one| (one.event_id.clone(), one)).collect()
+}
+
+/// An acknowledgement, with the id of its alert.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct AcknowledgedAlert {
+    event_id: String,
+    #[serde(flatten)]
+    acknowledged: Acknowledged,
+}
+
+type AcknowledgedPage = Paged<AcknowledgedAlert>;
+
+/// The ids of the acknowledged alerts, for programs that know the alerts.
+#[utoipa::path(
+    get, path = "/api/v1/alerts/acknowledged", operation_id = "listAcknowledgedAlerts",
+    params(
+        ("since" = Option<String>, Query,
+            description = "Only alerts of this time or later: epoch milliseconds or seconds, or \
+            RFC 3339"),
+        Paging<LIMIT_MAX>,
+    ),
+    responses(
+        (status = 200, body = AcknowledgedPage,
+            description = "One page, in the order of the acknowledgements"),
+    ),
+)]
+pub(crate) async fn list(
+    State(api): Shared,
+    caller: Caller,
+    parameters: Parameters,
+) -> Result<Json<AcknowledgedPage>, Problem> {
+    let since_ms = events::since(&parameters)?;
+    let mut found = all(&api.node.cluster.meta.lock());
+    found.retain(|one| one.ts >= since_ms && caller.regions().has(&one.region));
+    let entries = found.iter().map(|one| {
+        let entry = AcknowledgedAlert {
+            event_id: one.event_id.clone(),
+            acknowledged: one.answer(),
+        };
+        (one.place_in_list(), entry)
+    });
+    request::page(&parameters, entries.collect()).map(Json)
+}
+
+/// Acknowledge an alert for all users. The first acknowledgement counts.
+#[utoipa::path(
+    put, path = "/api/v1/alerts/{event_id}/acknowledged", operation_id = "acknowledgeAlert",
+    params(("event_id" = String, Path, description = "`event_id` of the alert")),
+    responses(
+        (status = 200, body = Acknowledged,
+            description = "The acknowledgement, which may be an earlier one"),
+        (status = 404), (status = 503),
+    ),
+)]
+pub(crate) async fn add(
+    State(api): Shared,
+    caller: Caller,
+    Name(id): Name,
+) -> Result<Json<Acknowledged>, Problem> {
+    let alert = find(&api, id.clone()).await?;
+    let alert = alert.filter(|alert| caller.regions().has(&alert.region));
+    let alert = alert.ok_or_else(|| {
+        Problem::not_found(format!("the event log has no alert {id}, or no longer"))
+    })?;
+    let _one_at_a_time = ONE_AT_A_TIME.lock().await;
+    let known = all(&api.node.cluster.meta.lock());
+    if let Some(earlier) = known.iter().find(|one| one.event_id == id) {
+        return Ok(Json(earlier.answer()));
+    }
+    let user = caller.user.as_deref();
+    let new = Acknowledgement {
+        place: hash(&id),
+        event_id: id,
+        region: alert.region,
+        ts: alert.ts_ms,
+        by: user.map(|name| name.chars().take(NAME_CHARS_MAX).collect()),
+        at_ms: wall_ms(),
+    };
+    for old in displaced(known, |one| one.is_logged(&api.node)) {
+        change(&api, facts::delete(&old.key())).await?;
+    }
+    change(&api, facts::put_json(&new.key(), &new)).await?;
+    Ok(Json(new.answer()))
+}
+
+/// Open an acknowledged alert again.
+#[utoipa::path(
+    delete, path = "/api/v1/alerts/{event_id}/acknowledged", operation_id = "reopenAlert",
+    params(("event_id" = String, Path, description = "`event_id` of the alert")),
+    responses((status = 204, description = "The alert is open"), (status = 404), (status = 503)),
+)]
+pub(crate) async fn remove(
+    State(api): Shared,
+    caller: Caller,
+    Name(id): Name,
+) -> Result<StatusCode, Problem> {
+    let _one_at_a_time = ONE_AT_A_TIME.lock().await;
+    let known = all(&api.node.cluster.meta.lock());
+    // Two nodes may have acknowledged the alert at the same time.
+    let found = known
+        .iter()
+        .filter(|one| one.event_id == id && caller.regions().has(&one.region));
+    let keys: Vec<String> = found.map(Acknowledgement::key).collect();
+    if keys.is_empty() {
+        let detail = format!("no alert {id} is acknowledged");
+        return Err(Problem::not_found(detail));
+    }
+    for key in keys {
+        change(&api, facts::delete(&key)).await?;
+    }
+    Ok(StatusCode::NO_CONTENT)
+}
+
+async fn change(api: &Api, fact: log::MetaEntry) -> Result<(), Problem> {
+    let changed = api.node.cluster.meta.change_fact(fact).await;
+    changed.map_err(|error| {
+        Problem::unavailable(format!(
+            "the cluster could not save it ({error}): try again"
+        ))
+    })
+}
+
+/// The shard and the offset in the id of an event.
+fn split(event_id: &str) -> Option<(&str, Offset)> {
+    let (shard, offset) = event_id.rsplit_once('-')?;
+    Some((shard, Offset(offset.parse().ok()?)))
+}
+
+/// Reads an alert from the event log.
+async fn find(api: &Api, id: String) -> Result<Option<v1::Alert>, Problem> {
+    let node = Arc::clone(&api.node);
+    let read = move || -> io::Result<Option<v1::Alert>> {
+        let place = split(&id);
+        let place = place.and_then(|(shard, offset)| Some((node.shards.named(shard)?, offset)));
+        let Some((shard, offset)) = place else {
+            return Ok(None);
+        };
+        let logged = {
+            let state = shard.state.lock();
+            state.first_offset()..state.next_offset()
+        };
+        if !logged.contains(&offset) {
+            return Ok(None);
+        }
+        let events = shard.events(offset, 1)?;
+        Ok(events.first().and_then(|(_, event)| match &event.body {
+            Some(log::event::Body::Alert(alert)) if alert.event_id == id => Some(alert.clone()),
+            _ => None,
+        }))
+    };
+    events::from_disk(read).await
+}
+
+fn hash(event_id: &str) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    event_id.hash(&mut hasher);
+    hasher.finish()
+}
+
+/// The acknowledgements that a new one displaces.
+fn displaced(
+    mut known: Vec<Acknowledgement>,
+    is_logged: impl Fn(&Acknowledgement) -> bool,
+) -> Vec<Acknowledgement> {
+    known.sort_by_cached_key(|one| (is_logged(one), one.at_ms));
+    let has_outdated = known.first().is_some_and(|first| !is_logged(first));
+    // Nodes that add some at the same time can exceed the limit.
+    let excess = (known.len() + 1).saturating_sub(ACKNOWLEDGEMENTS_MAX);
+    known.truncate(excess.max(usize::from(has_outdated)));
+    known
+}
+
+#[cfg(test)]
+mod tests {
+    use meridian_shard::MemoryStore;
+
+    use super::*;
+
+    fn acknowledged(place: u64) -> Acknowledgement {
+        Acknowledgement {
+            place,
+            event_id: format!("hel-{place}"),
+            region: "hel".to_owned(),
+            ts: 0,
+            by: None,
+            at_ms: 1000 + i64::try_from(place).unwrap(),
+        }
+    }
+
+    #[test]
+    fn stored_acknowledgements_are_read() {
+        let text =
+            br#"{"place":7,"event_id":"hel-7","region":"hel","ts":0,"by":null,"at_ms":1007}"#;
+        let entry = facts::put("acknowledged-7", text.to_vec());
+        let mut meta = MetaState::default();
+        meta.apply(&entry, &mut MemoryStore::default());
+        assert_eq!(by_event(&meta)["hel-7"], acknowledged(7));
+    }
+
+    #[test]
+    fn a_new_acknowledgement_displaces_an_outdated_one_or_at_the_limit_the_oldest() {
+        let displaced = |count, outdated| -> Vec<u64> {
+            let known = (0..count).rev().map(acknowledged).collect();
+            let displaced = displaced(known, |one| Some(one.place) != outdated);
+            displaced.iter().map(|one| one.place).collect()
+        };
+        assert_eq!(displaced(3999, None), [0; 0]);
+        assert_eq!(displaced(10, Some(5)), [5]);
+        assert_eq!(displaced(4000, None), [0]);
+        assert_eq!(displaced(4000, Some(5)), [5]);
+        assert_eq!(displaced(4002, Some(5)), [5, 0, 1]);
+    }
+
+    #[test]
+    fn the_id_of_an_event_names_its_shard_and_its_offset() {
+        assert_eq!(split("us-east#r2-17"), Some(("us-east#r2", Offset(17))));
+        for wrong in ["", "hel", "hel-", "hel-x"] {
+            assert_eq!(split(wrong), None, "{wrong}");
+        }
+    }
+}

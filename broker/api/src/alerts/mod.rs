@@ -1,0 +1,136 @@
+//! Past alerts from the shards' event logs.
+
+pub(crate) mod acknowledgements;
+pub(crate) mod push;
+
+use async_graphql::InputObject;
+use axum::Json;
+use axum::extract::State;
+use meridian_geo_engine::AlertKind;
+use meridian_proto::v1;
+use meridian_shard::log;
+use serde::Serialize;
+use serde_json::{Value, json};
+use utoipa::IntoParams;
+
+use crate::access::caller::Caller;
+use crate::history::schemas::{AlertAnswer, alert_json};
+use crate::http::answer::Paged;
+use crate::http::request::{LIMIT_MAX, Parameters};
+use crate::http::shared_parameters::{OrderParameter, Paging};
+use crate::{Api, Shared, history};
+use meridian_auth::Regions;
+use meridian_gateways::http::Problem;
+
+/// The alerts that a request asks for.
+#[derive(Serialize, IntoParams, InputObject)]
+#[into_params(parameter_in = Query)]
+#[graphql(rename_fields = "snake_case")]
+pub(crate) struct AlertFilter {
+    /// Only alerts of this device.
+    device: Option<String>,
+    /// Only alerts of this region.
+    region: Option<String>,
+    /// Only alerts of this fence, by its id.
+    fence: Option<String>,
+    /// Only alerts of this type, such as geofenceEnter.
+    #[serde(rename = "type")]
+    #[graphql(name = "type")]
+    kind: Option<String>,
+    /// `false`: only open alerts. `true`: only acknowledged ones.
+    acknowledged: Option<bool>,
+    /// Start of the range: epoch milliseconds or seconds, or RFC 3339.
+    since: Option<String>,
+    /// End of the range, included.
+    until: Option<String>,
+}
+
+pub(crate) type AlertPage = Paged<AlertAnswer>;
+
+/// Selects alerts.
+#[derive(Debug, Default)]
+pub(crate) struct Filter {
+    device: Option<String>,
+    region: Option<String>,
+    fence: Option<String>,
+    kind: Option<String>,
+    /// The regions that the caller sees.
+    regions: Regions,
+}
+
+impl Filter {
+    /// Reads `device`, `region`, `fence` and `type`. `regions`: those that the caller sees.
+    pub(crate) fn read(parameters: &Parameters, regions: &Regions) -> Result<Self, Problem> {
+        let given = |name| parameters.get(name).map(str::to_owned);
+        let kind = given("type");
+        let is_known = |kind: &String| AlertKind::ALL.iter().any(|known| known.as_str() == kind);
+        if kind.as_ref().is_some_and(|kind| !is_known(kind)) {
+            let known = AlertKind::ALL.map(AlertKind::as_str).join(", ");
+            return Err(Problem::invalid("type", format!("must be one of {known}")));
+        }
+        Ok(Filter {
+            device: given("device"),
+            region: given("region"),
+            fence: given("fence"),
+            kind,
+            regions: regions.clone(),
+        })
+    }
+
+    pub(crate) fn has(&self, alert: &v1::Alert) -> bool {
+        let is = |wanted: &Option<String>, value: &str| {
+            wanted.as_ref().is_none_or(|wanted| wanted == value)
+        };
+        let fence = alert.fence.as_ref().map_or("", |fence| fence.id.as_str());
+        self.regions.has(&alert.region)
+            && is(&self.device, &alert.device)
+            && is(&self.region, &alert.region)
+            && is(&self.kind, &alert.r#type)
+            && is(&self.fence, fence)
+    }
+}
+
+/// Past alerts, as far back as the event logs reach.
+///
+/// A page with a cursor may have few alerts or none, because each request reads a limited part of
+/// the logs.
+#[utoipa::path(
+    get, path = "/api/v1/alerts", operation_id = "listAlerts",
+    params(AlertFilter, OrderParameter, Paging<LIMIT_MAX>),
+    responses((status = 200, body = AlertPage, description = "One page"), (status = 503)),
+)]
+pub(crate) async fn list(
+    State(api): Shared,
+    caller: Caller,
+    parameters: Parameters,
+) -> Result<Json<Paged<Value>>, Problem> {
+    let found = find(&api, caller.regions(), &parameters, LIMIT_MAX).await;
+    found.map(Json)
+}
+
+/// The answer of [`list`] for a caller with these regions, with at most `limit` alerts if the
+/// parameters have no limit.
+pub(crate) async fn find(
+    api: &Api,
+    regions: &Regions,
+    parameters: &Parameters,
+    limit: usize,
+) -> Result<Paged<Value>, Problem> {
+    let limit = parameters.limit(limit)?;
+    let filter = Filter::read(parameters, regions)?;
+    let wanted = parameters.boolean("acknowledged")?;
+    let known = acknowledgements::by_event(&api.node.cluster.meta.lock());
+    let pick = move |event: &log::Event| match &event.body {
+        Some(log::event::Body::Alert(alert)) if filter.has(alert) => {
+            let acknowledged = known.get(&alert.event_id);
+            if wanted.is_some_and(|wanted| wanted != acknowledged.is_some()) {
+                return None;
+            }
+            let mut shown = alert_json(alert)?;
+            shown["acknowledged"] = json!(acknowledged.map(|one| one.answer()));
+            Some((alert.ts_ms, shown))
+        }
+        _ => None,
+    };
+    history::page(api, parameters, limit, pick).await
+}

@@ -1,0 +1,200 @@
+//! Subscriptions of browsers to alerts; see [`meridian_node::push`].
+
+use axum::body::Body;
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::{Extension, Json};
+use meridian_geo_engine::AlertKind;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::Shared;
+use crate::access::caller::Caller;
+use crate::access::recording::Object;
+use crate::access::sessions::now_s;
+use crate::http::answer::Paged;
+use crate::http::request::{self, LIMIT_MAX, Name, Parameters};
+use crate::http::shared_parameters::Paging;
+use meridian_gateways::http::{Problem, read_body};
+use meridian_node::push::{
+    self, BrowserKeys, BrowserReport, Endpoint, PushOptions, SaveError, Subscription, Units,
+    subscriptions,
+};
+
+/// Largest subscription, bytes. The address of a browser needs up to 700 of them.
+const BODY_BYTES_MAX: usize = 4 << 10;
+/// Longest name of a language, such as `en` or `es-MX`.
+const LANGUAGE_BYTES_MAX: usize = 35;
+
+/// The body of `POST push/subscriptions`.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = BrowserRequest)]
+struct Wanted {
+    subscription: BrowserSubscription,
+    /// Types of alerts; empty for all.
+    #[serde(default)]
+    types: Vec<String>,
+    /// Patterns of devices, regardless of case: `*` matches any characters, `?` matches one. Empty
+    /// for all.
+    #[serde(default)]
+    devices: Vec<String>,
+    /// Ids of fences; empty for all alerts, also those without a fence.
+    #[serde(default)]
+    fences: Vec<String>,
+    /// Language of the notifications. Default: `en`.
+    language: Option<String>,
+    #[serde(default)]
+    units: Units,
+}
+
+/// The `PushSubscription` of a browser, as JSON. Browsers add other members.
+#[derive(Deserialize, ToSchema)]
+struct BrowserSubscription {
+    endpoint: String,
+    keys: BrowserKeys,
+}
+
+#[derive(Serialize, ToSchema)]
+#[schema(as = PushKey)]
+pub(crate) struct PushKeyAnswer {
+    /// The public key of the cluster in Base64 for URLs; null if the configuration has no section
+    /// `push`.
+    #[schema(required)]
+    public_key: Option<String>,
+}
+
+type BrowserPage = Paged<BrowserReport>;
+
+/// The key with which a page subscribes at its browser (`applicationServerKey`).
+#[utoipa::path(
+    get, path = "/api/v1/push", operation_id = "getPushKey",
+    responses((status = 200, body = PushKeyAnswer, description = "The key")),
+)]
+pub(crate) async fn key(State(api): Shared) -> Json<PushKeyAnswer> {
+    let key = api.push.as_ref().map(|push| push.key.public());
+    Json(PushKeyAnswer {
+        public_key: key.map(|key| key.to_string()),
+    })
+}
+
+/// The browsers of the user that get notifications of alerts, by id.
+#[utoipa::path(
+    get, path = "/api/v1/push/subscriptions", operation_id = "listBrowsers",
+    params(Paging<LIMIT_MAX>),
+    responses((status = 200, body = BrowserPage, description = "One page")),
+)]
+pub(crate) async fn list(
+    State(api): Shared,
+    caller: Caller,
+    parameters: Parameters,
+) -> Result<Json<BrowserPage>, Problem> {
+    let known = subscriptions(&api.node.cluster.meta.lock()).into_iter();
+    let own = known.filter(|known| known.user == caller.user);
+    let entries = own.map(|own| (own.id(), own.report()));
+    request::page(&parameters, entries.collect()).map(Json)
+}
+
+/// Send notifications of alerts to a browser, or renew this.
+///
+/// `push.hosts` must allow its push service. The browser gets the alerts of the regions that the
+/// user sees. An alert that is older than an hour is not sent. A subscription ends when the browser
+/// unsubscribes, and when its user loses the role. If the user is not in `auth.users_file`, it also
+/// ends 30 days after the last request.
+#[utoipa::path(
+    post, path = "/api/v1/push/subscriptions", operation_id = "subscribeBrowser",
+    request_body = Wanted,
+    responses(
+        (status = 200, body = BrowserReport, description = "The subscription"),
+        (status = 409), (status = 503),
+    ),
+)]
+pub(crate) async fn subscribe(
+    State(api): Shared,
+    caller: Caller,
+    body: Body,
+) -> Result<(Extension<Object>, Json<BrowserReport>), Problem> {
+    let options = api.push.as_ref().ok_or_else(|| {
+        let detail =
+            "the node sends no notifications: an administrator sets push.key_file, on all nodes";
+        Problem::conflict(detail)
+    })?;
+    let body = read_body(body, BODY_BYTES_MAX).await?;
+    let wanted: Wanted = request::object(&body)?;
+    check(&wanted, options)?;
+    let user = caller.user.as_deref();
+    let is_listed = user.is_some_and(|name| api.node.broker.auth.api_user(name).is_some());
+    let subscription = Subscription {
+        place: 0,
+        endpoint: wanted.subscription.endpoint,
+        keys: wanted.subscription.keys,
+        types: wanted.types,
+        devices: wanted.devices,
+        fences: wanted.fences,
+        language: wanted.language.unwrap_or_else(|| "en".to_owned()),
+        units: wanted.units,
+        is_listed,
+        regions: caller.regions().clone(),
+        user: caller.user,
+        renewed_s: now_s(),
+    };
+    let answer = subscription.report();
+    let object = Object(subscription.id());
+    let saved = push::save(&api.node.cluster.meta, subscription).await;
+    saved.map_err(|error| match error {
+        SaveError::Refused(_) => Problem::unavailable(error.to_string()),
+        SaveError::Full => Problem::conflict(error.to_string()),
+    })?;
+    Ok((Extension(object), Json(answer)))
+}
+
+fn check(wanted: &Wanted, options: &PushOptions) -> Result<(), Problem> {
+    let BrowserSubscription { endpoint, keys } = &wanted.subscription;
+    if let Err(detail) = Endpoint::read(endpoint, &options.hosts) {
+        return Err(Problem::invalid("/subscription/endpoint", detail));
+    }
+    if !keys.are_valid() {
+        let detail = "must have p256dh and auth, as the browser gives them";
+        return Err(Problem::invalid("/subscription/keys", detail));
+    }
+    let is_known = |kind: &String| AlertKind::ALL.iter().any(|known| known.as_str() == kind);
+    if let Some(at) = wanted.types.iter().position(|kind| !is_known(kind)) {
+        let known = AlertKind::ALL.map(AlertKind::as_str).join(", ");
+        let detail = format!("must be one of {known}");
+        return Err(Problem::invalid(format!("/types/{at}"), detail));
+    }
+    let is_language = |name: &String| {
+        name.len() <= LANGUAGE_BYTES_MAX
+            && name.bytes().all(|c| c.is_ascii_alphanumeric() || c == b'-')
+    };
+    match wanted.language.as_ref().is_none_or(is_language) {
+        true => Ok(()),
+        false => Err(Problem::invalid(
+            "/language",
+            "must be the name of a language, such as en",
+        )),
+    }
+}
+
+/// Send no notifications to a browser of the user any more.
+#[utoipa::path(
+    delete, path = "/api/v1/push/subscriptions/{id}", operation_id = "unsubscribeBrowser",
+    params(("id" = String, Path, description = "Id of the browser")),
+    responses(
+        (status = 204, description = "The subscription has ended"),
+        (status = 404), (status = 503),
+    ),
+)]
+pub(crate) async fn unsubscribe(
+    State(api): Shared,
+    caller: Caller,
+    Name(id): Name,
+) -> Result<StatusCode, Problem> {
+    let known = subscriptions(&api.node.cluster.meta.lock());
+    let mut own = known.iter().filter(|known| known.user == caller.user);
+    let found = own.find(|own| own.id() == id);
+    let found = found.ok_or_else(|| Problem::not_found(format!("you have no browser {id}")))?;
+    let removed = push::remove(&api.node.cluster.meta, found).await;
+    removed.map_err(|error| Problem::unavailable(error.to_string()))?;
+    Ok(StatusCode::NO_CONTENT)
+}

@@ -1,0 +1,456 @@
+//! The API for devices: their state, why their fixes were accepted or not, and their tracks.
+
+pub(crate) mod forget;
+pub(crate) mod forget_feeds;
+pub(crate) mod position_stream;
+pub(crate) mod positions;
+pub(crate) mod trips;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_graphql::{InputObject, SimpleObject};
+use axum::Json;
+use axum::extract::State;
+use meridian_geo_engine::{DeviceView, device_name};
+use meridian_proto::cluster::v1::{reply, request};
+use meridian_shard::{device_key, log};
+use serde::Serialize;
+use serde_json::Value;
+use utoipa::openapi::ObjectBuilder;
+use utoipa::{IntoParams, ToSchema};
+
+use crate::access::caller::Caller;
+use crate::history::schemas::{FixAnswer, ReportedPosition, position_json};
+use crate::http::answer::{Long, Paged, one_of};
+use crate::http::request::{Name, Parameters};
+use crate::http::shared_parameters::{DeviceInPath, OrderParameter, Paging, RegionOfDevice};
+use crate::{Api, Shared, history};
+use meridian_auth::Regions;
+use meridian_base::clock::wall_ms;
+use meridian_base::runtime;
+use meridian_core::geo::ExplainedFix;
+use meridian_core::shards::Shard;
+use meridian_gateways::http::Problem;
+use meridian_node::node::Node;
+
+/// Default number of results in one answer.
+const LIMIT: usize = 100;
+/// Devices that are visited while the shard is locked.
+const CHUNK: usize = 2000;
+/// Fixes in one explanation.
+const EXPLAINED_MAX: usize = 50;
+/// Time limit for the answer of one node.
+const ANSWER_MAX: Duration = Duration::from_secs(2);
+
+const PRESENCES: [&str; 3] = ["online", "offline", "inactive"];
+const MOTIONS: [&str; 2] = ["moving", "parked"];
+
+/// A device with its state.
+#[derive(Serialize, ToSchema, SimpleObject)]
+#[schema(as = Device)]
+#[graphql(name = "Device", rename_fields = "snake_case")]
+pub(crate) struct DeviceAnswer {
+    device: String,
+    /// Region to which the device publishes.
+    region: String,
+    /// online, offline or inactive.
+    #[schema(schema_with = presences)]
+    state: &'static str,
+    /// moving or parked.
+    #[schema(schema_with = motions)]
+    motion: &'static str,
+    /// Time at which the device arrived at its position, epoch milliseconds.
+    #[schema(value_type = i64)]
+    since: Long,
+    /// Time of the last message, epoch milliseconds.
+    #[schema(value_type = i64)]
+    heard: Long,
+    /// Seconds since the last message.
+    #[schema(value_type = i64)]
+    age_s: Long,
+    /// Ids of the fences in which the device is.
+    fences: Vec<String>,
+    // Always present. The schema of GraphQL has it as optional.
+    #[schema(value_type = f64, required)]
+    odometer_m: Option<f64>,
+    /// Whether the device has to wait before it publishes again (`limits.device_rate`).
+    throttled: bool,
+    position: FixAnswer,
+}
+
+pub(crate) type DevicePage = Paged<DeviceAnswer>;
+pub(crate) type TrackPage = Paged<ReportedPosition>;
+type ExplanationPage = Paged<ExplainedFix>;
+
+fn presences() -> ObjectBuilder {
+    one_of(&PRESENCES)
+}
+
+fn motions() -> ObjectBuilder {
+    one_of(&MOTIONS)
+}
+
+fn states() -> ObjectBuilder {
+    one_of(&[&PRESENCES[..], &MOTIONS].concat()).description(Some("Only devices in this state."))
+}
+
+/// The devices that a request asks for.
+#[derive(Serialize, IntoParams, InputObject)]
+#[into_params(parameter_in = Query)]
+#[graphql(rename_fields = "snake_case")]
+pub(crate) struct DeviceFilter {
+    /// Only devices whose id contains this text.
+    q: Option<String>,
+    /// Only devices of this region.
+    region: Option<String>,
+    /// Only devices in this fence.
+    fence: Option<String>,
+    /// online, offline, inactive, moving or parked.
+    #[param(schema_with = states)]
+    state: Option<String>,
+}
+
+/// The part of a track that a request asks for.
+#[derive(Serialize, IntoParams, InputObject)]
+#[into_params(parameter_in = Query)]
+#[graphql(rename_fields = "snake_case")]
+pub(crate) struct TrackFilter {
+    /// Required if devices of different regions have the same id (`geo.device_scope`).
+    region: Option<String>,
+    /// Start of the range: epoch milliseconds or seconds, or RFC 3339.
+    since: Option<String>,
+    /// End of the range, included.
+    until: Option<String>,
+}
+
+/// Selects the devices of a list.
+#[derive(Default)]
+pub(crate) struct Filter {
+    text: String,
+    region: Option<String>,
+    fence: Option<String>,
+    state: Option<String>,
+    /// The regions that the caller sees.
+    regions: Regions,
+}
+
+impl Filter {
+    /// Reads `q`, `region`, `fence` and `state`. `regions`: those that the caller sees.
+    pub(crate) fn read(parameters: &Parameters, regions: &Regions) -> Result<Self, Problem> {
+        let given = |name| parameters.get(name).map(str::to_owned);
+        let states = [&PRESENCES[..], &MOTIONS].concat();
+        if given("state").is_some_and(|state| !states.contains(&state.as_str())) {
+            return Err(Problem::invalid(
+                "state",
+                format!("must be one of {}", states.join(", ")),
+            ));
+        }
+        Ok(Filter {
+            text: given("q").unwrap_or_default().to_lowercase(),
+            region: given("region"),
+            fence: given("fence"),
+            state: given("state"),
+            regions: regions.clone(),
+        })
+    }
+
+    pub(crate) fn has(&self, name: &str, device: &DeviceView) -> bool {
+        let is_state =
+            |wanted: &str| wanted == device.presence.as_str() || wanted == motion(device);
+        name.to_lowercase().contains(&self.text)
+            && self.regions.has(&device.region)
+            && self
+                .region
+                .as_deref()
+                .is_none_or(|region| region == device.region)
+            && self.state.as_deref().is_none_or(is_state)
+            && (self.fence.as_deref())
+                .is_none_or(|fence| device.fences.iter().any(|known| **known == *fence))
+    }
+}
+
+/// Devices, by id.
+///
+/// If `geo.device_scope` is `region`, the devices are sorted by region first.
+#[utoipa::path(
+    get, path = "/api/v1/devices", operation_id = "listDevices",
+    params(DeviceFilter, Paging<LIMIT>),
+    responses((status = 200, body = DevicePage, description = "One page")),
+)]
+pub(crate) async fn list(
+    State(api): Shared,
+    caller: Caller,
+    parameters: Parameters,
+) -> Result<Json<DevicePage>, Problem> {
+    find(&api, caller.regions(), &parameters).await.map(Json)
+}
+
+/// The answer of [`list`] for a caller with these regions.
+pub(crate) async fn find(
+    api: &Api,
+    regions: &Regions,
+    parameters: &Parameters,
+) -> Result<DevicePage, Problem> {
+    let limit = parameters.limit(LIMIT)?;
+    let filter = Filter::read(parameters, regions)?;
+    let after = parameters.get("cursor").unwrap_or_default();
+    Ok(page(api, &filter, after, limit).await)
+}
+
+/// Up to `limit` devices of all shards after the key `after`, and the cursor of the next page.
+pub(crate) async fn page(api: &Api, filter: &Filter, after: &str, limit: usize) -> DevicePage {
+    let mut found: Vec<(String, DeviceView)> = Vec::new();
+    for shard in api.node.shards.iter() {
+        found.extend(matching(shard, filter, after, limit + 1).await);
+    }
+    found.sort_by(|a, b| a.0.cmp(&b.0));
+    let more = found.len() > limit;
+    found.truncate(limit);
+    let cursor = found.last().filter(|_| more).map(|(key, _)| key.clone());
+    let now_ms = wall_ms();
+    let data = found
+        .iter()
+        .map(|(key, device)| shown(api, key, device, now_ms))
+        .collect();
+    Paged::new(data, cursor)
+}
+
+/// Up to `limit` devices of a shard after the key `after`. Lets other tasks run between the parts
+/// of a large shard.
+pub(crate) async fn matching(
+    shard: &Shard,
+    filter: &Filter,
+    after: &str,
+    limit: usize,
+) -> Vec<(String, DeviceView)> {
+    let mut found = Vec::new();
+    let mut behind: Arc<str> = after.into();
+    loop {
+        tokio::task::yield_now().await;
+        let state = shard.state.lock();
+        let names = state.positions().names_after(&behind, CHUNK);
+        for key in &names {
+            let device = state.device(key);
+            if let Some(device) = device.filter(|device| filter.has(device_name(key), device)) {
+                found.push((key.to_string(), device));
+                if found.len() == limit {
+                    return found;
+                }
+            }
+        }
+        match names.last() {
+            Some(last) => behind = Arc::clone(last),
+            None => return found,
+        }
+    }
+}
+
+/// All data about one device.
+#[utoipa::path(
+    get, path = "/api/v1/devices/{device}", operation_id = "getDevice",
+    params(DeviceInPath, RegionOfDevice),
+    responses((status = 200, body = DeviceAnswer, description = "The device"), (status = 404)),
+)]
+pub(crate) async fn get(
+    State(api): Shared,
+    caller: Caller,
+    Name(device): Name,
+    parameters: Parameters,
+) -> Result<Json<DeviceAnswer>, Problem> {
+    find_one(&api, caller.regions(), &device, &parameters).map(Json)
+}
+
+/// The answer of [`get`] for a caller with these regions.
+pub(crate) fn find_one(
+    api: &Api,
+    regions: &Regions,
+    device: &str,
+    parameters: &Parameters,
+) -> Result<DeviceAnswer, Problem> {
+    let key = key(api, regions, device, parameters)?;
+    let view = view(&api.node, &key).filter(|view| regions.has(&view.region));
+    let view = view.ok_or_else(|| unknown(device))?;
+    Ok(shown(api, &key, &view, wall_ms()))
+}
+
+/// The state of the device with this key.
+pub(crate) fn view(node: &Node, key: &str) -> Option<DeviceView> {
+    let views = node.shards.iter();
+    let views = views.filter_map(|shard| shard.state.lock().device(key));
+    // After an upgrade from an earlier release, several shards may have the device.
+    views.max_by_key(|view| view.last.ts_ms)
+}
+
+/// Reasons why the last 50 fixes of the device were reported, filtered, late or rejected, oldest
+/// first.
+#[utoipa::path(
+    get, path = "/api/v1/devices/{device}/explain", operation_id = "explainDevice",
+    params(DeviceInPath, RegionOfDevice),
+    responses((status = 200, body = ExplanationPage, description = "The fixes"), (status = 404)),
+)]
+pub(crate) async fn explain(
+    State(api): Shared,
+    caller: Caller,
+    Name(device): Name,
+    parameters: Parameters,
+) -> Result<Json<Paged<Value>>, Problem> {
+    let key = key(&api, caller.regions(), &device, &parameters)?;
+    // The region of a device without an accepted fix is not known.
+    if caller.regions().names().is_some()
+        && !view(&api.node, &key).is_some_and(|view| caller.regions().has(&view.region))
+    {
+        return Err(unknown(&device));
+    }
+    let mut fixes = api.node.broker.dispatch.fix_history.explain(&key);
+    let others = api.node.broker.dispatch.peers.others();
+    let asked = others.iter().map(|node| {
+        let request = request::Body::Explain(key.clone());
+        api.node
+            .broker
+            .dispatch
+            .peers
+            .ask(*node, request, ANSWER_MAX)
+    });
+    for answer in futures::future::join_all(asked).await {
+        // An unreachable node, or one of an earlier release, contributes nothing.
+        if let Ok(reply::Body::Explanation(text)) = answer
+            && let Ok(Value::Array(theirs)) = serde_json::from_slice(&text)
+        {
+            fixes.extend(theirs);
+        }
+    }
+    fixes.sort_by_key(|fix| fix["heard"].as_i64());
+    let surplus = fixes.len().saturating_sub(EXPLAINED_MAX);
+    fixes.drain(..surplus);
+    if fixes.is_empty() && api.node.broker.tracking.shard_of_device(&key).is_none() {
+        return Err(unknown(&device));
+    }
+    Ok(Json(Paged::new(fixes, None)))
+}
+
+/// Reported positions of the device between two times, as far back as the event logs reach.
+///
+/// A page with a cursor may have few positions or none, because each request reads a limited part
+/// of the logs.
+#[utoipa::path(
+    get, path = "/api/v1/devices/{device}/track", operation_id = "getTrack",
+    params(DeviceInPath, TrackFilter, OrderParameter, Paging<LIMIT>),
+    responses((status = 200, body = TrackPage, description = "One page"), (status = 503)),
+)]
+pub(crate) async fn track(
+    State(api): Shared,
+    caller: Caller,
+    Name(device): Name,
+    parameters: Parameters,
+) -> Result<Json<Paged<Value>>, Problem> {
+    let found = track_of(&api, caller.regions(), device, &parameters).await;
+    found.map(Json)
+}
+
+/// The answer of [`track`] for a caller with these regions.
+pub(crate) async fn track_of(
+    api: &Api,
+    regions: &Regions,
+    device: String,
+    parameters: &Parameters,
+) -> Result<Paged<Value>, Problem> {
+    let limit = parameters.limit(LIMIT)?;
+    let region = parameters.get("region").map(str::to_owned);
+    let regions = regions.clone();
+    let pick = move |event: &log::Event| match &event.body {
+        Some(log::event::Body::Position(position))
+            if position.device == device
+                && regions.has(&position.region)
+                && region
+                    .as_ref()
+                    .is_none_or(|region| *region == position.region) =>
+        {
+            Some((position.position.as_ref()?.ts_ms, position_json(position)?))
+        }
+        _ => None,
+    };
+    history::page(api, parameters, limit, pick).await
+}
+
+/// The key of the device that a request names. `seen`: the regions that the caller sees.
+pub(crate) fn key(
+    api: &Api,
+    seen: &Regions,
+    device: &str,
+    parameters: &Parameters,
+) -> Result<String, Problem> {
+    let by_region = api.node.cluster.agreed.settings().shards.devices_by_region;
+    match (by_region, parameters.get("region")) {
+        (true, Some(region)) => Ok(device_key(region, device, true).into_owned()),
+        (true, None) => {
+            let has_it = |region: &String| {
+                let key = device_key(region, device, true);
+                seen.has(region)
+                    && (api.node.shards.iter())
+                        .any(|shard| shard.state.lock().device(&key).is_some())
+            };
+            let regions: Vec<String> = regions(&api.node).into_iter().filter(has_it).collect();
+            match &regions[..] {
+                [] => Err(unknown(device)),
+                [region] => Ok(device_key(region, device, true).into_owned()),
+                several => Err(Problem::invalid(
+                    "region",
+                    format!(
+                        "is required: {device} exists in the regions {}",
+                        several.join(", ")
+                    ),
+                )),
+            }
+        }
+        (false, _) => Ok(device.to_owned()),
+    }
+}
+
+/// The regions that have devices.
+fn regions(node: &Node) -> BTreeSet<String> {
+    let mut regions = BTreeSet::new();
+    for shard in node.shards.iter() {
+        let mut after = String::new();
+        loop {
+            let state = shard.state.lock();
+            // Keys begin with the region, so one lookup finds the next region.
+            let Some(key) = state.positions().names_after(&after, 1).pop() else {
+                break;
+            };
+            let region = key.rsplit_once('/').map_or(&*key, |(region, _)| region);
+            regions.insert(region.to_owned());
+            after = format!("{region}/\u{10ffff}");
+        }
+    }
+    regions
+}
+
+pub(crate) fn unknown(device: &str) -> Problem {
+    Problem::not_found(format!("no device \"{device}\""))
+}
+
+fn motion(device: &DeviceView) -> &'static str {
+    if device.stopped { "parked" } else { "moving" }
+}
+
+/// A device as the answers show it.
+pub(crate) fn shown(api: &Api, key: &str, device: &DeviceView, now_ms: i64) -> DeviceAnswer {
+    let heard_ms = device.heard_ms.unwrap_or(device.last.ts_ms);
+    let rates = &api.node.broker.device_rates;
+    let throttled = rates.ready(device_name(key), runtime::now()).is_some();
+    DeviceAnswer {
+        device: device_name(key).to_owned(),
+        region: device.region.clone(),
+        state: device.presence.as_str(),
+        motion: motion(device),
+        since: Long(device.since_ms),
+        heard: Long(heard_ms),
+        age_s: Long(now_ms.saturating_sub(heard_ms).max(0) / 1000),
+        fences: device.fences.iter().map(ToString::to_string).collect(),
+        odometer_m: Some(device.odometer_m),
+        throttled,
+        position: FixAnswer::from(&device.last),
+    }
+}

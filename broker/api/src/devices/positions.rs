@@ -1,0 +1,463 @@
+//! Last positions.
+
+use async_graphql::{InputObject, SimpleObject};
+use axum::Json;
+use axum::extract::State;
+use axum::http::HeaderValue;
+use axum::response::{IntoResponse as _, Response};
+use meridian_geo_engine::{Area, Coordinate, Located, Page, device_name};
+use meridian_shard::ShardState;
+use serde::Serialize;
+use utoipa::openapi::ObjectBuilder;
+use utoipa::{IntoParams, ToSchema};
+
+use crate::access::caller::Caller;
+use crate::history::events;
+use crate::history::schemas::FixAnswer;
+use crate::http::answer::{Paged, one_of};
+use crate::http::request::{LIMIT_MAX, Name, Parameters, wrong_cursor};
+use crate::http::shared_parameters::{DeviceInPath, Paging, RegionOfDevice};
+use crate::located::{by_distance, each, nearest, present, sort_by_distance};
+use crate::{Api, Shared, fences};
+use meridian_auth::Regions;
+use meridian_core::shards::Shard;
+use meridian_gateways::http::Problem;
+
+/// Default number of results in one answer.
+const LIMIT: usize = 100;
+/// Devices that are visited while the shard is locked.
+const VISITS_MAX: usize = 5000;
+/// How often the shards are asked for a device that is just moving between shards, and the pause
+/// between the attempts.
+const READS_MAX: u32 = 100;
+const READ_AGAIN: std::time::Duration = std::time::Duration::from_millis(20);
+/// Half the earth's circumference and a little more, metres: everything is within it.
+const RADIUS_MAX_M: f64 = 20_100_000.0;
+
+/// The last position of a device.
+#[derive(Serialize, ToSchema, SimpleObject)]
+#[schema(as = Position)]
+#[graphql(name = "Position", rename_fields = "snake_case")]
+pub(crate) struct PositionAnswer {
+    device: String,
+    region: String,
+    #[serde(flatten)]
+    #[graphql(flatten)]
+    fix: FixAnswer,
+    /// Distance from the requested point.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    distance_m: Option<f64>,
+}
+
+pub(crate) type PositionPage = Paged<PositionAnswer>;
+
+/// Needs exactly one of near, bbox and fence.
+#[derive(Serialize, IntoParams, InputObject)]
+#[into_params(parameter_in = Query)]
+#[graphql(rename_fields = "snake_case")]
+pub(crate) struct PositionFilter {
+    /// `lon,lat`, degrees. Alone: the nearest devices, in one answer.
+    #[param(value_type = Option<String>)]
+    near: Option<Vec<f64>>,
+    /// With `near`: all devices within this distance, metres.
+    #[param(minimum = 0, maximum = 20_100_000)]
+    radius_m: Option<f64>,
+    /// `west,south,east,north`, degrees, edges included; with west above east it crosses the
+    /// antimeridian (RFC 7946 §5.2).
+    #[param(value_type = Option<String>)]
+    bbox: Option<Vec<f64>>,
+    /// Id of a fence: the devices inside it to which it applies.
+    fence: Option<String>,
+    /// With `bbox` or `fence`: only devices whose last fix is of this time or later: epoch
+    /// milliseconds or seconds, or RFC 3339.
+    since: Option<String>,
+}
+
+#[derive(IntoParams)]
+#[into_params(parameter_in = Query)]
+struct PositionRead<'a> {
+    #[param(schema_with = consistencies)]
+    consistency: Option<&'a str>,
+}
+
+fn consistencies() -> ObjectBuilder {
+    let description = "`cache`: the replica of this node, which is milliseconds behind the leader. \
+        `linearizable`: the state of the leaders, after a majority has confirmed them (ReadIndex), \
+        with every acknowledged fix. Without a majority, the answer is 503 within 5 s.";
+    let names = one_of(&["cache", "linearizable"]).default(Some("cache".into()));
+    names.description(Some(description))
+}
+
+/// Last position of one device.
+#[utoipa::path(
+    get, path = "/api/v1/positions/{device}", operation_id = "getPosition",
+    params(DeviceInPath, PositionRead, RegionOfDevice),
+    responses(
+        (status = 200, body = PositionAnswer, description = "The last position"),
+        (status = 404), (status = 503),
+    ),
+)]
+pub(crate) async fn get(
+    State(api): Shared,
+    caller: Caller,
+    Name(device): Name,
+    parameters: Parameters,
+) -> Result<Response, Problem> {
+    let device = crate::devices::key(&api, caller.regions(), &device, &parameters)?;
+    let read = PositionRead {
+        consistency: parameters.get("consistency"),
+    };
+    match read.consistency {
+        None | Some("cache") => cached(&api, &device, caller.regions()),
+        Some("linearizable") => linearizable(&api, &device, caller.regions()).await,
+        Some(_) => Err(Problem::invalid(
+            "consistency",
+            "must be cache or linearizable",
+        )),
+    }
+}
+
+fn cached(api: &Api, device: &str, regions: &Regions) -> Result<Response, Problem> {
+    let of_shard = |shard| {
+        let shard: &Shard = shard;
+        // Read first, so that the position is at least as new.
+        let applied_index = shard.group.status().applied_index;
+        let located = shard.state.lock().positions().get(device)?;
+        Some((shard, located, applied_index))
+    };
+    let newest = api.node.shards.iter().filter_map(of_shard);
+    // A device that changed its region is known to both shards; the newer fix is the last one.
+    let newest = newest.max_by_key(|(_, located, _)| located.fix.ts_ms);
+    let newest = newest.filter(|(_, located, _)| regions.has(&located.region));
+    let (shard, located, applied_index) = newest.ok_or_else(|| unknown(device))?;
+    let mut response = answer("cache", shard, &located, applied_index);
+    if let Some(silence_ms) = meridian_cluster::leader_silence_ms(&api.node.cluster.groups, shard) {
+        let headers = response.headers_mut();
+        headers.insert("meridian-leader-heard-ms", HeaderValue::from(silence_ms));
+    }
+    Ok(response)
+}
+
+async fn linearizable(api: &Api, device: &str, regions: &Regions) -> Result<Response, Problem> {
+    let mut attempts = 0..READS_MAX;
+    loop {
+        // Only all shards together know which one the device was in last.
+        let reads = api.node.shards.iter().map(|shard| async move {
+            let read =
+                meridian_cluster::read_position(&api.node.cluster.groups, shard, device).await?;
+            Ok::<_, String>((shard, read))
+        });
+        let reads = futures::future::try_join_all(reads).await;
+        let reads = reads.map_err(|reason| {
+            Problem::unavailable(format!(
+                "no majority confirms the last position: {reason}; consistency=cache returns the copy of this node"
+            ))
+        })?;
+        // One shard answered before the device came, and the other one after it had gone.
+        let newest = reads
+            .iter()
+            .max_by_key(|(_, read)| (read.moves, !read.is_elsewhere));
+        let is_missed = newest.is_some_and(|(_, read)| read.is_elsewhere && read.moves.is_some());
+        if is_missed && attempts.next().is_some() {
+            tokio::time::sleep(READ_AGAIN).await;
+            continue;
+        }
+        let located = reads
+            .into_iter()
+            .filter_map(|(shard, read)| Some((shard, read.located?, read.applied_index)));
+        let newest = located.max_by_key(|(_, located, _)| located.fix.ts_ms);
+        let newest = newest.filter(|(_, located, _)| regions.has(&located.region));
+        let (shard, located, applied_index) = newest.ok_or_else(|| unknown(device))?;
+        return Ok(answer("linearizable", shard, &located, applied_index));
+    }
+}
+
+fn unknown(device: &str) -> Problem {
+    Problem::not_found(format!("no device \"{}\"", device_name(device)))
+}
+
+/// A position, with its shard and its consistency in the headers.
+fn answer(
+    consistency: &'static str,
+    shard: &Shard,
+    located: &Located,
+    applied_index: u64,
+) -> Response {
+    let mut response = Json(position(located)).into_response();
+    let headers = response.headers_mut();
+    headers.insert(
+        "meridian-consistency",
+        HeaderValue::from_static(consistency),
+    );
+    headers.insert("meridian-applied-index", HeaderValue::from(applied_index));
+    // The name of a shard may have characters that a header cannot have.
+    if let Ok(name) = HeaderValue::from_str(&shard.name) {
+        headers.insert("meridian-shard", name);
+    }
+    response
+}
+
+/// The place that a query is about.
+#[derive(Debug, Clone, PartialEq)]
+enum Place {
+    Nearest(Coordinate),
+    Within(Coordinate, f64),
+    /// West, south, east, north; with west above east it crosses the antimeridian (RFC 7946 §5.2).
+    Box([f64; 4]),
+    Fence(String),
+}
+
+/// Last positions of devices: the nearest ones, or those within a radius, a box or a fence.
+///
+/// Requires one of `near`, `bbox` and `fence`.
+#[utoipa::path(
+    get, path = "/api/v1/positions", operation_id = "findPositions",
+    params(PositionFilter, Paging<LIMIT>),
+    responses(
+        (status = 200, body = PositionPage,
+            description = "The devices, the nearest first if there is a distance, otherwise sorted \
+            like `/api/v1/devices`"),
+        (status = 404),
+    ),
+)]
+pub(crate) async fn query(
+    State(api): Shared,
+    caller: Caller,
+    parameters: Parameters,
+) -> Result<Json<PositionPage>, Problem> {
+    find(&api, caller.regions(), &parameters).await.map(Json)
+}
+
+/// The answer of [`query`] for a caller with these regions.
+pub(crate) async fn find(
+    api: &Api,
+    regions: &Regions,
+    parameters: &Parameters,
+) -> Result<PositionPage, Problem> {
+    let limit = parameters.limit(LIMIT)?;
+    let place = place(parameters)?;
+    if matches!(place, Place::Nearest(_) | Place::Within(..)) && parameters.get("since").is_some() {
+        return Err(Problem::invalid("since", "requires bbox or fence"));
+    }
+    let (found, cursor) = match &place {
+        Place::Nearest(at) => (nearest(api, *at, limit, regions), None),
+        Place::Within(at, radius_m) => within(api, parameters, (*at, *radius_m), limit, regions)?,
+        Place::Box(sides) => {
+            let ask = |state: &ShardState, after: &str, limit| {
+                let area = Area::Box(*sides);
+                state.positions().page(area, after, limit, VISITS_MAX)
+            };
+            page(api, parameters, limit, regions, ask).await?
+        }
+        Place::Fence(id) => {
+            fences::check_parameter(api, regions, id)?;
+            let ask = |state: &ShardState, after: &str, limit| {
+                state.positions_in_fence(id, after, limit, VISITS_MAX)
+            };
+            page(api, parameters, limit, regions, ask).await?
+        }
+    };
+    let mut page = Paged::new(found.iter().map(position).collect(), cursor);
+    // With `since`, an empty answer only says that nothing has moved.
+    if parameters.get("since").is_none() {
+        page.meta.hint = hint(api, &place, &found, regions);
+    }
+    Ok(page)
+}
+
+/// Beginning of the cursors of a list by name.
+const AFTER: &str = "after:";
+/// Beginning of the cursors of a list by distance. The distance of the last device and its name
+/// follow, with a colon between. So a device that moves between two pages hides no other one.
+const FARTHER: &str = "farther:";
+
+/// One page of the devices within a distance of a place, the nearest first, and the cursor of the
+/// next page.
+fn within(
+    api: &Api,
+    parameters: &Parameters,
+    (at, radius_m): (Coordinate, f64),
+    limit: usize,
+    regions: &Regions,
+) -> Result<(Vec<Located>, Option<String>), Problem> {
+    let cursor = parameters.get("cursor").unwrap_or_default();
+    let last = cursor.strip_prefix(FARTHER).map(read_farther).transpose()?;
+    let skipped = match last {
+        Some(_) => 0,
+        // The previous release counts the results that were returned.
+        None => skip(parameters)?,
+    };
+    let mut wanted = skipped + limit + 1;
+    let mut found = loop {
+        let mut found = each(api, wanted, regions, |state, count| {
+            state.positions().within(at, radius_m, count)
+        });
+        let are_all = found.len() < wanted;
+        sort_by_distance(&mut found);
+        // Some shards may have more of the farther devices.
+        found.truncate(wanted);
+        found.drain(..skipped.min(found.len()));
+        found.retain(|located| last.is_none_or(|last| by_distance(located, last).is_gt()));
+        if are_all || found.len() > limit {
+            break found;
+        }
+        wanted = wanted.saturating_mul(4);
+    };
+    let more = found.len() > limit;
+    found.truncate(limit);
+    let last = found.last().filter(|_| more);
+    let cursor = last.map(|last| {
+        let distance_m = last.distance_m.unwrap_or(0.0);
+        format!("{FARTHER}{distance_m}:{}", last.device)
+    });
+    Ok((found, cursor))
+}
+
+/// The distance and the name in a cursor after [`FARTHER`].
+fn read_farther(cursor: &str) -> Result<(f64, &str), Problem> {
+    let (distance_m, device) = cursor.split_once(':').ok_or_else(wrong_cursor)?;
+    let distance_m = distance_m.parse().map_err(|_| wrong_cursor())?;
+    Ok((distance_m, device))
+}
+
+/// One page of the devices of all shards, by name, and the cursor of the next page. `since`: only
+/// devices whose last fix is of this time or later.
+async fn page(
+    api: &Api,
+    parameters: &Parameters,
+    limit: usize,
+    regions: &Regions,
+    ask: impl Fn(&ShardState, &str, usize) -> Page,
+) -> Result<(Vec<Located>, Option<String>), Problem> {
+    let cursor = parameters.get("cursor").unwrap_or(AFTER);
+    let (begin, skipped) = match cursor.strip_prefix(AFTER) {
+        Some(name) => (name, 0),
+        // The previous release counts the results that were returned.
+        None => ("", skip(parameters)?),
+    };
+    let limit = skipped + limit;
+    let since_ms = events::since(parameters)?;
+    let mut all: Vec<Located> = Vec::new();
+    for shard in api.node.shards.iter() {
+        let (mut after, mut count) = (begin.to_owned(), 0);
+        loop {
+            let page = ask(&shard.state.lock(), &after, limit + 1 - count);
+            let mut found = present(api, shard, page.found, regions);
+            found.retain(|located| located.fix.ts_ms >= since_ms);
+            count += found.len();
+            all.extend(found);
+            match page.more_after {
+                Some(name) if count <= limit => after = name,
+                _ => break,
+            }
+            // Yields to other tasks between two parts of a large area.
+            tokio::task::yield_now().await;
+        }
+    }
+    all.sort_by(|a, b| a.device.cmp(&b.device));
+    let more = all.len() > limit;
+    all.truncate(limit);
+    let cursor = all.last().filter(|_| more);
+    let cursor = cursor.map(|last| format!("{AFTER}{}", last.device));
+    all.drain(..skipped.min(all.len()));
+    Ok((all, cursor))
+}
+
+/// A hint if nothing was found near a place: the client may have swapped latitude and longitude.
+fn hint(api: &Api, place: &Place, found: &[Located], regions: &Regions) -> Option<String> {
+    let asked = match place {
+        Place::Nearest(at) | Place::Within(at, _) => *at,
+        Place::Box([west, south, east, north]) if west <= east && found.is_empty() => {
+            Coordinate::from_degrees((south + north) / 2.0, (west + east) / 2.0)?
+        }
+        Place::Box(_) | Place::Fence(_) => return None,
+    };
+    meridian_geo_engine::swapped_hint(asked, |at| nearest(api, at, 1, regions).pop())
+}
+
+fn place(parameters: &Parameters) -> Result<Place, Problem> {
+    let radius_m = parameters
+        .numbers::<1>("radius_m")?
+        .map(|[radius_m]| radius_m);
+    let near = parameters.numbers::<2>("near")?;
+    let bbox = parameters.numbers::<4>("bbox")?;
+    let fence = parameters.get("fence");
+    if radius_m.is_some() && near.is_none() {
+        return Err(Problem::invalid("radius_m", "requires near=lon,lat"));
+    }
+    match (near, bbox, fence) {
+        (Some(near), None, None) => {
+            let at = at("near", near)?;
+            match radius_m {
+                None if parameters.get("cursor").is_some() => Err(Problem::invalid(
+                    "cursor",
+                    "cannot be used with near: one answer has all results; raise limit for more",
+                )),
+                None => Ok(Place::Nearest(at)),
+                Some(radius_m) if (0.0..=RADIUS_MAX_M).contains(&radius_m) => {
+                    Ok(Place::Within(at, radius_m))
+                }
+                Some(_) => Err(Problem::invalid(
+                    "radius_m",
+                    format!("must be from 0 to {RADIUS_MAX_M} metres"),
+                )),
+            }
+        }
+        (None, Some([west, south, east, north]), None) => {
+            at("bbox", [west, south])?;
+            at("bbox", [east, north])?;
+            if south > north {
+                return Err(Problem::invalid(
+                    "bbox",
+                    "must be west,south,east,north with south not above north",
+                ));
+            }
+            Ok(Place::Box([west, south, east, north]))
+        }
+        (None, None, Some(fence)) => Ok(Place::Fence(fence.to_owned())),
+        (None, None, None) => Err(Problem::invalid(
+            "near",
+            "is missing: use near=lon,lat, bbox=w,s,e,n or fence=id",
+        )),
+        (Some(_), Some(_), _) | (None, Some(_), Some(_)) => Err(Problem::invalid(
+            "bbox",
+            "use only one of near, bbox and fence",
+        )),
+        (Some(_), None, Some(_)) => Err(Problem::invalid(
+            "fence",
+            "use only one of near, bbox and fence",
+        )),
+    }
+}
+
+fn at(field: &str, [lon, lat]: [f64; 2]) -> Result<Coordinate, Problem> {
+    Coordinate::from_degrees(lat, lon).ok_or_else(|| {
+        Problem::invalid(
+            field,
+            format!(
+                "{lon},{lat} is out of range: write the longitude (-180 to 180) first, then the latitude (-90 to 90)"
+            ),
+        )
+    })
+}
+
+/// Number of results on the previous pages, from `cursor`.
+fn skip(parameters: &Parameters) -> Result<usize, Problem> {
+    let Some(cursor) = parameters.get("cursor") else {
+        return Ok(0);
+    };
+    // The number of the first result after this page must not overflow.
+    let skip = cursor.parse().ok();
+    skip.filter(|skip| *skip < usize::MAX - LIMIT_MAX)
+        .ok_or_else(wrong_cursor)
+}
+
+fn position(located: &Located) -> PositionAnswer {
+    PositionAnswer {
+        device: device_name(&located.device).to_owned(),
+        region: located.region.as_str().to_owned(),
+        fix: FixAnswer::from(&located.fix),
+        distance_m: located.distance_m,
+    }
+}

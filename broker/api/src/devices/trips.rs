@@ -1,0 +1,278 @@
+//! The trips of a device: its ways between two stops.
+//!
+//! `event log ─► steps ─► **trips**`. A trip begins with the alert `deviceMoving`. It ends where
+//! and when the device arrived, which `deviceStopped` reports five minutes later.
+
+use axum::Json;
+use axum::extract::State;
+use meridian_geo_engine::{AlertKind, Coordinate, STOP_AFTER_MS, STOP_RADIUS_M, distance_m};
+use meridian_proto::v1;
+use meridian_shard::log;
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use crate::Shared;
+use crate::access::caller::Caller;
+use crate::history::events;
+use crate::http::answer::Paged;
+use crate::http::request::{LIMIT_MAX, Name, Parameters, wrong_cursor};
+use crate::http::shared_parameters::{DeviceInPath, Paging, RegionOfDevice};
+use meridian_base::clock::wall_ms;
+use meridian_gateways::http::Problem;
+
+/// Without `since`, trips of the last day are returned.
+const DAY_MS: i64 = 24 * 3_600_000;
+
+/// One entry of the event log about a device.
+#[derive(Debug, Clone, Copy, PartialEq)]
+enum Step {
+    Reported { at: Moment, odometer_m: f64 },
+    Moving { from: Moment },
+    Stopped { at: Moment },
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, ToSchema)]
+struct Moment {
+    /// Epoch milliseconds.
+    ts: i64,
+    lat: f64,
+    lon: f64,
+}
+
+type TripPage = Paged<Trip>;
+
+/// The way of a device between two stops.
+#[derive(Debug, Clone, PartialEq, Serialize, ToSchema)]
+pub(crate) struct Trip {
+    start: Moment,
+    /// Place of arrival; null while the device moves.
+    #[schema(required)]
+    end: Option<Moment>,
+    distance_m: f64,
+    /// Duration of the stop after the trip; null until the device moves again.
+    #[schema(required)]
+    stop_s: Option<i64>,
+}
+
+/// Trips of the device between two stops.
+#[utoipa::path(
+    get, path = "/api/v1/devices/{device}/trips", operation_id = "getTrips",
+    params(
+        DeviceInPath, RegionOfDevice,
+        ("since" = Option<String>, Query,
+            description = "Start of the range: epoch milliseconds or seconds, or RFC 3339. A trip \
+            that was under way begins there. Default: one day ago"),
+        Paging<LIMIT_MAX>,
+    ),
+    responses(
+        (status = 200, body = TripPage, description = "The trips, oldest first"),
+        (status = 503),
+    ),
+)]
+pub(crate) async fn list(
+    State(api): Shared,
+    caller: Caller,
+    Name(device): Name,
+    parameters: Parameters,
+) -> Result<Json<TripPage>, Problem> {
+    let limit = parameters.limit(LIMIT_MAX)?;
+    let after = parameters.get("cursor").map(str::parse::<i64>).transpose();
+    let after = after.map_err(|_| wrong_cursor())?;
+    let since_ms = match events::since(&parameters)? {
+        i64::MIN => wall_ms().saturating_sub(DAY_MS),
+        since_ms => since_ms,
+    };
+    let region = parameters.get("region").map(str::to_owned);
+    let regions = caller.regions().clone();
+    let is_wanted = move |its_region: &str| {
+        regions.has(its_region) && region.as_deref().is_none_or(|region| region == its_region)
+    };
+    let pick = move |event: &log::Event| step(event, &device, &is_wanted);
+    let found = events::all(&api, since_ms, pick).await?;
+    let Some(steps) = found else {
+        let detail = "is too early: the answer would have too many events; choose a later time";
+        return Err(Problem::invalid("since", detail));
+    };
+    let mut trips = trips(steps.into_iter());
+    trips.retain(|trip| after.is_none_or(|after| trip.start.ts > after));
+    let more = trips.len() > limit;
+    trips.truncate(limit);
+    let last = trips.last().filter(|_| more);
+    let cursor = last.map(|last| last.start.ts.to_string());
+    Ok(Json(Paged::new(trips, cursor)))
+}
+
+fn step(event: &log::Event, device: &str, is_wanted: &dyn Fn(&str) -> bool) -> Option<(i64, Step)> {
+    let concerns =
+        |its_device: &str, its_region: &str| its_device == device && is_wanted(its_region);
+    match event.body.as_ref()? {
+        log::event::Body::Position(report)
+            if !report.late && concerns(&report.device, &report.region) =>
+        {
+            let at = moment(report.position.as_ref()?);
+            let odometer_m = report.odometer_calc_m;
+            Some((at.ts, Step::Reported { at, odometer_m }))
+        }
+        log::event::Body::Alert(alert) if concerns(&alert.device, &alert.region) => {
+            let at = moment(alert.position.as_ref()?);
+            let step = if alert.r#type == AlertKind::DeviceMoving.as_str() {
+                let from = alert.previous.as_ref().map_or(at, moment);
+                // A vehicle that was switched off has left shortly before it was heard again.
+                let ts = from.ts.max(at.ts - STOP_AFTER_MS);
+                Step::Moving {
+                    from: Moment { ts, ..from },
+                }
+            } else if alert.r#type == AlertKind::DeviceStopped.as_str() {
+                // The alert can be later than the last position.
+                let ts = alert.ts_ms - alert.dwell_ms.unwrap_or(0);
+                Step::Stopped {
+                    at: Moment { ts, ..at },
+                }
+            } else {
+                return None;
+            };
+            Some((at.ts, step))
+        }
+        _ => None,
+    }
+}
+
+impl Moment {
+    fn distance_m(self, other: Moment) -> f64 {
+        let [a, b] = [self, other].map(|moment| Coordinate::from_degrees(moment.lat, moment.lon));
+        a.zip(b).map_or(0.0, |(a, b)| distance_m(a, b))
+    }
+}
+
+fn moment(position: &v1::Position) -> Moment {
+    Moment {
+        ts: position.ts_ms,
+        lat: position.lat_deg,
+        lon: position.lon_deg,
+    }
+}
+
+fn trips(steps: impl Iterator<Item = Step>) -> Vec<Trip> {
+    let mut trips: Vec<Trip> = Vec::new();
+    // Where the device began to move. Before its first stop, that is its first report.
+    let mut start: Option<Moment> = None;
+    let mut has_stopped = false;
+    // Since the last stop, with the odometer.
+    let mut reports: Vec<(Moment, f64)> = Vec::new();
+    for step in steps {
+        match step {
+            Step::Reported { at, odometer_m } => {
+                if !has_stopped {
+                    start.get_or_insert(at);
+                }
+                reports.push((at, odometer_m));
+            }
+            Step::Moving { from } => {
+                if let Some(Trip {
+                    end: Some(end),
+                    stop_s: stop_s @ None,
+                    ..
+                }) = trips.last_mut()
+                {
+                    *stop_s = Some((from.ts - end.ts) / 1000);
+                }
+                // The first report on the way comes before this step.
+                let on_the_way = reports.partition_point(|(at, _)| at.ts <= from.ts);
+                reports.drain(..on_the_way.saturating_sub(1));
+                (start, has_stopped) = (Some(from), true);
+            }
+            Step::Stopped { at } => {
+                trips.extend(trip(start.take(), &reports, Some(at)));
+                has_stopped = true;
+            }
+        }
+    }
+    trips.extend(trip(start, &reports, None));
+    trips
+}
+
+/// The trip from `start` on; `None` if the device has not left that place.
+fn trip(start: Option<Moment>, reports: &[(Moment, f64)], end: Option<Moment>) -> Option<Trip> {
+    let start = start?;
+    let until_ms = end.map_or(i64::MAX, |end| end.ts);
+    let on_the_way = reports.partition_point(|(at, _)| at.ts <= until_ms);
+    let on_the_way = &reports[..on_the_way];
+    // The odometer of a parked device grows by the errors of its positions.
+    let has_left = |(at, _): &(Moment, f64)| start.distance_m(*at) > STOP_RADIUS_M;
+    let (first, last) = (on_the_way.first()?, on_the_way.last()?);
+    on_the_way.iter().any(has_left).then_some(Trip {
+        start,
+        end,
+        distance_m: last.1 - first.1,
+        stop_s: None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(minute: i64) -> Moment {
+        Moment {
+            ts: minute * 60_000,
+            lat: 60.0 + minute as f64 / 100.0,
+            lon: 25.0,
+        }
+    }
+
+    fn reported(minute: i64, odometer_m: f64) -> Step {
+        Step::Reported {
+            at: at(minute),
+            odometer_m,
+        }
+    }
+
+    fn short(trips: &[Trip]) -> Vec<(i64, Option<i64>, f64, Option<i64>)> {
+        let minute = |moment: Moment| moment.ts / 60_000;
+        let short = |trip: &Trip| {
+            let end = trip.end.map(minute);
+            (minute(trip.start), end, trip.distance_m, trip.stop_s)
+        };
+        trips.iter().map(short).collect()
+    }
+
+    #[test]
+    fn a_day_with_two_stops_has_three_trips() {
+        let steps = [
+            reported(0, 0.0),
+            reported(10, 5_000.0),
+            Step::Stopped { at: at(10) },
+            reported(20, 5_020.0),
+            reported(31, 5_200.0),
+            Step::Moving { from: at(30) },
+            reported(40, 9_020.0),
+            Step::Stopped { at: at(40) },
+            reported(51, 13_020.0),
+            Step::Moving { from: at(50) },
+        ];
+        assert_eq!(
+            short(&trips(steps.into_iter())),
+            [
+                (0, Some(10), 5_000.0, Some(1_200)),
+                (30, Some(40), 4_000.0, Some(600)),
+                (50, None, 4_000.0, None),
+            ]
+        );
+    }
+
+    #[test]
+    fn a_parked_device_has_no_trips() {
+        let jitter = |minute: i64| Step::Reported {
+            at: Moment {
+                ts: minute * 60_000,
+                ..at(0)
+            },
+            odometer_m: minute as f64 * 12.0,
+        };
+        assert_eq!(trips((0..1_000).map(jitter)), []);
+        // The night before a trip does not count for it.
+        let morning = [Step::Moving { from: at(999) }, reported(1_010, 13_000.0)];
+        let found = trips((0..1_000).map(jitter).chain(morning));
+        assert_eq!(short(&found), [(999, None, 13_000.0 - 999.0 * 12.0, None)]);
+    }
+}

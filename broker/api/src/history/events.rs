@@ -1,0 +1,233 @@
+//! Past events from the shards' event logs.
+//!
+//! Each page continues where the previous one ended, so no answer costs more than [`SCAN_MAX`]
+//! events, even if the logs are long. Pages are ordered by the broker's clock over all shards;
+//! within a page, events are ordered by their own time. `newest` reads in the other direction.
+
+use std::collections::VecDeque;
+use std::io;
+use std::sync::Arc;
+
+use meridian_shard::{Offset, log};
+
+use crate::Api;
+use crate::http::answer::Paged;
+use crate::http::request::{Parameters, time_ms};
+use meridian_base::clock::wall_ms;
+use meridian_core::shards::Shard;
+use meridian_gateways::http::Problem;
+use meridian_node::node::Node;
+
+/// Events that one answer reads. An answer that reaches this limit has a cursor, and may have few
+/// results or none.
+pub(crate) const SCAN_MAX: usize = 500_000;
+/// Events read from one shard at a time.
+pub(crate) const CHUNK: usize = 512;
+/// Pages of [`SCAN_MAX`] events that [`all`] reads.
+const PAGES_MAX: usize = 40;
+
+/// Returns the result for an event, with the event's own time; `None` if the event is not wanted.
+pub(crate) type Pick<T> = dyn Fn(&log::Event) -> Option<(i64, T)>;
+
+/// The times of the wanted events, both included.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Range {
+    pub(crate) since_ms: i64,
+    pub(crate) until_ms: i64,
+}
+
+impl Range {
+    pub(crate) fn has(self, ts_ms: i64) -> bool {
+        (self.since_ms..=self.until_ms).contains(&ts_ms)
+    }
+}
+
+/// `since`: returns events of this time or later.
+pub(crate) fn since(parameters: &Parameters) -> Result<i64, Problem> {
+    time(parameters, "since", i64::MIN)
+}
+
+/// The time in the parameter `name`, or else `default`.
+pub(crate) fn time(parameters: &Parameters, name: &str, default: i64) -> Result<i64, Problem> {
+    let Some(time) = parameters.get(name) else {
+        return Ok(default);
+    };
+    time_ms(time).ok_or_else(|| {
+        Problem::invalid(
+            name,
+            "must be a time: epoch milliseconds or seconds, or RFC 3339 such as 2026-11-24T08:00:00Z",
+        )
+    })
+}
+
+/// Runs `read` on a thread that may block, and not on one that serves connections.
+pub(crate) async fn from_disk<T: Send + 'static>(
+    read: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> Result<T, Problem> {
+    let done = tokio::task::spawn_blocking(read).await;
+    done.unwrap_or_else(|error| Err(io::Error::other(error)))
+        .map_err(|error| Problem::unavailable(error.to_string()))
+}
+
+/// All results of `pick`, in the order of their own times: those of `since_ms` or later. `None` if
+/// there are too many events.
+pub(crate) async fn all<T: Send + 'static>(
+    api: &Api,
+    since_ms: i64,
+    pick: impl Fn(&log::Event) -> Option<(i64, T)> + Send + 'static,
+) -> Result<Option<Vec<T>>, Problem> {
+    let node = Arc::clone(&api.node);
+    let range = Range {
+        since_ms,
+        until_ms: i64::MAX,
+    };
+    let read = move || -> io::Result<Option<Vec<T>>> {
+        let (mut found, mut from) = (Vec::new(), None);
+        for _ in 0..PAGES_MAX {
+            let page = read_page(&node, range, from, usize::MAX, &pick)?;
+            found.extend(page.data);
+            let Some(cursor) = page.meta.cursor else {
+                return Ok(Some(found));
+            };
+            from = cursor
+                .split('.')
+                .map(|offset| offset.parse().ok())
+                .collect();
+        }
+        Ok(None)
+    };
+    from_disk(read).await
+}
+
+/// Calls `visit` with each event of a shard.
+pub(crate) fn for_each(
+    shard: &Shard,
+    mut visit: impl FnMut(Offset, &log::Event),
+) -> io::Result<()> {
+    let (mut next, end) = {
+        let state = shard.state.lock();
+        (state.first_offset(), state.next_offset())
+    };
+    while next < end {
+        let events = shard.events(next, CHUNK)?;
+        let Some((last, _)) = events.last() else {
+            return Ok(());
+        };
+        next = last.next();
+        events
+            .iter()
+            .for_each(|(offset, event)| visit(*offset, event));
+    }
+    Ok(())
+}
+
+/// The offset in the log of a shard from which events can have the time `since_ms` or a later one.
+pub(crate) fn first_since(node: &Node, shard: &Shard, since_ms: i64) -> io::Result<Offset> {
+    // A fix can be later than the clock by this margin, and no more; and a log's time may lag
+    // behind the clock.
+    let margin_ms = node.cluster.agreed.settings().shards.max_future_ms;
+    let lag_ms = wall_ms().saturating_sub(shard.leader.log_ms()).max(0);
+    let logged_since_ms = since_ms.saturating_sub(margin_ms).saturating_sub(lag_ms);
+    first_logged_since(shard, logged_since_ms)
+}
+
+pub(crate) fn read_page<T>(
+    node: &Node,
+    range: Range,
+    from: Option<Vec<u64>>,
+    limit: usize,
+    pick: &Pick<T>,
+) -> io::Result<Paged<T>> {
+    let mut readers = Vec::new();
+    for shard in node.shards.iter() {
+        let next = match &from {
+            Some(offsets) => Offset(offsets.get(shard.index.at()).copied().unwrap_or(0)),
+            None => first_since(node, shard, range.since_ms)?,
+        };
+        readers.push(Reader {
+            shard,
+            next,
+            read: VecDeque::new(),
+        });
+    }
+    let mut found: Vec<(i64, T)> = Vec::new();
+    let mut seen = 0;
+    let more = loop {
+        let Some(event) = next_by_time(&mut readers)? else {
+            break false;
+        };
+        seen += 1;
+        found.extend(pick(&event).filter(|(ts_ms, _)| range.has(*ts_ms)));
+        if found.len() >= limit || seen >= SCAN_MAX {
+            break true;
+        }
+    };
+    found.sort_by_key(|(ts_ms, _)| *ts_ms);
+    let data = found.into_iter().map(|(_, value)| value).collect();
+    let places = readers.last().map_or(0, |last| last.shard.index.at() + 1);
+    let mut offsets = vec!["0".to_owned(); places];
+    for reader in &readers {
+        offsets[reader.shard.index.at()] = reader.next.0.to_string();
+    }
+    let next = offsets.join(".");
+    let mut page = Paged::new(data, more.then(|| next.clone()));
+    page.meta.next = Some(next);
+    Ok(page)
+}
+
+/// One shard's events from `next` on, a chunk in memory at a time.
+struct Reader<'a> {
+    shard: &'a Shard,
+    next: Offset,
+    read: VecDeque<(Offset, Arc<log::Event>)>,
+}
+
+impl Reader<'_> {
+    /// When the next event was logged; `None` at the end.
+    fn peek_ms(&mut self) -> io::Result<Option<i64>> {
+        if self.read.is_empty() {
+            self.read = self.shard.events(self.next, CHUNK)?.into();
+        }
+        Ok(self.read.front().map(|(_, event)| event.at_ms))
+    }
+}
+
+/// Takes the event that was logged first among the next events of all shards.
+fn next_by_time(readers: &mut [Reader<'_>]) -> io::Result<Option<Arc<log::Event>>> {
+    let mut first: Option<(i64, usize)> = None;
+    for (at, reader) in readers.iter_mut().enumerate() {
+        let Some(at_ms) = reader.peek_ms()? else {
+            continue;
+        };
+        if first.is_none_or(|(earliest_ms, _)| at_ms < earliest_ms) {
+            first = Some((at_ms, at));
+        }
+    }
+    let Some((_, at)) = first else {
+        return Ok(None);
+    };
+    let reader = &mut readers[at];
+    let taken = reader.read.pop_front();
+    Ok(taken.map(|(offset, event)| {
+        reader.next = offset.next();
+        event
+    }))
+}
+
+/// The offset of the first event that was logged at `at_ms` or later: a log's time never runs back.
+fn first_logged_since(shard: &Shard, at_ms: i64) -> io::Result<Offset> {
+    let (mut low, mut high) = {
+        let state = shard.state.lock();
+        (state.first_offset().0, state.next_offset().0)
+    };
+    while low < high {
+        let middle = low + (high - low) / 2;
+        match shard.events(Offset(middle), 1)?.first() {
+            Some((_, event)) if event.at_ms < at_ms => low = middle + 1,
+            Some(_) => high = middle,
+            // The event was purged meanwhile, or is not in the log yet.
+            None => high = middle,
+        }
+    }
+    Ok(Offset(low))
+}

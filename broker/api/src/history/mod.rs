@@ -1,0 +1,85 @@
+//! Past events from the event logs, page by page.
+
+pub(crate) mod events;
+pub(crate) mod newest;
+pub(crate) mod schemas;
+
+use std::io;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use meridian_gateways::http::Problem;
+use meridian_node::node::Node;
+use meridian_shard::{Offset, log};
+
+use crate::Api;
+use crate::http::answer::{Long, Paged};
+use crate::http::request::{Parameters, wrong_cursor};
+use events::{Range, from_disk, read_page, since, time};
+
+/// One page of the results of `pick`, by the parameters `since`, `until`, `order` and `cursor`.
+pub(crate) async fn page<T: Send + 'static>(
+    api: &Api,
+    parameters: &Parameters,
+    limit: usize,
+    pick: impl Fn(&log::Event) -> Option<(i64, T)> + Send + 'static,
+) -> Result<Paged<T>, Problem> {
+    let range = Range {
+        since_ms: since(parameters)?,
+        until_ms: time(parameters, "until", i64::MAX)?,
+    };
+    let newest_first = match parameters.get("order") {
+        None | Some("oldest") => false,
+        Some("newest") => true,
+        Some(_) => return Err(Problem::invalid("order", "must be oldest or newest")),
+    };
+    let map = api.node.shards.map();
+    let shards = map.founding()..=map.names().len();
+    // A moving region waits until the map is no longer in use.
+    drop(map);
+    let from = match parameters.get("cursor") {
+        None => None,
+        Some(cursor) => {
+            let offsets = match newest_first {
+                true => cursor.strip_prefix(newest::CURSOR),
+                false => Some(cursor),
+            };
+            let offsets = offsets.and_then(|offsets| read_cursor(offsets, &shards));
+            Some(offsets.ok_or_else(wrong_cursor)?)
+        }
+    };
+    let node = Arc::clone(&api.node);
+    from_disk(move || {
+        let mut page = match newest_first {
+            true => newest::read_page(&node, range, from, limit, &pick)?,
+            false => read_page(&node, range, from, limit, &pick)?,
+        };
+        page.meta.log_since = Some(log_since(&node)?.map(Long));
+        Ok(page)
+    })
+    .await
+}
+
+/// When the oldest event was logged of the shard that goes back least; `None` if no event was
+/// deleted yet.
+fn log_since(node: &Node) -> io::Result<Option<i64>> {
+    let mut latest_ms = None;
+    for shard in node.shards.iter() {
+        let first = shard.state.lock().first_offset();
+        if first > Offset(0)
+            && let Some((_, event)) = shard.events(first, 1)?.first()
+        {
+            latest_ms = latest_ms.max(Some(event.at_ms));
+        }
+    }
+    Ok(latest_ms)
+}
+
+/// The next offset of each shard, in the order of the shard map. A shard that was added after the
+/// cursor was made has none; the offset of a removed shard has no meaning.
+fn read_cursor(cursor: &str, shards: &RangeInclusive<usize>) -> Option<Vec<u64>> {
+    let offsets: Result<Vec<u64>, _> = cursor.split('.').map(str::parse).collect();
+    offsets
+        .ok()
+        .filter(|offsets| shards.contains(&offsets.len()))
+}

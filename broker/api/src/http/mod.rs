@@ -1,0 +1,7 @@
+//! The parts of requests and answers that routes of all subjects share.
+
+pub(crate) mod accept;
+pub(crate) mod answer;
+pub(crate) mod condition;
+pub(crate) mod request;
+pub(crate) mod shared_parameters;

@@ -1,0 +1,333 @@
+//! Parses requests; each mistake is a problem document that names its field.
+
+use std::fmt::Display;
+use std::str::FromStr;
+use std::sync::Arc;
+
+use axum::extract::{FromRequestParts, Path, Query};
+use axum::http::Uri;
+use axum::http::request::Parts;
+use meridian_geo_engine::parse_iso8601_ms;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use crate::http::answer::Paged;
+use meridian_gateways::http::Problem;
+
+/// Largest number of results in one answer.
+pub(crate) const LIMIT_MAX: usize = 10_000;
+
+/// The single name in a path, such as a fence's id.
+pub(crate) struct Name(pub(crate) String);
+
+impl<S: Send + Sync> FromRequestParts<S> for Name {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
+        let path = Path::<String>::from_request_parts(parts, state).await;
+        path.map(|Path(name)| Name(name))
+            .map_err(|error| Problem::malformed("path", error.body_text()))
+    }
+}
+
+/// A request's parameters, each known and at most once.
+#[derive(Debug)]
+pub(crate) struct Parameters(Vec<(String, String)>);
+
+/// The parameters of a route that release 4864ffe answered with any parameters: it ignores unknown
+/// ones.
+pub(crate) struct Lenient(pub(crate) Parameters);
+
+/// The names of the parameters in the description of a route. The router adds them to each request,
+/// so that a handler can read no parameter that the OpenAPI document lacks.
+#[derive(Clone)]
+pub(crate) struct Described(pub(crate) Arc<[String]>);
+
+fn described(parts: &Parts) -> Vec<&str> {
+    let names = parts.extensions.get::<Described>();
+    let names = names.into_iter().flat_map(|names| names.0.iter());
+    names.map(String::as_str).collect()
+}
+
+impl<S: Send + Sync> FromRequestParts<S> for Parameters {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
+        Parameters::read(&parts.uri, &described(parts))
+    }
+}
+
+impl<S: Send + Sync> FromRequestParts<S> for Lenient {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
+        Parameters::read_known(&parts.uri, &described(parts)).map(Lenient)
+    }
+}
+
+impl Parameters {
+    /// Reads the parameters of `uri`; only those in `known` are allowed, because an ignored filter
+    /// gives wrong results. Names that begin with `_` are ignored all the same: programs add a
+    /// parameter such as `_=1700000000` to each URL, so that no cache answers.
+    fn read(uri: &Uri, known: &[&str]) -> Result<Self, Problem> {
+        let is_unknown = |name: &str| !name.starts_with('_') && !known.contains(&name);
+        let all = pairs(uri)?;
+        if let Some((name, _)) = all.iter().find(|(name, _)| is_unknown(name)) {
+            let expected = match known {
+                [] => "this request has none".to_owned(),
+                _ => format!("the parameters are {}", known.join(", ")),
+            };
+            let detail = format!("unknown parameter; {expected}");
+            return Err(Problem::invalid(name, detail));
+        }
+        Self::select(all, known)
+    }
+
+    /// Reads the parameters in `known` of `uri`, and ignores all others.
+    fn read_known(uri: &Uri, known: &[&str]) -> Result<Self, Problem> {
+        Self::select(pairs(uri)?, known)
+    }
+
+    fn select(mut pairs: Vec<(String, String)>, known: &[&str]) -> Result<Self, Problem> {
+        pairs.retain(|(name, _)| known.contains(&name.as_str()));
+        for (at, (name, _)) in pairs.iter().enumerate() {
+            if pairs[..at].iter().any(|(earlier, _)| earlier == name) {
+                return Err(Problem::invalid(name, "is given twice"));
+            }
+        }
+        Ok(Parameters(pairs))
+    }
+
+    /// Parameters that were not in a URI.
+    pub(crate) fn of(pairs: Vec<(String, String)>) -> Self {
+        Parameters(pairs)
+    }
+
+    pub(crate) fn get(&self, name: &str) -> Option<&str> {
+        self.0
+            .iter()
+            .find(|(known, _)| known == name)
+            .map(|(_, value)| value.as_str())
+    }
+
+    /// `limit`, from 1 to [`LIMIT_MAX`].
+    pub(crate) fn limit(&self, default: usize) -> Result<usize, Problem> {
+        let Some(limit) = self.get("limit") else {
+            return Ok(default);
+        };
+        limit
+            .parse()
+            .ok()
+            .filter(|limit| (1..=LIMIT_MAX).contains(limit))
+            .ok_or_else(|| {
+                Problem::invalid(
+                    "limit",
+                    format!("must be a whole number from 1 to {LIMIT_MAX}"),
+                )
+            })
+    }
+
+    /// `true` or `false`.
+    pub(crate) fn boolean(&self, name: &str) -> Result<Option<bool>, Problem> {
+        let read = |text: &str| {
+            text.parse()
+                .map_err(|_| Problem::invalid(name, "must be true or false".to_owned()))
+        };
+        self.get(name).map(read).transpose()
+    }
+
+    /// `N` finite numbers with commas between.
+    pub(crate) fn numbers<const N: usize>(&self, name: &str) -> Result<Option<[f64; N]>, Problem> {
+        let Some(text) = self.get(name) else {
+            return Ok(None);
+        };
+        let read: Result<Vec<f64>, _> = text
+            .split(',')
+            .map(|number| number.trim().parse())
+            .collect();
+        let read = read
+            .ok()
+            .filter(|read| read.iter().all(|number| number.is_finite()));
+        let numbers = read.and_then(|read| <[f64; N]>::try_from(read).ok());
+        let expected = || match N {
+            1 => "must be a number".to_owned(),
+            _ => format!("must be {N} numbers, separated by commas"),
+        };
+        numbers
+            .map(Some)
+            .ok_or_else(|| Problem::invalid(name, expected()))
+    }
+}
+
+fn pairs(uri: &Uri) -> Result<Vec<(String, String)>, Problem> {
+    let Query(pairs) =
+        Query::try_from_uri(uri).map_err(|error| Problem::malformed("query", error.body_text()))?;
+    Ok(pairs)
+}
+
+/// A time: epoch milliseconds, or seconds as in a fix, or RFC 3339.
+pub(crate) fn time_ms(text: &str) -> Option<i64> {
+    /// Numbers below this are seconds.
+    const SECONDS_BELOW: f64 = 1e11;
+    let number = text.parse().ok().filter(|number: &f64| number.is_finite());
+    let number_ms = number.map(|number| match (0.0..SECONDS_BELOW).contains(&number) {
+        true => number * 1e3,
+        false => number,
+    });
+    match number_ms {
+        Some(ms) => Some(ms.round() as i64),
+        None => rfc3339_ms(text),
+    }
+}
+
+/// A time of RFC 3339, as epoch milliseconds. Without an offset, it is in UTC.
+pub(crate) fn rfc3339_ms(text: &str) -> Option<i64> {
+    let ms = parse_iso8601_ms(text).or_else(|| parse_iso8601_ms(&format!("{text}Z")));
+    ms.filter(|ms| *ms >= 0)
+}
+
+/// The mistake of an invalid cursor.
+pub(crate) fn wrong_cursor() -> Problem {
+    Problem::invalid("cursor", "must be the meta.cursor of an earlier answer")
+}
+
+/// One page of a short list, by `limit` and `cursor`. Each entry comes with its place in the order
+/// of the list. All nodes have the same places.
+///
+/// The cursor is the place of the last entry on the previous page. So the next page begins at the
+/// right entry, also if that last one was removed meanwhile.
+pub(crate) fn page<P: Ord + Display + FromStr, T>(
+    parameters: &Parameters,
+    mut entries: Vec<(P, T)>,
+) -> Result<Paged<T>, Problem> {
+    let limit = parameters.limit(LIMIT_MAX)?;
+    entries.sort_by(|(a, _), (b, _)| a.cmp(b));
+    if let Some(cursor) = parameters.get("cursor") {
+        let last: P = cursor.parse().map_err(|_| wrong_cursor())?;
+        entries.retain(|(place, _)| *place > last);
+    }
+    let has_more = entries.len() > limit;
+    entries.truncate(limit);
+    let last = entries.last().filter(|_| has_more);
+    let cursor = last.map(|(place, _)| place.to_string());
+    let data = entries.into_iter().map(|(_, entry)| entry).collect();
+    Ok(Paged::new(data, cursor))
+}
+
+/// Reads JSON: any value.
+pub(crate) fn json(body: &[u8]) -> Result<Value, Problem> {
+    serde_json::from_slice(body)
+        .map_err(|error| Problem::malformed("/", format!("the body is not valid JSON: {error}")))
+}
+
+/// Reads a JSON object into `T`; a mistake names its place and the value found there.
+pub(crate) fn object<T: DeserializeOwned>(body: &[u8]) -> Result<T, Problem> {
+    let value = json(body)?;
+    if !value.is_object() {
+        return Err(Problem::invalid(
+            "/",
+            format!("the body must be a JSON object, not {}", kind(&value)),
+        ));
+    }
+    serde_path_to_error::deserialize(value).map_err(|error| {
+        let pointer = pointer(error.path());
+        Problem::invalid(pointer, error.into_inner().to_string())
+    })
+}
+
+/// A path as a JSON pointer (RFC 6901).
+fn pointer(path: &serde_path_to_error::Path) -> String {
+    use serde_path_to_error::Segment;
+    let pointer: String = path
+        .iter()
+        .map(|segment| match segment {
+            Segment::Seq { index } => format!("/{index}"),
+            Segment::Map { key } | Segment::Enum { variant: key } => {
+                format!("/{}", key.replace('~', "~0").replace('/', "~1"))
+            }
+            Segment::Unknown => String::new(),
+        })
+        .collect();
+    if pointer.is_empty() {
+        "/".to_owned()
+    } else {
+        pointer
+    }
+}
+
+/// The type of a value, in words.
+fn kind(value: &Value) -> &'static str {
+    match value {
+        Value::Null => "null",
+        Value::Bool(_) => "a boolean",
+        Value::Number(_) => "a number",
+        Value::String(_) => "a string",
+        Value::Array(_) => "an array",
+        Value::Object(_) => "an object",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_time_has_the_forms_of_a_fix() {
+        for (text, ms) in [
+            ("1764000000", 1_764_000_000_000),
+            ("1764000000.5", 1_764_000_000_500),
+            ("1764000000123", 1_764_000_000_123),
+            ("-1", -1),
+            ("2025-11-24T16:00:00Z", 1_764_000_000_000),
+            ("2025-11-24T16:00:00", 1_764_000_000_000),
+            ("2025-11-24T16:00:00.123456+00:00", 1_764_000_000_123),
+            ("2025-11-24T18:00:00+02:00", 1_764_000_000_000),
+            ("2025-11-24T18:00:00.5+02:00", 1_764_000_000_500),
+        ] {
+            assert_eq!(time_ms(text), Some(ms), "{text}");
+        }
+        for text in ["", "yesterday", "NaN", "inf", "2025-11-24"] {
+            assert_eq!(time_ms(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_parameter_against_caches_is_ignored_and_an_unknown_filter_only_where_it_always_was() {
+        let read = |query: &str, read: fn(&Uri, &[&str]) -> Result<Parameters, Problem>| {
+            let uri: Uri = format!("/api/v1/nodes?{query}").parse().expect("a URI");
+            read(&uri, &["limit", "cursor"]).map(|parameters| parameters.0.len())
+        };
+        for (query, strict, lenient) in [
+            ("", Some(0), Some(0)),
+            ("_=1700000000", Some(0), Some(0)),
+            ("_=1&_=2&_t=3&limit=5", Some(1), Some(1)),
+            ("limt=5", None, Some(0)),
+            ("format=json&pretty&pretty&limit=5", None, Some(1)),
+            ("limit=5&limit=6", None, None),
+        ] {
+            assert_eq!(read(query, Parameters::read).ok(), strict, "{query}");
+            assert_eq!(read(query, Parameters::read_known).ok(), lenient, "{query}");
+        }
+    }
+
+    #[test]
+    fn the_next_page_goes_on_behind_an_entry_that_was_removed_meanwhile() {
+        let read = |places: &[u64], cursor: Option<&str>| {
+            let limit = ("limit".to_owned(), "2".to_owned());
+            let cursor = cursor.map(|cursor| ("cursor".to_owned(), cursor.to_owned()));
+            let parameters = Parameters::of([limit].into_iter().chain(cursor).collect());
+            let entries = places.iter().map(|place| (*place, json!(place)));
+            page(&parameters, entries.collect()).map(|page| json!(page))
+        };
+        let first = read(&[10, 9, 2, 11], None).expect("a page");
+        assert_eq!(first, json!({ "data": [2, 9], "meta": { "cursor": "9" } }));
+        let last = read(&[2, 10, 11], Some("9")).expect("a page");
+        assert_eq!(
+            last,
+            json!({ "data": [10, 11], "meta": { "cursor": null } })
+        );
+        assert!(read(&[2], Some("x")).is_err());
+    }
+}

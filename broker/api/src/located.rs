@@ -1,0 +1,78 @@
+//! Searches the last positions in all shards, for a caller that sees some regions.
+
+use std::cmp::Ordering;
+
+use meridian_auth::Regions;
+use meridian_core::shards::Shard;
+use meridian_geo_engine::{Coordinate, Located, Residence, device_name};
+use meridian_shard::ShardState;
+
+use crate::Api;
+
+pub(crate) fn nearest(api: &Api, at: Coordinate, limit: usize, regions: &Regions) -> Vec<Located> {
+    let ask = |state: &ShardState, count| state.positions().nearest(at, count);
+    let mut found = each(api, limit, regions, ask);
+    sort_by_distance(&mut found);
+    found.truncate(limit);
+    found
+}
+
+/// The order of devices by distance.
+pub(crate) fn by_distance(located: &Located, (distance_m, device): (f64, &str)) -> Ordering {
+    let order = located.distance_m.unwrap_or(0.0).total_cmp(&distance_m);
+    order.then_with(|| located.device.as_str().cmp(device))
+}
+
+pub(crate) fn sort_by_distance(found: &mut [Located]) {
+    found.sort_by(|a, b| by_distance(a, (b.distance_m.unwrap_or(0.0), b.device.as_str())));
+}
+
+/// The first `wanted` results of each shard. `ask` returns the given number of results, best first.
+pub(crate) fn each(
+    api: &Api,
+    wanted: usize,
+    regions: &Regions,
+    ask: impl Fn(&ShardState, usize) -> Vec<Located>,
+) -> Vec<Located> {
+    let of_shard = |shard: &Shard| {
+        let mut count = wanted;
+        loop {
+            let found = ask(&shard.state.lock(), count);
+            let are_all = found.len() < count;
+            let found = present(api, shard, found, regions);
+            if are_all || found.len() >= wanted {
+                return found;
+            }
+            // Some of them are in regions that the caller does not see.
+            count = count.saturating_mul(4);
+        }
+    };
+    api.node.shards.iter().flat_map(of_shard).collect()
+}
+
+/// Removes the data that regions and devices have left behind after a move to another shard, and
+/// the devices of other regions.
+pub(crate) fn present(
+    api: &Api,
+    shard: &Shard,
+    mut found: Vec<Located>,
+    regions: &Regions,
+) -> Vec<Located> {
+    let map = api.node.shards.map();
+    found.retain(|located| {
+        let device = device_name(&located.device);
+        regions.has(&located.region)
+            && !map.has_left(shard.index, &located.region, device)
+            && !has_moved(api, shard, &located.device)
+    });
+    found
+}
+
+fn has_moved(api: &Api, shard: &Shard, device: &str) -> bool {
+    let (to, moves) = match shard.state.lock().residence(device) {
+        Residence::Released { to, moves, .. } => (to.to_owned(), moves),
+        _ => return false,
+    };
+    let to = api.node.shards.named(&to);
+    to.is_some_and(|to| to.state.lock().residence(device).moves() > Some(moves))
+}

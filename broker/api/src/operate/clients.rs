@@ -1,0 +1,396 @@
+//! The API for clients: the sessions of the cluster, with the connections that each node knows.
+//!
+//! `home shards, registry ─► **clients** ◄─ connections, from all nodes`.
+
+use std::collections::{BTreeSet, HashMap};
+
+use axum::Json;
+use axum::extract::State;
+use meridian_mqtt::topic::TopicFilter;
+use meridian_proto::NodeId;
+use meridian_proto::cluster::v1::{self, reply, request};
+use meridian_shard::Session;
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use crate::Shared;
+use crate::http::answer::Paged;
+use crate::http::request::{LIMIT_MAX, Name, Parameters};
+use crate::http::shared_parameters::Paging;
+use crate::operate::STATUS_MAX;
+use meridian_base::client_trace::PastConnectionReport;
+use meridian_base::runtime;
+use meridian_cluster::{BacklogReport, NodeClients};
+use meridian_core::session::{BacklogSnapshot, SessionHandle};
+use meridian_gateways::http::Problem;
+use meridian_node::node::Node;
+
+/// Ended connections of one client in an answer.
+const ENDED_SHOWN: usize = 10;
+
+/// A session, with the connection of its client.
+#[derive(Serialize, ToSchema)]
+#[schema(as = Client)]
+pub(crate) struct ClientAnswer {
+    client_id: String,
+    connected: bool,
+    /// Node to which the client is connected.
+    #[schema(required, value_type = Option<u64>)]
+    node: Option<NodeId>,
+    persistent: bool,
+    /// The shard that has the queue of a persistent session.
+    #[schema(required)]
+    home: Option<String>,
+    /// Authenticated user that owns the session.
+    #[schema(required)]
+    user: Option<String>,
+    subscriptions: Vec<String>,
+    #[serde(flatten)]
+    backlog: BacklogReport,
+    /// Messages in the queue of the session, which all nodes have.
+    queued_messages: usize,
+    /// Bytes of these messages.
+    queued_bytes: u64,
+    /// Whether the client has to wait before it publishes again, because it, its user or the device
+    /// with its id publishes too fast.
+    throttled: bool,
+    /// Address of the client, while it is connected. In lists only with `details`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    address: Option<String>,
+    /// Listener that accepted the client; present with `address`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    listener: Option<String>,
+    /// Version of MQTT; present with `address`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    protocol: Option<String>,
+    /// Begin of the connection; present with `address`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false, format = DateTime)]
+    connected_at: Option<String>,
+    /// The last connection that has ended; null if no node remembers one. In lists only with
+    /// `details`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<PastConnectionAnswer>)]
+    last_disconnect: Option<Option<PastConnectionAnswer>>,
+}
+
+type ClientPage = Paged<ClientAnswer>;
+
+/// A connection that was refused or has ended.
+#[derive(Clone, Serialize, ToSchema)]
+#[schema(as = PastConnection)]
+struct PastConnectionAnswer {
+    #[schema(value_type = u64)]
+    node: NodeId,
+    #[serde(flatten)]
+    past: PastConnectionReport,
+}
+
+/// A client with its past connections and its limits.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct ClientDetails {
+    #[serde(flatten)]
+    client: ClientAnswer,
+    /// Refused connections of the client, subscriptions and messages that a limit has refused,
+    /// oldest first, and failed handshakes from its addresses. Each node remembers the latest ones
+    /// of all clients.
+    refused: Vec<PastConnectionAnswer>,
+    /// Connections that have ended, oldest first.
+    ended: Vec<PastConnectionAnswer>,
+    limits: ClientLimitsAnswer,
+}
+
+/// The limits that apply to each client.
+#[derive(Serialize, ToSchema)]
+#[schema(as = ClientLimits)]
+struct ClientLimitsAnswer {
+    subscriptions: usize,
+    packet_bytes: u32,
+    inflight: u16,
+    session_expiry_s: u32,
+    #[schema(required)]
+    queued_messages: Option<u64>,
+    queued_bytes: u64,
+}
+
+/// The sessions of all nodes, by client id.
+#[utoipa::path(
+    get, path = "/api/v1/clients", operation_id = "listClients",
+    params(
+        Paging<LIMIT_MAX>,
+        ("slow" = Option<bool>, Query,
+            description = "`true`: only clients of this node that read too slowly: messages have \
+            waited for them for a second, or were dropped on this connection"),
+        ("details" = Option<bool>, Query,
+            description = "`true`: asks all nodes for the connections, and adds address, protocol, \
+            time and last disconnect"),
+    ),
+    responses((status = 200, body = ClientPage, description = "One page")),
+)]
+pub(crate) async fn list(
+    State(api): Shared,
+    parameters: Parameters,
+) -> Result<Json<ClientPage>, Problem> {
+    let limit = parameters.limit(LIMIT_MAX)?;
+    let is_slow = parameters.boolean("slow")?.unwrap_or(false);
+    let after = parameters.get("cursor").unwrap_or_default();
+    let mut ids = client_ids(&api.node, after, limit + 1, is_slow);
+    let has_more = ids.len() > limit;
+    ids.truncate(limit);
+    let mut data: Vec<ClientAnswer> = ids.iter().filter_map(|id| session(&api.node, id)).collect();
+    if parameters.boolean("details")?.unwrap_or(false) {
+        let known = ask_nodes(&api.node, ids.clone(), Vec::new()).await;
+        add_connections(&mut data, &known);
+    }
+    let cursor = ids.last().filter(|_| has_more);
+    Ok(Json(Paged::new(data, cursor.cloned())))
+}
+
+/// One client: its session, its connection, its limits, and why earlier connections were refused or
+/// ended.
+#[utoipa::path(
+    get, path = "/api/v1/clients/{id}", operation_id = "getClient",
+    params(("id" = String, Path, description = "Id of the client")),
+    responses((status = 200, body = ClientDetails, description = "The client"), (status = 404)),
+)]
+pub(crate) async fn show(
+    State(api): Shared,
+    Name(id): Name,
+) -> Result<Json<ClientDetails>, Problem> {
+    let node = &api.node;
+    let mut known = ask_nodes(node, vec![id.clone()], Vec::new()).await;
+    // A handshake that fails names no client, so the address has to tell.
+    let addresses = addresses_of(&known);
+    if !addresses.is_empty() {
+        known = ask_nodes(node, vec![id.clone()], addresses).await;
+    }
+    let refused = in_order(&known, |node| &node.refused);
+    let mut ended = in_order(&known, |node| &node.ended);
+    ended.drain(..ended.len().saturating_sub(ENDED_SHOWN));
+    let stored = session(node, &id);
+    let is_connected = known.iter().any(|node| node.connections.contains_key(&id));
+    if stored.is_none() && !is_connected && refused.is_empty() && ended.is_empty() {
+        return Err(Problem::not_found(format!(
+            "no node has seen a client \"{id}\" lately; `meridian trace --client` shows its next attempt"
+        )));
+    }
+    let unknown = || describe(node, &id, None, Stored::default());
+    let mut client = [stored.unwrap_or_else(unknown)];
+    add_connections(&mut client, &known);
+    let [client] = client;
+    let limits = limits(node, &id, api.config["limits"]["max_queued"].as_u64());
+    Ok(Json(ClientDetails {
+        client,
+        refused,
+        ended,
+        limits,
+    }))
+}
+
+fn limits(node: &Node, id: &str, queued_messages: Option<u64>) -> ClientLimitsAnswer {
+    let session = &node.broker.session_limits;
+    let state = node.shards.get(node.shards.home_of(id)).state.lock();
+    ClientLimitsAnswer {
+        subscriptions: node.broker.limits.max_subscriptions,
+        packet_bytes: session.max_packet,
+        inflight: session.max_inflight,
+        session_expiry_s: session.session_expiry_max_s,
+        queued_messages,
+        queued_bytes: state.settings().queue_bytes_max,
+    }
+}
+
+/// The first `count` client ids behind `after`, in order.
+fn client_ids(node: &Node, after: &str, count: usize, is_slow: bool) -> Vec<String> {
+    let mut sessions = node.broker.registry.all();
+    if is_slow {
+        sessions.retain(|session| session.is_online() && session.backlog_snapshot().is_slow());
+    }
+    sessions.retain(|session| *session.client_id > *after);
+    if sessions.len() > count {
+        // Only the results need to be sorted.
+        sessions.select_nth_unstable_by(count, |a, b| a.client_id.cmp(&b.client_id));
+        sessions.truncate(count);
+    }
+    let ids = sessions.iter().map(|session| session.client_id.to_string());
+    let mut ids: BTreeSet<String> = ids.collect();
+    // This node has no handles for the clients of other nodes whose sessions end with their
+    // connections.
+    if !is_slow && !node.cluster.is_alone() {
+        for shard in node.shards.iter() {
+            let state = shard.state.lock();
+            let stored = state.sessions().map(|session| &session.record.client_id);
+            let stored = stored.filter(|id| id.as_str() > after);
+            ids.extend(stored.take(count).cloned());
+        }
+    }
+    ids.into_iter().take(count).collect()
+}
+
+/// The state of a session in its home shard.
+#[derive(Default)]
+struct Stored {
+    /// The node that the client is connected to.
+    node: Option<NodeId>,
+    owner: String,
+    queued_messages: usize,
+    queued_bytes: u64,
+    subscriptions: Vec<String>,
+}
+
+impl Stored {
+    fn of(session: &Session) -> Self {
+        let record = &session.record;
+        let filters = session.subscriptions();
+        Stored {
+            node: record.connected.then_some(NodeId(record.node)),
+            owner: record.owner.clone(),
+            queued_messages: session.queue.len(),
+            queued_bytes: session.queue_bytes,
+            subscriptions: filters.map(|known| known.filter.clone()).collect(),
+        }
+    }
+}
+
+/// A session as this node knows it; `None` if it has ended.
+fn session(node: &Node, id: &str) -> Option<ClientAnswer> {
+    let handle = node.broker.registry.get(id);
+    let home = handle.as_ref().and_then(|handle| handle.home);
+    let home = home.map_or_else(|| node.shards.home_of(id), |home| home.shard);
+    let stored = {
+        let state = node.shards.get(home).state.lock();
+        state.session(id).map(Stored::of)
+    };
+    let is_known = handle.is_some() || stored.is_some();
+    is_known.then(|| describe(node, id, handle.as_deref(), stored.unwrap_or_default()))
+}
+
+fn describe(node: &Node, id: &str, handle: Option<&SessionHandle>, stored: Stored) -> ClientAnswer {
+    let at = match handle {
+        Some(handle) if handle.is_online() => Some(node.id),
+        Some(handle) => handle.away(),
+        None => stored.node,
+    };
+    let subscriptions: Vec<String> = match handle {
+        Some(handle) => {
+            let filters = handle.filters.lock();
+            filters.iter().map(TopicFilter::to_string).collect()
+        }
+        None => stored.subscriptions,
+    };
+    let owner = handle.and_then(|handle| handle.owner.get());
+    let user = owner.map_or(stored.owner.as_str(), |owner| owner);
+    let queue_home = handle.and_then(SessionHandle::queue_home);
+    let behind = handle.map_or_else(BacklogSnapshot::default, SessionHandle::backlog_snapshot);
+    ClientAnswer {
+        client_id: id.to_owned(),
+        connected: at.is_some(),
+        node: at,
+        persistent: queue_home.is_some(),
+        home: queue_home.map(|home| node.shards.get(home.shard).name.clone()),
+        user: (!user.is_empty()).then(|| user.to_owned()),
+        subscriptions,
+        backlog: behind.into(),
+        queued_messages: stored.queued_messages,
+        queued_bytes: stored.queued_bytes,
+        throttled: is_throttled(node, id, handle),
+        address: None,
+        listener: None,
+        protocol: None,
+        connected_at: None,
+        last_disconnect: None,
+    }
+}
+
+/// Whether the client has to wait before it publishes again. It may be a device that publishes
+/// through another node, or over HTTP.
+fn is_throttled(node: &Node, id: &str, handle: Option<&SessionHandle>) -> bool {
+    handle.is_some_and(|handle| handle.backlog.is_throttled())
+        || node.broker.device_rates.ready(id, runtime::now()).is_some()
+}
+
+/// Asks all nodes for the connections of these clients. Nodes that do not answer are left out.
+pub(crate) async fn ask_nodes(
+    node: &Node,
+    client_ids: Vec<String>,
+    addresses: Vec<String>,
+) -> Vec<NodeClients> {
+    let asked = v1::AskClients {
+        client_ids,
+        addresses,
+    };
+    let mut known = vec![node.cluster.clients.own_clients(&asked)];
+    let peers = &node.broker.dispatch.peers;
+    let others = peers.others();
+    let answers = others.iter().map(|other| {
+        let request = request::Body::AskClients(asked.clone());
+        async move {
+            match peers.ask(*other, request, STATUS_MAX).await {
+                Ok(reply::Body::Clients(clients)) => serde_json::from_slice(&clients).ok(),
+                _ => None,
+            }
+        }
+    });
+    let answers: Vec<Option<NodeClients>> = futures::future::join_all(answers).await;
+    known.extend(answers.into_iter().flatten());
+    known
+}
+
+/// The addresses from which the clients have connected, without ports.
+pub(crate) fn addresses_of(known: &[NodeClients]) -> Vec<String> {
+    let mut addresses = BTreeSet::new();
+    for node in known {
+        let present = node.connections.values().map(|present| &present.address);
+        let past = node.refused.iter().chain(&node.ended);
+        for address in present.chain(past.map(|past| &past.address)) {
+            if let Ok(address) = address.parse::<std::net::SocketAddr>() {
+                addresses.insert(address.ip().to_canonical().to_string());
+            }
+        }
+    }
+    addresses.into_iter().collect()
+}
+
+/// The entries of `list` on all nodes, oldest first, each with its node.
+fn in_order(
+    known: &[NodeClients],
+    list: fn(&NodeClients) -> &[PastConnectionReport],
+) -> Vec<PastConnectionAnswer> {
+    let mut all = Vec::new();
+    for of_node in known {
+        let (node, entries) = (of_node.node, list(of_node).iter().cloned());
+        all.extend(entries.map(|past| PastConnectionAnswer { node, past }));
+    }
+    all.sort_by(|a, b| a.past.time.cmp(&b.past.time));
+    all
+}
+
+/// Adds to each client its connection, and the last one that has ended.
+fn add_connections(clients: &mut [ClientAnswer], known: &[NodeClients]) {
+    let ended = in_order(known, |node| &node.ended);
+    // A later entry replaces an earlier one.
+    let ended: HashMap<&String, _> = (ended.iter())
+        .map(|one| (&one.past.client_id, one))
+        .collect();
+    for client in clients {
+        let id = &client.client_id;
+        client.last_disconnect = Some(ended.get(id).copied().cloned());
+        let present =
+            (known.iter()).filter_map(|node| Some((node.node, node.connections.get(id)?)));
+        // Two nodes have one during a takeover. This node may not know yet which one counts.
+        let current = present.min_by_key(|(at, _)| Some(*at) != client.node);
+        let Some((at, connection)) = current else {
+            continue;
+        };
+        client.node = Some(at);
+        client.connected = true;
+        client.backlog = connection.backlog;
+        client.address = Some(connection.address.clone());
+        client.listener = Some(connection.listener.clone());
+        client.protocol = Some(connection.protocol.clone());
+        client.connected_at = Some(connection.connected_at.clone());
+    }
+}

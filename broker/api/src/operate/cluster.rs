@@ -1,0 +1,427 @@
+//! The API for operators of nodes and shard placement. Each request can be repeated.
+
+use axum::Json;
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use meridian_proto::NodeId;
+use meridian_proto::cluster::v1::{self, reply, request};
+use meridian_raft::Fingerprint;
+use meridian_shard::{MetaState, log, standby};
+use serde::{Deserialize, Serialize};
+use utoipa::openapi::ObjectBuilder;
+use utoipa::{IntoParams, ToSchema};
+
+use crate::Shared;
+use crate::http::answer::one_of;
+use crate::http::request::Parameters;
+use crate::operate::STATUS_MAX;
+use crate::operate::unknown_node::unknown_node;
+use meridian_cluster::NotPromoted;
+use meridian_gateways::http::Problem;
+use meridian_node::node::Node;
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Path)]
+pub(crate) struct NodeOperation {
+    /// Number of the node.
+    #[param(value_type = u64)]
+    id: NodeId,
+    #[param(schema_with = operations)]
+    what: String,
+}
+
+fn operations() -> ObjectBuilder {
+    one_of(&["drain", "undrain", "leave", "evict", "accept"])
+}
+
+/// Drain a node or undo that, remove a running node, or remove a lost one.
+#[utoipa::path(
+    post, path = "/api/v1/nodes/{id}/{what}", operation_id = "changeNode",
+    params(NodeOperation),
+    responses(
+        (status = 202, description = "The operation has begun and continues in the background"),
+        (status = 404), (status = 503),
+    ),
+)]
+pub(crate) async fn change_node(
+    State(api): Shared,
+    Path(NodeOperation { id, what }): Path<NodeOperation>,
+) -> Result<StatusCode, Problem> {
+    let node = &api.node;
+    refuse_alone(node)?;
+    if what == "accept" {
+        if !is_member(node, id) {
+            return Err(unknown_node(node, id).await);
+        }
+        let accepted = meridian_cluster::accept_node(&node.cluster.meta, id).await;
+        return accepted
+            .map(|()| StatusCode::ACCEPTED)
+            .map_err(|error| Problem::unavailable(error.to_string()));
+    }
+    let change: fn(&mut log::ClusterNode) = match what.as_str() {
+        "drain" => |member| member.draining = true,
+        "undrain" => |member| {
+            member.draining = false;
+            member.leaving = false;
+        },
+        "leave" | "evict" => |member| member.leaving = true,
+        _ => {
+            return Err(Problem::not_found(
+                "unknown operation; the operations are accept, drain, undrain, leave and evict",
+            ));
+        }
+    };
+    let takes_out = what == "leave" || what == "evict";
+    // A node that stands by takes no place of others.
+    let standbys = node.cluster.meta.standbys();
+    let stays = |(other, member): (&NodeId, &log::ClusterNode)| {
+        *other != id && !member.leaving && !standbys.contains(other)
+    };
+    if takes_out && !node.cluster.meta.lock().nodes().iter().any(stays) {
+        return Err(Problem::forbidden("the last node cannot leave its cluster"));
+    }
+    if what == "evict"
+        && let Some(witness) = node.cluster.others.connected_to(id).await
+    {
+        return Err(Problem::forbidden(format!(
+            "node {id} is running: node {witness} is connected to it. Remove a running node with \
+             `meridian cluster leave {id}`, which first moves its replicas"
+        )));
+    }
+    let changed = node.cluster.meta.change_member(id, change).await;
+    match changed.map_err(|error| Problem::unavailable(error.to_string()))? {
+        Some(()) => Ok(StatusCode::ACCEPTED),
+        None => Err(unknown_node(node, id).await),
+    }
+}
+
+/// Make another node the leader of a shard; it stays the leader.
+#[utoipa::path(
+    post, path = "/api/v1/shards/{name}/transfer/{to}", operation_id = "transferShard",
+    params(
+        ("name" = String, Path, description = "Name of the shard, or `meta`"),
+        ("to" = u64, Path, description = "Number of the node"),
+    ),
+    responses(
+        (status = 202, description = "The transfer has begun"),
+        (status = 404), (status = 409), (status = 503),
+    ),
+)]
+pub(crate) async fn transfer(
+    State(api): Shared,
+    Path((name, to)): Path<(String, NodeId)>,
+) -> Result<StatusCode, Problem> {
+    let node = &api.node;
+    let status = status(node, &name)?;
+    if !status.voters.contains_key(&to) {
+        return Err(Problem::conflict(format!(
+            "node {to} is not a voter of {name}, so it cannot lead it; the voters are {}",
+            numbers(status.voters.keys())
+        )));
+    }
+    let is_drained = |member: &log::ClusterNode| member.draining || member.leaving;
+    if node
+        .cluster
+        .meta
+        .lock()
+        .nodes()
+        .get(&to)
+        .is_some_and(is_drained)
+    {
+        return Err(Problem::conflict(format!(
+            "node {to} is drained, so it cannot lead: run `meridian cluster undrain {to}` first"
+        )));
+    }
+    let Some(leader) = status.leader else {
+        return Err(Problem::unavailable(format!(
+            "{name} has no leader at the moment; try again"
+        )));
+    };
+    if !node.cluster.others.is_live(to).await {
+        return Err(Problem::unavailable(format!(
+            "node {to} does not answer, so it cannot lead {name}: start it, or choose another voter"
+        )));
+    }
+    place(node, &name, |_, placement| {
+        placement.leader = to.0;
+        Ok(())
+    })
+    .await?;
+    // The leader hands over by itself as soon as it can, because the placement is stored.
+    if let Err(reason) = hand_over(node, &name, leader, to).await {
+        tracing::info!(
+            shard = name,
+            to = to.0,
+            reason,
+            "The leadership is transferred as soon as the node can take it"
+        );
+    }
+    Ok(StatusCode::ACCEPTED)
+}
+
+/// Asks the `leader` of a group to transfer the leadership at once.
+async fn hand_over(node: &Node, group: &str, leader: NodeId, to: NodeId) -> Result<(), String> {
+    if leader == to {
+        return Ok(());
+    }
+    if leader == node.id {
+        return node.cluster.groups.transfer(group, to).await;
+    }
+    let request = request::Body::Transfer(v1::Transfer {
+        group: group.to_owned(),
+        to: to.0,
+    });
+    let peers = &node.broker.dispatch.peers;
+    match peers.ask(leader, request, STATUS_MAX).await {
+        Ok(reply::Body::Done(_)) => Ok(()),
+        Ok(reply::Body::Refusal(refusal)) => Err(refusal.reason),
+        Ok(_) => Err(
+            "the leader runs an earlier release, which does not support this request".to_owned(),
+        ),
+        Err(error) => Err(error.to_string()),
+    }
+}
+
+/// Replace a voter of a shard by another node.
+#[utoipa::path(
+    post, path = "/api/v1/shards/{name}/move/{from}/{to}", operation_id = "moveShard",
+    params(
+        ("name" = String, Path, description = "Name of the shard, or `meta`"),
+        ("from" = u64, Path, description = "Number of the node that is a voter now"),
+        ("to" = u64, Path, description = "Number of the node that becomes a voter"),
+    ),
+    responses(
+        (status = 202, description = "The move has begun; the voters show its progress"),
+        (status = 404), (status = 409), (status = 503),
+    ),
+)]
+pub(crate) async fn move_copy(
+    State(api): Shared,
+    Path((name, from, to)): Path<(String, NodeId, NodeId)>,
+) -> Result<StatusCode, Problem> {
+    let node = &api.node;
+    status(node, &name)?;
+    place(node, &name, |meta, placement| {
+        // The intended voters, not the current ones, which may be changing.
+        let mut voters = node.cluster.placer.wanted_voters(meta, &name);
+        if !voters.contains(&from) && voters.contains(&to) {
+            // The voter was replaced already.
+            return Ok(());
+        }
+        if let Some(problem) = objection_to_move(meta, &name, &voters, (from, to)) {
+            return Err(Problem::conflict(problem));
+        }
+        for voter in &mut voters {
+            if *voter == from {
+                *voter = to;
+            }
+        }
+        placement.voters = voters.into_iter().map(|id| id.0).collect();
+        if placement.leader == from.0 {
+            placement.leader = to.0;
+        }
+        Ok(())
+    })
+    .await?;
+    Ok(StatusCode::ACCEPTED)
+}
+
+/// The reason why node `to` cannot vote in a group instead of node `from`, if any.
+fn objection_to_move(
+    meta: &MetaState,
+    group: &str,
+    voters: &[NodeId],
+    (from, to): (NodeId, NodeId),
+) -> Option<String> {
+    if !voters.contains(&from) {
+        return Some(format!(
+            "node {from} is not a voter of {group}; the voters are {}",
+            numbers(voters)
+        ));
+    }
+    if voters.contains(&to) {
+        return Some(format!("node {to} is already a voter of {group}"));
+    }
+    match meta.nodes().get(&to) {
+        None => Some(format!("there is no node {to}")),
+        Some(member) if member.leaving => Some(format!("node {to} is leaving the cluster")),
+        Some(_) if standby::standbys(meta).contains(&to) => Some(format!(
+            "node {to} stands by for another region, and cannot vote"
+        )),
+        Some(_) => None,
+    }
+}
+
+/// Place all replicas and leaders automatically again, and undo manual placements.
+#[utoipa::path(
+    post, path = "/api/v1/cluster/rebalance", operation_id = "rebalance",
+    responses(
+        (status = 202, description = "The operation has begun and continues in the background"),
+        (status = 503),
+    ),
+)]
+pub(crate) async fn rebalance(State(api): Shared) -> Result<StatusCode, Problem> {
+    refuse_alone(&api.node)?;
+    let placed = api.node.cluster.meta.lock().placed_groups();
+    for group in placed {
+        place(&api.node, &group, |_, placement| {
+            placement.voters.clear();
+            placement.leader = 0;
+            Ok(())
+        })
+        .await?;
+    }
+    Ok(StatusCode::ACCEPTED)
+}
+
+/// Let the region of the called node serve clients, and the other region stand by.
+#[utoipa::path(
+    post, path = "/api/v1/cluster/promote", operation_id = "promote",
+    params(
+        ("forced" = Option<bool>, Query,
+            description = "Begin a new cluster with the data of the called node, although the \
+            other region does not answer. Acknowledged messages may be lost. The node starts \
+            again"),
+        ("replace" = Option<bool>, Query,
+            description = "With `forced`: begin the new cluster although other nodes answer. Their \
+            cluster stops serving, and its newer data are lost"),
+    ),
+    responses(
+        (status = 202, description = "The operation has begun and continues in the background"),
+        (status = 409), (status = 503),
+    ),
+)]
+pub(crate) async fn promote(
+    State(api): Shared,
+    parameters: Parameters,
+) -> Result<StatusCode, Problem> {
+    let is_forced = parameters.boolean("forced")?.unwrap_or(false);
+    refuse_alone(&api.node)?;
+    let promoted = if is_forced {
+        let replaces = parameters.boolean("replace")?.unwrap_or(false);
+        api.node.cluster.standby.promote_alone(replaces).await
+    } else {
+        api.node.cluster.standby.promote().await
+    };
+    match promoted {
+        Ok(()) => Ok(StatusCode::ACCEPTED),
+        Err(error @ (NotPromoted::Serves | NotPromoted::Answers(_))) => {
+            Err(Problem::conflict(error.to_string()))
+        }
+        Err(error) => Err(Problem::unavailable(error.to_string())),
+    }
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct ShardComparison {
+    shard: String,
+    /// Index of the log entry.
+    index: u64,
+    /// Whether all replicas were compared and are equal.
+    equal: bool,
+    replicas: Vec<ComparedReplica>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct ComparedReplica {
+    #[schema(value_type = u64)]
+    node: NodeId,
+    /// SHA-256 of all data of the replica.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    hash: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    keys: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    events: Option<u64>,
+    /// Reason why the replica could not be compared.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    error: Option<String>,
+}
+
+/// Compare all replicas of a shard at one entry of its log.
+#[utoipa::path(
+    post, path = "/api/v1/shards/{name}/verify", operation_id = "verifyShard",
+    params(("name" = String, Path, description = "Name of the shard, or `meta`")),
+    responses(
+        (status = 200, body = ShardComparison, description = "The result"),
+        (status = 404), (status = 503),
+    ),
+)]
+pub(crate) async fn verify(
+    State(api): Shared,
+    Path(name): Path<String>,
+) -> Result<Json<ShardComparison>, Problem> {
+    if api.node.cluster.groups.status(&name).is_none() {
+        return Err(Problem::not_found(format!("there is no shard {name}")));
+    }
+    let compared = meridian_cluster::compare_replicas(&api.node.cluster.groups, &name)
+        .await
+        .map_err(Problem::unavailable)?;
+    let replica = |(node, taken): (&NodeId, &Result<Fingerprint, String>)| ComparedReplica {
+        node: *node,
+        hash: taken.as_ref().ok().map(|taken| taken.hash.clone()),
+        keys: taken.as_ref().ok().map(|taken| taken.keys),
+        events: taken.as_ref().ok().map(|taken| taken.events),
+        error: taken.as_ref().err().cloned(),
+    };
+    Ok(Json(ShardComparison {
+        shard: name,
+        index: compared.index,
+        equal: compared.all_equal(),
+        replicas: compared.replicas.iter().map(replica).collect(),
+    }))
+}
+
+fn is_member(node: &Node, id: NodeId) -> bool {
+    node.cluster.meta.lock().nodes().contains_key(&id)
+}
+
+fn refuse_alone(node: &Node) -> Result<(), Problem> {
+    if node.cluster.is_alone() {
+        return Err(Problem::forbidden(
+            "this node runs without a cluster: set cluster.bind, so that other nodes can join",
+        ));
+    }
+    Ok(())
+}
+
+fn status(node: &Node, group: &str) -> Result<meridian_raft::GroupStatus, Problem> {
+    refuse_alone(node)?;
+    node.cluster
+        .groups
+        .status(group)
+        .ok_or_else(|| Problem::not_found(format!("there is no shard {group}")))
+}
+
+/// Changes the placement of a group by operators. `change` may be called again, with a newer state
+/// of the meta group, which is locked meanwhile.
+async fn place(
+    node: &Node,
+    group: &str,
+    change: impl Fn(&MetaState, &mut log::Placement) -> Result<(), Problem>,
+) -> Result<(), Problem> {
+    let placed = node.cluster.meta.update(|meta| {
+        let known = meta.placement(group).cloned();
+        let mut placement = known.unwrap_or_else(|| log::Placement {
+            group: group.to_owned(),
+            ..Default::default()
+        });
+        change(meta, &mut placement).map(|()| log::MetaEntry {
+            place: Some(placement),
+            ..Default::default()
+        })
+    });
+    let placed = placed.await;
+    placed
+        .map_err(|error| Problem::unavailable(error.to_string()))?
+        .map(|_| ())
+}
+
+fn numbers<'a>(ids: impl IntoIterator<Item = &'a NodeId>) -> String {
+    let ids: Vec<String> = ids.into_iter().map(NodeId::to_string).collect();
+    ids.join(", ")
+}

@@ -1,0 +1,84 @@
+//! Ends a client's session at an operator's request, for any owner.
+//!
+//! A session with an owner keeps all other users out for as long as it lasts. So if another user
+//! took a device's client id, the device can connect again only when the session has ended.
+
+use meridian_mqtt::reason::ReasonCode;
+use meridian_shard::{MayTakeOver, Reply, log};
+
+use meridian_base::runtime;
+use meridian_core::shards::Refused;
+use meridian_node::node::Node;
+
+/// The session may change its owner or its shard between the lookup and the command.
+const ATTEMPTS_MAX: usize = 10;
+/// Pause between two attempts.
+const PAUSE: std::time::Duration = std::time::Duration::from_millis(50);
+
+/// Disconnects the client and ends its session, with its subscriptions and its queue. Returns
+/// whether there was one.
+///
+/// In the log this is a client that connects as the session's owner with a clean start, and then
+/// ends the session with its disconnect. Nodes of earlier releases understand that, too.
+///
+/// # Errors
+/// [`Refused`]: the session's shard cannot take commands now.
+pub(crate) async fn end_session(node: &Node, client_id: &str) -> Result<bool, Refused> {
+    // No client connects by this id to this node meanwhile.
+    let _turn = node.broker.registry.turn(client_id).await;
+    let session = node.broker.registry.get(client_id);
+    let was_connected =
+        session.is_some_and(|session| session.end(ReasonCode::AdministrativeAction));
+    for _ in 0..ATTEMPTS_MAX {
+        let home = node.shards.home_of(client_id);
+        let shard = node.shards.get(home);
+        let record = {
+            let state = shard.state.lock();
+            state
+                .session(client_id)
+                .map(|session| session.record.clone())
+        };
+        let Some(record) = record else {
+            return Ok(was_connected);
+        };
+        let open = log::OpenSession {
+            client_id: client_id.to_owned(),
+            clean_start: true,
+            owner: record.owner,
+            node: node.id.0,
+            boot: node.broker.boot,
+            heard: MayTakeOver::Any.to_log(),
+            region: node
+                .shards
+                .map()
+                .client_region(client_id)
+                .unwrap_or_default()
+                .to_owned(),
+            ..Default::default()
+        };
+        let opened = match shard.propose(log::command::Body::OpenSession(open)).await {
+            Ok(Reply::Opened(opened)) => opened,
+            Ok(_) | Err(Refused::Moved) => {
+                runtime::sleep(PAUSE).await;
+                continue;
+            }
+            Err(error) => {
+                // If the command takes effect later, the node closes what it opened.
+                node.broker.registry.unanswered(home, client_id);
+                return Err(error);
+            }
+        };
+        let close = log::CloseSession {
+            client_id: client_id.to_owned(),
+            connection_epoch: opened.connection_epoch.0,
+            ..Default::default()
+        };
+        let closed = shard.propose(log::command::Body::CloseSession(close)).await;
+        if let Err(error) = closed {
+            node.broker.registry.unanswered(home, client_id);
+            return Err(error);
+        }
+        return Ok(true);
+    }
+    Err(Refused::Unavailable)
+}

@@ -1,0 +1,346 @@
+//! The API for operators: nodes, shards, clients.
+
+pub(crate) mod audit;
+pub(crate) mod backup;
+pub(crate) mod clients;
+pub(crate) mod cluster;
+pub(crate) mod end_session;
+pub(crate) mod health;
+pub(crate) mod problems;
+pub(crate) mod regions;
+pub(crate) mod sinks;
+pub(crate) mod trace;
+pub(crate) mod unknown_node;
+
+use std::collections::BTreeSet;
+
+use axum::Json;
+use axum::extract::State;
+use axum::http::StatusCode;
+use meridian_mqtt::reason::ReasonCode;
+use meridian_proto::NodeId;
+use meridian_proto::cluster::v1::{self, reply, request};
+use serde::Serialize;
+use serde_json::{Value, json};
+use utoipa::ToSchema;
+
+use crate::access::caller::Caller;
+use crate::http::answer::Paged;
+use crate::http::request::{LIMIT_MAX, Lenient, Name, Parameters, page};
+use crate::http::shared_parameters::Paging;
+use crate::{Api, Shared};
+use end_session::end_session;
+use meridian_auth::Role;
+use meridian_base::problems::Remedy;
+use meridian_base::reload::Outcome;
+use meridian_cluster::{NodeReport, RaftReport};
+use meridian_gateways::http::Problem;
+use meridian_node::node::Node;
+
+/// How long another node may take to report its status.
+pub(crate) const STATUS_MAX: std::time::Duration = std::time::Duration::from_secs(2);
+
+/// A node. If it does not answer, the members of its own report are absent.
+#[derive(Serialize, ToSchema)]
+#[schema(as = Node)]
+pub(crate) struct NodeAnswer {
+    // The report stays as the node has sent it, because the node may run another release.
+    #[serde(flatten)]
+    #[schema(value_type = Option<NodeReport>)]
+    pub(crate) report: Value,
+    #[schema(value_type = u64)]
+    pub(crate) id: NodeId,
+    /// Whether the node answers.
+    up: bool,
+    /// Reason why the node does not answer, and the next step.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Remedy)]
+    unreachable: Option<Value>,
+    /// Address for connections from other nodes.
+    address: String,
+    zone: String,
+    draining: bool,
+    leaving: bool,
+    /// Whether the node stands by for another region.
+    standby: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    heard_ms_ago: Option<u64>,
+    shards: usize,
+}
+
+type NodePage = Paged<NodeAnswer>;
+
+/// The nodes, by id.
+#[utoipa::path(
+    get, path = "/api/v1/nodes", operation_id = "listNodes",
+    params(Paging<LIMIT_MAX>),
+    responses((status = 200, body = NodePage, description = "One page")),
+)]
+pub(crate) async fn nodes(
+    State(api): Shared,
+    Lenient(parameters): Lenient,
+) -> Result<Json<NodePage>, Problem> {
+    let nodes = statuses(&api.node).await.into_iter();
+    page(&parameters, nodes.map(|node| (node.id.0, node)).collect()).map(Json)
+}
+
+/// Asks all nodes for their status.
+pub(crate) async fn statuses(node: &Node) -> Vec<NodeAnswer> {
+    let mut nodes = vec![describe(node, meridian_cluster::own_status(&node.cluster))];
+    let others = node.broker.dispatch.peers.others();
+    let asked = others.iter().map(|id| async move {
+        let request = request::Body::Status(v1::Status {});
+        let status = match node
+            .broker
+            .dispatch
+            .peers
+            .ask(*id, request, STATUS_MAX)
+            .await
+        {
+            Ok(reply::Body::Status(status)) => serde_json::from_slice(&status).ok(),
+            _ => None,
+        };
+        let status = match status {
+            Some(status) => status,
+            None => meridian_cluster::probe(&node.cluster.links, *id, STATUS_MAX).await,
+        };
+        describe(node, status)
+    });
+    nodes.extend(futures::future::join_all(asked).await);
+    nodes
+}
+
+/// Combines the status that a node reports with the facts that this node knows about it.
+fn describe(node: &Node, mut report: Value) -> NodeAnswer {
+    let mut take = |name: &str| report.as_object_mut()?.remove(name);
+    let id = NodeId(take("id").and_then(|id| id.as_u64()).unwrap_or_default());
+    let unreachable = take("unreachable");
+    let member = node.cluster.meta.lock().nodes().get(&id).cloned();
+    let member = member.unwrap_or_default();
+    let peers = node.cluster.groups.transport.peers();
+    let heard = (peers.iter().find(|peer| peer.node == id)).and_then(|peer| peer.heard);
+    let heard_ms = heard.map(|heard| heard.elapsed().as_millis());
+    NodeAnswer {
+        id,
+        up: id == node.id || report.get("version").is_some(),
+        report,
+        unreachable,
+        address: member.address,
+        zone: member.zone,
+        draining: member.draining,
+        leaving: member.leaving,
+        standby: node.cluster.meta.standbys().contains(&id),
+        heard_ms_ago: heard_ms.map(|ms| u64::try_from(ms).unwrap_or(u64::MAX)),
+        shards: node.shards.iter().count(),
+    }
+}
+
+/// A shard, as this node sees it.
+#[derive(Serialize, ToSchema)]
+#[schema(as = Shard)]
+pub(crate) struct ShardAnswer {
+    shard: String,
+    #[serde(flatten)]
+    raft: RaftReport,
+    purged_index: u64,
+    /// Intended number of voters (`cluster.replication`).
+    replication: usize,
+    /// Whether the group has fewer voters than that.
+    under_replicated: bool,
+    /// Whether the voters and the leader are the intended ones.
+    settled: bool,
+    /// Voters that an operator has chosen; empty for automatic placement.
+    placed_voters: Vec<u64>,
+    /// Leader that an operator has chosen.
+    #[schema(required)]
+    placed_leader: Option<u64>,
+    events_first: u64,
+    events_next: u64,
+    devices: usize,
+    retained: usize,
+    sessions: usize,
+    fences_revision: u64,
+}
+
+type ShardPage = Paged<ShardAnswer>;
+
+/// The shards with their leaders and sizes, in the order in which they were added.
+#[utoipa::path(
+    get, path = "/api/v1/shards", operation_id = "listShards",
+    params(Paging<LIMIT_MAX>),
+    responses((status = 200, body = ShardPage, description = "One page")),
+)]
+pub(crate) async fn shards(
+    State(api): Shared,
+    Lenient(parameters): Lenient,
+) -> Result<Json<ShardPage>, Problem> {
+    page(&parameters, shard_answers(&api)).map(Json)
+}
+
+/// All shards, each with its place in the shard map.
+pub(crate) fn shard_answers(api: &Api) -> Vec<(usize, ShardAnswer)> {
+    let replication = if api.node.cluster.is_alone() {
+        1
+    } else {
+        api.node.cluster.agreed.settings().replication
+    };
+    let nodes = api.node.cluster.meta.lock().nodes().clone();
+    let shard = |shard: &meridian_core::shards::Shard| {
+        let status = shard.group.status();
+        let wanted = api
+            .node
+            .cluster
+            .placer
+            .wanted(&nodes, shard.index.at() + 1, &shard.name);
+        let is_there = api.node.cluster.is_alone()
+            || !status.joint
+                && status.voters.keys().eq(&BTreeSet::from_iter(wanted.voters))
+                && wanted
+                    .leader
+                    .is_none_or(|leader| status.leader == Some(leader));
+        let meta = api.node.cluster.meta.lock();
+        let placement = meta.placement(&shard.name).cloned().unwrap_or_default();
+        drop(meta);
+        let state = shard.state.lock();
+        let described = ShardAnswer {
+            shard: shard.name.clone(),
+            purged_index: status.purged_index,
+            replication,
+            under_replicated: status.voters.len() < replication,
+            raft: status.into(),
+            settled: is_there,
+            placed_voters: placement.voters,
+            placed_leader: Some(placement.leader).filter(|leader| *leader != 0),
+            events_first: state.first_offset().0,
+            events_next: state.next_offset().0,
+            devices: state.positions().len(),
+            retained: state.retained_count(),
+            sessions: state.sessions().count(),
+            fences_revision: state.fences().revision,
+        };
+        (shard.index.at(), described)
+    };
+    api.node.shards.iter().map(shard).collect()
+}
+
+/// Disconnect a client (reason 0x98), and optionally end its session.
+#[utoipa::path(
+    delete, path = "/api/v1/clients/{id}", operation_id = "kickClient",
+    params(
+        ("id" = String, Path, description = "Id of the client"),
+        ("end_session" = Option<bool>, Query,
+            description = "Whether the session also ends, with its subscriptions and its queue, \
+            whichever user owns it. Any user can then connect with the client id. Default false"),
+    ),
+    responses(
+        (status = 204, description = "The client is being disconnected"),
+        (status = 404), (status = 503),
+    ),
+)]
+pub(crate) async fn kick(
+    State(api): Shared,
+    Name(id): Name,
+    parameters: Parameters,
+) -> Result<StatusCode, Problem> {
+    if parameters.boolean("end_session")?.unwrap_or(false) {
+        return match end_session(&api.node, &id).await {
+            Ok(true) => Ok(StatusCode::NO_CONTENT),
+            Ok(false) => Err(Problem::not_found(format!(
+                "client \"{id}\" has no session"
+            ))),
+            Err(error) => Err(Problem::unavailable(format!(
+                "could not end the session of client \"{id}\": {error}; try again"
+            ))),
+        };
+    }
+    let session = api.node.broker.registry.get(&id);
+    let mut ended = session.is_some_and(|session| session.end(ReasonCode::AdministrativeAction));
+    if !ended && !api.node.cluster.is_alone() {
+        let home = api.node.shards.home_of(&id);
+        // The client may be connected to another node; its home shard knows that.
+        let state = api.node.shards.get(home).state.lock();
+        ended = state
+            .session(&id)
+            .is_some_and(|session| session.record.connected);
+        drop(state);
+        if ended {
+            api.node.broker.dispatch.peers.kick(&id);
+        }
+    }
+    if ended {
+        Ok(StatusCode::NO_CONTENT)
+    } else {
+        Err(Problem::not_found(format!(
+            "no connected client \"{id}\"; to end its stored session, use end_session=true (`client kick --end-session`)"
+        )))
+    }
+}
+
+/// The node's configuration, without secrets.
+///
+/// A viewer or dispatcher gets only the parts that the dashboard needs.
+#[utoipa::path(
+    get, path = "/api/v1/config", operation_id = "getConfig",
+    responses(
+        (status = 200, body = std::collections::HashMap<String, Value>,
+            description = "The keys of the configuration file, by section"),
+    ),
+)]
+pub(crate) async fn config(State(api): Shared, caller: Caller) -> Json<Value> {
+    let config = &api.config;
+    if caller.grant.role >= Role::Operator {
+        return Json(config.clone());
+    }
+    // These two keys name regions and devices that the caller may not be allowed to see.
+    let mut geo = config["geo"].as_object().cloned().unwrap_or_default();
+    geo.retain(|key, _| key != "region" && key != "regions");
+    Json(json!({
+        "node": { "id": config["node"]["id"] }, "geo": geo, "dashboard": config["dashboard"],
+    }))
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct ReloadedFile {
+    what: String,
+    result: ReloadResult,
+    /// Reason of a refusal.
+    #[schema(required)]
+    error: Option<String>,
+}
+
+/// If a file is refused, its previous version stays in use.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+enum ReloadResult {
+    Done,
+    Refused,
+}
+
+type ReloadPage = Paged<ReloadedFile>;
+
+/// Reload access rules, users, keys, certificates, authorities and revocation lists on this node.
+#[utoipa::path(
+    post, path = "/api/v1/reload", operation_id = "reload",
+    responses(
+        (status = 200, body = ReloadPage, description = "The result for each file"),
+        (status = 503),
+    ),
+)]
+pub(crate) async fn reload(State(api): Shared) -> Result<Json<ReloadPage>, Problem> {
+    let outcomes = api.reloads.all().await;
+    let outcomes = outcomes
+        .ok_or_else(|| Problem::unavailable("the file watcher has stopped: restart this node"))?;
+    let file = |outcome: Outcome| ReloadedFile {
+        what: outcome.name.to_string(),
+        result: match outcome.result {
+            Ok(_) => ReloadResult::Done,
+            Err(_) => ReloadResult::Refused,
+        },
+        error: outcome.result.err(),
+    };
+    Ok(Json(Paged::new(
+        outcomes.into_iter().map(file).collect(),
+        None,
+    )))
+}

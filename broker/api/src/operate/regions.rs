@@ -1,0 +1,256 @@
+//! The regions that have a shard of their own.
+
+use axum::Json;
+use axum::extract::State;
+use axum::http::StatusCode;
+use meridian_shard::{Unremovable, is_whole, label_of, log};
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use crate::Shared;
+use crate::http::answer::Paged;
+use crate::http::request::{self, LIMIT_MAX, Lenient, Name};
+use crate::http::shared_parameters::Paging;
+use meridian_cluster::NotRemoved;
+use meridian_config::{region_mistake, unusual_character};
+use meridian_core::router::Stage;
+use meridian_gateways::http::Problem;
+use meridian_node::node::Node;
+
+/// A region with its own shard, as this node sees it.
+#[derive(Serialize, ToSchema)]
+#[schema(as = Region)]
+pub(crate) struct RegionAnswer {
+    /// Name of the region, or of a part of one.
+    region: String,
+    state: RegionState,
+    #[serde(flatten)]
+    shard: Option<RegionShard>,
+}
+
+type RegionPage = Paged<RegionAnswer>;
+
+/// `active`: this node routes the topics of the region to its shard.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+enum RegionState {
+    Opening,
+    Moving,
+    Active,
+    Removing,
+}
+
+#[derive(Serialize, ToSchema)]
+struct RegionShard {
+    /// Name of the shard. It differs from the name of the region if an earlier shard of the region
+    /// was removed.
+    shard: String,
+    /// Whether all nodes route the topics to the shard, and no data are left in other shards.
+    settled: bool,
+    /// Shards that had the topics before; empty for a region of the first configuration.
+    came_from: Vec<String>,
+    /// For a part of a region: first and last hash of its devices.
+    #[schema(required)]
+    hashes: Option<String>,
+}
+
+/// The regions with their own shard, in the order in which they were added.
+#[utoipa::path(
+    get, path = "/api/v1/regions", operation_id = "listRegions",
+    params(Paging<LIMIT_MAX>),
+    responses((status = 200, body = RegionPage, description = "One page")),
+)]
+pub(crate) async fn list(
+    State(api): Shared,
+    Lenient(parameters): Lenient,
+) -> Result<Json<RegionPage>, Problem> {
+    let map = api.node.cluster.meta.lock().map().cloned();
+    let regions = map.iter().flat_map(|map| &map.regions);
+    // A removed region keeps its place.
+    let present = regions.enumerate().filter(|(_, region)| !region.removed);
+    let entries = present.map(|(place, region)| (place, describe(&api.node, region)));
+    request::page(&parameters, entries.collect()).map(Json)
+}
+
+/// Give a region its own shard, online.
+///
+/// Can be repeated. Positions, fence states and retained messages of the region move to its shard;
+/// existing sessions stay in their shard until they end.
+#[utoipa::path(
+    put, path = "/api/v1/regions/{name}", operation_id = "addRegion",
+    params(
+        ("name" = String, Path,
+            description = "Name of the region: a topic level other than `meta`, not beginning with \
+            `$` or `default-`"),
+        ("any_name" = Option<bool>, Query,
+            description = "Whether the name may contain characters other than letters, digits, \
+            `-`, `_` and `.`. By default they are refused as a probable typing error"),
+    ),
+    responses(
+        (status = 200, body = RegionAnswer, description = "The region already has its own shard"),
+        (status = 202, body = RegionAnswer,
+            description = "The region was added; its state shows the progress"),
+        (status = 409), (status = 503),
+    ),
+)]
+pub(crate) async fn add(
+    State(api): Shared,
+    Name(name): Name,
+    Lenient(parameters): Lenient,
+) -> Result<(StatusCode, Json<RegionAnswer>), Problem> {
+    let node = &api.node;
+    let any_name = parameters.boolean("any_name")?;
+    if let Some(mistake) = region_mistake(&name) {
+        return Err(Problem::invalid("name", mistake));
+    }
+    let known = node.cluster.meta.lock().region(&name).cloned();
+    if known.as_ref().is_some_and(|known| known.removing) {
+        return Err(Problem::conflict(format!(
+            "region {name} is being removed: add it again when `meridian region list` no longer shows it"
+        )));
+    }
+    if let Some(character) = unusual_character(&name)
+        && !any_name.unwrap_or(false)
+        && known.is_none()
+    {
+        let character = character.escape_debug();
+        return Err(Problem::invalid(
+            "name",
+            format!(
+                "`{name}` contains `{character}`, which may be a typing error; if the name is right, use any_name=true \
+                 (`region add --any-name`)"
+            ),
+        ));
+    }
+    if !node.cluster.regions.has_room_for_shards() {
+        return Err(Problem::conflict(
+            "the cluster has reached its maximum number of shards",
+        ));
+    }
+    let added = node.cluster.regions.add_region(&name).await;
+    let added = added.map_err(|error| Problem::unavailable(error.to_string()))?;
+    let region = node.cluster.meta.lock().region(&name).cloned();
+    let described = match &region {
+        Some(region) => describe(node, region),
+        // This node's copy of the map is updated a moment later.
+        None => RegionAnswer {
+            region: name,
+            state: RegionState::Opening,
+            shard: None,
+        },
+    };
+    let status = if added {
+        StatusCode::ACCEPTED
+    } else {
+        StatusCode::OK
+    };
+    Ok((status, Json(described)))
+}
+
+/// Remove the shard of an empty region, online.
+///
+/// Its topics return to the shards that had them before. The request is refused while the region
+/// has devices, sessions, retained messages, or positions and alerts that a sink has not written;
+/// the answer lists them.
+#[utoipa::path(
+    delete, path = "/api/v1/regions/{name}", operation_id = "removeRegion",
+    params(("name" = String, Path, description = "Name of the region")),
+    responses(
+        (status = 202, body = RegionAnswer,
+            description = "The shard is empty and accepts no more data. It is removed when the \
+            list of regions no longer has it"),
+        (status = 404), (status = 409), (status = 503),
+    ),
+)]
+pub(crate) async fn remove(
+    State(api): Shared,
+    Name(name): Name,
+) -> Result<(StatusCode, Json<RegionAnswer>), Problem> {
+    let removed = meridian_cluster::remove_region(&api.node.cluster.regions, &name).await;
+    removed.map_err(|error| {
+        let detail = error.to_string();
+        match error {
+            NotRemoved::Unremovable(Unremovable::Unknown(_)) => Problem::not_found(detail),
+            NotRemoved::Unconfirmed { .. } => Problem::unavailable(detail),
+            _ => Problem::conflict(detail),
+        }
+    })?;
+    let removing = RegionAnswer {
+        region: name,
+        state: RegionState::Removing,
+        shard: None,
+    };
+    Ok((StatusCode::ACCEPTED, Json(removing)))
+}
+
+/// Move half of the devices of a region's shard to a new shard, online.
+///
+/// A repetition has no effect while the split is running. After that, it splits the remaining half.
+#[utoipa::path(
+    post, path = "/api/v1/shards/{name}/split", operation_id = "splitShard",
+    params(("name" = String, Path, description = "Name of the shard: a region, or a part of one")),
+    responses(
+        (status = 202, body = RegionAnswer,
+            description = "The split has begun; the state of the new part among the regions shows \
+            its progress"),
+        (status = 404), (status = 409), (status = 503),
+    ),
+)]
+pub(crate) async fn split(
+    State(api): Shared,
+    Name(name): Name,
+) -> Result<(StatusCode, Json<RegionAnswer>), Problem> {
+    let node = &api.node;
+    if node.shards.named(&name).is_none() {
+        return Err(Problem::not_found(format!("there is no shard {name}")));
+    }
+    if !node.cluster.regions.has_room_for_shards() {
+        return Err(Problem::conflict(
+            "the cluster has reached its maximum number of shards",
+        ));
+    }
+    if !node
+        .broker
+        .tracking
+        .geo
+        .devices_share_regions(&node.cluster.regions.sharding.roots)
+    {
+        return Err(Problem::conflict(
+            "the shard cannot be split by device: geo.input has a pattern whose third level is not {device}",
+        ));
+    }
+    let split = node.cluster.regions.split_shard(&name).await;
+    match split.map_err(|error| Problem::unavailable(error.to_string()))? {
+        Some(part) => Ok((StatusCode::ACCEPTED, Json(describe(node, &part)))),
+        None => Err(Problem::conflict(format!(
+            "{name} is not the shard of a region: add shards for its regions with `meridian region add`"
+        ))),
+    }
+}
+
+/// A region as this node sees it.
+fn describe(node: &Node, region: &log::Region) -> RegionAnswer {
+    let standing = node.cluster.regions.standing(&region.name);
+    let state = match node.shards.map().stage(&region.name) {
+        _ if region.removing => RegionState::Removing,
+        Some(Stage::Routed) => RegionState::Active,
+        Some(Stage::Held) => RegionState::Moving,
+        _ if standing.sealed => RegionState::Moving,
+        _ => RegionState::Opening,
+    };
+    let hashes = |part: &log::Part| format!("{:08x}-{:08x}", part.first_hash, part.last_hash);
+    RegionAnswer {
+        region: label_of(region).to_owned(),
+        state,
+        shard: Some(RegionShard {
+            shard: region.name.clone(),
+            settled: region.settled,
+            came_from: region.sources.clone(),
+            hashes: region
+                .part
+                .as_ref()
+                .filter(|_| !is_whole(region))
+                .map(hashes),
+        }),
+    }
+}
