@@ -146,7 +146,9 @@ fn a_nearly_full_disk_keeps_stored_messages() {
     drop(publisher);
     reconfigure(&mut broker, &wanting(40));
     let deadline = Instant::now() + 3 * WAIT;
-    while std::net::TcpStream::connect(("127.0.0.1", broker.mqtt)).is_err() {
+    // The node never gets ready. Its API answers after its listeners have started.
+    let metrics = format!("http://127.0.0.1:{}/metrics", broker.http);
+    while ureq::get(&metrics).call().is_err() {
         assert!(Instant::now() < deadline, "{}", broker.log());
         std::thread::sleep(Duration::from_millis(20));
     }
