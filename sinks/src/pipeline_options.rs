@@ -10,7 +10,7 @@ use crate::sink::Cursors;
 pub struct PipelineOptions {
     /// Selects the events that the sink gets.
     pub filter: Filter,
-    /// Whether the sink starts paused; see [`Pipeline::set_paused`].
+    /// Whether the sink starts paused; see [`crate::Pipeline::set_paused`].
     pub paused: bool,
     /// The cursors to report until the destination has reported its own. A sink that starts paused
     /// does not ask for them.

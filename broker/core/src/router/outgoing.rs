@@ -254,7 +254,7 @@ fn topic_level(id: &str) -> Cow<'_, str> {
     level
 }
 
-/// The id of the fence that a topic level names: the reverse of [`topic_level`].
+/// The id of the fence that a topic level names: the reverse of `topic_level`.
 pub fn fence_id(level: &str) -> String {
     let mut id = level.to_owned();
     for (character, escaped) in NOT_IN_LEVELS {

@@ -43,7 +43,7 @@ pub async fn read_small_body(request: Request, next: Next) -> Response {
     }
 }
 
-/// Reads a body of at most `bytes_max` that comes within [`BODY_TIME_MAX`].
+/// Reads a body of at most `bytes_max` that comes within `BODY_TIME_MAX`.
 pub async fn read_body(body: Body, bytes_max: usize) -> Result<Bytes, Problem> {
     let whole = tokio::time::timeout(BODY_TIME_MAX, read_slow_body(body, bytes_max)).await;
     whole.unwrap_or_else(|_| {

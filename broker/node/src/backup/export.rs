@@ -50,7 +50,7 @@ pub enum ExportError {
     Behind,
 }
 
-/// Begins to send the data of the cluster. The frames are those of [`super::stream`].
+/// Begins to send the data of the cluster. The frames are those of `super::stream`.
 pub async fn export(
     node: &Arc<Node>,
     paths: AuthPaths,

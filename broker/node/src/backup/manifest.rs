@@ -22,7 +22,7 @@ pub struct Manifest {
     /// Time of the data, RFC 3339.
     pub taken_at: String,
     pub origin: Origin,
-    /// See [`super::stream::Note::End`].
+    /// See `super::stream::Note::End`.
     pub data_version: u32,
     pub left_out: Vec<String>,
     /// Identifies the key, if the data are encrypted.
