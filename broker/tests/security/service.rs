@@ -409,7 +409,9 @@ fn a_will_that_the_file_forbids_meanwhile_is_not_published_whatever_the_answer_a
     );
     broker.signal("HUP");
     let deadline = Instant::now() + WAIT;
-    while !broker.log().contains("Reloaded") {
+    // The configuration file is reloaded first, with a line of its own.
+    let is_of_rules = |line: &str| line.contains("Reloaded") && line.contains("access rules");
+    while !broker.log().lines().any(is_of_rules) {
         assert!(Instant::now() < deadline, "{}", broker.log());
         std::thread::sleep(Duration::from_millis(50));
     }
