@@ -21,10 +21,10 @@ use tokio::task::JoinHandle;
 
 use listeners::{ListenError, ListenerKeys, shared_limits, start_for_clients, start_http};
 use meridian_api::running_sinks::Sinks;
-use meridian_api::{self as admin, Api, HttpServer, PageServers, Sessions};
+use meridian_api::{self as admin, Api, ApiSessions, HttpServer, PageServers};
 use meridian_auth::certificates::ExpiryLog;
 use meridian_auth::peer::ListenerKind;
-use meridian_auth::tls::TlsError;
+use meridian_auth::tls::ListenerTlsError;
 use meridian_base::clock::wall_ms;
 use meridian_base::descriptors;
 use meridian_base::memory::{self, Memory};
@@ -34,16 +34,16 @@ use meridian_base::telemetry;
 use meridian_config::Config;
 use meridian_core::spans;
 use meridian_gateways::listener::Listener;
-use meridian_node::backup::{AuthPaths, Schedule};
+use meridian_node::backup::{AuthPaths, BackupSchedule};
 use meridian_node::node::Node;
 use watched::{refresh_token_keys, watched};
 pub use witness::serve_as_witness;
 
 /// How long a start waits for the previous process, which may still be stopping.
-const STOPPING_MAX: Duration = Duration::from_secs(10);
+const PREVIOUS_PROCESS_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a server may take to stop: `docker stop` kills after 10 s, and the store closes behind
 /// it.
-pub const STOP_MAX: Duration = Duration::from_secs(7);
+pub const STOP_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// Why a server did not start.
 #[derive(Debug, thiserror::Error)]
@@ -53,7 +53,7 @@ pub enum ServeError {
     Node(#[from] StartError),
     /// A certificate.
     #[error(transparent)]
-    Tls(#[from] TlsError),
+    Tls(#[from] ListenerTlsError),
     /// An address.
     #[error(transparent)]
     Listen(#[from] ListenError),
@@ -69,7 +69,7 @@ pub struct Server {
     listeners: Vec<(ListenerKind, Listener)>,
     http: Option<HttpServer>,
     sinks: Arc<Sinks>,
-    schedule: Option<Arc<Schedule>>,
+    schedule: Option<Arc<BackupSchedule>>,
     upkeep: JoinHandle<()>,
     watcher: JoinHandle<()>,
     stop: watch::Sender<bool>,
@@ -153,7 +153,7 @@ impl Server {
             config: shown,
             page_servers,
             stopped: self.stop.subscribe(),
-            sessions: Sessions::default(),
+            sessions: ApiSessions::default(),
         });
         http.serve(admin::router(api));
     }
@@ -184,9 +184,10 @@ impl Server {
     }
 
     /// Stops in the reverse order: new clients and requests, sinks, connected clients, the store.
-    /// Ends within [`STOP_MAX`], even if work is still pending; everything acknowledged is on disk.
+    /// Ends within [`STOP_TIMEOUT`], even if work is still pending; everything acknowledged is on
+    /// disk.
     pub async fn stop(self) {
-        let deadline = Instant::now() + STOP_MAX;
+        let deadline = Instant::now() + STOP_TIMEOUT;
         let stopped = tokio::time::timeout_at(deadline.into(), self.stop_in_order(deadline));
         if stopped.await.is_err() {
             tracing::warn!(
@@ -253,8 +254,8 @@ fn auth_paths(config: &Config) -> AuthPaths {
 }
 
 /// Starts the backups that the configuration names, if any.
-fn schedule_backups(config: &Config, node: &Arc<Node>) -> Option<Arc<Schedule>> {
-    let schedule = Schedule::new(config.backup.clone()?, auth_paths(config));
+fn schedule_backups(config: &Config, node: &Arc<Node>) -> Option<Arc<BackupSchedule>> {
+    let schedule = BackupSchedule::new(config.backup.clone()?, auth_paths(config));
     let schedule = Arc::new(schedule);
     schedule.start(node);
     Some(schedule)
@@ -263,7 +264,8 @@ fn schedule_backups(config: &Config, node: &Arc<Node>) -> Option<Arc<Schedule>> 
 /// Waits until a previous process of this node has released its data.
 async fn wait_for_data(data_dir: &Path) -> Result<(), StartError> {
     let data_dir = data_dir.to_owned();
-    let waited = tokio::task::spawn_blocking(move || wait_until_free(&data_dir, STOPPING_MAX));
+    let waited =
+        tokio::task::spawn_blocking(move || wait_until_free(&data_dir, PREVIOUS_PROCESS_TIMEOUT));
     waited.await.expect("it does not panic")?;
     Ok(())
 }
@@ -274,7 +276,7 @@ async fn keep_up(metrics: PrometheusHandle, memory: Arc<Memory>) {
     loop {
         tokio::time::sleep(memory::POLL_INTERVAL).await;
         memory.measure();
-        if kept_up.elapsed() >= telemetry::UPKEEP {
+        if kept_up.elapsed() >= telemetry::UPKEEP_INTERVAL {
             kept_up = Instant::now();
             metrics.run_upkeep();
         }

@@ -2,13 +2,13 @@
 
 use crate::coordinate::Coordinate;
 use crate::fix::Fix;
-use crate::movement::Moment;
+use crate::movement::TimedPoint;
 
 /// Appends values.
 #[derive(Debug, Default)]
-pub(crate) struct Writer(Vec<u8>);
+pub(crate) struct ByteWriter(Vec<u8>);
 
-impl Writer {
+impl ByteWriter {
     pub(crate) fn finish(self) -> Vec<u8> {
         self.0
     }
@@ -53,14 +53,14 @@ impl Writer {
         }
     }
 
-    pub(crate) fn moment(&mut self, moment: Moment) {
+    pub(crate) fn moment(&mut self, moment: TimedPoint) {
         self.i64(moment.ts_ms);
         self.u32(moment.at.lat_e7() as u32);
         self.u32(moment.at.lon_e7() as u32);
     }
 
     pub(crate) fn fix(&mut self, fix: &Fix) {
-        self.moment(Moment::of(fix));
+        self.moment(TimedPoint::of(fix));
         for value in [
             fix.speed_mps,
             fix.course_deg,
@@ -69,21 +69,21 @@ impl Writer {
             fix.battery_pct,
             fix.odometer_m,
         ] {
-            self.option(value, Writer::f64);
+            self.option(value, ByteWriter::f64);
         }
-        self.option(fix.ignition, Writer::bool);
-        self.option(fix.alarm.as_deref(), Writer::text);
-        self.option(fix.attrs.as_deref(), Writer::text);
+        self.option(fix.ignition, ByteWriter::bool);
+        self.option(fix.alarm.as_deref(), ByteWriter::text);
+        self.option(fix.attrs.as_deref(), ByteWriter::text);
     }
 }
 
 /// Reads values from the front; `None` if the bytes contain no such value.
 #[derive(Debug)]
-pub(crate) struct Reader<'a>(&'a [u8]);
+pub(crate) struct ByteReader<'a>(&'a [u8]);
 
-impl<'a> Reader<'a> {
+impl<'a> ByteReader<'a> {
     pub(crate) fn new(bytes: &'a [u8]) -> Self {
-        Reader(bytes)
+        ByteReader(bytes)
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -150,17 +150,17 @@ impl<'a> Reader<'a> {
         }
     }
 
-    pub(crate) fn moment(&mut self) -> Option<Moment> {
+    pub(crate) fn moment(&mut self) -> Option<TimedPoint> {
         let ts_ms = self.time_ms()?;
         let (lat_e7, lon_e7) = (self.u32()? as i32, self.u32()? as i32);
-        Some(Moment {
+        Some(TimedPoint {
             ts_ms,
             at: Coordinate::from_e7(lat_e7, lon_e7)?,
         })
     }
 
     pub(crate) fn fix(&mut self) -> Option<Fix> {
-        let Moment { ts_ms, at } = self.moment()?;
+        let TimedPoint { ts_ms, at } = self.moment()?;
         let mut fix = Fix::new(ts_ms, at);
         let numbers = [
             &mut fix.speed_mps,
@@ -171,11 +171,11 @@ impl<'a> Reader<'a> {
             &mut fix.odometer_m,
         ];
         for number in numbers {
-            *number = self.option(Reader::f64)?;
+            *number = self.option(ByteReader::f64)?;
         }
-        fix.ignition = self.option(Reader::bool)?;
-        fix.alarm = self.option(Reader::text)?.map(str::to_owned);
-        fix.attrs = self.option(Reader::text)?.map(str::to_owned);
+        fix.ignition = self.option(ByteReader::bool)?;
+        fix.alarm = self.option(ByteReader::text)?.map(str::to_owned);
+        fix.attrs = self.option(ByteReader::text)?.map(str::to_owned);
         Some(fix)
     }
 }

@@ -8,15 +8,15 @@ mod told;
 use std::sync::Arc;
 
 use crate::alert::{AlertFacts, AlertKind};
-use crate::bytes::{Reader, Writer};
+use crate::bytes::{ByteReader, ByteWriter};
 use crate::distance::distance_m;
 use crate::driving::Driving;
 use crate::fix::Fix;
-use crate::movement::{Moment, Stop};
+use crate::movement::{Stop, TimedPoint};
 use crate::overspeed::Overspeed;
 use crate::presence::Presence;
 use crate::received_parts::ReceivedParts;
-use crate::remembered::{self, IDS_MAX, Remembered};
+use crate::remembered::{self, IDS_MAX, RecentIds};
 use crate::suppressed::Suppressed;
 use crate::visit::Visit;
 use told::Told;
@@ -58,11 +58,11 @@ pub enum StateError {
 
 /// The state of a device after its last accepted fix.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Device {
+pub(crate) struct TrackedDevice {
     pub(crate) region: Box<str>,
     pub(crate) last: Fix,
     /// The last reported position.
-    pub(crate) reported: Moment,
+    pub(crate) reported: TimedPoint,
     pub(crate) stop: Stop,
     /// Sum of the distances between accepted fixes, in metres.
     pub(crate) odometer_m: f64,
@@ -72,7 +72,7 @@ pub(crate) struct Device {
     pub(crate) alarm: Option<Box<str>>,
     pub(crate) visits: Vec<Visit>,
     /// The latest fixes and alarms.
-    pub(crate) recent: Remembered,
+    pub(crate) recent: RecentIds,
     pub(crate) presence: Presence,
     pub(crate) driving: Driving,
     /// Its fixes since the last accepted one that are too far from it, but agree with each other.
@@ -84,47 +84,47 @@ pub(crate) struct Device {
     /// again.
     pub(crate) parts: Option<Box<ReceivedParts>>,
     pub(crate) told: Told,
-    pub(crate) pace: Pace,
+    pub(crate) pace: SilenceTimers,
 }
 
 /// The times by which a device that is silent still changes.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
-pub(crate) struct Pace {
+pub(crate) struct SilenceTimers {
     /// Time between its last two positions, in milliseconds; 0 before the second one.
     pub(crate) interval_ms: i64,
     /// Time up to which its silence has been judged, by its clock.
     pub(crate) judged_ms: i64,
 }
 
-impl Pace {
+impl SilenceTimers {
     pub(crate) fn new(interval_ms: i64) -> Self {
-        Pace {
+        SilenceTimers {
             interval_ms,
             judged_ms: 0,
         }
     }
 }
 
-impl Device {
+impl TrackedDevice {
     pub(crate) fn first(region: &str, fix: &Fix) -> Self {
-        Device {
+        TrackedDevice {
             region: region.into(),
             last: fix.clone(),
-            reported: Moment::of(fix),
+            reported: TimedPoint::of(fix),
             stop: Stop::new(fix),
             odometer_m: 0.0,
             suppressed: 0,
             ignition: None,
             alarm: None,
             visits: Vec::new(),
-            recent: Remembered::default(),
+            recent: RecentIds::default(),
             presence: Presence::default(),
             driving: Driving::default(),
             outliers: Vec::new(),
             moves: 0,
             parts: None,
             told: Told::default(),
-            pace: Pace::default(),
+            pace: SilenceTimers::default(),
         }
     }
 
@@ -153,7 +153,7 @@ impl Device {
         }
         if counts_messages {
             let count = i64::try_from(pending.count).unwrap_or(i64::MAX).max(1);
-            self.pace = Pace::new((pending.last.ts_ms - self.last.ts_ms) / count);
+            self.pace = SilenceTimers::new((pending.last.ts_ms - self.last.ts_ms) / count);
             pending.ids.iter().for_each(|id| self.recent.add(*id));
         } else {
             self.remember(&pending.last);
@@ -178,7 +178,7 @@ impl Device {
     /// Whether the state exists only while every message counts.
     fn has_told(&self) -> bool {
         self.told != Told::default()
-            || self.pace != Pace::default()
+            || self.pace != SilenceTimers::default()
             || self.recent.pages > 0
             || self.recent.ids.len() > RECENT_MAX
     }
@@ -189,7 +189,7 @@ impl Device {
     }
 
     pub(crate) fn to_bytes(&self) -> Vec<u8> {
-        let mut writer = Writer::default();
+        let mut writer = ByteWriter::default();
         if self.has_told() {
             writer.u8(VERSION_TOLD);
             writer.u64(self.moves);
@@ -229,8 +229,8 @@ impl Device {
         writer.bool(self.stop.stopped);
         writer.f64(self.odometer_m);
         writer.u64(self.suppressed);
-        writer.option(self.ignition, Writer::bool);
-        writer.option(self.alarm.as_deref(), Writer::text);
+        writer.option(self.ignition, ByteWriter::bool);
+        writer.option(self.alarm.as_deref(), ByteWriter::text);
         writer.u32(self.visits.len() as u32);
         for visit in &self.visits {
             writer.text(&visit.fence);
@@ -260,13 +260,13 @@ impl Device {
         bytes
     }
 
-    /// The bytes for [`Device::from_bytes`], if these are of a device without a position.
+    /// The bytes for [`TrackedDevice::from_bytes`], if these are of a device without a position.
     pub(crate) fn unplaced_bytes(bytes: &[u8]) -> Option<&[u8]> {
         let (version, rest) = bytes.split_first()?;
         (*version == VERSION_UNPLACED).then_some(rest)
     }
 
-    fn write_outliers(&self, writer: &mut Writer) {
+    fn write_outliers(&self, writer: &mut ByteWriter) {
         writer.u32(self.outliers.len() as u32);
         self.outliers.iter().for_each(|fix| writer.fix(fix));
     }
@@ -275,20 +275,20 @@ impl Device {
         let Some((version, bytes)) = bytes.split_first() else {
             return Err(StateError::Malformed);
         };
-        let mut reader = Reader::new(bytes);
+        let mut reader = ByteReader::new(bytes);
         let device = match *version {
             VERSION => Self::read(&mut reader, RECENT_MAX),
             VERSION_MOVED => {
                 let moves = reader.u64().filter(|moves| *moves > 0);
                 moves.and_then(|moves| {
                     let device = Self::read(&mut reader, RECENT_MAX)?;
-                    Some(Device { moves, ..device })
+                    Some(TrackedDevice { moves, ..device })
                 })
             }
             VERSION_DRIVING => reader.u64().and_then(|moves| {
                 let driving = Driving::read(&mut reader)?;
                 let device = Self::read(&mut reader, RECENT_MAX)?;
-                (driving != Driving::default()).then_some(Device {
+                (driving != Driving::default()).then_some(TrackedDevice {
                     moves,
                     driving,
                     ..device
@@ -302,7 +302,7 @@ impl Device {
         device.ok_or(StateError::Malformed)
     }
 
-    fn read_with_outliers(reader: &mut Reader<'_>, has_parts: bool) -> Option<Self> {
+    fn read_with_outliers(reader: &mut ByteReader<'_>, has_parts: bool) -> Option<Self> {
         let (moves, driving) = (reader.u64()?, Driving::read(reader)?);
         let outliers = Self::read_fixes(reader)?;
         let parts = match has_parts {
@@ -310,7 +310,7 @@ impl Device {
             false => None,
         };
         let device = Self::read(reader, RECENT_MAX)?;
-        (has_parts || !outliers.is_empty()).then_some(Device {
+        (has_parts || !outliers.is_empty()).then_some(TrackedDevice {
             moves,
             driving,
             outliers,
@@ -319,7 +319,7 @@ impl Device {
         })
     }
 
-    fn read_fixes(reader: &mut Reader<'_>) -> Option<Vec<Fix>> {
+    fn read_fixes(reader: &mut ByteReader<'_>) -> Option<Vec<Fix>> {
         let mut fixes = Vec::new();
         for _ in 0..reader.u32()? {
             fixes.push(reader.fix()?);
@@ -327,17 +327,17 @@ impl Device {
         Some(fixes)
     }
 
-    fn read_told(reader: &mut Reader<'_>) -> Option<Self> {
+    fn read_told(reader: &mut ByteReader<'_>) -> Option<Self> {
         let (moves, driving) = (reader.u64()?, Driving::read(reader)?);
         let outliers = Self::read_fixes(reader)?;
         let parts = reader.option(ReceivedParts::read)?.map(Box::new);
         let told = Told::read(reader)?;
-        let pace = Pace {
+        let pace = SilenceTimers {
             interval_ms: reader.time_ms()?,
             judged_ms: reader.time_ms()?,
         };
         let pages = reader.u32()?;
-        let mut device = Device {
+        let mut device = TrackedDevice {
             moves,
             driving,
             outliers,
@@ -350,8 +350,8 @@ impl Device {
         device.has_told().then_some(device)
     }
 
-    fn read(reader: &mut Reader<'_>, recent_max: usize) -> Option<Self> {
-        let mut device = Device {
+    fn read(reader: &mut ByteReader<'_>, recent_max: usize) -> Option<Self> {
+        let mut device = TrackedDevice {
             region: reader.text()?.into(),
             last: reader.fix()?,
             reported: reader.moment()?,
@@ -361,17 +361,17 @@ impl Device {
             },
             odometer_m: reader.f64()?,
             suppressed: reader.u64()?,
-            ignition: reader.option(Reader::bool)?,
-            alarm: reader.option(Reader::text)?.map(Into::into),
+            ignition: reader.option(ByteReader::bool)?,
+            alarm: reader.option(ByteReader::text)?.map(Into::into),
             visits: Vec::new(),
-            recent: Remembered::default(),
+            recent: RecentIds::default(),
             presence: Presence::default(),
             driving: Driving::default(),
             outliers: Vec::new(),
             moves: 0,
             parts: None,
             told: Told::default(),
-            pace: Pace::default(),
+            pace: SilenceTimers::default(),
         };
         for _ in 0..reader.u32()? {
             let fence: Arc<str> = reader.text()?.into();
@@ -419,7 +419,7 @@ impl Device {
 
 /// Identifies a fix with all that it says, while only new positions count.
 fn hash(fix: &Fix) -> u32 {
-    let mut writer = Writer::default();
+    let mut writer = ByteWriter::default();
     writer.fix(fix);
     remembered::fnv1a(writer)
 }

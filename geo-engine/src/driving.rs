@@ -3,7 +3,7 @@
 //! `accepted fix ─► **driving** ─► alerts`. All rules are off by default.
 
 use crate::alert::{AlertFacts, AlertKind};
-use crate::bytes::{Reader, Writer};
+use crate::bytes::{ByteReader, ByteWriter};
 use crate::fix::Fix;
 use crate::overspeed::Overspeed;
 use crate::speed_rule::SpeedRule;
@@ -81,12 +81,12 @@ impl Driving {
         None
     }
 
-    pub(crate) fn write(&self, writer: &mut Writer) {
+    pub(crate) fn write(&self, writer: &mut ByteWriter) {
         writer.bool(self.is_battery_low);
         writer.option(self.overspeed, |writer, overspeed| overspeed.write(writer));
     }
 
-    pub(crate) fn read(reader: &mut Reader<'_>) -> Option<Self> {
+    pub(crate) fn read(reader: &mut ByteReader<'_>) -> Option<Self> {
         let is_battery_low = reader.bool()?;
         let overspeed = reader.option(Overspeed::read)?;
         Some(Driving {

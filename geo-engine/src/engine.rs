@@ -27,18 +27,18 @@ pub use absence::Absence;
 use absence::{Noted, Runs, Silences};
 pub use admit::Verdict;
 use handover::Released;
-pub use handover::{Destination, Residence};
+pub use handover::{HandoverTarget, Residence};
 use horizon::Horizon;
 pub use observe::Observation;
 use proximity::Proximity;
 pub use remark::Remark;
-pub use report::{Class, Report};
+pub use report::{Class, ForwardedPosition};
 pub use silence::Elapsed;
 use silence::Steps;
 pub use view::DeviceView;
 
 use crate::coordinate::Coordinate;
-use crate::device::{Device, StateError};
+use crate::device::{StateError, TrackedDevice};
 use crate::distance::distance_m;
 use crate::driving::DrivingRules;
 use crate::fence_index::FenceIndex;
@@ -48,11 +48,11 @@ use crate::position_cache::PositionCache;
 use crate::presence::PresenceRules;
 use crate::remembered::{IdPage, PAGES_MAX};
 use crate::suppressed::Suppressed;
-use crate::visit::FenceChange;
+use crate::visit::PendingFenceChange;
 
 #[derive(Debug)]
 struct Tracked {
-    device: Device,
+    device: TrackedDevice,
     horizon: Option<Horizon>,
     /// The times at which the device is listed in the engine's `silences`.
     noted: Noted,
@@ -63,7 +63,7 @@ struct Tracked {
 }
 
 impl Tracked {
-    fn new(device: Device) -> Self {
+    fn new(device: TrackedDevice) -> Self {
         Tracked {
             device,
             horizon: None,
@@ -103,14 +103,14 @@ pub struct GeoEngine {
     silences: Silences,
     steps: Steps,
     /// Devices that have sent alarms and the like, but no position yet.
-    unplaced: BTreeMap<Box<str>, Device>,
+    unplaced: BTreeMap<Box<str>, TrackedDevice>,
     /// Devices that another shard has taken over or is about to take over.
     released: BTreeMap<Box<str>, Released>,
     /// The nodes in the devices' carriers.
     runs: Runs,
     proximity: Option<Proximity>,
     /// Set while devices are reviewed after a change of the fences.
-    fence_change: Option<FenceChange>,
+    fence_change: Option<PendingFenceChange>,
     /// See [`GeoEngine::report_every_exit`].
     reports_every_exit: bool,
 }
@@ -337,12 +337,12 @@ impl GeoEngine {
         if Released::is_one(bytes) {
             return self.restore_released(device, bytes);
         }
-        if let Some(bytes) = Device::unplaced_bytes(bytes) {
-            let unplaced = Device::from_bytes(bytes)?;
+        if let Some(bytes) = TrackedDevice::unplaced_bytes(bytes) {
+            let unplaced = TrackedDevice::from_bytes(bytes)?;
             self.unplaced.insert(device.into(), unplaced);
             return Ok(());
         }
-        let state = Device::from_bytes(bytes)?;
+        let state = TrackedDevice::from_bytes(bytes)?;
         self.positions.put(device, &state.region, &state.last);
         self.runs.add(state.presence.carriers());
         if let Some(proximity) = &mut self.proximity {

@@ -10,7 +10,7 @@ use crate::distance::Surroundings;
 use crate::fix::Fix;
 use crate::glob;
 use crate::polygon::Polygon;
-use crate::schedule::Schedule;
+use crate::schedule::FenceSchedule;
 use crate::speed_rule::SpeedRule;
 
 /// One revision of a fence. [`Fence::from_geojson`] creates and validates it.
@@ -19,7 +19,7 @@ pub struct Fence {
     pub(crate) id: Arc<str>,
     pub(crate) name: Arc<str>,
     pub(crate) rev: u64,
-    pub(crate) parts: Vec<Part>,
+    pub(crate) parts: Vec<FencePart>,
     pub(crate) regions: Vec<String>,
     pub(crate) devices: Vec<String>,
     pub(crate) dwell_ms: Option<i64>,
@@ -36,14 +36,14 @@ pub struct Fence {
     /// Longest way between two fixes outside that can give a `geofenceCrossed`, in metres.
     pub(crate) crossed_within_m: Option<f64>,
     /// Hours in which the fence is active; always without one.
-    pub(crate) schedule: Option<Schedule>,
+    pub(crate) schedule: Option<FenceSchedule>,
     /// Whether devices that are already inside a new fence get an enter alert.
     pub(crate) announce: bool,
 }
 
 /// A fence is the union of its parts.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum Part {
+pub(crate) enum FencePart {
     Polygon(Polygon),
     Circle(Circle),
     Stretch(Stretch),
@@ -160,12 +160,12 @@ impl Fence {
     }
 }
 
-impl Part {
+impl FencePart {
     pub(crate) fn contains(&self, at: Coordinate) -> bool {
         match self {
-            Part::Polygon(polygon) => polygon.contains(at),
-            Part::Circle(circle) => circle.contains(at),
-            Part::Stretch(stretch) => stretch.contains(at),
+            FencePart::Polygon(polygon) => polygon.contains(at),
+            FencePart::Circle(circle) => circle.contains(at),
+            FencePart::Stretch(stretch) => stretch.contains(at),
         }
     }
 
@@ -173,7 +173,7 @@ impl Part {
     /// infinite (of either sign) beyond the reach of the surroundings.
     pub(crate) fn outside_m(&self, at: Coordinate, around: &Surroundings) -> f64 {
         match self {
-            Part::Polygon(polygon) => {
+            FencePart::Polygon(polygon) => {
                 let distance = polygon.edge_distance_m(around);
                 if polygon.contains(at) {
                     -distance
@@ -181,15 +181,15 @@ impl Part {
                     distance
                 }
             }
-            Part::Circle(circle) => circle.outside_m(at),
-            Part::Stretch(stretch) => stretch.outside_m(at),
+            FencePart::Circle(circle) => circle.outside_m(at),
+            FencePart::Stretch(stretch) => stretch.outside_m(at),
         }
     }
 
     /// The boxes of all places inside the part, or outside it by at most `reach_m`.
     pub(crate) fn bounds(&self, reach_m: f64) -> impl Iterator<Item = Bounds> {
         let (a, b, reach_m) = match self {
-            Part::Polygon(polygon) => {
+            FencePart::Polygon(polygon) => {
                 let corner = |lat, lon| {
                     Coordinate::from_e7(lat, lon).expect("a polygon's box is on the globe")
                 };
@@ -199,8 +199,8 @@ impl Part {
                     reach_m,
                 )
             }
-            Part::Circle(circle) => (circle.center, circle.center, circle.radius_m + reach_m),
-            Part::Stretch(stretch) => (stretch.from, stretch.to, stretch.buffer_m + reach_m),
+            FencePart::Circle(circle) => (circle.center, circle.center, circle.radius_m + reach_m),
+            FencePart::Stretch(stretch) => (stretch.from, stretch.to, stretch.buffer_m + reach_m),
         };
         bounds::around(a, b, reach_m)
     }

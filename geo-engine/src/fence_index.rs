@@ -12,7 +12,7 @@ use rstar::{RTree, RTreeObject};
 use crate::bounds::{self, Bounds};
 use crate::coordinate::Coordinate;
 use crate::distance::Surroundings;
-use crate::fence::{Fence, Part};
+use crate::fence::{Fence, FencePart};
 
 /// Limit of fences that contain one place; the first by id count.
 pub const FENCES_PER_PLACE_MAX: usize = 256;
@@ -224,7 +224,7 @@ impl FenceIndex {
         &self,
         a: Coordinate,
         b: Coordinate,
-    ) -> impl Iterator<Item = (&Arc<Fence>, &Part)> {
+    ) -> impl Iterator<Item = (&Arc<Fence>, &FencePart)> {
         let boxes = bounds::around(a, b, 0.0);
         let near = boxes.flat_map(|bounds| {
             let found = self.parts.locate_in_envelope_intersecting(&bounds);

@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 
 use crate::fence::Fence;
 use crate::fence_error::{FenceError, FenceFault, Result};
-use crate::schedule::Schedule;
+use crate::schedule::FenceSchedule;
 
 /// A property that has an effect.
 pub(crate) struct FenceProperty {
@@ -154,7 +154,7 @@ impl<'a> Given<'a> {
         values.iter().enumerate().map(string).collect()
     }
 
-    fn schedule(self) -> Result<Schedule> {
-        Schedule::read(self.value)
+    fn schedule(self) -> Result<FenceSchedule> {
+        FenceSchedule::read(self.value)
     }
 }

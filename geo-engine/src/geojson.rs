@@ -13,7 +13,7 @@ use crate::antimeridian::{cut_at_180, shorter_way};
 use crate::circle::Circle;
 use crate::coordinate::Coordinate;
 use crate::corridor::Stretch;
-use crate::fence::{Fence, Part};
+use crate::fence::{Fence, FencePart};
 use crate::fence_error::{FENCE_ID_BYTES_MAX, FenceError, FenceFault, Result, collect_all};
 use crate::fence_properties::{Given, read_properties};
 use crate::polygon::Polygon;
@@ -111,12 +111,12 @@ impl Fence {
 /// The errors, with their places in the collection.
 pub fn split_collection(text: &str) -> Result<Vec<(String, String)>> {
     #[derive(serde::Deserialize)]
-    struct Collection<'a> {
+    struct RawCollection<'a> {
         r#type: String,
         #[serde(borrow)]
         features: Vec<&'a RawValue>,
     }
-    let collection: Collection<'_> = serde_json::from_str(text)
+    let collection: RawCollection<'_> = serde_json::from_str(text)
         .map_err(|error| FenceError::new("", FenceFault::NotJson(error.to_string())))?;
     if collection.r#type != "FeatureCollection" {
         return Err(FenceError::new(
@@ -187,7 +187,7 @@ fn geometry(
     feature: &Map<String, Value>,
     properties: &Map<String, Value>,
     extended: bool,
-) -> Result<Vec<Part>> {
+) -> Result<Vec<FencePart>> {
     let Some(Value::Object(geometry)) = feature.get("geometry") else {
         return Err(FenceError::new(
             "/geometry",
@@ -200,7 +200,7 @@ fn geometry(
     let parts = match geometry.get("type").and_then(Value::as_str) {
         Some("Point") => {
             let radius_m = extent_m(properties, "radius_m", 20_100_000.0)?;
-            vec![Part::Circle(Circle {
+            vec![FencePart::Circle(Circle {
                 center: position(coordinates, pointer)?,
                 radius_m,
             })]
@@ -235,7 +235,7 @@ fn geometry(
             let polygons = array(coordinates, pointer, "an array of polygons")?
                 .iter()
                 .enumerate();
-            let parts: Vec<Vec<Part>> = polygons
+            let parts: Vec<Vec<FencePart>> = polygons
                 .map(|(index, part)| {
                     polygon(part, &format!("{pointer}/{index}"), &mut positions, is_cut)
                 })
@@ -266,7 +266,12 @@ fn touches_180(coordinates: &Value) -> bool {
 }
 
 /// `is_cut`: the area was cut at 180°, so it is read as it is drawn.
-fn polygon(value: &Value, pointer: &str, positions: &mut usize, is_cut: bool) -> Result<Vec<Part>> {
+fn polygon(
+    value: &Value,
+    pointer: &str,
+    positions: &mut usize,
+    is_cut: bool,
+) -> Result<Vec<FencePart>> {
     let mut lines = Vec::new();
     for (index, ring) in array(value, pointer, "an array of rings")?
         .iter()
@@ -279,7 +284,7 @@ fn polygon(value: &Value, pointer: &str, positions: &mut usize, is_cut: bool) ->
         return Ok(vec![area(lines, pointer)?]);
     };
     let sides = sides.into_iter().filter(|side| !side.is_empty());
-    let small: Result<Vec<Part>> = sides.map(|side| area(side, pointer)).collect();
+    let small: Result<Vec<FencePart>> = sides.map(|side| area(side, pointer)).collect();
     match small {
         Ok(small) if !small.is_empty() => Ok(small),
         _ => {
@@ -290,7 +295,7 @@ fn polygon(value: &Value, pointer: &str, positions: &mut usize, is_cut: bool) ->
     }
 }
 
-fn area(lines: Vec<Vec<Coordinate>>, pointer: &str) -> Result<Part> {
+fn area(lines: Vec<Vec<Coordinate>>, pointer: &str) -> Result<FencePart> {
     let mut rings = Vec::new();
     for (index, line) in lines.into_iter().enumerate() {
         let pointer = format!("{pointer}/{index}");
@@ -322,7 +327,7 @@ fn area(lines: Vec<Vec<Coordinate>>, pointer: &str) -> Result<Part> {
             },
         ));
     }
-    Ok(Part::Polygon(Polygon::new(&rings)))
+    Ok(FencePart::Polygon(Polygon::new(&rings)))
 }
 
 /// `extended`: a piece over the meridian of 180° takes the shorter way.
@@ -332,7 +337,7 @@ fn stretches(
     buffer_m: f64,
     positions: &mut usize,
     extended: bool,
-) -> Result<Vec<Part>> {
+) -> Result<Vec<FencePart>> {
     let line = line(value, pointer, positions)?;
     if line.len() < 2 {
         return Err(FenceError::new(
@@ -351,7 +356,7 @@ fn stretches(
         true => shorter_way(pair[0], pair[1]),
         false => vec![(pair[0], pair[1])],
     });
-    let stretch = |(from, to)| Part::Stretch(Stretch { from, to, buffer_m });
+    let stretch = |(from, to)| FencePart::Stretch(Stretch { from, to, buffer_m });
     Ok(pieces.map(stretch).collect())
 }
 

@@ -68,8 +68,8 @@ pub use device_key::device_name;
 pub use distance::{EARTH_RADIUS_M, distance_m};
 pub use driving::DrivingRules;
 pub use engine::{
-    Absence, Class, Destination, DeviceView, Elapsed, GeoEngine, Observation, Remark, Report,
-    Residence, Verdict,
+    Absence, Class, DeviceView, Elapsed, ForwardedPosition, GeoEngine, HandoverTarget, Observation,
+    Remark, Residence, Verdict,
 };
 pub use fence::Fence;
 pub use fence_error::{FENCE_ID_BYTES_MAX, FenceError, FenceFault};
@@ -84,8 +84,8 @@ pub use glob::matches as glob_matches;
 pub use json_members::JsonMembers;
 pub use movement::{RejectReason, STOP_AFTER_MS, STOP_RADIUS_M, Settings, StopRules};
 pub use polygon::Polygon;
-pub use position_cache::{Area, Located, Page, PositionCache};
-pub use presence::{Carrier, PresenceRules, PresenceStatus};
+pub use position_cache::{Area, AreaPage, Located, PositionCache};
+pub use presence::{FixConnection, PresenceRules, PresenceStatus};
 pub use remembered::{IdPage, PAGES_MAX, alarm_id, position_id};
 pub use ring::{
     EDGE_PAIRS_MAX, Edge, RING_VERTICES_MAX, Ring, RingError, TooEntangled, first_crossing,
@@ -94,4 +94,4 @@ pub use status::Status;
 pub use suppressed::Suppressed;
 pub use swapped::{swapped_fences, swapped_hint};
 pub use timestamp::parse_iso8601_ms;
-pub use visit::FenceChange;
+pub use visit::PendingFenceChange;

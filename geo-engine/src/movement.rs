@@ -97,14 +97,14 @@ impl Settings {
 
 /// A place at a time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Moment {
+pub(crate) struct TimedPoint {
     pub(crate) ts_ms: i64,
     pub(crate) at: Coordinate,
 }
 
-impl Moment {
+impl TimedPoint {
     pub(crate) fn of(fix: &Fix) -> Self {
-        Moment {
+        TimedPoint {
             ts_ms: fix.ts_ms,
             at: fix.at,
         }
@@ -115,7 +115,7 @@ impl Moment {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Stop {
     /// Place and time of the first fix at the current place.
-    pub(crate) anchor: Moment,
+    pub(crate) anchor: TimedPoint,
     pub(crate) stopped: bool,
 }
 
@@ -135,7 +135,7 @@ pub(crate) enum StopChange {
 impl Stop {
     pub(crate) fn new(fix: &Fix) -> Self {
         Stop {
-            anchor: Moment::of(fix),
+            anchor: TimedPoint::of(fix),
             stopped: false,
         }
     }

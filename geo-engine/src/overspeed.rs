@@ -1,7 +1,7 @@
 //! A speed above a limit: reported once it has lasted, and again when it has ended.
 
 use crate::alert::{AlertFacts, AlertKind};
-use crate::bytes::{Reader, Writer};
+use crate::bytes::{ByteReader, ByteWriter};
 use crate::speed_rule::SpeedRule;
 
 /// A device is faster than the limit.
@@ -52,13 +52,13 @@ impl Overspeed {
         })
     }
 
-    pub(crate) fn write(self, writer: &mut Writer) {
+    pub(crate) fn write(self, writer: &mut ByteWriter) {
         writer.i64(self.since_ms);
         writer.f64(self.fastest_mps);
         writer.bool(self.is_reported);
     }
 
-    pub(crate) fn read(reader: &mut Reader<'_>) -> Option<Self> {
+    pub(crate) fn read(reader: &mut ByteReader<'_>) -> Option<Self> {
         Some(Overspeed {
             since_ms: reader.time_ms()?,
             fastest_mps: reader.f64()?,

@@ -9,17 +9,17 @@ use crate::antimeridian::shorter_way;
 use crate::coordinate::Coordinate;
 use crate::corridor::Stretch;
 use crate::distance::distance_m;
-use crate::fence::{Fence, Part};
+use crate::fence::{Fence, FencePart};
 use crate::fence_index::FenceIndex;
 use crate::fix::Fix;
 use crate::ring::Edge;
-use crate::visit::Subject;
+use crate::visit::VisitDevice;
 
 /// Returns the fences that contain neither `previous` nor `fix`, but a point of the way between, by
 /// id.
 pub(crate) fn passed<'a>(
     index: &'a FenceIndex,
-    subject: Subject<'_>,
+    subject: VisitDevice<'_>,
     previous: &Fix,
     fix: &Fix,
 ) -> Vec<&'a Arc<Fence>> {
@@ -60,7 +60,7 @@ pub(crate) fn passed<'a>(
 }
 
 /// Whether the line from `a` to `b`, both outside, has a point in common with an area.
-fn meets(part: &Part, a: Coordinate, b: Coordinate) -> bool {
+fn meets(part: &FencePart, a: Coordinate, b: Coordinate) -> bool {
     let way = Edge { from: a, to: b };
     let within = |buffer_m: f64| Stretch {
         from: a,
@@ -68,9 +68,9 @@ fn meets(part: &Part, a: Coordinate, b: Coordinate) -> bool {
         buffer_m,
     };
     match part {
-        Part::Circle(circle) => within(circle.radius_m).contains(circle.center),
+        FencePart::Circle(circle) => within(circle.radius_m).contains(circle.center),
         // Two lines that do not cross are nearest at an end of one of them.
-        Part::Stretch(stretch) => {
+        FencePart::Stretch(stretch) => {
             let around = within(stretch.buffer_m);
             let line = Edge {
                 from: stretch.from,
@@ -78,7 +78,7 @@ fn meets(part: &Part, a: Coordinate, b: Coordinate) -> bool {
             };
             way.meets(&line) || around.contains(stretch.from) || around.contains(stretch.to)
         }
-        Part::Polygon(polygon) => {
+        FencePart::Polygon(polygon) => {
             let mut is_met = false;
             polygon.for_each_between(way.lat_min(), way.lat_max(), &mut |edge| {
                 is_met = is_met || way.meets(edge);
@@ -105,7 +105,7 @@ mod tests {
         let fix = Fix::new(1, place(to));
         !passed(
             &index,
-            Subject::of("d", "r", 1),
+            VisitDevice::of("d", "r", 1),
             &Fix::new(0, place(from)),
             &fix,
         )

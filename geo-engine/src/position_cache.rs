@@ -109,7 +109,7 @@ impl Area<'_> {
 
 /// A page of the devices in an area, by name.
 #[derive(Debug, Default)]
-pub struct Page {
+pub struct AreaPage {
     /// The devices.
     pub found: Vec<Located>,
     /// Name to continue after; `None` if there are certainly no more devices.
@@ -117,7 +117,7 @@ pub struct Page {
 }
 
 #[derive(Debug)]
-struct Entry {
+struct CachedPosition {
     region: Box<str>,
     fix: Fix,
 }
@@ -126,7 +126,7 @@ struct Entry {
 /// device.
 #[derive(Debug)]
 pub struct PositionCache {
-    entries: HashMap<Arc<str>, Entry>,
+    entries: HashMap<Arc<str>, CachedPosition>,
     names: BTreeSet<Arc<str>>,
     places: Places,
 }
@@ -164,7 +164,7 @@ impl PositionCache {
             let name: Arc<str> = device.into();
             self.places.add(&name, fix.at);
             self.names.insert(Arc::clone(&name));
-            let entry = Entry {
+            let entry = CachedPosition {
                 region: region.into(),
                 fix: fix.clone(),
             };
@@ -287,7 +287,7 @@ impl PositionCache {
 
     /// Up to `limit` devices of `area` with names after `after`. Examines at most `visits` names.
     #[must_use]
-    pub fn page(&self, area: Area<'_>, after: &str, limit: usize, visits: usize) -> Page {
+    pub fn page(&self, area: Area<'_>, after: &str, limit: usize, visits: usize) -> AreaPage {
         let few = self.few(area.boxes(0.0).into_iter());
         let behind = (Bound::Excluded(after), Bound::Unbounded);
         match &few {
@@ -337,8 +337,8 @@ impl PositionCache {
         names: impl Iterator<Item = &'a Arc<str>>,
         limit: usize,
         visits: usize,
-    ) -> Page {
-        let mut page = Page::default();
+    ) -> AreaPage {
+        let mut page = AreaPage::default();
         for (count, name) in names.enumerate() {
             let Some(entry) = self.entries.get(name) else {
                 continue;
@@ -355,7 +355,7 @@ impl PositionCache {
     }
 }
 
-fn located(device: &str, entry: &Entry, distance_m: Option<f64>) -> Located {
+fn located(device: &str, entry: &CachedPosition, distance_m: Option<f64>) -> Located {
     Located {
         device: device.to_owned(),
         region: entry.region.to_string(),

@@ -5,7 +5,7 @@
 //! prove that a device is online; a fix does, even one that is repeated or refused.
 
 use crate::alert::AlertKind;
-use crate::bytes::{Reader, Writer};
+use crate::bytes::{ByteReader, ByteWriter};
 
 /// Times of silence after which alerts are sent, in milliseconds; `None` for never. Configuration,
 /// equal on all replicas.
@@ -22,7 +22,7 @@ pub struct PresenceRules {
 /// Identifies a connection that has delivered fixes of a device. The caller chooses the numbers.
 /// All connections of one boot can end together.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Carrier {
+pub struct FixConnection {
     /// The node of the connection.
     pub node: u64,
     /// The boot of the node.
@@ -31,7 +31,7 @@ pub struct Carrier {
     pub connection: u64,
 }
 
-impl Carrier {
+impl FixConnection {
     /// Node and boot of the connection.
     #[must_use]
     pub fn run(&self) -> (u64, u64) {
@@ -72,7 +72,7 @@ pub(crate) struct Presence {
     /// Time of the last accepted fix.
     last_received_ms: Option<i64>,
     /// The open connections that have delivered its fixes, in the order of their first fix.
-    carriers: Vec<Carrier>,
+    carriers: Vec<FixConnection>,
     /// Time at which the last of them ended.
     left_ms: Option<i64>,
     /// The offline alert was sent.
@@ -131,7 +131,7 @@ impl Presence {
     }
 
     /// Records that `carrier` has delivered a fix.
-    pub(crate) fn carry(&mut self, carrier: Carrier) {
+    pub(crate) fn carry(&mut self, carrier: FixConnection) {
         if !self.is_carried_by(&carrier) {
             if self.carriers.len() == CARRIERS_MAX {
                 self.carriers.remove(0);
@@ -140,12 +140,16 @@ impl Presence {
         }
     }
 
-    pub(crate) fn is_carried_by(&self, carrier: &Carrier) -> bool {
+    pub(crate) fn is_carried_by(&self, carrier: &FixConnection) -> bool {
         self.carriers.contains(carrier)
     }
 
     /// Removes the connections for which `has_ended` returns true. Returns whether there were any.
-    pub(crate) fn leave(&mut self, now_ms: i64, has_ended: impl Fn(&Carrier) -> bool) -> bool {
+    pub(crate) fn leave(
+        &mut self,
+        now_ms: i64,
+        has_ended: impl Fn(&FixConnection) -> bool,
+    ) -> bool {
         let before = self.carriers.len();
         self.carriers.retain(|carrier| !has_ended(carrier));
         let changed = self.carriers.len() < before;
@@ -208,18 +212,18 @@ impl Presence {
         }
     }
 
-    pub(crate) fn carriers(&self) -> &[Carrier] {
+    pub(crate) fn carriers(&self) -> &[FixConnection] {
         &self.carriers
     }
 
     /// Appends the presence to a device's state. States of earlier versions end before it, so the
     /// default is written as nothing.
-    pub(crate) fn write(&self, writer: &mut Writer) {
+    pub(crate) fn write(&self, writer: &mut ByteWriter) {
         if *self == Presence::default() {
             return;
         }
-        writer.option(self.last_received_ms, Writer::i64);
-        writer.option(self.left_ms, Writer::i64);
+        writer.option(self.last_received_ms, ByteWriter::i64);
+        writer.option(self.left_ms, ByteWriter::i64);
         writer.bool(self.offline);
         writer.bool(self.inactive);
         writer.u8(self.carriers.len() as u8);
@@ -230,13 +234,13 @@ impl Presence {
         }
     }
 
-    pub(crate) fn read(reader: &mut Reader<'_>) -> Option<Self> {
+    pub(crate) fn read(reader: &mut ByteReader<'_>) -> Option<Self> {
         if reader.is_empty() {
             return Some(Presence::default());
         }
         let mut presence = Presence {
-            last_received_ms: reader.option(Reader::time_ms)?,
-            left_ms: reader.option(Reader::time_ms)?,
+            last_received_ms: reader.option(ByteReader::time_ms)?,
+            left_ms: reader.option(ByteReader::time_ms)?,
             offline: reader.bool()?,
             inactive: reader.bool()?,
             carriers: Vec::new(),
@@ -246,7 +250,7 @@ impl Presence {
             return None;
         }
         for _ in 0..carriers {
-            presence.carriers.push(Carrier {
+            presence.carriers.push(FixConnection {
                 node: reader.u64()?,
                 boot: reader.u64()?,
                 connection: reader.u64()?,

@@ -5,7 +5,7 @@
 //! of their fixes would count as late ones, because only the latest fixes are remembered one by
 //! one.
 
-use crate::bytes::{Reader, Writer};
+use crate::bytes::{ByteReader, ByteWriter};
 
 /// Limit of remembered parts: more than a message has.
 const PARTS_MAX: usize = 512;
@@ -40,13 +40,13 @@ impl ReceivedParts {
         self.later < LATER_MAX
     }
 
-    pub(crate) fn write(&self, writer: &mut Writer) {
+    pub(crate) fn write(&self, writer: &mut ByteWriter) {
         writer.u32(self.ids.len() as u32);
         self.ids.iter().for_each(|id| writer.u64(*id));
         writer.u8(self.later);
     }
 
-    pub(crate) fn read(reader: &mut Reader<'_>) -> Option<Self> {
+    pub(crate) fn read(reader: &mut ByteReader<'_>) -> Option<Self> {
         let count = reader.u32()? as usize;
         if !(1..=PARTS_MAX).contains(&count) {
             return None;

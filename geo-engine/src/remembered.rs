@@ -4,7 +4,7 @@
 //! leader reads, when a fix is not newer than the last one. So a device costs no more memory when
 //! it has had a thousand messages under way.
 
-use crate::bytes::Writer;
+use crate::bytes::ByteWriter;
 use crate::fix::Fix;
 
 /// Number of ids in a page.
@@ -26,7 +26,7 @@ pub struct IdPage {
 
 /// The latest ids of a device.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(crate) struct Remembered {
+pub(crate) struct RecentIds {
     /// Oldest first.
     pub(crate) ids: Vec<u32>,
     /// Number of pages that were completed.
@@ -35,7 +35,7 @@ pub(crate) struct Remembered {
     pub(crate) unstored: Vec<IdPage>,
 }
 
-impl Remembered {
+impl RecentIds {
     pub(crate) fn add(&mut self, id: u32) {
         if self.ids.len() >= IDS_MAX {
             self.ids.drain(..PAGE_IDS);
@@ -60,7 +60,7 @@ impl Remembered {
 /// The id of a position: of its time and its place.
 #[must_use]
 pub fn position_id(fix: &Fix) -> u32 {
-    let mut writer = Writer::default();
+    let mut writer = ByteWriter::default();
     writer.i64(fix.ts_ms);
     writer.u32(fix.at.lat_e7() as u32);
     writer.u32(fix.at.lon_e7() as u32);
@@ -70,14 +70,14 @@ pub fn position_id(fix: &Fix) -> u32 {
 /// The id of an alarm, by the time that the device gives for it.
 #[must_use]
 pub fn alarm_id(ts_ms: i64, alarm: &str) -> u32 {
-    let mut writer = Writer::default();
+    let mut writer = ByteWriter::default();
     writer.i64(ts_ms);
     writer.text(alarm);
     fnv1a(writer)
 }
 
 /// FNV-1a, folded to 32 bits.
-pub(crate) fn fnv1a(writer: Writer) -> u32 {
+pub(crate) fn fnv1a(writer: ByteWriter) -> u32 {
     let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3);
     let hash = writer.finish().iter().fold(0xcbf2_9ce4_8422_2325, step);
     (hash ^ (hash >> 32)) as u32
@@ -89,7 +89,7 @@ mod tests {
 
     #[test]
     fn each_id_is_in_memory_or_in_a_page() {
-        let mut remembered = Remembered::default();
+        let mut remembered = RecentIds::default();
         let mut pages = vec![Vec::new(); PAGES_MAX as usize];
         for id in 0..5_000 {
             remembered.add(id);

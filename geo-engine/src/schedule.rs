@@ -20,14 +20,14 @@ const PLACE: &str = "/properties/schedule";
 
 /// The hours, in the time zone of the fence.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Schedule {
+pub(crate) struct FenceSchedule {
     /// Begin and end since Monday 00:00, milliseconds. The end may be in the next week.
     hours: Vec<(i64, i64)>,
     /// From a time on, epoch milliseconds, the offset from UTC in milliseconds; by time.
     offsets: Vec<(i64, i64)>,
 }
 
-impl Schedule {
+impl FenceSchedule {
     /// Reads the value of the property `schedule`.
     pub(crate) fn read(schedule: &Value) -> Result<Self, FenceError> {
         let wrong = |key: &str, expected| {
@@ -57,7 +57,7 @@ impl Schedule {
         };
         let offsets = offsets.filter(|offsets| offsets.is_sorted());
         let expected = "[seconds since 1970, offset in seconds] of each change, by time";
-        Ok(Schedule {
+        Ok(FenceSchedule {
             hours,
             offsets: offsets.ok_or_else(|| wrong("utc_offsets", expected))?,
         })
@@ -71,7 +71,7 @@ impl Schedule {
         })
     }
 
-    /// The first time after `ts_ms` at which [`Schedule::is_active`] can change.
+    /// The first time after `ts_ms` at which [`FenceSchedule::is_active`] can change.
     pub(crate) fn next_change_ms(&self, ts_ms: i64) -> i64 {
         let in_week_ms = self.in_week_ms(ts_ms);
         let ends = self.hours.iter().flat_map(|(begin, end)| [*begin, *end]);
@@ -135,8 +135,8 @@ mod tests {
     const MONDAY_MS: i64 = 1_797_811_200_000;
     const HOUR_MS: i64 = 60 * MINUTE_MS;
 
-    fn schedule(value: Value) -> Result<Schedule, String> {
-        Schedule::read(&value).map_err(|error| error.to_string())
+    fn schedule(value: Value) -> Result<FenceSchedule, String> {
+        FenceSchedule::read(&value).map_err(|error| error.to_string())
     }
 
     #[test]
@@ -146,7 +146,8 @@ mod tests {
             "time_zone": "Europe/Helsinki", "utc_offsets": offsets, "hours": ["Mon-Fri 07:00-18:00"]
         }))
         .unwrap();
-        let is_active = |schedule: &Schedule, hour| schedule.is_active(MONDAY_MS + hour * HOUR_MS);
+        let is_active =
+            |schedule: &FenceSchedule, hour| schedule.is_active(MONDAY_MS + hour * HOUR_MS);
         let active: Vec<i64> = (0..48).filter(|hour| is_active(&work, *hour)).collect();
         let expected: Vec<i64> = (5..16).chain(28..39).collect();
         assert_eq!(active, expected, "an hour earlier on the second day");

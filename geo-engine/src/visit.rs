@@ -37,13 +37,13 @@ pub(crate) struct Visit {
 
 /// A change of the fences, while not all devices are reviewed.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct FenceChange {
+pub struct PendingFenceChange {
     /// The names of deleted fences, by id. Alerts about other deleted fences use the id as the
     /// name.
     pub gone: BTreeMap<Arc<str>, FenceName>,
 }
 
-impl FenceChange {
+impl PendingFenceChange {
     /// The alert for a device that was inside a deleted fence.
     pub(crate) fn removed(&self, visit: &Visit, fix: &Fix, previous: Option<&Fix>) -> AlertFacts {
         let id = &visit.fence;
@@ -63,17 +63,17 @@ impl FenceChange {
 
 /// The device of a fix.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Subject<'a> {
+pub(crate) struct VisitDevice<'a> {
     device: &'a str,
     pub(crate) region: &'a str,
     /// The time of the fix, which decides whether a fence is active.
     ts_ms: i64,
 }
 
-impl<'a> Subject<'a> {
+impl<'a> VisitDevice<'a> {
     /// `key` is the device's key.
     pub(crate) fn of(key: &'a str, region: &'a str, ts_ms: i64) -> Self {
-        Subject {
+        VisitDevice {
             device: device_name(key),
             region,
             ts_ms,
@@ -93,29 +93,29 @@ impl<'a> Subject<'a> {
 
 /// A fix, with its speed and the previous fix.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Arrival<'a> {
+pub(crate) struct FixArrival<'a> {
     pub(crate) fix: &'a Fix,
     pub(crate) speed_mps: Option<f64>,
     /// The previous accepted fix.
     pub(crate) previous: Option<&'a Fix>,
     /// Set while devices are reviewed after a change of the fences: see `engine/review.rs`.
-    pub(crate) change: Option<&'a FenceChange>,
+    pub(crate) change: Option<&'a PendingFenceChange>,
     /// See [`GeoEngine::report_every_exit`](crate::GeoEngine::report_every_exit).
     pub(crate) reports_every_exit: bool,
     /// Set if no fix has come, and the device is assumed to be where it was.
-    pub(crate) silence: Option<Silence>,
+    pub(crate) silence: Option<DeviceSilence>,
 }
 
 /// A device that sends nothing. It counts as if it repeated its last fix at its usual interval.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Silence {
+pub(crate) struct DeviceSilence {
     /// Time of the last fix.
     pub(crate) since_ms: i64,
     /// Time between two fixes, in milliseconds; not 0.
     pub(crate) interval_ms: i64,
 }
 
-impl Silence {
+impl DeviceSilence {
     /// Number of the assumed fixes up to `ts_ms`.
     fn fixes_until(self, ts_ms: i64) -> u32 {
         u32::try_from((ts_ms - self.since_ms) / self.interval_ms).unwrap_or(u32::MAX)
@@ -126,9 +126,9 @@ impl Silence {
 /// are not sorted.
 pub(crate) fn advance(
     index: &FenceIndex,
-    subject: Subject<'_>,
+    subject: VisitDevice<'_>,
     visits: &mut Vec<Visit>,
-    arrival: Arrival<'_>,
+    arrival: FixArrival<'_>,
     alerts: &mut Vec<AlertFacts>,
 ) {
     let fix = arrival.fix;
@@ -168,10 +168,10 @@ pub(crate) fn advance(
 fn enter(
     fence: &Fence,
     visit: Option<Visit>,
-    arrival: Arrival<'_>,
+    arrival: FixArrival<'_>,
     alerts: &mut Vec<AlertFacts>,
 ) -> Visit {
-    let Arrival { fix, previous, .. } = arrival;
+    let FixArrival { fix, previous, .. } = arrival;
     // The device was already there when the fence was added or changed.
     let was_at = |previous: &Fix| fence.is_judged_by(previous) && fence.contains(previous.at);
     let was_there = visit.is_none() && arrival.change.is_some() && previous.is_some_and(was_at);
@@ -194,15 +194,15 @@ fn enter(
 /// the visit, unless it is over.
 fn leave(
     index: &FenceIndex,
-    subject: Subject<'_>,
+    subject: VisitDevice<'_>,
     mut visit: Visit,
-    arrival: Arrival<'_>,
+    arrival: FixArrival<'_>,
     alerts: &mut Vec<AlertFacts>,
 ) -> Option<Visit> {
-    let Arrival { fix, previous, .. } = arrival;
+    let FixArrival { fix, previous, .. } = arrival;
     let Some(fence) = index.get(&visit.fence) else {
         // A device that was on its way to this shard may have missed the review.
-        let missed = arrival.reports_every_exit.then(FenceChange::default);
+        let missed = arrival.reports_every_exit.then(PendingFenceChange::default);
         let change = arrival.change.or(missed.as_ref());
         let change = change.filter(|_| visit.inside);
         alerts.extend(change.map(|change| change.removed(&visit, fix, previous)));
@@ -240,12 +240,12 @@ fn leave(
 /// Ends a visit because the fence does not apply to the device any more, or not at this time.
 fn exclude(
     fence: &Fence,
-    subject: Subject<'_>,
+    subject: VisitDevice<'_>,
     visit: &mut Visit,
-    arrival: Arrival<'_>,
+    arrival: FixArrival<'_>,
     alerts: &mut Vec<AlertFacts>,
 ) {
-    let Arrival { fix, previous, .. } = arrival;
+    let FixArrival { fix, previous, .. } = arrival;
     let reason = if subject.is_named_by(fence) {
         Some("schedule_ended")
     } else if arrival.change.is_none() && !arrival.reports_every_exit {
@@ -280,8 +280,8 @@ pub(crate) fn fence_changed(
 }
 
 /// Adds the alert of a device that has been inside for the dwell time of the fence.
-fn dwell(fence: &Fence, visit: &mut Visit, arrival: Arrival<'_>, alerts: &mut Vec<AlertFacts>) {
-    let Arrival { fix, previous, .. } = arrival;
+fn dwell(fence: &Fence, visit: &mut Visit, arrival: FixArrival<'_>, alerts: &mut Vec<AlertFacts>) {
+    let FixArrival { fix, previous, .. } = arrival;
     let stayed_ms = fix.ts_ms - visit.entered_ms;
     if !visit.dwelt && fence.dwell_ms.is_some_and(|dwell_ms| stayed_ms >= dwell_ms) {
         visit.dwelt = true;
@@ -295,9 +295,9 @@ fn dwell(fence: &Fence, visit: &mut Visit, arrival: Arrival<'_>, alerts: &mut Ve
 
 /// Adds the other alerts of a fix inside a fence: the dwell time is reached, or the speed limit is
 /// exceeded.
-fn stay(fence: &Fence, visit: &mut Visit, arrival: Arrival<'_>, alerts: &mut Vec<AlertFacts>) {
+fn stay(fence: &Fence, visit: &mut Visit, arrival: FixArrival<'_>, alerts: &mut Vec<AlertFacts>) {
     dwell(fence, visit, arrival, alerts);
-    let Arrival {
+    let FixArrival {
         fix,
         speed_mps,
         previous,
@@ -378,7 +378,7 @@ impl Visit {
         self.against_since_ms = None;
     }
 
-    fn count_contradiction(&mut self, fence: &Fence, arrival: Arrival<'_>) {
+    fn count_contradiction(&mut self, fence: &Fence, arrival: FixArrival<'_>) {
         if arrival.silence.is_none() || self.against == 0 {
             self.against += 1;
         }
@@ -388,7 +388,7 @@ impl Visit {
     }
 
     /// Whether enough consecutive fixes contradict `inside`, for long enough.
-    fn is_decided(&self, fence: &Fence, arrival: Arrival<'_>) -> bool {
+    fn is_decided(&self, fence: &Fence, arrival: FixArrival<'_>) -> bool {
         let ts_ms = arrival.fix.ts_ms;
         let lasted_ms = self.against_since_ms.map_or(0, |since_ms| ts_ms - since_ms);
         let assumed = arrival
@@ -410,7 +410,7 @@ impl Visit {
 /// milliseconds; `i64::MAX` for never.
 pub(crate) fn due_ms(
     index: &FenceIndex,
-    subject: Subject<'_>,
+    subject: VisitDevice<'_>,
     visits: &[Visit],
     last: &Fix,
 ) -> i64 {
@@ -420,7 +420,7 @@ pub(crate) fn due_ms(
 
 /// The first time after `last` at which the hours of a fence begin or end that matters to the
 /// device, epoch milliseconds; `i64::MAX` for never.
-fn hours_due_ms(index: &FenceIndex, subject: Subject<'_>, visits: &[Visit], last: &Fix) -> i64 {
+fn hours_due_ms(index: &FenceIndex, subject: VisitDevice<'_>, visits: &[Visit], last: &Fix) -> i64 {
     if !index.has_schedules() {
         return i64::MAX;
     }
@@ -442,7 +442,7 @@ pub(crate) fn hours_end_ms(index: &FenceIndex, visits: &[Visit], after_ms: i64) 
 pub(crate) fn confirmed_ms(
     index: &FenceIndex,
     visits: &[Visit],
-    silence: Silence,
+    silence: DeviceSilence,
     after_ms: i64,
 ) -> Option<i64> {
     let counting = visits.iter().filter(|visit| visit.is_counting());
@@ -488,7 +488,7 @@ pub(crate) fn speed_changes(
 /// Whether a fix at `at` would leave all visits unchanged.
 pub(crate) fn are_settled_at(
     index: &FenceIndex,
-    subject: Subject<'_>,
+    subject: VisitDevice<'_>,
     visits: &[Visit],
     at: Coordinate,
 ) -> bool {

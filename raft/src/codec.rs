@@ -20,7 +20,7 @@ use crate::attachment::Attachment;
 
 /// The content of a proposed entry.
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) enum Payload {
+pub(crate) enum ProposedPayload {
     /// A command, opaque.
     Command(Bytes),
     /// A command with an attachment.
@@ -29,27 +29,27 @@ pub(crate) enum Payload {
     Fingerprint,
 }
 
-impl fmt::Debug for Payload {
+impl fmt::Debug for ProposedPayload {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{self}")
     }
 }
 
-impl fmt::Display for Payload {
+impl fmt::Display for ProposedPayload {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Payload::Command(command) => write!(f, "{} bytes", command.len()),
-            Payload::Attached(_, attachment) => write!(f, "attachment {}", attachment.id),
-            Payload::Fingerprint => f.write_str("fingerprint"),
+            ProposedPayload::Command(command) => write!(f, "{} bytes", command.len()),
+            ProposedPayload::Attached(_, attachment) => write!(f, "attachment {}", attachment.id),
+            ProposedPayload::Fingerprint => f.write_str("fingerprint"),
         }
     }
 }
 
 /// The reply of the state machine, only on the node that proposed the command; `None` for entries
 /// that are not commands.
-pub(crate) struct Answer(pub(crate) Mutex<Option<Box<dyn std::any::Any + Send>>>);
+pub(crate) struct ApplyReply(pub(crate) Mutex<Option<Box<dyn std::any::Any + Send>>>);
 
-impl fmt::Debug for Answer {
+impl fmt::Debug for ApplyReply {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("an answer")
     }
@@ -58,13 +58,13 @@ impl fmt::Debug for Answer {
 openraft::declare_raft_types!(
     /// The type configuration of openraft.
     pub(crate) Types:
-        D = Payload,
-        R = Answer,
+        D = ProposedPayload,
+        R = ApplyReply,
         NodeId = u64,
         Node = BasicNode,
 );
 
-pub(crate) type Entry = EntryOf<Types>;
+pub(crate) type ConsensusEntry = EntryOf<Types>;
 pub(crate) type Id = LogIdOf<Types>;
 
 pub(crate) fn id_to_disk(id: &Id) -> v1::LogId {
@@ -138,20 +138,20 @@ fn membership_from_disk(membership: &v1::Membership) -> io::Result<Membership<u6
     })
 }
 
-pub(crate) fn entry_to_disk(entry: &Entry) -> v1::Entry {
+pub(crate) fn entry_to_disk(entry: &ConsensusEntry) -> v1::Entry {
     let payload = match &entry.payload {
         EntryPayload::Blank => v1::entry::Payload::Blank(true),
-        EntryPayload::Normal(Payload::Command(command)) => {
+        EntryPayload::Normal(ProposedPayload::Command(command)) => {
             v1::entry::Payload::Command(command.clone())
         }
-        EntryPayload::Normal(Payload::Attached(command, attachment)) => {
+        EntryPayload::Normal(ProposedPayload::Attached(command, attachment)) => {
             v1::entry::Payload::Attached(v1::AttachedCommand {
                 attachment: attachment.bytes.clone(),
                 command: command.clone(),
                 attachment_id: attachment.id.clone(),
             })
         }
-        EntryPayload::Normal(Payload::Fingerprint) => v1::entry::Payload::Fingerprint(true),
+        EntryPayload::Normal(ProposedPayload::Fingerprint) => v1::entry::Payload::Fingerprint(true),
         EntryPayload::Membership(membership) => {
             v1::entry::Payload::Membership(membership_to_disk(membership))
         }
@@ -162,7 +162,7 @@ pub(crate) fn entry_to_disk(entry: &Entry) -> v1::Entry {
     }
 }
 
-pub(crate) fn entry_from_disk(entry: v1::Entry) -> io::Result<Entry> {
+pub(crate) fn entry_from_disk(entry: v1::Entry) -> io::Result<ConsensusEntry> {
     let damaged = || {
         io::Error::new(
             io::ErrorKind::InvalidData,
@@ -176,7 +176,9 @@ pub(crate) fn entry_from_disk(entry: v1::Entry) -> io::Result<Entry> {
         .ok_or_else(damaged)?;
     let payload = match entry.payload.ok_or_else(damaged)? {
         v1::entry::Payload::Blank(_) => EntryPayload::Blank,
-        v1::entry::Payload::Command(command) => EntryPayload::Normal(Payload::Command(command)),
+        v1::entry::Payload::Command(command) => {
+            EntryPayload::Normal(ProposedPayload::Command(command))
+        }
         v1::entry::Payload::Attached(attached) => {
             let (id, bytes) = (attached.attachment_id, attached.attachment);
             if id.is_empty() || id.contains('\0') {
@@ -184,14 +186,14 @@ pub(crate) fn entry_from_disk(entry: v1::Entry) -> io::Result<Entry> {
                 return Err(io::Error::new(io::ErrorKind::InvalidData, invalid));
             }
             let attachment = Arc::new(Attachment { id, bytes });
-            EntryPayload::Normal(Payload::Attached(attached.command, attachment))
+            EntryPayload::Normal(ProposedPayload::Attached(attached.command, attachment))
         }
-        v1::entry::Payload::Fingerprint(_) => EntryPayload::Normal(Payload::Fingerprint),
+        v1::entry::Payload::Fingerprint(_) => EntryPayload::Normal(ProposedPayload::Fingerprint),
         v1::entry::Payload::Membership(membership) => {
             EntryPayload::Membership(membership_from_disk(&membership)?)
         }
     };
-    Ok(Entry::new(id, payload))
+    Ok(ConsensusEntry::new(id, payload))
 }
 
 pub(crate) fn applied_to_disk(

@@ -14,7 +14,7 @@ use tokio::io::AsyncRead;
 
 use crate::codec::{self, messages};
 use crate::transport::frame::{self, FRAME_BYTES_MAX, FrameReader};
-use crate::transport::{Identity, hello};
+use crate::transport::{NodeIdentity, hello};
 use crate::versions::Versions;
 
 /// Each frame after decoding and encoding it again, or the reason for its rejection; and the error
@@ -48,7 +48,7 @@ async fn read(
     dialled: bool,
     frames: &mut Vec<Result<v1::Frame, String>>,
 ) -> Result<(), String> {
-    let own = Identity {
+    let own = NodeIdentity {
         cluster: "a".to_owned(),
         node: 1,
         run: 1,

@@ -27,7 +27,7 @@ pub use options::GroupOptions;
 pub use start::OpenGroupError;
 
 use crate::attachment::Attachment;
-use crate::codec::{Payload, Types};
+use crate::codec::{ProposedPayload, Types};
 use crate::database::space::{Space, SpaceLevel};
 use crate::group::stand_in::GroupStandIn;
 use crate::propose_error::ProposeError;
@@ -41,7 +41,7 @@ use crate::replica::term_starts::Fork;
 use crate::state_machine::{AnyReply, StateMachine};
 use crate::storage::{GroupInit, Storage};
 use crate::transport::Transport;
-use tasks::Tasks;
+use tasks::GroupTasks;
 
 /// A Raft group on this node. Cheap to clone.
 pub struct Group<S> {
@@ -52,17 +52,17 @@ pub struct Group<S> {
 /// A [`Group`] without the type of its state machine. Cheap to clone.
 #[derive(Clone)]
 pub struct AnyGroup {
-    backend: Backend,
+    backend: GroupImplementation,
 }
 
 /// The implementation behind a group.
 #[derive(Clone)]
-enum Backend {
-    Raft(Arc<Shared>),
+enum GroupImplementation {
+    Raft(Arc<RaftGroup>),
     StandIn(Arc<dyn GroupStandIn>, Arc<str>),
 }
 
-struct Shared {
+struct RaftGroup {
     name: Arc<str>,
     raft: Raft<Types, Machine>,
     transport: Transport,
@@ -75,7 +75,7 @@ struct Shared {
     forks: Forks,
     /// Serialises changes of the members.
     members: tokio::sync::Mutex<()>,
-    tasks: Tasks,
+    tasks: GroupTasks,
 }
 
 impl<S> Clone for Group<S> {
@@ -104,7 +104,7 @@ impl<S> Group<S> {
     #[must_use]
     pub fn standing_in(name: &str, group: Arc<dyn GroupStandIn>) -> Self {
         Self::of(AnyGroup {
-            backend: Backend::StandIn(group, name.into()),
+            backend: GroupImplementation::StandIn(group, name.into()),
         })
     }
 }
@@ -162,10 +162,10 @@ impl<S: StateMachine + Sync> Group<S> {
 // it, and these bodies contain openraft.
 impl AnyGroup {
     /// Returns an error for a stand-in, which has no members to change and no store to compare.
-    fn raft(&self) -> Result<&Shared, ProposeError> {
+    fn raft(&self) -> Result<&RaftGroup, ProposeError> {
         match &self.backend {
-            Backend::Raft(shared) => Ok(shared),
-            Backend::StandIn(..) => Err(ProposeError::Stopped),
+            GroupImplementation::Raft(shared) => Ok(shared),
+            GroupImplementation::StandIn(..) => Err(ProposeError::Stopped),
         }
     }
 
@@ -175,13 +175,13 @@ impl AnyGroup {
         attachment: Option<Arc<Attachment>>,
     ) -> BoxFuture<'_, Result<AnyReply, ProposeError>> {
         Box::pin(async move {
-            if let Backend::StandIn(group, _) = &self.backend {
+            if let GroupImplementation::StandIn(group, _) = &self.backend {
                 let whole = attachment.map(|attachment| [&attachment.bytes[..], &command].concat());
                 return group.propose(whole.map_or(command, Bytes::from)).await;
             }
             let payload = match attachment {
-                Some(attachment) => Payload::Attached(command, attachment),
-                None => Payload::Command(command),
+                Some(attachment) => ProposedPayload::Attached(command, attachment),
+                None => ProposedPayload::Command(command),
             };
             let written = self.write(payload).await?;
             let answer = written.data.0.into_inner();
@@ -197,7 +197,7 @@ impl AnyGroup {
     /// [`ProposeError`].
     pub fn take_fingerprints(&self) -> BoxFuture<'_, Result<u64, ProposeError>> {
         Box::pin(async move {
-            let written = self.write(Payload::Fingerprint).await?;
+            let written = self.write(ProposedPayload::Fingerprint).await?;
             Ok(written.log_id.index())
         })
     }
@@ -206,12 +206,15 @@ impl AnyGroup {
     #[must_use]
     pub fn fingerprint(&self, index: u64) -> FingerprintOf {
         match &self.backend {
-            Backend::Raft(shared) => shared.fingerprints.at(index),
-            Backend::StandIn(..) => FingerprintOf::Unknown,
+            GroupImplementation::Raft(shared) => shared.fingerprints.at(index),
+            GroupImplementation::StandIn(..) => FingerprintOf::Unknown,
         }
     }
 
-    async fn write(&self, payload: Payload) -> Result<ClientWriteResponse<Types>, ProposeError> {
+    async fn write(
+        &self,
+        payload: ProposedPayload,
+    ) -> Result<ClientWriteResponse<Types>, ProposeError> {
         let shared = self.raft()?;
         if shared.space.level() == SpaceLevel::Exhausted {
             return Err(ProposeError::NoSpace);
@@ -261,8 +264,8 @@ impl AnyGroup {
     pub fn linearize(&self, timeout: Duration) -> BoxFuture<'_, Result<(), ProposeError>> {
         Box::pin(async move {
             let raft = match &self.backend {
-                Backend::Raft(shared) => &shared.raft,
-                Backend::StandIn(group, _) => return group.linearize(timeout).await,
+                GroupImplementation::Raft(shared) => &shared.raft,
+                GroupImplementation::StandIn(group, _) => return group.linearize(timeout).await,
             };
             let current = raft.ensure_linearizable(ReadPolicy::ReadIndex);
             match tokio::time::timeout(timeout, current).await {
@@ -290,7 +293,7 @@ impl AnyGroup {
         voters: &'a BTreeMap<NodeId, String>,
     ) -> BoxFuture<'a, Result<(), ProposeError>> {
         Box::pin(async move {
-            if let Backend::StandIn(..) = &self.backend {
+            if let GroupImplementation::StandIn(..) = &self.backend {
                 // The simulation sets the members.
                 return Ok(());
             }
@@ -314,8 +317,8 @@ impl AnyGroup {
     #[must_use]
     pub fn is_leader(&self) -> bool {
         match &self.backend {
-            Backend::Raft(shared) => shared.raft.is_leader(),
-            Backend::StandIn(group, _) => group.status().quorum_acked.is_some(),
+            GroupImplementation::Raft(shared) => shared.raft.is_leader(),
+            GroupImplementation::StandIn(group, _) => group.status().quorum_acked.is_some(),
         }
     }
 
@@ -324,8 +327,8 @@ impl AnyGroup {
     #[must_use]
     pub fn leader_watch(&self) -> watch::Receiver<Option<NodeId>> {
         match &self.backend {
-            Backend::Raft(shared) => shared.leader.clone(),
-            Backend::StandIn(group, _) => group.leader_watch(),
+            GroupImplementation::Raft(shared) => shared.leader.clone(),
+            GroupImplementation::StandIn(group, _) => group.leader_watch(),
         }
     }
 
@@ -333,8 +336,8 @@ impl AnyGroup {
     #[must_use]
     pub fn name(&self) -> &str {
         match &self.backend {
-            Backend::Raft(shared) => &shared.name,
-            Backend::StandIn(_, name) => name,
+            GroupImplementation::Raft(shared) => &shared.name,
+            GroupImplementation::StandIn(_, name) => name,
         }
     }
 
@@ -348,11 +351,11 @@ impl AnyGroup {
     #[must_use]
     pub fn status(&self) -> GroupStatus {
         match &self.backend {
-            Backend::Raft(shared) => {
+            GroupImplementation::Raft(shared) => {
                 let refused = shared.forks.refused_leader();
                 GroupStatus::of(&shared.raft.metrics().borrow_watched(), refused)
             }
-            Backend::StandIn(group, _) => group.status(),
+            GroupImplementation::StandIn(group, _) => group.status(),
         }
     }
 
@@ -361,8 +364,8 @@ impl AnyGroup {
     #[must_use]
     pub fn forks(&self) -> BTreeMap<NodeId, Fork> {
         match &self.backend {
-            Backend::Raft(shared) => shared.forks.members(),
-            Backend::StandIn(..) => BTreeMap::new(),
+            GroupImplementation::Raft(shared) => shared.forks.members(),
+            GroupImplementation::StandIn(..) => BTreeMap::new(),
         }
     }
 
@@ -371,8 +374,10 @@ impl AnyGroup {
     #[must_use]
     pub fn quorum_acked(&self) -> Option<Duration> {
         match &self.backend {
-            Backend::Raft(shared) => status::quorum_acked(&shared.raft.metrics().borrow_watched()),
-            Backend::StandIn(group, _) => group.status().quorum_acked,
+            GroupImplementation::Raft(shared) => {
+                status::quorum_acked(&shared.raft.metrics().borrow_watched())
+            }
+            GroupImplementation::StandIn(group, _) => group.status().quorum_acked,
         }
     }
 
@@ -381,8 +386,10 @@ impl AnyGroup {
     #[must_use]
     pub fn is_transferring(&self, term: u64) -> bool {
         match &self.backend {
-            Backend::Raft(shared) => shared.transfer_term.load(Ordering::Acquire) == term,
-            Backend::StandIn(group, _) => group.is_transferring(term),
+            GroupImplementation::Raft(shared) => {
+                shared.transfer_term.load(Ordering::Acquire) == term
+            }
+            GroupImplementation::StandIn(group, _) => group.is_transferring(term),
         }
     }
 
@@ -434,7 +441,7 @@ impl AnyGroup {
     /// Stops the group. Commands that were not acknowledged may or may not survive.
     pub fn shutdown(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            let Backend::Raft(shared) = &self.backend else {
+            let GroupImplementation::Raft(shared) = &self.backend else {
                 return;
             };
             shared.transport.unregister(&shared.name);

@@ -36,7 +36,7 @@ pub use database::succession::{Lineage, Successor};
 pub use database::{OpenError, all_closed};
 pub use group::{AnyGroup, Group, GroupOptions, OpenGroupError};
 pub use long_work::{long_copy, long_work};
-pub use offline::backup::{Replay, Restoration, export};
+pub use offline::backup::{LogReplay, Restoration, export};
 pub use offline::recovery::{StoppedGroup, recover_as_only_member, stopped_groups};
 pub use offline::stored_states::{StoredStates, is_of_4864ffe};
 pub use propose_error::ProposeError;
@@ -49,7 +49,7 @@ pub use replica::term_starts::Fork;
 pub use state_machine::{Committed, StateMachine};
 pub use storage::{GroupInit, StateReader, StateWrites, Storage, StorageOptions};
 pub use transport::{
-    BindError, CertificateFault, DIALLED_ITSELF, ExpectedBy, Handler, PeerStatus, RequestError,
-    TlsError, Transport, TransportOptions, TransportTls, pem_mistake,
+    BindError, CertificateFault, DIALLED_ITSELF, ExpectedBy, Handler, NodeTlsError, PeerStatus,
+    RequestError, Transport, TransportOptions, TransportTls, pem_mistake,
 };
 pub use versions::{READ as NEWEST_VERSION, Versions};

@@ -25,32 +25,32 @@ pub use state::{StateReader, StateWrites};
 use crate::database::flush_times::FlushTimes;
 use crate::database::keys::{applied_key, prefix};
 use crate::database::space::Space;
-use crate::database::writer::{Change, Done, Queue, Submission};
-use crate::database::{COLUMNS, Column, DIVERGED_KEY, Database, OpenError};
+use crate::database::writer::{ColumnChange, WriteCallback, WriteQueue, WriteSubmission};
+use crate::database::{COLUMNS, DIVERGED_KEY, Database, Family, OpenError};
 use crate::versions::Versions;
 
 /// The store of a node. Cheap to clone.
 #[derive(Clone)]
 pub struct Storage {
     pub(crate) inner: Arc<Database>,
-    pub(crate) queue: Queue,
+    pub(crate) queue: WriteQueue,
     space: Space,
     flush_times: FlushTimes,
     boot: u64,
     versions: Versions,
     // Comes after the queue: the thread ends when the queue is dropped.
-    _writer: Arc<Writer>,
+    _writer: Arc<WriterThread>,
 }
 
 /// The thread that writes the logs. The store is closed when the thread has ended, and the last
 /// drop of the store waits for that: a process that ends earlier would tear down memory that the
 /// threads of RocksDB still use.
-struct Writer {
+struct WriterThread {
     space: Space,
     thread: Option<JoinHandle<()>>,
 }
 
-impl Drop for Writer {
+impl Drop for WriterThread {
     fn drop(&mut self) {
         // Otherwise the thread might wait for disk space for ever.
         self.space.close();
@@ -119,7 +119,7 @@ impl Storage {
     /// [`OpenError::Engine`].
     pub fn has_group(&self, group: &str) -> Result<bool, OpenError> {
         let own = prefix(group);
-        for column in [Column::Meta, Column::Log, Column::State] {
+        for column in [Family::Meta, Family::Log, Family::State] {
             let from = IteratorMode::From(&own, Direction::Forward);
             let mut rows = self.inner.db.iterator_cf(&self.inner.column(column), from);
             let first = rows.next().transpose();
@@ -140,12 +140,12 @@ impl Storage {
 
     /// Hands `changes` to the writer and waits until they are on disk. Blocks, so it must not be
     /// called from async code.
-    pub(crate) fn write_blocking(&self, changes: Vec<Change>) -> std::io::Result<()> {
+    pub(crate) fn write_blocking(&self, changes: Vec<ColumnChange>) -> std::io::Result<()> {
         let failed = || std::io::Error::other("the store has failed and accepts no more writes");
         let (sender, receiver) = tokio::sync::oneshot::channel();
-        let done = Done::Notify(sender);
+        let done = WriteCallback::Notify(sender);
         self.queue
-            .blocking_send(Submission { changes, done })
+            .blocking_send(WriteSubmission { changes, done })
             .map_err(|_| failed())?;
         receiver.blocking_recv().map_err(|_| failed())
     }
@@ -154,7 +154,7 @@ impl Storage {
     pub(crate) fn applied(&self, group: &str) -> Result<Option<Vec<u8>>, rocksdb::Error> {
         self.inner
             .db
-            .get_cf(&self.inner.column(Column::State), applied_key(group))
+            .get_cf(&self.inner.column(Family::State), applied_key(group))
     }
 
     /// Flushes all states, each with its applied index.

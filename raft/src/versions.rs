@@ -164,7 +164,7 @@ mod tests {
     use std::time::{Duration, Instant};
 
     use super::*;
-    use crate::transport::{FrameReader, Identity, hello};
+    use crate::transport::{FrameReader, NodeIdentity, hello};
     use crate::{OpenError, Storage, StorageOptions};
 
     fn release(written: u32, read: u32) -> Versions {
@@ -195,8 +195,8 @@ mod tests {
             .collect()
     }
 
-    fn identity(node: u64, versions: Versions) -> Identity {
-        Identity {
+    fn identity(node: u64, versions: Versions) -> NodeIdentity {
+        NodeIdentity {
             cluster: "fleet".to_owned(),
             node,
             run: node,

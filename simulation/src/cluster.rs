@@ -9,8 +9,8 @@ use bytes::Bytes;
 use fastrand::Rng;
 use futures::FutureExt as _;
 use meridian_access::Access;
-use meridian_auth::Auth;
-use meridian_auth::peer::{ListenerKind, Peer};
+use meridian_auth::Authenticator;
+use meridian_auth::peer::{ClientOrigin, ListenerKind};
 use meridian_cluster::{Calls, ClusterOptions};
 use meridian_core::agreed::SharedSettings;
 use meridian_core::geo::{DeviceRegions, Encoding, InputPattern};
@@ -18,7 +18,7 @@ use meridian_core::limits::LimitsConfig;
 use meridian_core::router::Sharding;
 use meridian_core::session::SharedStrategy;
 use meridian_gateways::connection;
-use meridian_node::node::{Identity, Node, NodeOptions};
+use meridian_node::node::{Node, NodeOptions, RunIdentity};
 use meridian_proto::NodeId;
 use meridian_raft::stand_in::{AnyMachine, GroupStandIn, NodeStandIn, StateStandIn};
 use meridian_raft::{ClusterId, Transport};
@@ -271,7 +271,7 @@ impl Cluster {
         });
         let options = self.options(id);
         let cluster = Arc::clone(self);
-        let identity = Identity {
+        let identity = RunIdentity {
             boot,
             incarnation: id,
         };
@@ -361,7 +361,7 @@ impl Cluster {
             running.wires.retain(|wire| wire.strong_count() > 0);
             running.wires.push(Arc::downgrade(&wire));
         }
-        let peer = Box::new(Peer {
+        let peer = Box::new(ClientOrigin {
             address: SocketAddr::from((Ipv4Addr::LOCALHOST, 1)),
             since: self.sim.instant(id, self.sim.now()),
             listener: ListenerKind::Tcp,
@@ -434,7 +434,7 @@ impl Cluster {
             has_sinks: false,
             uncopied_bytes_max: None,
             sink_topics: Vec::new(),
-            auth: Auth::new(true, None),
+            auth: Authenticator::new(true, None),
             access: Access::new(None, false),
             purge_retained: false,
             cluster: Some(cluster_options(id)),

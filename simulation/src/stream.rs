@@ -147,7 +147,7 @@ impl Drop for Stream {
     }
 }
 
-impl meridian_gateways::connection::Stream for Stream {}
+impl meridian_gateways::connection::ClientStream for Stream {}
 
 impl AsyncRead for Stream {
     fn poll_read(

@@ -13,7 +13,7 @@ use crate::sink::{Record, SinkError};
 #[derive(Debug, Clone)]
 pub struct DeadLetters {
     path: PathBuf,
-    allowance: Allowance,
+    allowance: DeadLetterBudget,
 }
 
 impl DeadLetters {
@@ -25,7 +25,7 @@ impl DeadLetters {
     pub fn new(path: impl Into<PathBuf>) -> Self {
         DeadLetters {
             path: path.into(),
-            allowance: Allowance::new(Self::MAX),
+            allowance: DeadLetterBudget::new(Self::MAX),
         }
     }
 
@@ -33,7 +33,7 @@ impl DeadLetters {
     /// until the destination accepts events again, or an operator resumes the sink.
     #[must_use]
     pub fn with_max(mut self, max: u64) -> Self {
-        self.allowance = Allowance::new(max);
+        self.allowance = DeadLetterBudget::new(max);
         self
     }
 
@@ -127,7 +127,7 @@ impl DeadLetters {
 /// A destination that refuses single events has a reason against these events. One that refuses
 /// most events has a fault, and all of them would end as dead letters while the sink seems to run.
 #[derive(Debug, Clone)]
-pub(crate) struct Allowance {
+pub(crate) struct DeadLetterBudget {
     max: u64,
     state: Arc<Mutex<Spent>>,
 }
@@ -140,9 +140,9 @@ struct Spent {
     asked: bool,
 }
 
-impl Allowance {
+impl DeadLetterBudget {
     pub(crate) fn new(max: u64) -> Self {
-        Allowance {
+        DeadLetterBudget {
             max,
             state: Arc::default(),
         }
@@ -265,7 +265,7 @@ mod tests {
 
     #[test]
     fn single_refused_events_are_given_up_and_a_refusal_of_most_asks_an_operator() {
-        let allowance = Allowance::new(10);
+        let allowance = DeadLetterBudget::new(10);
         let give_up = |refused, accepted| {
             allowance.check(refused, accepted, "too long")?;
             allowance.spend(refused, accepted);

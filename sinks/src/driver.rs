@@ -24,10 +24,10 @@ use crate::sink::{Cursors, EventSource, Growth as _, Record, SinkError, cursors_
 use crate::status::{SinkState, SinkStatus, lock};
 
 /// Time that a write in progress may still take after a stop was requested.
-const STOP_GRACE: Duration = Duration::from_secs(3);
+const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time that this node's logs may take to reach the destination's cursors. After a start, the logs
 /// are still being read.
-const CATCH_UP_MAX: Duration = Duration::from_secs(5);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Number of consecutive records without an event for this sink after which the cursor is moved
 /// past them.
 const PASSED_OVER_MAX: u64 = 10_000;
@@ -60,7 +60,7 @@ pub(crate) struct Driver<E> {
 }
 
 /// The cursors of one session, from an open of the sink to its next failure.
-struct Progress {
+struct SinkProgress {
     shards: Vec<String>,
     /// Behind all records that the sink has written or skipped.
     cursors: Cursors,
@@ -69,7 +69,7 @@ struct Progress {
     confirmed_at: Instant,
 }
 
-impl Progress {
+impl SinkProgress {
     /// Returns the time until the destination should get the cursors `next`, also without an event;
     /// `None` if it has them.
     fn due_in(&self, next: &Cursors, age_max: Duration) -> Option<Duration> {
@@ -156,7 +156,7 @@ impl<E: EventSource> Driver<E> {
     }
 
     /// Reads the batch that has failed, or else the next one.
-    async fn next_batch(&mut self, progress: &Progress) -> Result<Collected, SinkError> {
+    async fn next_batch(&mut self, progress: &SinkProgress) -> Result<Collected, SinkError> {
         let (shards, cursors) = (&progress.shards, &progress.cursors);
         let of_shards = |all: &Cursors| -> Cursors {
             let next = |shard: &String| (shard.clone(), all.get(shard).copied().unwrap_or(0));
@@ -256,7 +256,7 @@ impl<E: EventSource> Driver<E> {
     }
 
     /// Opens the sink, and checks that its cursors belong to the event logs.
-    async fn open(&mut self) -> Result<Progress, SinkError> {
+    async fn open(&mut self) -> Result<SinkProgress, SinkError> {
         let shards = self.source.shards();
         let opened = {
             let limit = self.options.write_timeout;
@@ -267,7 +267,7 @@ impl<E: EventSource> Driver<E> {
         self.count_dead_letters(late);
         let confirmed = opened?;
         self.check_within_logs(&shards, &confirmed).await?;
-        Ok(Progress {
+        Ok(SinkProgress {
             shards,
             cursors: confirmed.clone(),
             confirmed,
@@ -280,7 +280,7 @@ impl<E: EventSource> Driver<E> {
         &mut self,
         collected: Collected,
         is_due: bool,
-        progress: &mut Progress,
+        progress: &mut SinkProgress,
     ) -> Result<(), SinkError> {
         let Collected {
             mut batch,
@@ -348,8 +348,8 @@ impl<E: EventSource> Driver<E> {
             ends.find(|(shard, end)| cursors.get(*shard) > Some(end))
         };
         let mut growth = self.source.growth();
-        let patience = tokio::time::sleep(CATCH_UP_MAX.min(self.options.write_timeout));
-        let mut patience = std::pin::pin!(patience);
+        let timeout = tokio::time::sleep(CATCH_UP_TIMEOUT.min(self.options.write_timeout));
+        let mut timeout = std::pin::pin!(timeout);
         loop {
             growth.mark_seen();
             let Some((shard, end)) = cursor_beyond_end() else {
@@ -358,7 +358,7 @@ impl<E: EventSource> Driver<E> {
             tokio::select! {
                 () = growth.changed() => {}
                 _ = self.stopped.wait_for(|stopped| *stopped) => return Ok(()),
-                () = &mut patience => {
+                () = &mut timeout => {
                     self.foreign.note(&*source, shards, cursors);
                     return Err(SinkError::Blocked(format!(
                         "the destination has a cursor of {shard} up to {}, but the event log ends at {end}: the cursor belongs to \
@@ -410,7 +410,7 @@ impl<E: EventSource> Driver<E> {
     /// turn before the next attempt.
     async fn replay_some(
         &mut self,
-        progress: &Progress,
+        progress: &SinkProgress,
         pause: &mut Duration,
     ) -> Result<bool, SinkError> {
         let replay = self.replay.borrow().clone();
@@ -458,7 +458,7 @@ impl<E: EventSource> Driver<E> {
 
     /// Writes the next batch of the replay. It only covers events before the cursors of `progress`.
     /// The destination keeps its own ones, which are lower if the sink has skipped records since.
-    async fn replay_batch(&mut self, progress: &Progress) -> Result<bool, SinkError> {
+    async fn replay_batch(&mut self, progress: &SinkProgress) -> Result<bool, SinkError> {
         let (shards, cursors) = (&progress.shards, &progress.cursors);
         let mut ends = None;
         self.replay.send_if_modified(|replay| {
@@ -522,7 +522,7 @@ impl<E: EventSource> Driver<E> {
 
     /// Updates the cursors in the status. The state does not change: a destination that hangs at
     /// each write can often be opened, and would seem to work during each attempt.
-    fn update_cursors(&self, progress: &Progress) {
+    fn update_cursors(&self, progress: &SinkProgress) {
         let notice = self.sink.notice();
         let of_replay = || self.replay_retry.as_ref().map(ReplayRetry::notice);
         let notice = notice.or_else(of_replay);
@@ -549,7 +549,7 @@ async fn bounded<T>(
     let stop_timeout = async {
         // A dropped sender means the same as a stop.
         drop(stopped.wait_for(|stopped| *stopped).await);
-        tokio::time::sleep(STOP_GRACE).await;
+        tokio::time::sleep(STOP_TIMEOUT).await;
     };
     tokio::select! {
         done = tokio::time::timeout(limit, work) => {

@@ -41,7 +41,7 @@ pub use meridian_events::TopicSelector;
 pub use meridian_http_client as http;
 pub use pipeline::Pipeline;
 pub use pipeline_options::PipelineOptions;
-pub use replay::{Place, ReplayError, ReplayRange, ReplayRequest, ReplayState, ReplayStatus};
+pub use replay::{ReplayBound, ReplayError, ReplayRange, ReplayRequest, ReplayState, ReplayStatus};
 pub use secret::ConfiguredSecret;
 #[allow(deprecated, reason = "sinks with the earlier name keep working")]
 pub use sink::FarSide;

@@ -13,7 +13,7 @@ use crate::sink::{Cursors, EventSource};
 
 /// The begin or the end of a range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Place {
+pub enum ReplayBound {
     /// Offset in the log of each shard.
     Offset(u64),
     /// Time at which the log accepted the event, epoch milliseconds.
@@ -24,9 +24,9 @@ pub enum Place {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReplayRequest {
     /// The first place in the range.
-    pub from: Place,
+    pub from: ReplayBound,
     /// The place after the range; `None` includes every event that the sink has written.
-    pub to: Option<Place>,
+    pub to: Option<ReplayBound>,
     /// Limits the replay to this shard.
     pub shard: Option<String>,
     /// Whether the replay may begin with the oldest event in the log if the start of the range was
@@ -198,23 +198,23 @@ impl ReplayStatus {
 }
 
 /// Whether the log still has every event at or after `place`.
-fn is_held<E: EventSource>(source: &E, shard: &str, place: Place) -> bool {
+fn is_held<E: EventSource>(source: &E, shard: &str, place: ReplayBound) -> bool {
     let (first, _) = source.bounds(shard);
     match place {
         _ if first == 0 => true,
-        Place::Offset(offset) => offset >= first,
+        ReplayBound::Offset(offset) => offset >= first,
         // The last dropped record may have the same millisecond as the first one in the log.
-        Place::TimeMs(time_ms) => source
+        ReplayBound::TimeMs(time_ms) => source
             .taken_at_ms(shard, first)
             .is_some_and(|taken_ms| taken_ms < time_ms),
     }
 }
 
 /// Returns the first offset at or after `place`. The times in a log never decrease.
-fn offset_of<E: EventSource>(source: &E, shard: &str, place: Place) -> u64 {
+fn offset_of<E: EventSource>(source: &E, shard: &str, place: ReplayBound) -> u64 {
     let time_ms = match place {
-        Place::Offset(offset) => return offset,
-        Place::TimeMs(time_ms) => time_ms,
+        ReplayBound::Offset(offset) => return offset,
+        ReplayBound::TimeMs(time_ms) => time_ms,
     };
     let (mut low, mut high) = source.bounds(shard);
     while low < high {

@@ -24,8 +24,8 @@ use crate::http::{is_loopback_name, refuse_metadata_address};
 use crate::sink::SinkError;
 
 /// A connection that can be read and written.
-pub(crate) trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
-impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
+pub(crate) trait RemoteStream: AsyncRead + AsyncWrite + Unpin + Send {}
+impl<T: AsyncRead + AsyncWrite + Unpin + Send> RemoteStream for T {}
 
 /// The PEM files for TLS.
 #[derive(Debug, Clone, Default)]
@@ -38,7 +38,7 @@ pub struct TlsFiles {
 
 /// A remote server and its TLS settings.
 #[derive(Debug, Clone)]
-pub(crate) struct Server {
+pub(crate) struct RemoteServer {
     host: String,
     port: u16,
     tls: Option<TlsFiles>,
@@ -46,7 +46,7 @@ pub(crate) struct Server {
     loopback_only: bool,
 }
 
-impl fmt::Display for Server {
+impl fmt::Display for RemoteServer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}", self.host, self.port)
     }
@@ -61,7 +61,7 @@ pub(crate) struct Scheme {
     pub(crate) tls: (&'static str, u16),
 }
 
-impl Server {
+impl RemoteServer {
     /// Returns the server that `url` names, and the path of the URL.
     ///
     /// # Errors
@@ -99,7 +99,7 @@ impl Server {
         if uri.query().is_some() {
             return Err("must not contain a question mark".into());
         }
-        let server = Server {
+        let server = RemoteServer {
             host: host.to_owned(),
             port: uri.port_u16().unwrap_or(usual_port),
             tls: is_tls.then_some(files),
@@ -126,7 +126,7 @@ impl Server {
     /// this server.
     pub(crate) fn at(&self, host: &str, port: u16) -> Self {
         let host = if host.is_empty() { &*self.host } else { host };
-        Server {
+        RemoteServer {
             host: host.to_owned(),
             port,
             ..self.clone()
@@ -134,15 +134,15 @@ impl Server {
     }
 
     /// Connects, and completes the TLS handshake if TLS is in use.
-    pub(crate) async fn connect(&self) -> Result<Box<dyn Stream>, SinkError> {
+    pub(crate) async fn connect(&self) -> Result<Box<dyn RemoteStream>, SinkError> {
         self.connect_for(&[]).await
     }
 
-    /// Connects like [`Server::connect`], and offers these protocols (ALPN, RFC 7301).
+    /// Connects like [`RemoteServer::connect`], and offers these protocols (ALPN, RFC 7301).
     pub(crate) async fn connect_for(
         &self,
         protocols: &[&[u8]],
-    ) -> Result<Box<dyn Stream>, SinkError> {
+    ) -> Result<Box<dyn RemoteStream>, SinkError> {
         let tls = match &self.tls {
             Some(files) => {
                 let mut config = files.config().map_err(SinkError::Blocked)?;
@@ -348,8 +348,8 @@ mod tests {
         tls: ("mqtts", 8883),
     };
 
-    fn parse(url: &str) -> Result<(Server, String), String> {
-        Server::parse(url, SCHEME, TlsFiles::default())
+    fn parse(url: &str) -> Result<(RemoteServer, String), String> {
+        RemoteServer::parse(url, SCHEME, TlsFiles::default())
     }
 
     #[test]
@@ -391,7 +391,7 @@ mod tests {
             ca: Some("ca.pem".into()),
             pair: None,
         };
-        let message = Server::parse("mqtt://h", SCHEME, files).unwrap_err();
+        let message = RemoteServer::parse("mqtt://h", SCHEME, files).unwrap_err();
         assert!(message.contains("mqtts://"), "{message}");
     }
 

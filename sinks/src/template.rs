@@ -8,16 +8,16 @@ use crate::sink::{Content, Event, Record};
 
 /// A parsed template.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Template(Vec<Part>);
+pub(crate) struct Template(Vec<TemplateSegment>);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Part {
+enum TemplateSegment {
     Text(String),
-    Place(Place),
+    Place(TemplateField),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Place {
+enum TemplateField {
     Region,
     Device,
     Shard,
@@ -28,20 +28,20 @@ enum Place {
 }
 
 /// The placeholders for events.
-const PLACES: [(&str, Place); 6] = [
-    ("region", Place::Region),
-    ("device", Place::Device),
-    ("shard", Place::Shard),
-    ("kind", Place::Kind),
-    ("type", Place::Type),
-    ("fence", Place::Fence),
+const PLACES: [(&str, TemplateField); 6] = [
+    ("region", TemplateField::Region),
+    ("device", TemplateField::Device),
+    ("shard", TemplateField::Shard),
+    ("kind", TemplateField::Kind),
+    ("type", TemplateField::Type),
+    ("fence", TemplateField::Fence),
 ];
 /// The placeholders for messages.
-const MESSAGE_PLACES: [(&str, Place); 4] = [
-    ("region", Place::Region),
-    ("device", Place::Device),
-    ("shard", Place::Shard),
-    ("client", Place::Client),
+const MESSAGE_PLACES: [(&str, TemplateField); 4] = [
+    ("region", TemplateField::Region),
+    ("device", TemplateField::Device),
+    ("shard", TemplateField::Shard),
+    ("client", TemplateField::Client),
 ];
 
 /// The value of a placeholder for which the event or the message has none.
@@ -64,7 +64,7 @@ impl Template {
         Self::parse_with(text, &MESSAGE_PLACES)
     }
 
-    fn parse_with(text: &str, places: &[(&str, Place)]) -> Result<Self, String> {
+    fn parse_with(text: &str, places: &[(&str, TemplateField)]) -> Result<Self, String> {
         let mut parts = Vec::new();
         let mut rest = text;
         while let Some(at) = rest.find(['{', '}']) {
@@ -72,7 +72,7 @@ impl Template {
             let inner = behind.strip_prefix('{').and_then(|b| b.split_once('}'));
             let (name, behind) = inner.ok_or("a brace has no counterpart")?;
             if !before.is_empty() {
-                parts.push(Part::Text(before.to_owned()));
+                parts.push(TemplateSegment::Text(before.to_owned()));
             }
             let place = places.iter().find(|(known, _)| *known == name);
             let (_, place) = place.ok_or_else(|| {
@@ -83,11 +83,11 @@ impl Template {
                     known.join(", ")
                 )
             })?;
-            parts.push(Part::Place(*place));
+            parts.push(TemplateSegment::Place(*place));
             rest = behind;
         }
         if !rest.is_empty() {
-            parts.push(Part::Text(rest.to_owned()));
+            parts.push(TemplateSegment::Text(rest.to_owned()));
         }
         Ok(Template(parts))
     }
@@ -95,8 +95,8 @@ impl Template {
     /// Returns the fixed texts between the placeholders.
     pub(crate) fn texts(&self) -> impl Iterator<Item = &str> {
         self.0.iter().filter_map(|part| match part {
-            Part::Text(text) => Some(&**text),
-            Part::Place(_) => None,
+            TemplateSegment::Text(text) => Some(&**text),
+            TemplateSegment::Place(_) => None,
         })
     }
 
@@ -105,40 +105,40 @@ impl Template {
         let mut name = String::with_capacity(64);
         for part in &self.0 {
             match part {
-                Part::Text(text) => name.push_str(text),
-                Part::Place(place) => push(&mut name, place.of(record)),
+                TemplateSegment::Text(text) => name.push_str(text),
+                TemplateSegment::Place(place) => push(&mut name, place.of(record)),
             }
         }
         name
     }
 }
 
-impl Place {
+impl TemplateField {
     fn of(self, record: &Record) -> &str {
         let event = match &record.content {
             Content::Event(event) => event,
             Content::Message(message) => {
                 let value: &str = match self {
-                    Place::Shard => &record.shard,
-                    Place::Region => &message.region,
-                    Place::Device => &message.device,
-                    Place::Client => &message.client_id,
-                    Place::Kind | Place::Type | Place::Fence => "",
+                    TemplateField::Shard => &record.shard,
+                    TemplateField::Region => &message.region,
+                    TemplateField::Device => &message.device,
+                    TemplateField::Client => &message.client_id,
+                    TemplateField::Kind | TemplateField::Type | TemplateField::Fence => "",
                 };
                 return if value.is_empty() { NONE } else { value };
             }
         };
         match (self, event) {
-            (Place::Shard, _) => &record.shard,
-            (Place::Region, Event::Position(position)) => &position.region,
-            (Place::Region, Event::Alert(alert)) => &alert.region,
-            (Place::Device, Event::Position(position)) => &position.device,
-            (Place::Device, Event::Alert(alert)) => &alert.device,
-            (Place::Kind | Place::Type, Event::Position(_)) => "position",
-            (Place::Kind, Event::Alert(_)) => "alert",
-            (Place::Type, Event::Alert(alert)) => &alert.r#type,
-            (Place::Fence, Event::Position(_)) | (Place::Client, _) => NONE,
-            (Place::Fence, Event::Alert(alert)) => {
+            (TemplateField::Shard, _) => &record.shard,
+            (TemplateField::Region, Event::Position(position)) => &position.region,
+            (TemplateField::Region, Event::Alert(alert)) => &alert.region,
+            (TemplateField::Device, Event::Position(position)) => &position.device,
+            (TemplateField::Device, Event::Alert(alert)) => &alert.device,
+            (TemplateField::Kind | TemplateField::Type, Event::Position(_)) => "position",
+            (TemplateField::Kind, Event::Alert(_)) => "alert",
+            (TemplateField::Type, Event::Alert(alert)) => &alert.r#type,
+            (TemplateField::Fence, Event::Position(_)) | (TemplateField::Client, _) => NONE,
+            (TemplateField::Fence, Event::Alert(alert)) => {
                 let fence = alert.fence.as_ref();
                 fence.map_or(NONE, |fence| &fence.id)
             }

@@ -14,8 +14,8 @@ use crate::receiver::{Behaviour, Receiver};
 use crate::support::{CursorsInFile, Growing, Logs, quick, record, records, until};
 use meridian_sinks::grpc::{GrpcOptions, GrpcSink};
 use meridian_sinks::{
-    Cursors, DeadLetters, Event, EventRecord, Pipeline, PipelineOptions, Place, ReplayRequest,
-    Sink, SinkError, SinkState, TlsFiles,
+    Cursors, DeadLetters, Event, EventRecord, Pipeline, PipelineOptions, ReplayBound,
+    ReplayRequest, Sink, SinkError, SinkState, TlsFiles,
 };
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -313,8 +313,8 @@ async fn a_replay_is_marked_and_leaves_the_cursors_alone() {
     let pipeline = Pipeline::start("own", sink, Logs::of([("s", 60)]), quick());
     until(|| pipeline.status().lag.events == 0).await;
     let request = ReplayRequest {
-        from: Place::Offset(10),
-        to: Some(Place::Offset(20)),
+        from: ReplayBound::Offset(10),
+        to: Some(ReplayBound::Offset(20)),
         shard: None,
         held_only: false,
     };

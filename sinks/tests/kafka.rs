@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 
 use crate::support::{Growing, Logs, TS_MS, process, quick, record, records, until};
 use meridian_proto::v1::EnrichedPosition;
-use meridian_sinks::kafka::{Format, KafkaOptions, KafkaSink};
+use meridian_sinks::kafka::{KafkaOptions, KafkaSink, ValueFormat};
 use meridian_sinks::{
     Cursors, DeadLetters, Event, EventRecord, Pipeline, Sink, SinkError, SinkState,
 };
@@ -365,7 +365,7 @@ async fn a_cursor_topic_that_deletes_cursors_is_refused() {
 async fn protobuf_values_read_back() {
     let kafka = shared();
     let mut options = options(&kafka, "protobuf");
-    options.format = Format::Protobuf;
+    options.format = ValueFormat::Protobuf;
     let mut sink = sink(options);
     opened(&mut sink).await;
     write(&mut sink, 0, 1).await.unwrap();
@@ -423,9 +423,9 @@ async fn over_faults_once(prefix: &str, transactional: bool) -> Option<(Vec<Cons
     options.transactional = transactional;
     options.timeout = Duration::from_secs(4);
     let logs = Logs::of([("a", 0), ("b", 0)]);
-    let mut patience = quick();
-    patience.write_timeout = Duration::from_secs(5);
-    let pipeline = Pipeline::start("lake", sink(options), Arc::clone(&logs), patience);
+    let mut settings = quick();
+    settings.write_timeout = Duration::from_secs(5);
+    let pipeline = Pipeline::start("lake", sink(options), Arc::clone(&logs), settings);
     // Slow enough for the sink to catch up quickly on a busy machine.
     let growing = Growing::start(&logs, [("a", 3), ("b", 2)], Duration::from_millis(50));
     until(|| pipeline.status().written > 100).await;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::support::{Logs, quick, taken_at_ms, until};
 use meridian_sinks::{
     Confirmed, Cursors, DestinationScope, Event, EventRecord, Filter, Pipeline, PipelineOptions,
-    Place, ReplayError, ReplayRequest, ReplayState, ReplayStatus, Sink, SinkError, SinkState,
+    ReplayBound, ReplayError, ReplayRequest, ReplayState, ReplayStatus, Sink, SinkError, SinkState,
 };
 
 /// Records its events in order, and fails as instructed.
@@ -75,7 +75,7 @@ impl TestDestination {
     }
 }
 
-fn from_to(from: Place, to: Option<Place>) -> ReplayRequest {
+fn from_to(from: ReplayBound, to: Option<ReplayBound>) -> ReplayRequest {
     ReplayRequest {
         from,
         to,
@@ -85,7 +85,7 @@ fn from_to(from: Place, to: Option<Place>) -> ReplayRequest {
 }
 
 fn from(offset: u64) -> ReplayRequest {
-    from_to(Place::Offset(offset), None)
+    from_to(ReplayBound::Offset(offset), None)
 }
 
 fn replay(pipeline: &Pipeline) -> ReplayStatus {
@@ -110,7 +110,7 @@ async fn a_range_is_written_once_more_and_the_cursors_stay() {
     );
     let pipeline = started(&destination, &logs, quick()).await;
     assert!(pipeline.status().replay.is_none());
-    let wanted = from_to(Place::Offset(100), Some(Place::Offset(250)));
+    let wanted = from_to(ReplayBound::Offset(100), Some(ReplayBound::Offset(250)));
     let status = pipeline.replay(&wanted).unwrap();
     assert_eq!((status.total, status.left), (300, 300));
     until(|| replay(&pipeline).state == ReplayState::Done).await;
@@ -198,17 +198,20 @@ async fn a_replay_range_can_be_given_as_times() {
     let pipeline = started(&destination, &logs, quick()).await;
     // One time between two events, and one equal to that of an event.
     let wanted = from_to(
-        Place::TimeMs(taken_at_ms(40) - 3),
-        Some(Place::TimeMs(taken_at_ms(60))),
+        ReplayBound::TimeMs(taken_at_ms(40) - 3),
+        Some(ReplayBound::TimeMs(taken_at_ms(60))),
     );
     let range = pipeline.replay(&wanted).unwrap().shards["s"];
     assert_eq!((range.from, range.to), (40, 60));
     until(|| replay(&pipeline).state == ReplayState::Done).await;
-    let far_future = from_to(Place::TimeMs(taken_at_ms(1000)), None);
+    let far_future = from_to(ReplayBound::TimeMs(taken_at_ms(1000)), None);
     assert_eq!(pipeline.replay(&far_future), Err(ReplayError::Empty));
-    let past = from_to(Place::TimeMs(0), Some(Place::TimeMs(taken_at_ms(0))));
+    let past = from_to(
+        ReplayBound::TimeMs(0),
+        Some(ReplayBound::TimeMs(taken_at_ms(0))),
+    );
     assert_eq!(pipeline.replay(&past), Err(ReplayError::Empty));
-    let backwards = from_to(Place::Offset(50), Some(Place::Offset(20)));
+    let backwards = from_to(ReplayBound::Offset(50), Some(ReplayBound::Offset(20)));
     assert_eq!(pipeline.replay(&backwards), Err(ReplayError::Empty));
     let nowhere = ReplayRequest {
         shard: Some("t".into()),
@@ -225,11 +228,11 @@ async fn a_replay_of_dropped_events_is_refused_unless_it_asks_for_held_events_on
     let pipeline = started(&destination, &logs, quick()).await;
     logs.drop_before(70);
     for place in [
-        Place::Offset(69),
-        Place::Offset(0),
+        ReplayBound::Offset(69),
+        ReplayBound::Offset(0),
         // The log may have dropped another record with the same millisecond.
-        Place::TimeMs(taken_at_ms(70)),
-        Place::TimeMs(0),
+        ReplayBound::TimeMs(taken_at_ms(70)),
+        ReplayBound::TimeMs(0),
     ] {
         let refused = pipeline.replay(&from_to(place, None)).unwrap_err();
         let expected = ReplayError::NotHeld {
@@ -260,7 +263,7 @@ async fn events_dropped_during_a_replay_are_counted_as_missed() {
     let (destination, logs) = (TestDestination::default(), Logs::of([("s", 1000)]));
     let pipeline = started(&destination, &logs, quick()).await;
     pipeline.set_paused(true);
-    let range = from_to(Place::Offset(0), Some(Place::Offset(800)));
+    let range = from_to(ReplayBound::Offset(0), Some(ReplayBound::Offset(800)));
     pipeline.replay(&range).unwrap();
     assert_eq!(replay(&pipeline).state, ReplayState::Waiting);
     logs.drop_before(790);
@@ -283,7 +286,10 @@ async fn events_dropped_during_a_replay_are_counted_as_missed() {
     // Now the log drops the whole range.
     pipeline.set_paused(true);
     pipeline
-        .replay(&from_to(Place::Offset(790), Some(Place::Offset(900))))
+        .replay(&from_to(
+            ReplayBound::Offset(790),
+            Some(ReplayBound::Offset(900)),
+        ))
         .unwrap();
     logs.drop_before(950);
     pipeline.set_paused(false);

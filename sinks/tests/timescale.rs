@@ -14,8 +14,8 @@ use crate::support::{Growing, Logs, quick, record, records, until};
 use meridian_proto::v1::Alert;
 use meridian_sinks::timescale::{TimescaleOptions, TimescaleSink};
 use meridian_sinks::{
-    Cursors, Event, EventRecord, Pipeline, Place, ReplayRequest, ReplayState, ReplayStatus, Sink,
-    SinkError, SinkState,
+    Cursors, Event, EventRecord, Pipeline, ReplayBound, ReplayRequest, ReplayState, ReplayStatus,
+    Sink, SinkError, SinkState,
 };
 use serde_json::{Value, json};
 
@@ -343,7 +343,7 @@ async fn a_replay_brings_lost_rows_back_and_doubles_none() {
     postgres.query("delete from positions where \"offset\" >= 100");
     assert!(places(&postgres).len() < 300);
     let wanted = ReplayRequest {
-        from: Place::Offset(50),
+        from: ReplayBound::Offset(50),
         to: None,
         shard: None,
         held_only: false,

@@ -1,6 +1,6 @@
 //! Client ids that a user may connect with: the rules with `effect = "bind"`.
 
-use super::Client;
+use super::RuleClient;
 use super::names::NamePattern;
 
 /// Users and client ids that belong together.
@@ -35,7 +35,7 @@ impl Binding {
 /// A user that a binding names has only the client ids of its bindings, and a client id that a
 /// binding names is for the users of its bindings only: otherwise any other user could connect with
 /// it first, and keep its owner out for as long as the session lasts.
-pub(super) fn may_connect(bindings: &[Binding], client: Client<'_>) -> bool {
+pub(super) fn may_connect(bindings: &[Binding], client: RuleClient<'_>) -> bool {
     let mut is_bound = false;
     for binding in bindings {
         let any = |patterns: &[NamePattern], name: &str| {

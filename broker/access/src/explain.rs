@@ -3,26 +3,26 @@
 use meridian_mqtt::topic::{TopicFilter, TopicName};
 
 use super::rights::GEO;
-use super::{Access, Client, OwnRules};
+use super::{Access, OwnRules, RuleClient};
 
 /// Number of allowing filters in an explanation.
 const ALLOWED_SHOWN: usize = 5;
 
 /// A topic that a client has asked for.
 #[derive(Debug, Clone, Copy)]
-pub enum Wanted<'a> {
+pub enum RequestedTopic<'a> {
     /// To publish to this topic.
     Publish(&'a TopicName),
     /// To subscribe with this filter.
     Subscribe(&'a TopicFilter),
 }
 
-impl Wanted<'_> {
+impl RequestedTopic<'_> {
     /// Whether a forbidding `filter` forbids it.
     fn is_met_by(self, filter: &TopicFilter) -> bool {
         match self {
-            Wanted::Publish(topic) => filter.matches(topic),
-            Wanted::Subscribe(asked) => {
+            RequestedTopic::Publish(topic) => filter.matches(topic),
+            RequestedTopic::Subscribe(asked) => {
                 let plain = asked.without_protobuf();
                 filter.overlaps(plain.as_ref().unwrap_or(asked))
             }
@@ -34,10 +34,10 @@ impl Access {
     /// Says why `client` may not have `wanted`. Reads all rules again, so it is not for the path of
     /// messages.
     #[must_use]
-    pub fn why_refused(&self, client: Client<'_>, wanted: Wanted<'_>) -> String {
-        let publishes = matches!(wanted, Wanted::Publish(_));
+    pub fn why_refused(&self, client: RuleClient<'_>, wanted: RequestedTopic<'_>) -> String {
+        let publishes = matches!(wanted, RequestedTopic::Publish(_));
         let (mut is_own, mut is_geo) = (false, false);
-        if let Wanted::Publish(topic) = wanted {
+        if let RequestedTopic::Publish(topic) = wanted {
             let first = topic.levels().next().unwrap_or_default();
             (is_own, is_geo) = (first.starts_with('$'), first == GEO);
         }

@@ -27,11 +27,11 @@ use meridian_mqtt::topic::TopicFilter;
 use meridian_settings::toml_mistake;
 use serde::Deserialize;
 
-use super::Client;
+use super::RuleClient;
 use super::client_ids::{self, Binding};
 use super::names::{NamePattern, client_patterns, user_patterns};
-use super::placeholder::{Part, parts};
-use super::rights::{GEO, Granted};
+use super::placeholder::{PlaceholderSegment, parts};
+use super::rights::{GEO, GrantedFilter};
 
 /// Maximum size of an access file, bytes.
 const FILE_BYTES_MAX: u64 = 16 << 20;
@@ -60,26 +60,26 @@ pub enum AclError {
 
 /// All rules. Their order has no effect: a forbidding rule wins over all allowing ones.
 #[derive(Debug, Default)]
-pub struct Rules {
-    list: Vec<Rule>,
+pub struct AccessRules {
+    list: Vec<AccessRule>,
     bindings: Vec<Binding>,
 }
 
 #[derive(Debug)]
-struct Rule {
+struct AccessRule {
     /// Its place in the list of the file.
     at: usize,
     denies: bool,
     /// `None`: all clients, also those without a proved user.
     users: Option<Vec<NamePattern>>,
     clients: Option<Vec<NamePattern>>,
-    publish: Vec<Template>,
-    subscribe: Vec<Template>,
+    publish: Vec<FilterTemplate>,
+    subscribe: Vec<FilterTemplate>,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct File {
+struct RulesFile {
     #[serde(default)]
     rule: Vec<FileRule>,
 }
@@ -88,7 +88,7 @@ struct File {
 #[serde(deny_unknown_fields)]
 struct FileRule {
     #[serde(default)]
-    effect: Effect,
+    effect: RuleEffect,
     users: Option<Vec<String>>,
     clients: Option<Vec<String>>,
     #[serde(default)]
@@ -99,14 +99,14 @@ struct FileRule {
 
 #[derive(Deserialize, Default, Clone, Copy, PartialEq, Eq)]
 #[serde(rename_all = "lowercase")]
-enum Effect {
+enum RuleEffect {
     #[default]
     Allow,
     Deny,
     Bind,
 }
 
-impl Rules {
+impl AccessRules {
     /// Reads an access file. An empty file is valid, and allows nothing.
     ///
     /// # Errors
@@ -143,21 +143,21 @@ impl Rules {
     /// # Errors
     /// Says what is wrong, and where.
     pub fn parse(content: &str) -> Result<Self, String> {
-        let file: File =
+        let file: RulesFile =
             toml::from_str(content).map_err(|error| toml_mistake(content, &error).to_string())?;
         Self::from_list("rule", file.rule)
     }
 
     /// Checks the rules of an access file. Error messages begin with `key`.
     fn from_list(key: &str, list: Vec<FileRule>) -> Result<Self, String> {
-        let mut rules = Rules::default();
+        let mut rules = AccessRules::default();
         for (at, rule) in list.into_iter().enumerate() {
             let place = |error| format!("{key}[{at}].{error}");
             let users = rule.users.as_deref().map(user_patterns).transpose();
             let users = users.map_err(place)?;
             let clients = rule.clients.as_deref().map(client_patterns).transpose();
             let clients = clients.map_err(place)?;
-            if rule.effect == Effect::Bind {
+            if rule.effect == RuleEffect::Bind {
                 let names_topics = !rule.publish.is_empty() || !rule.subscribe.is_empty();
                 let Some(client_ids) = clients.filter(|_| !names_topics) else {
                     return Err(place(
@@ -168,9 +168,9 @@ impl Rules {
                 rules.bindings.push(Binding::new(users, client_ids));
                 continue;
             }
-            rules.list.push(Rule {
+            rules.list.push(AccessRule {
                 at,
-                denies: rule.effect == Effect::Deny,
+                denies: rule.effect == RuleEffect::Deny,
                 users,
                 clients,
                 publish: templates("publish", &rule.publish).map_err(place)?,
@@ -193,7 +193,7 @@ impl Rules {
     }
 
     /// Whether `client` may connect with its client id.
-    pub(super) fn may_connect(&self, client: Client<'_>) -> bool {
+    pub(super) fn may_connect(&self, client: RuleClient<'_>) -> bool {
         client_ids::may_connect(&self.bindings, client)
     }
 
@@ -202,7 +202,7 @@ impl Rules {
     /// if a placeholder has no value for this client.
     pub(super) fn visit(
         &self,
-        client: Client<'_>,
+        client: RuleClient<'_>,
         publishes: bool,
         visit: &mut dyn FnMut(usize, bool, Option<TopicFilter>),
     ) {
@@ -219,9 +219,9 @@ impl Rules {
     }
 
     /// Adds the filters that the rules give `client`.
-    pub(super) fn grant(&self, client: Client<'_>, granted: &mut Granted) {
+    pub(super) fn grant(&self, client: RuleClient<'_>, granted: &mut GrantedFilter) {
         for rule in self.list.iter().filter(|rule| rule.concerns(client)) {
-            let Granted { publish, subscribe } = &mut *granted;
+            let GrantedFilter { publish, subscribe } = &mut *granted;
             for (templates, grants) in [(&rule.publish, publish), (&rule.subscribe, subscribe)] {
                 for template in templates {
                     match (template.fill(client), rule.denies) {
@@ -242,7 +242,7 @@ impl Rules {
 /// in an access file. They apply to this client only, in addition to the file.
 #[derive(Debug)]
 pub struct OwnRules {
-    rules: Rules,
+    rules: AccessRules,
     /// The array as JSON, without whitespace.
     json: String,
 }
@@ -254,7 +254,7 @@ impl OwnRules {
     /// Says what is wrong, and where.
     pub fn read(value: &serde_json::Value) -> Result<Self, String> {
         let list = Vec::deserialize(value).map_err(|error| format!("rules: {error}"))?;
-        let rules = Rules::from_list("rules", list)?;
+        let rules = AccessRules::from_list("rules", list)?;
         if rules.bind_client_ids() {
             return Err("rules: `bind` is allowed only in the access file".to_owned());
         }
@@ -280,13 +280,13 @@ impl OwnRules {
         &self.json
     }
 
-    pub(super) fn rules(&self) -> &Rules {
+    pub(super) fn rules(&self) -> &AccessRules {
         &self.rules
     }
 }
 
-impl Rule {
-    fn concerns(&self, client: Client<'_>) -> bool {
+impl AccessRule {
+    fn concerns(&self, client: RuleClient<'_>) -> bool {
         let fits = |pattern: &NamePattern, name: &str| {
             // In an allowing rule, a pattern with `*` does not match a name that could stand for
             // several names in a topic filter.
@@ -308,19 +308,19 @@ fn is_plain(value: &str) -> bool {
 
 /// Topic filter with placeholders for data of a client.
 #[derive(Debug, Clone)]
-pub(super) struct Template(Vec<Part>);
+pub(super) struct FilterTemplate(Vec<PlaceholderSegment>);
 
-fn templates(key: &str, texts: &[String]) -> Result<Vec<Template>, String> {
+fn templates(key: &str, texts: &[String]) -> Result<Vec<FilterTemplate>, String> {
     let template = |(at, text): (usize, &String)| {
-        Template::parse(text).map_err(|error| format!("{key}[{at}]: `{text}`: {error}"))
+        FilterTemplate::parse(text).map_err(|error| format!("{key}[{at}]: `{text}`: {error}"))
     };
     texts.iter().enumerate().map(template).collect()
 }
 
-impl Template {
+impl FilterTemplate {
     pub(super) fn parse(source: &str) -> Result<Self, String> {
-        let template = Template(parts(source)?);
-        let sample = Client {
+        let template = FilterTemplate(parts(source)?);
+        let sample = RuleClient {
             id: "x",
             user: Some("x"),
             region: Some("x"),
@@ -337,7 +337,7 @@ impl Template {
 
     /// Returns the filter for `client`, or `None` if a value is missing or could match more than
     /// itself.
-    pub(super) fn fill(&self, client: Client<'_>) -> Option<TopicFilter> {
+    pub(super) fn fill(&self, client: RuleClient<'_>) -> Option<TopicFilter> {
         // `$%c/g/#` with the client id `share` would match all topics, and `%c/#` with the client
         // id `geo` the positions of all devices.
         let is_harmless = |filter: &TopicFilter| {
@@ -349,15 +349,17 @@ impl Template {
 
     /// Whether the first level is `geo` without any placeholder.
     fn names_geo(&self) -> bool {
-        matches!(self.0.first(), Some(Part::Text(text)) if text.split('/').next() == Some(GEO))
+        matches!(self.0.first(), Some(PlaceholderSegment::Text(text)) if text.split('/').next() == Some(GEO))
     }
 
-    fn filter(&self, client: Client<'_>) -> Option<TopicFilter> {
+    fn filter(&self, client: RuleClient<'_>) -> Option<TopicFilter> {
         let mut filter = String::new();
         for part in &self.0 {
             filter.push_str(match part {
-                Part::Text(text) => text,
-                Part::Of(place) => place.value(client).filter(|value| is_plain(value))?,
+                PlaceholderSegment::Text(text) => text,
+                PlaceholderSegment::Of(place) => {
+                    place.value(client).filter(|value| is_plain(value))?
+                }
             });
         }
         filter.parse().ok()

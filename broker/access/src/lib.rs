@@ -24,15 +24,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use meridian_mqtt::topic::TopicName;
 use parking_lot::RwLock;
 
-pub use explain::Wanted;
-pub use file::{AclError, OwnRules, Rules};
+pub use explain::RequestedTopic;
+pub use file::{AccessRules, AclError, OwnRules};
 pub use responses::ResponseTopics;
-use rights::Granted;
+use rights::GrantedFilter;
 pub use rights::Rights;
 
 /// Data of a client that the rules use.
 #[derive(Debug, Clone, Copy)]
-pub struct Client<'a> {
+pub struct RuleClient<'a> {
     /// Its client id.
     pub id: &'a str,
     /// User that the credential proved. An unverified user name does not count.
@@ -47,7 +47,7 @@ pub struct Client<'a> {
 #[derive(Debug)]
 pub struct Access {
     /// `None` without a file.
-    rules: RwLock<Option<Arc<Rules>>>,
+    rules: RwLock<Option<Arc<AccessRules>>>,
     /// Increases with each change.
     generation: AtomicU64,
     /// Rights of all clients if there is no file.
@@ -60,7 +60,7 @@ impl Access {
     /// Creates the access control. `rules` are those of the file, if there is one. `publish_geo`
     /// opens `geo/` to all clients if there is none.
     #[must_use]
-    pub fn new(rules: Option<Arc<Rules>>, publish_geo: bool) -> Self {
+    pub fn new(rules: Option<Arc<AccessRules>>, publish_geo: bool) -> Self {
         Access {
             rules: RwLock::new(rules),
             generation: AtomicU64::new(0),
@@ -80,12 +80,12 @@ impl Access {
 
     /// Returns the topic below which `client`, with these `rights`, may have responses sent.
     #[must_use]
-    pub fn response_topic(&self, client: Client<'_>, rights: &Rights) -> Option<TopicName> {
+    pub fn response_topic(&self, client: RuleClient<'_>, rights: &Rights) -> Option<TopicName> {
         self.response_topics.of(client, rights)
     }
 
     /// Replaces the rules. Connections compare [`Access::generation`].
-    pub fn replace(&self, rules: Rules) {
+    pub fn replace(&self, rules: AccessRules) {
         *self.rules.write() = Some(Arc::new(rules));
         self.changed();
     }
@@ -100,7 +100,7 @@ impl Access {
     /// # Errors
     /// [`AclError`].
     pub fn reload(&self, path: &Path) -> Result<(), AclError> {
-        self.replace(Rules::load(path)?);
+        self.replace(AccessRules::load(path)?);
         Ok(())
     }
 
@@ -120,14 +120,14 @@ impl Access {
 
     /// Whether `client` may connect with its client id.
     #[must_use]
-    pub fn may_connect(&self, client: Client<'_>) -> bool {
+    pub fn may_connect(&self, client: RuleClient<'_>) -> bool {
         let rules = self.rules.read();
         rules.as_ref().is_none_or(|rules| rules.may_connect(client))
     }
 
     /// Returns the rights of `client`, and their generation.
     #[must_use]
-    pub fn rights(&self, client: Client<'_>) -> (Arc<Rights>, u64) {
+    pub fn rights(&self, client: RuleClient<'_>) -> (Arc<Rights>, u64) {
         // The generation is read first: if the rules change in between, the rights are computed
         // once too often, and never once too seldom.
         let generation = self.generation();
@@ -135,7 +135,7 @@ impl Access {
         if rules.is_none() && client.own.is_none() {
             return (Arc::clone(&self.open), generation);
         }
-        let mut granted = Granted::default();
+        let mut granted = GrantedFilter::default();
         let own = client.own.map(OwnRules::rules);
         for rules in rules.as_deref().into_iter().chain(own) {
             rules.grant(client, &mut granted);

@@ -1,14 +1,14 @@
 //! Patterns of user names and client ids.
 
-use super::Client;
-use super::placeholder::{Part, Place, parts};
+use super::RuleClient;
+use super::placeholder::{ClientField, PlaceholderSegment, parts};
 
 /// Pattern of a name. `*` stands for any characters, and in a client id `%u` for the name of the
 /// client's proved user.
 #[derive(Debug, Clone)]
 pub(super) struct NamePattern {
     /// The texts between the `*`s: one more than there are `*`s.
-    pieces: Vec<Vec<Part>>,
+    pieces: Vec<Vec<PlaceholderSegment>>,
 }
 
 /// Reads the patterns of `users`.
@@ -20,13 +20,18 @@ pub(super) fn user_patterns(texts: &[String]) -> Result<Vec<NamePattern>, String
 /// Reads the patterns of `clients`.
 pub(super) fn client_patterns(texts: &[String]) -> Result<Vec<NamePattern>, String> {
     let hint = "the only placeholders in client ids are %u and ${username}";
-    patterns("clients", texts, |place| place == Place::Username, hint)
+    patterns(
+        "clients",
+        texts,
+        |place| place == ClientField::Username,
+        hint,
+    )
 }
 
 fn patterns(
     key: &str,
     texts: &[String],
-    is_allowed: impl Fn(Place) -> bool,
+    is_allowed: impl Fn(ClientField) -> bool,
     hint: &str,
 ) -> Result<Vec<NamePattern>, String> {
     let pattern = |(at, text): (usize, &String)| {
@@ -34,9 +39,10 @@ fn patterns(
         if text.is_empty() {
             return Err(format!("{key}[{at}]: a name must not be empty"));
         }
-        let pieces: Result<Vec<Vec<Part>>, String> = text.split('*').map(parts).collect();
+        let pieces: Result<Vec<Vec<PlaceholderSegment>>, String> =
+            text.split('*').map(parts).collect();
         let pieces = pieces.map_err(|error| refuse(&error))?;
-        let is_refused = |part: &Part| matches!(part, Part::Of(place) if !is_allowed(*place));
+        let is_refused = |part: &PlaceholderSegment| matches!(part, PlaceholderSegment::Of(place) if !is_allowed(*place));
         if pieces.iter().flatten().any(is_refused) {
             return Err(refuse(hint));
         }
@@ -57,7 +63,7 @@ impl NamePattern {
         for piece in &self.pieces {
             let mut current = Vec::new();
             for part in piece {
-                if let Part::Text(_) = part {
+                if let PlaceholderSegment::Text(_) = part {
                     current.push(part.clone());
                     continue;
                 }
@@ -74,7 +80,7 @@ impl NamePattern {
     }
 
     /// Whether `name` matches the pattern, with the placeholders filled in for `client`.
-    pub(super) fn matches(&self, name: &str, client: Client<'_>) -> bool {
+    pub(super) fn matches(&self, name: &str, client: RuleClient<'_>) -> bool {
         let Some((first, others)) = self.pieces.split_first() else {
             return false;
         };
@@ -100,10 +106,14 @@ impl NamePattern {
 }
 
 /// Removes `piece` from the start of `text`. Returns `None` if `text` begins differently.
-fn strip<'a>(text: &'a str, piece: &[Part], client: Client<'_>) -> Option<&'a str> {
+fn strip<'a>(
+    text: &'a str,
+    piece: &[PlaceholderSegment],
+    client: RuleClient<'_>,
+) -> Option<&'a str> {
     piece.iter().try_fold(text, |rest, part| match part {
-        Part::Text(literal) => rest.strip_prefix(literal.as_str()),
-        Part::Of(place) => {
+        PlaceholderSegment::Text(literal) => rest.strip_prefix(literal.as_str()),
+        PlaceholderSegment::Of(place) => {
             rest.strip_prefix(place.value(client).filter(|value| !value.is_empty())?)
         }
     })

@@ -1,39 +1,39 @@
 //! Placeholders in an access file: data of a client, put into a topic filter or a client id.
 
-use super::Client;
+use super::RuleClient;
 
 /// Value that a placeholder stands for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Place {
+pub(super) enum ClientField {
     ClientId,
     Username,
     Region,
 }
 
-const PLACES: [(&str, Place); 5] = [
-    ("%c", Place::ClientId),
-    ("${clientid}", Place::ClientId),
-    ("%u", Place::Username),
-    ("${username}", Place::Username),
-    ("${region}", Place::Region),
+const PLACES: [(&str, ClientField); 5] = [
+    ("%c", ClientField::ClientId),
+    ("${clientid}", ClientField::ClientId),
+    ("%u", ClientField::Username),
+    ("${username}", ClientField::Username),
+    ("${region}", ClientField::Region),
 ];
 
-impl Place {
+impl ClientField {
     /// Returns the value for `client`, if it is known.
-    pub(super) fn value(self, client: Client<'_>) -> Option<&str> {
+    pub(super) fn value(self, client: RuleClient<'_>) -> Option<&str> {
         match self {
-            Place::ClientId => Some(client.id),
-            Place::Username => client.user,
-            Place::Region => client.region,
+            ClientField::ClientId => Some(client.id),
+            ClientField::Username => client.user,
+            ClientField::Region => client.region,
         }
     }
 }
 
 /// Piece of a text with placeholders.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Part {
+pub(super) enum PlaceholderSegment {
     Text(String),
-    Of(Place),
+    Of(ClientField),
 }
 
 /// Splits `source` at its placeholders.
@@ -41,12 +41,12 @@ pub(super) enum Part {
 /// An unknown placeholder is refused: taken literally, it would make a rule that allows nothing, or
 /// a prohibition that forbids nothing. `%2F` and the like are not placeholders, since topics may
 /// hold percent-encoded characters.
-pub(super) fn parts(source: &str) -> Result<Vec<Part>, String> {
+pub(super) fn parts(source: &str) -> Result<Vec<PlaceholderSegment>, String> {
     let mut parts = Vec::new();
     let mut rest = source;
     while let Some(first) = rest.chars().next() {
         if let Some((name, place)) = PLACES.iter().find(|(name, _)| rest.starts_with(name)) {
-            parts.push(Part::Of(*place));
+            parts.push(PlaceholderSegment::Of(*place));
             rest = &rest[name.len()..];
             continue;
         }
@@ -58,8 +58,8 @@ pub(super) fn parts(source: &str) -> Result<Vec<Part>, String> {
         }
         let (one, others) = rest.split_at(first.len_utf8());
         match parts.last_mut() {
-            Some(Part::Text(text)) => text.push_str(one),
-            _ => parts.push(Part::Text(one.to_owned())),
+            Some(PlaceholderSegment::Text(text)) => text.push_str(one),
+            _ => parts.push(PlaceholderSegment::Text(one.to_owned())),
         }
         rest = others;
     }

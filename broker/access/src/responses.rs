@@ -7,13 +7,13 @@
 
 use meridian_mqtt::topic::{TopicFilter, TopicName};
 
-use super::file::Template;
-use super::{Client, Rights};
+use super::file::FilterTemplate;
+use super::{Rights, RuleClient};
 
 /// Topics with placeholders for data of a client. A client is told the first one below which it may
 /// subscribe.
 #[derive(Debug, Clone, Default)]
-pub struct ResponseTopics(Vec<Template>);
+pub struct ResponseTopics(Vec<FilterTemplate>);
 
 impl ResponseTopics {
     /// Adds a topic, for example `cmd/${region}/%c/response`.
@@ -21,7 +21,7 @@ impl ResponseTopics {
     /// # Errors
     /// Says why the text is not such a topic.
     pub fn add(&mut self, text: &str) -> Result<(), String> {
-        let template = Template::parse(text)?;
+        let template = FilterTemplate::parse(text)?;
         if text.contains(['+', '#']) {
             return Err("must be a topic without + and #".to_owned());
         }
@@ -37,7 +37,7 @@ impl ResponseTopics {
 
     /// Returns the topic below which `client`, with these `rights`, may have responses sent.
     #[must_use]
-    pub fn of(&self, client: Client<'_>, rights: &Rights) -> Option<TopicName> {
+    pub fn of(&self, client: RuleClient<'_>, rights: &Rights) -> Option<TopicName> {
         self.0.iter().find_map(|template| {
             let topic = template.fill(client)?;
             let all: TopicFilter = format!("{topic}/#").parse().ok()?;

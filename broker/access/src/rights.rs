@@ -10,13 +10,13 @@ pub(super) const GEO: &str = "geo";
 #[derive(Debug)]
 pub struct Rights {
     /// `None` if there are no rules.
-    granted: Option<Granted>,
+    granted: Option<GrantedFilter>,
     /// Whether clients may publish to `geo/` if there are no rules.
     publish_geo: bool,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Granted {
+pub(super) struct GrantedFilter {
     pub(super) publish: Grants,
     pub(super) subscribe: Grants,
 }
@@ -53,7 +53,7 @@ impl Rights {
         }
     }
 
-    pub(super) fn granted(granted: Granted) -> Self {
+    pub(super) fn granted(granted: GrantedFilter) -> Self {
         Rights {
             granted: Some(granted),
             publish_geo: false,

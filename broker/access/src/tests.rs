@@ -4,14 +4,16 @@ use meridian_mqtt::topic::{TopicFilter, TopicName};
 use super::*;
 
 fn rights(rules: &str, id: &str, user: Option<&str>) -> Rights {
-    let mut granted = Granted::default();
-    let client = Client {
+    let mut granted = GrantedFilter::default();
+    let client = RuleClient {
         id,
         user,
         region: Some("us-east"),
         own: None,
     };
-    Rules::parse(rules).unwrap().grant(client, &mut granted);
+    AccessRules::parse(rules)
+        .unwrap()
+        .grant(client, &mut granted);
     Rights::granted(granted)
 }
 fn publishes(rights: &Rights, topic: &str) -> bool {
@@ -206,7 +208,7 @@ fn answers_go_to_the_first_topic_below_which_the_client_may_subscribe() {
         topics.add(text).unwrap();
     }
     let of = |id, region, rights: &Rights| {
-        let client = Client {
+        let client = RuleClient {
             id,
             user: None,
             region,
@@ -275,7 +277,7 @@ fn an_empty_file_allows_nothing_and_a_broken_one_is_no_file() {
             "line 2: unknown key \"user\"; did you mean \"users\"?",
         ),
     ] {
-        let error = Rules::parse(broken).unwrap_err();
+        let error = AccessRules::parse(broken).unwrap_err();
         assert!(error.contains(place), "{broken}: {error}");
     }
 }
@@ -287,7 +289,7 @@ fn rules_of_a_credential_stand_beside_those_of_the_file() {
     );
     let own = own.unwrap();
     let of = |access: &Access, own| {
-        let client = Client {
+        let client = RuleClient {
             id: "x",
             user: Some("anna"),
             region: None,
@@ -297,7 +299,7 @@ fn rules_of_a_credential_stand_beside_those_of_the_file() {
     };
     let file =
         "[[rule]]\npublish = [\"a/+\"]\n[[rule]]\neffect = \"deny\"\nsubscribe = [\"secret/b\"]";
-    let access = Access::new(Some(Arc::new(Rules::parse(file).unwrap())), false);
+    let access = Access::new(Some(Arc::new(AccessRules::parse(file).unwrap())), false);
     let both = of(&access, Some(&own));
     assert!(publishes(&both, "own/x") && publishes(&both, "a/c"));
     // A prohibition in either set of rules wins over permissions in the other.
@@ -324,8 +326,8 @@ fn a_file_that_cannot_be_read_leaves_the_rules_in_force() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("acl.toml");
     std::fs::write(&path, "[[rule]]\npublish = [\"a\"]").unwrap();
-    let access = Access::new(Some(Arc::new(Rules::load(&path).unwrap())), false);
-    let client = Client {
+    let access = Access::new(Some(Arc::new(AccessRules::load(&path).unwrap())), false);
+    let client = RuleClient {
         id: "x",
         user: None,
         region: None,
@@ -367,7 +369,7 @@ fn an_unknown_placeholder_is_refused_with_its_place() {
     ] {
         for effect in ["allow", "deny"] {
             let rule = format!("[[rule]]\neffect = \"{effect}\"\n{rule}");
-            let error = Rules::parse(&rule).unwrap_err();
+            let error = AccessRules::parse(&rule).unwrap_err();
             assert!(
                 error.contains("rule[0].") && error.contains(place),
                 "{error}"
@@ -420,9 +422,9 @@ effect = "bind"
 users = ["ann", "bob"]
 clients = ["%u", "%u-*"]
 "#;
-    let access = Access::new(Some(Arc::new(Rules::parse(rules).unwrap())), false);
+    let access = Access::new(Some(Arc::new(AccessRules::parse(rules).unwrap())), false);
     let may_connect = |user, id| {
-        access.may_connect(Client {
+        access.may_connect(RuleClient {
             id,
             user,
             region: None,
@@ -452,7 +454,7 @@ clients = ["%u", "%u-*"]
     ] {
         assert!(!may_connect(user, id), "{user:?} {id}");
     }
-    assert!(Access::new(None, false).may_connect(Client {
+    assert!(Access::new(None, false).may_connect(RuleClient {
         id: "truck-7",
         user: None,
         region: None,
@@ -462,7 +464,7 @@ clients = ["%u", "%u-*"]
         "effect = \"bind\"\nusers = [\"ann\"]",
         "effect = \"bind\"\nclients = [\"a\"]\npublish = [\"t\"]",
     ] {
-        let error = Rules::parse(&format!("[[rule]]\n{wrong}")).unwrap_err();
+        let error = AccessRules::parse(&format!("[[rule]]\n{wrong}")).unwrap_err();
         assert!(error.starts_with("rule[0].effect: "), "{error}");
     }
     assert!(OwnRules::parse(r#"[{"effect":"bind","clients":["a"]}]"#).is_err());
@@ -499,16 +501,16 @@ subscribe = ["geo/hel/van/#"]
 
 #[test]
 fn a_refusal_names_the_rule_or_the_topics_that_are_allowed_instead() {
-    let access = Access::new(Some(Arc::new(Rules::parse(FLEET).unwrap())), false);
+    let access = Access::new(Some(Arc::new(AccessRules::parse(FLEET).unwrap())), false);
     let why = |user, topic: &str| {
-        let client = Client {
+        let client = RuleClient {
             id: "truck-7",
             user,
             region: Some("us-east"),
             own: None,
         };
         let topic = TopicName::new(Text::try_from(topic).unwrap()).unwrap();
-        access.why_refused(client, Wanted::Publish(&topic))
+        access.why_refused(client, RequestedTopic::Publish(&topic))
     };
     assert_eq!(
         why(Some("ops"), "cmd/us-east/truck-7/unlock"),

@@ -36,14 +36,14 @@ use tokio::sync::watch;
 use crate::access::guard;
 use crate::operate::health;
 use crate::running_sinks::Sinks;
-pub use access::sessions::Sessions;
+pub use access::sessions::ApiSessions;
 pub use dashboard::PageServers;
 pub use graphql::schema_text as graphql_schema;
 use meridian_base::reload::Reloads;
 use meridian_base::secret::Secret;
 use meridian_base::startup::Startup;
-use meridian_gateways::http::{Problem, read_small_body};
-use meridian_node::backup::Schedule;
+use meridian_gateways::http::{HttpProblem, read_small_body};
+use meridian_node::backup::BackupSchedule;
 use meridian_node::node::Node;
 use meridian_node::push::PushOptions;
 pub use operate::problems::{ClusterProblem, find_problems};
@@ -69,7 +69,7 @@ pub struct Api {
     /// The file of the access rules, if there is one.
     pub acl_file: Option<PathBuf>,
     /// The backups that the cluster makes by itself, if any.
-    pub schedule: Option<Arc<Schedule>>,
+    pub schedule: Option<Arc<BackupSchedule>>,
     /// Notifications of browsers, if the configuration has them.
     pub push: Option<Arc<PushOptions>>,
     /// The configuration, without secrets.
@@ -79,10 +79,10 @@ pub struct Api {
     /// Set when the server stops. Answers without an end then end.
     pub stopped: watch::Receiver<bool>,
     /// Begins and ends sessions of users.
-    pub sessions: Sessions,
+    pub sessions: ApiSessions,
 }
 
-type Shared = State<Arc<Api>>;
+type ApiState = State<Arc<Api>>;
 
 /// The routes while the node starts: alive, and not ready. Each answer closes its connection, so
 /// that the next request finds all routes.
@@ -97,7 +97,7 @@ fn starting(startup: Arc<Startup>) -> Router {
         .route("/readyz", get(health::starting))
         .route("/readyz/ordered", get(health::starting_in_order))
         .fallback(|State(startup): State<Arc<Startup>>| async move {
-            Problem::unavailable(startup.to_detail())
+            HttpProblem::unavailable(startup.to_detail())
         })
         .layer(middleware::map_response(close))
         .with_state(startup)
@@ -112,11 +112,11 @@ pub fn router(api: Arc<Api>) -> Router {
         .merge(dashboard::routes().route_layer(admit_page))
         .merge(Router::from(routes::open()))
         .fallback(|| async {
-            Problem::not_found(
+            HttpProblem::not_found(
                 "no such page; the API is under /api/v1, and /openapi.json describes it",
             )
         })
-        .method_not_allowed_fallback(|| async { Problem::method_not_allowed() })
+        .method_not_allowed_fallback(|| async { HttpProblem::method_not_allowed() })
         .layer(middleware::from_fn(guard::protect))
         .layer(middleware::from_fn(read_small_body))
         .with_state(api)

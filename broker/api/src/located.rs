@@ -2,14 +2,19 @@
 
 use std::cmp::Ordering;
 
-use meridian_auth::Regions;
+use meridian_auth::VisibleRegions;
 use meridian_core::shards::Shard;
 use meridian_geo_engine::{Coordinate, Located, Residence, device_name};
 use meridian_shard::ShardState;
 
 use crate::Api;
 
-pub(crate) fn nearest(api: &Api, at: Coordinate, limit: usize, regions: &Regions) -> Vec<Located> {
+pub(crate) fn nearest(
+    api: &Api,
+    at: Coordinate,
+    limit: usize,
+    regions: &VisibleRegions,
+) -> Vec<Located> {
     let ask = |state: &ShardState, count| state.positions().nearest(at, count);
     let mut found = each(api, limit, regions, ask);
     sort_by_distance(&mut found);
@@ -31,7 +36,7 @@ pub(crate) fn sort_by_distance(found: &mut [Located]) {
 pub(crate) fn each(
     api: &Api,
     wanted: usize,
-    regions: &Regions,
+    regions: &VisibleRegions,
     ask: impl Fn(&ShardState, usize) -> Vec<Located>,
 ) -> Vec<Located> {
     let of_shard = |shard: &Shard| {
@@ -56,7 +61,7 @@ pub(crate) fn present(
     api: &Api,
     shard: &Shard,
     mut found: Vec<Located>,
-    regions: &Regions,
+    regions: &VisibleRegions,
 ) -> Vec<Located> {
     let map = api.node.shards.map();
     found.retain(|located| {

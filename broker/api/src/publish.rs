@@ -13,13 +13,13 @@ use meridian_mqtt::topic::TopicName;
 use serde::Deserialize;
 use utoipa::ToSchema;
 
-use crate::Shared;
+use crate::ApiState;
 use crate::access::caller::Caller;
-use crate::access::recording::Object;
+use crate::access::recording::AuditedObject;
 use crate::http::request;
 use meridian_base::clock::wall_ms;
-use meridian_core::router::{Outgoing, Owner};
-use meridian_gateways::http::{Problem, read_body};
+use meridian_core::router::{Owner, RoutedMessage};
+use meridian_gateways::http::{HttpProblem, read_body};
 
 /// Room for the JSON around a payload, bytes: more than the longest topic needs.
 const FRAME_BYTES_MAX: usize = 512 << 10;
@@ -27,7 +27,8 @@ const FRAME_BYTES_MAX: usize = 512 << 10;
 /// A message. It has `payload` or `payload_base64`, not both.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct Publish {
+#[schema(as = Publish)]
+struct PublishBody {
     /// Topic name without wildcards, not below `$`.
     topic: String,
     payload: Option<String>,
@@ -46,33 +47,33 @@ struct Publish {
 /// Publish a message; if it must be stored, the answer is sent when it is durable.
 #[utoipa::path(
     post, path = "/api/v1/publish", operation_id = "publish",
-    request_body = Publish,
+    request_body = PublishBody,
     responses((status = 204, description = "The message was published"), (status = 503)),
 )]
 pub(super) async fn publish(
-    State(api): Shared,
+    State(api): ApiState,
     caller: Caller,
     body: Body,
-) -> Result<(Extension<Object>, StatusCode), Problem> {
+) -> Result<(Extension<AuditedObject>, StatusCode), HttpProblem> {
     let packet_max = api.node.broker.session_limits.max_packet as usize;
     // Base64 makes four characters of three bytes; JSON text seldom needs more.
     let body = read_body(body, 2 * packet_max + FRAME_BYTES_MAX).await?;
     let message = message(request::object(&body)?, packet_max)?;
     if !api.node.broker.access.open().may_publish(&message.topic) {
-        return Err(Problem::forbidden("only the broker publishes to this topic").at("/topic"));
+        return Err(HttpProblem::forbidden("only the broker publishes to this topic").at("/topic"));
     }
     if !is_in_regions(
         message.topic.as_str(),
         &api.node.cluster.regions.sharding.roots,
         &caller,
     ) {
-        return Err(Problem::forbidden("the topic is not in one of your regions").at("/topic"));
+        return Err(HttpProblem::forbidden("the topic is not in one of your regions").at("/topic"));
     }
-    let object = Object(message.topic.as_str().to_owned());
+    let object = AuditedObject(message.topic.as_str().to_owned());
     let published = api.node.broker.publish(message).await;
     published
         .map(|()| (Extension(object), StatusCode::NO_CONTENT))
-        .map_err(|error| Problem::unavailable(error.to_string()))
+        .map_err(|error| HttpProblem::unavailable(error.to_string()))
 }
 
 /// Whether the caller may publish to a topic: a caller that is limited to regions only to topics
@@ -85,21 +86,21 @@ fn is_in_regions(topic: &str, roots: &[String], caller: &Caller) -> bool {
             && region.is_some_and(|region| caller.regions().has(region))
 }
 
-fn message(publish: Publish, packet_max: usize) -> Result<Outgoing, Problem> {
+fn message(publish: PublishBody, packet_max: usize) -> Result<RoutedMessage, HttpProblem> {
     let topic = Text::new(Bytes::from(publish.topic))
-        .map_err(|error| Problem::invalid("/topic", error.to_string()))?;
+        .map_err(|error| HttpProblem::invalid("/topic", error.to_string()))?;
     let topic =
-        TopicName::new(topic).map_err(|error| Problem::invalid("/topic", error.to_string()))?;
+        TopicName::new(topic).map_err(|error| HttpProblem::invalid("/topic", error.to_string()))?;
     let (field, payload) = match (publish.payload, publish.payload_base64) {
         (payload, None) => ("/payload", payload.unwrap_or_default().into_bytes()),
         (None, Some(encoded)) => {
             let decoded = STANDARD.decode(encoded);
-            let decoded =
-                decoded.map_err(|error| Problem::invalid("/payload_base64", error.to_string()))?;
+            let decoded = decoded
+                .map_err(|error| HttpProblem::invalid("/payload_base64", error.to_string()))?;
             ("/payload_base64", decoded)
         }
         (Some(_), Some(_)) => {
-            return Err(Problem::invalid(
+            return Err(HttpProblem::invalid(
                 "/payload",
                 "use either payload or payload_base64, not both",
             ));
@@ -109,7 +110,7 @@ fn message(publish: Publish, packet_max: usize) -> Result<Outgoing, Problem> {
         .content_type
         .map(|name| Text::new(Bytes::from(name)))
         .transpose()
-        .map_err(|error| Problem::invalid("/content_type", error.to_string()))?;
+        .map_err(|error| HttpProblem::invalid("/content_type", error.to_string()))?;
     // An identifier and a length come before it [MQTT-3.3.2.3.9].
     let properties = content_type.as_ref().map_or(0, |name| 3 + name.len());
     let packet = packet_bytes(topic.as_str().len(), properties, payload.len());
@@ -117,13 +118,13 @@ fn message(publish: Publish, packet_max: usize) -> Result<Outgoing, Problem> {
         let detail = format!(
             "the message needs a packet of {packet} bytes; the limit is {packet_max} (limits.max_packet)"
         );
-        return Err(Problem::too_large(field, detail));
+        return Err(HttpProblem::too_large(field, detail));
     }
     let qos = match publish.qos {
         0 => QoS::AtMostOnce,
         1 => QoS::AtLeastOnce,
         other => {
-            return Err(Problem::invalid(
+            return Err(HttpProblem::invalid(
                 "/qos",
                 format!(
                     "must be 0 or 1, not {other}: repeated HTTP requests cannot be detected, so QoS 2 is not possible"
@@ -131,7 +132,7 @@ fn message(publish: Publish, packet_max: usize) -> Result<Outgoing, Problem> {
             ));
         }
     };
-    Ok(Outgoing {
+    Ok(RoutedMessage {
         topic,
         payload: payload.into(),
         qos,

@@ -25,8 +25,8 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinHandle;
 use tokio_rustls::server::TlsStream;
 
-use crate::access::client::Client;
-use meridian_auth::tls::Tls;
+use crate::access::client::ApiPeer;
+use meridian_auth::tls::ListenerTls;
 use meridian_base::descriptors;
 use meridian_base::log_pace::LogPace;
 use meridian_base::startup::Startup;
@@ -34,19 +34,19 @@ use meridian_gateways::http::{HEAD_BYTES_MAX, SHUTDOWN_TIMEOUT, UNREAD_TIMEOUT};
 
 /// Silence after which the kernel probes the client. An answer that lasts, such as a trace, may
 /// have nothing to send for long, and a vanished client must not keep its place meanwhile.
-const PROBE_AFTER: Duration = Duration::from_secs(15);
+const PROBE_DELAY: Duration = Duration::from_secs(15);
 /// Interval between two probes without an answer. The connection ends after [`UNREAD_TIMEOUT`].
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a request's head may take, including the wait for it on an idle connection.
-const HEAD_MAX: Duration = Duration::from_secs(10);
+const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a TLS handshake may take.
-const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Failed TLS handshakes that are logged each second, at most.
 const HANDSHAKES_LOGGED_PER_S: u32 = 1;
 /// Simultaneous connections; further ones wait in the kernel's queue.
 const CONNECTIONS_MAX: u32 = 512;
 /// Pause after an error of `accept`, such as no free descriptor.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The HTTP API on its socket.
 pub struct HttpServer {
@@ -65,7 +65,7 @@ impl HttpServer {
     /// The system's, if the address cannot be bound.
     pub async fn start(
         address: SocketAddr,
-        tls: Option<Arc<Tls>>,
+        tls: Option<Arc<ListenerTls>>,
         startup: Arc<Startup>,
     ) -> io::Result<HttpServer> {
         let listener = TcpListener::bind(address).await?;
@@ -97,7 +97,7 @@ impl HttpServer {
 
 async fn accept(
     listener: TcpListener,
-    tls: Option<Arc<Tls>>,
+    tls: Option<Arc<ListenerTls>>,
     router: watch::Receiver<Router>,
     mut stop: watch::Receiver<bool>,
 ) {
@@ -122,7 +122,7 @@ async fn accept(
                 if !std::mem::replace(&mut is_failing, true) {
                     tracing::warn!(%error, "Could not accept an HTTP connection");
                 }
-                tokio::time::sleep(ACCEPT_PAUSE).await;
+                tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                 continue;
             }
         };
@@ -135,10 +135,10 @@ async fn accept(
         tokio::spawn(async move {
             let _slot = slot;
             let Some(tls) = tls else {
-                return serve(stream, Client::plain(address), router, stop).await;
+                return serve(stream, ApiPeer::plain(address), router, stop).await;
             };
             let secured = tokio::select! {
-                secured = tokio::time::timeout(HANDSHAKE_MAX, secure(stream, address, &tls)) => secured,
+                secured = tokio::time::timeout(HANDSHAKE_TIMEOUT, secure(stream, address, &tls)) => secured,
                 _ = stop.changed() => return,
             };
             match secured {
@@ -174,7 +174,7 @@ fn limit_silence(stream: &TcpStream) -> io::Result<()> {
     let socket = SockRef::from(stream);
     socket.set_tcp_user_timeout(Some(UNREAD_TIMEOUT))?;
     let probes = TcpKeepalive::new()
-        .with_time(PROBE_AFTER)
+        .with_time(PROBE_DELAY)
         .with_interval(PROBE_INTERVAL);
     socket.set_tcp_keepalive(&probes)
 }
@@ -183,15 +183,15 @@ fn limit_silence(stream: &TcpStream) -> io::Result<()> {
 async fn secure(
     stream: TcpStream,
     address: SocketAddr,
-    tls: &Arc<Tls>,
-) -> io::Result<(TlsStream<TcpStream>, Client)> {
+    tls: &Arc<ListenerTls>,
+) -> io::Result<(TlsStream<TcpStream>, ApiPeer)> {
     let (stream, generation) = tls.accept(stream).await?;
-    let client = Client::secured(address, &stream, tls, generation);
+    let client = ApiPeer::secured(address, &stream, tls, generation);
     Ok((stream, client))
 }
 
 /// Serves the requests of one connection.
-async fn serve<S>(stream: S, client: Client, router: Router, mut stop: watch::Receiver<bool>)
+async fn serve<S>(stream: S, client: ApiPeer, router: Router, mut stop: watch::Receiver<bool>)
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
@@ -203,7 +203,7 @@ where
     });
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
-        .header_read_timeout(HEAD_MAX)
+        .header_read_timeout(HEAD_TIMEOUT)
         .max_buf_size(HEAD_BYTES_MAX as usize)
         .serve_connection(TokioIo::new(stream), service)
         .with_upgrades();

@@ -14,7 +14,7 @@ use serde::Serialize;
 use utoipa::ToSchema;
 use x509_parser::certificate::X509Certificate;
 
-use crate::tls::{Tls, TlsError, Validity};
+use crate::tls::{ListenerTls, ListenerTlsError, Validity};
 use meridian_base::clock::wall_ms;
 use meridian_base::reload::{self, FileStates};
 use meridian_base::telemetry;
@@ -48,7 +48,7 @@ impl Expiry {
 
 /// Purpose of a certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Role {
+enum CertificateUse {
     /// Shown to clients of a listener.
     Listener(&'static str),
     /// Shown to other nodes.
@@ -57,27 +57,27 @@ enum Role {
     ClusterAuthority,
 }
 
-impl Role {
+impl CertificateUse {
     /// The listener, as the metric names it.
     fn listener(self) -> &'static str {
         match self {
-            Role::Listener(name) => name,
-            Role::Node | Role::ClusterAuthority => "cluster",
+            CertificateUse::Listener(name) => name,
+            CertificateUse::Node | CertificateUse::ClusterAuthority => "cluster",
         }
     }
 }
 
 /// A certificate as it is in force now.
 #[derive(Debug, Clone)]
-struct Certificate {
-    role: Role,
+struct LoadedCertificate {
+    role: CertificateUse,
     file: PathBuf,
     validity: Validity,
     /// The file has changed since, and is read at the next start only.
     is_replaced: bool,
 }
 
-impl Certificate {
+impl LoadedCertificate {
     /// The warning for the operator: the certificate, when it expires, and the next step.
     fn warning(&self, now_s: i64) -> Option<String> {
         let when = match Expiry::of(self.validity, now_s) {
@@ -90,18 +90,18 @@ impl Certificate {
         };
         let file = self.file.display();
         let next_step = match self.role {
-            Role::Listener(_) => "replace the file; the running node reads it again",
+            CertificateUse::Listener(_) => "replace the file; the running node reads it again",
             _ if self.is_replaced => "the file was replaced: restart this node to use the new one",
             _ => "replace the file and restart this node",
         };
         Some(match self.role {
-            Role::Listener(name) => {
+            CertificateUse::Listener(name) => {
                 format!("the certificate {file} of listeners.{name} {when}: {next_step}")
             }
-            Role::Node => format!(
+            CertificateUse::Node => format!(
                 "the certificate {file} of this node, which other nodes check, {when}: {next_step}"
             ),
-            Role::ClusterAuthority => {
+            CertificateUse::ClusterAuthority => {
                 format!("the CA certificate {file} of the cluster {when}: {next_step}")
             }
         })
@@ -118,35 +118,35 @@ fn format_duration(left_s: i64) -> String {
 
 /// Certificates of the cluster, which are read once, at the start.
 struct ClusterCertificates {
-    certificates: [Certificate; 2],
+    certificates: [LoadedCertificate; 2],
     read: [FileStates; 2],
 }
 
 /// See the module.
 #[derive(Default)]
 pub struct Certificates {
-    listeners: Vec<(&'static str, Arc<Tls>)>,
+    listeners: Vec<(&'static str, Arc<ListenerTls>)>,
     cluster: Option<ClusterCertificates>,
 }
 
 impl Certificates {
     /// Adds the certificates of a listener.
-    pub fn add_listener(&mut self, name: &'static str, tls: Arc<Tls>) {
+    pub fn add_listener(&mut self, name: &'static str, tls: Arc<ListenerTls>) {
         self.listeners.push((name, tls));
     }
 
     /// Adds the certificates for connections between nodes: this node's chain, and the authorities.
     ///
     /// # Errors
-    /// [`TlsError`] names the file that cannot be read.
-    pub fn add_cluster(&mut self, cert: &Path, authority: &Path) -> Result<(), TlsError> {
+    /// [`ListenerTlsError`] names the file that cannot be read.
+    pub fn add_cluster(&mut self, cert: &Path, authority: &Path) -> Result<(), ListenerTlsError> {
         let file_states = |file: &Path| reload::file_states(&[file.to_owned()]);
         let read = [file_states(cert), file_states(authority)];
         let chain = read_pem(cert)?;
         let authorities = read_pem(authority)?;
         let chain = parse_all(cert, &chain)?;
         let authorities = parse_all(authority, &authorities)?;
-        let certificate = |role, file: &Path, validity| Certificate {
+        let certificate = |role, file: &Path, validity| LoadedCertificate {
             role,
             file: file.to_owned(),
             validity,
@@ -166,24 +166,24 @@ impl Certificates {
         };
         self.cluster = Some(ClusterCertificates {
             certificates: [
-                certificate(Role::Node, cert, own),
-                certificate(Role::ClusterAuthority, authority, trusted),
+                certificate(CertificateUse::Node, cert, own),
+                certificate(CertificateUse::ClusterAuthority, authority, trusted),
             ],
             read,
         });
         Ok(())
     }
 
-    fn all(&self) -> Vec<Certificate> {
-        let listener = |(name, tls): &(&'static str, Arc<Tls>)| Certificate {
-            role: Role::Listener(name),
+    fn all(&self) -> Vec<LoadedCertificate> {
+        let listener = |(name, tls): &(&'static str, Arc<ListenerTls>)| LoadedCertificate {
+            role: CertificateUse::Listener(name),
             file: tls.cert_file().to_owned(),
             validity: tls.validity(),
             is_replaced: false,
         };
         let cluster = self.cluster.iter().flat_map(|cluster| {
             let with_reads = cluster.certificates.iter().zip(&cluster.read);
-            with_reads.map(|(certificate, read)| Certificate {
+            with_reads.map(|(certificate, read)| LoadedCertificate {
                 is_replaced: reload::file_states(std::slice::from_ref(&certificate.file)) != *read,
                 ..certificate.clone()
             })
@@ -207,7 +207,7 @@ impl Certificates {
     /// The certificates in the form that the API lists them.
     #[must_use]
     pub fn report(&self, now_s: i64) -> Vec<CertificateReport> {
-        let describe = |certificate: &Certificate| CertificateReport {
+        let describe = |certificate: &LoadedCertificate| CertificateReport {
             listener: certificate.role.listener(),
             file: certificate.file.display().to_string(),
             expires_in_s: certificate.validity.until_s - now_s,
@@ -232,7 +232,7 @@ pub struct CertificateReport {
 #[derive(Default)]
 pub struct ExpiryLog {
     /// By certificate, the state that was logged last, and when.
-    logged: BTreeMap<(Role, PathBuf), (Expiry, i64)>,
+    logged: BTreeMap<(CertificateUse, PathBuf), (Expiry, i64)>,
 }
 
 impl ExpiryLog {
@@ -268,7 +268,7 @@ impl ExpiryLog {
     }
 }
 
-fn read_pem(file: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+fn read_pem(file: &Path) -> Result<Vec<CertificateDer<'static>>, ListenerTlsError> {
     let failed = |error| unusable(file, &pem_mistake(&error, "certificate"));
     let read = CertificateDer::pem_file_iter(file).map_err(failed)?;
     read.collect::<Result<_, _>>().map_err(failed)
@@ -277,7 +277,7 @@ fn read_pem(file: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
 fn parse_all<'a>(
     file: &Path,
     certificates: &'a [CertificateDer<'static>],
-) -> Result<Vec<X509Certificate<'a>>, TlsError> {
+) -> Result<Vec<X509Certificate<'a>>, ListenerTlsError> {
     let parse = |certificate: &'a CertificateDer<'static>| {
         let parsed = x509_parser::parse_x509_certificate(certificate);
         parsed.map(|(_, certificate)| certificate)
@@ -286,8 +286,8 @@ fn parse_all<'a>(
     parsed.map_err(|error| unusable(file, &error))
 }
 
-fn unusable(file: &Path, message: &dyn ToString) -> TlsError {
-    TlsError::File {
+fn unusable(file: &Path, message: &dyn ToString) -> ListenerTlsError {
+    ListenerTlsError::File {
         path: file.to_owned(),
         message: message.to_string(),
     }
@@ -319,7 +319,7 @@ mod tests {
 
     #[test]
     fn a_warning_names_the_file_and_the_next_step() {
-        let certificate = |role, is_replaced| Certificate {
+        let certificate = |role, is_replaced| LoadedCertificate {
             role,
             file: "c.pem".into(),
             validity: Validity {
@@ -332,17 +332,20 @@ mod tests {
             let certificate = certificate(role, is_replaced);
             certificate.warning(now_days * DAY_S).unwrap_or_default()
         };
-        assert_eq!(warning(Role::Node, false, 300), "");
+        assert_eq!(warning(CertificateUse::Node, false, 300), "");
         assert_eq!(
-            warning(Role::Node, false, 355),
+            warning(CertificateUse::Node, false, 355),
             "the certificate c.pem of this node, which other nodes check, expires in 10 days: \
              replace the file and restart this node"
         );
         assert!(
-            warning(Role::Node, true, 366).ends_with(
+            warning(CertificateUse::Node, true, 366).ends_with(
                 "has expired: the file was replaced: restart this node to use the new one"
             )
         );
-        assert!(warning(Role::Listener("tls"), false, 355).contains("of listeners.tls expires"));
+        assert!(
+            warning(CertificateUse::Listener("tls"), false, 355)
+                .contains("of listeners.tls expires")
+        );
     }
 }

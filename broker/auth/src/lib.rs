@@ -30,19 +30,19 @@ use parking_lot::RwLock;
 
 use crate::peer::AddressGroup;
 pub use error::LoginError;
-use http::{Answer, Granted, Question};
+use http::{AuthDecision, Question, ServiceGrant};
 pub use http::{HttpAuth, HttpOptions};
 use meridian_access::OwnRules;
-pub use roles::{Grant, Regions, Role};
+pub use roles::{Grant, Role, VisibleRegions};
 pub use sign_in::{ApiProof, ApiUser, SignInError};
-pub use tokens::{Demands, GrantClaims, KeyAddress, KeyProvider, KeyRefresh, Tokens};
-use tokens::{Fetches, Proved, TokenError};
-use turns::Turns;
+pub use tokens::{Demands, GrantClaims, KeyAddress, KeyProvider, KeyRefresh, TokenValidator};
+use tokens::{Fetches, TokenError, ValidToken};
+use turns::HashTurns;
 pub use users::Users;
 pub use users::{UserRecord, read_users, users_to_text};
 
 /// Longest time that a connection lasts on one credential.
-const CREDENTIAL_MAX: Duration = Duration::from_secs(365 * 86_400);
+const CREDENTIAL_LIFETIME: Duration = Duration::from_secs(365 * 86_400);
 
 /// Credentials in CONNECT and in the TLS handshake.
 #[derive(Debug, Clone, Copy, Default)]
@@ -72,16 +72,16 @@ pub struct Attempt<'a> {
 
 /// Identity of a client, and its proof.
 #[derive(Debug, Clone, Default)]
-pub struct Identity {
+pub struct ClientIdentity {
     /// The user, if one was proved.
     pub user: Option<Text>,
     /// Access rules that came with the proof, if any.
     pub rules: Option<Arc<OwnRules>>,
-    proof: Proof,
+    proof: IdentityProof,
 }
 
 #[derive(Debug, Clone, Default)]
-enum Proof {
+enum IdentityProof {
     #[default]
     None,
     /// Password with this hash.
@@ -89,32 +89,32 @@ enum Proof {
     /// Certificate, checked in the TLS handshake.
     Certificate,
     /// Token, valid until this time.
-    Token(Box<Proved>, Instant),
+    Token(Box<ValidToken>, Instant),
     /// Decision of the operator's service, valid until this time if there is one.
     Service(Option<Instant>),
 }
 
-impl Identity {
+impl ClientIdentity {
     /// Whether the client proved its identity, or the service vouched for it.
     #[must_use]
     pub fn is_proved(&self) -> bool {
-        !matches!(self.proof, Proof::None)
+        !matches!(self.proof, IdentityProof::None)
     }
 
     /// Time at which the proof expires by itself.
     #[must_use]
     pub fn expires(&self) -> Option<Instant> {
         match &self.proof {
-            Proof::Token(_, expires) => Some(*expires),
-            Proof::Service(expires) => *expires,
-            Proof::None | Proof::Password(_) | Proof::Certificate => None,
+            IdentityProof::Token(_, expires) => Some(*expires),
+            IdentityProof::Service(expires) => *expires,
+            IdentityProof::None | IdentityProof::Password(_) | IdentityProof::Certificate => None,
         }
     }
 }
 
 /// Decides which clients may connect.
 #[derive(Debug, Default)]
-pub struct Auth {
+pub struct Authenticator {
     /// Whether clients without a user name may connect.
     allow_anonymous: bool,
     /// `None` without a file.
@@ -122,9 +122,9 @@ pub struct Auth {
     /// Whether an earlier version of the users file had a user with a role in the HTTP API.
     had_roles: AtomicBool,
     /// Turns for verifying passwords.
-    turns: Turns,
+    turns: HashTurns,
     /// `None` without a file or a provider of keys.
-    tokens: RwLock<Option<Arc<Tokens>>>,
+    tokens: RwLock<Option<Arc<TokenValidator>>>,
     /// Set if the keys come from a provider.
     fetches: OnceLock<Fetches>,
     /// `None` without a service.
@@ -132,16 +132,16 @@ pub struct Auth {
     bind_client_id: bool,
 }
 
-impl Auth {
+impl Authenticator {
     /// Creates the authentication. Without a users file, any user name is accepted unverified if
     /// anonymous clients are allowed.
     #[must_use]
     pub fn new(allow_anonymous: bool, users: Option<Arc<Users>>) -> Self {
-        Auth {
+        Authenticator {
             allow_anonymous,
             users: RwLock::new(users),
             had_roles: AtomicBool::new(false),
-            turns: Turns::default(),
+            turns: HashTurns::default(),
             tokens: RwLock::default(),
             fetches: OnceLock::new(),
             service: None,
@@ -151,7 +151,7 @@ impl Auth {
 
     /// Accepts tokens as passwords, if there is a key set.
     #[must_use]
-    pub fn with_tokens(self, tokens: Option<Arc<Tokens>>) -> Self {
+    pub fn with_tokens(self, tokens: Option<Arc<TokenValidator>>) -> Self {
         *self.tokens.write() = tokens;
         self
     }
@@ -163,8 +163,8 @@ impl Auth {
         self
     }
 
-    /// Replaces the keys for tokens. Connections check theirs with [`Auth::holds`].
-    pub fn replace_tokens(&self, tokens: Tokens) {
+    /// Replaces the keys for tokens. Connections check theirs with [`Authenticator::holds`].
+    pub fn replace_tokens(&self, tokens: TokenValidator) {
         *self.tokens.write() = Some(Arc::new(tokens));
     }
 
@@ -175,8 +175,8 @@ impl Auth {
         self
     }
 
-    /// Replaces the users. Connections check theirs with [`Auth::holds`]. Returns the changes of
-    /// users of the HTTP API, for the audit log: the action and its object.
+    /// Replaces the users. Connections check theirs with [`Authenticator::holds`]. Returns the
+    /// changes of users of the HTTP API, for the audit log: the action and its object.
     pub fn replace_users(&self, users: Users) -> Vec<(&'static str, String)> {
         let mut current = self.users.write();
         let before = current.take().unwrap_or_default();
@@ -201,7 +201,7 @@ impl Auth {
         &self,
         mut credentials: Credentials<'_>,
         attempt: Attempt<'_>,
-    ) -> Result<Identity, LoginError> {
+    ) -> Result<ClientIdentity, LoginError> {
         if let (Some(named), Some(username)) = (credentials.certificate, credentials.username)
             && named != username
         {
@@ -216,10 +216,10 @@ impl Auth {
             return Ok(identity);
         }
         if let Some(named) = credentials.certificate {
-            return Ok(Identity {
+            return Ok(ClientIdentity {
                 user: Some(named.clone()),
                 rules: None,
-                proof: Proof::Certificate,
+                proof: IdentityProof::Certificate,
             });
         }
         if let Some((tokens, token)) = self.token_in(credentials.password) {
@@ -228,7 +228,7 @@ impl Auth {
         }
         let Some(username) = credentials.username else {
             return if self.allow_anonymous {
-                Ok(Identity::default())
+                Ok(ClientIdentity::default())
             } else {
                 Err(LoginError::Anonymous)
             };
@@ -236,17 +236,17 @@ impl Auth {
         let Some(users) = self.users.read().clone() else {
             return if self.allow_anonymous {
                 // Without a users file, the user name is not verified.
-                Ok(Identity::default())
+                Ok(ClientIdentity::default())
             } else {
                 Err(LoginError::NoUsers)
             };
         };
         let password = credentials.password.cloned().unwrap_or_default();
         let hash = self.verify(&users, username, &password, &attempt).await?;
-        Ok(Identity {
+        Ok(ClientIdentity {
             user: Some(username.detach()),
             rules: None,
-            proof: Proof::Password(hash),
+            proof: IdentityProof::Password(hash),
         })
     }
 
@@ -286,23 +286,26 @@ impl Auth {
         &self,
         credentials: &Credentials<'_>,
         attempt: &Attempt<'_>,
-    ) -> Result<Option<Identity>, LoginError> {
+    ) -> Result<Option<ClientIdentity>, LoginError> {
         let Some(service) = &self.service else {
             return Ok(None);
         };
         let question = Question::new(credentials, attempt);
         match service.ask(&question, attempt.until).await {
-            Ok(Answer::Allow(granted)) => by_service(*granted, credentials).map(Some),
-            Ok(Answer::Deny) => Err(LoginError::Denied),
-            Ok(Answer::Ignore) => Ok(None),
+            Ok(AuthDecision::Allow(granted)) => by_service(*granted, credentials).map(Some),
+            Ok(AuthDecision::Deny) => Err(LoginError::Denied),
+            Ok(AuthDecision::Ignore) => Ok(None),
             // The failure is already logged. The client may try again when the service answers.
             Err(_) => Err(LoginError::NoAnswer),
         }
     }
 
     /// The password as a token, with the keys for tokens, if it looks like one.
-    fn token_in<'a>(&self, password: Option<&'a Bytes>) -> Option<(Arc<Tokens>, &'a Bytes)> {
-        let password = password.filter(|password| Tokens::looks_like_one(password))?;
+    fn token_in<'a>(
+        &self,
+        password: Option<&'a Bytes>,
+    ) -> Option<(Arc<TokenValidator>, &'a Bytes)> {
+        let password = password.filter(|password| TokenValidator::looks_like_one(password))?;
         let tokens = self.tokens.read().clone()?;
         Some((tokens, password))
     }
@@ -332,10 +335,14 @@ impl Auth {
     ///
     /// # Errors
     /// The client `asked` for another id, or has no proved user.
-    pub fn client_id(&self, asked: &Text, identity: &Identity) -> Result<Option<Text>, LoginError> {
+    pub fn client_id(
+        &self,
+        asked: &Text,
+        identity: &ClientIdentity,
+    ) -> Result<Option<Text>, LoginError> {
         match &identity.user {
             // A token may be valid for one client id only.
-            _ if let Proof::Token(proved, _) = &identity.proof
+            _ if let IdentityProof::Token(proved, _) = &identity.proof
                 && let Some(bound) = proved.client_id.as_ref().filter(|id| *id != asked) =>
             {
                 let tokens = self.tokens.read().clone().unwrap_or_default();
@@ -352,13 +359,13 @@ impl Auth {
 
     /// Whether the proof of `identity` is still valid.
     #[must_use]
-    pub fn holds(&self, identity: &Identity) -> bool {
+    pub fn holds(&self, identity: &ClientIdentity) -> bool {
         match (&identity.proof, &identity.user) {
-            (Proof::Password(hash), Some(user)) => {
+            (IdentityProof::Password(hash), Some(user)) => {
                 let users = self.users.read();
                 users.as_ref().is_some_and(|users| users.has(user, hash))
             }
-            (Proof::Token(proved, _), _) => {
+            (IdentityProof::Token(proved, _), _) => {
                 let tokens = self.tokens.read();
                 tokens
                     .as_ref()
@@ -371,9 +378,9 @@ impl Auth {
 
 /// The identity by a verified token. A user name in CONNECT must be the token's subject.
 fn by_token(
-    verified: Result<Proved, TokenError>,
+    verified: Result<ValidToken, TokenError>,
     username: Option<&Text>,
-) -> Result<Identity, LoginError> {
+) -> Result<ClientIdentity, LoginError> {
     let proved = verified.map_err(|error| match error {
         TokenError::NoKeys => LoginError::NoKeys,
         error => LoginError::Token(error.to_string()),
@@ -382,17 +389,20 @@ fn by_token(
         return Err(LoginError::OtherSubject);
     }
     let expires = end_of(proved.expires).ok_or(LoginError::Expired)?;
-    Ok(Identity {
+    Ok(ClientIdentity {
         user: Some(proved.user.clone()),
         rules: None,
-        proof: Proof::Token(Box::new(proved), expires),
+        proof: IdentityProof::Token(Box::new(proved), expires),
     })
 }
 
 /// Creates the identity of a client that the service allows. The user name from the service counts.
 /// Without one, it is that of the certificate, or else that of CONNECT, which the service has
 /// accepted.
-fn by_service(granted: Granted, credentials: &Credentials<'_>) -> Result<Identity, LoginError> {
+fn by_service(
+    granted: ServiceGrant,
+    credentials: &Credentials<'_>,
+) -> Result<ClientIdentity, LoginError> {
     let username = || credentials.username.filter(|name| !name.is_empty());
     let user = match (granted.user, credentials.certificate) {
         (Some(user), _) => Some(user),
@@ -403,10 +413,10 @@ fn by_service(granted: Granted, credentials: &Credentials<'_>) -> Result<Identit
         None => None,
         Some(at) => Some(end_of(at).ok_or(LoginError::ExpiredAnswer)?),
     };
-    Ok(Identity {
+    Ok(ClientIdentity {
         user,
         rules: granted.rules.map(Arc::new),
-        proof: Proof::Service(expires),
+        proof: IdentityProof::Service(expires),
     })
 }
 
@@ -414,7 +424,7 @@ fn by_service(granted: Granted, credentials: &Credentials<'_>) -> Result<Identit
 /// system clock have no effect.
 fn end_of(at: SystemTime) -> Option<Instant> {
     let left = at.duration_since(SystemTime::now()).ok()?;
-    Some(Instant::now() + left.min(CREDENTIAL_MAX))
+    Some(Instant::now() + left.min(CREDENTIAL_LIFETIME))
 }
 
 #[cfg(test)]

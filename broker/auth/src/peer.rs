@@ -10,7 +10,7 @@ use crate::tls::CertificateCheck;
 
 /// The origin of a connection.
 #[derive(Debug)]
-pub struct Peer {
+pub struct ClientOrigin {
     /// Address of the client itself, not of a proxy in between.
     pub address: SocketAddr,
     /// When its socket was accepted. The time limit for CONNECT begins here.

@@ -63,13 +63,13 @@ impl FromStr for Role {
 /// The regions that a user sees. Default all.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct Regions(Option<Arc<BTreeSet<String>>>);
+pub struct VisibleRegions(Option<Arc<BTreeSet<String>>>);
 
-impl Regions {
+impl VisibleRegions {
     /// Only these regions, or all of them if `*` is among them.
     pub fn only(names: impl IntoIterator<Item = String>) -> Self {
         let names: BTreeSet<String> = names.into_iter().collect();
-        Regions((!names.contains(ALL_REGIONS)).then(|| Arc::new(names)))
+        VisibleRegions((!names.contains(ALL_REGIONS)).then(|| Arc::new(names)))
     }
 
     /// Whether `region` is one of them.
@@ -92,15 +92,15 @@ pub struct Grant {
     /// The role.
     pub role: Role,
     /// The regions.
-    pub regions: Regions,
+    pub regions: VisibleRegions,
 }
 
 impl Grant {
     /// Creates a grant. An admin sees all regions.
     #[must_use]
-    pub fn new(role: Role, regions: Regions) -> Self {
+    pub fn new(role: Role, regions: VisibleRegions) -> Self {
         let regions = match role {
-            Role::Admin => Regions::default(),
+            Role::Admin => VisibleRegions::default(),
             Role::Viewer | Role::Dispatcher | Role::Operator => regions,
         };
         Grant { role, regions }
@@ -122,11 +122,12 @@ mod tests {
 
     #[test]
     fn only_the_given_regions_are_seen_except_by_an_admin() {
-        let names = |names: &[&str]| Regions::only(names.iter().map(|name| (*name).to_owned()));
+        let names =
+            |names: &[&str]| VisibleRegions::only(names.iter().map(|name| (*name).to_owned()));
         let viewer = Grant::new(Role::Viewer, names(&["hel"]));
         assert!(viewer.regions.has("hel") && !viewer.regions.has("oulu"));
         assert!(!names(&[]).has("hel"));
-        assert!(names(&["hel", "*"]).has("oulu") && Regions::default().has("oulu"));
+        assert!(names(&["hel", "*"]).has("oulu") && VisibleRegions::default().has("oulu"));
         assert!(Grant::new(Role::Admin, names(&["hel"])).regions.has("oulu"));
     }
 }

@@ -10,8 +10,8 @@ use std::time::{Instant, SystemTime};
 
 use bytes::Bytes;
 
-use super::tokens::{Proved, TokenError};
-use super::{Auth, Grant, Tokens};
+use super::tokens::{TokenError, ValidToken};
+use super::{Authenticator, Grant, TokenValidator};
 use crate::peer::AddressGroup;
 
 /// A proved user of the HTTP API.
@@ -34,7 +34,7 @@ pub enum ApiProof {
     Token {
         /// Time until which it is valid.
         expires: SystemTime,
-        /// Fingerprint of its key, for [`Auth::has_token_key`].
+        /// Fingerprint of its key, for [`Authenticator::has_token_key`].
         key: String,
     },
 }
@@ -55,7 +55,7 @@ pub enum SignInError {
     NoKeys,
 }
 
-impl Auth {
+impl Authenticator {
     /// Whether a user or a token can have a role, or a user had one since the node started.
     ///
     /// Without this, the HTTP API is open to all users of the machine. When the last user with a
@@ -98,7 +98,7 @@ impl Auth {
         let users = self.users.read().clone();
         let tokens = self.tokens.read().clone();
         if let Some(tokens) = tokens
-            && Tokens::looks_like_one(&password)
+            && TokenValidator::looks_like_one(&password)
         {
             return by_token(self.verify_token(tokens, &password, until).await, name);
         }
@@ -122,7 +122,7 @@ impl Auth {
 }
 
 fn by_token(
-    verified: Result<Proved, TokenError>,
+    verified: Result<ValidToken, TokenError>,
     name: Option<&str>,
 ) -> Result<ApiUser, SignInError> {
     let proved = verified.map_err(|error| {

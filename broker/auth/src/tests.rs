@@ -16,7 +16,10 @@ fn users(list: &[(&str, &str)]) -> Users {
     Users::parse(&list.iter().map(line).collect::<String>()).unwrap()
 }
 
-async fn asked(auth: &Auth, credentials: Credentials<'_>) -> Result<Identity, LoginError> {
+async fn asked(
+    auth: &Authenticator,
+    credentials: Credentials<'_>,
+) -> Result<ClientIdentity, LoginError> {
     let attempt = Attempt {
         client_id: &Text::from_static("x"),
         version: Version::V5,
@@ -28,10 +31,10 @@ async fn asked(auth: &Auth, credentials: Credentials<'_>) -> Result<Identity, Lo
 }
 
 async fn check(
-    auth: &Auth,
+    auth: &Authenticator,
     name: &'static str,
     password: &'static str,
-) -> Result<Identity, LoginError> {
+) -> Result<ClientIdentity, LoginError> {
     let credentials = Credentials {
         certificate: None,
         username: Some(&Text::from_static(name)),
@@ -43,7 +46,7 @@ async fn check(
 /// Attack S25.
 #[tokio::test]
 async fn only_the_right_password_proves_a_user_and_an_empty_one_is_always_refused() {
-    let auth = Auth::new(
+    let auth = Authenticator::new(
         false,
         Some(Arc::new(users(&[("anna", "right"), ("empty", "")]))),
     );
@@ -71,7 +74,7 @@ async fn only_the_right_password_proves_a_user_and_an_empty_one_is_always_refuse
 #[tokio::test]
 async fn password_checks_wait_for_a_turn_unless_the_password_was_verified_before() {
     let list = Arc::new(users(&[("anna", "right"), ("bert", "right")]));
-    let auth = Auth::new(false, Some(list));
+    let auth = Authenticator::new(false, Some(list));
     check(&auth, "anna", "right").await.unwrap();
     let mut taken = Vec::new();
     let origin = AddressGroup::of([127, 0, 0, 1].into());
@@ -93,17 +96,19 @@ async fn password_checks_wait_for_a_turn_unless_the_password_was_verified_before
 
 #[tokio::test]
 async fn a_user_name_that_is_not_verified_is_no_identity() {
-    let identity = check(&Auth::new(true, None), "root", "x").await.unwrap();
+    let identity = check(&Authenticator::new(true, None), "root", "x")
+        .await
+        .unwrap();
     assert_eq!(identity.user, None);
     // A users file without users is still a users file.
-    let nobody = Auth::new(true, Some(Arc::default()));
+    let nobody = Authenticator::new(true, Some(Arc::default()));
     assert!(check(&nobody, "root", "x").await.is_err());
 }
 
 /// Attack S21.
 #[tokio::test]
 async fn a_password_that_was_changed_or_taken_away_holds_no_longer() {
-    let auth = Auth::new(
+    let auth = Authenticator::new(
         true,
         Some(Arc::new(users(&[("anna", "one"), ("bert", "two")]))),
     );
@@ -117,7 +122,7 @@ async fn a_password_that_was_changed_or_taken_away_holds_no_longer() {
 #[test]
 fn the_http_api_stays_closed_when_the_last_user_with_a_role_is_removed() {
     let viewer = "[users.ann]\npassword = \"$argon2id$a\"\nrole = \"viewer\"";
-    let auth = Auth::new(false, Some(Arc::default()));
+    let auth = Authenticator::new(false, Some(Arc::default()));
     assert!(!auth.gives_roles());
     for text in [viewer, "", "[users.truck]\npassword = \"$argon2id$a\""] {
         auth.replace_users(Users::parse(text).unwrap());
@@ -128,13 +133,13 @@ fn the_http_api_stays_closed_when_the_last_user_with_a_role_is_removed() {
 /// Attack S19.
 #[test]
 fn a_bound_client_id_is_the_user_name_and_is_refused_to_other_users() {
-    let named = |user| Identity {
+    let named = |user| ClientIdentity {
         user: Some(Text::from_static(user)),
         rules: None,
-        proof: Proof::Certificate,
+        proof: IdentityProof::Certificate,
     };
     let id = Text::from_static("truck-7");
-    let bound = Auth::default().with_bound_client_ids(true);
+    let bound = Authenticator::default().with_bound_client_ids(true);
     assert_eq!(
         bound.client_id(&id, &named("truck-7")),
         Ok(Some(id.clone()))
@@ -143,11 +148,14 @@ fn a_bound_client_id_is_the_user_name_and_is_refused_to_other_users() {
         bound.client_id(&Text::from_static(""), &named("truck-7")),
         Ok(Some(id.clone()))
     );
-    for stranger in [named("truck-8"), named("truck"), Identity::default()] {
+    for stranger in [named("truck-8"), named("truck"), ClientIdentity::default()] {
         assert_eq!(
             bound.client_id(&id, &stranger),
             Err(LoginError::ClientIdOfOtherUser)
         );
     }
-    assert_eq!(Auth::default().client_id(&id, &named("truck-8")), Ok(None));
+    assert_eq!(
+        Authenticator::default().client_id(&id, &named("truck-8")),
+        Ok(None)
+    );
 }

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use super::Auth;
-use super::tokens::{KeyRefresh, Proved, TokenError, Tokens};
+use super::Authenticator;
+use super::tokens::{KeyRefresh, TokenError, TokenValidator, ValidToken};
 
-impl Auth {
+impl Authenticator {
     /// Lets tokens with unknown keys ask `refresh` for a fetch, and begins with the keys that it
     /// has saved.
     pub fn fetch_keys_with(&self, refresh: &KeyRefresh) {
@@ -30,10 +30,10 @@ impl Auth {
     /// `until`.
     pub(super) async fn verify_token(
         &self,
-        tokens: Arc<Tokens>,
+        tokens: Arc<TokenValidator>,
         token: &[u8],
         until: Instant,
-    ) -> Result<Proved, TokenError> {
+    ) -> Result<ValidToken, TokenError> {
         let verified = tokens.verify(token);
         let (Err(TokenError::UnknownKey), Some(fetches)) = (&verified, self.fetches.get()) else {
             return verified;

@@ -18,41 +18,41 @@ const TURNS_MAX: usize = 16;
 
 /// Free turns and waiting requests, see the module.
 #[derive(Debug, Clone)]
-pub(super) struct Turns(Arc<Mutex<Queue>>);
+pub(super) struct HashTurns(Arc<Mutex<TurnQueue>>);
 
 /// One turn, held until it is dropped.
 #[derive(Debug)]
-pub(super) struct Turn(Option<Arc<Mutex<Queue>>>);
+pub(super) struct HashTurn(Option<Arc<Mutex<TurnQueue>>>);
 
 #[derive(Debug)]
-struct Queue {
+struct TurnQueue {
     free: usize,
-    waiting: Waiting<oneshot::Sender<Turn>>,
+    waiting: WaitingRequests<oneshot::Sender<HashTurn>>,
 }
 
 /// Waiting requests by address. The first address is next.
 #[derive(Debug)]
-struct Waiting<T>(VecDeque<(AddressGroup, VecDeque<T>)>);
+struct WaitingRequests<T>(VecDeque<(AddressGroup, VecDeque<T>)>);
 
-impl Default for Turns {
+impl Default for HashTurns {
     /// Creates one turn for each processor, up to `TURNS_MAX`.
     fn default() -> Self {
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
-        Turns(Arc::new(Mutex::new(Queue {
+        HashTurns(Arc::new(Mutex::new(TurnQueue {
             free: processors.min(TURNS_MAX),
-            waiting: Waiting(VecDeque::new()),
+            waiting: WaitingRequests(VecDeque::new()),
         })))
     }
 }
 
-impl Turns {
+impl HashTurns {
     /// Waits for a turn. Returns `None` if none is free by `until`.
-    pub(super) async fn take(&self, origin: AddressGroup, until: Instant) -> Option<Turn> {
+    pub(super) async fn take(&self, origin: AddressGroup, until: Instant) -> Option<HashTurn> {
         let turn = {
             let mut queue = self.0.lock();
             if queue.free > 0 {
                 queue.free -= 1;
-                return Some(Turn(Some(Arc::clone(&self.0))));
+                return Some(HashTurn(Some(Arc::clone(&self.0))));
             }
             let (sender, receiver) = oneshot::channel();
             queue.waiting.push(origin, sender);
@@ -62,7 +62,7 @@ impl Turns {
     }
 }
 
-impl Drop for Turn {
+impl Drop for HashTurn {
     /// Passes the turn to the next request that still waits.
     fn drop(&mut self) {
         let Some(turns) = self.0.take() else { return };
@@ -74,7 +74,7 @@ impl Drop for Turn {
                 next
             };
             let Some(next) = next else { return };
-            match next.send(Turn(Some(Arc::clone(&turns)))) {
+            match next.send(HashTurn(Some(Arc::clone(&turns)))) {
                 Ok(()) => return,
                 // The request no longer waits. The loop passes the turn on, so this copy must not
                 // return it.
@@ -84,7 +84,7 @@ impl Drop for Turn {
     }
 }
 
-impl<T> Waiting<T> {
+impl<T> WaitingRequests<T> {
     fn push(&mut self, origin: AddressGroup, who: T) {
         let known = self.0.iter_mut().find(|(known, _)| *known == origin);
         match known {
@@ -113,7 +113,7 @@ mod tests {
 
     #[test]
     fn an_address_with_many_requests_does_not_delay_other_addresses() {
-        let mut waiting = Waiting(VecDeque::new());
+        let mut waiting = WaitingRequests(VecDeque::new());
         (0..4).for_each(|number| waiting.push(origin(1), (1, number)));
         waiting.push(origin(2), (2, 0));
         waiting.push(origin(3), (3, 0));
@@ -125,7 +125,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_released_turn_goes_to_a_request_that_still_waits_or_becomes_free() {
-        let turns = Turns::default();
+        let turns = HashTurns::default();
         let now = Instant::now();
         let mut held = Vec::new();
         while let Some(turn) = turns.take(origin(1), now).await {

@@ -17,8 +17,8 @@ use parking_lot::Mutex;
 use ring::hmac;
 use ring::rand::SystemRandom;
 
-use super::turns::Turn;
-use super::{Grant, Regions, Role};
+use super::turns::HashTurn;
+use super::{Grant, Role, VisibleRegions};
 
 /// One user of a users file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,21 +35,21 @@ pub struct Users {
     hashes: HashMap<Box<str>, Arc<str>>,
     /// Only of users with a role.
     grants: HashMap<Box<str>, Grant>,
-    proved: Arc<Proved>,
+    proved: Arc<VerifiedPasswords>,
 }
 
 /// Passwords that were right, by user. They are kept as HMAC tags under a key that exists only in
 /// this process.
 #[derive(Debug)]
-struct Proved {
+struct VerifiedPasswords {
     key: hmac::Key,
     tags: Mutex<HashMap<Box<str>, hmac::Tag>>,
 }
 
-impl Default for Proved {
+impl Default for VerifiedPasswords {
     fn default() -> Self {
         let key = hmac::Key::generate(hmac::HMAC_SHA256, &SystemRandom::new());
-        Proved {
+        VerifiedPasswords {
             key: key.expect("the system gives random bytes"),
             tags: Mutex::default(),
         }
@@ -121,11 +121,11 @@ fn read_grant(user: &mut toml::Table) -> Result<Option<Grant>, String> {
         )
     })?;
     let regions = match regions {
-        None => Regions::default(),
+        None => VisibleRegions::default(),
         Some(toml::Value::Array(names)) => {
             let name = |name: &toml::Value| name.as_str().map(str::to_owned);
             let names: Option<Vec<String>> = names.iter().map(name).collect();
-            Regions::only(names.ok_or("regions: must be a list of names in quotes")?)
+            VisibleRegions::only(names.ok_or("regions: must be a list of names in quotes")?)
         }
         Some(_) => return Err("regions: must be a list of names in quotes".to_owned()),
     };
@@ -248,7 +248,12 @@ impl Users {
     }
 
     /// Returns the hash of `name` if `password` matches it.
-    pub(super) async fn verify(&self, name: &str, password: Bytes, turn: Turn) -> Option<Arc<str>> {
+    pub(super) async fn verify(
+        &self,
+        name: &str,
+        password: Bytes,
+        turn: HashTurn,
+    ) -> Option<Arc<str>> {
         let known = self.hashes.get(name);
         // An unknown name costs as much as a wrong password.
         let hash = known.or_else(|| self.hashes.values().next()).cloned()?;

@@ -6,7 +6,7 @@
 use std::time::{Duration, Instant};
 
 /// Burst after an idle period, as a duration at the steady rate.
-const BURST: Duration = Duration::from_secs(2);
+const BURST_WINDOW: Duration = Duration::from_secs(2);
 
 /// A bucket of tokens that come at a steady rate; it holds two seconds of them.
 #[derive(Debug, Clone, Copy)]
@@ -37,13 +37,13 @@ impl Bucket {
     #[must_use]
     pub fn ready(&self, now: Instant) -> Option<Instant> {
         let next = self.paid_at.max(now) + self.time_of(1);
-        next.checked_sub(BURST).filter(|ready| *ready > now)
+        next.checked_sub(BURST_WINDOW).filter(|ready| *ready > now)
     }
 
     /// Takes `cost` tokens if they are there.
     pub fn try_take(&mut self, cost: u64, now: Instant) -> bool {
         let paid_at = self.paid_at.max(now) + self.time_of(cost);
-        let is_there = paid_at <= now + BURST;
+        let is_there = paid_at <= now + BURST_WINDOW;
         if is_there {
             self.paid_at = paid_at;
         }

@@ -15,10 +15,10 @@ use crate::runtime;
 const CLOCKS_WANTED: usize = 3;
 /// How long after its start a node waits for [`CLOCKS_WANTED`] clocks. Then it trusts those that it
 /// knows.
-const PATIENCE: Duration = Duration::from_secs(5);
+const CLOCKS_TIMEOUT: Duration = Duration::from_secs(5);
 /// A reading of another node's clock expires after this time, because monotonic clocks drift as
 /// well.
-const VALID: Duration = Duration::from_secs(3600);
+const READING_LIFETIME: Duration = Duration::from_secs(3600);
 
 /// The wall clocks of all nodes, as reported to this node, each related to this node's monotonic
 /// clock.
@@ -57,7 +57,7 @@ impl Clocks {
         let began_ms = their_ms.saturating_sub(self.passed_ms());
         let mut others = self.others.lock();
         others.insert(from, (runtime::now(), began_ms));
-        others.retain(|_, (at, _)| runtime::since(*at) < VALID);
+        others.retain(|_, (at, _)| runtime::since(*at) < READING_LIFETIME);
         self.agreed_ms
             .store(self.began_ms(&others), Ordering::Release);
     }
@@ -95,7 +95,7 @@ impl Clocks {
     /// Whether enough clocks are known to trust their median.
     fn is_sure(&self) -> bool {
         let wanted = self.nodes.load(Ordering::Acquire).min(CLOCKS_WANTED);
-        self.others.lock().len() + 1 >= wanted || runtime::since(self.since) > PATIENCE
+        self.others.lock().len() + 1 >= wanted || runtime::since(self.since) > CLOCKS_TIMEOUT
     }
 }
 

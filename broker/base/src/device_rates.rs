@@ -22,7 +22,7 @@ use crate::bucket::Bucket;
 use crate::runtime;
 
 /// Interval between two reports to the other nodes, which go with their vitals.
-const REPORT: Duration = Duration::from_millis(500);
+const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 /// Share of the rate up to which nothing is reported to the other nodes.
 const UNREPORTED_SHARE: u64 = 16;
 /// Devices in one report. The others follow in the next one.
@@ -39,19 +39,19 @@ const REMEMBERED_MAX: usize = 256;
 pub struct DeviceRates {
     /// Messages per second; `None` means no limit.
     rate: Option<u64>,
-    parts: [Mutex<Part>; PARTS],
+    parts: [Mutex<RateStripe>; PARTS],
     hasher: RandomState,
 }
 
 #[derive(Debug, Default)]
-struct Part {
-    devices: HashMap<Box<str>, Device>,
+struct RateStripe {
+    devices: HashMap<Box<str>, DeviceRate>,
     /// Number of devices above which those with full buckets are removed.
     sweep_above: usize,
 }
 
 #[derive(Debug)]
-struct Device {
+struct DeviceRate {
     bucket: Bucket,
     /// Messages taken since the last report.
     unreported: u32,
@@ -121,7 +121,7 @@ impl DeviceRates {
         busy
     }
 
-    fn part(&self, device: &str) -> &Mutex<Part> {
+    fn part(&self, device: &str) -> &Mutex<RateStripe> {
         let hash = self.hasher.hash_one(device);
         &self.parts[hash as usize % PARTS]
     }
@@ -131,7 +131,7 @@ impl DeviceRates {
         &self,
         name: &str,
         now: Instant,
-        change: impl FnOnce(&mut Device) -> T,
+        change: impl FnOnce(&mut DeviceRate) -> T,
     ) -> Option<T> {
         let rate = self.rate?;
         let mut part = self.part(name).lock();
@@ -140,12 +140,13 @@ impl DeviceRates {
         }
         if part.devices.len() >= part.sweep_above.max(REMEMBERED_MAX) {
             let unreported_max = unreported_max(rate);
-            let must_stay =
-                |device: &Device| !device.bucket.is_full(now) || device.unreported > unreported_max;
+            let must_stay = |device: &DeviceRate| {
+                !device.bucket.is_full(now) || device.unreported > unreported_max
+            };
             part.devices.retain(|_, device| must_stay(device));
             part.sweep_above = 2 * part.devices.len();
         }
-        let device = part.devices.entry(name.into()).or_insert(Device {
+        let device = part.devices.entry(name.into()).or_insert(DeviceRate {
             bucket: Bucket::new(rate, now),
             unreported: 0,
         });
@@ -189,7 +190,7 @@ impl Uncounted {
 
 /// Messages between two reports up to which nothing is reported to the other nodes.
 fn unreported_max(rate: u64) -> u32 {
-    let of_interval = u128::from(rate) * REPORT.as_millis() / 1000;
+    let of_interval = u128::from(rate) * REPORT_INTERVAL.as_millis() / 1000;
     u32::try_from(of_interval / u128::from(UNREPORTED_SHARE)).unwrap_or(u32::MAX)
 }
 
@@ -211,7 +212,7 @@ mod tests {
                     taken += 1;
                 }
             }
-            if now >= reported + REPORT {
+            if now >= reported + REPORT_INTERVAL {
                 reported = now;
                 let reports: Vec<_> = nodes.iter().map(DeviceRates::report).collect();
                 for (at, node) in nodes.iter().enumerate() {

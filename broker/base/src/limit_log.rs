@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use crate::client_trace::{ClientTraces, Subject, short_name};
+use crate::client_trace::{ClientTraces, TracedClient, short_name};
 use crate::log_pace::LogPace;
 
 /// Lines about one limit that are logged each second, at most.
@@ -137,7 +137,7 @@ impl LimitLog {
     }
 
     /// Reports that `limit` has refused a client or one of its actions.
-    pub fn refused(&self, limit: Limit, subject: Subject<'_>, listener: &'static str) {
+    pub fn refused(&self, limit: Limit, subject: TracedClient<'_>, listener: &'static str) {
         limit.count();
         self.traces
             .remember_refusal(subject, listener, limit.cause());
@@ -178,7 +178,7 @@ mod tests {
     fn refusals_by_a_limit_are_remembered_with_their_number() {
         let traces = Arc::new(ClientTraces::default());
         let log = LimitLog::new(Arc::clone(&traces));
-        let subject = Subject {
+        let subject = TracedClient {
             address: ([192, 0, 2, 1], 4000).into(),
             client_id: "homeassistant",
             user: "",

@@ -13,11 +13,11 @@ pub struct LogPace {
     interval: Duration,
     /// Lines that may be written at once after a pause.
     burst: u32,
-    lines: Mutex<Lines>,
+    lines: Mutex<PacedLines>,
 }
 
 #[derive(Debug)]
-struct Lines {
+struct PacedLines {
     /// When the room of all written lines is free again.
     free_at: Instant,
     left_out: u64,
@@ -36,7 +36,7 @@ impl LogPace {
         LogPace {
             interval: Duration::from_secs(1) / lines_per_s,
             burst,
-            lines: Mutex::new(Lines {
+            lines: Mutex::new(PacedLines {
                 free_at: runtime::now(),
                 left_out: 0,
             }),

@@ -16,7 +16,7 @@ use parking_lot::{Condvar, Mutex};
 const QUEUE_BYTES_MAX: usize = 8 << 20;
 /// How long the writer of an error waits until standard error has it: the process may end right
 /// after it.
-const URGENT_MAX: Duration = Duration::from_millis(200);
+const URGENT_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// The queue of this process's standard error, once the log goes there.
 static STDERR: OnceLock<LogQueue> = OnceLock::new();
@@ -24,17 +24,17 @@ static STDERR: OnceLock<LogQueue> = OnceLock::new();
 /// See the module. Cheap to clone.
 #[derive(Clone)]
 pub struct LogQueue {
-    shared: Arc<Shared>,
+    shared: Arc<LogQueueState>,
 }
 
-struct Shared {
-    queue: Mutex<Queue>,
+struct LogQueueState {
+    queue: Mutex<LineQueue>,
     /// Notified when a line was pushed, and when one was written or dropped.
     changed: Condvar,
 }
 
 #[derive(Default)]
-struct Queue {
+struct LineQueue {
     waiting: VecDeque<Vec<u8>>,
     waiting_bytes: usize,
     /// Number of lines pushed since the start.
@@ -67,7 +67,7 @@ impl LogQueue {
     /// Starts the thread that writes to `output`.
     fn start(output: impl Write + Send + 'static) -> io::Result<LogQueue> {
         let queue = LogQueue {
-            shared: Arc::new(Shared {
+            shared: Arc::new(LogQueueState {
                 queue: Mutex::default(),
                 changed: Condvar::new(),
             }),
@@ -96,15 +96,15 @@ impl LogQueue {
     /// written. While standard error is blocked, only the first such line waits.
     pub fn push_urgent(&self, line: Vec<u8>) {
         self.push(line);
-        if !self.shared.queue.lock().is_stuck && !self.flush(URGENT_MAX) {
+        if !self.shared.queue.lock().is_stuck && !self.flush(URGENT_TIMEOUT) {
             self.shared.queue.lock().is_stuck = true;
         }
     }
 
-    /// Waits until all lines that were pushed before are written or dropped, for `patience` at
+    /// Waits until all lines that were pushed before are written or dropped, for `timeout` at
     /// most. Whether they are.
-    pub fn flush(&self, patience: Duration) -> bool {
-        let deadline = Instant::now() + patience;
+    pub fn flush(&self, timeout: Duration) -> bool {
+        let deadline = Instant::now() + timeout;
         let mut queue = self.shared.queue.lock();
         let pushed = queue.pushed;
         while queue.finished < pushed {
@@ -122,7 +122,7 @@ impl LogQueue {
     }
 }
 
-impl Shared {
+impl LogQueueState {
     /// Writes what is pushed, for as long as the process lives.
     fn write_to(&self, mut output: impl Write) {
         let mut reported = 0;

@@ -25,7 +25,7 @@ const RETRY_AFTER: u32 = 5;
 const REFUSED: &str = "file_refused";
 
 /// A value that is read from files.
-pub struct Source {
+pub struct Reloadable {
     /// Name of the value, for the log.
     pub name: String,
     /// Files that the value is read from.
@@ -38,8 +38,8 @@ pub struct Source {
 
 /// Result of reading one source again.
 #[derive(Debug, Clone)]
-pub struct Outcome {
-    /// [`Source::name`].
+pub struct ReloadOutcome {
+    /// [`Reloadable::name`].
     pub name: String,
     /// The reason of a failure: then the previous value stays in force.
     pub result: Result<(), String>,
@@ -47,11 +47,11 @@ pub struct Outcome {
 
 /// Has all sources read again, and returns the results to the caller.
 #[derive(Clone)]
-pub struct Reloads(mpsc::Sender<oneshot::Sender<Vec<Outcome>>>);
+pub struct Reloads(mpsc::Sender<oneshot::Sender<Vec<ReloadOutcome>>>);
 
 impl Reloads {
     /// Returns the result of each source; `None` if no files are watched any more.
-    pub async fn all(&self) -> Option<Vec<Outcome>> {
+    pub async fn all(&self) -> Option<Vec<ReloadOutcome>> {
         let (sender, receiver) = oneshot::channel();
         self.0.send(sender).await.ok()?;
         receiver.await.ok()
@@ -84,8 +84,8 @@ pub fn file_states(files: &[PathBuf]) -> FileStates {
     files.iter().map(one).collect()
 }
 
-struct Watched {
-    source: Source,
+struct WatchedSource {
+    source: Reloadable,
     /// State at the last check.
     last: FileStates,
     /// Checks since the source was refused; `None` while its files are in force.
@@ -93,9 +93,9 @@ struct Watched {
     problems: Problems,
 }
 
-impl Watched {
-    fn new(source: Source, problems: Problems) -> Self {
-        Watched {
+impl WatchedSource {
+    fn new(source: Reloadable, problems: Problems) -> Self {
+        WatchedSource {
             last: file_states(&source.files),
             source,
             refused_for: None,
@@ -105,7 +105,7 @@ impl Watched {
 
     /// Reads the source if its files have changed and are stable, or if a caller has `asked` for
     /// it. Returns the result, if it was read.
-    fn check(&mut self, asked: bool) -> Option<Outcome> {
+    fn check(&mut self, asked: bool) -> Option<ReloadOutcome> {
         let now = file_states(&self.source.files);
         let still = now == self.last;
         self.last.clone_from(&now);
@@ -141,7 +141,7 @@ impl Watched {
             self.problems
                 .report(REFUSED, name, reason, next_step.to_owned());
         }
-        Some(Outcome {
+        Some(ReloadOutcome {
             name: name.clone(),
             result,
         })
@@ -150,14 +150,14 @@ impl Watched {
 
 /// Watches `sources` until `stop` is set, and reads all of them on request and at `hangup`.
 pub fn watch(
-    sources: Vec<Source>,
+    sources: Vec<Reloadable>,
     problems: Problems,
     mut hangup: Signal,
     mut stop: watch::Receiver<bool>,
 ) -> (Reloads, tokio::task::JoinHandle<()>) {
-    let (reloads, mut requests) = mpsc::channel::<oneshot::Sender<Vec<Outcome>>>(1);
-    let new = |source| Watched::new(source, problems.clone());
-    let mut watched: Vec<Watched> = sources.into_iter().map(new).collect();
+    let (reloads, mut requests) = mpsc::channel::<oneshot::Sender<Vec<ReloadOutcome>>>(1);
+    let new = |source| WatchedSource::new(source, problems.clone());
+    let mut watched: Vec<WatchedSource> = sources.into_iter().map(new).collect();
     let watcher = tokio::spawn(async move {
         loop {
             let mut asker = None;
@@ -173,7 +173,7 @@ pub fn watch(
             // Files and certificates are read on a thread that may block.
             let checked = tokio::task::spawn_blocking(move || {
                 let checked = watched.iter_mut().filter_map(|source| source.check(asked));
-                let outcomes: Vec<Outcome> = checked.collect();
+                let outcomes: Vec<ReloadOutcome> = checked.collect();
                 (watched, outcomes)
             });
             match checked.await {
@@ -207,7 +207,7 @@ mod tests {
         std::fs::write(&file, "a").unwrap();
         let reads = Arc::new(AtomicUsize::new(0));
         let counted = Arc::clone(&reads);
-        let source = Source {
+        let source = Reloadable {
             name: "a file".into(),
             files: vec![file.clone()],
             read: file_states(std::slice::from_ref(&file)),
@@ -216,7 +216,7 @@ mod tests {
                 Err("refused".into())
             }),
         };
-        let mut watched = Watched::new(source, Problems::default());
+        let mut watched = WatchedSource::new(source, Problems::default());
         let mut reads_after_check = |asked: bool| {
             watched.check(asked);
             reads.load(Ordering::Relaxed)
@@ -259,13 +259,13 @@ mod tests {
         let read = file_states(std::slice::from_ref(&file));
         std::fs::write(&file, "ab").unwrap();
         let (sender, receiver) = std::sync::mpsc::channel();
-        let source = Source {
+        let source = Reloadable {
             name: "a file".into(),
             files: vec![file],
             read,
             reload: Box::new(move || sender.send(()).map_err(|error| error.to_string())),
         };
-        let mut watched = Watched::new(source, Problems::default());
+        let mut watched = WatchedSource::new(source, Problems::default());
         watched.check(false);
         assert!(receiver.try_recv().is_ok());
         watched.check(false);

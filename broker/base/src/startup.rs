@@ -9,13 +9,13 @@ use parking_lot::Mutex;
 use crate::runtime;
 
 /// How long a node tries to reach other nodes before it counts them as not started.
-pub const REACH_MAX: Duration = Duration::from_secs(5);
+pub const REACH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// See the module. Nothing is waited for at first.
 #[derive(Debug)]
 pub struct Startup {
     begun: Instant,
-    waits_for: Mutex<Option<Waiting>>,
+    waits_for: Mutex<Option<StartupWait>>,
 }
 
 /// Why a node did not start.
@@ -65,7 +65,7 @@ pub enum StartError {
 }
 
 #[derive(Debug)]
-struct Waiting {
+struct StartupWait {
     reason: String,
     next_step: &'static str,
     lacks_nodes: bool,
@@ -88,7 +88,7 @@ impl Startup {
         if known.as_ref().is_none_or(|known| known.reason != reason) {
             tracing::warn!(reason, next_step, "Waiting to start");
         }
-        *known = Some(Waiting {
+        *known = Some(StartupWait {
             reason,
             next_step,
             lacks_nodes,
@@ -104,7 +104,7 @@ impl Startup {
     #[must_use]
     pub fn lacks_nodes(&self) -> bool {
         let waits_for = self.waits_for.lock();
-        runtime::since(self.begun) >= REACH_MAX
+        runtime::since(self.begun) >= REACH_TIMEOUT
             && waits_for.as_ref().is_some_and(|waits| waits.lacks_nodes)
     }
 
@@ -113,7 +113,7 @@ impl Startup {
     pub fn to_detail(&self) -> String {
         match &*self.waits_for.lock() {
             None => "this node is starting: try again soon".to_owned(),
-            Some(Waiting {
+            Some(StartupWait {
                 reason, next_step, ..
             }) => {
                 format!("this node is waiting: {reason}; {next_step}")
@@ -126,7 +126,7 @@ impl Startup {
     pub fn to_text(&self) -> String {
         match &*self.waits_for.lock() {
             None => "starting\n".to_owned(),
-            Some(Waiting {
+            Some(StartupWait {
                 reason, next_step, ..
             }) => format!("starting: {reason}\n{next_step}\n"),
         }

@@ -13,7 +13,7 @@ use crate::limit_log::Limit;
 
 /// Interval at which the samples of histograms are gathered into their buckets, so that they do not
 /// fill the memory if the metrics are never requested.
-pub const UPKEEP: Duration = Duration::from_secs(5);
+pub const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
 
 /// See [`publish_commit`].
 const PUBLISH_COMMIT: &str = "meridian_publish_commit_seconds";
@@ -35,7 +35,7 @@ const BUCKETS_S: [f64; 15] = [
 
 /// Kind of a metric.
 #[derive(Debug, Clone, Copy)]
-enum Kind {
+enum MetricKind {
     Counter,
     Gauge,
     Histogram,
@@ -43,71 +43,71 @@ enum Kind {
 
 /// Every metric, with its help text.
 #[rustfmt::skip]
-const METRICS: &[(&str, Kind, &str)] = &[
-    ("meridian_alerts_total", Kind::Counter, "Alerts, by type."),
-    (AUTH_HTTP_REQUEST, Kind::Histogram, "Time from a request to the authentication service to its answer, without waiting for a free slot."),
-    ("meridian_auth_http_requests_total", Kind::Counter, "Requests to the authentication service, by result: allow, deny or ignore; without a valid answer: busy, timeout, unreachable, status or invalid."),
-    ("meridian_backup_age_seconds", Kind::Gauge, "Age of the data in the last complete backup; missing if there is none."),
-    ("meridian_backup_interval_seconds", Kind::Gauge, "Time from one scheduled backup to the next one, as backup.every says; missing without a schedule."),
-    ("meridian_backup_log_bytes_total", Kind::Counter, "Bytes of log entries that this node has sent to the folder of the backups, after compression."),
-    ("meridian_backup_log_gaps_total", Kind::Counter, "Gaps in the copy of the log: entries were purged before they were sent. A new backup follows each."),
-    ("meridian_backup_log_lag_seconds", Kind::Gauge, "How long the oldest log entry has waited that this node has to send to the folder of the backups; missing without such a copy."),
-    ("meridian_backups_damaged_total", Kind::Counter, "Scheduled backups in which the schedule has found damaged data. The next backup stores all data again."),
-    ("meridian_backups_failed_total", Kind::Counter, "Scheduled backups that failed. The next attempt follows within ten minutes."),
-    (CERTIFICATE_EXPIRY, Kind::Gauge, "Time until the certificate of the listener expires; negative after that."),
-    ("meridian_coap_requests_total", Kind::Counter, "Requests of devices over CoAP, each with all its blocks, by the status of the answer, such as 2.04."),
-    ("meridian_connections", Kind::Gauge, "Connected clients."),
-    ("meridian_connections_refused_total", Kind::Counter, "Refused connections, by reason."),
-    ("meridian_connections_total", Kind::Counter, "Accepted connections."),
-    (DELIVERY, Kind::Histogram, "Time from the receipt of a message until it is written to the connection of a live subscriber, in whole milliseconds; one sample for each write, for its oldest message."),
-    ("meridian_disk_free_bytes", Kind::Gauge, "Free space on the volume of the data directory, minus the data in memory that will be written there."),
-    ("meridian_disk_full", Kind::Gauge, "0: enough free space. 1: less than the minimum; publications are refused if no other node can lead. 2: less than half of the minimum; the log of this node stops."),
-    ("meridian_disk_min_free_bytes", Kind::Gauge, "Minimum of free space on the volume of the data directory."),
-    ("meridian_disk_slow", Kind::Gauge, "1 if flushes take much longer than on other nodes, so that this node leads only shards that no other node can lead; otherwise 0."),
-    ("meridian_events_dropped_unread_total", Kind::Counter, "Events that were deleted before a sink had read them, because the limit of unread events was reached, by shard."),
-    ("meridian_events_unread_alarm", Kind::Gauge, "Unread events of sinks, compared with their limit, on the leader of the shard. 0: below 80 %. 1: 80 % or more. 2: the limit is reached, and events are deleted."),
-    ("meridian_fences", Kind::Gauge, "Fences."),
-    ("meridian_handshakes_failed_total", Kind::Counter, "Handshakes of TLS and WebSocket, and PROXY headers, that failed or timed out."),
-    ("meridian_http_ingest_requests_total", Kind::Counter, "Requests of devices over HTTP, by protocol (gps, publish, osmand, owntracks, traccar, overland, opengts, homeassistant or unknown) and status."),
-    ("meridian_limit_refusals_total", Kind::Counter, "Refusals of clients and of their actions by a limit, by its key in [limits]. Each has a line in the log, unless many others were logged a moment ago."),
-    ("meridian_log_lines_dropped_total", Kind::Counter, "Log lines that were dropped, because standard error was blocked or could not be written."),
-    ("meridian_malformed_packets_total", Kind::Counter, "Packets that violate the MQTT protocol."),
-    ("meridian_memory_short", Kind::Gauge, "1 if the process uses more than limits.max_memory, so that no more messages are retained or queued for offline clients; otherwise 0."),
-    ("meridian_messages_dropped_total", Kind::Counter, "Dropped messages, by reason."),
-    ("meridian_messages_received_total", Kind::Counter, "PUBLISH packets from clients, by QoS."),
-    ("meridian_messages_redelivered_total", Kind::Counter, "Messages of shared subscriptions that were sent to another member, because the first one had disconnected."),
-    ("meridian_messages_sent_total", Kind::Counter, "PUBLISH packets to clients, by QoS."),
-    ("meridian_positions_total", Kind::Counter, "Fixes, by result."),
-    ("meridian_not_ready", Kind::Gauge, "1 for the reason why this node is not ready, as in /readyz: removed, newest_data, data_lost, leaving, draining, disk_full, standby, refused, one_way or no_leader."),
-    ("meridian_problems", Kind::Gauge, "Lasting problems of this node that do not make it unready, by code; missing for a code that has not occurred. `meridian cluster status` has the reason and the next step of each."),
-    ("meridian_push_messages_total", Kind::Counter, "Notifications for browsers, by result: sent, gone (the browser has unsubscribed), refused by the push service, expired after an hour, or dropped because too many were waiting."),
-    (PUBLISH_COMMIT, Kind::Histogram, "Time from the arrival of a publication at its shard until it is committed; one sample for each log entry, for its oldest publication."),
-    ("meridian_publish_refused_total", Kind::Counter, "Publications that were refused because their client, device or user published too fast, as with status 429 over HTTP. The client was told when to send them again."),
-    ("meridian_publish_throttled_total", Kind::Counter, "How often reading from an MQTT client was paused, because the client, its device or its user published too fast."),
-    ("meridian_raft_applied_index", Kind::Gauge, "Index of the last log entry that this node has applied, by shard."),
-    (FLUSH, Kind::Histogram, "Duration of a flush of the log to disk."),
-    ("meridian_raft_flushes_total", Kind::Counter, "Flushes of the log to disk."),
-    ("meridian_raft_joint", Kind::Gauge, "1 while the voters of the shard are being changed, otherwise 0. If it stays 1 for more than a minute, nodes that are needed for the change are down."),
-    ("meridian_raft_leader", Kind::Gauge, "1 if this node is the leader of the shard, otherwise 0."),
-    ("meridian_raft_notifications_dropped_total", Kind::Counter, "One-way messages to other nodes that were dropped, because the node was not connected or its queue was full."),
-    ("meridian_raft_snapshots_installed_total", Kind::Counter, "Snapshots from other nodes that replaced the state of a shard on this node."),
-    ("meridian_raft_transport_writes_total", Kind::Counter, "Writes to connections with other nodes; each write has all waiting messages."),
-    ("meridian_reloads_total", Kind::Counter, "Reloads of changed files, by result."),
-    ("meridian_replicas_verified_total", Kind::Counter, "Comparisons of all replicas of a group, by result: equal, differs or incomplete."),
-    ("meridian_retained_purged_total", Kind::Counter, "Retained messages that were deleted, because their publishers are no longer authorized."),
-    ("meridian_shard_entries_total", Kind::Counter, "Log entries proposed to shards."),
-    ("meridian_sink_dead_letters_total", Kind::Counter, "Events that the destination of a sink rejected permanently, kept as dead letters with the reason."),
-    ("meridian_sink_failed_total", Kind::Counter, "Failed attempts of a sink to write."),
-    ("meridian_sink_lag_events", Kind::Gauge, "Events that a sink has not read yet."),
-    ("meridian_sink_lag_seconds", Kind::Gauge, "Age of the oldest event that a sink has not read yet."),
-    ("meridian_sink_missed_total", Kind::Counter, "Events that were deleted before a sink could read them."),
-    ("meridian_sink_state", Kind::Gauge, "1 for the current state of a sink: running, retrying, blocked or paused."),
-    ("meridian_sink_written_total", Kind::Counter, "Events that the destination of a sink has confirmed."),
-    ("meridian_spans_dropped_total", Kind::Counter, "Spans for OpenTelemetry that were dropped, because their receiver did not take them."),
-    ("meridian_standby_lag_seconds", Kind::Gauge, "Time since the last moment whose acknowledged messages are all on this node, while it stands by for another region; 0 on nodes that serve clients."),
-    ("meridian_subscriptions", Kind::Gauge, "Subscriptions of the sessions on this node."),
-    ("meridian_subscriptions_refused_total", Kind::Counter, "Refused subscriptions, by reason."),
-    ("meridian_token_key_fetches_total", Kind::Counter, "Attempts to fetch the keys of the identity provider, by result: done or failed."),
+const METRICS: &[(&str, MetricKind, &str)] = &[
+    ("meridian_alerts_total", MetricKind::Counter, "Alerts, by type."),
+    (AUTH_HTTP_REQUEST, MetricKind::Histogram, "Time from a request to the authentication service to its answer, without waiting for a free slot."),
+    ("meridian_auth_http_requests_total", MetricKind::Counter, "Requests to the authentication service, by result: allow, deny or ignore; without a valid answer: busy, timeout, unreachable, status or invalid."),
+    ("meridian_backup_age_seconds", MetricKind::Gauge, "Age of the data in the last complete backup; missing if there is none."),
+    ("meridian_backup_interval_seconds", MetricKind::Gauge, "Time from one scheduled backup to the next one, as backup.every says; missing without a schedule."),
+    ("meridian_backup_log_bytes_total", MetricKind::Counter, "Bytes of log entries that this node has sent to the folder of the backups, after compression."),
+    ("meridian_backup_log_gaps_total", MetricKind::Counter, "Gaps in the copy of the log: entries were purged before they were sent. A new backup follows each."),
+    ("meridian_backup_log_lag_seconds", MetricKind::Gauge, "How long the oldest log entry has waited that this node has to send to the folder of the backups; missing without such a copy."),
+    ("meridian_backups_damaged_total", MetricKind::Counter, "Scheduled backups in which the schedule has found damaged data. The next backup stores all data again."),
+    ("meridian_backups_failed_total", MetricKind::Counter, "Scheduled backups that failed. The next attempt follows within ten minutes."),
+    (CERTIFICATE_EXPIRY, MetricKind::Gauge, "Time until the certificate of the listener expires; negative after that."),
+    ("meridian_coap_requests_total", MetricKind::Counter, "Requests of devices over CoAP, each with all its blocks, by the status of the answer, such as 2.04."),
+    ("meridian_connections", MetricKind::Gauge, "Connected clients."),
+    ("meridian_connections_refused_total", MetricKind::Counter, "Refused connections, by reason."),
+    ("meridian_connections_total", MetricKind::Counter, "Accepted connections."),
+    (DELIVERY, MetricKind::Histogram, "Time from the receipt of a message until it is written to the connection of a live subscriber, in whole milliseconds; one sample for each write, for its oldest message."),
+    ("meridian_disk_free_bytes", MetricKind::Gauge, "Free space on the volume of the data directory, minus the data in memory that will be written there."),
+    ("meridian_disk_full", MetricKind::Gauge, "0: enough free space. 1: less than the minimum; publications are refused if no other node can lead. 2: less than half of the minimum; the log of this node stops."),
+    ("meridian_disk_min_free_bytes", MetricKind::Gauge, "Minimum of free space on the volume of the data directory."),
+    ("meridian_disk_slow", MetricKind::Gauge, "1 if flushes take much longer than on other nodes, so that this node leads only shards that no other node can lead; otherwise 0."),
+    ("meridian_events_dropped_unread_total", MetricKind::Counter, "Events that were deleted before a sink had read them, because the limit of unread events was reached, by shard."),
+    ("meridian_events_unread_alarm", MetricKind::Gauge, "Unread events of sinks, compared with their limit, on the leader of the shard. 0: below 80 %. 1: 80 % or more. 2: the limit is reached, and events are deleted."),
+    ("meridian_fences", MetricKind::Gauge, "Fences."),
+    ("meridian_handshakes_failed_total", MetricKind::Counter, "Handshakes of TLS and WebSocket, and PROXY headers, that failed or timed out."),
+    ("meridian_http_ingest_requests_total", MetricKind::Counter, "Requests of devices over HTTP, by protocol (gps, publish, osmand, owntracks, traccar, overland, opengts, homeassistant or unknown) and status."),
+    ("meridian_limit_refusals_total", MetricKind::Counter, "Refusals of clients and of their actions by a limit, by its key in [limits]. Each has a line in the log, unless many others were logged a moment ago."),
+    ("meridian_log_lines_dropped_total", MetricKind::Counter, "Log lines that were dropped, because standard error was blocked or could not be written."),
+    ("meridian_malformed_packets_total", MetricKind::Counter, "Packets that violate the MQTT protocol."),
+    ("meridian_memory_short", MetricKind::Gauge, "1 if the process uses more than limits.max_memory, so that no more messages are retained or queued for offline clients; otherwise 0."),
+    ("meridian_messages_dropped_total", MetricKind::Counter, "Dropped messages, by reason."),
+    ("meridian_messages_received_total", MetricKind::Counter, "PUBLISH packets from clients, by QoS."),
+    ("meridian_messages_redelivered_total", MetricKind::Counter, "Messages of shared subscriptions that were sent to another member, because the first one had disconnected."),
+    ("meridian_messages_sent_total", MetricKind::Counter, "PUBLISH packets to clients, by QoS."),
+    ("meridian_positions_total", MetricKind::Counter, "Fixes, by result."),
+    ("meridian_not_ready", MetricKind::Gauge, "1 for the reason why this node is not ready, as in /readyz: removed, newest_data, data_lost, leaving, draining, disk_full, standby, refused, one_way or no_leader."),
+    ("meridian_problems", MetricKind::Gauge, "Lasting problems of this node that do not make it unready, by code; missing for a code that has not occurred. `meridian cluster status` has the reason and the next step of each."),
+    ("meridian_push_messages_total", MetricKind::Counter, "Notifications for browsers, by result: sent, gone (the browser has unsubscribed), refused by the push service, expired after an hour, or dropped because too many were waiting."),
+    (PUBLISH_COMMIT, MetricKind::Histogram, "Time from the arrival of a publication at its shard until it is committed; one sample for each log entry, for its oldest publication."),
+    ("meridian_publish_refused_total", MetricKind::Counter, "Publications that were refused because their client, device or user published too fast, as with status 429 over HTTP. The client was told when to send them again."),
+    ("meridian_publish_throttled_total", MetricKind::Counter, "How often reading from an MQTT client was paused, because the client, its device or its user published too fast."),
+    ("meridian_raft_applied_index", MetricKind::Gauge, "Index of the last log entry that this node has applied, by shard."),
+    (FLUSH, MetricKind::Histogram, "Duration of a flush of the log to disk."),
+    ("meridian_raft_flushes_total", MetricKind::Counter, "Flushes of the log to disk."),
+    ("meridian_raft_joint", MetricKind::Gauge, "1 while the voters of the shard are being changed, otherwise 0. If it stays 1 for more than a minute, nodes that are needed for the change are down."),
+    ("meridian_raft_leader", MetricKind::Gauge, "1 if this node is the leader of the shard, otherwise 0."),
+    ("meridian_raft_notifications_dropped_total", MetricKind::Counter, "One-way messages to other nodes that were dropped, because the node was not connected or its queue was full."),
+    ("meridian_raft_snapshots_installed_total", MetricKind::Counter, "Snapshots from other nodes that replaced the state of a shard on this node."),
+    ("meridian_raft_transport_writes_total", MetricKind::Counter, "Writes to connections with other nodes; each write has all waiting messages."),
+    ("meridian_reloads_total", MetricKind::Counter, "Reloads of changed files, by result."),
+    ("meridian_replicas_verified_total", MetricKind::Counter, "Comparisons of all replicas of a group, by result: equal, differs or incomplete."),
+    ("meridian_retained_purged_total", MetricKind::Counter, "Retained messages that were deleted, because their publishers are no longer authorized."),
+    ("meridian_shard_entries_total", MetricKind::Counter, "Log entries proposed to shards."),
+    ("meridian_sink_dead_letters_total", MetricKind::Counter, "Events that the destination of a sink rejected permanently, kept as dead letters with the reason."),
+    ("meridian_sink_failed_total", MetricKind::Counter, "Failed attempts of a sink to write."),
+    ("meridian_sink_lag_events", MetricKind::Gauge, "Events that a sink has not read yet."),
+    ("meridian_sink_lag_seconds", MetricKind::Gauge, "Age of the oldest event that a sink has not read yet."),
+    ("meridian_sink_missed_total", MetricKind::Counter, "Events that were deleted before a sink could read them."),
+    ("meridian_sink_state", MetricKind::Gauge, "1 for the current state of a sink: running, retrying, blocked or paused."),
+    ("meridian_sink_written_total", MetricKind::Counter, "Events that the destination of a sink has confirmed."),
+    ("meridian_spans_dropped_total", MetricKind::Counter, "Spans for OpenTelemetry that were dropped, because their receiver did not take them."),
+    ("meridian_standby_lag_seconds", MetricKind::Gauge, "Time since the last moment whose acknowledged messages are all on this node, while it stands by for another region; 0 on nodes that serve clients."),
+    ("meridian_subscriptions", MetricKind::Gauge, "Subscriptions of the sessions on this node."),
+    ("meridian_subscriptions_refused_total", MetricKind::Counter, "Refused subscriptions, by reason."),
+    ("meridian_token_key_fetches_total", MetricKind::Counter, "Attempts to fetch the keys of the identity provider, by result: done or failed."),
 ];
 
 /// Results of fixes.
@@ -204,9 +204,9 @@ pub fn install() -> PrometheusHandle {
     let _already_set = metrics::set_global_recorder(recorder);
     for (name, kind, help) in METRICS {
         match kind {
-            Kind::Counter => describe_counter!(*name, *help),
-            Kind::Gauge => describe_gauge!(*name, *help),
-            Kind::Histogram => describe_histogram!(*name, *help),
+            MetricKind::Counter => describe_counter!(*name, *help),
+            MetricKind::Gauge => describe_gauge!(*name, *help),
+            MetricKind::Histogram => describe_histogram!(*name, *help),
         }
     }
     begin_at_zero();
@@ -285,7 +285,7 @@ mod tests {
         for (name, kind, help) in METRICS {
             assert!(name.starts_with("meridian_"), "{name}");
             assert_eq!(
-                matches!(kind, Kind::Counter),
+                matches!(kind, MetricKind::Counter),
                 name.ends_with("_total"),
                 "{name}"
             );
@@ -297,7 +297,7 @@ mod tests {
             ];
             let gauge = gauges.iter().any(|end| name.ends_with(end));
             assert_eq!(
-                matches!(kind, Kind::Histogram),
+                matches!(kind, MetricKind::Histogram),
                 !gauge && name.ends_with("_seconds"),
                 "{name}"
             );

@@ -12,7 +12,7 @@ use meridian_shard::log::{ClusterNode, MetaEntry};
 use meridian_shard::{MetaState, facts, replacing, standby};
 
 use super::meta_log::MetaLog;
-use meridian_core::shards::Refused;
+use meridian_core::shards::CommandRefusal;
 
 /// Number of nodes that are accepted without an operator, however few copies there are, because
 /// shards are spread over them.
@@ -21,8 +21,8 @@ const ACCEPTED_MIN: usize = 3;
 /// Lets groups depend on the votes of a node.
 ///
 /// # Errors
-/// [`Refused`].
-pub async fn accept_node(meta: &MetaLog, id: NodeId) -> Result<(), Refused> {
+/// [`CommandRefusal`].
+pub async fn accept_node(meta: &MetaLog, id: NodeId) -> Result<(), CommandRefusal> {
     let noted = meta.update(|meta| {
         let mut ids = accepted(meta);
         ids.insert(id);

@@ -12,7 +12,7 @@ use super::questions::{ask_status, is_new};
 use meridian_base::secret::{Secret, same};
 
 /// How long the node that asks may take to say that it has no data.
-const ANSWER_MAX: Duration = Duration::from_secs(1);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The reason why a node cannot be admitted as it has asked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -91,7 +91,7 @@ pub(crate) async fn admit(
 /// Gives a free number to a node without data whose own is taken. A member at the same address
 /// has lost its data, so it is removed.
 async fn give_number(groups: &LocalGroups, member: &log::ClusterNode) -> v1::Refusal {
-    let status = ask_status(&groups.transport, &member.address, ANSWER_MAX).await;
+    let status = ask_status(&groups.transport, &member.address, ANSWER_TIMEOUT).await;
     if !status.is_ok_and(|status| is_new(&status)) {
         let id = member.id;
         return v1::Refusal {

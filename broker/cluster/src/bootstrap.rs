@@ -19,21 +19,21 @@ use serde_json::json;
 use super::founding::{FOUNDS, Founding, LOST_DATA, SeedAnswer};
 use super::questions::ask;
 use super::replacement::Replacement;
-use super::unreachable::{is_away, step_for_refusal};
+use super::unreachable::{is_unreachable, step_for_refusal};
 use super::{Calls, ClusterOptions};
 use meridian_base::runtime;
 use meridian_base::small_file;
 use meridian_base::startup::{StartError, Startup};
 
 /// How long a seed may take to admit a node.
-const ADMIT_MAX: Duration = Duration::from_secs(15);
+const ADMISSION_TIMEOUT: Duration = Duration::from_secs(15);
 /// Interval between two rounds of questions.
-const ASK_AGAIN: Duration = Duration::from_millis(500);
+const ASK_INTERVAL: Duration = Duration::from_millis(500);
 /// How long another node may take to say whether it is in a cluster.
-const ANSWER_MAX: Duration = Duration::from_secs(2);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a node waits for members that know its address, before it founds a cluster. A member
 /// that has lost its connection to a node tries again at least once a second.
-const LISTEN: Duration = Duration::from_millis(1250);
+const DISCOVERY_TIMEOUT: Duration = Duration::from_millis(1250);
 
 /// The next step if not all seeds are known to be in no cluster.
 const ASK_OTHERS: &str = "start or repair these nodes, or correct cluster.seeds; only if no cluster ever existed, or its \
@@ -47,7 +47,7 @@ const FIND_DATA: &str = "mount the volumes of the data directories and restart t
                          a new, empty cluster: `meridian cluster found`";
 
 /// A node without data that looks for its cluster.
-pub struct Newcomer<'a> {
+pub struct JoiningNode<'a> {
     pub storage: &'a Storage,
     pub data_dir: &'a Path,
     /// The evidence that the node had data, if it had.
@@ -92,8 +92,8 @@ pub fn role_on_disk(
 
 /// Looks for the cluster of a node without data. Returns when the node is a member, or has founded
 /// one.
-pub async fn bootstrap_or_join(newcomer: &Newcomer<'_>) -> Result<FirstStart, StartError> {
-    let Newcomer {
+pub async fn bootstrap_or_join(newcomer: &JoiningNode<'_>) -> Result<FirstStart, StartError> {
+    let JoiningNode {
         storage,
         options,
         calls,
@@ -119,7 +119,7 @@ pub async fn bootstrap_or_join(newcomer: &Newcomer<'_>) -> Result<FirstStart, St
     Ok(FirstStart::Member(init))
 }
 
-impl Newcomer<'_> {
+impl JoiningNode<'_> {
     /// Waits until it is certain whether there is a cluster. Returns `false` if there is one to
     /// join.
     async fn may_found(&self) -> Result<bool, StartError> {
@@ -147,9 +147,9 @@ impl Newcomer<'_> {
                 Founding::Founds if expected.is_some() => (Vec::new(), REJOIN),
                 Founding::LostData(doubts) => (doubts, FIND_DATA),
                 Founding::Founds if self.lost_data.is_some() => (Vec::new(), FIND_DATA),
-                Founding::Founds if runtime::since(begun) >= LISTEN => return Ok(true),
+                Founding::Founds if runtime::since(begun) >= DISCOVERY_TIMEOUT => return Ok(true),
                 Founding::Founds => {
-                    runtime::sleep(LISTEN.saturating_sub(runtime::since(begun))).await;
+                    runtime::sleep(DISCOVERY_TIMEOUT.saturating_sub(runtime::since(begun))).await;
                     continue;
                 }
             };
@@ -180,12 +180,12 @@ impl Newcomer<'_> {
         let next_step = step_for_refusal(&reason).unwrap_or(next_step);
         self.calls.answer_with_wait(&reason, next_step);
         self.startup.wait(reason, next_step, lacks_nodes);
-        runtime::sleep(ASK_AGAIN).await;
+        runtime::sleep(ASK_INTERVAL).await;
     }
 
     async fn ask_about_cluster(&self, address: &str) -> (String, SeedAnswer) {
         let request = request::Body::Status(v1::Status {});
-        let reply = ask(self.transport, address, request, ANSWER_MAX).await;
+        let reply = ask(self.transport, address, request, ANSWER_TIMEOUT).await;
         (address.to_owned(), SeedAnswer::read(address, reply))
     }
 
@@ -198,7 +198,7 @@ impl Newcomer<'_> {
                     node: Some(self.member.clone()),
                     token: self.options.join_token_text(),
                 });
-                match ask(self.transport, seed, request, ADMIT_MAX).await {
+                match ask(self.transport, seed, request, ADMISSION_TIMEOUT).await {
                     Ok(reply::Body::Welcome(welcome)) => {
                         self.enter(&welcome)?;
                         let nodes = welcome.nodes.len();
@@ -225,7 +225,7 @@ impl Newcomer<'_> {
                     Ok(_) => reasons.push(format!("{seed} sent an unexpected answer")),
                     Err(reason) if reason.contains(DIALLED_ITSELF) => {}
                     Err(reason) => {
-                        lacks_nodes |= is_away(&reason);
+                        lacks_nodes |= is_unreachable(&reason);
                         reasons.push(reason);
                     }
                 }

@@ -24,14 +24,16 @@ use super::reads::answer_position;
 use super::status::own_status;
 use super::verify::{answer_fingerprint, stop_if_diverged, take_fingerprints};
 use meridian_base::runtime;
-use meridian_core::router::{Outgoing, qos};
-use meridian_core::session::{PREDECESSOR_WAIT, Recipient, Registry, SharedDelivery, Source};
-use meridian_core::shards::{FixesItem, Refused};
+use meridian_core::router::{RoutedMessage, qos};
+use meridian_core::session::{
+    MessageSource, PREDECESSOR_TIMEOUT, Recipient, Registry, SharedDelivery,
+};
+use meridian_core::shards::{CommandRefusal, FixesItem};
 use meridian_core::tracking::Tracking;
 
 /// How long a leader may take to apply its committed entries, before fixes are returned to the node
 /// that sent them.
-const APPLIED_MAX: Duration = Duration::from_millis(500);
+const APPLY_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Handles the requests of other nodes. Made before the node, because the groups of the node need
 /// the transport.
@@ -188,7 +190,7 @@ async fn answer(node: &Member, from: NodeId, request: request::Body) -> Option<r
 
 async fn drain_connection(registry: &Registry, client_id: &str) -> reply::Body {
     if let Some(session) = registry.get(client_id) {
-        session.drain_connection(PREDECESSOR_WAIT).await;
+        session.drain_connection(PREDECESSOR_TIMEOUT).await;
     }
     reply::Body::Done(true)
 }
@@ -249,12 +251,12 @@ async fn judge_fixes(tracking: &Tracking, fixes: v1::Fixes) -> reply::Body {
     // The node that asks may have written earlier fixes to the log itself, when it led. The new
     // fixes are judged by the state that those have produced.
     let committed = shard.group.status().committed_index;
-    if !shard.has_applied(committed, APPLIED_MAX).await {
+    if !shard.has_applied(committed, APPLY_TIMEOUT).await {
         return refuse("the leader has not applied its log yet", None);
     }
     let items = fixes.items.into_iter().filter_map(|item| {
         let item = FixesItem {
-            message: Outgoing::from_message(&item.message?)?,
+            message: RoutedMessage::from_message(&item.message?)?,
             once: item.once,
             resend: item.resend,
             connection: item.connection,
@@ -264,8 +266,9 @@ async fn judge_fixes(tracking: &Tracking, fixes: v1::Fixes) -> reply::Body {
         Some((item, None))
     });
     let results = tracking.take_fixes(shard.index, items.collect()).await;
-    let is_refused = |result: &Result<(), Refused>| *result == Err(Refused::Unavailable);
-    let is_moved = |result: &Result<(), Refused>| *result == Err(Refused::Moved);
+    let is_refused =
+        |result: &Result<(), CommandRefusal>| *result == Err(CommandRefusal::Unavailable);
+    let is_moved = |result: &Result<(), CommandRefusal>| *result == Err(CommandRefusal::Moved);
     reply::Body::Fixes(v1::FixesReply {
         accepted: results.iter().map(Result::is_ok).collect(),
         refused: results.iter().map(is_refused).collect(),
@@ -277,7 +280,7 @@ async fn judge_fixes(tracking: &Tracking, fixes: v1::Fixes) -> reply::Body {
 /// The reply to a node that has sent a change of the meta group's state to its `leader`. It is
 /// `None` if the outcome is unknown: after a refusal, the node would make the change again.
 pub(super) fn reply_to_change(
-    changed: Result<MetaReply, Refused>,
+    changed: Result<MetaReply, CommandRefusal>,
     leader: Option<NodeId>,
 ) -> Option<reply::Body> {
     Some(match changed {
@@ -291,7 +294,7 @@ pub(super) fn reply_to_change(
         Ok(MetaReply::Removed) => {
             refuse_for_good("a node with this number was removed: use a new number".to_owned())
         }
-        Err(Refused::Unknown) => return None,
+        Err(CommandRefusal::Unknown) => return None,
         Err(_) => refuse("this node is not the leader of the meta group", leader),
     })
 }
@@ -323,8 +326,10 @@ fn handle_notice(node: &Member, from: NodeId, notice: notice::Body) {
             if let Some(seen) = live.seen {
                 node.tracking.update_last_seen(&seen);
             }
-            if let Some(message) = live.message.as_ref().and_then(Outgoing::from_message) {
-                node.tracking.dispatch.live(&message, Source::Relayed);
+            if let Some(message) = live.message.as_ref().and_then(RoutedMessage::from_message) {
+                node.tracking
+                    .dispatch
+                    .live(&message, MessageSource::Relayed);
             }
         }
         notice::Body::Kick(kick) => {
@@ -334,11 +339,14 @@ fn handle_notice(node: &Member, from: NodeId, notice: notice::Body) {
         }
         notice::Body::Deliver(deliver) => {
             let Some(queued) = deliver.queued else { return };
-            let message = queued.message.as_ref().and_then(Outgoing::from_message);
+            let message = queued
+                .message
+                .as_ref()
+                .and_then(RoutedMessage::from_message);
             let session = node.clients.registry.get(&deliver.client_id);
             if session
                 .as_ref()
-                .is_none_or(|session| session.away().is_some())
+                .is_none_or(|session| session.remote_node().is_some())
             {
                 // The client has disconnected, or moved to another node, since it was chosen. The
                 // message goes to another member.

@@ -13,7 +13,7 @@ use meridian_core::dead_letters::erase_dead_letters;
 use meridian_core::tracking::Tracking;
 
 /// Time limit for the answer of one node.
-const ANSWER_MAX: Duration = Duration::from_secs(30);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Devices in one request, so that it fits into a message however long their names are.
 const DEVICES_MAX: usize = 500;
 
@@ -60,7 +60,7 @@ impl DeadLetterEraser {
             .tracking
             .dispatch
             .peers
-            .ask(node, request, ANSWER_MAX)
+            .ask(node, request, ANSWER_TIMEOUT)
             .await
         {
             Ok(reply::Body::DeadLetters(erased)) => Ok(erased),

@@ -23,17 +23,17 @@ use meridian_core::shards::{Exports, Shard};
 /// Interval between two checks of the copies. It is the longest delay of an event.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The same while no region stands by.
-const POLL_INTERVAL_WITHOUT_STANDBY: Duration = Duration::from_secs(1);
+const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A standby node was cut off if no message of it arrived for so long. That is less than an
 /// election takes, so a new leader does not mistake a copy that is cut off for one that has just
 /// begun.
-const SILENCE_MAX: Duration = Duration::from_millis(1250);
+const SILENCE_TIMEOUT: Duration = Duration::from_millis(1250);
 /// After this silence, the sinks report why they wait.
-const REPORT_AFTER: Duration = Duration::from_secs(5);
+const REPORT_DELAY: Duration = Duration::from_secs(5);
 /// A copy that lacks more entries was just begun, and no event waits for it.
 const NEW_COPY_LAG: u64 = 20_000;
 /// A node that has not reported its progress for so long since this leader began has no copy yet.
-const FIRST_ANSWER_MAX: Duration = Duration::from_secs(2);
+const FIRST_ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The part of a shard's log that the region that stands by has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -95,7 +95,7 @@ impl Release {
             self.silent_since = None;
         }
         match copied {
-            Copied::Unknown if now.saturating_duration_since(self.since) < FIRST_ANSWER_MAX => {
+            Copied::Unknown if now.saturating_duration_since(self.since) < FIRST_ANSWER_TIMEOUT => {
                 Exports::Below(self.below)
             }
             Copied::Begins | Copied::Unknown => Exports::All,
@@ -109,7 +109,7 @@ impl Release {
             }
             Copied::Silent => {
                 let since = *self.silent_since.get_or_insert(now);
-                if now.saturating_duration_since(since) < REPORT_AFTER {
+                if now.saturating_duration_since(since) < REPORT_DELAY {
                     Exports::Below(self.below)
                 } else {
                     Exports::Held(self.below)
@@ -143,7 +143,7 @@ pub async fn run(groups: Arc<LocalGroups>, mut stop: watch::Receiver<bool>) {
                 .send_if_modified(|old| std::mem::replace(old, exports) != exports);
         }
         let pause = if standbys.is_empty() {
-            POLL_INTERVAL_WITHOUT_STANDBY
+            IDLE_POLL_INTERVAL
         } else {
             POLL_INTERVAL
         };
@@ -159,7 +159,7 @@ fn live_standbys(groups: &LocalGroups, standbys: &BTreeSet<NodeId>) -> BTreeSet<
     let peers = groups.transport.peers();
     let live = peers
         .iter()
-        .filter(|peer| received_within(peer, SILENCE_MAX));
+        .filter(|peer| received_within(peer, SILENCE_TIMEOUT));
     let live = live.map(|peer| peer.node);
     live.filter(|id| standbys.contains(id)).collect()
 }
@@ -189,7 +189,7 @@ mod tests {
         assert_eq!(next(Copied::UpTo(10), 14, 8, now), below(5));
         assert_eq!(next(Copied::UpTo(14), 14, 8, now), below(8));
         assert_eq!(next(Copied::Silent, 20, 11, now), below(8));
-        let later = now + REPORT_AFTER;
+        let later = now + REPORT_DELAY;
         let held = Exports::Held(Offset(8));
         assert_eq!(next(Copied::Silent, 30, 20, later), held);
         assert_eq!(next(Copied::UpTo(30), 30, 20, later), below(20));

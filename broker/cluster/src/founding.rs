@@ -8,7 +8,7 @@ use meridian_raft::DIALLED_ITSELF;
 use serde_json::Value;
 
 use super::questions::{REPLACED_BY, is_new};
-use super::unreachable::is_away;
+use super::unreachable::is_unreachable;
 
 /// Key in the status of a node without data: whether its configuration has it found the cluster.
 pub(super) const FOUNDS: &str = "founds";
@@ -69,7 +69,7 @@ impl SeedAnswer {
             }
             Ok(_) => SeedAnswer::Unclear(format!("{address} sent an unexpected answer")),
             Err(reason) if reason.contains(DIALLED_ITSELF) => SeedAnswer::Itself,
-            Err(reason) if is_away(&reason) => SeedAnswer::Silent(reason),
+            Err(reason) if is_unreachable(&reason) => SeedAnswer::Silent(reason),
             Err(reason) => SeedAnswer::Unclear(reason),
         }
     }

@@ -10,7 +10,7 @@ use meridian_shard::{MetaReply, log};
 use super::meta_log::MetaLog;
 use meridian_base::runtime;
 use meridian_core::delivery::{Peers, received_within};
-use meridian_core::shards::{GroupBackend, Refused, Shard, Shards};
+use meridian_core::shards::{CommandRefusal, GroupBackend, Shard, Shards};
 
 /// The replicas of the meta group and of the shards on this node.
 pub struct LocalGroups {
@@ -79,8 +79,11 @@ impl LocalGroups {
     /// nothing, if the change names its revision and another change has made that one first.
     ///
     /// # Errors
-    /// [`Refused`]; a shard that was missed is given all fences as soon as it can take them.
-    pub async fn change_fences(&self, mut change: log::PutFences) -> Result<Option<u64>, Refused> {
+    /// [`CommandRefusal`]; a shard that was missed is given all fences as soon as it can take them.
+    pub async fn change_fences(
+        &self,
+        mut change: log::PutFences,
+    ) -> Result<Option<u64>, CommandRefusal> {
         change.seed = true;
         let entry = log::MetaEntry {
             put_fences: Some(change),
@@ -89,13 +92,13 @@ impl LocalGroups {
         let revision = match self.meta.change(entry).await? {
             MetaReply::Fences(revision) => revision,
             MetaReply::Overtaken => return Ok(None),
-            _ => return Err(Refused::Unknown),
+            _ => return Err(CommandRefusal::Unknown),
         };
         let deadline = runtime::now() + Duration::from_secs(10);
         let behind = |shard: &Shard| shard.state.lock().fences().revision < revision;
         while self.shards.iter().any(behind) {
             if runtime::now() > deadline {
-                return Err(Refused::Unknown);
+                return Err(CommandRefusal::Unknown);
             }
             runtime::sleep(Duration::from_millis(1)).await;
         }

@@ -23,7 +23,7 @@ pub struct IdentityFile {
 
 /// The content of an identity file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Remembered {
+pub struct IdentityRecord {
     /// The name of the cluster; `None` for a node without `[cluster]`.
     pub name: Option<String>,
     /// The identity of the cluster, if it has one.
@@ -38,16 +38,16 @@ impl IdentityFile {
     ///
     /// # Errors
     /// The file exists, and cannot be read.
-    pub fn read(&self, name: Option<&str>) -> io::Result<Option<Remembered>> {
+    pub fn read(&self, name: Option<&str>) -> io::Result<Option<IdentityRecord>> {
         let Some(text) = small_file::read(&self.path)? else {
             return Ok(None);
         };
         // A damaged file still shows that the node had data.
         let Ok(stored) = serde_json::from_str::<Value>(&text) else {
-            return Ok(Some(Remembered::default()));
+            return Ok(Some(IdentityRecord::default()));
         };
         let nodes = stored["nodes"].as_array().into_iter().flatten();
-        let remembered = Remembered {
+        let remembered = IdentityRecord {
             name: stored["name"].as_str().map(str::to_owned),
             id: stored["cluster_id"].as_str().and_then(|id| id.parse().ok()),
             nodes: nodes.filter_map(Value::as_str).map(str::to_owned).collect(),
@@ -55,7 +55,7 @@ impl IdentityFile {
         Ok((name.is_none() || remembered.name.as_deref() == name).then_some(remembered))
     }
 
-    pub(super) fn write(&self, cluster: &Remembered) -> io::Result<()> {
+    pub(super) fn write(&self, cluster: &IdentityRecord) -> io::Result<()> {
         let id = cluster.id.map(|id| id.to_string());
         let stored = json!({ "name": cluster.name, "cluster_id": id, "nodes": cluster.nodes });
         small_file::write(&self.path, &format!("{stored:#}\n"))
@@ -87,7 +87,7 @@ mod tests {
             is_configured: true,
         };
         assert_eq!(file.read(None).unwrap(), None);
-        let prod = Remembered {
+        let prod = IdentityRecord {
             name: Some("prod".to_owned()),
             id: Some(ClusterId::draw()),
             nodes: vec!["10.0.0.2:7883".to_owned()],
@@ -96,7 +96,7 @@ mod tests {
         assert_eq!(file.read(Some("prod")).unwrap().as_ref(), Some(&prod));
         assert_eq!(file.read(None).unwrap(), Some(prod), "a file that was cut");
         assert_eq!(file.read(Some("staging")).unwrap(), None);
-        file.write(&Remembered::default()).unwrap();
+        file.write(&IdentityRecord::default()).unwrap();
         assert_eq!(file.read(Some("prod")).unwrap(), None, "it was alone");
         std::fs::write(&file.path, "{\"na").unwrap();
         assert!(file.read(Some("prod")).unwrap().is_some());

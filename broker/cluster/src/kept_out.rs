@@ -9,7 +9,7 @@ use meridian_raft::{CertificateFault, GroupStatus, PeerStatus};
 
 use super::links::{Links, has_majority};
 use super::not_ready::{NO_MAJORITY, NotReady};
-use super::unreachable::Cause;
+use super::unreachable::UnreachableCause;
 
 /// The next step if no other node with data answers.
 const NONE_ANSWERS: &str = "start the other nodes, or write their present addresses into cluster.seeds; only if most of \
@@ -37,7 +37,8 @@ pub(super) fn kept_out(links: &Links, waiting: &[&str]) -> Option<NotReady> {
     let refusals = needed
         .iter()
         .filter_map(|peer| refusal(links.groups.id, peer));
-    let (causes, reasons): (Vec<Cause>, Vec<String>) = own.into_iter().chain(refusals).unzip();
+    let (causes, reasons): (Vec<UnreachableCause>, Vec<String>) =
+        own.into_iter().chain(refusals).unzip();
     if let Some(cause) = causes.first() {
         return Some(NotReady::Refused {
             reasons,
@@ -57,20 +58,20 @@ fn needs(links: &Links, group: &GroupStatus, other: NodeId, peers: &[PeerStatus]
     !links.is_linked(other, peers) && (group.leader == Some(other) || may_vote && lacks_voters)
 }
 
-fn own_fault(own: NodeId, fault: &CertificateFault) -> (Cause, String) {
+fn own_fault(own: NodeId, fault: &CertificateFault) -> (UnreachableCause, String) {
     let cause = match fault {
-        CertificateFault::Expired { .. } => Cause::OwnCertificateExpired,
-        CertificateFault::NotValidYet { .. } => Cause::Certificate,
-        CertificateFault::NotSigned { .. } => Cause::OwnCertificateUnsigned,
-        CertificateFault::LacksName { .. } => Cause::CertificateName,
+        CertificateFault::Expired { .. } => UnreachableCause::OwnCertificateExpired,
+        CertificateFault::NotValidYet { .. } => UnreachableCause::Certificate,
+        CertificateFault::NotSigned { .. } => UnreachableCause::OwnCertificateUnsigned,
+        CertificateFault::LacksName { .. } => UnreachableCause::CertificateName,
     };
     (cause, format!("on node {own}, {fault}"))
 }
 
 /// The refusal between node `own` and `peer`, if there is one.
-fn refusal(own: NodeId, peer: &PeerStatus) -> Option<(Cause, String)> {
+fn refusal(own: NodeId, peer: &PeerStatus) -> Option<(UnreachableCause, String)> {
     let failure = peer.failure.as_deref()?;
-    let cause = Cause::of(failure);
+    let cause = UnreachableCause::of(failure);
     let reason = cause.explain(own, peer.node, failure);
     let reason = format!("node {} at {}: {reason}", peer.node, peer.addr);
     cause.is_refusal().then_some((cause, reason))
@@ -80,7 +81,7 @@ fn refusal(own: NodeId, peer: &PeerStatus) -> Option<(Cause, String)> {
 #[must_use]
 pub fn absent_nodes(effect: &str, peers: &[PeerStatus]) -> (String, &'static str) {
     let is_gone = |peer: &PeerStatus| {
-        let cause = peer.failure.as_deref().map(Cause::of);
+        let cause = peer.failure.as_deref().map(UnreachableCause::of);
         !peer.calls && cause.is_some_and(|cause| !cause.is_refusal())
     };
     let failures = peers.iter().filter_map(|peer| {

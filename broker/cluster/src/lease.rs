@@ -27,7 +27,7 @@ use meridian_core::shards::ServingLease;
 /// Interval between two checks of the lease, and between two requests while there is none.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// A start reports that it waits for a lease after this time.
-const LEASE_USUAL: Duration = Duration::from_secs(2);
+const LEASE_REPORT_DELAY: Duration = Duration::from_secs(2);
 
 /// Asks for the lease of this node.
 pub struct LeaseKeeper {
@@ -59,7 +59,7 @@ impl LeaseKeeper {
         };
         let begun = runtime::now();
         while !self.check_lease() {
-            if runtime::since(begun) > LEASE_USUAL {
+            if runtime::since(begun) > LEASE_REPORT_DELAY {
                 let error = self.witness_error.lock().clone();
                 let reason = format!(
                     "the other region may have taken over: neither its nodes nor the witness answer ({})",
@@ -81,7 +81,7 @@ impl LeaseKeeper {
         request: request::Body,
     ) -> Option<v1::Verdict> {
         let address = &witness.address;
-        let reason = match ask(&self.groups.transport, address, request, witness.patience()).await {
+        let reason = match ask(&self.groups.transport, address, request, witness.timeout()).await {
             Ok(reply::Body::Verdict(verdict)) => {
                 *self.witness_error.lock() = None;
                 self.problems.resolve("witness", "");
@@ -151,7 +151,7 @@ impl LeaseKeeper {
         let standbys = self.groups.meta.standbys();
         let peers = &self.groups.peers;
         let mut answers: FuturesUnordered<_> = (standbys.iter())
-            .map(|node| peers.ask(*node, request.clone(), witness.patience()))
+            .map(|node| peers.ask(*node, request.clone(), witness.timeout()))
             .collect();
         let mut granted = 0;
         while let Some(answer) = answers.next().await {
@@ -165,17 +165,17 @@ impl LeaseKeeper {
     }
 
     /// Asks one of the two sources of a lease again and again.
-    async fn renew_lease(&self, witness: &WitnessOptions, source: Source) {
+    async fn renew_lease(&self, witness: &WitnessOptions, source: LeaseSource) {
         loop {
             let asked = runtime::now();
             let is_granted = match (self.lease_request(witness), source) {
                 _ if self.groups.meta.is_standby() || self.readiness.membership.is_removed() => {
                     false
                 }
-                (Ok(request), Source::Witness) => {
+                (Ok(request), LeaseSource::Witness) => {
                     self.is_granted_by_witness(witness, request).await
                 }
-                (Ok(request), Source::Standbys) => {
+                (Ok(request), LeaseSource::Standbys) => {
                     self.is_granted_by_standbys(witness, request).await
                 }
                 (Err(error), _) => {
@@ -212,7 +212,7 @@ impl LeaseKeeper {
 }
 
 #[derive(Clone, Copy)]
-enum Source {
+enum LeaseSource {
     Witness,
     Standbys,
 }
@@ -224,8 +224,8 @@ pub async fn run(keeper: Arc<LeaseKeeper>, mut stop: watch::Receiver<bool>) {
     };
     tokio::select! {
         _ = stop.wait_for(|stop| *stop) => {}
-        () = keeper.renew_lease(witness, Source::Witness) => {}
-        () = keeper.renew_lease(witness, Source::Standbys) => {}
+        () = keeper.renew_lease(witness, LeaseSource::Witness) => {}
+        () = keeper.renew_lease(witness, LeaseSource::Standbys) => {}
     }
 }
 

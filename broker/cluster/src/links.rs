@@ -20,7 +20,7 @@ use super::groups::LocalGroups;
 use super::node_report::OneWayReport;
 use super::other_nodes::CONNECTED_PEERS;
 use super::removal::Membership;
-use super::unreachable::{ONE_WAY_STEP, is_away};
+use super::unreachable::{ONE_WAY_STEP, is_unreachable};
 use super::vitals::Vitals;
 use meridian_base::runtime;
 
@@ -28,9 +28,9 @@ use meridian_base::runtime;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A link counts as one-way after this time with one connection. After a start or an outage, the
 /// two connections are opened up to 3 s apart.
-const ONE_WAY_AFTER: Duration = Duration::from_secs(4);
+const ONE_WAY_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long another node may take to report its status.
-const ANSWER_MAX: Duration = Duration::from_secs(2);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The links of this node that have one connection only, by the other node.
 #[derive(Default)]
@@ -63,7 +63,7 @@ impl HalfLinks {
             let since = before.get(&other).map_or(now, |link| link.since);
             let link = HalfLink {
                 since,
-                is_lasting: now.saturating_duration_since(since) >= ONE_WAY_AFTER,
+                is_lasting: now.saturating_duration_since(since) >= ONE_WAY_TIMEOUT,
                 connected_to,
             };
             links.insert(other, link);
@@ -181,12 +181,16 @@ impl Links {
         }
         if peer.calls {
             // A refusal has its own reason.
-            let is_silent = peer.failure.as_deref().is_none_or(is_away);
+            let is_silent = peer.failure.as_deref().is_none_or(is_unreachable);
             return is_silent.then(|| (peer.node, Vec::new()));
         }
         // A node that still reads its data opens no connections, and has no status.
         let status = request::Body::Status(v1::Status {});
-        let asked = self.groups.peers.ask(peer.node, status, ANSWER_MAX).await;
+        let asked = self
+            .groups
+            .peers
+            .ask(peer.node, status, ANSWER_TIMEOUT)
+            .await;
         let Ok(reply::Body::Status(status)) = asked else {
             return None;
         };

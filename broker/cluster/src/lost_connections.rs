@@ -12,12 +12,12 @@ use super::other_nodes::{LIVE_PEERS, OtherNodes};
 use meridian_base::runtime;
 use meridian_core::router::ShardIndex;
 use meridian_core::session::Registry;
-use meridian_core::shards::Refused;
+use meridian_core::shards::CommandRefusal;
 
 /// How long to wait for a shard that did not answer, before it is asked another time.
-const ANSWER_MAX: Duration = Duration::from_secs(1);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long to wait for other CONNECTs of a refused client that connects again and again.
-const TURN_MAX: Duration = Duration::from_secs(1);
+const TURN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Closes the sessions of connections that ended with earlier runs of this node. `closed` has the
 /// shards that are done. Shards are opened one after the other, which takes long if they have much
@@ -47,7 +47,7 @@ pub(super) async fn close_unanswered(groups: &LocalGroups, boot: u64, registry: 
         let shard = groups.shards.get(home);
         if let btree_map::Entry::Vacant(unknown) = answers.entry(home) {
             // Commands that were on their way then are applied by now, or never will be.
-            let drained = runtime::timeout(ANSWER_MAX, shard.drained()).await;
+            let drained = runtime::timeout(ANSWER_TIMEOUT, shard.drained()).await;
             unknown.insert(matches!(drained, Ok(Ok(()))));
         }
         if !answers[&home] {
@@ -56,7 +56,7 @@ pub(super) async fn close_unanswered(groups: &LocalGroups, boot: u64, registry: 
         }
         // The client cannot connect meanwhile. One that tries to all the time does not delay the
         // others.
-        let turn = runtime::timeout(TURN_MAX, registry.turn(&client_id)).await;
+        let turn = runtime::timeout(TURN_TIMEOUT, registry.turn(&client_id)).await;
         let Ok(_turn) = turn else {
             registry.unanswered(home, &client_id);
             continue;
@@ -183,7 +183,7 @@ async fn close(groups: &LocalGroups, index: ShardIndex, dead: impl Fn(NodeRun) -
             .collect()
     };
     let count = sessions.len();
-    let mut last: Result<_, Refused> = Ok(meridian_shard::Reply::Done);
+    let mut last: Result<_, CommandRefusal> = Ok(meridian_shard::Reply::Done);
     for (at, session) in sessions.into_iter().enumerate() {
         let command = log::command::Body::CloseSession(log::CloseSession {
             client_id: session.client_id,

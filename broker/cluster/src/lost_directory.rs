@@ -20,7 +20,7 @@ use meridian_base::runtime;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long the other nodes must be well before this one ends. A command that deletes the
 /// directories of all nodes reaches one after the other, and leaderships need time to move.
-const OTHERS_WELL_FOR: Duration = Duration::from_secs(5);
+const EXIT_DELAY: Duration = Duration::from_secs(5);
 
 /// Ends the process when its directory is lost and the cluster does not need its data. Runs until
 /// `stop` is set.
@@ -42,7 +42,7 @@ pub async fn run(groups: Arc<LocalGroups>, vitals: Arc<Vitals>, mut stop: watch:
         };
         if !groups.names().iter().all(can_go_on) {
             needed_at = runtime::now();
-        } else if runtime::since(needed_at) >= OTHERS_WELL_FOR
+        } else if runtime::since(needed_at) >= EXIT_DELAY
             && let Some(storage) = groups.backend.storage()
         {
             tracing::warn!(

@@ -31,9 +31,9 @@ use meridian_core::router::fnv1a;
 /// Interval between two checks of a group.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Shortest time between two transfers of a group's leadership.
-const TRANSFER_EVERY: Duration = Duration::from_secs(5);
+const TRANSFER_INTERVAL: Duration = Duration::from_secs(5);
 /// A node may be given the leadership if a message of it arrived within this time.
-const SILENCE_MAX: Duration = Duration::from_secs(1);
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Entries that a new leader may still lack.
 const LAG_MAX: u64 = 64;
 
@@ -100,7 +100,12 @@ pub struct GroupPlacer {
 impl GroupPlacer {
     /// Returns the target for group number `at` with these nodes, as this node sees it. Number 0 is
     /// `meta`, and the shards follow.
-    pub fn wanted(&self, nodes: &BTreeMap<NodeId, ClusterNode>, at: usize, group: &str) -> Wanted {
+    pub fn wanted(
+        &self,
+        nodes: &BTreeMap<NodeId, ClusterNode>,
+        at: usize,
+        group: &str,
+    ) -> TargetPlacement {
         let (mut unfit, one_way) = (self.unfit(), self.links.one_way_counts());
         let meta = self.groups.meta.lock();
         if !one_way.is_empty() {
@@ -154,7 +159,7 @@ impl GroupPlacer {
 
 /// The voters and the leader that a group is to have.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Wanted {
+pub struct TargetPlacement {
     /// The voters.
     pub voters: Vec<NodeId>,
     /// The leader, if any node may lead.
@@ -170,7 +175,7 @@ pub(crate) fn wanted(
     voting: &Voting,
     unfit: &BTreeSet<NodeId>,
     placement: Option<&Placement>,
-) -> Wanted {
+) -> TargetPlacement {
     let stays = |id: &NodeId| {
         let is_member = nodes.get(id).is_some_and(|node| !node.leaving);
         is_member && !voting.standbys.contains(id)
@@ -191,7 +196,7 @@ pub(crate) fn wanted(
         .map(|placement| NodeId(placement.leader))
         .filter(|leader| able.contains(leader))
         .or_else(|| preferred(at, able));
-    Wanted { voters, leader }
+    TargetPlacement { voters, leader }
 }
 
 /// Returns the nodes of `able` that have more one-way links than another one of them.
@@ -270,7 +275,7 @@ pub async fn run(placer: Arc<GroupPlacer>, mut stop: watch::Receiver<bool>) {
 }
 
 /// Hands over all groups of a node that should lead none: all at once, to the nodes that are ready.
-async fn give_up_leads(placer: &GroupPlacer, wanted: &impl Fn(usize, &str) -> Wanted) {
+async fn give_up_leads(placer: &GroupPlacer, wanted: &impl Fn(usize, &str) -> TargetPlacement) {
     let meta = give_up(placer, placer.groups.meta.group(), wanted(0, "meta"));
     let shards = placer.groups.shards.iter().filter_map(|shard| {
         let wanted = wanted(shard.index.at() + 1, &shard.name);
@@ -282,7 +287,7 @@ async fn give_up_leads(placer: &GroupPlacer, wanted: &impl Fn(usize, &str) -> Wa
 fn give_up<'a>(
     placer: &GroupPlacer,
     group: &'a AnyGroup,
-    wanted: Wanted,
+    wanted: TargetPlacement,
 ) -> Option<BoxFuture<'a, ()>> {
     if !group.is_leader() {
         return None;
@@ -296,7 +301,7 @@ async fn step(
     placer: &GroupPlacer,
     group: &AnyGroup,
     nodes: &BTreeMap<NodeId, ClusterNode>,
-    wanted: Wanted,
+    wanted: TargetPlacement,
     transferred: &mut Option<Instant>,
 ) {
     if !group.is_leader() {
@@ -339,7 +344,7 @@ async fn step(
     let Some(to) = wanted.leader.filter(|to| *to != placer.groups.id) else {
         return;
     };
-    let recently = transferred.is_some_and(|when| when.elapsed() < TRANSFER_EVERY);
+    let recently = transferred.is_some_and(|when| when.elapsed() < TRANSFER_INTERVAL);
     if recently || !is_ready(placer, group, to) {
         return;
     }
@@ -365,17 +370,15 @@ async fn hand_over(group: &AnyGroup, to: NodeId) {
 
 /// Whether `to` could lead at once.
 fn is_ready(placer: &GroupPlacer, group: &AnyGroup, to: NodeId) -> bool {
-    let is_reachable = placer
-        .groups
-        .transport
-        .peers()
-        .iter()
-        .any(|peer| peer.node == to && peer.connected && received_within(peer, SILENCE_MAX));
+    let is_reachable =
+        placer.groups.transport.peers().iter().any(|peer| {
+            peer.node == to && peer.connected && received_within(peer, SILENCE_TIMEOUT)
+        });
     let status = group.status();
     let matched = status.matched.get(&to).copied().flatten().unwrap_or(0);
     // A node that cannot connect to this one sends no reports. If it has taken over already, this
     // node does not hear of it, and only loses its majority.
-    let leads = status.quorum_acked.is_some_and(|ago| ago < SILENCE_MAX);
+    let leads = status.quorum_acked.is_some_and(|ago| ago < SILENCE_TIMEOUT);
     let is_able =
         placer.vitals.has_report(to) || leads && placer.links.is_better_linked(to, &status);
     let has_log = matched + LAG_MAX >= status.last_index && !group.forks().contains_key(&to);

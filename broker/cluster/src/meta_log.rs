@@ -24,10 +24,10 @@ use meridian_base::runtime;
 use meridian_core::agreed::LogFormat;
 use meridian_core::delivery::Peers;
 use meridian_core::replicas::Replicas;
-use meridian_core::shards::{MetaMachine, Refused};
+use meridian_core::shards::{CommandRefusal, MetaMachine};
 
 /// How long a change may take.
-const CHANGE_MAX: Duration = Duration::from_secs(10);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long this node waits for its own copy of a fact.
 const OWN_COPY_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the leader of the meta group may take to say where its log ends, and this node to apply
@@ -35,9 +35,9 @@ const OWN_COPY_TIMEOUT: Duration = Duration::from_secs(5);
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause before a change is tried again that another one has overtaken. This node learns of the
 /// other one meanwhile.
-const TRY_AGAIN: Duration = Duration::from_millis(20);
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 /// How long a change may wait for the ones before it, and for each step of the comparison.
-const TURN_MAX: Duration = Duration::from_secs(2);
+const TURN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// This node's replica of the meta group, and its way to the leader.
 pub struct MetaLog {
@@ -84,12 +84,12 @@ impl MetaLog {
     /// Changes the cluster's entry for a member. Returns `None` if there is no such member.
     ///
     /// # Errors
-    /// [`Refused`].
+    /// [`CommandRefusal`].
     pub async fn change_member(
         &self,
         id: NodeId,
         change: impl Fn(&mut log::ClusterNode),
-    ) -> Result<Option<()>, Refused> {
+    ) -> Result<Option<()>, CommandRefusal> {
         let changed = self.update(|meta| {
             let Some(mut member) = meta.nodes().get(&id).cloned() else {
                 return Err(());
@@ -158,13 +158,13 @@ impl MetaLog {
     /// node's copy shows that.
     ///
     /// # Errors
-    /// [`Refused`].
-    pub async fn change_fact(&self, entry: log::MetaEntry) -> Result<(), Refused> {
+    /// [`CommandRefusal`].
+    pub async fn change_fact(&self, entry: log::MetaEntry) -> Result<(), CommandRefusal> {
         let fact = entry.fact.clone().unwrap_or_default();
         self.change(entry).await?;
         let has_fact = |meta: &MetaState| meta.facts().get(&fact.key) == fact.value.as_deref();
         let has_fact = self.wait_until(OWN_COPY_TIMEOUT, has_fact).await;
-        has_fact.then_some(()).ok_or(Refused::Unknown)
+        has_fact.then_some(()).ok_or(CommandRefusal::Unknown)
     }
 
     /// Waits until this node's copy of the state meets a condition. Returns whether it has in time.
@@ -205,12 +205,12 @@ impl MetaLog {
     /// the inner result.
     ///
     /// # Errors
-    /// [`Refused`].
+    /// [`CommandRefusal`].
     pub async fn update<E>(
         &self,
         plan: impl Fn(&MetaState) -> Result<log::MetaEntry, E>,
-    ) -> Result<Result<MetaReply, E>, Refused> {
-        let deadline = runtime::now() + CHANGE_MAX;
+    ) -> Result<Result<MetaReply, E>, CommandRefusal> {
+        let deadline = runtime::now() + CHANGE_TIMEOUT;
         loop {
             let planned = {
                 let meta = self.lock();
@@ -222,9 +222,9 @@ impl MetaLog {
             };
             match self.change(entry).await? {
                 MetaReply::Overtaken if runtime::now() < deadline => {
-                    runtime::sleep(TRY_AGAIN).await;
+                    runtime::sleep(RETRY_DELAY).await;
                 }
-                MetaReply::Overtaken => return Err(Refused::Unavailable),
+                MetaReply::Overtaken => return Err(CommandRefusal::Unavailable),
                 reply => return Ok(Ok(reply)),
             }
         }
@@ -233,9 +233,9 @@ impl MetaLog {
     /// Changes the state of the meta group, on whichever node leads it.
     ///
     /// # Errors
-    /// [`Refused`].
-    pub async fn change(&self, entry: log::MetaEntry) -> Result<MetaReply, Refused> {
-        let deadline = runtime::now() + CHANGE_MAX;
+    /// [`CommandRefusal`].
+    pub async fn change(&self, entry: log::MetaEntry) -> Result<MetaReply, CommandRefusal> {
+        let deadline = runtime::now() + CHANGE_TIMEOUT;
         let entry = self.lock().in_log_format(entry);
         let bytes = entry.encoded_len();
         let copy = || long_copy(bytes, || entry.clone());
@@ -243,10 +243,10 @@ impl MetaLog {
             let tried = match self.group.status().leader {
                 Some(leader) if leader == self.id => self.change_here(copy()).await,
                 Some(leader) => self.change_at(leader, copy()).await,
-                None => Err(Refused::Unavailable),
+                None => Err(CommandRefusal::Unavailable),
             };
             match tried {
-                Err(Refused::Unavailable) if runtime::now() < deadline => {
+                Err(CommandRefusal::Unavailable) if runtime::now() < deadline => {
                     runtime::sleep(Duration::from_millis(50)).await;
                 }
                 done => break done,
@@ -259,8 +259,8 @@ impl MetaLog {
     /// Changes the meta group's state as its leader.
     ///
     /// # Errors
-    /// [`Refused`].
-    pub async fn change_here(&self, entry: log::MetaEntry) -> Result<MetaReply, Refused> {
+    /// [`CommandRefusal`].
+    pub async fn change_here(&self, entry: log::MetaEntry) -> Result<MetaReply, CommandRefusal> {
         let mut entry = self.lock().in_log_format(entry);
         // Kept until the change is applied, so that the next one is compared with its result.
         let _turn = match entry.replaces {
@@ -274,38 +274,42 @@ impl MetaLog {
         let bytes = entry.encoded_len();
         let command = long_copy(bytes, move || Bytes::from(entry.encode_to_vec()));
         let proposed = self.group.propose(command);
-        match runtime::timeout(CHANGE_MAX, proposed).await {
-            Ok(Ok(reply)) => reply.ok_or(Refused::Unknown),
+        match runtime::timeout(CHANGE_TIMEOUT, proposed).await {
+            Ok(Ok(reply)) => reply.ok_or(CommandRefusal::Unknown),
             Ok(Err(ProposeError::NotLeader { .. } | ProposeError::NoSpace)) => {
-                Err(Refused::Unavailable)
+                Err(CommandRefusal::Unavailable)
             }
-            Ok(Err(_)) | Err(_) => Err(Refused::Unknown),
+            Ok(Err(_)) | Err(_) => Err(CommandRefusal::Unknown),
         }
     }
 
     /// Waits until this node leads the meta group, has applied its whole log, and makes no other
     /// change that follows from a record. No such change begins while the result is kept.
-    async fn turn_to_replace(&self) -> Result<MutexGuard<'_, ()>, Refused> {
-        let turn = runtime::timeout(TURN_MAX, self.replacement_turn.lock()).await;
-        let turn = turn.map_err(|_| Refused::Unavailable)?;
+    async fn turn_to_replace(&self) -> Result<MutexGuard<'_, ()>, CommandRefusal> {
+        let turn = runtime::timeout(TURN_TIMEOUT, self.replacement_turn.lock()).await;
+        let turn = turn.map_err(|_| CommandRefusal::Unavailable)?;
         let group = &self.group;
-        let confirmed = group.linearize(TURN_MAX).await;
-        confirmed.map_err(|_| Refused::Unavailable)?;
+        let confirmed = group.linearize(TURN_TIMEOUT).await;
+        confirmed.map_err(|_| CommandRefusal::Unavailable)?;
         // An earlier change of unknown outcome may still be on its way.
         let last = group.status().last_index;
         let begun = runtime::now();
         while group.status().applied_index < last {
-            if runtime::since(begun) > TURN_MAX {
-                return Err(Refused::Unavailable);
+            if runtime::since(begun) > TURN_TIMEOUT {
+                return Err(CommandRefusal::Unavailable);
             }
             runtime::sleep(Duration::from_millis(1)).await;
         }
         Ok(turn)
     }
 
-    async fn change_at(&self, leader: NodeId, entry: log::MetaEntry) -> Result<MetaReply, Refused> {
+    async fn change_at(
+        &self,
+        leader: NodeId,
+        entry: log::MetaEntry,
+    ) -> Result<MetaReply, CommandRefusal> {
         let request = v1::request::Body::Change(entry);
-        outcome(self.peers.ask(leader, request, CHANGE_MAX).await?)
+        outcome(self.peers.ask(leader, request, CHANGE_TIMEOUT).await?)
     }
 }
 
@@ -318,15 +322,15 @@ pub(super) fn entry_of(member: log::ClusterNode) -> log::MetaEntry {
 }
 
 /// Reads the reply of the leader to a change.
-fn outcome(reply: v1::reply::Body) -> Result<MetaReply, Refused> {
+fn outcome(reply: v1::reply::Body) -> Result<MetaReply, CommandRefusal> {
     use v1::reply::Body;
     match reply {
         Body::Fences(put) => Ok(MetaReply::Fences(put.revision)),
         Body::Done(true) => Ok(MetaReply::Done),
         Body::Done(false) => Ok(MetaReply::Overtaken),
         Body::Refusal(refusal) if refusal.r#final => Ok(MetaReply::Removed),
-        Body::Refusal(_) => Err(Refused::Unavailable),
-        _ => Err(Refused::Unknown),
+        Body::Refusal(_) => Err(CommandRefusal::Unavailable),
+        _ => Err(CommandRefusal::Unknown),
     }
 }
 
@@ -343,12 +347,12 @@ mod tests {
             Ok(MetaReply::Overtaken),
             Ok(MetaReply::Done),
             Ok(MetaReply::Removed),
-            Err(Refused::Unavailable),
-            Err(Refused::Unknown),
+            Err(CommandRefusal::Unavailable),
+            Err(CommandRefusal::Unknown),
         ] {
             let reply = reply_to_change(changed.clone(), Some(NodeId(2)));
             // `Peers::ask` reads a reply without content in the same way.
-            let learnt = reply.ok_or(Refused::Unknown).and_then(outcome);
+            let learnt = reply.ok_or(CommandRefusal::Unknown).and_then(outcome);
             assert_eq!(learnt, changed);
         }
     }

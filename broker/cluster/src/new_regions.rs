@@ -15,10 +15,10 @@ use tokio::sync::watch;
 use super::regions::{ConfiguredRegions, RegionShards};
 use super::removal::Membership;
 use meridian_base::runtime;
-use meridian_core::shards::Refused;
+use meridian_core::shards::CommandRefusal;
 
 /// Pause between two attempts to add a region.
-const RETRY: Duration = Duration::from_millis(250);
+const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// Why a region that was new at the start was not added.
 #[derive(Debug, thiserror::Error)]
@@ -28,7 +28,7 @@ enum NotAdded {
     #[error("this node has not received the current list of regions yet")]
     Behind,
     #[error(transparent)]
-    Refused(#[from] Refused),
+    Refused(#[from] CommandRefusal),
     #[error(transparent)]
     Storage(#[from] OpenError),
 }
@@ -149,7 +149,7 @@ pub async fn run(
             }
         }
         tokio::select! {
-            () = runtime::sleep(RETRY) => {}
+            () = runtime::sleep(RETRY_DELAY) => {}
             _ = stop.changed() => {}
         }
     }

@@ -70,7 +70,7 @@ impl WitnessOptions {
     }
 
     /// How long the witness or a node that stands by may take to answer.
-    pub(super) fn patience(&self) -> Duration {
+    pub(super) fn timeout(&self) -> Duration {
         self.lease() / 2
     }
 

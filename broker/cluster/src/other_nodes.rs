@@ -14,13 +14,13 @@ use super::groups::LocalGroups;
 use meridian_core::delivery::received_within;
 
 /// A node that was silent for this long has lost its clients: their sessions count as disconnected.
-pub(super) const LOST: Duration = Duration::from_secs(6);
-/// Key in a node's status: the nodes whose messages it received within [`LOST`].
+pub(super) const NODE_LOST_TIMEOUT: Duration = Duration::from_secs(6);
+/// Key in a node's status: the nodes whose messages it received within [`NODE_LOST_TIMEOUT`].
 pub(super) const LIVE_PEERS: &str = "hears";
 /// Key in a node's status: the nodes that it is connected to.
 pub(super) const CONNECTED_PEERS: &str = "connected_to";
 /// A node that was silent for this long does not count as connected, though its connection is open.
-const SILENCE_MAX: Duration = Duration::from_secs(2);
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long another node may take to report its status.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -92,14 +92,17 @@ impl OtherNodes {
     /// Returns the nodes whose messages arrived lately.
     pub(super) fn live_peers(&self) -> Vec<NodeId> {
         let peers = self.groups.transport.peers();
-        let live = peers.iter().filter(|peer| received_within(peer, LOST));
+        let live = peers
+            .iter()
+            .filter(|peer| received_within(peer, NODE_LOST_TIMEOUT));
         live.map(|peer| peer.node).collect()
     }
 
     /// Returns the nodes that this node is connected to. A process that ends is missing at once.
     pub(super) fn connected_peers(&self) -> Vec<NodeId> {
         let peers = self.groups.transport.peers().into_iter();
-        let connected = peers.filter(|peer| peer.connected && received_within(peer, SILENCE_MAX));
+        let connected =
+            peers.filter(|peer| peer.connected && received_within(peer, SILENCE_TIMEOUT));
         connected.map(|peer| peer.node).collect()
     }
 

@@ -18,7 +18,7 @@ use super::identity::keep_cluster_id;
 use super::lost_connections::{close_lost, close_own, close_unanswered};
 use super::member::Member;
 use super::meta_log::entry_of;
-use super::other_nodes::LOST;
+use super::other_nodes::NODE_LOST_TIMEOUT;
 use super::readiness::Readiness;
 use super::settings::{adopt_settings, agree_on_settings};
 use super::sink_topics::{adopt_sink_topics, note_sink_topics};
@@ -27,7 +27,7 @@ use meridian_base::runtime;
 /// How often lost nodes are looked for.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long another node may take to record this node's entry.
-const JOIN_MAX: Duration = Duration::from_secs(10);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a new leader of the meta group may take to apply its log.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -46,11 +46,11 @@ pub async fn run_presence(node: Arc<Member>, mut stop: watch::Receiver<bool>) {
         node.others.know_members();
         agree(&node, leads, drawn).await;
         close_own(groups, node.boot, &mut closed).await;
-        if runtime::since(begun) > LOST {
+        if runtime::since(begun) > NODE_LOST_TIMEOUT {
             close_lost(&node.others).await;
         }
         close_unanswered(groups, node.boot, registry).await;
-        if node.references.sends_clients_away() {
+        if node.references.redirects_clients() {
             // The clients are told where to go while their packets still reach the cluster.
             for session in registry.all() {
                 session.end(ReasonCode::ServerShuttingDown);
@@ -119,7 +119,11 @@ async fn report_own_entry(groups: &LocalGroups, member: &log::ClusterNode, leads
                 node: Some(wanted),
                 ..Default::default()
             });
-            groups.peers.ask(leader, join, JOIN_MAX).await.map(|_| ())
+            groups
+                .peers
+                .ask(leader, join, JOIN_TIMEOUT)
+                .await
+                .map(|_| ())
         }
         Some(_) if !leads => return,
         _ => {

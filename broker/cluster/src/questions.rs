@@ -23,10 +23,10 @@ pub(super) async fn ask(
     transport: &Transport,
     address: &str,
     body: request::Body,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<reply::Body, String> {
     let request = Bytes::from(v1::Request { body: Some(body) }.encode_to_vec());
-    let reply = transport.request_addr(address, request, patience).await;
+    let reply = transport.request_addr(address, request, timeout).await;
     let reply = reply.map_err(|error| match error {
         RequestError::Unsent { reason } | RequestError::Unknown { reason } => reason,
     })?;
@@ -39,11 +39,11 @@ pub(super) async fn ask(
 pub(super) async fn ask_status(
     transport: &Transport,
     address: &str,
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<Value, String> {
     let question = request::Body::Status(v1::Status {});
     let unknown = || format!("{address} sent an answer that this release does not know");
-    match ask(transport, address, question, patience).await? {
+    match ask(transport, address, question, timeout).await? {
         reply::Body::Status(status) => serde_json::from_slice(&status).map_err(|_| unknown()),
         reply::Body::Refusal(refusal) => Err(refusal.reason),
         _ => Err(unknown()),

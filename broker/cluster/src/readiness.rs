@@ -17,20 +17,20 @@ use super::regions::RegionShards;
 use super::removal::Membership;
 use super::standby::Standby;
 use meridian_base::runtime;
-use meridian_base::startup::REACH_MAX;
+use meridian_base::startup::REACH_TIMEOUT;
 use meridian_core::delivery::received_within;
-use meridian_core::router::Stage;
+use meridian_core::router::MoveStage;
 use meridian_core::session::Registry;
 use meridian_core::shards::Shard;
 
 /// How long a leader may be without a majority before the node reports that it waits for one.
-pub const MAJORITY_MAX: Duration = Duration::from_secs(3);
+pub const QUORUM_TIMEOUT: Duration = Duration::from_secs(3);
 /// Interval at which changes of the readiness are logged.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between two checks whether one-way links keep this node from serving.
 const LINKS_INTERVAL: Duration = Duration::from_millis(500);
 /// How long the leaders may take to move, before a node that cannot serve disconnects its clients.
-const MOVE_MAX: Duration = Duration::from_secs(5);
+const LEADER_TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Reads the parts on which the readiness of this node depends, and changes none of them.
 pub struct Readiness {
@@ -51,13 +51,13 @@ impl Readiness {
         let is_led = |status: &meridian_raft::GroupStatus| match status.leader {
             _ if status.refused_leader.is_some() => false,
             Some(leader) if leader == self.groups.id => {
-                status.quorum_acked.is_some_and(|ago| ago < MAJORITY_MAX)
+                status.quorum_acked.is_some_and(|ago| ago < QUORUM_TIMEOUT)
             }
             // Commands go to the leader over one connection, and entries come over the other one.
             Some(leader) if self.links.half.is_one_way(leader) => false,
             Some(leader) => {
                 let mut peers = peers.iter();
-                peers.any(|peer| peer.node == leader && received_within(peer, MAJORITY_MAX))
+                peers.any(|peer| peer.node == leader && received_within(peer, QUORUM_TIMEOUT))
             }
             None => false,
         };
@@ -82,7 +82,7 @@ impl Readiness {
         // A replica that lags behind the move of a region does not know where its clients' sessions
         // are.
         let map = self.groups.shards.map();
-        let is_behind = |shard: &&Shard| map.stage(&shard.name) != Some(Stage::Routed);
+        let is_behind = |shard: &&Shard| map.stage(&shard.name) != Some(MoveStage::Routed);
         let unrouted = self.regions.unrouted();
         let settled = unrouted.iter().filter(|region| region.settled);
         let settled = settled
@@ -136,7 +136,7 @@ impl Readiness {
         let is_reached = |id: &&NodeId| {
             let mut peers = peers.iter();
             **id == self.groups.id
-                || peers.any(|peer| peer.node == **id && received_within(peer, REACH_MAX))
+                || peers.any(|peer| peer.node == **id && received_within(peer, REACH_TIMEOUT))
         };
         let lacks_majority = |status: GroupStatus| {
             let voters = status.voters;
@@ -161,7 +161,7 @@ impl Readiness {
 
 /// Ends the connections of clients if one-way links have kept this node from serving `since` long
 /// enough. Subscribers would otherwise stay, and receive nothing. Returns the new `since`.
-fn send_clients_away(
+fn redirect_clients(
     readiness: &Readiness,
     registry: &Registry,
     since: Option<Instant>,
@@ -172,7 +172,7 @@ fn send_clients_away(
         return None;
     }
     let since = since.unwrap_or_else(runtime::now);
-    if runtime::since(since) > MOVE_MAX {
+    if runtime::since(since) > LEADER_TRANSFER_TIMEOUT {
         for session in registry.all() {
             session.end(ReasonCode::ServerShuttingDown);
         }
@@ -188,7 +188,7 @@ pub async fn run_kept_out(
 ) {
     let mut since = None;
     while !*stop.borrow() {
-        since = send_clients_away(&readiness, &registry, since);
+        since = redirect_clients(&readiness, &registry, since);
         tokio::select! {
             () = runtime::sleep(LINKS_INTERVAL) => {}
             _ = stop.changed() => {}

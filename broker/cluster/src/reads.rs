@@ -16,15 +16,15 @@ use meridian_base::runtime;
 use meridian_core::shards::Shard;
 
 /// How long a read may take in all.
-const READ_MAX: Duration = Duration::from_secs(3);
+const READ_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long one attempt may take.
-const ATTEMPT_MAX: Duration = Duration::from_secs(1);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Pause between two attempts.
-const RETRY: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// The answer of a shard's leader about a device.
 #[derive(Debug, Clone, PartialEq)]
-pub struct PositionRead {
+pub struct ReplicaPosition {
     /// Position of the device, if the shard knows it.
     pub located: Option<Located>,
     /// Index of the last entry that the state includes.
@@ -45,7 +45,7 @@ pub async fn read_position(
     groups: &LocalGroups,
     shard: &Shard,
     device: &str,
-) -> Result<PositionRead, String> {
+) -> Result<ReplicaPosition, String> {
     let begun = runtime::now();
     loop {
         let read = match shard.group.status().leader {
@@ -54,23 +54,23 @@ pub async fn read_position(
             None => Err("the shard has no leader at the moment".to_owned()),
         };
         match read {
-            Err(_) if runtime::since(begun) < READ_MAX => runtime::sleep(RETRY).await,
+            Err(_) if runtime::since(begun) < READ_TIMEOUT => runtime::sleep(RETRY_DELAY).await,
             done => return done.map_err(|reason| format!("{}: {reason}", shard.name)),
         }
     }
 }
 
 /// Reads a device's position as the leader of `shard`.
-async fn read_position_here(shard: &Shard, device: &str) -> Result<PositionRead, String> {
+async fn read_position_here(shard: &Shard, device: &str) -> Result<ReplicaPosition, String> {
     if !shard.leading.leads() {
         return Err("this node is not the leader of the shard".to_owned());
     }
-    let linearized = shard.group.linearize(ATTEMPT_MAX).await;
+    let linearized = shard.group.linearize(ATTEMPT_TIMEOUT).await;
     linearized.map_err(|error| error.to_string())?;
     let applied_index = shard.group.status().applied_index;
     let state = shard.state.lock();
     let residence = state.residence(device);
-    Ok(PositionRead {
+    Ok(ReplicaPosition {
         located: state.positions().get(device),
         applied_index,
         moves: residence.moves(),
@@ -83,13 +83,13 @@ async fn read_position_at(
     leader: NodeId,
     shard: &Shard,
     device: &str,
-) -> Result<PositionRead, String> {
+) -> Result<ReplicaPosition, String> {
     let request = request::Body::ReadPosition(v1::ReadPosition {
         shard: shard.name.clone(),
         device: device.to_owned(),
     });
-    match groups.peers.ask(leader, request, ATTEMPT_MAX).await {
-        Ok(reply::Body::PositionRead(read)) => Ok(PositionRead {
+    match groups.peers.ask(leader, request, ATTEMPT_TIMEOUT).await {
+        Ok(reply::Body::PositionRead(read)) => Ok(ReplicaPosition {
             applied_index: read.applied_index,
             moves: (read.fix.is_some() || read.is_elsewhere).then_some(read.moves),
             is_elsewhere: read.is_elsewhere,

@@ -22,10 +22,10 @@ use meridian_core::shards::Shard;
 /// Interval between two rounds while a region is moving.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Interval otherwise, in addition to the changes of the map.
-const POLL_INTERVAL_IDLE: Duration = Duration::from_secs(2);
+const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// How long the new shard waits until all nodes have the earlier messages, so that no live
 /// subscriber need be disconnected.
-const ORDER_MAX: Duration = Duration::from_secs(3);
+const ORDER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Runs until `stop` is set. Acts only while this node leads the meta group.
 pub async fn run(local: Arc<RegionShards>, mut stop: watch::Receiver<bool>) {
@@ -55,7 +55,7 @@ pub async fn run(local: Arc<RegionShards>, mut stop: watch::Receiver<bool>) {
         }
         let is_removing = leads && removals.advance(&local).await;
         let pause = if unsettled.is_empty() && !is_removing {
-            POLL_INTERVAL_IDLE
+            IDLE_POLL_INTERVAL
         } else {
             POLL_INTERVAL
         };
@@ -138,7 +138,7 @@ async fn seal(local: &RegionShards, source: &Shard, region: &log::Region) -> Res
 /// there. The queues of sessions keep their order themselves.
 async fn wait_for_order(local: &RegionShards, region: &str) {
     let begun = runtime::now();
-    while runtime::since(begun) < ORDER_MAX {
+    while runtime::since(begun) < ORDER_TIMEOUT {
         let standings = standings(local, region).await;
         let mut there = standings.values().flatten();
         if there.all(|standing| standing.sealed) {

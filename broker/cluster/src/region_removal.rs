@@ -19,13 +19,13 @@ use super::region_steps::{import, standings};
 use super::regions::{POLL_INTERVAL, RegionShards, is_drained};
 use meridian_base::runtime;
 use meridian_core::delivery::end_subscribers;
-use meridian_core::router::Stage;
-use meridian_core::shards::{Refused, Shard};
+use meridian_core::router::MoveStage;
+use meridian_core::shards::{CommandRefusal, Shard};
 
 /// A shard that was asked to close and has not done so within this time stays.
-const CLOSE_MAX: Duration = Duration::from_secs(60);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long this node waits for its own copy of the meta group and of the region's shard.
-const CATCH_UP_MAX: Duration = Duration::from_secs(5);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Events read from the disk at a time.
 const EVENTS_READ: usize = 512;
 
@@ -71,7 +71,7 @@ pub enum NotRemoved {
         region: String,
         /// The answer of the meta group or of the region's shard.
         #[source]
-        source: Refused,
+        source: CommandRefusal,
     },
 }
 
@@ -86,7 +86,7 @@ pub enum NeededBySinks {
         "node {0} does not answer, and its sinks may not have written all of them: start it, or remove it from the cluster \
          (`meridian cluster evict {0}`)"
     )]
-    Away(NodeId),
+    Unreachable(NodeId),
 }
 
 /// Lists the contents of a shard, each with the way to remove it.
@@ -142,7 +142,7 @@ pub async fn remove_region(local: &RegionShards, name: &str) -> Result<(), NotRe
         source,
     };
     let shard = local.groups.shards.named(&found.name);
-    let shard = shard.ok_or_else(|| unconfirmed(Refused::Unavailable))?;
+    let shard = shard.ok_or_else(|| unconfirmed(CommandRefusal::Unavailable))?;
     let not_empty = |contents| NotRemoved::NotEmpty {
         region: region.clone(),
         contents,
@@ -175,9 +175,13 @@ pub async fn remove_region(local: &RegionShards, name: &str) -> Result<(), NotRe
     let announced = step_removal(local, &found.name, false).await;
     announced.map_err(unconfirmed)?;
     let is_decided = |meta: &MetaState| meta.removable(name).map_or(true, |of| of.removing);
-    local.groups.meta.wait_until(CATCH_UP_MAX, is_decided).await;
+    local
+        .groups
+        .meta
+        .wait_until(CATCH_UP_TIMEOUT, is_decided)
+        .await;
     if !local.groups.meta.lock().removable(name)?.removing {
-        return Err(unconfirmed(Refused::Unavailable));
+        return Err(unconfirmed(CommandRefusal::Unavailable));
     }
     // If the outcome is unknown, the shard may still close. If it does not, the leader of the
     // meta group notices.
@@ -200,7 +204,11 @@ fn close_command(local: &RegionShards, region: &log::Region) -> log::command::Bo
 }
 
 /// Notes in the meta group that a shard is being removed, or that it stays.
-async fn step_removal(local: &RegionShards, shard: &str, cancelled: bool) -> Result<(), Refused> {
+async fn step_removal(
+    local: &RegionShards,
+    shard: &str,
+    cancelled: bool,
+) -> Result<(), CommandRefusal> {
     let entry = log::MetaEntry {
         remove_region: Some(log::RemoveRegion {
             name: shard.to_owned(),
@@ -223,7 +231,7 @@ async fn needed_by_sinks(
     for (node, standing) in standings {
         let (written, needed) = match standing {
             Some(standing) => (standing.written, NeededBySinks::Behind(*node)),
-            None if has_own_sinks => (0, NeededBySinks::Away(*node)),
+            None if has_own_sinks => (0, NeededBySinks::Unreachable(*node)),
             None => continue,
         };
         if has_events_for_sinks(shard, Offset(written)).await {
@@ -290,10 +298,10 @@ pub(super) async fn follow_removals(local: &RegionShards) {
             continue;
         }
         let map = local.groups.shards.map();
-        if map.stage(&region.name) == Some(Stage::Routed) {
+        if map.stage(&region.name) == Some(MoveStage::Routed) {
             // New publications wait. The change also wakes the handover, which then gives all
             // sessions the last messages.
-            let closing = map.with_stage(shard.index, Stage::Closing);
+            let closing = map.with_stage(shard.index, MoveStage::Closing);
             local.groups.shards.current_map.replace(closing);
         }
         drop(map);
@@ -340,7 +348,7 @@ async fn leave(local: &RegionShards, region: &log::Region, shard: &Shard, is_clo
     }
     let map = local.groups.shards.map();
     if has_clients && !is_closed {
-        let before = map.with_stage(shard.index, Stage::Routed);
+        let before = map.with_stage(shard.index, MoveStage::Routed);
         end_subscribers(&local.replicas.registry, |filter| {
             before.of_filter(filter).shards().contains(&shard.index)
         });
@@ -376,7 +384,7 @@ impl Removals {
                 (true, false) => {
                     let name = region.name.clone();
                     let since = *self.unclosed.entry(name).or_insert_with(runtime::now);
-                    if runtime::since(since) < CLOSE_MAX {
+                    if runtime::since(since) < CLOSE_TIMEOUT {
                         continue;
                     }
                     self.unclosed.remove(&region.name);

@@ -16,10 +16,10 @@ use tokio::sync::watch;
 use super::region_removal::follow_removals;
 use super::regions::{POLL_INTERVAL, RegionShards, is_drained};
 use meridian_base::runtime;
-use meridian_core::router::Stage;
+use meridian_core::router::MoveStage;
 
 /// Interval between two checks while no region is moving, in addition to the changes of the map.
-const POLL_INTERVAL_IDLE: Duration = Duration::from_secs(2);
+const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Keeps this node's shards and its map as the meta group's map wants them, until `stop` is set.
 pub async fn run(local: Arc<RegionShards>, mut stop: watch::Receiver<bool>) {
@@ -46,7 +46,7 @@ pub async fn run(local: Arc<RegionShards>, mut stop: watch::Receiver<bool>) {
             .any(|region| region.removing);
         let is_idle = unrouted.is_empty() && !is_removing;
         let pause = if is_idle {
-            POLL_INTERVAL_IDLE
+            IDLE_POLL_INTERVAL
         } else {
             POLL_INTERVAL
         };
@@ -67,7 +67,7 @@ async fn route(local: &RegionShards, region: &log::Region) {
         return;
     };
     let current_map = &local.groups.shards.current_map;
-    current_map.replace(map.with_stage(shard, Stage::Held));
+    current_map.replace(map.with_stage(shard, MoveStage::Held));
     drop(map);
     let begun = runtime::now();
     // A publication that was routed by an earlier map waits for room, or for its device, and not
@@ -93,7 +93,11 @@ async fn route(local: &RegionShards, region: &log::Region) {
     while !local.replicas.tracking.redirects.are_done(redirected) {
         runtime::sleep(Duration::from_millis(1)).await;
     }
-    let map = local.groups.shards.map().with_stage(shard, Stage::Routed);
+    let map = local
+        .groups
+        .shards
+        .map()
+        .with_stage(shard, MoveStage::Routed);
     local.groups.shards.current_map.replace(map);
     tracing::info!(
         region = region.name,

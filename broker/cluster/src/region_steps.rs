@@ -9,12 +9,12 @@ use meridian_shard::log::{self, command::Body};
 
 use super::regions::RegionShards;
 use meridian_core::delivery::received_within;
-use meridian_core::shards::{Refused, Shard};
+use meridian_core::shards::{CommandRefusal, Shard};
 
 /// A node is waited for if a message of it arrived within this time.
-const SILENCE_MAX: Duration = Duration::from_secs(2);
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a node may take to report its progress.
-const ASK_MAX: Duration = Duration::from_secs(1);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Size of one part of an export, in bytes.
 const PART_BYTES: usize = 1 << 20;
 
@@ -30,7 +30,7 @@ pub(super) async fn standings(
     let peers = local.groups.transport.peers();
     let is_there = |id: NodeId| {
         let peer = peers.iter().find(|peer| peer.node == id);
-        peer.is_some_and(|peer| peer.connected && received_within(peer, SILENCE_MAX))
+        peer.is_some_and(|peer| peer.connected && received_within(peer, SILENCE_TIMEOUT))
     };
     let asked = members.into_iter().map(|id| {
         let is_there = is_there(id);
@@ -42,7 +42,7 @@ pub(super) async fn standings(
                 return (id, None);
             }
             let request = request::Body::RegionStanding(region.to_owned());
-            let standing = match local.groups.peers.ask(id, request, ASK_MAX).await {
+            let standing = match local.groups.peers.ask(id, request, ANSWER_TIMEOUT).await {
                 Ok(reply::Body::RegionStanding(standing)) => standing,
                 // The node is there, but not that far yet.
                 _ => v1::RegionStanding::default(),
@@ -78,6 +78,6 @@ pub(super) async fn import(
 
 pub(super) async fn proposed(shard: &Shard, command: Body) -> Result<(), String> {
     let proposed = shard.propose(command).await;
-    let describe = |error: Refused| format!("{}: {error}", shard.name);
+    let describe = |error: CommandRefusal| format!("{}: {error}", shard.name);
     proposed.map(|_| ()).map_err(describe)
 }

@@ -18,23 +18,23 @@ use meridian_base::runtime::{self, Tasks};
 use meridian_core::delivery::received_within;
 use meridian_core::references::References;
 use meridian_core::replicas::{IdleShard, Replicas};
-use meridian_core::router::{SHARDS_MAX, ShardIndex, ShardMap, Sharding, Stage};
-use meridian_core::shards::{Refused, Shard};
+use meridian_core::router::{MoveStage, SHARDS_MAX, ShardIndex, ShardMap, Sharding};
+use meridian_core::shards::{CommandRefusal, Shard};
 
 /// Interval between two checks while a region is moving.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// A voter of a new group founds it if the voters before it in the list have not. Each waits this
 /// much longer than the one before it.
-const FOUND_EVERY: Duration = Duration::from_secs(3);
+const BOOTSTRAP_DELAY: Duration = Duration::from_secs(3);
 /// A node may be given the leadership if a message of it arrived within this time.
-const SILENCE_MAX: Duration = Duration::from_secs(2);
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long one attempt to wait for commands on their way may take.
-const DRAIN_MAX: Duration = Duration::from_secs(5);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Whether all commands that this node had under way to a shard have an outcome by now. Waits for
 /// that, but not for long.
 pub(super) async fn is_drained(source: &Shard) -> bool {
-    let drained = runtime::timeout(DRAIN_MAX, source.drained()).await;
+    let drained = runtime::timeout(DRAIN_TIMEOUT, source.drained()).await;
     drained.is_ok_and(|drained| drained.is_ok())
 }
 
@@ -108,7 +108,7 @@ impl RegionShards {
             if is_first && self.has_arrived(region) && self.unrouted().first() == Some(region) {
                 let map = self.groups.shards.map();
                 if let Some(shard) = map.named(&region.name) {
-                    let routed = map.with_stage(shard, Stage::Routed);
+                    let routed = map.with_stage(shard, MoveStage::Routed);
                     self.groups.shards.current_map.replace(routed);
                 }
             }
@@ -187,7 +187,7 @@ impl RegionShards {
             let shards = Arc::clone(&self.groups.shards);
             let rank = u32::try_from(rank).unwrap_or(u32::MAX);
             self.tasks.spawn(async move {
-                runtime::sleep(FOUND_EVERY.saturating_mul(rank)).await;
+                runtime::sleep(BOOTSTRAP_DELAY.saturating_mul(rank)).await;
                 found(shards.get(index), &founders).await;
             });
         }
@@ -241,7 +241,7 @@ impl RegionShards {
     /// The regions whose topics this node does not send to their shards yet.
     pub(crate) fn unrouted(&self) -> Vec<log::Region> {
         let map = self.groups.shards.map();
-        let is_routed = |region: &&log::Region| map.stage(&region.name) == Some(Stage::Routed);
+        let is_routed = |region: &&log::Region| map.stage(&region.name) == Some(MoveStage::Routed);
         let regions: Vec<log::Region> = {
             let meta = self.groups.meta.lock();
             let unrouted = meta.regions().filter(|region| !is_routed(region));
@@ -289,7 +289,7 @@ impl RegionShards {
         let peers = self.groups.transport.peers();
         let is_there = |id: NodeId| {
             let peer = peers.iter().find(|peer| peer.node == id);
-            peer.is_some_and(|peer| peer.connected && received_within(peer, SILENCE_MAX))
+            peer.is_some_and(|peer| peer.connected && received_within(peer, SILENCE_TIMEOUT))
         };
         // In a simulation, no leadership is handed over.
         let stays = self.groups.is_alone || self.groups.backend.storage().is_none();
@@ -347,8 +347,8 @@ impl RegionShards {
         v1::RegionStanding {
             open,
             sealed: self.has_left(&region),
-            routed: stage == Some(Stage::Routed),
-            closed: stage != Some(Stage::Routed) && shard.state.lock().is_closed(),
+            routed: stage == Some(MoveStage::Routed),
+            closed: stage != Some(MoveStage::Routed) && shard.state.lock().is_closed(),
             returned: stage.is_none(),
             written: shard.written.load().map_or(u64::MAX, |written| written.0),
             configured: (configured.names.iter()).any(|name| name == region_of(&region)),
@@ -359,8 +359,8 @@ impl RegionShards {
     /// region is new. The call may be repeated.
     ///
     /// # Errors
-    /// [`Refused`].
-    pub async fn add_region(&self, name: &str) -> Result<bool, Refused> {
+    /// [`CommandRefusal`].
+    pub async fn add_region(&self, name: &str) -> Result<bool, CommandRefusal> {
         let founders = {
             let meta = self.groups.meta.lock();
             if meta.region(name).is_some() {
@@ -378,7 +378,7 @@ impl RegionShards {
         };
         match self.groups.meta.change(entry).await? {
             MetaReply::Done => Ok(true),
-            _ => Err(Refused::Unavailable),
+            _ => Err(CommandRefusal::Unavailable),
         }
     }
 
@@ -387,8 +387,8 @@ impl RegionShards {
     /// The call may be repeated while the move is under way, as far as this node knows.
     ///
     /// # Errors
-    /// [`Refused`].
-    pub async fn split_shard(&self, name: &str) -> Result<Option<log::Region>, Refused> {
+    /// [`CommandRefusal`].
+    pub async fn split_shard(&self, name: &str) -> Result<Option<log::Region>, CommandRefusal> {
         let Some(part) = self.groups.meta.lock().next_part(name) else {
             return Ok(None);
         };
@@ -407,7 +407,7 @@ impl RegionShards {
         });
         match split.await? {
             Ok(MetaReply::Done) => Ok(Some(part)),
-            Ok(_) => Err(Refused::Unavailable),
+            Ok(_) => Err(CommandRefusal::Unavailable),
             // The part has its shard by now. The next one would be a second split.
             Err(()) => {
                 let meta = self.groups.meta.lock();
@@ -444,7 +444,7 @@ impl RegionShards {
 
     /// Records the shard map, as the first leader of a meta group that has none. Its shards are
     /// those of this configuration, which hold the data of an older version.
-    pub async fn found_map(&self) -> Result<(), Refused> {
+    pub async fn found_map(&self) -> Result<(), CommandRefusal> {
         let region = |name: &String| log::Region {
             name: name.clone(),
             settled: true,
@@ -473,7 +473,7 @@ async fn found(shard: &Shard, voters: &BTreeMap<NodeId, String>) {
             Ok(()) | Err(meridian_raft::ProposeError::Stopped) => return,
             Err(error) => {
                 tracing::warn!(shard = shard.name, %error, "Could not create the Raft group of a shard yet");
-                runtime::sleep(FOUND_EVERY).await;
+                runtime::sleep(BOOTSTRAP_DELAY).await;
             }
         }
     }

@@ -14,13 +14,13 @@ use meridian_base::runtime;
 use meridian_core::delivery::received_within;
 
 /// Interval between two questions, once a node has answered.
-const ASK_AGAIN: Duration = Duration::from_secs(5);
+const ASK_INTERVAL: Duration = Duration::from_secs(5);
 /// Interval between two questions until then.
-const ASK_FIRST: Duration = Duration::from_millis(250);
+const FIRST_ASK_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a start waits for an answer.
-const FIRST_ANSWER_MAX: Duration = Duration::from_secs(3);
+const FIRST_ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long another node may take to answer.
-const ANSWER_MAX: Duration = Duration::from_secs(1);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Membership of this node, as the other nodes report it.
 pub struct Membership {
@@ -41,7 +41,7 @@ impl Membership {
     /// Whether this node has just started, and another one may still say that it was removed.
     pub fn is_awaited(&self) -> bool {
         let answers = |peer: &meridian_raft::PeerStatus| peer.connected;
-        runtime::since(self.started) < FIRST_ANSWER_MAX
+        runtime::since(self.started) < FIRST_ANSWER_TIMEOUT
             && self.groups.backend.storage().is_some()
             && !self.is_known.load(Ordering::Acquire)
             && self.groups.transport.peers().iter().any(answers)
@@ -54,11 +54,16 @@ impl Membership {
             return Some(true);
         }
         for peer in self.groups.transport.peers() {
-            if !peer.connected || !received_within(&peer, ANSWER_MAX * 2) {
+            if !peer.connected || !received_within(&peer, ANSWER_TIMEOUT * 2) {
                 continue;
             }
             let question = request::Body::Membership(true);
-            match self.groups.peers.ask(peer.node, question, ANSWER_MAX).await {
+            match self
+                .groups
+                .peers
+                .ask(peer.node, question, ANSWER_TIMEOUT)
+                .await
+            {
                 Ok(reply::Body::Refusal(refusal)) if refusal.r#final => return Some(true),
                 Ok(reply::Body::Done(_)) => return Some(false),
                 // A node that is starting refuses all requests.
@@ -80,8 +85,8 @@ pub async fn run(membership: Arc<Membership>, mut stop: watch::Receiver<bool>) {
         }
         let pause = match answer {
             Some(true) => return,
-            Some(false) => ASK_AGAIN,
-            None => ASK_FIRST,
+            Some(false) => ASK_INTERVAL,
+            None => FIRST_ASK_INTERVAL,
         };
         tokio::select! {
             () = runtime::sleep(pause) => {}

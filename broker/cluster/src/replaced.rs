@@ -24,7 +24,7 @@ use meridian_base::startup::{StartError, Startup};
 /// The beginning of the name of a folder with data that were moved aside.
 const ASIDE: &str = "replaced-";
 /// Interval between two rounds in which the seeds are told, and asked for the successor.
-const ASK_AGAIN: Duration = Duration::from_secs(2);
+const ASK_INTERVAL: Duration = Duration::from_secs(2);
 const NEXT_STEP: &str = "stop this node, empty its data directory, and start it: it joins the new cluster. Messages \
                          that only the old cluster has acknowledged are lost then";
 
@@ -72,8 +72,8 @@ impl Replaced<'_> {
             // The handshake is all that counts.
             let question = || request::Body::Status(v1::Status {});
             let seeds = self.options.others();
-            join_all(seeds.map(|seed| ask(self.transport, seed, question(), ASK_AGAIN))).await;
-            runtime::sleep(ASK_AGAIN).await;
+            join_all(seeds.map(|seed| ask(self.transport, seed, question(), ASK_INTERVAL))).await;
+            runtime::sleep(ASK_INTERVAL).await;
         }
     }
 }

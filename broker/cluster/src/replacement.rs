@@ -14,7 +14,7 @@ use meridian_base::small_file;
 
 /// For so long, the first node of a new cluster looks for nodes of the replaced ones. Their
 /// addresses go to other machines in the end.
-const FORMER_NODES_MAX: Duration = Duration::from_secs(30 * 86_400);
+const FORMER_NODES_TIMEOUT: Duration = Duration::from_secs(30 * 86_400);
 
 /// See the module.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -74,7 +74,7 @@ fn former_nodes_file(data_dir: &Path) -> PathBuf {
 pub(super) fn former_nodes(data_dir: &Path) -> io::Result<BTreeSet<String>> {
     let file = former_nodes_file(data_dir);
     let written = std::fs::metadata(&file).and_then(|file| file.modified());
-    if written.is_ok_and(|at| at.elapsed().is_ok_and(|age| age > FORMER_NODES_MAX)) {
+    if written.is_ok_and(|at| at.elapsed().is_ok_and(|age| age > FORMER_NODES_TIMEOUT)) {
         small_file::remove(&file)?;
     }
     let replacement = Replacement::read_from(&file)?;

@@ -16,7 +16,7 @@ use meridian_base::runtime;
 /// Interval between two rounds.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a node may take to say its number.
-const ANSWER_MAX: Duration = Duration::from_secs(2);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
 async fn find_members(others: &OtherNodes) {
     let peers = others.groups.transport.peers();
@@ -31,7 +31,7 @@ async fn find_members(others: &OtherNodes) {
             .any(|peer| peer.connected && peer.addr == **seed)
     };
     for seed in others.seeds.iter().filter(|seed| !is_in_use(seed)) {
-        let status = ask_status(&others.groups.transport, seed, ANSWER_MAX).await;
+        let status = ask_status(&others.groups.transport, seed, ANSWER_TIMEOUT).await;
         let id = status
             .ok()
             .and_then(|status| status["id"].as_u64().map(NodeId));

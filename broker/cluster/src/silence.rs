@@ -9,21 +9,21 @@ use std::time::{Duration, Instant};
 use meridian_proto::cluster::v1;
 
 /// A node takes over by itself only if it had all data until so shortly before the last lease.
-const LOSS_MAX: Duration = Duration::from_secs(10);
+const TAKEOVER_LAG_MAX: Duration = Duration::from_secs(10);
 
 /// The time since the region that serves has asked for a lease.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Silence {
+pub(super) struct LeaseSilence {
     since: Instant,
     /// The silence that the granted leases rely on.
     promised: Duration,
 }
 
-impl Silence {
+impl LeaseSilence {
     /// Leases of an earlier run are not known, so the silence begins with the start.
     pub(super) fn since(since: Instant) -> Self {
         let promised = Duration::ZERO;
-        Silence { since, promised }
+        LeaseSilence { since, promised }
     }
 
     pub(super) fn length(&self, now: Instant) -> Duration {
@@ -46,7 +46,7 @@ impl Silence {
         }
         match takeover.lag_ms.map(Duration::from_millis) {
             None => Some("the node has not caught up since its start".to_owned()),
-            Some(lag) if lag > silent + LOSS_MAX => {
+            Some(lag) if lag > silent + TAKEOVER_LAG_MAX => {
                 Some("the node lacks more than the last seconds of the other region".to_owned())
             }
             Some(_) => None,
@@ -75,7 +75,7 @@ mod tests {
             takeover_after_ms: 1000 * seconds,
             ..Default::default()
         };
-        let agrees = |silence: &Silence, lag_s: Option<u64>, now_s| {
+        let agrees = |silence: &LeaseSilence, lag_s: Option<u64>, now_s| {
             let takeover = v1::Takeover {
                 takeover_after_ms: 20_000,
                 lag_ms: lag_s.map(|lag_s| 1000 * lag_s),
@@ -83,7 +83,7 @@ mod tests {
             };
             silence.objection(&takeover, at(now_s)).is_none()
         };
-        let mut silence = Silence::since(start);
+        let mut silence = LeaseSilence::since(start);
         assert!(
             !agrees(&silence, Some(19), 19),
             "an earlier run may have granted one"

@@ -22,20 +22,20 @@ use super::replacement::Replacement;
 use super::survey::{Beginning, Survey};
 use meridian_base::runtime;
 use meridian_core::delivery::received_within;
-use meridian_core::shards::{Refused, Shard};
+use meridian_core::shards::{CommandRefusal, Shard};
 
 /// Interval between two measurements.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Interval between two checks of a shard that lacks entries.
 const SHARD_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a leader may take to say where its log ends.
-const ANSWER_MAX: Duration = Duration::from_secs(2);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Limit for the wait until a shard has these entries. A longer lag is reported as too long.
-const CATCH_UP_MAX: Duration = Duration::from_secs(60);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
 /// Largest lag of a node whose region can take over without a loss.
-const PROMOTED_LAG_MAX: Duration = Duration::from_secs(10);
+const PROMOTION_LAG_MAX: Duration = Duration::from_secs(10);
 /// A node of the other region does not answer if no message of it arrived for so long.
-const SILENCE_MIN: Duration = Duration::from_secs(3);
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The state of this node in the region that stands by.
 pub struct Standby {
@@ -77,7 +77,7 @@ pub enum NotPromoted {
     Behind,
     /// The change was not recorded.
     #[error("could not record the promotion: {0}; try again")]
-    Change(#[from] Refused),
+    Change(#[from] CommandRefusal),
     /// The data directory cannot be written.
     #[error(transparent)]
     Marker(#[from] std::io::Error),
@@ -123,13 +123,13 @@ impl Standby {
             return Err(NotPromoted::Serves);
         }
         let lag = self.lag();
-        if lag.is_none_or(|lag| lag > PROMOTED_LAG_MAX) {
+        if lag.is_none_or(|lag| lag > PROMOTION_LAG_MAX) {
             return Err(NotPromoted::Behind);
         }
         let entry = standby::promotion(!standby::is_promoted(&self.groups.meta.lock()));
         match self.groups.meta.change(entry).await? {
             MetaReply::Done => Ok(()),
-            _ => Err(NotPromoted::Change(Refused::Unknown)),
+            _ => Err(NotPromoted::Change(CommandRefusal::Unknown)),
         }
     }
 
@@ -151,8 +151,8 @@ impl Standby {
         let mut objections = survey.objections(Beginning::Promotion { cluster, standbys });
         // The network may be broken in one direction only.
         let mut peers = self.groups.transport.peers().into_iter();
-        let heard =
-            peers.find(|peer| !standbys.contains(&peer.node) && received_within(peer, SILENCE_MIN));
+        let heard = peers
+            .find(|peer| !standbys.contains(&peer.node) && received_within(peer, SILENCE_TIMEOUT));
         if let Some(heard) = heard.filter(|_| objections.is_empty()) {
             let node = heard.node;
             objections.push(format!(
@@ -213,13 +213,17 @@ impl Standby {
             return false;
         };
         let question = request::Body::ReadIndex(shard.name.clone());
-        let answer = self.groups.peers.ask(leader, question, ANSWER_MAX).await;
+        let answer = self
+            .groups
+            .peers
+            .ask(leader, question, ANSWER_TIMEOUT)
+            .await;
         let Ok(reply::Body::Index(index)) = answer else {
             return false;
         };
         let begun = runtime::now();
         while shard.group.status().applied_index < index {
-            if runtime::since(begun) > CATCH_UP_MAX {
+            if runtime::since(begun) > CATCH_UP_TIMEOUT {
                 return false;
             }
             runtime::sleep(SHARD_POLL_INTERVAL).await;

@@ -11,7 +11,7 @@ use super::links::Links;
 use super::member::Member;
 use super::node_report::{DiskReport, GroupReport, NodeReport};
 use super::questions::ask_status;
-use super::unreachable::{Cause, ONE_WAY_STEP, without_data};
+use super::unreachable::{ONE_WAY_STEP, UnreachableCause, without_data};
 use meridian_base::runtime;
 
 /// Returns the status of this node and its groups, as it sees them.
@@ -84,12 +84,12 @@ pub fn own_status(node: &Member) -> Value {
 
 /// Asks a member for its status over a connection of its own. If that fails, the reason and the
 /// next step are in `unreachable`.
-pub async fn probe(links: &Links, id: NodeId, patience: Duration) -> Value {
+pub async fn probe(links: &Links, id: NodeId, timeout: Duration) -> Value {
     let address = (links.groups.meta.lock().nodes().get(&id)).map(|member| member.address.clone());
     let Some(address) = address else {
         return json!({ "id": id });
     };
-    let reason = match ask_status(&links.groups.transport, &address, patience).await {
+    let reason = match ask_status(&links.groups.transport, &address, timeout).await {
         Ok(status) if status["id"] == id.0 => return status,
         Ok(status) if status["id"].is_null() => {
             return json!({ "id": id, "unreachable": without_data(&status) });
@@ -97,7 +97,7 @@ pub async fn probe(links: &Links, id: NodeId, patience: Duration) -> Value {
         Ok(status) => format!("{address}: the address belongs to node {}", status["id"]),
         Err(reason) => reason,
     };
-    let cause = Cause::of(&reason);
+    let cause = UnreachableCause::of(&reason);
     let peers = links.groups.transport.peers();
     let peer = peers.iter().find(|peer| peer.node == id);
     let unreachable = match peer.and_then(|peer| links.one_way_link(peer)) {

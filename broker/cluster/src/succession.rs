@@ -16,15 +16,15 @@ use meridian_proto::cluster::v1::{self, request};
 use tokio::sync::{oneshot, watch};
 
 use super::groups::LocalGroups;
-use super::identity_file::{IdentityFile, Remembered};
+use super::identity_file::{IdentityFile, IdentityRecord};
 use super::member::Member;
 use super::other_nodes::OtherNodes;
 use super::questions::ask;
 use super::removal::Membership;
 use super::replaced::{folders_aside, standby_marker};
 use super::replacement::former_nodes;
-use super::survey::Answer;
-use super::unreachable::{Cause, is_away};
+use super::survey::SurveyAnswer;
+use super::unreachable::{UnreachableCause, is_unreachable};
 use meridian_base::problems::Problems;
 use meridian_base::runtime;
 use meridian_base::small_file;
@@ -32,7 +32,7 @@ use meridian_base::small_file;
 /// Interval between two rounds.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// How long another node may take to answer.
-const ANSWER_MAX: Duration = Duration::from_secs(2);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The parts of a node that the task uses.
 struct SuccessionSite {
@@ -47,7 +47,7 @@ struct SuccessionSite {
 pub struct Succession {
     site: Arc<SuccessionSite>,
     identity_file: Option<IdentityFile>,
-    remembered: Option<Remembered>,
+    remembered: Option<IdentityRecord>,
     stands_by: Option<bool>,
     aside: Vec<PathBuf>,
 }
@@ -132,7 +132,7 @@ impl Succession {
             return;
         };
         // The machine of a removed node is free for another cluster.
-        let cluster = (!site.membership.is_removed()).then(|| Remembered {
+        let cluster = (!site.membership.is_removed()).then(|| IdentityRecord {
             name: (!site.groups.is_alone).then(|| site.groups.transport.cluster_name().to_owned()),
             id: site.groups.cluster_id().parse().ok(),
             nodes: site.others.member_addresses().into_iter().collect(),
@@ -197,10 +197,10 @@ async fn meet(site: &SuccessionSite, addresses: &BTreeSet<String>, met: &mut BTr
 /// the name of this one.
 async fn other_cluster_at(site: &SuccessionSite, address: &str) -> Option<(String, &'static str)> {
     let question = request::Body::Status(v1::Status {});
-    let answer = ask(&site.groups.transport, address, question, ANSWER_MAX).await;
-    answer.err().filter(|reason| !is_away(reason))?;
-    match Answer::at(&site.groups.transport.as_stranger(), address).await {
-        Answer::Member {
+    let answer = ask(&site.groups.transport, address, question, ANSWER_TIMEOUT).await;
+    answer.err().filter(|reason| !is_unreachable(reason))?;
+    match SurveyAnswer::at(&site.groups.transport.as_stranger(), address).await {
+        SurveyAnswer::Member {
             node,
             cluster: Some(id),
             serves: true,
@@ -208,9 +208,9 @@ async fn other_cluster_at(site: &SuccessionSite, address: &str) -> Option<(Strin
             let reason = format!(
                 "node {node} at {address} serves another cluster of the same name, with the identity {id}"
             );
-            Some((reason, Cause::OtherCluster.next_step()))
+            Some((reason, UnreachableCause::OtherCluster.next_step()))
         }
-        Answer::Replaced { .. } => Some((
+        SurveyAnswer::Replaced { .. } => Some((
             format!(
                 "the node at {address} belongs to a cluster that was replaced, and serves no clients"
             ),

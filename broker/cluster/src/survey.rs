@@ -13,14 +13,14 @@ use serde_json::Value;
 
 use super::questions::{REPLACED_BY, SERVING, ask, is_new};
 use super::replacement::Replacement;
-use super::unreachable::is_away;
+use super::unreachable::is_unreachable;
 
 /// How long a node may take to answer.
-const ANSWER_MAX: Duration = Duration::from_secs(3);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The answer at one address.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Answer {
+pub(super) enum SurveyAnswer {
     /// No node answers, or one without data that count.
     Nothing,
     /// A node with data of a cluster.
@@ -41,42 +41,42 @@ pub(super) enum Answer {
     Unclear(String),
 }
 
-impl Answer {
+impl SurveyAnswer {
     /// Asks the node at `address`. The `stranger` is answered by each cluster of the name.
-    pub(super) async fn at(stranger: &Transport, address: &str) -> Answer {
+    pub(super) async fn at(stranger: &Transport, address: &str) -> SurveyAnswer {
         let question = request::Body::Status(v1::Status {});
-        match ask(stranger, address, question, ANSWER_MAX).await {
+        match ask(stranger, address, question, ANSWER_TIMEOUT).await {
             Ok(reply::Body::Status(status)) => {
-                Answer::of(&serde_json::from_slice(&status).unwrap_or_default())
+                SurveyAnswer::of(&serde_json::from_slice(&status).unwrap_or_default())
             }
             Ok(reply::Body::Refusal(refusal)) => {
-                Answer::Unclear(format!("{address}: {}", refusal.reason))
+                SurveyAnswer::Unclear(format!("{address}: {}", refusal.reason))
             }
-            Ok(_) => Answer::Unclear(format!("{address} sent an unexpected answer")),
-            Err(reason) if is_away(&reason) => Answer::Nothing,
-            Err(reason) => Answer::Unclear(reason),
+            Ok(_) => SurveyAnswer::Unclear(format!("{address} sent an unexpected answer")),
+            Err(reason) if is_unreachable(&reason) => SurveyAnswer::Nothing,
+            Err(reason) => SurveyAnswer::Unclear(reason),
         }
     }
 
-    fn of(status: &Value) -> Answer {
+    fn of(status: &Value) -> SurveyAnswer {
         let id = |id: &Value| id.as_str()?.parse::<ClusterId>().ok();
         let cluster = id(&status["cluster_id"]);
         if let Some(serving) = status[SERVING].as_array() {
-            return Answer::Witness(serving.iter().filter_map(id).collect());
+            return SurveyAnswer::Witness(serving.iter().filter_map(id).collect());
         }
         if let Some(successor) = status.get(REPLACED_BY) {
             let successor = id(successor);
-            return Answer::Replaced { cluster, successor };
+            return SurveyAnswer::Replaced { cluster, successor };
         }
         if is_new(status) || status["not_ready"]["code"] == "removed" {
-            return Answer::Nothing;
+            return SurveyAnswer::Nothing;
         }
         let waits = status["waiting_for"].as_array();
         let is_led = |group: &Value| {
             !group["leader"].is_null() && waits.is_none_or(|waits| !waits.contains(&group["group"]))
         };
         let mut groups = status["groups"].as_array().into_iter().flatten();
-        Answer::Member {
+        SurveyAnswer::Member {
             node: NodeId(status["id"].as_u64().unwrap_or_default()),
             cluster,
             serves: groups.any(is_led),
@@ -120,22 +120,22 @@ impl Beginning<'_> {
 
 /// The answers of the known nodes, by address.
 #[derive(Debug, Default)]
-pub struct Survey(Vec<(String, Answer)>);
+pub struct Survey(Vec<(String, SurveyAnswer)>);
 
 impl Survey {
     /// Asks all `addresses` at the same time. The `stranger` is answered by each cluster of the
     /// name.
     pub async fn of(stranger: &Transport, addresses: &BTreeSet<String>) -> Survey {
         let asked = addresses.iter();
-        let asked =
-            asked.map(|address| async { (address.clone(), Answer::at(stranger, address).await) });
+        let asked = asked
+            .map(|address| async { (address.clone(), SurveyAnswer::at(stranger, address).await) });
         Survey(join_all(asked).await)
     }
 
     /// Disregards refusals at `addresses`, which may belong to a cluster with another name.
     pub fn disregard_refusals(&mut self, addresses: &BTreeSet<String>) {
         self.0.retain(|(address, answer)| {
-            !(matches!(answer, Answer::Unclear(_)) && addresses.contains(address))
+            !(matches!(answer, SurveyAnswer::Unclear(_)) && addresses.contains(address))
         });
     }
 
@@ -159,7 +159,9 @@ impl Survey {
             return false;
         };
         let others = self.0.iter().filter_map(|(_, answer)| match answer {
-            Answer::Member { node, cluster, .. } if beginning.continues(*cluster) => Some(*node),
+            SurveyAnswer::Member { node, cluster, .. } if beginning.continues(*cluster) => {
+                Some(*node)
+            }
             _ => None,
         });
         let there: BTreeSet<NodeId> = others.chain([own]).collect();
@@ -175,10 +177,10 @@ impl Survey {
         let mut clusters = Vec::new();
         for (_, answer) in &self.0 {
             match answer {
-                Answer::Member { cluster, .. } => clusters.extend(*cluster),
-                Answer::Replaced { successor, .. } => clusters.extend(*successor),
-                Answer::Witness(serving) => clusters.extend(serving.iter().copied()),
-                Answer::Nothing | Answer::Unclear(_) => {}
+                SurveyAnswer::Member { cluster, .. } => clusters.extend(*cluster),
+                SurveyAnswer::Replaced { successor, .. } => clusters.extend(*successor),
+                SurveyAnswer::Witness(serving) => clusters.extend(serving.iter().copied()),
+                SurveyAnswer::Nothing | SurveyAnswer::Unclear(_) => {}
             }
         }
         Replacement {
@@ -188,26 +190,26 @@ impl Survey {
     }
 }
 
-fn objection(address: &str, answer: &Answer, beginning: Beginning<'_>) -> Option<String> {
+fn objection(address: &str, answer: &SurveyAnswer, beginning: Beginning<'_>) -> Option<String> {
     let named = |cluster: &Option<ClusterId>| match cluster {
         Some(id) => format!("the cluster {id}"),
         None => "a cluster of this name".to_owned(),
     };
     Some(match answer {
-        Answer::Nothing => return None,
-        Answer::Unclear(reason) => format!(
+        SurveyAnswer::Nothing => return None,
+        SurveyAnswer::Unclear(reason) => format!(
             "a node answers, but not whether it serves ({reason}): correct this, and start the node"
         ),
-        Answer::Witness(serving) => format!(
+        SurveyAnswer::Witness(serving) => format!(
             "the witness at {address} has just heard from the cluster {}, which serves clients: repair the network to it",
             serving.first()?
         ),
-        Answer::Replaced { cluster, successor } if beginning.continues(*cluster) => format!(
+        SurveyAnswer::Replaced { cluster, successor } if beginning.continues(*cluster) => format!(
             "the node at {address} knows that {} has replaced the data of this node: join that cluster with an empty \
              data directory",
             named(successor)
         ),
-        Answer::Replaced { successor, .. }
+        SurveyAnswer::Replaced { successor, .. }
             if successor.is_some() && !beginning.continues(*successor) =>
         {
             format!(
@@ -215,8 +217,8 @@ fn objection(address: &str, answer: &Answer, beginning: Beginning<'_>) -> Option
                 named(successor)
             )
         }
-        Answer::Replaced { .. } => return None,
-        Answer::Member {
+        SurveyAnswer::Replaced { .. } => return None,
+        SurveyAnswer::Member {
             node,
             cluster,
             serves: true,
@@ -224,12 +226,12 @@ fn objection(address: &str, answer: &Answer, beginning: Beginning<'_>) -> Option
             "node {node} at {address} serves {}: a node with an empty data directory joins it, and gets all its data",
             named(cluster)
         ),
-        Answer::Member { node, cluster, .. } if !beginning.continues(*cluster) => format!(
+        SurveyAnswer::Member { node, cluster, .. } if !beginning.continues(*cluster) => format!(
             "node {node} at {address} has data of {}, and waits for a majority: start the other nodes, or continue \
              with the data of that node",
             named(cluster)
         ),
-        Answer::Member { node, .. } => match beginning {
+        SurveyAnswer::Member { node, .. } => match beginning {
             Beginning::Promotion { standbys, .. } if !standbys.contains(node) => format!(
                 "node {node} of the other region still answers at {address}: start the other nodes of that region, or \
                  stop this one"
@@ -251,15 +253,20 @@ mod tests {
     fn a_node_serves_if_it_has_a_group_with_a_leader_that_it_does_not_wait_for() {
         let serves = |leader: Value, waiting_for: Value| {
             let groups = json!([{ "group": "meta", "leader": leader }]);
-            match Answer::of(&json!({ "id": 2, "groups": groups, "waiting_for": waiting_for })) {
-                Answer::Member { serves, .. } => serves,
+            match SurveyAnswer::of(
+                &json!({ "id": 2, "groups": groups, "waiting_for": waiting_for }),
+            ) {
+                SurveyAnswer::Member { serves, .. } => serves,
                 other => panic!("{other:?}"),
             }
         };
         assert!(serves(json!(1), json!([])));
         assert!(!serves(json!(1), json!(["meta"])));
         assert!(!serves(json!(null), json!([])));
-        assert_eq!(Answer::of(&json!({ "founds": true })), Answer::Nothing);
+        assert_eq!(
+            SurveyAnswer::of(&json!({ "founds": true })),
+            SurveyAnswer::Nothing
+        );
     }
 
     #[test]
@@ -285,18 +292,18 @@ mod tests {
                 standbys: &standbys,
             },
         ];
-        let member = |node, cluster, serves| Answer::Member {
+        let member = |node, cluster, serves| SurveyAnswer::Member {
             node: NodeId(node),
             cluster,
             serves,
         };
-        let replaced = |cluster, successor| Answer::Replaced { cluster, successor };
+        let replaced = |cluster, successor| SurveyAnswer::Replaced { cluster, successor };
         // Whether a backup, a recovery and a promotion are refused.
         let table = [
-            (Answer::Nothing, [false; 3]),
-            (Answer::Witness(Vec::new()), [false; 3]),
-            (Answer::Witness(own.into_iter().collect()), [true; 3]),
-            (Answer::Unclear("UnknownIssuer".to_owned()), [true; 3]),
+            (SurveyAnswer::Nothing, [false; 3]),
+            (SurveyAnswer::Witness(Vec::new()), [false; 3]),
+            (SurveyAnswer::Witness(own.into_iter().collect()), [true; 3]),
+            (SurveyAnswer::Unclear("UnknownIssuer".to_owned()), [true; 3]),
             (member(5, own, true), [true; 3]),
             (member(5, other, false), [true; 3]),
             (member(2, own, false), [true; 3]),

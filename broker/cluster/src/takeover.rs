@@ -20,7 +20,7 @@ use super::groups::LocalGroups;
 use super::lease::LeaseKeeper;
 use super::options::WitnessOptions;
 use super::replacement::Replacement;
-use super::silence::{Silence, verdict};
+use super::silence::{LeaseSilence, verdict};
 use meridian_base::runtime;
 use meridian_base::small_file;
 
@@ -29,7 +29,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The leases and the promise of a node that stands by.
 struct Consent {
-    silence: Silence,
+    silence: LeaseSilence,
     /// When the node has promised to grant no more leases.
     promised: Option<Instant>,
     /// Keeps the promise over a restart.
@@ -40,7 +40,7 @@ impl Consent {
     fn new(data_dir: &Path) -> Self {
         let (now, marker) = (runtime::now(), data_dir.join("takeover-promised"));
         Consent {
-            silence: Silence::since(now),
+            silence: LeaseSilence::since(now),
             promised: marker.exists().then_some(now),
             marker,
         }
@@ -141,7 +141,7 @@ impl TakeoverVoter {
         let standbys = self.groups.meta.standbys();
         let others = standbys.iter().filter(|node| **node != self.groups.id);
         let question = || request::Body::Takeover(takeover.clone());
-        let asked = others.map(|node| self.groups.peers.ask(*node, question(), witness.patience()));
+        let asked = others.map(|node| self.groups.peers.ask(*node, question(), witness.timeout()));
         let mut granted = 1;
         for answer in join_all(asked).await {
             match answer {
@@ -252,7 +252,7 @@ pub async fn run(voter: Arc<TakeoverVoter>, mut stop: watch::Receiver<bool>) {
         if !stands_by {
             let now = runtime::now();
             let mut consent = voter.consent.lock();
-            consent.silence = Silence::since(now);
+            consent.silence = LeaseSilence::since(now);
             // The node may only seem to serve because it has not read its log yet.
             if voter.keeper.readiness.waiting_for().is_empty() {
                 consent.release(now);

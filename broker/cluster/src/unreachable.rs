@@ -16,7 +16,7 @@ pub(super) const ONE_WAY_STEP: &str = "open the firewall for this direction; if 
 
 /// The cause why a node does not answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Cause {
+pub(super) enum UnreachableCause {
     /// The certificate that it shows has expired.
     ItsCertificateExpired,
     /// It does not accept the certificate of the node that asks, because that has expired.
@@ -50,54 +50,73 @@ pub(super) enum Cause {
 }
 
 /// Parts of the errors of TLS, of the system and of the handshake. The first match counts.
-const CAUSES: [(&str, Cause); 20] = [
-    ("alert: CertificateExpired", Cause::OwnCertificateExpired),
-    ("certificate expired", Cause::ItsCertificateExpired),
-    ("UnknownIssuer", Cause::ItsCertificateUnsigned),
-    ("alert: UnknownCA", Cause::OwnCertificateUnsigned),
+const CAUSES: [(&str, UnreachableCause); 20] = [
+    (
+        "alert: CertificateExpired",
+        UnreachableCause::OwnCertificateExpired,
+    ),
+    (
+        "certificate expired",
+        UnreachableCause::ItsCertificateExpired,
+    ),
+    ("UnknownIssuer", UnreachableCause::ItsCertificateUnsigned),
+    ("alert: UnknownCA", UnreachableCause::OwnCertificateUnsigned),
     // Two authorities with the same name.
-    ("BadSignature", Cause::ItsCertificateUnsigned),
-    ("alert: DecryptError", Cause::OwnCertificateUnsigned),
-    ("not valid for name", Cause::CertificateName),
-    ("certificate", Cause::Certificate),
-    ("received fatal alert", Cause::Certificate),
-    ("received corrupt message", Cause::OtherProtocol),
-    ("bytes; the limit is", Cause::OtherProtocol),
-    ("different clusters with the name", Cause::OtherCluster),
-    ("different clusters", Cause::OtherName),
-    ("each node needs its own id", Cause::Twin),
-    ("the address belongs to node", Cause::WrongNode),
-    (DIALLED_ITSELF, Cause::WrongNode),
-    (STARTING, Cause::Starting),
-    ("has no data yet", Cause::Starting),
-    ("refused this node", Cause::Refused),
-    ("Connection refused", Cause::NotRunning),
+    ("BadSignature", UnreachableCause::ItsCertificateUnsigned),
+    (
+        "alert: DecryptError",
+        UnreachableCause::OwnCertificateUnsigned,
+    ),
+    ("not valid for name", UnreachableCause::CertificateName),
+    ("certificate", UnreachableCause::Certificate),
+    ("received fatal alert", UnreachableCause::Certificate),
+    ("received corrupt message", UnreachableCause::OtherProtocol),
+    ("bytes; the limit is", UnreachableCause::OtherProtocol),
+    (
+        "different clusters with the name",
+        UnreachableCause::OtherCluster,
+    ),
+    ("different clusters", UnreachableCause::OtherName),
+    ("each node needs its own id", UnreachableCause::Twin),
+    ("the address belongs to node", UnreachableCause::WrongNode),
+    (DIALLED_ITSELF, UnreachableCause::WrongNode),
+    (STARTING, UnreachableCause::Starting),
+    ("has no data yet", UnreachableCause::Starting),
+    ("refused this node", UnreachableCause::Refused),
+    ("Connection refused", UnreachableCause::NotRunning),
 ];
 
-impl Cause {
+impl UnreachableCause {
     /// Finds the cause in the transport's error text.
-    pub(super) fn of(reason: &str) -> Cause {
+    pub(super) fn of(reason: &str) -> UnreachableCause {
         let found = CAUSES.iter().find(|(part, _)| reason.contains(part));
-        found.map_or(Cause::Silent, |(_, cause)| *cause)
+        found.map_or(UnreachableCause::Silent, |(_, cause)| *cause)
     }
 
     /// Whether a process runs at the address, and will not work with the node that asks.
     pub(super) fn is_refusal(self) -> bool {
-        !matches!(self, Cause::Starting | Cause::NotRunning | Cause::Silent)
+        !matches!(
+            self,
+            UnreachableCause::Starting | UnreachableCause::NotRunning | UnreachableCause::Silent
+        )
     }
 
     /// Adds the setting that is wrong to the `failure` of node `own` to reach node `other`.
     pub(super) fn explain(self, own: NodeId, other: NodeId, failure: &str) -> String {
         let setting = match self {
-            Cause::ItsCertificateExpired => format!("cluster.cert of node {other} has expired"),
-            Cause::OwnCertificateExpired => format!("cluster.cert of node {own} has expired"),
-            Cause::ItsCertificateUnsigned => {
+            UnreachableCause::ItsCertificateExpired => {
+                format!("cluster.cert of node {other} has expired")
+            }
+            UnreachableCause::OwnCertificateExpired => {
+                format!("cluster.cert of node {own} has expired")
+            }
+            UnreachableCause::ItsCertificateUnsigned => {
                 format!("cluster.ca of node {own} has not signed cluster.cert of node {other}")
             }
-            Cause::OwnCertificateUnsigned => {
+            UnreachableCause::OwnCertificateUnsigned => {
                 format!("cluster.ca of node {other} has not signed cluster.cert of node {own}")
             }
-            Cause::CertificateName => {
+            UnreachableCause::CertificateName => {
                 format!("cluster.cert of node {other} does not fit cluster.name of node {own}")
             }
             _ => return failure.to_owned(),
@@ -107,80 +126,87 @@ impl Cause {
 
     pub(super) fn code(self) -> &'static str {
         match self {
-            Cause::ItsCertificateExpired => "certificate_expired",
-            Cause::OwnCertificateExpired => "own_certificate_expired",
-            Cause::WrongNode => "wrong_node",
-            Cause::Starting => "starting",
-            Cause::NotRunning => "not_running",
-            Cause::Silent => "silent",
+            UnreachableCause::ItsCertificateExpired => "certificate_expired",
+            UnreachableCause::OwnCertificateExpired => "own_certificate_expired",
+            UnreachableCause::WrongNode => "wrong_node",
+            UnreachableCause::Starting => "starting",
+            UnreachableCause::NotRunning => "not_running",
+            UnreachableCause::Silent => "silent",
             _ => "refused",
         }
     }
 
     pub(super) fn next_step(self) -> &'static str {
         match self {
-            Cause::ItsCertificateExpired | Cause::OwnCertificateExpired => {
+            UnreachableCause::ItsCertificateExpired | UnreachableCause::OwnCertificateExpired => {
                 "replace cluster.cert on each node whose certificate has expired, and restart that node"
             }
-            Cause::ItsCertificateUnsigned | Cause::OwnCertificateUnsigned => {
+            UnreachableCause::ItsCertificateUnsigned | UnreachableCause::OwnCertificateUnsigned => {
                 "give all nodes the same cluster.ca, and each one a cluster.cert that this authority has signed; restart \
                  the nodes whose files have changed"
             }
-            Cause::CertificateName => {
+            UnreachableCause::CertificateName => {
                 "give all nodes the same cluster.name, and each one a cluster.cert with the DNS name NAME.meridian; \
                  restart the nodes whose files have changed"
             }
-            Cause::Certificate => {
+            UnreachableCause::Certificate => {
                 "check the clocks of both machines, and run `meridian config check` on them; replace the cluster.cert \
                  that is wrong, and restart its node"
             }
-            Cause::OtherProtocol => {
+            UnreachableCause::OtherProtocol => {
                 "set cluster.cert, cluster.key and cluster.ca on all nodes or on none, and check that the address is that \
                  of cluster.bind; restart the nodes whose files have changed"
             }
-            Cause::OtherName => {
+            UnreachableCause::OtherName => {
                 "give all nodes the same cluster.name; if the address belongs to another cluster now, write the present \
                  addresses into cluster.seeds; restart the nodes whose files have changed"
             }
-            Cause::OtherCluster => {
+            UnreachableCause::OtherCluster => {
                 "two clusters have this name, and their data cannot be merged: keep the one that serves the clients. Stop \
                  each node of the other one, move its data directory away, and start it with its own node.id and with \
                  the nodes of the kept cluster in cluster.seeds (docs/operating/troubleshooting.md, \"Two clusters with one name\")"
             }
-            Cause::Twin => {
+            UnreachableCause::Twin => {
                 "two processes run as one node: if a machine was copied, stop the copy; start a new node with its own \
                  node.id and an empty data directory"
             }
-            Cause::WrongNode => {
+            UnreachableCause::WrongNode => {
                 "if the node has another address now, write it into its cluster.advertise and into cluster.seeds of all \
                  nodes, and restart them"
             }
-            Cause::Refused => {
+            UnreachableCause::Refused => {
                 "remove the cause that the reason names; the nodes keep their data, and try again"
             }
-            Cause::Starting => "wait until it has started; its log has the reason if it waits",
-            Cause::NotRunning => "start it again",
-            Cause::Silent => "start its machine, or repair the network between the nodes",
+            UnreachableCause::Starting => {
+                "wait until it has started; its log has the reason if it waits"
+            }
+            UnreachableCause::NotRunning => "start it again",
+            UnreachableCause::Silent => {
+                "start its machine, or repair the network between the nodes"
+            }
         }
     }
 }
 
 /// Whether a request has failed because no node runs at the address, or none can be reached.
-pub(super) fn is_away(reason: &str) -> bool {
-    matches!(Cause::of(reason), Cause::NotRunning | Cause::Silent)
+pub(super) fn is_unreachable(reason: &str) -> bool {
+    matches!(
+        UnreachableCause::of(reason),
+        UnreachableCause::NotRunning | UnreachableCause::Silent
+    )
 }
 
 /// The next step for a node without data, if `reasons` show that a setting keeps it from its seeds.
 pub(super) fn step_for_refusal(reasons: &str) -> Option<&'static str> {
-    let cause = Cause::of(reasons);
-    (cause.is_refusal() && cause != Cause::Refused).then(|| cause.next_step())
+    let cause = UnreachableCause::of(reasons);
+    (cause.is_refusal() && cause != UnreachableCause::Refused).then(|| cause.next_step())
 }
 
 /// Describes a node that has no data and is in no cluster, by the status that it reports. Once it
 /// waits, the status has the reason.
 pub(super) fn without_data(status: &Value) -> Value {
     let waits = &status[WAITS];
-    let cause = Cause::Starting;
+    let cause = UnreachableCause::Starting;
     json!({
         "code": cause.code(),
         "reason": waits["reason"].as_str().unwrap_or(STARTING),
@@ -213,39 +239,45 @@ mod tests {
             (
                 "the request was not handled: 10.0.0.2:7883: invalid peer certificate: certificate expired: \
                  verification time 1766261000 (UNIX), but certificate is not valid after 1766260000 (1000 seconds ago)",
-                Cause::ItsCertificateExpired,
+                UnreachableCause::ItsCertificateExpired,
             ),
             (
                 "the request was not handled: received fatal alert: CertificateExpired",
-                Cause::OwnCertificateExpired,
+                UnreachableCause::OwnCertificateExpired,
             ),
-            (STARTING, Cause::Starting),
-            ("Connection refused (os error 111)", Cause::NotRunning),
+            (STARTING, UnreachableCause::Starting),
+            (
+                "Connection refused (os error 111)",
+                UnreachableCause::NotRunning,
+            ),
             (
                 "the other node refused this node: the nodes belong to different clusters",
-                Cause::OtherName,
+                UnreachableCause::OtherName,
             ),
             (
                 "the other node refused this node: it is too old",
-                Cause::Refused,
+                UnreachableCause::Refused,
             ),
             (
                 "invalid peer certificate: UnknownIssuer",
-                Cause::ItsCertificateUnsigned,
+                UnreachableCause::ItsCertificateUnsigned,
             ),
             (
                 "received fatal alert: UnknownCA",
-                Cause::OwnCertificateUnsigned,
+                UnreachableCause::OwnCertificateUnsigned,
             ),
-            ("received fatal alert: BadCertificate", Cause::Certificate),
+            (
+                "received fatal alert: BadCertificate",
+                UnreachableCause::Certificate,
+            ),
             (
                 "a message has 352518912 bytes; the limit is 4096",
-                Cause::OtherProtocol,
+                UnreachableCause::OtherProtocol,
             ),
-            ("No route to host (os error 113)", Cause::Silent),
-            ("no answer", Cause::Silent),
+            ("No route to host (os error 113)", UnreachableCause::Silent),
+            ("no answer", UnreachableCause::Silent),
         ] {
-            assert_eq!(Cause::of(reason), cause, "{reason}");
+            assert_eq!(UnreachableCause::of(reason), cause, "{reason}");
         }
     }
 }

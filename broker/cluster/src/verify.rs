@@ -15,22 +15,22 @@ use tokio::sync::watch;
 use super::groups::LocalGroups;
 
 /// How long a replica may take to reach the entry, and to read all its data.
-const TAKE_MAX: Duration = Duration::from_secs(120);
+const FINGERPRINT_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long one question to another node may take.
-const ASK_MAX: Duration = Duration::from_secs(5);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause between two questions.
-const AGAIN: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The copies of a group at one entry of its log.
 #[derive(Debug)]
-pub struct Comparison {
+pub struct ReplicaComparison {
     /// Index of the entry.
     pub index: u64,
     /// The fingerprint of each node, or the reason why there is none.
     pub replicas: BTreeMap<NodeId, Result<Fingerprint, String>>,
 }
 
-impl Comparison {
+impl ReplicaComparison {
     /// Whether all were compared, and none differs.
     #[must_use]
     pub fn all_equal(&self) -> bool {
@@ -68,13 +68,16 @@ impl Comparison {
 ///
 /// # Errors
 /// The reason why there is nothing to compare.
-pub async fn compare_replicas(groups: &LocalGroups, group: &str) -> Result<Comparison, String> {
+pub async fn compare_replicas(
+    groups: &LocalGroups,
+    group: &str,
+) -> Result<ReplicaComparison, String> {
     let status = groups.status(group).ok_or("unknown group")?;
     let index = match status.leader {
         Some(leader) if leader == groups.id => take_fingerprints(groups, group).await?,
         Some(leader) => {
             let request = request::Body::TakeFingerprints(group.to_owned());
-            match groups.peers.ask(leader, request, ASK_MAX).await {
+            match groups.peers.ask(leader, request, ANSWER_TIMEOUT).await {
                 Ok(reply::Body::Index(index)) => index,
                 Ok(reply::Body::Refusal(refusal)) => return Err(refusal.reason),
                 Ok(_) => return Err("the leader sent an unexpected answer".to_owned()),
@@ -89,7 +92,7 @@ pub async fn compare_replicas(groups: &LocalGroups, group: &str) -> Result<Compa
         (*node, taken)
     });
     let replicas = futures::future::join_all(taken).await.into_iter().collect();
-    let comparison = Comparison { index, replicas };
+    let comparison = ReplicaComparison { index, replicas };
     let result = match (comparison.all_equal(), comparison.diverged().is_empty()) {
         (true, _) => "equal",
         (_, false) => "differs",
@@ -112,7 +115,7 @@ pub async fn compare_replicas(groups: &LocalGroups, group: &str) -> Result<Compa
             stop_if_diverged(groups, &diverged);
         } else if let Err(error) = groups
             .peers
-            .ask(node, request::Body::Diverged(diverged), ASK_MAX)
+            .ask(node, request::Body::Diverged(diverged), ANSWER_TIMEOUT)
             .await
         {
             // The replica is compared again the next time.
@@ -161,7 +164,7 @@ async fn fingerprint_of(
     group: &str,
     index: u64,
 ) -> Result<Fingerprint, String> {
-    let deadline = Instant::now() + TAKE_MAX;
+    let deadline = Instant::now() + FINGERPRINT_TIMEOUT;
     let mut last = "the replica has not reached that entry".to_owned();
     while Instant::now() < deadline {
         let at = v1::FingerprintAt {
@@ -173,7 +176,7 @@ async fn fingerprint_of(
         } else {
             groups
                 .peers
-                .ask(node, request::Body::Fingerprint(at), ASK_MAX)
+                .ask(node, request::Body::Fingerprint(at), ANSWER_TIMEOUT)
                 .await
         };
         match answer {
@@ -194,7 +197,7 @@ async fn fingerprint_of(
                 }
             }
         }
-        tokio::time::sleep(AGAIN).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
     Err(last)
 }
@@ -264,7 +267,7 @@ pub async fn run(groups: Arc<LocalGroups>, every: Duration, mut stop: watch::Rec
 mod tests {
     use super::*;
 
-    fn comparison(hashes: &[Option<&str>]) -> Comparison {
+    fn comparison(hashes: &[Option<&str>]) -> ReplicaComparison {
         let replica = |hash: &Option<&str>| match hash {
             Some(hash) => Ok(Fingerprint {
                 hash: (*hash).to_owned(),
@@ -273,7 +276,7 @@ mod tests {
             }),
             None => Err("down".to_owned()),
         };
-        Comparison {
+        ReplicaComparison {
             index: 7,
             replicas: (1..).map(NodeId).zip(hashes.iter().map(replica)).collect(),
         }

@@ -23,13 +23,13 @@ use meridian_core::references::References;
 use meridian_core::shards::Intake;
 
 /// Reports that are older than this do not count.
-const VALID: Duration = Duration::from_secs(3);
+const REPORT_LIFETIME: Duration = Duration::from_secs(3);
 /// A flush that takes less than this is never slow.
-const SLOW_MIN: Duration = Duration::from_millis(200);
+const SLOW_LATENCY_MIN: Duration = Duration::from_millis(200);
 /// A flush is slow if it takes this many times as long as the fastest one of the other nodes.
 const SLOW_TIMES: u32 = 5;
 /// How long a disk that was slow counts as slow.
-const SLOW_FOR: Duration = Duration::from_secs(10);
+const SLOW_WINDOW: Duration = Duration::from_secs(10);
 
 /// The reports of all nodes; see the module.
 pub struct Vitals {
@@ -40,12 +40,12 @@ pub struct Vitals {
     /// Whether this node is about to stop.
     stopping: AtomicBool,
     pub(super) clocks: Arc<Clocks>,
-    others: Mutex<BTreeMap<NodeId, NodeReport>>,
+    others: Mutex<BTreeMap<NodeId, VitalsReport>>,
     pub(super) changed: watch::Sender<()>,
 }
 
 #[derive(Debug, Clone, Copy)]
-struct NodeReport {
+struct VitalsReport {
     at: Instant,
     disk: SpaceLevel,
     flush: Option<Duration>,
@@ -55,7 +55,7 @@ struct NodeReport {
     one_way_links: u32,
 }
 
-impl NodeReport {
+impl VitalsReport {
     /// Whether the node should lead no group.
     fn is_unfit(self) -> bool {
         self.disk > SpaceLevel::Ample || self.slow || self.stopping
@@ -163,7 +163,7 @@ impl Vitals {
 
     fn slow_flush(&self) -> Option<Duration> {
         let (last, flush) = (*self.slow.lock())?;
-        (runtime::since(last) < SLOW_FOR).then_some(flush)
+        (runtime::since(last) < SLOW_WINDOW).then_some(flush)
     }
 
     /// Compares the flushes of this node with the others'.
@@ -191,7 +191,7 @@ impl Vitals {
     /// Records the report of node `from`.
     pub(super) fn record(&self, from: NodeId, vitals: &v1::Vitals) {
         self.clocks.record(from, vitals.wall_ms);
-        let report = NodeReport {
+        let report = VitalsReport {
             at: runtime::now(),
             disk: disk_from_wire(vitals.disk()),
             flush: (vitals.flush_us > 0).then(|| Duration::from_micros(vitals.flush_us)),
@@ -201,7 +201,7 @@ impl Vitals {
             one_way_links: vitals.one_way_links,
         };
         let before = self.others.lock().insert(from, report);
-        let state = |report: NodeReport| (report.disk, report.slow, report.stopping);
+        let state = |report: VitalsReport| (report.disk, report.slow, report.stopping);
         if before.is_none_or(|before| state(before) != state(report)) {
             self.changed.send_replace(());
         }
@@ -213,9 +213,9 @@ impl Vitals {
     }
 
     /// Returns the recent reports of the other nodes.
-    fn reports(&self) -> BTreeMap<NodeId, NodeReport> {
+    fn reports(&self) -> BTreeMap<NodeId, VitalsReport> {
         let mut others = self.others.lock();
-        others.retain(|_, report| runtime::since(report.at) < VALID);
+        others.retain(|_, report| runtime::since(report.at) < REPORT_LIFETIME);
         others.clone()
     }
 
@@ -266,7 +266,7 @@ impl Vitals {
 /// counts as slow.
 fn is_slow(own: Duration, others: &[Duration]) -> bool {
     let fastest = others.iter().min();
-    own >= SLOW_MIN && fastest.is_some_and(|fastest| own >= *fastest * SLOW_TIMES)
+    own >= SLOW_LATENCY_MIN && fastest.is_some_and(|fastest| own >= *fastest * SLOW_TIMES)
 }
 
 fn disk_to_wire(level: SpaceLevel) -> v1::DiskSpace {

@@ -20,7 +20,7 @@ use serde_json::json;
 
 use super::ClusterOptions;
 use super::questions::{SERVING, refuse};
-use super::silence::{Silence, verdict};
+use super::silence::{LeaseSilence, verdict};
 use meridian_base::small_file;
 use meridian_base::startup::StartError;
 
@@ -50,7 +50,7 @@ pub async fn start_witness(
         versions: Versions::default(),
         is_member: true,
     };
-    Ok(Transport::bind(options, Arc::new(Answers(Mutex::new(witness)))).await?)
+    Ok(Transport::bind(options, Arc::new(WitnessHandler(Mutex::new(witness)))).await?)
 }
 
 struct Witness {
@@ -58,7 +58,7 @@ struct Witness {
     started: Instant,
     takeovers: Takeovers,
     /// By cluster.
-    silences: BTreeMap<String, Silence>,
+    silences: BTreeMap<String, LeaseSilence>,
     /// By cluster: until when it counts as serving.
     serving: BTreeMap<String, Instant>,
 }
@@ -118,7 +118,7 @@ impl Witness {
             }
         }
         let silence = self.silences.entry(cluster.clone());
-        silence.or_insert(Silence::since(now)).end(lease, now);
+        silence.or_insert(LeaseSilence::since(now)).end(lease, now);
         if lease.serves {
             // A node asks ten times within `takeover_after`.
             let recent = Duration::from_millis(lease.takeover_after_ms / 4);
@@ -138,7 +138,7 @@ impl Witness {
             return Ok(replaced);
         }
         let silence = self.silences.get(cluster).copied();
-        let silence = silence.unwrap_or(Silence::since(self.started));
+        let silence = silence.unwrap_or(LeaseSilence::since(self.started));
         let objection = silence.objection(takeover, now);
         if objection.is_none() && !takeover.trial {
             self.record(cluster, from, "")?;
@@ -169,9 +169,9 @@ impl Witness {
     }
 }
 
-struct Answers(Mutex<Witness>);
+struct WitnessHandler(Mutex<Witness>);
 
-impl Handler for Answers {
+impl Handler for WitnessHandler {
     fn request(&self, from: NodeId, body: Bytes) -> BoxFuture<'static, Bytes> {
         let body = match v1::Request::decode(body) {
             Ok(request) => self.0.lock().answer(from, request.body, Instant::now()),

@@ -11,14 +11,14 @@ const SAVED_MAX: usize = 16 << 10;
 
 /// The bytes that may be sent to the client.
 #[derive(Debug)]
-pub(crate) struct Allowance {
+pub(crate) struct SendAllowance {
     /// `None` for an address that is proved.
     bytes_left: Option<usize>,
 }
 
-impl Allowance {
+impl SendAllowance {
     pub(crate) fn new(is_proved: bool) -> Self {
-        Allowance {
+        SendAllowance {
             bytes_left: (!is_proved).then_some(0),
         }
     }
@@ -59,7 +59,7 @@ mod tests {
 
     #[test]
     fn an_address_that_may_be_forged_gets_three_times_what_came_from_it() {
-        let mut allowance = Allowance::new(false);
+        let mut allowance = SendAllowance::new(false);
         assert!(!allowance.take(1));
         allowance.received(10);
         assert!(allowance.take(20) && !allowance.take(11) && allowance.take(10));

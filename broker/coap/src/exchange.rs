@@ -8,26 +8,26 @@ use std::time::{Duration, Instant};
 
 use coap_lite::{CoapOption, MessageClass, MessageType, Packet};
 
-use crate::allowance::Allowance;
+use crate::allowance::SendAllowance;
 use crate::block::{Block, EXPONENT_MAX};
 use crate::message::{
-    self, ECHO, Method, Notification, Request, RequestId, Response, Status, TransferKey, block_in,
-    empty, encode,
+    self, CoapRequest, ECHO, Method, Notification, RequestId, Response, Status, TransferKey,
+    block_in, empty, encode,
 };
-use crate::outbox::{Due, Kind, Outbox};
+use crate::outbox::{Due, Outbox, OutboxKind};
 use crate::repeats::{LIFETIME, Repeats, Seen};
-use crate::transfer::{Step, Transfers, too_large};
+use crate::transfer::{TransferStep, Transfers, too_large};
 
 /// How long an answer may travel with the acknowledgement. Clients repeat their requests after 2 s.
-const TOGETHER_MAX: Duration = Duration::from_secs(1);
+const PIGGYBACK_TIMEOUT: Duration = Duration::from_secs(1);
 /// Requests of one client that may wait for their answers.
 const OPEN_MAX: usize = 32;
 /// How long a client may take for the next block of a message.
-const FETCHED_MAX: Duration = Duration::from_secs(93);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(93);
 
 /// Options of [`Exchange::new`].
 #[derive(Debug, Clone, Copy)]
-pub struct Options {
+pub struct ExchangeOptions {
     /// Largest payload of a request, in all its blocks.
     pub payload_bytes_max: usize,
     /// Whether the client has proved that it receives at its address.
@@ -40,9 +40,9 @@ pub struct Options {
 
 /// Something that the caller has to act on.
 #[derive(Debug, PartialEq)]
-pub enum Event {
+pub enum ExchangeEvent {
     /// A request, which needs an answer: [`Exchange::respond`].
-    Request(RequestId, Request),
+    Request(RequestId, CoapRequest),
     /// The client has the last notification.
     Notified,
     /// The client wants no notifications for that token any more, or does not answer them.
@@ -51,7 +51,7 @@ pub enum Event {
 
 /// A request without an answer.
 #[derive(Debug)]
-struct Open {
+struct OpenRequest {
     request: RequestId,
     /// Number of its message.
     id: u16,
@@ -69,7 +69,7 @@ struct Open {
 
 /// A notification that the client fetches in blocks (RFC 7959 §2.4).
 #[derive(Debug)]
-struct Long {
+struct BlockwiseNotification {
     notification: Notification,
     until: Instant,
 }
@@ -77,13 +77,13 @@ struct Long {
 /// See the module.
 #[derive(Debug)]
 pub struct Exchange {
-    options: Options,
-    allowance: Allowance,
+    options: ExchangeOptions,
+    allowance: SendAllowance,
     repeats: Repeats,
     transfers: Transfers,
     outbox: Outbox,
-    open: Vec<Open>,
-    long: Option<Long>,
+    open: Vec<OpenRequest>,
+    long: Option<BlockwiseNotification>,
     /// Exponent of the largest blocks that the client takes.
     exponent_max: u8,
     next_id: u16,
@@ -96,9 +96,9 @@ pub struct Exchange {
 impl Exchange {
     /// Begins with a client that is unknown so far.
     #[must_use]
-    pub fn new(options: Options, now: Instant) -> Self {
+    pub fn new(options: ExchangeOptions, now: Instant) -> Self {
         Exchange {
-            allowance: Allowance::new(options.is_proved),
+            allowance: SendAllowance::new(options.is_proved),
             repeats: Repeats::default(),
             transfers: Transfers::default(),
             outbox: Outbox::default(),
@@ -114,7 +114,7 @@ impl Exchange {
     }
 
     /// Takes a datagram of the client.
-    pub fn receive(&mut self, datagram: &[u8], now: Instant) -> Option<Event> {
+    pub fn receive(&mut self, datagram: &[u8], now: Instant) -> Option<ExchangeEvent> {
         self.last_received = now;
         self.allowance.received(datagram.len());
         let packet = match message::decode(datagram) {
@@ -129,12 +129,12 @@ impl Exchange {
         let id = packet.header.message_id;
         match (packet.header.get_type(), packet.header.code) {
             (MessageType::Acknowledgement, _) => {
-                let is_notified = self.outbox.remove(id)? == Kind::Notification;
+                let is_notified = self.outbox.remove(id)? == OutboxKind::Notification;
                 // The client has a long message only when it has fetched the last block.
-                (is_notified && self.long.is_none()).then_some(Event::Notified)
+                (is_notified && self.long.is_none()).then_some(ExchangeEvent::Notified)
             }
             (MessageType::Reset, _) => {
-                let is_refused = self.outbox.remove(id)? == Kind::Notification;
+                let is_refused = self.outbox.remove(id)? == OutboxKind::Notification;
                 is_refused.then(|| self.not_observed())
             }
             (_, MessageClass::Request(method)) => self.requested(&packet, method, datagram, now),
@@ -153,7 +153,7 @@ impl Exchange {
         method: Method,
         datagram: &[u8],
         now: Instant,
-    ) -> Option<Event> {
+    ) -> Option<ExchangeEvent> {
         let id = packet.header.message_id;
         let is_confirmable = packet.header.get_type() == MessageType::Confirmable;
         if let Seen::Before(answers) = self.repeats.check(id, datagram, now) {
@@ -163,20 +163,20 @@ impl Exchange {
             return None;
         }
         self.requests += 1;
-        let mut open = Open {
+        let mut open = OpenRequest {
             request: RequestId(self.requests),
             id,
             token: packet.get_token().to_vec(),
             is_confirmable,
             is_acknowledged: false,
-            acknowledge_at: now + TOGETHER_MAX,
+            acknowledge_at: now + PIGGYBACK_TIMEOUT,
             bytes: datagram.len(),
             block: None,
             repeats: None,
         };
         match self.read(packet, method, &mut open, now) {
             Ok(Some(request)) => {
-                let event = Event::Request(open.request, request);
+                let event = ExchangeEvent::Request(open.request, request);
                 self.open.push(open);
                 Some(event)
             }
@@ -187,7 +187,7 @@ impl Exchange {
             }
             Err((answer, is_notified)) => {
                 self.answer(&open, &answer, now);
-                is_notified.then_some(Event::Notified)
+                is_notified.then_some(ExchangeEvent::Notified)
             }
         }
     }
@@ -198,9 +198,9 @@ impl Exchange {
         &mut self,
         packet: &Packet,
         method: Method,
-        open: &mut Open,
+        open: &mut OpenRequest,
         now: Instant,
-    ) -> Result<Option<Request>, (Response, bool)> {
+    ) -> Result<Option<CoapRequest>, (Response, bool)> {
         let plain = |answer| (answer, false);
         let mut request = message::request(packet, method).map_err(plain)?;
         let echo = packet.get_first_option(ECHO);
@@ -235,9 +235,11 @@ impl Exchange {
             let bytes_max = self.options.payload_bytes_max;
             open.block = Some(block);
             match self.transfers.take(key, part, bytes_max, now) {
-                Step::Whole(payload) => request.payload = payload,
-                Step::Answer(answer) | Step::Again(_, Some(answer)) => return Err(plain(answer)),
-                Step::Again(first, None) => {
+                TransferStep::Whole(payload) => request.payload = payload,
+                TransferStep::Answer(answer) | TransferStep::Again(_, Some(answer)) => {
+                    return Err(plain(answer));
+                }
+                TransferStep::Again(first, None) => {
                     open.repeats = Some(first);
                     return Ok(None);
                 }
@@ -256,14 +258,14 @@ impl Exchange {
     pub fn respond(&mut self, request: RequestId, response: &Response, now: Instant) {
         self.transfers.answered(request, response);
         let is_answered =
-            |open: &mut Open| open.request == request || open.repeats == Some(request);
-        let answered: Vec<Open> = self.open.extract_if(.., is_answered).collect();
+            |open: &mut OpenRequest| open.request == request || open.repeats == Some(request);
+        let answered: Vec<OpenRequest> = self.open.extract_if(.., is_answered).collect();
         for open in &answered {
             self.answer(open, response, now);
         }
     }
 
-    fn answer(&mut self, open: &Open, response: &Response, now: Instant) {
+    fn answer(&mut self, open: &OpenRequest, response: &Response, now: Instant) {
         let (kind, id) = match (open.is_confirmable, open.is_acknowledged) {
             (true, false) => (MessageType::Acknowledgement, open.id),
             (true, true) => (MessageType::Confirmable, self.new_id()),
@@ -289,7 +291,8 @@ impl Exchange {
         }
         match kind {
             MessageType::Confirmable => {
-                self.outbox.add(id, Kind::Answer, datagram.clone(), now);
+                self.outbox
+                    .add(id, OutboxKind::Answer, datagram.clone(), now);
                 self.repeats.answered(open.id, datagram.clone());
             }
             MessageType::Acknowledgement => self.repeats.answered(open.id, datagram.clone()),
@@ -313,11 +316,11 @@ impl Exchange {
         let packet = response.packet(MessageType::Confirmable, id, &notification.token);
         let datagram = encode(&packet);
         self.outbox
-            .add(id, Kind::Notification, datagram.clone(), now);
+            .add(id, OutboxKind::Notification, datagram.clone(), now);
         self.send(datagram);
-        self.long = (!is_whole).then(|| Long {
+        self.long = (!is_whole).then(|| BlockwiseNotification {
             notification,
-            until: now + FETCHED_MAX,
+            until: now + FETCH_TIMEOUT,
         });
     }
 
@@ -326,34 +329,36 @@ impl Exchange {
         let id = self.new_id();
         let response = Response::new(status);
         let datagram = encode(&response.packet(MessageType::Confirmable, id, token));
-        self.outbox.add(id, Kind::Answer, datagram.clone(), now);
+        self.outbox
+            .add(id, OutboxKind::Answer, datagram.clone(), now);
         self.send(datagram);
     }
 
     /// Asks a client that observes, and was silent for long, whether it is still there. If it does
-    /// not answer, [`Event::NotObserved`] follows.
+    /// not answer, [`ExchangeEvent::NotObserved`] follows.
     pub fn probe(&mut self, now: Instant) {
         let id = self.new_id();
         let datagram = encode(&empty(MessageType::Confirmable, id));
-        self.outbox.add(id, Kind::Probe, datagram.clone(), now);
+        self.outbox
+            .add(id, OutboxKind::Probe, datagram.clone(), now);
         self.send(datagram);
     }
 
     /// Whether the client has not answered [`Exchange::probe`] yet.
     #[must_use]
     pub fn is_probing(&self) -> bool {
-        self.outbox.has(Kind::Probe)
+        self.outbox.has(OutboxKind::Probe)
     }
 
     /// Whether the client does not have the last notification yet.
     #[must_use]
     pub fn is_notifying(&self) -> bool {
-        self.outbox.has(Kind::Notification) || self.long.is_some()
+        self.outbox.has(OutboxKind::Notification) || self.long.is_some()
     }
 
     /// Answers a request for a later block of a notification. Also returns whether it is the last.
-    fn fetched(&mut self, request: &Request, block: Block, now: Instant) -> (Response, bool) {
-        let is_known = |long: &&mut Long| {
+    fn fetched(&mut self, request: &CoapRequest, block: Block, now: Instant) -> (Response, bool) {
+        let is_known = |long: &&mut BlockwiseNotification| {
             let bytes = long.notification.payload.len();
             long.notification.path == request.path && block.offset() < bytes
         };
@@ -361,10 +366,10 @@ impl Exchange {
             let answer = Response::new(Status::NotFound);
             return (answer.text("there is no such block"), false);
         };
-        long.until = now + FETCHED_MAX;
+        long.until = now + FETCH_TIMEOUT;
         let (answer, is_last) = content(&long.notification, block);
         // The client has the first block, even if its acknowledgement was lost.
-        self.outbox.clear(Kind::Notification);
+        self.outbox.clear(OutboxKind::Notification);
         if is_last {
             self.long = None;
         }
@@ -382,7 +387,7 @@ impl Exchange {
     }
 
     /// Does what is due. To be called again while it returns something.
-    pub fn timeout(&mut self, now: Instant) -> Option<Event> {
+    pub fn timeout(&mut self, now: Instant) -> Option<ExchangeEvent> {
         let mut acknowledged = Vec::new();
         for open in &mut self.open {
             if open.must_be_acknowledged() && open.acknowledge_at <= now {
@@ -399,8 +404,10 @@ impl Exchange {
             match due {
                 Due::Repeat(datagram) => self.send(datagram),
                 // The client has given up, too. It repeats a request that it still needs.
-                Due::GiveUp(Kind::Answer) => {}
-                Due::GiveUp(Kind::Notification | Kind::Probe) => return Some(self.not_observed()),
+                Due::GiveUp(OutboxKind::Answer) => {}
+                Due::GiveUp(OutboxKind::Notification | OutboxKind::Probe) => {
+                    return Some(self.not_observed());
+                }
             }
         }
         let is_late = self.long.as_ref().is_some_and(|long| long.until <= now);
@@ -426,11 +433,11 @@ impl Exchange {
         std::mem::take(&mut self.to_send)
     }
 
-    fn not_observed(&mut self) -> Event {
+    fn not_observed(&mut self) -> ExchangeEvent {
         self.long = None;
-        self.outbox.clear(Kind::Notification);
-        self.outbox.clear(Kind::Probe);
-        Event::NotObserved
+        self.outbox.clear(OutboxKind::Notification);
+        self.outbox.clear(OutboxKind::Probe);
+        ExchangeEvent::NotObserved
     }
 
     fn reset(&mut self, id: u16) {
@@ -452,7 +459,7 @@ impl Exchange {
     }
 }
 
-impl Open {
+impl OpenRequest {
     fn must_be_acknowledged(&self) -> bool {
         self.is_confirmable && !self.is_acknowledged
     }

@@ -13,8 +13,8 @@ mod outbox;
 mod repeats;
 mod transfer;
 
-pub use exchange::{Event, Exchange, Options};
-pub use message::{Method, Notification, Request, RequestId, Response, Status};
+pub use exchange::{Exchange, ExchangeEvent, ExchangeOptions};
+pub use message::{CoapRequest, Method, Notification, RequestId, Response, Status};
 
 #[cfg(test)]
 mod tests;

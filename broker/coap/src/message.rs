@@ -14,7 +14,7 @@ const REQUEST_TAG: CoapOption = CoapOption::Unknown(292);
 
 /// A whole request.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Request {
+pub struct CoapRequest {
     /// GET, POST, PUT or another one.
     pub method: Method,
     /// The segments of the path.
@@ -190,7 +190,7 @@ pub(crate) fn block_in(packet: &Packet, option: CoapOption) -> Result<Option<Blo
 }
 
 /// Reads a request, or answers the one that the broker cannot serve.
-pub(crate) fn request(packet: &Packet, method: Method) -> Result<Request, Response> {
+pub(crate) fn request(packet: &Packet, method: Method) -> Result<CoapRequest, Response> {
     for (number, _) in packet.options() {
         match CoapOption::from(*number) {
             CoapOption::UriHost
@@ -212,7 +212,7 @@ pub(crate) fn request(packet: &Packet, method: Method) -> Result<Request, Respon
         }
     }
     let observe = number_in(packet, CoapOption::Observe)?;
-    Ok(Request {
+    Ok(CoapRequest {
         method,
         path: texts(packet, CoapOption::UriPath)?,
         query: texts(packet, CoapOption::UriQuery)?,
@@ -246,7 +246,7 @@ pub(crate) struct TransferKey {
 }
 
 impl TransferKey {
-    pub(crate) fn new(packet: &Packet, request: &Request) -> Self {
+    pub(crate) fn new(packet: &Packet, request: &CoapRequest) -> Self {
         TransferKey {
             method: request.method,
             path: request.path.clone(),

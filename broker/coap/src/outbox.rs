@@ -9,7 +9,7 @@ const REPEATED_MAX: u32 = 4;
 
 /// The kind of a message in the outbox.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum OutboxKind {
     /// An answer that took long.
     Answer,
     Notification,
@@ -20,7 +20,7 @@ pub(crate) enum Kind {
 #[derive(Debug)]
 struct Unacknowledged {
     id: u16,
-    kind: Kind,
+    kind: OutboxKind,
     datagram: Vec<u8>,
     repeated: u32,
     wait: Duration,
@@ -35,12 +35,12 @@ pub(crate) struct Outbox(Vec<Unacknowledged>);
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Due {
     Repeat(Vec<u8>),
-    GiveUp(Kind),
+    GiveUp(OutboxKind),
 }
 
 impl Outbox {
     /// Adds a message that was just sent.
-    pub(crate) fn add(&mut self, id: u16, kind: Kind, datagram: Vec<u8>, now: Instant) {
+    pub(crate) fn add(&mut self, id: u16, kind: OutboxKind, datagram: Vec<u8>, now: Instant) {
         // Up to half of the time more, so that clients that were lost together are not asked
         // together. The numbers of messages begin at random.
         let share = u32::from(id.wrapping_mul(40_503) >> 8);
@@ -56,17 +56,17 @@ impl Outbox {
     }
 
     /// Removes the message that the client has acknowledged or refused, and returns its kind.
-    pub(crate) fn remove(&mut self, id: u16) -> Option<Kind> {
+    pub(crate) fn remove(&mut self, id: u16) -> Option<OutboxKind> {
         let at = self.0.iter().position(|message| message.id == id)?;
         Some(self.0.swap_remove(at).kind)
     }
 
     /// Removes all messages of a kind.
-    pub(crate) fn clear(&mut self, kind: Kind) {
+    pub(crate) fn clear(&mut self, kind: OutboxKind) {
         self.0.retain(|message| message.kind != kind);
     }
 
-    pub(crate) fn has(&self, kind: Kind) -> bool {
+    pub(crate) fn has(&self, kind: OutboxKind) -> bool {
         self.0.iter().any(|message| message.kind == kind)
     }
 
@@ -98,7 +98,7 @@ mod tests {
         let start = Instant::now();
         for id in [0, 1, 4711, u16::MAX] {
             let mut outbox = Outbox::default();
-            outbox.add(id, Kind::Answer, vec![1], start);
+            outbox.add(id, OutboxKind::Answer, vec![1], start);
             let mut repeated = 0;
             let end = loop {
                 let due = outbox.due().expect("it waits");
@@ -108,7 +108,7 @@ mod tests {
                     Due::GiveUp(kind) => break (kind, due),
                 }
             };
-            assert_eq!((repeated, end.0), (4, Kind::Answer));
+            assert_eq!((repeated, end.0), (4, OutboxKind::Answer));
             // MAX_TRANSMIT_WAIT (RFC 7252 §4.8.2).
             let wait = end.1 - start;
             assert!((62..=93).contains(&wait.as_secs()), "{wait:?}");

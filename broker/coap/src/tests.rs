@@ -7,10 +7,12 @@ use std::time::{Duration, Instant};
 use coap_lite::{CoapOption, MessageClass, MessageType, Packet};
 
 use crate::message::{ECHO, empty, encode, to_number};
-use crate::{Event, Exchange, Method, Notification, Options, Request, Response, Status};
+use crate::{
+    CoapRequest, Exchange, ExchangeEvent, ExchangeOptions, Method, Notification, Response, Status,
+};
 
 fn exchange(is_proved: bool, now: Instant) -> Exchange {
-    let options = Options {
+    let options = ExchangeOptions {
         payload_bytes_max: 4096,
         is_proved,
         first_id: 500,
@@ -30,9 +32,9 @@ fn request(method: Method, id: u16, payload: &[u8]) -> Packet {
     packet
 }
 
-fn requested(event: Option<Event>) -> (crate::RequestId, Request) {
+fn requested(event: Option<ExchangeEvent>) -> (crate::RequestId, CoapRequest) {
     match event {
-        Some(Event::Request(id, request)) => (id, request),
+        Some(ExchangeEvent::Request(id, request)) => (id, request),
         other => panic!("no request: {other:?}"),
     }
 }
@@ -202,7 +204,10 @@ fn a_client_has_a_notification_when_it_has_acknowledged_it_or_fetched_the_last_b
         MessageType::Acknowledgement,
         first.header.message_id,
     ));
-    assert_eq!(exchange.receive(&acknowledged, now), Some(Event::Notified));
+    assert_eq!(
+        exchange.receive(&acknowledged, now),
+        Some(ExchangeEvent::Notified)
+    );
     assert!(!exchange.is_notifying());
     let long: Vec<u8> = (0..2500)
         .map(|at| u8::try_from(at % 251).expect("small"))
@@ -214,7 +219,7 @@ fn a_client_has_a_notification_when_it_has_acknowledged_it_or_fetched_the_last_b
         packet.add_option(CoapOption::Block2, vec![number << 4 | 6]);
         assert!(exchange.is_notifying());
         let event = exchange.receive(&encode(&packet), now);
-        assert_eq!(event, (number == 2).then_some(Event::Notified));
+        assert_eq!(event, (number == 2).then_some(ExchangeEvent::Notified));
         gathered.extend(sent(&mut exchange).payload);
     }
     assert_eq!(gathered, long);
@@ -251,12 +256,15 @@ fn a_client_that_does_not_answer_notifications_or_refuses_them_observes_no_more(
             break event;
         }
     };
-    assert_eq!(end, Event::NotObserved);
+    assert_eq!(end, ExchangeEvent::NotObserved);
     assert_eq!(exchange.take_output().len(), 5);
     exchange.notify(notification(b"x"), now);
     let id = sent(&mut exchange).header.message_id;
     let reset = encode(&empty(MessageType::Reset, id));
-    assert_eq!(exchange.receive(&reset, now), Some(Event::NotObserved));
+    assert_eq!(
+        exchange.receive(&reset, now),
+        Some(ExchangeEvent::NotObserved)
+    );
     // A reset is how a client answers the question whether it is there.
     exchange.probe(now);
     let id = sent(&mut exchange).header.message_id;

@@ -13,7 +13,7 @@ const TRANSFERS_MAX: usize = 4;
 /// Size up to which an unfinished request stays although memory is short.
 const SMALL_BYTES: usize = 4 << 10;
 /// How long the next block may take: longer than all repetitions of one.
-const PAUSE_MAX: Duration = Duration::from_secs(93);
+const BLOCK_TIMEOUT: Duration = Duration::from_secs(93);
 
 #[derive(Debug)]
 struct Transfer {
@@ -39,7 +39,7 @@ pub(crate) struct Transfers(Vec<Transfer>);
 
 /// The effect of a block on its request.
 #[derive(Debug, PartialEq)]
-pub(crate) enum Step {
+pub(crate) enum TransferStep {
     /// The block has this answer, and others are to come.
     Answer(Response),
     /// The request is whole, with this payload.
@@ -58,8 +58,8 @@ impl Transfers {
         (block, part): (Block, &[u8]),
         bytes_max: usize,
         now: Instant,
-    ) -> Step {
-        self.0.retain(|known| now < known.last + PAUSE_MAX);
+    ) -> TransferStep {
+        self.0.retain(|known| now < known.last + BLOCK_TIMEOUT);
         let fills = part.len() == block.bytes() || !block.more && part.len() < block.bytes();
         if !fills {
             return refuse(
@@ -69,7 +69,7 @@ impl Transfers {
         }
         if block.offset() + part.len() > bytes_max {
             self.0.retain(|known| known.key != key);
-            return Step::Answer(too_large(bytes_max));
+            return TransferStep::Answer(too_large(bytes_max));
         }
         if block.number == 0 {
             self.begin(key.clone(), now);
@@ -81,7 +81,7 @@ impl Transfers {
         if let Some(whole) = &known.whole {
             let (offset, last) = &whole.last_block;
             return if *offset == block.offset() && last == part && !block.more {
-                Step::Again(whole.request, whole.answer.clone())
+                TransferStep::Again(whole.request, whole.answer.clone())
             } else {
                 refuse(Status::RequestEntityIncomplete, "begin with block 0")
             };
@@ -98,14 +98,14 @@ impl Transfers {
         known.last = now;
         if block.more {
             let answer = Response::new(Status::Continue);
-            return Step::Answer(answer.number(CoapOption::Block1, block.value()));
+            return TransferStep::Answer(answer.number(CoapOption::Block1, block.value()));
         }
         known.whole = Some(Whole {
             request,
             last_block: (block.offset(), part.to_vec()),
             answer: None,
         });
-        Step::Whole(std::mem::take(&mut known.payload))
+        TransferStep::Whole(std::mem::take(&mut known.payload))
     }
 
     /// Forgets the larger requests whose blocks have not all come. Their clients begin again.
@@ -143,6 +143,6 @@ pub(crate) fn too_large(bytes_max: usize) -> Response {
     Response::new(Status::RequestEntityTooLarge).number(CoapOption::Size1, bytes_max)
 }
 
-fn refuse(status: Status, reason: &str) -> Step {
-    Step::Answer(Response::new(status).text(reason))
+fn refuse(status: Status, reason: &str) -> TransferStep {
+    TransferStep::Answer(Response::new(status).text(reason))
 }

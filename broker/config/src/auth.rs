@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use meridian_access::{Access, ResponseTopics, Rules};
-use meridian_auth::{Auth, HttpAuth, Users};
+use meridian_access::{Access, AccessRules, ResponseTopics};
+use meridian_auth::{Authenticator, HttpAuth, Users};
 use meridian_base::secret::Secret;
-use meridian_settings::{Key, Reader, keys};
+use meridian_settings::{Key, SettingsReader, keys};
 
 use crate::auth_http;
 use crate::auth_tokens::{self, TokenKeys};
@@ -27,7 +27,7 @@ keys! {
         tokens: Option<TokenKeys> = Key::composed(auth_tokens::read),
         /// Access rules for topics. Without them, all clients may use all topics, except the
         /// broker's own.
-        acl_file: Option<FromFile<Rules>> = file_key(Rules::load),
+        acl_file: Option<FromFile<AccessRules>> = file_key(AccessRules::load),
         /// A client's id must be its user's name.
         bind_client_id: bool = Key::boolean().or(false),
         /// Whether a retained message is cleared when a change of the access rules takes from its
@@ -54,7 +54,7 @@ fn add_response_topic(topics: &mut ResponseTopics, text: &str) -> Result<(), Str
 }
 
 impl AuthConfig {
-    pub(super) fn check(&self, reader: &mut Reader) {
+    pub(super) fn check(&self, reader: &mut SettingsReader) {
         if self.acl_file.is_some() && self.publish_geo {
             reader.mistake(
                 "auth.publish_geo",
@@ -67,10 +67,10 @@ impl AuthConfig {
     }
 
     /// The authentication of clients at the start of the node.
-    pub(super) fn authentication(&self) -> Auth {
+    pub(super) fn authentication(&self) -> Authenticator {
         let users = self.users_file.as_ref();
         let users = users.map(|file| Arc::clone(&file.content));
-        Auth::new(self.allow_anonymous, users)
+        Authenticator::new(self.allow_anonymous, users)
             .with_tokens(self.tokens.as_ref().map(TokenKeys::first))
             .with_service(self.http.clone())
             .with_bound_client_ids(self.bind_client_id)

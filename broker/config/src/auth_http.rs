@@ -7,7 +7,7 @@ use std::time::Duration;
 use meridian_auth::{HttpAuth, HttpOptions};
 use meridian_base::request_headers::RequestHeader;
 use meridian_settings::units::{DURATION, SECOND};
-use meridian_settings::{Key, Reader, keys};
+use meridian_settings::{Key, SettingsReader, keys};
 use meridian_sinks::http::HttpTarget;
 
 use crate::secrets::headers_key;
@@ -32,7 +32,7 @@ keys! {
     }
 }
 
-pub(super) fn read(reader: &mut Reader) -> Option<Arc<HttpAuth>> {
+pub(super) fn read(reader: &mut SettingsReader) -> Option<Arc<HttpAuth>> {
     if !reader.has_section(SECTION) {
         reader.show(SECTION, ());
         return None;

@@ -4,9 +4,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_auth::{Demands, GrantClaims, KeyAddress, KeyProvider, Tokens};
+use meridian_auth::{Demands, GrantClaims, KeyAddress, KeyProvider, TokenValidator};
 use meridian_settings::units::{DAY, DURATION, SECOND};
-use meridian_settings::{Key, Reader, keys};
+use meridian_settings::{Key, SettingsReader, keys};
 
 use crate::from_file::FromFile;
 
@@ -49,7 +49,7 @@ keys! {
 #[derive(Debug, Clone)]
 pub enum TokenKeys {
     /// A file.
-    File(FromFile<Tokens>),
+    File(FromFile<TokenValidator>),
     /// An identity provider.
     Provider(Arc<KeyProvider>),
 }
@@ -65,7 +65,7 @@ impl TokenKeys {
     }
 
     /// The keys at the start of the node.
-    pub(super) fn first(&self) -> Arc<Tokens> {
+    pub(super) fn first(&self) -> Arc<TokenValidator> {
         match self {
             TokenKeys::File(file) => Arc::clone(&file.content),
             TokenKeys::Provider(provider) => Arc::new(provider.without_keys()),
@@ -73,7 +73,7 @@ impl TokenKeys {
     }
 }
 
-pub(super) fn read(reader: &mut Reader, section: &str) -> Option<TokenKeys> {
+pub(super) fn read(reader: &mut SettingsReader, section: &str) -> Option<TokenKeys> {
     let keys = JwtKeys::read(reader, section);
     let demands = Demands {
         issuer: keys.jwt_issuer.clone(),
@@ -84,7 +84,7 @@ pub(super) fn read(reader: &mut Reader, section: &str) -> Option<TokenKeys> {
     let provider = key_provider(reader, &keys, &demands);
     let file = keys.jwt_keys.and_then(|path| {
         FromFile::load(reader, "auth.jwt_keys", path, |path| {
-            Tokens::load(path, demands)
+            TokenValidator::load(path, demands)
         })
     });
     if provider.is_some() && file.is_some() {
@@ -95,7 +95,11 @@ pub(super) fn read(reader: &mut Reader, section: &str) -> Option<TokenKeys> {
     provider.or(file.map(TokenKeys::File))
 }
 
-fn key_provider(reader: &mut Reader, keys: &JwtKeys, demands: &Demands) -> Option<KeyProvider> {
+fn key_provider(
+    reader: &mut SettingsReader,
+    keys: &JwtKeys,
+    demands: &Demands,
+) -> Option<KeyProvider> {
     let ca = keys.jwt_ca.as_deref();
     let (key, address) = match (&keys.jwt_keys_url, keys.jwt_discovery, &demands.issuer) {
         (None, false, _) => return None,
@@ -124,7 +128,7 @@ fn key_provider(reader: &mut Reader, keys: &JwtKeys, demands: &Demands) -> Optio
     })
 }
 
-fn grant_claims(reader: &mut Reader, keys: &JwtKeys) -> GrantClaims {
+fn grant_claims(reader: &mut SettingsReader, keys: &JwtKeys) -> GrantClaims {
     let mut claims = GrantClaims {
         role: keys.jwt_role_claim.clone(),
         regions: keys.jwt_regions_claim.clone(),

@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use meridian_node::backup::{KEEP_MIN, Place, ScheduleOptions};
+use meridian_node::backup::{ArchiveLocation, KEEP_AGE_MIN, ScheduleOptions};
 use meridian_settings::units::{DAY, DURATION, SECOND};
-use meridian_settings::{Key, Reader, keys};
+use meridian_settings::{Key, SettingsReader, keys};
 use meridian_sinks::objects::{BucketKeys, BucketOptions};
 
 use crate::bucket::read_bucket_keys;
@@ -20,7 +20,7 @@ keys! {
         /// Time from one backup to the next one.
         every: Duration = Key::measured(&DURATION, SECOND..=30 * DAY).or("1d"),
         /// How long backups are kept. The newest one stays, however old it is.
-        keep: Duration = Key::measured(&DURATION, KEEP_MIN..=3650 * DAY).or("30d"),
+        keep: Duration = Key::measured(&DURATION, KEEP_AGE_MIN..=3650 * DAY).or("30d"),
         /// How often each node sends the new entries of the shards that it leads to the same
         /// folder. The loss of all nodes costs up to twice this time.
         log_every: Option<Duration> =
@@ -34,7 +34,7 @@ keys! {
 }
 
 /// Reads the folder of the backups. The address of a bucket stays as it is written.
-pub fn read_backup_path(reader: &mut Reader, key: &str) -> Option<PathBuf> {
+pub fn read_backup_path(reader: &mut SettingsReader, key: &str) -> Option<PathBuf> {
     match reader.peek(key).is_some_and(is_bucket) {
         true => reader.text(key).map(PathBuf::from),
         false => reader.path(key),
@@ -45,7 +45,7 @@ fn is_bucket(path: &str) -> bool {
     path.starts_with("s3://")
 }
 
-pub(super) fn read(reader: &mut Reader) -> Option<ScheduleOptions> {
+pub(super) fn read(reader: &mut SettingsReader) -> Option<ScheduleOptions> {
     let keys = BackupKeys::read(reader, "backup");
     let Some(path) = keys.path else {
         if reader.has_section("backup") && !reader.has_mistake("backup.path") {
@@ -61,13 +61,13 @@ pub(super) fn read(reader: &mut Reader) -> Option<ScheduleOptions> {
             ..keys.bucket
         });
         let wrong = |(key, detail)| reader.mistake(&format!("backup.{key}"), detail);
-        Place::Bucket(Box::new(bucket.map_err(wrong).ok()?))
+        ArchiveLocation::Bucket(Box::new(bucket.map_err(wrong).ok()?))
     } else {
         if keys.bucket.endpoint.is_some() {
             let detail = "is for buckets only: begin backup.path with s3://, or remove this key";
             reader.mistake("backup.endpoint", detail.to_owned());
         }
-        Place::Disk(path)
+        ArchiveLocation::Disk(path)
     };
     reader.show("backup.path", place.to_string());
     Some(ScheduleOptions {

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use meridian_settings::{Key, Reader, keys};
+use meridian_settings::{Key, SettingsReader, keys};
 use meridian_sinks::objects::{BucketKeys, BucketOptions};
 
 keys! {
@@ -10,7 +10,7 @@ keys! {
     struct BucketAccessKeys {
         /// The S3-compatible server.
         endpoint: Option<String> =
-            Key::new("URL", Reader::text).by_default("Amazon's server of the region"),
+            Key::new("URL", SettingsReader::text).by_default("Amazon's server of the region"),
         /// Region of the bucket.
         s3_region: String = Key::text().or(BucketOptions::DEFAULT_REGION),
         /// Id of the access key for the bucket.
@@ -31,7 +31,7 @@ keys! {
 }
 
 /// Reads how to open the bucket of `section`, without its path.
-pub fn read_bucket_keys(reader: &mut Reader, section: &str) -> BucketKeys {
+pub fn read_bucket_keys(reader: &mut SettingsReader, section: &str) -> BucketKeys {
     let keys = BucketAccessKeys::read(reader, section);
     BucketKeys {
         path: String::new(),

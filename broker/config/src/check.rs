@@ -12,12 +12,12 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use meridian_geo_engine::AlertKind;
 use meridian_mqtt::topic::TopicName;
-use meridian_raft::{TlsError as ClusterTlsError, TransportTls};
-use meridian_settings::{Mistake, Reader, unusual_character};
+use meridian_raft::{NodeTlsError as ClusterTlsError, TransportTls};
+use meridian_settings::{Mistake, SettingsReader, unusual_character};
 
 use crate::{AuthConfig, Config, ListenerConfig, SinkKind};
 use meridian_auth::peer::ListenerKind;
-use meridian_auth::tls::{IdentityField, Tls, TlsError, TlsFiles};
+use meridian_auth::tls::{IdentityField, ListenerTls, ListenerTlsError, ListenerTlsFiles};
 use meridian_core::limits::LimitsConfig;
 use meridian_gateways::ingest::Dtls;
 use meridian_node::backup::Cipher;
@@ -27,7 +27,7 @@ const TOKEN_BYTES_MIN: usize = 16;
 
 /// Records in `reader` what keeps a node from starting with `config`, and returns the unsafe
 /// settings.
-pub(super) fn check(reader: &mut Reader, config: &Config) -> Vec<Mistake> {
+pub(super) fn check(reader: &mut SettingsReader, config: &Config) -> Vec<Mistake> {
     let mut findings = Findings {
         reader,
         warnings: Vec::new(),
@@ -48,7 +48,7 @@ pub(super) fn check(reader: &mut Reader, config: &Config) -> Vec<Mistake> {
 }
 
 struct Findings<'a> {
-    reader: &'a mut Reader,
+    reader: &'a mut SettingsReader,
     warnings: Vec<Mistake>,
 }
 
@@ -110,7 +110,7 @@ impl Findings<'_> {
             {
                 continue;
             }
-            match Tls::load(files.clone()) {
+            match ListenerTls::load(files.clone()) {
                 Err(error) => {
                     let key = key_of(files, &error);
                     self.reader
@@ -261,7 +261,7 @@ impl Findings<'_> {
         let auth = &config.auth;
         let listeners: Vec<&ListenerConfig> = config.listeners.for_clients().collect();
         let names_users =
-            |tls: &TlsFiles| tls.client_ca.is_some() && tls.identity != IdentityField::Off;
+            |tls: &ListenerTlsFiles| tls.client_ca.is_some() && tls.identity != IdentityField::Off;
         let by_certificate = listeners.iter().any(|listener| {
             listener.tls.as_ref().is_some_and(names_users) || listener.psk_file.is_some()
         });
@@ -468,12 +468,16 @@ impl Findings<'_> {
 }
 
 /// The key of the file that `error` is about.
-fn key_of(files: &TlsFiles, error: &TlsError) -> &'static str {
+fn key_of(files: &ListenerTlsFiles, error: &ListenerTlsError) -> &'static str {
     match error {
-        TlsError::File { path, .. } if *path == files.cert => "cert",
-        TlsError::File { path, .. } if Some(path) == files.client_ca.as_ref() => "client_ca",
-        TlsError::File { path, .. } if Some(path) == files.client_crl.as_ref() => "client_crl",
-        TlsError::File { .. } | TlsError::Pair { .. } => "key",
+        ListenerTlsError::File { path, .. } if *path == files.cert => "cert",
+        ListenerTlsError::File { path, .. } if Some(path) == files.client_ca.as_ref() => {
+            "client_ca"
+        }
+        ListenerTlsError::File { path, .. } if Some(path) == files.client_crl.as_ref() => {
+            "client_crl"
+        }
+        ListenerTlsError::File { .. } | ListenerTlsError::Pair { .. } => "key",
     }
 }
 

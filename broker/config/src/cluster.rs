@@ -7,7 +7,7 @@ use std::time::Duration;
 use meridian_base::secret::Secret;
 use meridian_cluster::{ClusterOptions, WitnessOptions};
 use meridian_settings::units::{DAY, DURATION, SECOND};
-use meridian_settings::{Key, Reader, keys};
+use meridian_settings::{Key, SettingsReader, keys};
 
 use crate::address::{host_port_mistake, read_bind};
 use crate::secrets::secret_key;
@@ -24,7 +24,7 @@ keys! {
         /// cluster of its own, which no other node can join.
         bind: Option<SocketAddr> = Key::parsed("`IP:port`", read_bind),
         /// The address at which other nodes reach this one.
-        advertise: Option<String> = Key::new("`host:port`", Reader::text).by_default("`bind`"),
+        advertise: Option<String> = Key::new("`host:port`", SettingsReader::text).by_default("`bind`"),
         /// Nodes to ask when joining.
         seeds: Vec<String> = Key::list("`host:port`", &[]).checked(address_mistake),
         /// The first of these nodes creates the cluster, if all seeds are in none.
@@ -47,7 +47,7 @@ keys! {
         ca: Option<PathBuf> = Key::path(),
         /// The node with `node.witness`; the same on all nodes of both regions. With its consent,
         /// the region that stands by takes over by itself.
-        witness: Option<String> = Key::new("`host:port`", Reader::text),
+        witness: Option<String> = Key::new("`host:port`", SettingsReader::text),
         /// The silence of the region that serves before such a takeover. That region stops after
         /// half of it if it reaches neither the witness nor the other one.
         takeover_after: Duration = Key::measured(&DURATION, 6 * SECOND..=3600 * SECOND).or("20s"),
@@ -66,7 +66,7 @@ pub struct ClusterConfig {
     pub replication: usize,
 }
 
-pub(super) fn read(reader: &mut Reader) -> ClusterConfig {
+pub(super) fn read(reader: &mut SettingsReader) -> ClusterConfig {
     let keys = ClusterKeys::read(reader, "cluster");
     let tls = tls_paths(reader, [keys.cert, keys.key, keys.ca]);
     if let Some(mistake) = keys.witness.as_deref().and_then(address_mistake) {
@@ -125,7 +125,7 @@ pub(super) fn read(reader: &mut Reader) -> ClusterConfig {
 
 /// The paths of the certificate, the key and the authority, if all three are given.
 fn tls_paths(
-    reader: &mut Reader,
+    reader: &mut SettingsReader,
     paths: [Option<PathBuf>; 3],
 ) -> Option<(PathBuf, PathBuf, PathBuf)> {
     let keys = ["cluster.cert", "cluster.key", "cluster.ca"];

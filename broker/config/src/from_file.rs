@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use meridian_settings::{Key, Reader};
+use meridian_settings::{Key, SettingsReader};
 
 use meridian_base::reload::{self, FileStates};
 
@@ -31,7 +31,7 @@ impl<T> Clone for FromFile<T> {
 impl<T> FromFile<T> {
     /// Loads the file at `path`. A failure is a mistake at `key`.
     pub(super) fn load<E: ToString>(
-        reader: &mut Reader,
+        reader: &mut SettingsReader,
         key: &str,
         path: PathBuf,
         load: impl FnOnce(&Path) -> Result<T, E>,

@@ -8,12 +8,12 @@ use meridian_core::limits::{LimitsConfig, QUEUE_MESSAGES_MAX};
 use meridian_geo_engine::{FieldMap, StopRules};
 use meridian_mqtt::topic::TopicName;
 use meridian_settings::units::{DAY, DURATION, METRES, PERCENT, SECOND, SPEED};
-use meridian_settings::{Key, Reader, keys, region_mistake};
+use meridian_settings::{Key, SettingsReader, keys, region_mistake};
 use meridian_shard::log;
 
 /// The largest `geo.max_future`: the time of a logged fix is never later than the log's time by
 /// more than this.
-const MAX_FUTURE_MAX: Duration = DAY;
+const FUTURE_MARGIN_MAX: Duration = DAY;
 /// The default of `geo.input`.
 const POSITIONS: &str = "gps/{region}/{device}/position";
 
@@ -38,7 +38,7 @@ keys! {
         /// A faster movement is an outlier.
         max_speed: Option<f64> = Key::measured_or_off(&SPEED, 0.1..=100_000.0).or("100m/s"),
         /// A fix is rejected if its time is later than the clock by more.
-        max_future: Duration = Key::measured(&DURATION, SECOND..=MAX_FUTURE_MAX).or("120s"),
+        max_future: Duration = Key::measured(&DURATION, SECOND..=FUTURE_MARGIN_MAX).or("120s"),
         /// A device whose connection has ended is offline if it sends no fix within this time; off:
         /// connections are ignored. The default is enough to leave a tunnel or to connect to
         /// another node.
@@ -169,7 +169,7 @@ fn inputs_key<'a>(default: &'a [&str], encoding: Encoding) -> Key<'a, Vec<InputP
     })
 }
 
-fn read_all_inputs(reader: &mut Reader, section: &str) -> Vec<InputPattern> {
+fn read_all_inputs(reader: &mut SettingsReader, section: &str) -> Vec<InputPattern> {
     let keys = InputKeys::read(reader, section);
     let mut inputs = [keys.input, keys.protobuf_input, read_payloads(reader)].concat();
     find_equal_topics(reader, &inputs);
@@ -194,7 +194,7 @@ fn read_all_inputs(reader: &mut Reader, section: &str) -> Vec<InputPattern> {
 
 /// Refuses two patterns for the same topics, such as `owntracks/{user}/{device}` beside
 /// `owntracks/{region}/{device}`: only one of them would count.
-fn find_equal_topics(reader: &mut Reader, inputs: &[InputPattern]) {
+fn find_equal_topics(reader: &mut SettingsReader, inputs: &[InputPattern]) {
     let feeds = inputs.iter().filter(|input| !input.is_of_one_device());
     for feed in feeds {
         let mut others = inputs.iter().filter(|other| *other != feed);
@@ -207,7 +207,7 @@ fn find_equal_topics(reader: &mut Reader, inputs: &[InputPattern]) {
     }
 }
 
-fn read_payloads(reader: &mut Reader) -> Vec<InputPattern> {
+fn read_payloads(reader: &mut SettingsReader) -> Vec<InputPattern> {
     let mut patterns = Vec::new();
     for name in reader.subsections("geo.payloads") {
         let section = format!("geo.payloads.{name}");
@@ -247,7 +247,7 @@ fn region_name(name: &str) -> Result<String, String> {
 }
 
 fn check_regions(
-    reader: &mut Reader,
+    reader: &mut SettingsReader,
     key: &str,
     by_device: Vec<(String, String)>,
 ) -> Vec<(String, String)> {

@@ -48,7 +48,7 @@ use meridian_core::session::SharedStrategy;
 use meridian_node::backup::ScheduleOptions;
 use meridian_node::push::PushOptions;
 use meridian_proto::NodeId;
-use meridian_settings::{Key, Reader, keys};
+use meridian_settings::{Key, SettingsReader, keys};
 pub use meridian_settings::{Mistake, environment, region_mistake, units, unusual_character};
 pub use node::NodeConfig;
 pub use review::Review;
@@ -178,7 +178,7 @@ impl Config {
     fn load_with(
         file: Option<&Path>,
         environment: impl IntoIterator<Item = (String, String)>,
-        check: impl FnOnce(&mut Reader, &Config) -> Vec<Mistake>,
+        check: impl FnOnce(&mut SettingsReader, &Config) -> Vec<Mistake>,
     ) -> Result<Self, ConfigError> {
         let read_from = file.map(|file| ConfigFile {
             path: file.to_owned(),
@@ -222,9 +222,9 @@ impl Config {
         text: &str,
         base: &Path,
         environment: impl IntoIterator<Item = (String, String)>,
-        check: impl FnOnce(&mut Reader, &Config) -> Vec<Mistake>,
+        check: impl FnOnce(&mut SettingsReader, &Config) -> Vec<Mistake>,
     ) -> Result<Self, ConfigError> {
-        let reader = Reader::parse(text, environment);
+        let reader = SettingsReader::parse(text, environment);
         let mut reader = (reader.map_err(|mistake| ConfigError(vec![mistake]))?).in_folder(base);
         let mut config = read(&mut reader, base);
         config.paths = reader.paths().to_vec();
@@ -265,7 +265,7 @@ impl Config {
 }
 
 /// Reads all sections, in the order of the reference.
-fn read(reader: &mut Reader, base: &Path) -> Config {
+fn read(reader: &mut SettingsReader, base: &Path) -> Config {
     let node = NodeConfig::read(reader, "node", base);
     let cluster = cluster::read(reader);
     node::check(reader, &node, &cluster);

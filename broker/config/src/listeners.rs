@@ -6,10 +6,10 @@ use std::path::PathBuf;
 use meridian_auth::peer::ListenerKind::{
     self, Api, Coap, HttpIngest, Quic, SecureCoap, SecureWebSocket, Tcp, Tls, WebSocket,
 };
-use meridian_auth::tls::{IdentityField, TlsFiles};
+use meridian_auth::tls::{IdentityField, ListenerTlsFiles};
 use meridian_core::geo::DeviceRegions;
 use meridian_gateways::listener::AllowedOrigins;
-use meridian_settings::{Key, Reader, keys};
+use meridian_settings::{Key, SettingsReader, keys};
 
 use crate::address::{host_port_mistake, read_bind};
 use crate::geo::RegionKeys;
@@ -53,7 +53,7 @@ keys! {
             .collected(AllowedOrigins::add)
             .only_if(matches!(kind, WebSocket | SecureWebSocket)),
         /// Its certificate, if it has one.
-        tls: Option<TlsFiles> = Key::composed(|reader, section| read_tls(reader, section, kind))
+        tls: Option<ListenerTlsFiles> = Key::composed(|reader, section| read_tls(reader, section, kind))
             .only_if(!matches!(kind, Tcp | WebSocket | Coap)),
         /// The keys of devices, a line `USER:KEY` each, with the key in hexadecimal. The listener
         /// needs this file, a certificate, or both.
@@ -106,7 +106,7 @@ impl ListenerConfig {
 pub struct Listeners(Vec<ListenerConfig>);
 
 impl Listeners {
-    pub(super) fn read(reader: &mut Reader) -> Self {
+    pub(super) fn read(reader: &mut SettingsReader) -> Self {
         let mut listeners = Vec::new();
         for kind in ListenerKind::ALL {
             let section = section_of(kind);
@@ -134,7 +134,7 @@ impl Listeners {
     }
 
     /// The listeners with a certificate, and their files.
-    pub fn secured(&self) -> impl Iterator<Item = (&ListenerConfig, &TlsFiles)> {
+    pub fn secured(&self) -> impl Iterator<Item = (&ListenerConfig, &ListenerTlsFiles)> {
         let listeners = self.0.iter();
         listeners.filter_map(|listener| Some((listener, listener.tls.as_ref()?)))
     }
@@ -144,7 +144,7 @@ fn section_of(kind: ListenerKind) -> String {
     format!("listeners.{}", kind.name())
 }
 
-fn check(reader: &mut Reader, listener: &ListenerConfig) {
+fn check(reader: &mut SettingsReader, listener: &ListenerConfig) {
     let section = listener.section();
     let detail = match listener.kind {
         Api => "is not supported for the HTTP API: remove the key",
@@ -162,7 +162,11 @@ fn check(reader: &mut Reader, listener: &ListenerConfig) {
     }
 }
 
-fn read_tls(reader: &mut Reader, section: &str, kind: ListenerKind) -> Option<TlsFiles> {
+fn read_tls(
+    reader: &mut SettingsReader,
+    section: &str,
+    kind: ListenerKind,
+) -> Option<ListenerTlsFiles> {
     let keys = CertificateKeys::read(reader, section, kind);
     let is_given = |name: &str| reader.is_given(&format!("{section}.{name}"));
     let has_files = ["cert", "key", "client_ca", "client_crl"].map(is_given);
@@ -185,7 +189,7 @@ fn read_tls(reader: &mut Reader, section: &str, kind: ListenerKind) -> Option<Tl
         let key = format!("{section}.client_crl");
         reader.mistake(&key, "requires client_ca".to_owned());
     }
-    Some(TlsFiles {
+    Some(ListenerTlsFiles {
         cert: keys.cert.unwrap_or_default(),
         key: keys.key.unwrap_or_default(),
         client_ca: keys.client_ca,

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use meridian_cluster::IdentityFile;
 use meridian_proto::NodeId;
-use meridian_settings::{Key, Reader, keys};
+use meridian_settings::{Key, SettingsReader, keys};
 
 use crate::cluster::ClusterConfig;
 
@@ -43,7 +43,7 @@ keys! {
 }
 
 fn read_identity_file(
-    reader: &mut Reader,
+    reader: &mut SettingsReader,
     key: &str,
     data_dir: &Path,
     folder: &Path,
@@ -78,7 +78,7 @@ fn default_identity_file(data_dir: &Path, base: &Path, is_in_cluster: bool) -> O
     Some(data_dir.with_file_name(name))
 }
 
-pub(super) fn check(reader: &mut Reader, node: &NodeConfig, cluster: &ClusterConfig) {
+pub(super) fn check(reader: &mut SettingsReader, node: &NodeConfig, cluster: &ClusterConfig) {
     let absolute = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
     let file = node
         .identity_file

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use meridian_node::push::{PushHost, PushKey, PushOptions};
-use meridian_settings::{Key, Reader, keys};
+use meridian_settings::{Key, SettingsReader, keys};
 
 use crate::dashboard::origin_of;
 use crate::from_file::{FromFile, file_key};
@@ -31,7 +31,7 @@ keys! {
 
 /// Reads `[push]`, and adds its sink to `sinks`.
 pub(super) fn read(
-    reader: &mut Reader,
+    reader: &mut SettingsReader,
     sinks: &mut BTreeMap<String, SinkConfig>,
 ) -> Option<Arc<PushOptions>> {
     let keys = PushKeys::read(reader, "push");

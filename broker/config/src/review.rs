@@ -15,7 +15,7 @@ use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
 
 use super::Config;
 use meridian_cluster::ClusterOptions;
-use meridian_node::backup::Place;
+use meridian_node::backup::ArchiveLocation;
 
 /// The findings about a configuration, by key.
 #[derive(Debug, Default)]
@@ -127,7 +127,9 @@ impl Review {
 
     /// Any node may make the next backup, so all need the same folder.
     fn backup_folder(&mut self, config: &Config, cluster: &ClusterOptions) {
-        let Some(Place::Disk(folder)) = config.backup.as_ref().map(|backup| &backup.place) else {
+        let Some(ArchiveLocation::Disk(folder)) =
+            config.backup.as_ref().map(|backup| &backup.place)
+        else {
             return;
         };
         let own_mounts = [Path::new("/"), &config.node.data_dir].map(mount_of);

@@ -2,12 +2,12 @@
 
 use meridian_base::request_headers::{self, RequestHeader};
 use meridian_base::secret::Secret;
-use meridian_settings::{Key, Reader};
+use meridian_settings::{Key, SettingsReader};
 use serde_json::{Value, json};
 
 /// Reads a secret, which must not be empty: an empty one protects nothing, and mostly comes from an
 /// unset variable.
-pub(super) fn read_secret(reader: &mut Reader, key: &str) -> Option<Secret<String>> {
+pub(super) fn read_secret(reader: &mut SettingsReader, key: &str) -> Option<Secret<String>> {
     let text = reader.hidden_text(key)?;
     if text.trim().is_empty() {
         let detail = "is empty; is an environment variable unset? Create a secret with `openssl rand -hex 32`";

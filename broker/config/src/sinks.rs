@@ -10,11 +10,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_proto::NodeId;
-use meridian_settings::Reader;
+use meridian_settings::SettingsReader;
 use meridian_settings::units::{self, DAY, SECOND};
 use meridian_sinks::file::{FileFormat, FileOptions};
 use meridian_sinks::grpc::GrpcOptions;
-use meridian_sinks::kafka::{Format, KafkaOptions};
+use meridian_sinks::kafka::{KafkaOptions, ValueFormat};
 use meridian_sinks::mqtt::MqttOptions;
 use meridian_sinks::objects::{BucketKeys, BucketOptions};
 use meridian_sinks::redis::RedisOptions;
@@ -96,7 +96,10 @@ pub enum SinkKind {
 /// The valid values of `type`.
 const KINDS: &str = "file, grpc, kafka, mqtt, redis, timescale or webhook";
 
-pub(super) fn read_sinks(reader: &mut Reader, node: NodeId) -> BTreeMap<String, SinkConfig> {
+pub(super) fn read_sinks(
+    reader: &mut SettingsReader,
+    node: NodeId,
+) -> BTreeMap<String, SinkConfig> {
     let mut sinks = BTreeMap::new();
     for name in reader.subsections("sinks") {
         let plain = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
@@ -188,7 +191,7 @@ fn topics_mistake(filter: &Filter, kind: &SinkKind) -> Option<(&'static str, Str
 
 /// The section of one sink, while it is parsed.
 struct Section<'a> {
-    reader: &'a mut Reader,
+    reader: &'a mut SettingsReader,
     name: &'a str,
 }
 
@@ -345,8 +348,8 @@ impl Section<'_> {
         options.replication = at_most(self.number("replication", 0, 0, 9));
         let key = self.key("format");
         let format = self.reader.parsed(&key, |text| match text {
-            "json" => Ok(Format::Json),
-            "protobuf" => Ok(Format::Protobuf),
+            "json" => Ok(ValueFormat::Json),
+            "protobuf" => Ok(ValueFormat::Protobuf),
             other => Err(format!("unknown format `{other}`: write json or protobuf")),
         });
         options.format = format.unwrap_or_default();

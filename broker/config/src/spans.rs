@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use meridian_base::request_headers::RequestHeader;
 use meridian_settings::units::RATIO;
-use meridian_settings::{Key, Reader, keys};
+use meridian_settings::{Key, SettingsReader, keys};
 use meridian_sinks::http::HttpTarget;
 
 use crate::secrets::headers_key;
@@ -27,7 +27,7 @@ keys! {
     }
 }
 
-fn read_endpoint(reader: &mut Reader, key: &str, ca: Option<&Path>) -> Option<HttpTarget> {
+fn read_endpoint(reader: &mut SettingsReader, key: &str, ca: Option<&Path>) -> Option<HttpTarget> {
     let target = endpoint(&reader.hidden_text(key)?, ca);
     let target = target.map_err(|detail| reader.mistake(key, detail)).ok()?;
     if let Err(detail) = target.check_ca() {

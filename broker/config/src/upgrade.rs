@@ -11,7 +11,7 @@ use std::path::Path;
 
 use meridian_auth::peer::ListenerKind;
 use meridian_raft::{StoredStates, is_of_4864ffe};
-use meridian_settings::{Mistake, Reader, unusual_character};
+use meridian_settings::{Mistake, SettingsReader, unusual_character};
 use meridian_shard::log::{self, command::Body};
 use meridian_shard::{
     FenceCatalog, MemoryStore, MetaState, Reads, for_each_stored_device, label_of,
@@ -34,7 +34,7 @@ pub(super) struct Undecided {
 }
 
 impl Undecided {
-    pub(super) fn new(reader: &Reader) -> Self {
+    pub(super) fn new(reader: &SettingsReader) -> Self {
         let is_undecided = |key| !reader.is_given(key);
         Undecided {
             device_scope: is_undecided("geo.device_scope"),
@@ -75,10 +75,10 @@ fn changes_since_4864ffe(config: &Config) -> Vec<Mistake> {
         return Vec::new();
     }
     // While another user's data cannot be read, the configuration alone decides.
-    let stored = Stored::read(&config.node.data_dir).unwrap_or_else(|error| {
+    let stored = StoredFacts::read(&config.node.data_dir).unwrap_or_else(|error| {
         let data_dir = config.node.data_dir.display();
         tracing::debug!(%data_dir, %error, "Could not look for changes by the upgrade");
-        Stored::default()
+        StoredFacts::default()
     });
     let changes = [
         device_scope(config, &stored),
@@ -92,7 +92,7 @@ fn changes_since_4864ffe(config: &Config) -> Vec<Mistake> {
 }
 
 /// Devices of the same name in several regions.
-fn device_scope(config: &Config, stored: &Stored) -> Option<Mistake> {
+fn device_scope(config: &Config, stored: &StoredFacts) -> Option<Mistake> {
     if !config.undecided.device_scope {
         return None;
     }
@@ -158,7 +158,7 @@ fn refusing_receivers(config: &Config) -> impl Iterator<Item = Mistake> {
 }
 
 /// Programs that put fences around devices.
-fn announce(stored: &Stored) -> Option<Mistake> {
+fn announce(stored: &StoredFacts) -> Option<Mistake> {
     let detail = "is a property of fences, and false by default: a device that is inside a fence when the fence is put \
                   gets no geofenceEnter; put the fences with \"announce\": true to get it as in release 4864ffe";
     (stored.fences > 0).then(|| Mistake::new("announce", detail))
@@ -183,7 +183,7 @@ fn device_rate(config: &Config) -> Option<Mistake> {
 }
 
 /// Programs that add regions with names like the present ones.
-fn region_names(config: &Config, stored: &Stored) -> Option<Mistake> {
+fn region_names(config: &Config, stored: &StoredFacts) -> Option<Mistake> {
     let mut names = config.sharding.regions.iter().chain(&stored.regions);
     let unusual = names.find(|name| unusual_character(name).is_some())?;
     let detail = format!(
@@ -196,7 +196,7 @@ fn region_names(config: &Config, stored: &Stored) -> Option<Mistake> {
 
 /// Facts that the data directory shows.
 #[derive(Debug, Default)]
-pub(super) struct Stored {
+pub(super) struct StoredFacts {
     pub(super) fences: usize,
     /// The regions with a shard.
     pub(super) regions: BTreeSet<String>,
@@ -204,13 +204,13 @@ pub(super) struct Stored {
     pub(super) shared: BTreeMap<String, BTreeSet<String>>,
 }
 
-impl Stored {
+impl StoredFacts {
     pub(super) fn read(data_dir: &Path) -> io::Result<Self> {
         let states = StoredStates::open(data_dir)?;
-        let mut stored = Stored::default();
+        let mut stored = StoredFacts::default();
         let mut devices: BTreeMap<String, String> = BTreeMap::new();
         for name in states.groups()? {
-            let group = Group::new(&states, &name);
+            let group = StoredGroup::new(&states, &name);
             if name == META {
                 let mut meta = MetaState::restore(&group, FenceCatalog::default());
                 states.commands(&name, &mut |command| {
@@ -259,15 +259,15 @@ impl Stored {
 }
 
 /// The state of one group, which its state machine can read.
-struct Group<'a> {
+struct StoredGroup<'a> {
     states: &'a StoredStates,
     name: &'a str,
     failed: RefCell<io::Result<()>>,
 }
 
-impl<'a> Group<'a> {
+impl<'a> StoredGroup<'a> {
     fn new(states: &'a StoredStates, name: &'a str) -> Self {
-        Group {
+        StoredGroup {
             states,
             name,
             failed: RefCell::new(Ok(())),
@@ -279,7 +279,7 @@ impl<'a> Group<'a> {
     }
 }
 
-impl Reads for Group<'_> {
+impl Reads for StoredGroup<'_> {
     fn scan(&self, prefix: &[u8], visit: &mut dyn FnMut(&[u8], &[u8])) {
         let read = self.states.scan(self.name, prefix, visit);
         if read.is_err() {

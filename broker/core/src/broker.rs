@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_mqtt::session::Limits;
+use meridian_mqtt::session::SessionLimits;
 use meridian_mqtt::text::Text;
 use meridian_mqtt::topic::TopicName;
 use meridian_proto::NodeId;
@@ -16,13 +16,13 @@ use crate::decision::{Decision, PublicationFacts, PublicationRefusal, Publicatio
 use crate::delivery::Dispatch;
 use crate::limits::LimitsConfig;
 use crate::references::References;
-use crate::router::{Outgoing, ShardIndex, text};
+use crate::router::{RoutedMessage, ShardIndex, text};
 use crate::session::{ConnectionId, ConnectionIds, Registry};
-use crate::shards::{FixesItem, Refused, RetainedQuota, Shards};
+use crate::shards::{CommandRefusal, FixesItem, RetainedQuota, Shards};
 use crate::sys::SysTopics;
 use crate::tracking::Tracking;
-use meridian_access::{Access, Client, OwnRules, Rights, Wanted};
-use meridian_auth::Auth;
+use meridian_access::{Access, OwnRules, RequestedTopic, Rights, RuleClient};
+use meridian_auth::Authenticator;
 use meridian_base::client_trace::ClientTraces;
 use meridian_base::clock::wall_ms;
 use meridian_base::counters::Counters;
@@ -34,7 +34,7 @@ use meridian_base::runtime;
 use meridian_base::throttle::{SharedRates, try_take};
 
 /// How long a publish waits for the new shard of its region.
-const MOVED_MAX: Duration = Duration::from_secs(5);
+const NEW_SHARD_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// See the module.
 pub struct Broker {
@@ -59,9 +59,9 @@ pub struct Broker {
     /// The keys of `[limits]`.
     pub limits: LimitsConfig,
     /// Those of them that the MQTT session applies.
-    pub session_limits: Arc<Limits>,
+    pub session_limits: Arc<SessionLimits>,
     /// Authentication of clients.
-    pub auth: Auth,
+    pub auth: Authenticator,
     /// Topics to which clients may publish and subscribe.
     pub access: Arc<Access>,
     /// `$SYS`.
@@ -100,7 +100,7 @@ impl Broker {
         user: Option<&str>,
         own: Option<&OwnRules>,
     ) -> (Arc<Rights>, u64) {
-        self.access.rights(Client {
+        self.access.rights(RuleClient {
             id: client_id,
             user,
             region: self.shards.map().client_region(client_id),
@@ -111,7 +111,7 @@ impl Broker {
     /// Whether the access rules let `user` connect as `client_id`.
     #[must_use]
     pub fn may_connect(&self, client_id: &str, user: Option<&str>) -> bool {
-        let client = Client {
+        let client = RuleClient {
             id: client_id,
             user,
             region: None,
@@ -142,9 +142,9 @@ impl Broker {
         client_id: &str,
         user: Option<&str>,
         own: Option<&OwnRules>,
-        wanted: Wanted<'_>,
+        wanted: RequestedTopic<'_>,
     ) -> String {
-        let client = Client {
+        let client = RuleClient {
             id: client_id,
             user,
             region: self.shards.map().client_region(client_id),
@@ -161,7 +161,7 @@ impl Broker {
         user: Option<&str>,
         rights: &Rights,
     ) -> Option<TopicName> {
-        let client = Client {
+        let client = RuleClient {
             id: client_id,
             user,
             region: self.shards.map().client_region(client_id),
@@ -233,8 +233,8 @@ impl Broker {
     /// durable, if it must be.
     ///
     /// # Errors
-    /// [`Refused`].
-    pub async fn publish(&self, message: Outgoing) -> Result<(), Refused> {
+    /// [`CommandRefusal`].
+    pub async fn publish(&self, message: RoutedMessage) -> Result<(), CommandRefusal> {
         self.publish_again(message, false).await
     }
 
@@ -242,8 +242,12 @@ impl Broker {
     /// before, so fixes that their device has sent already are duplicates.
     ///
     /// # Errors
-    /// [`Refused`].
-    pub async fn publish_again(&self, message: Outgoing, resend: bool) -> Result<(), Refused> {
+    /// [`CommandRefusal`].
+    pub async fn publish_again(
+        &self,
+        message: RoutedMessage,
+        resend: bool,
+    ) -> Result<(), CommandRefusal> {
         let reports = match self.tracking.geo.is_feed(&message.topic) {
             true => self.tracking.reports(&message),
             false => Vec::new(),
@@ -254,13 +258,13 @@ impl Broker {
         }
         // Its flush may have been the first one to a lost directory.
         if self.references.space.is_lost() {
-            return Err(Refused::Unknown);
+            return Err(CommandRefusal::Unknown);
         }
         Ok(())
     }
 
     /// Carries out [`Decision::Deliver`]. `is_for_sinks`: the message is lost for sinks.
-    pub fn deliver_without_log(&self, message: &Outgoing, is_for_sinks: bool) {
+    pub fn deliver_without_log(&self, message: &RoutedMessage, is_for_sinks: bool) {
         if is_for_sinks {
             metrics::counter!("meridian_messages_dropped_total", "reason" => "not_logged")
                 .increment(1);
@@ -268,7 +272,11 @@ impl Broker {
         self.dispatch.everywhere(message, None);
     }
 
-    async fn publish_one(&self, message: Outgoing, resend: bool) -> Result<(), Refused> {
+    async fn publish_one(
+        &self,
+        message: RoutedMessage,
+        resend: bool,
+    ) -> Result<(), CommandRefusal> {
         let map = self.shards.map_without_hold(&message.topic).await;
         let facts = PublicationFacts {
             // The callers check the rights. Only operators retain messages, and without a quota.
@@ -290,9 +298,9 @@ impl Broker {
         match decision {
             Decision::Refuse(refusal) => {
                 count_refused(refusal);
-                Err(Refused::Unavailable)
+                Err(CommandRefusal::Unavailable)
             }
-            Decision::SendAgain => Err(Refused::Unavailable),
+            Decision::SendAgain => Err(CommandRefusal::Unavailable),
             Decision::Deliver => {
                 self.deliver_without_log(&message, facts.is_for_sinks);
                 Ok(())
@@ -331,14 +339,14 @@ impl Broker {
         shard: ShardIndex,
         region: &str,
         device: &str,
-    ) -> Result<String, Refused> {
+    ) -> Result<String, CommandRefusal> {
         let tracking = &self.tracking;
         let is_there = tracking.is_at_home(self.shards.get(shard), region, device)
             && tracking.is_newest_in(shard, device);
         if !is_there {
             match tracking.bring(device, region, shard).await {
                 // A region that moves now returns the fixes, and they follow it.
-                Ok(()) | Err(Refused::Moved) => {}
+                Ok(()) | Err(CommandRefusal::Moved) => {}
                 Err(refused) => return Err(refused),
             }
         }
@@ -346,7 +354,7 @@ impl Broker {
     }
 
     /// Proposes the message to the shard to which its region moves, and waits for that shard.
-    async fn publish_to_next(&self, message: &Outgoing) -> Result<Reply, Refused> {
+    async fn publish_to_next(&self, message: &RoutedMessage) -> Result<Reply, CommandRefusal> {
         let mut changed = self.shards.current_map.watch();
         let routed = async {
             loop {
@@ -358,12 +366,12 @@ impl Broker {
                     done => return done,
                 }
                 if changed.changed().await.is_err() {
-                    return Err(Refused::Unavailable);
+                    return Err(CommandRefusal::Unavailable);
                 }
             }
         };
-        let routed = runtime::timeout(MOVED_MAX, routed).await;
-        routed.unwrap_or(Err(Refused::Moved))
+        let routed = runtime::timeout(NEW_SHARD_TIMEOUT, routed).await;
+        routed.unwrap_or(Err(CommandRefusal::Moved))
     }
 }
 

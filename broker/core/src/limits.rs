@@ -6,9 +6,9 @@ use std::num::NonZeroU16;
 use std::time::Duration;
 
 use meridian_base::throttle::PublishRates;
-use meridian_mqtt::session::Limits;
+use meridian_mqtt::session::SessionLimits;
 use meridian_settings::units::{BYTES, BYTES_RATE, COUNT, DURATION, RATE, SECOND};
-use meridian_settings::{Key, Reader, keys};
+use meridian_settings::{Key, SettingsReader, keys};
 
 use crate::session::{MailboxLimits, PerUser, SessionQuota};
 use crate::shards::EventLimits;
@@ -28,7 +28,7 @@ const TOPIC_ALIASES_MAX: u16 = 64;
 /// The largest remaining length of a packet [MQTT-1.5.5].
 const REMAINING_LENGTH_MAX: u64 = 268_435_455;
 /// One second more would mean that a session never expires [MQTT-3.1.2.11.2].
-const EXPIRY_MAX: Duration = Duration::from_secs(u32::MAX as u64 - 1);
+const SESSION_LIFETIME_MAX: Duration = Duration::from_secs(u32::MAX as u64 - 1);
 /// The rate of one device, if the configuration has no rate.
 const DEVICE_RATE: &str = "100/s";
 
@@ -97,7 +97,7 @@ keys! {
         /// Subscriptions of one session. Some programs have one for each value that they show.
         max_subscriptions: usize = Key::count(1..=1_000_000).or(10_000).narrow(),
         /// The longest time that a session may outlive its connection.
-        max_session_expiry: Duration = Key::measured(&DURATION, SECOND..=EXPIRY_MAX).or("7d"),
+        max_session_expiry: Duration = Key::measured(&DURATION, SECOND..=SESSION_LIFETIME_MAX).or("7d"),
         /// The longest time for the whole CONNECT.
         connect_timeout: Duration = Key::measured(&DURATION, SECOND / 10..=600 * SECOND).or("10s"),
         /// The longest keep alive of an MQTT 5.0 client that has one.
@@ -109,7 +109,7 @@ keys! {
         /// Size of further events that a sink has not read.
         max_unread_bytes: u64 = Key::measured(&BYTES, 1024..=64 << 30).or("2GB"),
         /// Age of these further events.
-        max_unread_age: Duration = Key::measured(&DURATION, SECOND..=EXPIRY_MAX).or("7d"),
+        max_unread_age: Duration = Key::measured(&DURATION, SECOND..=SESSION_LIFETIME_MAX).or("7d"),
     }
 }
 
@@ -122,7 +122,7 @@ pub struct PerAddress {
     pub loopback: Option<u64>,
 }
 
-fn per_address(reader: &mut Reader, key: &str, elsewhere: Option<u64>) -> PerAddress {
+fn per_address(reader: &mut SettingsReader, key: &str, elsewhere: Option<u64>) -> PerAddress {
     PerAddress {
         elsewhere,
         loopback: elsewhere.filter(|_| reader.is_given(key)),
@@ -130,7 +130,7 @@ fn per_address(reader: &mut Reader, key: &str, elsewhere: Option<u64>) -> PerAdd
 }
 
 /// The default does not apply to anonymous clients, which may be a whole fleet.
-fn per_user(reader: &mut Reader, key: &str, user_max: Option<u64>) -> PerUser {
+fn per_user(reader: &mut SettingsReader, key: &str, user_max: Option<u64>) -> PerUser {
     PerUser {
         user_max,
         anonymous_max: user_max.filter(|_| reader.is_given(key)),
@@ -139,16 +139,16 @@ fn per_user(reader: &mut Reader, key: &str, user_max: Option<u64>) -> PerUser {
 
 impl Default for LimitsConfig {
     fn default() -> Self {
-        LimitsConfig::read(&mut Reader::default(), "limits")
+        LimitsConfig::read(&mut SettingsReader::default(), "limits")
     }
 }
 
 impl LimitsConfig {
     /// The limits that the MQTT session applies.
     #[must_use]
-    pub fn of_session(&self) -> Limits {
+    pub fn of_session(&self) -> SessionLimits {
         let (keep_alive, expiry) = (self.max_keep_alive, self.max_session_expiry);
-        Limits {
+        SessionLimits {
             connect_timeout: self.connect_timeout,
             receive_maximum: NonZeroU16::new(self.receive_maximum).unwrap_or(NonZeroU16::MIN),
             max_inflight: self.max_inflight,

@@ -21,7 +21,7 @@ use crate::shards::Shards;
 use meridian_auth::peer::ListenerKind;
 
 /// A node can be recommended if a message of it arrived within this time.
-const SILENCE_MAX: Duration = Duration::from_secs(2);
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Tells clients whether to go to another node, and to which one.
 pub struct References {
@@ -67,7 +67,7 @@ impl References {
     /// Whether this node takes no clients, because it is leaving, stands by for another region, or
     /// [lacks a disk](References::lacks_disk).
     #[must_use]
-    pub fn sends_clients_away(&self) -> bool {
+    pub fn redirects_clients(&self) -> bool {
         self.is_leaving()
             || self.lacks_disk()
             || standby::standbys(&self.meta.lock()).contains(&self.id)
@@ -123,7 +123,7 @@ impl References {
         let peers = self.transport.peers();
         let is_there = |id: NodeId| {
             let peer = peers.iter().find(|peer| peer.node == id);
-            peer.is_some_and(|peer| peer.connected && received_within(peer, SILENCE_MAX))
+            peer.is_some_and(|peer| peer.connected && received_within(peer, SILENCE_TIMEOUT))
         };
         let meta = self.meta.lock();
         let standbys = standby::standbys(&meta);

@@ -16,7 +16,8 @@ use crate::delivery::{Dispatch, FollowUps, SessionRoutes, ShardEffects, run_hand
 use crate::router::ShardIndex;
 use crate::session::Registry;
 use crate::shards::{
-    Core, EffectSink, EventLimits, FixesQueue, GroupBackend, Shard, Shards, Shared, run_upkeep,
+    Core, EffectSink, EventLimits, FixesQueue, GroupBackend, Shard, ShardContext, Shards,
+    run_upkeep,
 };
 use crate::tracking::{Tracking, run_fixes, run_settings};
 use meridian_base::runtime::{self, Task};
@@ -24,7 +25,7 @@ use meridian_base::runtime::{self, Task};
 /// Opens and deletes the shards of a node; see the module.
 pub struct Replicas {
     pub backend: Arc<GroupBackend>,
-    pub shared: Shared,
+    pub shared: ShardContext,
     pub event_limits: EventLimits,
     pub shards: Arc<Shards>,
     pub registry: Arc<Registry>,

@@ -15,23 +15,23 @@ use crate::topic::{TopicFilter, TopicName};
 /// Values by topic name.
 #[derive(Debug, Clone)]
 pub struct TopicMap<V> {
-    map: BTreeMap<Key, V>,
+    map: BTreeMap<TopicKey, V>,
 }
 
 /// Position where a scan continues.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Cursor(String);
+pub struct ScanCursor(String);
 
 /// Topic name with an order that puts `/` before every other character.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Key(TopicName);
+struct TopicKey(TopicName);
 
 /// Comparison of keys. Used as a trait object, so that a plain string can look up a key.
 trait ByLevel {
     fn as_bytes(&self) -> &[u8];
 }
 
-impl ByLevel for Key {
+impl ByLevel for TopicKey {
     fn as_bytes(&self) -> &[u8] {
         self.0.as_str().as_bytes()
     }
@@ -43,7 +43,7 @@ impl ByLevel for &str {
     }
 }
 
-impl<'a> Borrow<dyn ByLevel + 'a> for Key {
+impl<'a> Borrow<dyn ByLevel + 'a> for TopicKey {
     fn borrow(&self) -> &(dyn ByLevel + 'a) {
         self
     }
@@ -73,14 +73,14 @@ impl PartialEq for dyn ByLevel + '_ {
 
 impl Eq for dyn ByLevel + '_ {}
 
-impl Ord for Key {
+impl Ord for TopicKey {
     fn cmp(&self, other: &Self) -> Ordering {
         let (left, right): (&dyn ByLevel, &dyn ByLevel) = (self, other);
         left.cmp(right)
     }
 }
 
-impl PartialOrd for Key {
+impl PartialOrd for TopicKey {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
@@ -122,7 +122,7 @@ impl<V> TopicMap<V> {
     /// Sets the value of `topic` and returns the previous one. The name is stored as it is: detach
     /// it first if it is a slice of a read buffer.
     pub fn insert(&mut self, topic: TopicName, value: V) -> Option<V> {
-        self.map.insert(Key(topic), value)
+        self.map.insert(TopicKey(topic), value)
     }
 
     /// Removes and returns the value of `topic`.
@@ -172,10 +172,10 @@ impl<V> TopicMap<V> {
     pub fn scan(
         &self,
         filter: &TopicFilter,
-        cursor: Option<Cursor>,
+        cursor: Option<ScanCursor>,
         visits_max: usize,
         mut visit: impl FnMut(&TopicName, &V) -> ControlFlow<()>,
-    ) -> Option<Cursor> {
+    ) -> Option<ScanCursor> {
         let pattern = filter.pattern();
         let mut seek = cursor.map_or_else(|| literal_prefix(pattern).to_owned(), |cursor| cursor.0);
         let mut at = self.from(&seek);
@@ -183,11 +183,11 @@ impl<V> TopicMap<V> {
             let (key, value) = at.next()?;
             let topic = key.0.as_str();
             match step(pattern, topic) {
-                Step::Match if visit(&key.0, value).is_break() => {
-                    return Some(Cursor::behind(topic));
+                ScanStep::Match if visit(&key.0, value).is_break() => {
+                    return Some(ScanCursor::behind(topic));
                 }
-                Step::Match | Step::Next => {}
-                Step::Seek { keep, then } => {
+                ScanStep::Match | ScanStep::Next => {}
+                ScanStep::Seek { keep, then } => {
                     seek.clear();
                     seek.push_str(&topic[..keep]);
                     match then {
@@ -196,19 +196,20 @@ impl<V> TopicMap<V> {
                     }
                     at = self.from(&seek);
                 }
-                Step::End => return None,
+                ScanStep::End => return None,
             }
         }
-        at.next().map(|(key, _)| Cursor(key.0.as_str().to_owned()))
+        at.next()
+            .map(|(key, _)| ScanCursor(key.0.as_str().to_owned()))
     }
 
-    fn from(&self, seek: &str) -> std::collections::btree_map::Range<'_, Key, V> {
+    fn from(&self, seek: &str) -> std::collections::btree_map::Range<'_, TopicKey, V> {
         self.map
             .range::<dyn ByLevel, _>((Bound::Included(&seek as &dyn ByLevel), Bound::Unbounded))
     }
 }
 
-impl Cursor {
+impl ScanCursor {
     /// Cursor at the next possible name, `topic/`.
     fn behind(topic: &str) -> Self {
         Self(format!("{topic}/"))
@@ -224,7 +225,7 @@ fn literal_prefix(pattern: &str) -> &str {
 }
 
 /// Next action of a scan after it looked at one topic.
-enum Step<'a> {
+enum ScanStep<'a> {
     Match,
     /// Look at the next topic.
     Next,
@@ -242,10 +243,10 @@ enum Then<'a> {
     After,
 }
 
-fn step<'a>(pattern: &'a str, topic: &str) -> Step<'a> {
+fn step<'a>(pattern: &'a str, topic: &str) -> ScanStep<'a> {
     let hidden = topic.starts_with('$') && pattern.starts_with(['+', '#']); // [MQTT-4.7.2-1]
     if hidden {
-        return Step::Seek {
+        return ScanStep::Seek {
             keep: topic.find('/').unwrap_or(topic.len()),
             then: Then::After,
         };
@@ -255,7 +256,7 @@ fn step<'a>(pattern: &'a str, topic: &str) -> Step<'a> {
     let mut levels = pattern.split('/').peekable();
     while let Some(level) = levels.next() {
         if level == "#" {
-            return Step::Match;
+            return ScanStep::Match;
         }
         let end = topic[start..]
             .find('/')
@@ -265,7 +266,7 @@ fn step<'a>(pattern: &'a str, topic: &str) -> Step<'a> {
             match topic[start..end].cmp(level) {
                 Ordering::Equal => {}
                 Ordering::Less => {
-                    return Step::Seek {
+                    return ScanStep::Seek {
                         keep: start,
                         then: Then::Level(level),
                     };
@@ -276,13 +277,13 @@ fn step<'a>(pattern: &'a str, topic: &str) -> Step<'a> {
             last_plus_end = Some(end);
         }
         match (is_last, levels.peek()) {
-            (true, None | Some(&"#")) => return Step::Match,
-            (true, Some(_)) => return Step::Next, // too short: its children come next
+            (true, None | Some(&"#")) => return ScanStep::Match,
+            (true, Some(_)) => return ScanStep::Next, // too short: its children come next
             // A pattern without `+` matches one name. Topics below and behind that name cannot
             // match.
-            (false, None) if last_plus_end.is_none() => return Step::End,
+            (false, None) if last_plus_end.is_none() => return ScanStep::End,
             (false, None) => {
-                return Step::Seek {
+                return ScanStep::Seek {
                     keep: end,
                     then: Then::After,
                 };
@@ -295,8 +296,8 @@ fn step<'a>(pattern: &'a str, topic: &str) -> Step<'a> {
 
 /// Continues behind the level that the last `+` matched. Ends the scan if the pattern has no `+`
 /// yet.
-fn behind<'a>(last_plus_end: Option<usize>) -> Step<'a> {
-    last_plus_end.map_or(Step::End, |keep| Step::Seek {
+fn behind<'a>(last_plus_end: Option<usize>) -> ScanStep<'a> {
+    last_plus_end.map_or(ScanStep::End, |keep| ScanStep::Seek {
         keep,
         then: Then::After,
     })

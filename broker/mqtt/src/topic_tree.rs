@@ -26,7 +26,7 @@ const BUCKETS_MIN: usize = 16;
 /// bytes a node where a map in each node would cost hundreds. Up to 2³² − 2 nodes.
 #[derive(Debug, Clone)]
 pub struct TopicTree<K, V> {
-    nodes: Vec<Node<K, V>>,
+    nodes: Vec<TreeNode<K, V>>,
     free: Vec<u32>,
     /// Heads of the chains of literal children, by hash of parent and label.
     buckets: Vec<u32>,
@@ -35,7 +35,7 @@ pub struct TopicTree<K, V> {
 }
 
 #[derive(Debug, Clone)]
-struct Node<K, V> {
+struct TreeNode<K, V> {
     /// The level; empty for `+` nodes and the root, which are in no chain.
     label: Box<str>,
     parent: u32,
@@ -49,7 +49,7 @@ struct Node<K, V> {
     below: Entries<K, V>,
 }
 
-impl<K, V> Node<K, V> {
+impl<K, V> TreeNode<K, V> {
     fn new(label: &str, parent: u32) -> Self {
         Self {
             label: label.into(),
@@ -77,7 +77,7 @@ impl<K: Ord, V> TopicTree<K, V> {
     /// A tree without filters.
     pub fn new() -> Self {
         Self {
-            nodes: vec![Node::new("", NONE)],
+            nodes: vec![TreeNode::new("", NONE)],
             free: Vec::new(),
             buckets: vec![NONE; BUCKETS_MIN],
             hasher: RandomState::new(),
@@ -107,7 +107,7 @@ impl<K: Ord, V> TopicTree<K, V> {
             .iter()
             .map(|node| node.here.heap_bytes() + node.below.heap_bytes())
             .sum::<usize>();
-        self.nodes.capacity() * size_of::<Node<K, V>>()
+        self.nodes.capacity() * size_of::<TreeNode<K, V>>()
             + (self.buckets.capacity() + self.free.capacity()) * size_of::<u32>()
             + labels
             + maps
@@ -264,7 +264,7 @@ impl<K: Ord, V> TopicTree<K, V> {
 
     fn add(&mut self, label: &str, parent: u32) -> u32 {
         self.nodes[parent as usize].children += 1;
-        let node = Node::new(label, parent);
+        let node = TreeNode::new(label, parent);
         if let Some(id) = self.free.pop() {
             self.nodes[id as usize] = node;
             return id;
@@ -288,7 +288,7 @@ impl<K: Ord, V> TopicTree<K, V> {
                 self.unlink(node);
             }
             self.nodes[parent as usize].children -= 1;
-            self.nodes[node as usize] = Node::new("", NONE);
+            self.nodes[node as usize] = TreeNode::new("", NONE);
             self.free.push(node);
             node = parent;
         }

@@ -17,7 +17,7 @@ use meridian_shard::log;
 use tokio::sync::watch;
 
 use meridian_access::Access;
-use meridian_auth::Auth;
+use meridian_auth::Authenticator;
 use meridian_base::runtime::{self, Tasks};
 use meridian_cluster::{ClusterOptions, IdentityFile, Member};
 use meridian_core::agreed::SharedSettings;
@@ -61,7 +61,7 @@ pub struct NodeOptions {
     /// The topics whose messages the sinks get.
     pub sink_topics: Vec<String>,
     /// Authentication of clients.
-    pub auth: Auth,
+    pub auth: Authenticator,
     /// Topics to which clients may publish and subscribe.
     pub access: Access,
     /// Whether a retained message is cleared when its publisher loses the right to publish it.
@@ -119,7 +119,7 @@ pub struct Node {
 
 /// Identifies a node's data directory and its run.
 #[derive(Debug, Clone, Copy)]
-pub struct Identity {
+pub struct RunIdentity {
     /// Number of this run: higher than all earlier ones.
     pub boot: u64,
     /// Number of the data directory, for its lifetime.

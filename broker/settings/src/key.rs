@@ -5,7 +5,7 @@
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
-use crate::reader::{KeyDescription, Reader};
+use crate::reader::{KeyDescription, SettingsReader};
 use crate::units::{self, Unit};
 
 /// Defines a structure whose fields are the keys of a section, and its function `read`.
@@ -29,7 +29,7 @@ macro_rules! keys {
         impl $keys {
             /// Reads the keys from `section`. A wrong value is recorded in `reader` as a mistake.
             $visibility fn read(
-                reader: &mut $crate::Reader,
+                reader: &mut $crate::SettingsReader,
                 section: &str,
                 $($($parameter: $kind),+)?
             ) -> Self {
@@ -44,7 +44,7 @@ macro_rules! keys {
 }
 
 /// Reads the value at a path.
-type ReadValue<'a, T> = Box<dyn Fn(&mut Reader, &str) -> T + 'a>;
+type ReadValue<'a, T> = Box<dyn Fn(&mut SettingsReader, &str) -> T + 'a>;
 
 /// The values and the default of a key, and the way to read it.
 #[must_use]
@@ -58,7 +58,10 @@ pub struct Key<'a, T> {
 
 impl<'a, T: 'a> Key<'a, T> {
     /// A key that `read` reads from its path. `values` describes the valid ones.
-    pub fn new(values: impl Into<String>, read: impl Fn(&mut Reader, &str) -> T + 'a) -> Self {
+    pub fn new(
+        values: impl Into<String>,
+        read: impl Fn(&mut SettingsReader, &str) -> T + 'a,
+    ) -> Self {
         Key {
             read: Box::new(read),
             values: Some(values.into()),
@@ -67,7 +70,7 @@ impl<'a, T: 'a> Key<'a, T> {
     }
 
     /// A field that is no key. `read` gets the path of the section, and may read several keys.
-    pub fn composed(read: impl Fn(&mut Reader, &str) -> T + 'a) -> Self {
+    pub fn composed(read: impl Fn(&mut SettingsReader, &str) -> T + 'a) -> Self {
         Key {
             values: None,
             ..Key::new("", read)
@@ -75,7 +78,7 @@ impl<'a, T: 'a> Key<'a, T> {
     }
 
     /// Converts the value. `convert` gets the path of the key, to record mistakes there.
-    pub fn then<U>(self, convert: impl Fn(&mut Reader, &str, T) -> U + 'a) -> Key<'a, U> {
+    pub fn then<U>(self, convert: impl Fn(&mut SettingsReader, &str, T) -> U + 'a) -> Key<'a, U> {
         Key {
             read: Box::new(move |reader, key| {
                 let value = (self.read)(reader, key);
@@ -104,7 +107,7 @@ impl<'a, T: 'a> Key<'a, T> {
     }
 
     /// Reads the key `name` of `section`, and gives `reader` its description.
-    pub fn read(self, reader: &mut Reader, section: &str, name: &str, text: &str) -> T {
+    pub fn read(self, reader: &mut SettingsReader, section: &str, name: &str, text: &str) -> T {
         let Some(values) = self.values else {
             return (self.read)(reader, section);
         };
@@ -149,7 +152,7 @@ impl<'a, T: 'a> Key<'a, Option<T>> {
     pub fn or_derived(
         self,
         words: impl Into<String>,
-        default: impl Fn(&Reader) -> String + 'a,
+        default: impl Fn(&SettingsReader) -> String + 'a,
     ) -> Key<'a, T> {
         Key {
             read: Box::new(move |reader, key| {
@@ -197,33 +200,33 @@ impl<'a> Key<'a, u64> {
 impl Key<'_, Option<bool>> {
     /// `true` or `false`.
     pub fn boolean() -> Self {
-        Key::new("`true`, `false`", Reader::optional_boolean)
+        Key::new("`true`, `false`", SettingsReader::optional_boolean)
     }
 }
 
 impl Key<'_, Option<String>> {
     /// Any text.
     pub fn text() -> Self {
-        Key::new("text", Reader::text)
+        Key::new("text", SettingsReader::text)
     }
 
     /// Text that is or may contain a secret, so that operators do not see it.
     pub fn hidden(values: &str) -> Self {
-        Key::new(values, Reader::hidden_text)
+        Key::new(values, SettingsReader::hidden_text)
     }
 }
 
 impl Key<'_, Option<PathBuf>> {
     /// A file or folder.
     pub fn path() -> Self {
-        Key::new("path", Reader::path)
+        Key::new("path", SettingsReader::path)
     }
 }
 
 impl<'a> Key<'a, Vec<String>> {
     /// A list of texts. `values` describes them, in the plural.
     pub fn list(values: &str, default: &'a [&str]) -> Self {
-        let read = move |reader: &mut Reader, key: &str| reader.text_list(key, default);
+        let read = move |reader: &mut SettingsReader, key: &str| reader.text_list(key, default);
         let key = Key::new(format!("list of {values}"), read);
         match default {
             [] => key,

@@ -37,7 +37,7 @@ impl fmt::Display for Mistake {
 
 /// Kind of value that a key has.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Kind {
+pub enum ValueKind {
     /// Text, a list or a truth value.
     Other,
     /// Number with or without a unit. The text describes the range.
@@ -66,7 +66,7 @@ const PREFIX: &str = "MERIDIAN__";
 
 /// Keys of one configuration. The program reads each of them once.
 #[derive(Debug, Default)]
-pub struct Reader {
+pub struct SettingsReader {
     /// The folder at which relative paths begin.
     folder: PathBuf,
     /// Values that are not read yet, by path.
@@ -75,7 +75,7 @@ pub struct Reader {
     given: BTreeSet<String>,
     sections: BTreeSet<String>,
     /// Paths that the program has read, and their kind of value.
-    known: BTreeMap<String, Kind>,
+    known: BTreeMap<String, ValueKind>,
     /// Paths in sections that are absent.
     suggested: Vec<String>,
     ignored: Vec<String>,
@@ -216,7 +216,7 @@ fn unknown_key(message: &str) -> Option<String> {
     })
 }
 
-impl Reader {
+impl SettingsReader {
     /// Reads the text of a file. Values in `environment` replace those of the file.
     ///
     /// # Errors
@@ -226,7 +226,7 @@ impl Reader {
         environment: impl IntoIterator<Item = (String, String)>,
     ) -> Result<Self, Mistake> {
         let table = parse_table(text)?;
-        let mut reader = Reader::default();
+        let mut reader = SettingsReader::default();
         reader.flatten("", table);
         for (name, value) in environment {
             let Some(path) = name.strip_prefix(PREFIX) else {
@@ -320,8 +320,8 @@ impl Reader {
     }
 
     /// Lets a mistake suggest the keys that `read` reads, although their section is absent.
-    pub fn suggest<T>(&mut self, read: impl FnOnce(&mut Reader) -> T) {
-        let mut empty = Reader::default();
+    pub fn suggest<T>(&mut self, read: impl FnOnce(&mut SettingsReader) -> T) {
+        let mut empty = SettingsReader::default();
         read(&mut empty);
         self.suggested.extend(empty.known.into_keys());
     }
@@ -347,17 +347,17 @@ impl Reader {
     }
 
     fn take(&mut self, key: &str) -> Option<Value> {
-        self.known.entry(key.to_owned()).or_insert(Kind::Other);
+        self.known.entry(key.to_owned()).or_insert(ValueKind::Other);
         self.values.remove(key)
     }
 
     /// Keys that the program has read, with their kind of value.
     #[must_use]
-    pub fn known(&self) -> &BTreeMap<String, Kind> {
+    pub fn known(&self) -> &BTreeMap<String, ValueKind> {
         &self.known
     }
 
-    /// The files and folders that [`Reader::path`] has returned, each with its key.
+    /// The files and folders that [`SettingsReader::path`] has returned, each with its key.
     #[must_use]
     pub fn paths(&self) -> &[(String, PathBuf)] {
         &self.paths
@@ -498,7 +498,8 @@ impl Reader {
         self.ranged(key, unit, &range, false).flatten()
     }
 
-    /// Does the same as [`Reader::measured`], but returns `default` if the key is absent or wrong.
+    /// Does the same as [`SettingsReader::measured`], but returns `default` if the key is absent or
+    /// wrong.
     pub fn measured_or<T: PartialOrd>(
         &mut self,
         key: &str,
@@ -511,7 +512,7 @@ impl Reader {
         value
     }
 
-    /// Does the same as [`Reader::measured_or`], but also accepts `off` for none.
+    /// Does the same as [`SettingsReader::measured_or`], but also accepts `off` for none.
     pub fn measured_or_off<T: PartialOrd>(
         &mut self,
         key: &str,
@@ -537,7 +538,7 @@ impl Reader {
         let allowed = format!("{}{or_off}", unit.in_words(range));
         let value = self.take(key);
         self.known
-            .insert(key.to_owned(), Kind::Measured(allowed.clone()));
+            .insert(key.to_owned(), ValueKind::Measured(allowed.clone()));
         self.show_measured(key, unit, None);
         let text = match value? {
             Value::String(text) => text,

@@ -11,7 +11,7 @@ mod messages;
 use std::collections::BTreeMap;
 
 use ahash::HashMap;
-use doubts::{Front, Part};
+use doubts::{FixSequence, Front};
 use meridian_geo_engine::{
     Coordinate, Fix, RejectReason, Status, Suppressed, Verdict, alarm_id, device_name, position_id,
 };
@@ -31,7 +31,7 @@ const DAY_MS: i64 = 24 * 3_600_000;
 
 /// Result of a fix that needs no entry, or that got a corrected time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Fate {
+pub enum FixVerdict {
     /// Acknowledged without an entry, because it changes nothing.
     Suppressed,
     /// The device has sent the position before.
@@ -52,22 +52,22 @@ pub struct Judged {
     /// Coordinate of the fix.
     pub at: Coordinate,
     /// Result.
-    pub fate: Fate,
+    pub verdict: FixVerdict,
 }
 
 impl Judged {
-    fn new(fix: &Fix, fate: Fate) -> Self {
+    fn new(fix: &Fix, verdict: FixVerdict) -> Self {
         Judged {
             ts_ms: fix.ts_ms,
             at: fix.at,
-            fate,
+            verdict,
         }
     }
 }
 
 /// The fixes of one publish.
 #[derive(Debug)]
-pub struct Arrival<'a> {
+pub struct NewFixes<'a> {
     /// The device's key.
     pub device: &'a str,
     /// Its region.
@@ -89,7 +89,7 @@ pub struct Arrival<'a> {
     pub max_future_ms: i64,
 }
 
-impl Arrival<'_> {
+impl NewFixes<'_> {
     /// The command that logs `fixes`, with the suppressed fixes before them. `moves` counts how
     /// often the device has changed its shard.
     fn command(&self, fixes: &[Fix], pending: Option<&Suppressed>, moves: u64) -> log::Fixes {
@@ -110,7 +110,7 @@ impl Arrival<'_> {
 
 /// Result of [`Admission::admit`].
 #[derive(Debug, Default)]
-pub struct Admitted {
+pub struct AdmittedFixes {
     /// To be proposed in this order, the publish itself with the last one. These fixes could change
     /// the state.
     pub commands: Vec<log::Fixes>,
@@ -122,7 +122,7 @@ pub struct Admitted {
 
 /// Proposals of a device's fixes that are not yet applied.
 #[derive(Debug, Default)]
-struct UnderWay {
+struct PendingProposals {
     count: u32,
     /// The last of these fixes.
     front: Option<Front>,
@@ -132,10 +132,10 @@ struct UnderWay {
     ids: Vec<u32>,
 }
 
-/// Limit of [`UnderWay::ids`]: as many as messages may be in flight.
+/// Limit of [`PendingProposals::ids`]: as many as messages may be in flight.
 const IDS_MAX: usize = 1024;
 
-impl UnderWay {
+impl PendingProposals {
     fn add_ids(&mut self, ids: impl Iterator<Item = u32>) {
         self.ids.extend(ids);
         let excess = self.ids.len().saturating_sub(IDS_MAX);
@@ -148,18 +148,18 @@ impl UnderWay {
 pub struct Admission {
     /// By device: the fixes that were acknowledged without an entry since its last entry.
     pending: BTreeMap<String, Suppressed>,
-    under_way: HashMap<String, UnderWay>,
+    under_way: HashMap<String, PendingProposals>,
 }
 
 impl Admission {
     /// Classifies the fixes of one publish. The caller must propose each returned command, and call
     /// [`Admission::settled`] when the proposal has ended.
-    pub fn admit(&mut self, state: &mut ShardState, mut arrival: Arrival<'_>) -> Admitted {
-        let Arrival { device, region, .. } = arrival;
+    pub fn admit(&mut self, state: &mut ShardState, mut arrival: NewFixes<'_>) -> AdmittedFixes {
+        let NewFixes { device, region, .. } = arrival;
         let before = self.front(state, device);
-        let mut admitted = Admitted {
+        let mut admitted = AdmittedFixes {
             judged: arrival.check(state, before),
-            ..Admitted::default()
+            ..AdmittedFixes::default()
         };
         let under_way = self.under_way.get(device).map_or(&[][..], |sent| &sent.ids);
         let (repeated, has_repeated) = arrival.drop_repeated(state, under_way);
@@ -187,7 +187,7 @@ impl Admission {
         // A command without fixes tells that the device is back.
         let is_back = !has_news && state.is_in_doubt(device);
         if parts.is_empty() && (is_back || has_to_wait || !heard.is_empty()) {
-            parts.push(Part::default());
+            parts.push(FixSequence::default());
         }
         let sign = if has_news || !parts.is_empty() {
             None
@@ -223,7 +223,8 @@ impl Admission {
         admitted
     }
 
-    /// Whether the device may have sent one of these fixes before: then [`Arrival::known`] decides.
+    /// Whether the device may have sent one of these fixes before: then [`NewFixes::known`]
+    /// decides.
     #[must_use]
     pub fn may_repeat(&self, state: &ShardState, device: &str, fixes: &[Fix]) -> bool {
         let first_ms = fixes.first().map(|fix| fix.ts_ms);
@@ -254,18 +255,18 @@ impl Admission {
     ) -> Vec<Judged> {
         let mut judged = Vec::new();
         for fix in fixes {
-            let fate = match state.judge(device, region, fix, self.pending.get(device), now_ms) {
+            let verdict = match state.judge(device, region, fix, self.pending.get(device), now_ms) {
                 Verdict::Log => break,
                 Verdict::Suppress(suppressed) => {
                     state.update_last_seen(device, region, &suppressed.last);
                     seen.push(suppressed.last.clone());
                     self.pending.insert(device.to_owned(), suppressed);
-                    Fate::Suppressed
+                    FixVerdict::Suppressed
                 }
-                Verdict::Duplicate => Fate::Duplicate,
-                Verdict::Reject(reason) => Fate::Rejected(reason),
+                Verdict::Duplicate => FixVerdict::Duplicate,
+                Verdict::Reject(reason) => FixVerdict::Rejected(reason),
             };
-            judged.push(Judged::new(fix, fate));
+            judged.push(Judged::new(fix, verdict));
         }
         judged
     }
@@ -298,7 +299,7 @@ impl Admission {
         device: &str,
         front: Option<Front>,
         outliers: Option<Vec<Fix>>,
-    ) -> &mut UnderWay {
+    ) -> &mut PendingProposals {
         let under_way = self.under_way.entry(device.to_owned()).or_default();
         under_way.count += 1;
         under_way.front = front.or(under_way.front);

@@ -35,7 +35,7 @@ struct Catalog {
     /// By revision.
     sets: HashMap<u64, Weak<FenceSet>>,
     /// By id and revision.
-    fences: HashMap<(String, u64), Weak<Stored>>,
+    fences: HashMap<(String, u64), Weak<PersistedFence>>,
     /// Number of `fences` after unused ones were last removed.
     used: usize,
     /// The newest sets, built before the first shard needs them.
@@ -75,14 +75,14 @@ impl FenceCatalog {
     }
 
     /// Parses a fence, unless the catalog has it. `None` if the record is no valid fence.
-    fn read(&self, record: &log::FenceRecord) -> Option<Arc<Stored>> {
+    fn read(&self, record: &log::FenceRecord) -> Option<Arc<PersistedFence>> {
         let key = (record.id.clone(), record.rev);
         let known = self.lock().fences.get(&key).and_then(Weak::upgrade);
         if let Some(stored) = known.filter(|stored| stored.record == *record) {
             return Some(stored);
         }
         let fence = Fence::from_record(&record.feature_json, record.rev, record.extended).ok()?;
-        let stored = Arc::new(Stored {
+        let stored = Arc::new(PersistedFence {
             record: record.clone(),
             fence: Arc::new(fence),
         });
@@ -109,13 +109,13 @@ impl FenceCatalog {
 }
 
 #[derive(Debug)]
-struct Stored {
+struct PersistedFence {
     record: log::FenceRecord,
     fence: Arc<Fence>,
 }
 
 /// By id.
-type Fences = BTreeMap<Arc<str>, Arc<Stored>>;
+type Fences = BTreeMap<Arc<str>, Arc<PersistedFence>>;
 
 /// The fences after a change. Shards with the same fences share one set.
 #[derive(Debug, Default)]
@@ -125,14 +125,14 @@ struct FenceSet {
     bytes: usize,
     index: OnceLock<Arc<FenceIndex>>,
     /// `None` if a record of the change was invalid, or if the set was read from the store.
-    origin: Option<Origin>,
+    origin: Option<FenceSetOrigin>,
     /// The last attached change of this set, so that only the first shard decodes it.
-    attached: Mutex<Option<(String, Outcome<Weak<FenceSet>>)>>,
+    attached: Mutex<Option<(String, FenceOutcome<Weak<FenceSet>>)>>,
 }
 
 /// The result of a change.
 #[derive(Debug)]
-pub(crate) struct Outcome<Fences = FenceStore> {
+pub(crate) struct FenceOutcome<Fences = FenceStore> {
     pub(crate) after: Fences,
     /// The change without its fences.
     pub(crate) header: log::PutFences,
@@ -140,9 +140,9 @@ pub(crate) struct Outcome<Fences = FenceStore> {
     pub(crate) gone: Arc<[v1::FenceRef]>,
 }
 
-impl<Fences> Outcome<Fences> {
-    fn with<Other>(&self, after: Other) -> Outcome<Other> {
-        Outcome {
+impl<Fences> FenceOutcome<Fences> {
+    fn with<Other>(&self, after: Other) -> FenceOutcome<Other> {
+        FenceOutcome {
             after,
             header: self.header.clone(),
             gone: Arc::clone(&self.gone),
@@ -152,15 +152,15 @@ impl<Fences> Outcome<Fences> {
 
 /// The change that has made a set.
 #[derive(Debug)]
-struct Origin {
+struct FenceSetOrigin {
     before: Weak<FenceSet>,
     replace_all: bool,
     removes: Vec<String>,
-    upserts: Vec<Arc<Stored>>,
+    upserts: Vec<Arc<PersistedFence>>,
 }
 
 impl FenceSet {
-    fn new(fences: Fences, origin: Option<Origin>) -> Self {
+    fn new(fences: Fences, origin: Option<FenceSetOrigin>) -> Self {
         let records = fences.values().map(|stored| &stored.record);
         FenceSet {
             bytes: records.map(bytes_in_log).sum(),
@@ -185,7 +185,7 @@ impl FenceSet {
         }
         let ids = put.upserts.iter().map(|record| record.id.as_str());
         let upserts: Option<Vec<_>> = ids.map(|id| fences.get(id).cloned()).collect();
-        let origin = upserts.map(|upserts| Origin {
+        let origin = upserts.map(|upserts| FenceSetOrigin {
             before: Arc::downgrade(self),
             replace_all: put.replace_all,
             removes: put.removes.clone(),
@@ -206,7 +206,7 @@ impl FenceSet {
     }
 
     /// The fences that `put` replaces or deletes, by id.
-    fn changed_by(&self, put: &log::PutFences) -> Vec<&Arc<Stored>> {
+    fn changed_by(&self, put: &log::PutFences) -> Vec<&Arc<PersistedFence>> {
         if put.replace_all {
             return self.fences.values().collect();
         }
@@ -286,7 +286,7 @@ impl FenceStore {
     }
 
     /// The fences after a change, with their index. `None` if the change has no effect.
-    pub(crate) fn after(&self, put: &log::PutFences) -> Option<Outcome> {
+    pub(crate) fn after(&self, put: &log::PutFences) -> Option<FenceOutcome> {
         if !self.takes(put) {
             return None;
         }
@@ -305,7 +305,7 @@ impl FenceStore {
             name: stored.fence.name().to_owned(),
             rev: stored.fence.rev(),
         });
-        Some(Outcome {
+        Some(FenceOutcome {
             gone: gone.collect(),
             header: log::PutFences {
                 revision: put.revision,
@@ -319,7 +319,7 @@ impl FenceStore {
 
     /// Like [`FenceStore::after`]. The other shards with these fences wait for the first one, and
     /// take its result.
-    pub(crate) fn after_attached(&self, attached: &log::AttachedFences) -> Option<Outcome> {
+    pub(crate) fn after_attached(&self, attached: &log::AttachedFences) -> Option<FenceOutcome> {
         if attached.id.is_empty() {
             return None;
         }

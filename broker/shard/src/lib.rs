@@ -42,7 +42,7 @@ pub mod standby;
 mod store;
 mod topic_pattern;
 
-pub use admission::{Admission, Admitted, Arrival, Fate, Judged};
+pub use admission::{Admission, AdmittedFixes, FixVerdict, Judged, NewFixes};
 pub use convert::{
     fix_from_log, fix_to_log, position_from_fix, properties_from_message, status_from_log,
     status_to_log,
@@ -53,7 +53,7 @@ pub use effect::{Applied, Contents, DropReason, Effect, FixResult, OpenedSession
 pub use epoch::{ConnectionEpoch, MayTakeOver, SessionEpoch};
 pub use event::event_id;
 pub use fences::{FenceCatalog, FenceStore};
-pub use message::{Kept, detach, message_bytes, only_clears};
+pub use message::{MessageTotals, detach, message_bytes, only_clears};
 pub use meta::{MetaReply, MetaState, Unremovable};
 pub use node_run::NodeRun;
 pub use offset::Offset;
@@ -63,7 +63,7 @@ pub use part::{hash_of, is_whole, label_of, region_of};
 pub use prepared_fences::{FenceCommand, PreparedFences, take_only_fences};
 pub use replaced::{replacing, still_replaces};
 pub use restored::{extend_events, fences_revision, taken_events};
-pub use session::{QueueSearch, Session, packet_id_of};
+pub use session::{QueueSearch, StoredSession, packet_id_of};
 pub use shard::{ShardState, for_each_stored_device};
 pub use store::{MemoryStore, Reads, Writes};
 pub use topic_pattern::{PatternError, TopicNames, TopicPattern};

@@ -25,26 +25,26 @@ pub fn only_clears(message: &log::Message) -> bool {
 
 /// Number and size of stored messages.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Kept {
+pub struct MessageTotals {
     /// Number of messages.
     pub messages: u64,
     /// Their size, as [`message_bytes`] counts it.
     pub bytes: u64,
 }
 
-impl Kept {
+impl MessageTotals {
     /// Subtracts the messages kept `before` a change, and adds those kept `after` it.
-    pub(crate) fn change(&mut self, before: Kept, after: Kept) {
+    pub(crate) fn change(&mut self, before: MessageTotals, after: MessageTotals) {
         self.messages = self.messages + after.messages - before.messages;
         self.bytes = self.bytes + after.bytes - before.bytes;
     }
 }
 
-impl std::ops::Add for Kept {
-    type Output = Kept;
+impl std::ops::Add for MessageTotals {
+    type Output = MessageTotals;
 
-    fn add(self, other: Kept) -> Kept {
-        Kept {
+    fn add(self, other: MessageTotals) -> MessageTotals {
+        MessageTotals {
             messages: self.messages + other.messages,
             bytes: self.bytes + other.bytes,
         }

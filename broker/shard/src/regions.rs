@@ -17,7 +17,7 @@ const EPOCHS_APART: u64 = 1 << 40;
 
 /// The part of the shard's metadata that is about regions.
 #[derive(Debug, Default)]
-pub(crate) struct Regions {
+pub(crate) struct RegionMetadata {
     seals: Vec<log::Seal>,
     imported: BTreeMap<String, log::Imported>,
     open: bool,
@@ -25,9 +25,9 @@ pub(crate) struct Regions {
     taken_back: Vec<String>,
 }
 
-impl Regions {
+impl RegionMetadata {
     pub(crate) fn restore(meta: &log::ShardMeta) -> Self {
-        Regions {
+        RegionMetadata {
             seals: meta.seals.clone(),
             imported: meta.imported.clone(),
             open: meta.open,
@@ -187,7 +187,7 @@ mod tests {
 
     #[test]
     fn a_seal_applies_to_the_region_and_to_regions_with_its_name_as_prefix() {
-        let mut regions = Regions::default();
+        let mut regions = RegionMetadata::default();
         regions.seal(
             log::SealRegion {
                 region: "us".to_owned(),
@@ -217,7 +217,7 @@ mod tests {
             roots: vec!["gps".to_owned()],
             part: Some(upper),
         };
-        let mut regions = Regions::default();
+        let mut regions = RegionMetadata::default();
         regions.seal(seal, 0);
         let mut sealed = 0;
         for number in 0..100 {
@@ -233,7 +233,7 @@ mod tests {
 
     #[test]
     fn an_import_that_comes_again_or_too_early_changes_nothing() {
-        let (mut regions, mut epochs) = (Regions::default(), 0);
+        let (mut regions, mut epochs) = (RegionMetadata::default(), 0);
         assert!(!regions.import(&import("default-0", "b", &["c"], true), &mut epochs));
         assert!(regions.import(&import("default-0", "", &["a", "b"], false), &mut epochs));
         assert!(!regions.import(&import("default-0", "", &["a", "b"], false), &mut epochs));
@@ -252,7 +252,7 @@ mod tests {
             roots: vec!["gps".to_owned()],
             part: None,
         };
-        let (mut regions, mut epochs) = (Regions::default(), 0);
+        let (mut regions, mut epochs) = (RegionMetadata::default(), 0);
         regions.seal(seal("oulu"), 3);
         regions.seal(seal("hel"), 4);
         let returns = log::ImportRegion {
@@ -266,6 +266,6 @@ mod tests {
         assert!(!regions.is_topic_sealed("gps/oulu/d") && regions.is_topic_sealed("gps/hel/d"));
         let mut meta = log::ShardMeta::default();
         regions.save(&mut meta);
-        assert_eq!(Regions::restore(&meta).taken_back(), ["oulu"]);
+        assert_eq!(RegionMetadata::restore(&meta).taken_back(), ["oulu"]);
     }
 }

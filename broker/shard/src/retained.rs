@@ -6,13 +6,13 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use meridian_mqtt::text::Text;
 use meridian_mqtt::topic::{TopicFilter, TopicName};
-use meridian_mqtt::topic_map::{Cursor, TopicMap};
+use meridian_mqtt::topic_map::{ScanCursor, TopicMap};
 use prost::Message as _;
 
 use crate::device_topics::DeviceTopics;
 use crate::keys;
 use crate::log;
-use crate::message::{Kept, expires_ms, message_bytes};
+use crate::message::{MessageTotals, expires_ms, message_bytes};
 use crate::store::{Reads, Writes};
 
 /// The retained messages of the shard's topics.
@@ -24,7 +24,7 @@ pub(crate) struct RetainedMessages {
     /// Number of messages by publishing user. Clients without a user count under the empty name.
     of_user: HashMap<String, usize>,
     /// Number and bytes of the messages, without those that have moved to another shard.
-    kept: Kept,
+    kept: MessageTotals,
 }
 
 impl RetainedMessages {
@@ -98,7 +98,7 @@ impl RetainedMessages {
             }
         }
         let expires = message_of(&retained).and_then(expires_ms);
-        self.kept.change(Kept::default(), kept(&retained));
+        self.kept.change(MessageTotals::default(), kept(&retained));
         let old = self.by_topic.insert(topic.clone(), retained);
         self.forget(&topic, old.as_ref());
         if let Some(expires) = expires {
@@ -133,7 +133,7 @@ impl RetainedMessages {
     /// Removes a message from the counters and from the expiry times.
     fn forget(&mut self, topic: &TopicName, old: Option<&log::Retained>) {
         self.kept
-            .change(old.map(kept).unwrap_or_default(), Kept::default());
+            .change(old.map(kept).unwrap_or_default(), MessageTotals::default());
         if let Some(expires) = old.and_then(message_of).and_then(expires_ms) {
             self.expiring.remove(&(expires, topic.clone()));
         }
@@ -294,11 +294,11 @@ impl RetainedMessages {
     pub(crate) fn scan(
         &self,
         filter: &TopicFilter,
-        (cursor, visits_max): (Option<Cursor>, usize),
+        (cursor, visits_max): (Option<ScanCursor>, usize),
         below: u64,
         now_ms: i64,
         mut visit: impl FnMut(&TopicName, &log::Retained) -> ControlFlow<()>,
-    ) -> Option<Cursor> {
+    ) -> Option<ScanCursor> {
         self.by_topic
             .scan(filter, cursor, visits_max, |topic, retained| {
                 let expires = message_of(retained).and_then(expires_ms);
@@ -312,7 +312,7 @@ impl RetainedMessages {
     }
 
     /// Number and bytes of the messages, without those that have moved to another shard.
-    pub(crate) fn kept(&self) -> Kept {
+    pub(crate) fn kept(&self) -> MessageTotals {
         self.kept
     }
 
@@ -328,13 +328,13 @@ fn message_of(retained: &log::Retained) -> Option<&log::Message> {
     }
 }
 
-fn kept(retained: &log::Retained) -> Kept {
+fn kept(retained: &log::Retained) -> MessageTotals {
     let bytes = match &retained.body {
         Some(log::retained::Body::Message(message)) => message_bytes(message),
         Some(log::retained::Body::Position(position)) => position.encoded_len() as u64,
         None => 0,
     };
-    Kept { messages: 1, bytes }
+    MessageTotals { messages: 1, bytes }
 }
 
 /// The user that published the message; empty for a client without a user. `None` for a reported

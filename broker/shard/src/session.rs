@@ -21,7 +21,7 @@ use crate::effect::{Effect, OpenedSession, Reply};
 use crate::epoch::{ConnectionEpoch, MayTakeOver, SessionEpoch};
 use crate::keys;
 use crate::log;
-use crate::message::{Kept, detach};
+use crate::message::{MessageTotals, detach};
 use crate::node_run::NodeRun;
 use crate::store::{Reads, Writes};
 
@@ -30,8 +30,9 @@ const NEVER: u32 = u32::MAX;
 
 /// One session.
 #[derive(Debug, Clone)]
-pub struct Session {
-    /// The durable record. It has only some of the subscriptions: see [`Session::subscriptions`].
+pub struct StoredSession {
+    /// The durable record. It has only some of the subscriptions: see
+    /// [`StoredSession::subscriptions`].
     pub record: log::Session,
     /// Messages by sequence number.
     pub queue: BTreeMap<u64, log::QueueEntry>,
@@ -49,8 +50,8 @@ pub struct Session {
 
 /// All sessions of the shard.
 #[derive(Debug, Default)]
-pub(crate) struct Sessions {
-    by_client: BTreeMap<String, Session>,
+pub(crate) struct StoredSessions {
+    by_client: BTreeMap<String, StoredSession>,
     /// Due times of session expiries and will delays, with the client id.
     timers: BTreeSet<(i64, String)>,
     /// Wills that are not yet confirmed by the shard of their topic, by client id and connection.
@@ -65,19 +66,19 @@ pub(crate) struct Sessions {
     /// Messages of shared subscriptions for sessions that ended without receiving them.
     returned: Vec<log::QueuedMessage>,
     /// Number and bytes of the messages in all queues.
-    kept: Kept,
+    kept: MessageTotals,
 }
 
-impl Sessions {
+impl StoredSessions {
     pub(crate) fn restore(store: &dyn Reads, revision: u64) -> Self {
-        let mut sessions = Sessions {
+        let mut sessions = StoredSessions {
             revision,
             recent_from: revision,
             ..Default::default()
         };
         store.scan(keys::SESSION, &mut |_, value| {
             if let Ok(record) = log::Session::decode(value) {
-                let session = Session::new(record);
+                let session = StoredSession::new(record);
                 if let Some(due) = session.due_ms() {
                     sessions
                         .timers
@@ -109,8 +110,8 @@ impl Sessions {
                 session.queue.insert(seq, entry);
             }
         });
-        let queues = sessions.by_client.values().map(Session::kept);
-        sessions.kept = queues.fold(Kept::default(), |all, one| all + one);
+        let queues = sessions.by_client.values().map(StoredSession::kept);
+        sessions.kept = queues.fold(MessageTotals::default(), |all, one| all + one);
         store.scan(keys::NEXT_SEQ, &mut |key, value| {
             if let (Some(client_id), Ok(seq)) = (keys::name(keys::NEXT_SEQ, key), value.try_into())
                 && let Some(session) = sessions.by_client.get_mut(client_id)
@@ -131,16 +132,16 @@ impl Sessions {
         sessions
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &Session> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &StoredSession> {
         self.by_client.values()
     }
 
     /// Number and bytes of the messages in all queues.
-    pub(crate) fn kept(&self) -> Kept {
+    pub(crate) fn kept(&self) -> MessageTotals {
         self.kept
     }
 
-    pub(crate) fn get(&self, client_id: &str) -> Option<&Session> {
+    pub(crate) fn get(&self, client_id: &str) -> Option<&StoredSession> {
         self.by_client.get(client_id)
     }
 
@@ -170,7 +171,7 @@ impl Sessions {
         }
     }
 
-    /// Time at which [`Sessions::expire`] is next needed.
+    /// Time at which [`StoredSessions::expire`] is next needed.
     pub(crate) fn next_due_ms(&self) -> Option<i64> {
         self.timers.first().map(|(due, _)| *due)
     }
@@ -195,7 +196,7 @@ impl Sessions {
         let connection_epoch = ConnectionEpoch(next_epoch());
         let present = self.by_client.contains_key(client_id);
         let session = self.by_client.entry(client_id.clone()).or_insert_with(|| {
-            Session::new(log::Session {
+            StoredSession::new(log::Session {
                 client_id: client_id.clone(),
                 epoch: next_epoch(),
                 ..Default::default()
@@ -204,8 +205,8 @@ impl Sessions {
         if let Some(due) = session.due_ms() {
             self.timers.remove(&(due, client_id.clone()));
         }
-        let was_away = present && !session.record.connected;
-        let unsent_from = if was_away {
+        let was_offline = present && !session.record.connected;
+        let unsent_from = if was_offline {
             session.record.unsent_from
         } else {
             // This shard does not know which messages the old connection has sent.
@@ -354,7 +355,7 @@ impl Sessions {
         }
     }
 
-    fn current(&mut self, client_id: &str, epoch: u64) -> Option<&mut Session> {
+    fn current(&mut self, client_id: &str, epoch: u64) -> Option<&mut StoredSession> {
         self.by_client
             .get_mut(client_id)
             .filter(|session| session.record.epoch == epoch)
@@ -382,7 +383,7 @@ impl Sessions {
         let Some(session) = self.by_client.remove(client_id) else {
             return;
         };
-        self.kept.change(session.kept(), Kept::default());
+        self.kept.change(session.kept(), MessageTotals::default());
         for seq in session.queue.keys() {
             writes.delete(&keys::numbered(keys::QUEUE, client_id, *seq));
         }
@@ -398,9 +399,9 @@ impl Sessions {
     }
 }
 
-impl Session {
+impl StoredSession {
     fn new(record: log::Session) -> Self {
-        Session {
+        StoredSession {
             record,
             queue: BTreeMap::new(),
             queue_bytes: 0,

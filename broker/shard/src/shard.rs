@@ -34,9 +34,9 @@ use crate::keys;
 use crate::leader_terms::LeaderTerms;
 use crate::log::{self, command::Body};
 use crate::prepared_fences::{FenceCommand, PreparedFences};
-use crate::regions::Regions;
+use crate::regions::RegionMetadata;
 use crate::retained::RetainedMessages;
-use crate::session::{QueueLimits, Sessions};
+use crate::session::{QueueLimits, StoredSessions};
 use crate::store::{Reads, Writes};
 
 /// A shard's state.
@@ -62,12 +62,12 @@ pub struct ShardState {
     /// Set while devices are reviewed.
     fence_change: Option<log::FenceChange>,
     engine: GeoEngine,
-    sessions: Sessions,
+    sessions: StoredSessions,
     retained: RetainedMessages,
     exactly_once_ids: ExactlyOnceIds,
     connections: Connections,
     leader_terms: LeaderTerms,
-    regions: Regions,
+    regions: RegionMetadata,
     choices: Choices,
     /// See [`log::Enqueue`].
     erasures: u64,
@@ -84,7 +84,7 @@ impl ShardState {
             }
         });
         let (fence_journal, fences) = FenceJournal::restore(store, meta.fences_revision, catalog);
-        let regions = Regions::restore(&meta);
+        let regions = RegionMetadata::restore(&meta);
         let mut retained = RetainedMessages::restore(store);
         retained.leave_where(|topic| regions.is_topic_sealed(topic));
         let settings = meta.settings.unwrap_or_else(default_settings);
@@ -123,7 +123,7 @@ impl ShardState {
             fence_journal,
             fence_change: meta.fence_change,
             engine,
-            sessions: Sessions::restore(store, meta.subscriptions_revision),
+            sessions: StoredSessions::restore(store, meta.subscriptions_revision),
             retained,
             exactly_once_ids: ExactlyOnceIds::restore(store),
             connections: Connections::restore(store),

@@ -4,7 +4,7 @@
 use meridian_geo_engine::Residence;
 use meridian_shard::log::{self, command::Body, event};
 use meridian_shard::{
-    Admission, Arrival, Effect, FenceCatalog, MemoryStore, Reply, ShardState, fix_from_log,
+    Admission, Effect, FenceCatalog, MemoryStore, NewFixes, Reply, ShardState, fix_from_log,
 };
 use proptest::prelude::*;
 
@@ -73,7 +73,7 @@ impl Shard {
     fn publish(&mut self, region: &str, fixes: &[log::Fix]) -> usize {
         let admitted = self.admission.admit(
             &mut self.state,
-            Arrival {
+            NewFixes {
                 device: DEVICE,
                 region,
                 fixes: fixes.iter().filter_map(fix_from_log).collect(),

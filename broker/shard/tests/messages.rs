@@ -2,7 +2,7 @@
 
 use meridian_geo_engine::{Coordinate, Fix, Status, StopRules};
 use meridian_shard::log::{self, command::Body, event};
-use meridian_shard::{Admission, Arrival, Fate, FenceCatalog, MemoryStore, ShardState};
+use meridian_shard::{Admission, FenceCatalog, FixVerdict, MemoryStore, NewFixes, ShardState};
 
 use crate::support::{START_MS, events_of};
 
@@ -49,12 +49,12 @@ impl Shard {
         after_s: i64,
         fixes: Vec<Fix>,
         statuses: Vec<Status>,
-    ) -> (Vec<event::Body>, Vec<Fate>) {
+    ) -> (Vec<event::Body>, Vec<FixVerdict>) {
         let known = match self.admission.may_repeat(&self.state, "t", &fixes) {
             true => ShardState::ids_in(&self.store, "t"),
             false => Vec::new(),
         };
-        let arrival = Arrival {
+        let arrival = NewFixes {
             device: "t",
             region: "hel",
             fixes,
@@ -72,8 +72,8 @@ impl Shard {
             events.extend(self.apply(after_s, Body::Fixes(fixes)));
             self.admission.settled("t");
         }
-        let fates = admitted.judged.iter().map(|judged| judged.fate);
-        (events, fates.collect())
+        let verdicts = admitted.judged.iter().map(|judged| judged.verdict);
+        (events, verdicts.collect())
     }
 
     fn send_fix(&mut self, after_s: i64, fix: Fix) -> Vec<event::Body> {
@@ -176,10 +176,12 @@ fn repeated_positions_change_nothing_however_many_there_are() {
         shard.admission = Admission::default();
         let entries = shard.entries;
         for message in fixes.chunks(per_message) {
-            let (events, fates) = shard.send(4510, message.to_vec(), Vec::new());
+            let (events, verdicts) = shard.send(4510, message.to_vec(), Vec::new());
             assert_eq!(events, []);
             assert!(
-                fates.iter().all(|fate| *fate == Fate::Duplicate),
+                verdicts
+                    .iter()
+                    .all(|verdict| *verdict == FixVerdict::Duplicate),
                 "{per_message}"
             );
         }
@@ -213,8 +215,8 @@ fn a_clock_that_begins_anew_does_not_stop_the_device() {
         for (step, ts_ms) in times_ms.into_iter().enumerate() {
             let after_s = 60 * (step as i64 + 1);
             let place = at(1_000.0 * step as f64);
-            let (events, fates) = shard.send(after_s, vec![Fix::new(ts_ms, place)], Vec::new());
-            assert_eq!(fates, [Fate::Clocked]);
+            let (events, verdicts) = shard.send(after_s, vec![Fix::new(ts_ms, place)], Vec::new());
+            assert_eq!(verdicts, [FixVerdict::Clocked]);
             assert!(!events.is_empty(), "{ts_ms}");
             let last = shard.state.last_fix("t").expect("known");
             assert_eq!((last.ts_ms, last.at), (START_MS + 1000 * after_s, place));
@@ -236,7 +238,10 @@ fn a_live_device_whose_clock_loses_years_goes_on_and_stored_positions_stay_late(
     shard.send_fix(10, week_ago);
     assert_eq!(shard.state.last_fix("t").expect("known").at, at(0.0));
     let in_2018 = Fix::new(1_514_764_800_000, at(1_000.0));
-    assert_eq!(shard.send(60, vec![in_2018], Vec::new()).1, [Fate::Clocked]);
+    assert_eq!(
+        shard.send(60, vec![in_2018], Vec::new()).1,
+        [FixVerdict::Clocked]
+    );
     assert_eq!(shard.state.last_fix("t").expect("known").at, at(1_000.0));
 }
 

@@ -3,7 +3,7 @@
 use meridian_proto::{NodeId, v1};
 use meridian_shard::log::{self, command::Body};
 use meridian_shard::{
-    Admission, Arrival, FenceCatalog, MemoryStore, NodeRun, ShardState, fix_from_log,
+    Admission, FenceCatalog, MemoryStore, NewFixes, NodeRun, ShardState, fix_from_log,
 };
 
 use crate::support::{START_MS, alerts_of};
@@ -85,7 +85,7 @@ impl Shard {
     /// Handles a message with fixes of these times like the leader.
     fn send(&mut self, after_s: i64, times_s: &[i64], must_log: bool) -> Vec<v1::Alert> {
         let fixes = times_s.iter().map(|time_s| fix_at(*time_s));
-        let arrival = Arrival {
+        let arrival = NewFixes {
             device: "bus-1",
             region: "hel",
             fixes: fixes.filter_map(|fix| fix_from_log(&fix)).collect(),

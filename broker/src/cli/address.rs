@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 /// The parts of the address, unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(super) struct Address {
+pub(super) struct AddressParts {
     /// `mqtts://`
     pub(super) is_tls: bool,
     pub(super) username: Option<String>,
@@ -15,7 +15,7 @@ pub(super) struct Address {
     pub(super) topic: Option<String>,
 }
 
-impl FromStr for Address {
+impl FromStr for AddressParts {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -51,7 +51,7 @@ impl FromStr for Address {
         if host.is_empty() {
             return Err("has no host".to_owned());
         }
-        Ok(Address {
+        Ok(AddressParts {
             is_tls,
             username: username.map(str::to_owned),
             password: password.map(str::to_owned),
@@ -68,8 +68,8 @@ mod tests {
 
     #[test]
     fn an_address_has_what_it_says_and_no_more() {
-        let all: Address = "mqtts://anna:p@:s@h.example:18883/a/b#c".parse().unwrap();
-        let expected = Address {
+        let all: AddressParts = "mqtts://anna:p@:s@h.example:18883/a/b#c".parse().unwrap();
+        let expected = AddressParts {
             is_tls: true,
             username: Some("anna".into()),
             password: Some("p@:s".into()),
@@ -78,7 +78,7 @@ mod tests {
             topic: Some("a/b#c".into()),
         };
         assert_eq!(all, expected);
-        let host_alone = |host: &str| Address {
+        let host_alone = |host: &str| AddressParts {
             host: host.into(),
             ..Default::default()
         };
@@ -91,7 +91,7 @@ mod tests {
             "mqtt://h:99999/t",
             "mqtt://a@/t",
         ] {
-            assert!(wrong.parse::<Address>().is_err(), "{wrong}");
+            assert!(wrong.parse::<AddressParts>().is_err(), "{wrong}");
         }
     }
 }

@@ -11,16 +11,16 @@ use serde_json::Value;
 use ureq::http::Response;
 use ureq::{Body, BodyReader};
 
-use super::Outcome;
+use super::CommandResult;
 use super::terminal::{printable, printable_json};
 use super::tls::api_tls;
 use meridian_gateways::listener::is_loopback_name;
 
 /// Time limit for an answer. The longest one is that of `shard verify`, which reads all data of the
 /// nodes.
-const ANSWER_MAX: Duration = Duration::from_secs(180);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(180);
 /// Time limit for a backup.
-const STREAM_MAX: Duration = Duration::from_secs(86_400);
+const STREAM_TIMEOUT: Duration = Duration::from_secs(86_400);
 
 /// Address and token of the HTTP API.
 #[derive(Debug, Args)]
@@ -69,7 +69,7 @@ fn api_url(text: &str) -> Result<String, String> {
     }
 }
 
-pub(super) fn rows(api: &ApiArgs, path: &str, columns: &[&str]) -> Outcome {
+pub(super) fn rows(api: &ApiArgs, path: &str, columns: &[&str]) -> CommandResult {
     let answer = api.list(path)?;
     if api.json {
         print_stdout!("{answer}");
@@ -149,7 +149,7 @@ impl ApiArgs {
 
     /// The same, but `None` if the answer has the status `absent`.
     pub(super) fn get_unless(&self, path: &str, absent: u16) -> Result<Option<Value>, String> {
-        let (url, response) = self.respond("GET", path, None, ANSWER_MAX)?;
+        let (url, response) = self.respond("GET", path, None, REQUEST_TIMEOUT)?;
         let status = response.status();
         let text = text_of(&url, response)?;
         if status == absent {
@@ -201,13 +201,13 @@ impl ApiArgs {
             .map_err(|error| format!("{}{path}: the answer is not valid JSON: {error}", self.api))
     }
 
-    pub(super) fn send(&self, method: &str, path: &str, body: Option<&str>) -> Outcome {
+    pub(super) fn send(&self, method: &str, path: &str, body: Option<&str>) -> CommandResult {
         self.call(method, path, body).map(|_| ())
     }
 
     /// Sends a request without a body, and returns the body of the answer while it arrives.
     pub(super) fn stream(&self, method: &str, path: &str) -> Result<BodyReader<'static>, String> {
-        let (url, response) = self.respond(method, path, None, STREAM_MAX)?;
+        let (url, response) = self.respond(method, path, None, STREAM_TIMEOUT)?;
         if response.status().is_success() {
             return Ok(response.into_body().into_reader());
         }
@@ -215,7 +215,7 @@ impl ApiArgs {
     }
 
     fn call(&self, method: &str, path: &str, body: Option<&str>) -> Result<String, String> {
-        let (url, response) = self.respond(method, path, body, ANSWER_MAX)?;
+        let (url, response) = self.respond(method, path, body, REQUEST_TIMEOUT)?;
         let is_success = response.status().is_success();
         let text = text_of(&url, response)?;
         if is_success {
@@ -224,18 +224,18 @@ impl ApiArgs {
         Err(described(&text))
     }
 
-    /// Sends a request, and returns its URL and the answer. `patience` includes the body of the
+    /// Sends a request, and returns its URL and the answer. `timeout` includes the body of the
     /// answer.
     fn respond(
         &self,
         method: &str,
         path: &str,
         body: Option<&str>,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<(String, Response<Body>), String> {
         let mut config = ureq::Agent::config_builder()
             .http_status_as_error(false)
-            .timeout_global(Some(patience));
+            .timeout_global(Some(timeout));
         if self.api.starts_with("https:") {
             config = config.tls_config(api_tls(self.ca.as_deref())?);
         }

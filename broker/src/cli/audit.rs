@@ -4,7 +4,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use clap::Args;
 
-use super::Outcome;
+use super::CommandResult;
 use super::api::{ApiArgs, display, escaped};
 
 #[derive(Debug, Args)]
@@ -19,7 +19,7 @@ pub(super) struct AuditArgs {
     api: ApiArgs,
 }
 
-pub(super) fn run(args: &AuditArgs) -> Outcome {
+pub(super) fn run(args: &AuditArgs) -> CommandResult {
     let mut path = format!("/api/v1/audit?limit={}", args.limit);
     if let Some(since) = &args.since {
         path.push_str(&format!("&since={}", escaped(since)));

@@ -21,18 +21,18 @@ use tokio::time::Instant;
 
 use super::packets;
 use super::terminal::printable;
-pub(super) use super::tls::Tls;
+pub(super) use super::tls::TlsArguments;
 use super::tls::handshake_error;
-use meridian_gateways::connection::Stream;
+use meridian_gateways::connection::ClientStream;
 
 /// Address of a broker, and the credentials for it.
 #[derive(Debug, Clone)]
-pub(super) struct Options {
+pub(super) struct ConnectOptions {
     pub(super) host: String,
     pub(super) port: u16,
     /// The address of this machine to connect from.
     pub(super) source: Option<IpAddr>,
-    pub(super) tls: Option<Tls>,
+    pub(super) tls: Option<TlsArguments>,
     pub(super) websocket: bool,
     pub(super) version: Version,
     pub(super) client_id: String,
@@ -47,8 +47,8 @@ pub(super) struct Options {
 }
 
 /// A connected client.
-pub(super) struct Client {
-    stream: Box<dyn Stream>,
+pub(super) struct MqttClient {
+    stream: Box<dyn ClientStream>,
     session: ClientSession,
     /// Time of the last packet to the broker: only those count as signs of life [MQTT-3.1.2-22].
     sent: Instant,
@@ -60,11 +60,11 @@ pub(super) struct Client {
     pub(super) properties: PublishProperties,
 }
 
-impl Client {
-    pub(super) async fn connect(options: &Options) -> Result<Client, String> {
+impl MqttClient {
+    pub(super) async fn connect(options: &ConnectOptions) -> Result<MqttClient, String> {
         let place = format!("{}:{}", options.host, options.port);
         let stream = open_stream(options, &place).await?;
-        let mut client = Client {
+        let mut client = MqttClient {
             stream,
             session: ClientSession::new(options.version),
             sent: Instant::now(),
@@ -141,7 +141,7 @@ impl Client {
         }
     }
 
-    /// The result of `find` for the answer. Earlier packets are kept for [`Client::receive`].
+    /// The result of `find` for the answer. Earlier packets are kept for [`MqttClient::receive`].
     async fn answer<T>(&mut self, find: impl Fn(&Packet) -> Option<T>) -> Result<T, String> {
         loop {
             let packet = self.read().await?;
@@ -312,7 +312,10 @@ impl Client {
 }
 
 /// Connects to `place`, the host and port in `options`, with TLS and WebSocket if they are set.
-async fn open_stream(options: &Options, place: &str) -> Result<Box<dyn Stream>, String> {
+async fn open_stream(
+    options: &ConnectOptions,
+    place: &str,
+) -> Result<Box<dyn ClientStream>, String> {
     let unreachable =
         |error: std::io::Error| format!("{place}: {error}; is a broker running there?");
     let address: SocketAddr = tokio::net::lookup_host(place)
@@ -325,7 +328,7 @@ async fn open_stream(options: &Options, place: &str) -> Result<Box<dyn Stream>, 
         .ok_or(format!("{place}: the host name has no address"))?;
     let tcp = open(address, options.source).await.map_err(unreachable)?;
     tcp.set_nodelay(true).map_err(unreachable)?;
-    let stream: Box<dyn Stream> = match &options.tls {
+    let stream: Box<dyn ClientStream> = match &options.tls {
         None => Box::new(tcp),
         Some(tls) => {
             let name = server_name(&options.host)?;
@@ -397,7 +400,7 @@ fn text(value: &str) -> Result<Text, String> {
     Text::try_from(value).map_err(|error| format!("{value}: {error}"))
 }
 
-fn connect_packet(options: &Options) -> Result<Connect, String> {
+fn connect_packet(options: &ConnectOptions) -> Result<Connect, String> {
     let mut properties = ConnectProperties::default();
     if options.version == Version::V5 {
         properties.session_expiry_s =

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::Outcome;
+use super::CommandResult;
 use super::api::{ApiArgs, display, escaped, table};
 
 /// Columns of the list, in their order.
@@ -20,7 +20,7 @@ const COLUMNS: [&str; 11] = [
     "last_disconnect",
 ];
 
-pub(super) fn list(api: &ApiArgs) -> Outcome {
+pub(super) fn list(api: &ApiArgs) -> CommandResult {
     let mut answer = api.list("/api/v1/clients?details=true")?;
     if api.json {
         print_stdout!("{answer}");
@@ -40,7 +40,7 @@ pub(super) fn list(api: &ApiArgs) -> Outcome {
     Ok(())
 }
 
-pub(super) fn show(id: &str, api: &ApiArgs) -> Outcome {
+pub(super) fn show(id: &str, api: &ApiArgs) -> CommandResult {
     let client = api.get(&format!("/api/v1/clients/{}", escaped(id)))?;
     if api.json {
         print_stdout!("{client}");

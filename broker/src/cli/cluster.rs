@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use clap::Subcommand;
 use serde_json::Value;
 
-use super::Outcome;
+use super::CommandResult;
 use super::api::{ApiArgs, called, display, list, rows};
 use super::cluster_status::{groups, lag, status};
 use super::promotion::{self, PromoteArgs};
@@ -18,7 +18,7 @@ use super::wait::Wait;
 const LAG_MAX: u64 = 64;
 /// A node that is not marked as leaving for this long stays. Before, the called node may not know
 /// of the mark yet.
-const STAYS_AFTER: Duration = Duration::from_secs(3);
+const LEAVING_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Subcommand)]
 pub(super) enum NodeCommand {
@@ -90,37 +90,37 @@ pub(super) enum ClusterCommand {
 pub(super) struct Of {
     /// Number of the node, or `self` for the node that is called
     #[arg(value_parser = member)]
-    node: Member,
+    node: NodeArgument,
     #[command(flatten)]
     api: ApiArgs,
 }
 
 /// A node as an argument.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Member {
+enum NodeArgument {
     Number(u64),
     /// The node whose API is called.
     Called,
 }
 
-fn member(text: &str) -> Result<Member, String> {
+fn member(text: &str) -> Result<NodeArgument, String> {
     if text == "self" {
-        return Ok(Member::Called);
+        return Ok(NodeArgument::Called);
     }
-    let number = text.parse::<u64>().map(Member::Number);
+    let number = text.parse::<u64>().map(NodeArgument::Number);
     number.map_err(|_| "write the number of a node, or self".to_owned())
 }
 
 impl Of {
     fn number(&self) -> Result<u64, String> {
         match self.node {
-            Member::Number(number) => Ok(number),
-            Member::Called => called(&self.api),
+            NodeArgument::Number(number) => Ok(number),
+            NodeArgument::Called => called(&self.api),
         }
     }
 }
 
-pub(super) fn node(NodeCommand::List(api): NodeCommand) -> Outcome {
+pub(super) fn node(NodeCommand::List(api): NodeCommand) -> CommandResult {
     rows(
         &api,
         "/api/v1/nodes",
@@ -172,7 +172,7 @@ fn missing_of(id: u64, nodes: &[Value]) -> Option<String> {
     }
 }
 
-pub(super) fn cluster(command: ClusterCommand) -> Outcome {
+pub(super) fn cluster(command: ClusterCommand) -> CommandResult {
     match command {
         ClusterCommand::Status(api) => status(&api),
         ClusterCommand::Join { of, wait } => {
@@ -227,12 +227,12 @@ fn change(of: &Of, what: &str) -> Result<u64, String> {
     Ok(node)
 }
 
-fn wait_until_out(node: u64, api: &ApiArgs, wait: &Wait, done: &str) -> Outcome {
+fn wait_until_out(node: u64, api: &ApiArgs, wait: &Wait, done: &str) -> CommandResult {
     let last_leaving = Cell::new(Instant::now());
     wait.until(api, done, |api| {
         let nodes = list(&api.list("/api/v1/nodes")?);
         match stays(node, &nodes) {
-            Some(reason) if last_leaving.get().elapsed() >= STAYS_AFTER => return Err(reason),
+            Some(reason) if last_leaving.get().elapsed() >= LEAVING_TIMEOUT => return Err(reason),
             Some(_) => {}
             None => last_leaving.set(Instant::now()),
         }
@@ -364,8 +364,8 @@ mod tests {
 
     #[test]
     fn a_node_is_given_by_its_number_or_is_the_called_one() {
-        assert_eq!(member("4"), Ok(Member::Number(4)));
-        assert_eq!(member("self"), Ok(Member::Called));
+        assert_eq!(member("4"), Ok(NodeArgument::Number(4)));
+        assert_eq!(member("self"), Ok(NodeArgument::Called));
         assert!(member("node-4").is_err());
     }
 }

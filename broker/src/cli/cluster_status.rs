@@ -3,11 +3,11 @@
 use meridian_api::find_problems;
 use serde_json::{Value, json};
 
-use super::Outcome;
+use super::CommandResult;
 use super::api::{ApiArgs, display, list};
 use super::terminal::{counted, printable};
 
-pub(super) fn status(api: &ApiArgs) -> Outcome {
+pub(super) fn status(api: &ApiArgs) -> CommandResult {
     let config = api.get("/api/v1/config")?;
     let shards = list(&api.list("/api/v1/shards")?);
     if api.json {

@@ -12,9 +12,9 @@ use bytes::Bytes;
 use clap::Args;
 use meridian_mqtt::packet::{QoS, Version};
 
-use super::Outcome;
+use super::CommandResult;
 use super::api::ApiArgs;
-use super::client::{Client, Options};
+use super::client::{ConnectOptions, MqttClient};
 use super::demo_nodes::{DemoNodes, Ports};
 use super::terminal::{counted, write_output};
 use meridian_base::clock::wall_ms;
@@ -54,14 +54,14 @@ pub(super) struct DemoArgs {
 
 /// One fix of a trace, without its absolute time.
 #[derive(Debug, Clone)]
-struct Row {
+struct TraceRow {
     /// Time since the trace's first fix.
     after_ms: u64,
     /// The rest of the JSON object.
     fields: String,
 }
 
-pub(super) fn run(args: &DemoArgs) -> Outcome {
+pub(super) fn run(args: &DemoArgs) -> CommandResult {
     super::logging::log_to_stderr(false)?;
     super::serve::private_files();
     let vehicles = read_trace()?;
@@ -164,13 +164,13 @@ fn put_fences(api: &ApiArgs) -> Result<usize, String> {
 }
 
 /// The trace's vehicles: device to rows in order.
-fn read_trace() -> Result<Arc<BTreeMap<String, Vec<Row>>>, String> {
+fn read_trace() -> Result<Arc<BTreeMap<String, Vec<TraceRow>>>, String> {
     let mut text = String::new();
     flate2::read::GzDecoder::new(TRACE)
         .read_to_string(&mut text)
         .map_err(|error| error.to_string())?;
     let mut first: Option<u64> = None;
-    let mut vehicles: BTreeMap<String, Vec<Row>> = BTreeMap::new();
+    let mut vehicles: BTreeMap<String, Vec<TraceRow>> = BTreeMap::new();
     for line in text.lines().skip(1) {
         let cells: Vec<&str> = line.split(',').collect();
         let [device, ts, lat, lon, rest @ ..] = &cells[..] else {
@@ -184,10 +184,13 @@ fn read_trace() -> Result<Arc<BTreeMap<String, Vec<Row>>>, String> {
                 fields.push_str(&format!(r#","{name}":{cell}"#));
             }
         }
-        vehicles.entry((*device).to_owned()).or_default().push(Row {
-            after_ms: ts.saturating_sub(start),
-            fields,
-        });
+        vehicles
+            .entry((*device).to_owned())
+            .or_default()
+            .push(TraceRow {
+                after_ms: ts.saturating_sub(start),
+                fields,
+            });
     }
     Ok(Arc::new(vehicles))
 }
@@ -195,7 +198,7 @@ fn read_trace() -> Result<Arc<BTreeMap<String, Vec<Row>>>, String> {
 /// Drives one vehicle, for ever: sends its fixes at their time, with the current timestamp.
 async fn drive(
     number: u32,
-    vehicles: Arc<BTreeMap<String, Vec<Row>>>,
+    vehicles: Arc<BTreeMap<String, Vec<TraceRow>>>,
     speed: u32,
     ports: Vec<u16>,
     published: Arc<AtomicU64>,
@@ -210,7 +213,7 @@ async fn drive(
     } else {
         format!("{name}-{round}")
     };
-    let mut options = Options {
+    let mut options = ConnectOptions {
         host: "127.0.0.1".into(),
         port: ports[0],
         source: None,
@@ -239,13 +242,13 @@ async fn drive(
 }
 
 async fn drive_once(
-    options: &Options,
+    options: &ConnectOptions,
     topic: &str,
-    rows: &[Row],
+    rows: &[TraceRow],
     speed: u32,
     published: &AtomicU64,
 ) -> Result<(), String> {
-    let mut client = Client::connect(options).await?;
+    let mut client = MqttClient::connect(options).await?;
     let first = rows.first().map_or(0, |row| row.after_ms);
     let begun = tokio::time::Instant::now();
     for row in rows {

@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 use super::api::ApiArgs;
 
 /// Time limit until all nodes serve.
-const READY_MAX: Duration = Duration::from_secs(90);
+const READY_TIMEOUT: Duration = Duration::from_secs(90);
 /// Time limit for one node to stop.
-const STOP_MAX: Duration = Duration::from_secs(30);
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The ports of the first node; each further node uses the next ones.
 #[derive(Debug, Clone, Copy)]
@@ -98,7 +98,7 @@ impl DemoNodes {
 
     /// Waits until every node serves.
     pub(super) async fn wait_until_ready(&mut self) -> Result<(), String> {
-        let deadline = Instant::now() + READY_MAX;
+        let deadline = Instant::now() + READY_TIMEOUT;
         loop {
             let mut waiting = 0;
             for node in &mut self.nodes {
@@ -114,7 +114,7 @@ impl DemoNodes {
             if Instant::now() > deadline {
                 let all = self.nodes.len();
                 return Err(format!(
-                    "not ready after {READY_MAX:?}: {waiting} of {all} nodes; see their logs"
+                    "not ready after {READY_TIMEOUT:?}: {waiting} of {all} nodes; see their logs"
                 ));
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
@@ -139,7 +139,7 @@ impl DemoNodes {
     pub(super) async fn stop(&mut self) {
         for node in &mut self.nodes {
             drop(node.child.stdin.take());
-            let deadline = Instant::now() + STOP_MAX;
+            let deadline = Instant::now() + STOP_TIMEOUT;
             while node.child.try_wait().is_ok_and(|status| status.is_none()) {
                 if Instant::now() > deadline {
                     // The time limit is over; the node's log survives a kill as well.

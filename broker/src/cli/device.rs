@@ -3,7 +3,7 @@
 use clap::Subcommand;
 use serde_json::Value;
 
-use super::Outcome;
+use super::CommandResult;
 use super::api::{ApiArgs, display, escaped};
 use super::terminal::counted;
 
@@ -83,7 +83,7 @@ impl One {
     }
 }
 
-pub(super) fn run(command: DeviceCommand) -> Outcome {
+pub(super) fn run(command: DeviceCommand) -> CommandResult {
     match command {
         DeviceCommand::List {
             search,
@@ -125,7 +125,7 @@ pub(super) fn run(command: DeviceCommand) -> Outcome {
 }
 
 /// Lists the devices that meet all `conditions`: parameters of the query, with their values.
-fn list(api: &ApiArgs, conditions: [(&str, Option<String>); 4]) -> Outcome {
+fn list(api: &ApiArgs, conditions: [(&str, Option<String>); 4]) -> CommandResult {
     let mut path = "/api/v1/devices?limit=1000".to_owned();
     for (name, value) in conditions {
         if let Some(value) = value {
@@ -153,7 +153,7 @@ fn list(api: &ApiArgs, conditions: [(&str, Option<String>); 4]) -> Outcome {
     Ok(())
 }
 
-fn show(one: &One) -> Outcome {
+fn show(one: &One) -> CommandResult {
     let device = one.api.get(&one.path(""))?;
     if one.api.json {
         print_stdout!("{device}");
@@ -168,7 +168,7 @@ fn show(one: &One) -> Outcome {
     Ok(())
 }
 
-fn explain(one: &One) -> Outcome {
+fn explain(one: &One) -> CommandResult {
     let answer = one.api.get(&one.path("/explain"))?;
     if one.api.json {
         print_stdout!("{answer}");
@@ -203,7 +203,7 @@ fn explanation(device: &str, answer: &Value) -> Result<Vec<String>, String> {
     Ok(std::iter::once(heading).chain(fixes).collect())
 }
 
-fn trips(one: &One, since: Option<&str>) -> Outcome {
+fn trips(one: &One, since: Option<&str>) -> CommandResult {
     let mut path = one.path("/trips");
     if let Some(since) = since {
         path.push(if path.contains('?') { '&' } else { '?' });
@@ -237,7 +237,7 @@ fn trips(one: &One, since: Option<&str>) -> Outcome {
 }
 
 /// Lists the reported positions between the `times`: parameters of the query, with their values.
-fn track(one: &One, times: [(&str, Option<String>); 2]) -> Outcome {
+fn track(one: &One, times: [(&str, Option<String>); 2]) -> CommandResult {
     let mut path = one.path("/track");
     path.push(if path.contains('?') { '&' } else { '?' });
     path.push_str("limit=10000");
@@ -264,7 +264,7 @@ fn track(one: &One, times: [(&str, Option<String>); 2]) -> Outcome {
     Ok(())
 }
 
-fn forget(api: &ApiArgs, path: &str) -> Outcome {
+fn forget(api: &ApiArgs, path: &str) -> CommandResult {
     let done = api.ask("DELETE", path)?;
     if api.json {
         print_stdout!("{done}");

@@ -12,10 +12,10 @@ use super::terminal::printable;
 
 /// A parsed `-F` option.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Format(Vec<Part>);
+pub(super) struct OutputFormat(Vec<FormatSegment>);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Part {
+enum FormatSegment {
     Byte(u8),
     /// `%t`, with control characters escaped.
     Topic,
@@ -43,30 +43,30 @@ enum Part {
     },
 }
 
-impl Format {
+impl OutputFormat {
     /// Parses a `-F` option.
     ///
     /// # Errors
     /// Names the unknown letter.
-    pub(super) fn read(text: &str) -> Result<Format, String> {
+    pub(super) fn read(text: &str) -> Result<OutputFormat, String> {
         let mut parts = Vec::new();
         let mut characters = text.chars();
         while let Some(c) = characters.next() {
             match c {
                 '%' => parts.push(match characters.next() {
-                    Some('%') => Part::Byte(b'%'),
-                    Some('t') => Part::Topic,
-                    Some('p') => Part::Payload,
-                    Some('x') => Part::Hex { upper: false },
-                    Some('X') => Part::Hex { upper: true },
-                    Some('l') => Part::Length,
-                    Some('q') => Part::Qos,
-                    Some('r') => Part::Retain,
-                    Some('m') => Part::PacketId,
-                    Some('I') => Part::IsoTime,
-                    Some('U') => Part::UnixTime,
-                    Some('j') => Part::Json { parse: false },
-                    Some('J') => Part::Json { parse: true },
+                    Some('%') => FormatSegment::Byte(b'%'),
+                    Some('t') => FormatSegment::Topic,
+                    Some('p') => FormatSegment::Payload,
+                    Some('x') => FormatSegment::Hex { upper: false },
+                    Some('X') => FormatSegment::Hex { upper: true },
+                    Some('l') => FormatSegment::Length,
+                    Some('q') => FormatSegment::Qos,
+                    Some('r') => FormatSegment::Retain,
+                    Some('m') => FormatSegment::PacketId,
+                    Some('I') => FormatSegment::IsoTime,
+                    Some('U') => FormatSegment::UnixTime,
+                    Some('j') => FormatSegment::Json { parse: false },
+                    Some('J') => FormatSegment::Json { parse: true },
                     other => {
                         let letter = other.map(String::from).unwrap_or_default();
                         return Err(format!(
@@ -74,7 +74,7 @@ impl Format {
                         ));
                     }
                 }),
-                '\\' => parts.push(Part::Byte(match characters.next() {
+                '\\' => parts.push(FormatSegment::Byte(match characters.next() {
                     Some('n') => b'\n',
                     Some('r') => b'\r',
                     Some('t') => b'\t',
@@ -92,11 +92,11 @@ impl Format {
                 })),
                 other => {
                     let mut bytes = [0; 4];
-                    parts.extend(other.encode_utf8(&mut bytes).bytes().map(Part::Byte));
+                    parts.extend(other.encode_utf8(&mut bytes).bytes().map(FormatSegment::Byte));
                 }
             }
         }
-        Ok(Format(parts))
+        Ok(OutputFormat(parts))
     }
 
     /// Formats one message that arrived at `at`, with a line break at its end.
@@ -108,10 +108,10 @@ impl Format {
         let mut out = Vec::with_capacity(topic.len() + message.payload.len() + 64);
         for part in &self.0 {
             match part {
-                Part::Byte(byte) => out.push(*byte),
-                Part::Topic => out.extend_from_slice(printable(topic).as_bytes()),
-                Part::Payload => out.extend_from_slice(&message.payload),
-                Part::Hex { upper } => {
+                FormatSegment::Byte(byte) => out.push(*byte),
+                FormatSegment::Topic => out.extend_from_slice(printable(topic).as_bytes()),
+                FormatSegment::Payload => out.extend_from_slice(&message.payload),
+                FormatSegment::Hex { upper } => {
                     for byte in &message.payload {
                         if *upper {
                             write!(out, "{byte:02X}")
@@ -121,20 +121,26 @@ impl Format {
                         .expect("a vector takes all");
                     }
                 }
-                Part::Length => out.extend_from_slice(message.payload.len().to_string().as_bytes()),
-                Part::Qos => out.extend_from_slice((message.qos as u8).to_string().as_bytes()),
-                Part::Retain => out.push(if message.retain { b'1' } else { b'0' }),
-                Part::PacketId => out.extend_from_slice(packet_id(message).to_string().as_bytes()),
-                Part::IsoTime => {
+                FormatSegment::Length => {
+                    out.extend_from_slice(message.payload.len().to_string().as_bytes())
+                }
+                FormatSegment::Qos => {
+                    out.extend_from_slice((message.qos as u8).to_string().as_bytes())
+                }
+                FormatSegment::Retain => out.push(if message.retain { b'1' } else { b'0' }),
+                FormatSegment::PacketId => {
+                    out.extend_from_slice(packet_id(message).to_string().as_bytes())
+                }
+                FormatSegment::IsoTime => {
                     let time = humantime::format_rfc3339_seconds(at).to_string();
                     out.extend_from_slice(time.as_bytes());
                 }
-                Part::UnixTime => {
+                FormatSegment::UnixTime => {
                     let since = at.duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO);
                     let time = format!("{}.{:09}", since.as_secs(), since.subsec_nanos());
                     out.extend_from_slice(time.as_bytes());
                 }
-                Part::Json { parse } => {
+                FormatSegment::Json { parse } => {
                     let object = json(message, topic, at, *parse)?;
                     out.extend_from_slice(object.to_string().as_bytes());
                 }
@@ -195,7 +201,10 @@ mod tests {
 
     fn shown(format: &str, message: &Publish) -> Vec<u8> {
         let at = UNIX_EPOCH + Duration::new(1_700_000_000, 5);
-        Format::read(format).unwrap().line(message, at).unwrap()
+        OutputFormat::read(format)
+            .unwrap()
+            .line(message, at)
+            .unwrap()
     }
 
     #[test]
@@ -229,14 +238,14 @@ mod tests {
         assert_eq!(text["tst"], "2023-11-14T22:13:20.000000Z");
         assert_eq!(read("%J", b"{\"x\":1}")["payload"]["x"], 1);
         assert_eq!(read("%j", b"\xff")["payload_base64"], "/w==");
-        let none = Format::read("%J").unwrap();
+        let none = OutputFormat::read("%J").unwrap();
         assert!(none.line(&message("a", b"no"), UNIX_EPOCH).is_err());
     }
 
     #[test]
     fn a_letter_that_is_none_is_refused() {
         for wrong in ["%", "%z", "\\", "\\q"] {
-            assert!(Format::read(wrong).is_err(), "{wrong}");
+            assert!(OutputFormat::read(wrong).is_err(), "{wrong}");
         }
     }
 }

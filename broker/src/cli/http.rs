@@ -11,10 +11,10 @@ use super::api::{ApiArgs, display, escaped, rows};
 use super::clients;
 use super::progress::with_progress;
 use super::terminal::{counted, printable, printable_json};
-use super::{Outcome, wrong_usage};
+use super::{CommandResult, wrong_usage};
 
 #[derive(Debug, Subcommand)]
-pub(super) enum FenceCommand {
+pub(super) enum FenceSubcommand {
     /// List all fences
     List(#[command(flatten)] ApiArgs),
     /// Add or replace the fences of a GeoJSON or KML file (- for standard input): all of them, or
@@ -124,9 +124,9 @@ pub(super) enum ClientCommand {
     },
 }
 
-pub(super) fn fence(command: FenceCommand) -> Outcome {
+pub(super) fn fence(command: FenceSubcommand) -> CommandResult {
     match command {
-        FenceCommand::List(api) => {
+        FenceSubcommand::List(api) => {
             let all = api.get("/api/v1/fences")?;
             if api.json {
                 print_stdout!("{all}");
@@ -151,7 +151,7 @@ pub(super) fn fence(command: FenceCommand) -> Outcome {
             }
             Ok(())
         }
-        FenceCommand::Put {
+        FenceSubcommand::Put {
             file,
             replace,
             id_property,
@@ -172,7 +172,7 @@ pub(super) fn fence(command: FenceCommand) -> Outcome {
                 }
             })
         }
-        FenceCommand::Get { id, api } => {
+        FenceSubcommand::Get { id, api } => {
             let feature = api
                 .get(&format!("/api/v1/fences/{}", escaped(&id)))?
                 .to_string();
@@ -183,7 +183,7 @@ pub(super) fn fence(command: FenceCommand) -> Outcome {
             }
             Ok(())
         }
-        FenceCommand::Rm { id, api } => {
+        FenceSubcommand::Rm { id, api } => {
             api.send("DELETE", &format!("/api/v1/fences/{}", escaped(&id)), None)
         }
     }
@@ -231,7 +231,7 @@ fn read_fences(file: &Path, id_property: Option<&str>) -> Result<String, String>
 }
 
 /// Shows what would change if the fences were put.
-fn try_fences(text: &str, replace: bool, api: &ApiArgs) -> Outcome {
+fn try_fences(text: &str, replace: bool, api: &ApiArgs) -> CommandResult {
     let method = if replace { "PUT" } else { "POST" };
     let answer = api.send_text(method, "/api/v1/fences?dry_run=true", text)?;
     if api.json {
@@ -255,7 +255,7 @@ fn try_fences(text: &str, replace: bool, api: &ApiArgs) -> Outcome {
 }
 
 /// Puts all fences, or none of them.
-fn put_fences(text: &str, replace: bool, api: &ApiArgs) -> Outcome {
+fn put_fences(text: &str, replace: bool, api: &ApiArgs) -> CommandResult {
     let method = if replace { "PUT" } else { "POST" };
     let collection: Value = serde_json::from_str(text).map_err(|error| error.to_string())?;
     let count = collection["features"].as_array().map_or(0, Vec::len);
@@ -288,7 +288,7 @@ fn warn(answer: &Value) {
     }
 }
 
-pub(super) fn position(command: PositionCommand) -> Outcome {
+pub(super) fn position(command: PositionCommand) -> CommandResult {
     let (api, answer) = match command {
         PositionCommand::Get {
             device,
@@ -371,7 +371,7 @@ fn position_table(answer: &Value) -> Vec<String> {
     lines
 }
 
-pub(super) fn client(command: ClientCommand) -> Outcome {
+pub(super) fn client(command: ClientCommand) -> CommandResult {
     match command {
         ClientCommand::List { slow: false, api } => clients::list(&api),
         ClientCommand::Show { id, api } => clients::show(&id, &api),

@@ -12,11 +12,11 @@ use tracing::{Level, Metadata};
 use tracing_subscriber::fmt::MakeWriter;
 
 use super::terminal::{printable, printable_json, printable_lines};
-use super::{Outcome, journal};
+use super::{CommandResult, journal};
 use meridian_base::log_queue::{self, LogQueue};
 
 /// How long the end of the process waits for lines that standard error has not taken yet.
-const LAST_LINES_MAX: Duration = Duration::from_secs(1);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The two modules of openraft log an error for each message that is under way when a group stops
 /// in order. The cause of any other stop is logged by the core of the group.
@@ -28,7 +28,7 @@ const DEFAULT_FILTER: &str =
 ///
 /// # Errors
 /// If the thread that writes the log cannot be started.
-pub(super) fn log_to_stderr(json: bool) -> Outcome {
+pub(super) fn log_to_stderr(json: bool) -> CommandResult {
     let queue = log_queue::start_stderr()
         .map_err(|error| format!("could not start the thread that writes the log: {error}"))?;
     let filter = tracing_subscriber::EnvFilter::try_from_default_env()
@@ -84,7 +84,7 @@ pub(super) fn report_failure(message: &str) {
 pub(super) fn finish() {
     if let Some(queue) = log_queue::stderr() {
         // A blocked pipe does not keep the process from ending.
-        let _all_written = queue.flush(LAST_LINES_MAX);
+        let _all_written = queue.flush(FLUSH_TIMEOUT);
     }
 }
 
@@ -95,10 +95,10 @@ struct QueueWriter {
 }
 
 impl<'a> MakeWriter<'a> for QueueWriter {
-    type Writer = Lines<QueuedLine>;
+    type Writer = LineWriter<QueuedLine>;
 
     fn make_writer(&'a self) -> Self::Writer {
-        Lines {
+        LineWriter {
             to: QueuedLine {
                 queue: self.queue,
                 is_urgent: false,
@@ -140,13 +140,13 @@ impl Write for QueuedLine {
 }
 
 /// Takes one event at a time, its end included, and writes one line.
-struct Lines<W> {
+struct LineWriter<W> {
     to: W,
     json: bool,
     prefix: &'static str,
 }
 
-impl<W: Write> Write for Lines<W> {
+impl<W: Write> Write for LineWriter<W> {
     fn write(&mut self, event: &[u8]) -> io::Result<usize> {
         let text = String::from_utf8_lossy(event);
         let text = text.strip_suffix('\n').unwrap_or(&text);
@@ -171,7 +171,7 @@ mod tests {
 
     fn line(event: &str, json: bool) -> String {
         let mut out = Vec::new();
-        let mut lines = Lines {
+        let mut lines = LineWriter {
             to: &mut out,
             json,
             prefix: "<6>",

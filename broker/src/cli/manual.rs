@@ -6,10 +6,10 @@ use std::path::Path;
 use clap::CommandFactory as _;
 use clap_complete::Shell;
 
-use super::{Cli, Outcome};
+use super::{Cli, CommandResult};
 
 /// Prints the completion script of `shell`.
-pub(super) fn completions(shell: Shell) -> Outcome {
+pub(super) fn completions(shell: Shell) -> CommandResult {
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut Cli::command(), "meridian", &mut script);
     print_stdout!("{}", String::from_utf8_lossy(&script).trim_end());
@@ -17,7 +17,7 @@ pub(super) fn completions(shell: Shell) -> Outcome {
 }
 
 /// Writes a page for each command into `folder`, in the format of `man`.
-pub(super) fn pages(folder: &Path) -> Outcome {
+pub(super) fn pages(folder: &Path) -> CommandResult {
     std::fs::create_dir_all(folder)
         .and_then(|()| clap_mangen::generate_to(Cli::command(), folder))
         .map_err(|error| format!("{}: {error}", folder.display()))

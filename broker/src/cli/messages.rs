@@ -16,12 +16,12 @@ use meridian_mqtt::topic::TopicFilter;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use super::address::Address;
-use super::client::{Client, Options, Tls};
-use super::format::Format;
+use super::address::AddressParts;
+use super::client::{ConnectOptions, MqttClient, TlsArguments};
+use super::format::OutputFormat;
 use super::properties;
 use super::terminal::{printable, write_output};
-use super::{Outcome, wrong_usage};
+use super::{CommandResult, wrong_usage};
 
 #[derive(Debug, Args)]
 #[command(disable_help_flag = true)]
@@ -38,7 +38,7 @@ struct ConnectArgs {
     /// Broker, user and topic as one URL: mqtt://user@host:port/topic, or mqtts:// with --cafile.
     /// Other users of this machine can see a password in it (user:password@)
     #[arg(short = 'L', long, conflicts_with_all = ["host", "port", "username", "pw"])]
-    url: Option<Address>,
+    url: Option<AddressParts>,
     /// Local address to connect from
     #[arg(short = 'A', long)]
     bind: Option<IpAddr>,
@@ -109,7 +109,7 @@ pub(super) struct PubArgs {
     #[arg(short, long, required_unless_present = "url", conflicts_with = "url")]
     topic: Option<String>,
     #[command(flatten)]
-    payload: Payload,
+    payload: PayloadSource,
     /// Retain the message
     #[arg(short, long)]
     retain: bool,
@@ -122,7 +122,7 @@ pub(super) struct PubArgs {
 /// The payload to publish: one of these.
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
-struct Payload {
+struct PayloadSource {
     /// Payload
     #[arg(short, long, allow_hyphen_values = true)]
     message: Option<String>,
@@ -182,7 +182,7 @@ pub(super) struct SubArgs {
     no_retained: bool,
 }
 
-pub(super) fn publish(args: PubArgs) -> Outcome {
+pub(super) fn publish(args: PubArgs) -> CommandResult {
     let options = args.connect.options(true, 0)?;
     let qos = level(args.connect.qos);
     let properties = properties::of_publish(&args.property);
@@ -190,7 +190,7 @@ pub(super) fn publish(args: PubArgs) -> Outcome {
     let topic = args.topic.as_deref().or(args.connect.url_topic());
     let topic = topic.unwrap_or_else(|| wrong_usage(NO_TOPIC));
     super::runtime()?.block_on(async {
-        let mut client = Client::connect(&options).await?;
+        let mut client = MqttClient::connect(&options).await?;
         client.properties = properties;
         if args.payload.lines {
             let mut lines = lines_of_stdin();
@@ -223,7 +223,7 @@ fn lines_of_stdin() -> mpsc::Receiver<std::io::Result<Vec<u8>>> {
     lines
 }
 
-impl Payload {
+impl PayloadSource {
     /// The one payload that the options give.
     fn read(&self) -> Result<Bytes, String> {
         if let Some(message) = &self.message {
@@ -263,7 +263,7 @@ pub(super) fn subscribe(args: SubArgs) -> Result<ExitCode, String> {
         (None, true) => "%t %p",
         (None, false) => "%p",
     };
-    let format = Format::read(format).unwrap_or_else(|mistake| wrong_usage(&mistake));
+    let format = OutputFormat::read(format).unwrap_or_else(|mistake| wrong_usage(&mistake));
     let mut topics = args.topic.clone();
     topics.extend(args.connect.url_topic().map(str::to_owned));
     if topics.is_empty() {
@@ -273,7 +273,7 @@ pub(super) fn subscribe(args: SubArgs) -> Result<ExitCode, String> {
         let deadline = args
             .timeout
             .map(|seconds| Instant::now() + Duration::from_secs(seconds));
-        let subscriber = Subscriber {
+        let subscriber = SubCommand {
             args: &args,
             topics: &topics,
             options: &options,
@@ -288,15 +288,15 @@ pub(super) fn subscribe(args: SubArgs) -> Result<ExitCode, String> {
 }
 
 /// `meridian sub`, while it runs.
-struct Subscriber<'a> {
+struct SubCommand<'a> {
     args: &'a SubArgs,
     topics: &'a [String],
-    options: &'a Options,
-    format: &'a Format,
+    options: &'a ConnectOptions,
+    format: &'a OutputFormat,
     deadline: Option<Instant>,
 }
 
-impl Subscriber<'_> {
+impl SubCommand<'_> {
     /// Prints messages until the count is reached, or returns `None` at the time limit. If an
     /// established connection is lost, connects again.
     async fn run(&self) -> Result<Option<()>, String> {
@@ -344,8 +344,8 @@ impl Subscriber<'_> {
         }
     }
 
-    async fn connect(&self) -> Result<Client, String> {
-        let mut client = Client::connect(self.options).await?;
+    async fn connect(&self) -> Result<MqttClient, String> {
+        let mut client = MqttClient::connect(self.options).await?;
         if !self.args.unsubscribe.is_empty() {
             client.unsubscribe(&self.args.unsubscribe).await?;
         }
@@ -356,7 +356,7 @@ impl Subscriber<'_> {
         Ok(client)
     }
 
-    async fn connect_again(&self) -> Client {
+    async fn connect_again(&self) -> MqttClient {
         loop {
             tokio::time::sleep(Duration::from_secs(1)).await;
             match self.connect().await {
@@ -394,7 +394,7 @@ impl Subscriber<'_> {
     }
 }
 
-async fn acknowledge(client: &mut Client, publish: &Publish) -> Outcome {
+async fn acknowledge(client: &mut MqttClient, publish: &Publish) -> CommandResult {
     let Some(packet_id) = publish.packet_id else {
         return Ok(());
     };
@@ -419,7 +419,7 @@ fn level(qos: u8) -> QoS {
 const PASSWORD_VARIABLE: &str = "MERIDIAN_PASSWORD";
 
 impl ConnectArgs {
-    fn password(&self, address: &Address) -> Result<Option<String>, String> {
+    fn password(&self, address: &AddressParts) -> Result<Option<String>, String> {
         if self.ask_password {
             let asked = rpassword::prompt_password("password: ");
             return asked.map(Some).map_err(|error| {
@@ -440,13 +440,13 @@ impl ConnectArgs {
         self.url.as_ref()?.topic.as_deref()
     }
 
-    fn options(&self, clean_start: bool, session_expiry_s: u32) -> Result<Options, String> {
+    fn options(&self, clean_start: bool, session_expiry_s: u32) -> Result<ConnectOptions, String> {
         let version = match self.protocol_version.as_str() {
             "5" | "mqttv5" => Version::V5,
             "311" | "4" | "mqttv311" => Version::V311,
             other => wrong_usage(&format!("unknown protocol version {other}: write 5 or 311")),
         };
-        let tls = self.cafile.clone().map(|cafile| Tls {
+        let tls = self.cafile.clone().map(|cafile| TlsArguments {
             cafile,
             pair: self.cert.clone().zip(self.key.clone()),
             any_host: self.insecure,
@@ -456,7 +456,7 @@ impl ConnectArgs {
                 wrong_usage("mqtts:// needs --cafile, with the certificate authorities to trust")
             }
             Some(url) => url.clone(),
-            None => Address {
+            None => AddressParts {
                 is_tls: tls.is_some(),
                 username: self.username.clone(),
                 password: self.pw.clone(),
@@ -479,7 +479,7 @@ impl ConnectArgs {
             std::process::id(),
             meridian_base::clock::wall_ms()
         );
-        Ok(Options {
+        Ok(ConnectOptions {
             host: address.host,
             port,
             source: self.bind,

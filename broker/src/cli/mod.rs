@@ -86,7 +86,7 @@ enum Command {
     Backup(backup::BackupCommand),
     /// List, add, show and remove fences
     #[command(subcommand)]
-    Fence(http::FenceCommand),
+    Fence(http::FenceSubcommand),
     /// Find devices by id, place or fence
     #[command(subcommand)]
     Position(http::PositionCommand),
@@ -152,7 +152,7 @@ enum ConfigCommand {
 }
 
 /// Result of a command.
-type Outcome = Result<(), String>;
+type CommandResult = Result<(), String>;
 
 /// Runs the command that the arguments name.
 #[must_use]

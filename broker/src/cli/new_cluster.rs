@@ -25,7 +25,7 @@ pub(super) struct Force {
 
 /// The evidence about other nodes that a command has beside the configuration.
 #[derive(Default)]
-pub(super) struct Known {
+pub(super) struct KnownNodes {
     /// The addresses of the members of this node's cluster.
     pub(super) members: BTreeSet<String>,
     /// Addresses that may belong to a cluster with another name, such as those in a backup.
@@ -40,7 +40,7 @@ impl Force {
         &self,
         runtime: &Runtime,
         config: &Config,
-        known: Known,
+        known: KnownNodes,
         beginning: Beginning<'_>,
     ) -> Result<Replacement, String> {
         let Some(cluster) = &config.cluster.options else {

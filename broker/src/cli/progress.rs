@@ -8,14 +8,14 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 /// Interval between two updates on a terminal.
-const ON_TERMINAL: Duration = Duration::from_secs(2);
+const TERMINAL_INTERVAL: Duration = Duration::from_secs(2);
 /// Interval between two lines elsewhere.
-const ELSEWHERE: Duration = Duration::from_secs(60);
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Runs `act`. Meanwhile, shows what `state` returns, and the time since the start.
 pub(super) fn with_progress<T>(state: impl Fn() -> String + Send, act: impl FnOnce() -> T) -> T {
     let is_terminal = stderr().is_terminal();
-    let mut line = Line {
+    let mut line = ProgressLine {
         out: stderr(),
         is_terminal,
         width: 0,
@@ -23,7 +23,11 @@ pub(super) fn with_progress<T>(state: impl Fn() -> String + Send, act: impl FnOn
     let report = move |seconds: u64| {
         line.show(&format!("meridian: {} after {seconds} s", state()));
     };
-    let interval = if is_terminal { ON_TERMINAL } else { ELSEWHERE };
+    let interval = if is_terminal {
+        TERMINAL_INTERVAL
+    } else {
+        LOG_INTERVAL
+    };
     reporting(interval, report, act)
 }
 
@@ -48,14 +52,14 @@ fn reporting<T>(
 }
 
 /// The line with the progress.
-struct Line<W: Write> {
+struct ProgressLine<W: Write> {
     out: W,
     is_terminal: bool,
     /// Characters of the line that a terminal shows.
     width: usize,
 }
 
-impl<W: Write> Line<W> {
+impl<W: Write> ProgressLine<W> {
     /// If standard error is closed, the exit code still reports the result.
     fn show(&mut self, text: &str) {
         if !self.is_terminal {
@@ -69,7 +73,7 @@ impl<W: Write> Line<W> {
     }
 }
 
-impl<W: Write> Drop for Line<W> {
+impl<W: Write> Drop for ProgressLine<W> {
     /// Lets the next output begin in a line of its own.
     fn drop(&mut self) {
         if self.width > 0 {
@@ -96,7 +100,7 @@ mod tests {
     fn a_terminal_shows_one_line_and_a_file_gets_several() {
         for (is_terminal, expected) in [(true, "\r10 MB\r9 MB \n"), (false, "10 MB\n9 MB\n")] {
             let mut out = Vec::new();
-            let mut line = Line {
+            let mut line = ProgressLine {
                 out: &mut out,
                 is_terminal,
                 width: 0,

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use serde_json::Value;
 
-use super::Outcome;
+use super::CommandResult;
 use super::api::{ApiArgs, called, display, list};
 use super::new_cluster::{FORCED_LOSS, Force};
 use super::recovery::confirm;
@@ -18,9 +18,9 @@ use super::wait::Wait;
 const LAG_MAX_S: f64 = 10.0;
 /// How long a promotion without a loss is tried. If the other region was lost a moment ago, the lag
 /// exceeds its limit before that.
-const TRIED_MAX: Duration = Duration::from_secs(30);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a node that has just started may take to measure its lag.
-const FIRST_LAG_MAX: Duration = Duration::from_secs(10);
+const FIRST_LAG_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, clap::Args)]
 pub(super) struct PromoteArgs {
@@ -35,7 +35,7 @@ pub(super) struct PromoteArgs {
     api: ApiArgs,
 }
 
-pub(super) fn promote(args: &PromoteArgs) -> Outcome {
+pub(super) fn promote(args: &PromoteArgs) -> CommandResult {
     let api = &args.api;
     let id = called(api)?;
     if !stands_by(id, &nodes(api)?) {
@@ -46,12 +46,12 @@ pub(super) fn promote(args: &PromoteArgs) -> Outcome {
     loop {
         match lag_s(id, &nodes(api)?) {
             Some(lag_s) if lag_s > LAG_MAX_S => break,
-            None if begun.elapsed() > FIRST_LAG_MAX => break,
+            None if begun.elapsed() > FIRST_LAG_TIMEOUT => break,
             // The node has just started.
             None => {}
             Some(_) => match api.send("POST", "/api/v1/cluster/promote", None) {
                 Ok(()) => return wait_for_leaders(args, id),
-                Err(reason) if begun.elapsed() > TRIED_MAX => return Err(reason),
+                Err(reason) if begun.elapsed() > RETRY_TIMEOUT => return Err(reason),
                 Err(reason) if reason == reported => {}
                 Err(reason) => {
                     print_stdout!("trying again: {}", printable(&reason));
@@ -68,14 +68,14 @@ fn nodes(api: &ApiArgs) -> Result<Vec<Value>, String> {
     Ok(list(&api.list("/api/v1/nodes")?))
 }
 
-fn wait_for_leaders(args: &PromoteArgs, id: u64) -> Outcome {
+fn wait_for_leaders(args: &PromoteArgs, id: u64) -> CommandResult {
     let done = format!("the region of node {id} serves the clients, and leads all shards");
     args.wait
         .until(&args.api, &done, |api| Ok(led_elsewhere(id, &nodes(api)?)))
 }
 
 /// Lets one node begin a new cluster with its data.
-fn promote_alone(args: &PromoteArgs, id: u64) -> Outcome {
+fn promote_alone(args: &PromoteArgs, id: u64) -> CommandResult {
     // The answer takes seconds when nodes are silent, and has the lag at its beginning.
     let asked = SystemTime::now();
     let nodes = nodes(&args.api)?;

@@ -21,15 +21,15 @@ use prost::Message as _;
 use rustix::fs::Mode;
 use tokio::runtime::Runtime;
 
-use super::Outcome;
-use super::new_cluster::{Force, Known};
+use super::CommandResult;
+use super::new_cluster::{Force, KnownNodes};
 use super::terminal::printable;
 use meridian_base::clock::wall_ms;
 use meridian_cluster::{Beginning, ClusterOptions, Replacement, founding_marker, promotion_marker};
 use meridian_config::{Config, environment};
 
 /// How long the store of this process or of the previous one may take to close.
-const CLOSE_MAX: Duration = Duration::from_secs(10);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 const NO_CLUSTER: &str =
     "cluster.bind is not set: give the configuration file of a cluster node with --config";
 
@@ -51,13 +51,13 @@ impl LocalNode {
     }
 
     /// Asks for a confirmation, unless the arguments give it.
-    fn confirm(&self, word: &str) -> Outcome {
+    fn confirm(&self, word: &str) -> CommandResult {
         if self.yes { Ok(()) } else { confirm(word) }
     }
 }
 
 /// Asks the operator to type `word`, and fails otherwise.
-pub(super) fn confirm(word: &str) -> Outcome {
+pub(super) fn confirm(word: &str) -> CommandResult {
     print_stdout!("Type {word:?} to continue:");
     std::io::stdout()
         .flush()
@@ -72,7 +72,7 @@ pub(super) fn confirm(word: &str) -> Outcome {
 }
 
 /// Lets the waiting node found a cluster.
-pub(super) fn found(node: &LocalNode) -> Outcome {
+pub(super) fn found(node: &LocalNode) -> CommandResult {
     let config = node.load()?;
     let name = match &config.cluster.options {
         Some(cluster) if cluster.bootstrap => cluster.name.as_str(),
@@ -85,7 +85,7 @@ pub(super) fn found(node: &LocalNode) -> Outcome {
         None if config.node.identity_file.is_some() => "meridian",
         None => return Err(NO_CLUSTER.to_owned()),
     };
-    let (runtime, known) = (super::runtime()?, Known::default());
+    let (runtime, known) = (super::runtime()?, KnownNodes::default());
     let replacement = (node.force).ask_nodes(&runtime, &config, known, Beginning::WithoutLog)?;
     print_stdout!(
         "Node {} will create a new, empty cluster {:?}. If this node was in a cluster before, the\n\
@@ -109,7 +109,7 @@ pub(super) fn found(node: &LocalNode) -> Outcome {
 }
 
 /// Makes the stopped node the only member of a new cluster, with the data that it has.
-pub(super) fn recover(node: &LocalNode) -> Outcome {
+pub(super) fn recover(node: &LocalNode) -> CommandResult {
     let config = node.load()?;
     let cluster = config.cluster.options.clone().ok_or(NO_CLUSTER)?;
     let runtime = super::runtime()?;
@@ -127,7 +127,7 @@ pub(super) fn recover(node: &LocalNode) -> Outcome {
 }
 
 /// Does the same for a node that stood by, if it was promoted. The rest of its start follows.
-pub(super) fn finish_promotion(config: &Config) -> Outcome {
+pub(super) fn finish_promotion(config: &Config) -> CommandResult {
     let marker = promotion_marker(&config.node.data_dir);
     let replacement = Replacement::read_from(&marker).map_err(|error| error.to_string())?;
     let Some((cluster, replacement)) = config.cluster.options.as_ref().zip(replacement) else {
@@ -138,11 +138,11 @@ pub(super) fn finish_promotion(config: &Config) -> Outcome {
         format!("could not promote this node: {error}; to start it as before, delete {marker}")
     };
     let runtime = super::runtime()?;
-    wait_until_free(&config.node.data_dir, CLOSE_MAX).map_err(|error| failed(&error))?;
+    wait_until_free(&config.node.data_dir, CLOSE_TIMEOUT).map_err(|error| failed(&error))?;
     let survivor = Survivor::open(&runtime, config).map_err(|error| failed(&error))?;
     let id = survivor.continue_alone(&runtime, (config, cluster), replacement);
     let id = id.map_err(|error| failed(&error))?;
-    if !all_closed(CLOSE_MAX) {
+    if !all_closed(CLOSE_TIMEOUT) {
         return Err(failed(&"the store did not close in time"));
     }
     std::fs::remove_file(&marker).map_err(|error| failed(&error))?;
@@ -208,10 +208,10 @@ impl Survivor {
         let replaced = successor.map(|_| {
             "another cluster has replaced the data of this node: join it with an empty data directory".to_owned()
         });
-        let known = Known {
+        let known = KnownNodes {
             members: self.addresses(),
             objections: replaced.into_iter().collect(),
-            ..Known::default()
+            ..KnownNodes::default()
         };
         let beginning = Beginning::Recovery {
             own: self.own,
@@ -260,7 +260,7 @@ impl Survivor {
 }
 
 /// Fails if the data directory belongs to another user than this process.
-pub(super) fn refuse_other_user(data_dir: &Path) -> Outcome {
+pub(super) fn refuse_other_user(data_dir: &Path) -> CommandResult {
     let owner = std::fs::metadata(data_dir)
         .map_err(|error| error.to_string())?
         .uid();

@@ -3,7 +3,7 @@
 use clap::Subcommand;
 use serde_json::Value;
 
-use super::Outcome;
+use super::CommandResult;
 use super::api::{ApiArgs, display, escaped, list, rows};
 use super::wait::Wait;
 
@@ -37,7 +37,7 @@ pub(super) enum RegionCommand {
     },
 }
 
-pub(super) fn run(command: RegionCommand) -> Outcome {
+pub(super) fn run(command: RegionCommand) -> CommandResult {
     match command {
         RegionCommand::List(api) => rows(
             &api,
@@ -73,7 +73,7 @@ fn left_of(region: &str, regions: &[Value]) -> Option<String> {
     Some(format!("{region} is {}", display(&found["state"])))
 }
 
-pub(super) fn wait_for_region(region: &str, wait: &Wait, api: &ApiArgs) -> Outcome {
+pub(super) fn wait_for_region(region: &str, wait: &Wait, api: &ApiArgs) -> CommandResult {
     let done = format!("all running nodes route {region} to its shard");
     wait.until(api, &done, |api| {
         let regions = list(&api.list("/api/v1/regions")?);

@@ -14,14 +14,14 @@ use tokio::signal::unix::{SignalKind, signal};
 use super::logging::{self, log_to_stderr};
 use super::recovery::finish_promotion;
 use super::terminal::{counted, printable};
-use super::{Outcome, core_dumps};
-use crate::server::{STOP_MAX, ServeError, Server, serve_as_witness};
+use super::{CommandResult, core_dumps};
+use crate::server::{STOP_TIMEOUT, ServeError, Server, serve_as_witness};
 use meridian_base::startup::StartError;
 use meridian_cluster::{Restart, missing_section, move_data_aside};
 use meridian_config::{Config, ConfigError, Review, SinkKind, environment};
 
 /// How long the store may take to close, beyond the time that the server has to stop.
-const CLOSE_MAX: Duration = Duration::from_secs(1);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Args)]
 pub(super) struct ServeArgs {
@@ -45,7 +45,7 @@ pub(super) struct ServeArgs {
     until_stdin_ends: bool,
 }
 
-pub(super) fn run(args: &ServeArgs) -> Outcome {
+pub(super) fn run(args: &ServeArgs) -> CommandResult {
     log_to_stderr(args.log_json)?;
     if !args.core_dumps
         && let Err(error) = core_dumps::switch_off()
@@ -81,7 +81,7 @@ pub(super) fn run(args: &ServeArgs) -> Outcome {
                 Err(ServeError::Node(StartError::Replaced)) => return Err(start_again(umask)),
                 started => started.map_err(|error| error.to_string())?,
             },
-            () = &mut ended => return Ok(Instant::now() + STOP_MAX),
+            () = &mut ended => return Ok(Instant::now() + STOP_TIMEOUT),
         };
         log_start(&server, &config);
         if args.undrain {
@@ -97,16 +97,16 @@ pub(super) fn run(args: &ServeArgs) -> Outcome {
             },
         }
         tracing::info!("Stopping");
-        let deadline = Instant::now() + STOP_MAX;
+        let deadline = Instant::now() + STOP_TIMEOUT;
         server.stop().await;
         Ok(deadline)
     });
     let deadline = match &outcome {
-        Ok(deadline) => *deadline + CLOSE_MAX,
-        Err(_) => Instant::now() + STOP_MAX,
+        Ok(deadline) => *deadline + CLOSE_TIMEOUT,
+        Err(_) => Instant::now() + STOP_TIMEOUT,
     };
     // Threads that wait for a remote server get no more time than the store.
-    runtime.shutdown_timeout(CLOSE_MAX / 2);
+    runtime.shutdown_timeout(CLOSE_TIMEOUT / 2);
     if !meridian_raft::all_closed(deadline.saturating_duration_since(Instant::now())) {
         tracing::warn!("The store did not close in time; the next start recovers it from its log");
     }
@@ -156,7 +156,7 @@ fn share_files_of_sinks(config: &mut Config, umask: Mode) {
 }
 
 /// Uses the environment of this process, like [`run`].
-pub(super) fn check(file: &Path) -> Outcome {
+pub(super) fn check(file: &Path) -> CommandResult {
     let config = Config::load_checked(Some(file), environment()?);
     let (mistakes, warnings) = match config.and_then(fits_its_data) {
         Ok(config) => {

@@ -3,7 +3,7 @@
 use clap::Subcommand;
 use serde_json::Value;
 
-use super::Outcome;
+use super::CommandResult;
 use super::api::{ApiArgs, display, escaped, list, rows};
 use super::cluster_status::groups;
 use super::region::wait_for_region;
@@ -69,7 +69,7 @@ pub(super) enum ShardCommand {
     },
 }
 
-pub(super) fn run(command: ShardCommand) -> Outcome {
+pub(super) fn run(command: ShardCommand) -> CommandResult {
     match command {
         ShardCommand::List(api) => rows(&api, "/api/v1/shards", SHARD_COLUMNS),
         ShardCommand::Transfer { shard, to, api } => {
@@ -110,7 +110,7 @@ pub(super) fn run(command: ShardCommand) -> Outcome {
     }
 }
 
-fn verify(api: &ApiArgs, shard: Option<String>) -> Outcome {
+fn verify(api: &ApiArgs, shard: Option<String>) -> CommandResult {
     let shards = match shard {
         Some(shard) => vec![shard],
         None => {

@@ -3,7 +3,7 @@
 use clap::Subcommand;
 use serde_json::Value;
 
-use super::Outcome;
+use super::CommandResult;
 use super::api::{ApiArgs, display, escaped, table};
 
 #[derive(Debug, Subcommand)]
@@ -57,7 +57,7 @@ pub(super) enum SinkCommand {
     },
 }
 
-pub(super) fn sink(command: SinkCommand) -> Outcome {
+pub(super) fn sink(command: SinkCommand) -> CommandResult {
     match command {
         SinkCommand::List(api) => list(&api),
         SinkCommand::Pause { name, api } => api.send("POST", &path(&name, "pause"), None),
@@ -114,7 +114,7 @@ fn path(name: &str, what: &str) -> String {
     format!("/api/v1/sinks/{}/{what}", escaped(name))
 }
 
-fn list(api: &ApiArgs) -> Outcome {
+fn list(api: &ApiArgs) -> CommandResult {
     let mut answer = api.list("/api/v1/sinks")?;
     if api.json {
         print_stdout!("{answer}");

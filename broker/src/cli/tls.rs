@@ -15,14 +15,14 @@ use rustls::{
 
 /// Certificates for TLS.
 #[derive(Debug, Clone)]
-pub(super) struct Tls {
+pub(super) struct TlsArguments {
     pub(super) cafile: PathBuf,
     pub(super) pair: Option<(PathBuf, PathBuf)>,
     /// Accepts a certificate of any host.
     pub(super) any_host: bool,
 }
 
-impl Tls {
+impl TlsArguments {
     /// The TLS configuration of the client.
     ///
     /// # Errors

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use clap::Args;
 use serde_json::Value;
 
-use super::Outcome;
+use super::CommandResult;
 use super::api::{ApiArgs, display, escaped};
 
 #[derive(Debug, Args)]
@@ -46,7 +46,7 @@ impl TraceArgs {
     }
 }
 
-pub(super) fn run(args: &TraceArgs) -> Outcome {
+pub(super) fn run(args: &TraceArgs) -> CommandResult {
     let lines = BufReader::new(args.api.stream("GET", &args.path())?).lines();
     let mut count = 0;
     for line in lines {

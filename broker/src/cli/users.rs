@@ -9,11 +9,11 @@ use std::path::{Path, PathBuf};
 use argon2::Argon2;
 use argon2::password_hash::PasswordHasher as _;
 use clap::Subcommand;
-use meridian_settings::Reader;
+use meridian_settings::SettingsReader;
 
 use super::terminal::printable;
-use super::{Outcome, wrong_usage};
-use meridian_auth::{Grant, Regions, UserRecord, read_users, users_to_text};
+use super::{CommandResult, wrong_usage};
+use meridian_auth::{Grant, UserRecord, VisibleRegions, read_users, users_to_text};
 
 /// The file without `--file`, in the working directory.
 const DEFAULT_FILE: &str = "users.toml";
@@ -68,9 +68,9 @@ pub(super) enum UserCommand {
 }
 
 /// The users of a file, by name.
-type Users = BTreeMap<String, UserRecord>;
+type UsersFile = BTreeMap<String, UserRecord>;
 
-pub(super) fn run(command: UserCommand) -> Outcome {
+pub(super) fn run(command: UserCommand) -> CommandResult {
     match command {
         UserCommand::Add { name, file } => {
             let mut users = read(&file)?;
@@ -146,8 +146,8 @@ fn read_grant(role: &str, regions: Vec<String>) -> Result<Option<Grant>, String>
     }
     let role = role.parse()?;
     let regions = match regions.is_empty() {
-        true => Regions::default(),
-        false => Regions::only(regions),
+        true => VisibleRegions::default(),
+        false => VisibleRegions::only(regions),
     };
     Ok(Some(Grant::new(role, regions)))
 }
@@ -166,7 +166,7 @@ fn describe_grant(grant: Option<&Grant>) -> String {
     }
 }
 
-fn list_roles(users: &Users, json: bool) {
+fn list_roles(users: &UsersFile, json: bool) {
     if json {
         let user = |(name, user): (&String, &UserRecord)| {
             let grant = user.grant.as_ref();
@@ -206,17 +206,17 @@ fn read_password() -> Result<String, String> {
     }
 }
 
-fn read(file: &Path) -> Result<Users, String> {
+fn read(file: &Path) -> Result<UsersFile, String> {
     match std::fs::read_to_string(file) {
         Ok(text) => read_users(&text).map_err(|error| format!("{}: {error}", file.display())),
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Users::new()),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(UsersFile::new()),
         Err(error) => Err(format!("{}: {error}", file.display())),
     }
 }
 
 /// Replaces the file completely or not at all. Its owner, group and permissions stay, so that a
 /// broker that runs as another user can still read it; a new file is readable by its owner only.
-fn write(file: &Path, users: &Users) -> Outcome {
+fn write(file: &Path, users: &UsersFile) -> CommandResult {
     let failed = |error: std::io::Error| format!("{}: {error}", file.display());
     // If the name is a symbolic link, its target is replaced.
     let target = match std::fs::canonicalize(file) {
@@ -261,7 +261,7 @@ fn unread_note(file: &Path, is_new: bool, config: &Path) -> Option<String> {
     let file = file.canonicalize().ok()?;
     let of_service = || {
         let text = std::fs::read_to_string(config).ok()?;
-        let mut reader = Reader::parse(&text, []).ok()?;
+        let mut reader = SettingsReader::parse(&text, []).ok()?;
         reader.path_from("auth.users_file", config.parent()?)
     };
     match of_service() {
@@ -281,7 +281,7 @@ fn unread_note(file: &Path, is_new: bool, config: &Path) -> Option<String> {
     }
 }
 
-fn write_partial(partial: &Path, known: Option<&Metadata>, users: &Users) -> Outcome {
+fn write_partial(partial: &Path, known: Option<&Metadata>, users: &UsersFile) -> CommandResult {
     let failed = |error: std::io::Error| format!("{}: {error}", partial.display());
     let text = users_to_text(users)?;
     let mut options = std::fs::OpenOptions::new();

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::Outcome;
+use super::CommandResult;
 use super::api::ApiArgs;
 use super::terminal::printable;
 use meridian_config::units;
@@ -31,7 +31,7 @@ impl Wait {
         api: &ApiArgs,
         done: &str,
         missing: impl Fn(&ApiArgs) -> Result<Option<String>, String>,
-    ) -> Outcome {
+    ) -> CommandResult {
         let begun = Instant::now();
         let mut reported = String::new();
         loop {

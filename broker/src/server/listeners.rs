@@ -7,7 +7,7 @@ use std::sync::Arc;
 use meridian_api::HttpServer;
 use meridian_auth::certificates::Certificates;
 use meridian_auth::peer::ListenerKind;
-use meridian_auth::tls::{Tls, TlsError};
+use meridian_auth::tls::{ListenerTls, ListenerTlsError};
 use meridian_base::descriptors;
 use meridian_base::startup::Startup;
 use meridian_config::{Config, ListenerConfig};
@@ -15,7 +15,7 @@ use meridian_core::broker::Broker;
 use meridian_core::limits::LimitsConfig;
 use meridian_gateways::ingest::{Coap, Dtls, DtlsFiles, Ingest, IngestOptions};
 use meridian_gateways::listener::{
-    AddressLimits, ConnectionLimits, Listener, SharedLimits, Transport,
+    AddressLimits, ConnectionLimits, Listener, ListenerTransport, SharedLimits,
 };
 
 /// The system has refused the address of a listener.
@@ -50,20 +50,20 @@ fn next_step(error: &io::Error) -> &'static str {
 
 /// The certificates and keys of the listeners, read from their files.
 pub(super) struct ListenerKeys {
-    pub(super) tls: Vec<(ListenerKind, Arc<Tls>)>,
+    pub(super) tls: Vec<(ListenerKind, Arc<ListenerTls>)>,
     pub(super) dtls: Option<Arc<Dtls>>,
 }
 
 impl ListenerKeys {
     /// Also returns all certificates of the node, with those of the cluster.
-    pub(super) fn load(config: &Config) -> Result<(Self, Certificates), TlsError> {
+    pub(super) fn load(config: &Config) -> Result<(Self, Certificates), ListenerTlsError> {
         let mut keys = ListenerKeys {
             tls: Vec::new(),
             dtls: None,
         };
         let mut certificates = Certificates::default();
         for (listener, files) in config.listeners.secured() {
-            let tls = Arc::new(Tls::load(files.clone())?);
+            let tls = Arc::new(ListenerTls::load(files.clone())?);
             certificates.add_listener(listener.kind.name(), Arc::clone(&tls));
             keys.tls.push((listener.kind, tls));
         }
@@ -81,7 +81,7 @@ impl ListenerKeys {
         Ok((keys, certificates))
     }
 
-    fn tls_of(&self, listener: &ListenerConfig) -> Option<Arc<Tls>> {
+    fn tls_of(&self, listener: &ListenerConfig) -> Option<Arc<ListenerTls>> {
         let found = self.tls.iter().find(|(kind, _)| *kind == listener.kind);
         found.map(|(_, tls)| Arc::clone(tls))
     }
@@ -132,14 +132,16 @@ pub(super) fn start_for_clients(
         let tls = || (keys.tls_of(listener)).expect("the configuration requires a certificate");
         let origins = || Arc::new(listener.allowed_origins.clone());
         let started = match listener.kind {
-            ListenerKind::Tcp => over_tcp(Transport::Tcp),
-            ListenerKind::Tls => over_tcp(Transport::Tls(tls())),
-            ListenerKind::WebSocket => over_tcp(Transport::WebSocket(origins())),
-            ListenerKind::SecureWebSocket => over_tcp(Transport::SecureWebSocket(tls(), origins())),
+            ListenerKind::Tcp => over_tcp(ListenerTransport::Tcp),
+            ListenerKind::Tls => over_tcp(ListenerTransport::Tls(tls())),
+            ListenerKind::WebSocket => over_tcp(ListenerTransport::WebSocket(origins())),
+            ListenerKind::SecureWebSocket => {
+                over_tcp(ListenerTransport::SecureWebSocket(tls(), origins()))
+            }
             ListenerKind::HttpIngest => {
                 let regions = config.regions_at(listener).clone();
                 let ingest = Arc::new(Ingest::new(&IngestOptions { regions }, broker()));
-                over_tcp(Transport::HttpIngest(keys.tls_of(listener), ingest))
+                over_tcp(ListenerTransport::HttpIngest(keys.tls_of(listener), ingest))
             }
             ListenerKind::Quic => Listener::start_quic(bind, tls(), limits(), broker()),
             ListenerKind::Coap => Listener::start_coap(bind, None, limits(), coap()),

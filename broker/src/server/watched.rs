@@ -4,10 +4,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::listeners::ListenerKeys;
-use meridian_access::Rules;
+use meridian_access::AccessRules;
 use meridian_auth::peer::ListenerKind;
-use meridian_auth::tls::Tls;
-use meridian_auth::{KeyRefresh, Tokens, Users};
+use meridian_auth::tls::ListenerTls;
+use meridian_auth::{KeyRefresh, TokenValidator, Users};
 use meridian_base::audit::{Entry, Outcome};
 use meridian_base::clock::wall_ms;
 use meridian_base::reload::{self, LastText};
@@ -20,7 +20,7 @@ pub(super) fn watched(
     config: &Config,
     keys: &ListenerKeys,
     node: &Arc<Node>,
-) -> Vec<reload::Source> {
+) -> Vec<reload::Reloadable> {
     let mut sources = Vec::new();
     if let Some(file) = &config.file {
         sources.push(new_regions(file, node));
@@ -36,14 +36,14 @@ pub(super) fn watched(
     if let Some(TokenKeys::File(keys)) = &config.auth.tokens {
         let (node, path) = (Arc::clone(node), keys.path.clone());
         let demands = keys.content.demands().clone();
-        sources.push(reload::Source {
+        sources.push(reload::Reloadable {
             name: "keys of tokens".into(),
             files: vec![path.clone()],
             read: keys.file_states.clone(),
             reload: Box::new(move || {
                 node.broker
                     .auth
-                    .replace_tokens(Tokens::load(&path, demands.clone())?);
+                    .replace_tokens(TokenValidator::load(&path, demands.clone())?);
                 node.broker.rights_changed();
                 Ok(())
             }),
@@ -60,16 +60,16 @@ pub(super) fn watched(
 
 /// An empty file is in force, because operators lock all clients out with it. It may also be an
 /// accident, so the node has a problem until there are rules again.
-fn access_rules(acl: &FromFile<Rules>, node: &Arc<Node>) -> reload::Source {
+fn access_rules(acl: &FromFile<AccessRules>, node: &Arc<Node>) -> reload::Reloadable {
     const CODE: &str = "no_access_rules";
     let (node, file) = (Arc::clone(node), acl.path.display().to_string());
     let (mut last, mut had_rules) = (LastText::of(&acl.path), !acl.content.is_empty());
-    reload::Source {
+    reload::Reloadable {
         name: "access rules".into(),
         files: vec![acl.path.clone()],
         read: acl.file_states.clone(),
         reload: Box::new(move || {
-            let load = |path: &Path| Rules::load(path).map_err(|error| error.to_string());
+            let load = |path: &Path| AccessRules::load(path).map_err(|error| error.to_string());
             let rules = last.load(None, load)?;
             let problems = &node.cluster.problems;
             if !rules.is_empty() {
@@ -87,10 +87,10 @@ fn access_rules(acl: &FromFile<Rules>, node: &Arc<Node>) -> reload::Source {
     }
 }
 
-fn users(users: &FromFile<Users>, node: &Arc<Node>) -> reload::Source {
+fn users(users: &FromFile<Users>, node: &Arc<Node>) -> reload::Reloadable {
     const IF_EMPTIED: &str = "To remove all users, write the line [users] into it";
     let (node, mut last) = (Arc::clone(node), LastText::of(&users.path));
-    reload::Source {
+    reload::Reloadable {
         name: "users".into(),
         files: vec![users.path.clone()],
         read: users.file_states.clone(),
@@ -132,9 +132,13 @@ fn record(node: &Node, action: &'static str, object: String) {
     });
 }
 
-fn certificates(kind: ListenerKind, tls: &Arc<Tls>, node: &Arc<Node>) -> reload::Source {
+fn certificates(
+    kind: ListenerKind,
+    tls: &Arc<ListenerTls>,
+    node: &Arc<Node>,
+) -> reload::Reloadable {
     let (tls, node) = (Arc::clone(tls), Arc::clone(node));
-    reload::Source {
+    reload::Reloadable {
         name: format!("certificates of listeners.{}", kind.name()),
         files: tls.files(),
         read: tls.file_states().clone(),
@@ -148,9 +152,9 @@ fn certificates(kind: ListenerKind, tls: &Arc<Tls>, node: &Arc<Node>) -> reload:
 }
 
 /// The keys of devices, and the certificate that DTLS shows them.
-fn device_keys(dtls: &Arc<Dtls>) -> reload::Source {
+fn device_keys(dtls: &Arc<Dtls>) -> reload::Reloadable {
     let dtls = Arc::clone(dtls);
-    reload::Source {
+    reload::Reloadable {
         name: "keys of listeners.coaps".into(),
         files: dtls.files(),
         read: dtls.file_states().clone(),
@@ -160,10 +164,10 @@ fn device_keys(dtls: &Arc<Dtls>) -> reload::Source {
 
 /// Watches the configuration file itself: new regions in it are added to the cluster's map. Other
 /// changes take effect at the next start.
-fn new_regions(file: &ConfigFile, node: &Arc<Node>) -> reload::Source {
+fn new_regions(file: &ConfigFile, node: &Arc<Node>) -> reload::Reloadable {
     let (path, node) = (file.path.clone(), Arc::clone(node));
     let runtime = tokio::runtime::Handle::current();
-    reload::Source {
+    reload::Reloadable {
         name: "new regions of the configuration".into(),
         files: vec![path.clone()],
         read: file.file_states.clone(),

@@ -11,7 +11,7 @@ use super::listeners::{ListenerKeys, start_http};
 use meridian_base::startup::Startup;
 use meridian_cluster::{ClusterOptions, start_witness};
 use meridian_config::Config;
-use meridian_gateways::http::Problem;
+use meridian_gateways::http::HttpProblem;
 
 /// Serves as the witness of `cluster` until `stopped` returns.
 ///
@@ -29,7 +29,7 @@ pub async fn serve_as_witness(
     let http = start_http(config, &keys, &Arc::new(Startup::default())).await?;
     if let Some(http) = &http {
         let no_api = || async {
-            Problem::not_found(
+            HttpProblem::not_found(
                 "this node is a witness, and has no data: call a node of the cluster",
             )
         };

@@ -22,7 +22,7 @@ use tokio_tungstenite::tungstenite::http::{HeaderName, HeaderValue, StatusCode};
 use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
 use tokio_tungstenite::tungstenite::{self, Message};
 
-use watched::Watched;
+use watched::WatchedStream;
 
 /// Largest frame that is sent, bytes. Received frames may be larger only if packets may be.
 const FRAME_MAX: usize = 1 << 20;
@@ -34,13 +34,13 @@ const SUBPROTOCOLS: [&str; 2] = ["mqtt", "mqttv3.1"];
 /// Byte stream in the binary frames of a WebSocket.
 #[derive(Debug)]
 pub struct WebSocketBytes<S> {
-    inner: WebSocketStream<Watched<S>>,
+    inner: WebSocketStream<WatchedStream<S>>,
     rest: Bytes,
 }
 
 /// Web page that opened a WebSocket. Every browser names it; other clients need not.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Page {
+pub struct WebOrigin {
     /// Origin of the page, `https://host:port`, or `null`.
     pub origin: String,
     /// Name under which the page called this server, `host:port`.
@@ -56,7 +56,7 @@ pub struct Page {
 pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
     stream: S,
     packet_bytes_max: u32,
-) -> io::Result<(WebSocketBytes<S>, Option<Page>)> {
+) -> io::Result<(WebSocketBytes<S>, Option<WebOrigin>)> {
     let taken_max = FRAME_MAX.max(packet_bytes_max as usize);
     let config = WebSocketConfig::default()
         .read_buffer_size(4096)
@@ -70,7 +70,7 @@ pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
         page = page_of(request);
         check(request, response)
     };
-    let stream = Watched::new(stream);
+    let stream = WatchedStream::new(stream);
     let inner =
         tokio_tungstenite::accept_hdr_async_with_config(stream, check_request, Some(config)).await;
     let inner = inner.map_err(io::Error::other)?;
@@ -78,12 +78,12 @@ pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
     Ok((WebSocketBytes { inner, rest }, page))
 }
 
-fn page_of(request: &Request) -> Option<Page> {
+fn page_of(request: &Request) -> Option<WebOrigin> {
     let header = |name: HeaderName| {
         let value = request.headers().get(name)?;
         Some(String::from_utf8_lossy(value.as_bytes()).into_owned())
     };
-    Some(Page {
+    Some(WebOrigin {
         origin: header(ORIGIN)?,
         host: header(HOST).unwrap_or_default(),
     })
@@ -103,7 +103,7 @@ pub async fn connect<S: AsyncRead + AsyncWrite + Unpin>(
     request
         .headers_mut()
         .insert(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static("mqtt"));
-    let (inner, _response) = tokio_tungstenite::client_async(request, Watched::new(stream))
+    let (inner, _response) = tokio_tungstenite::client_async(request, WatchedStream::new(stream))
         .await
         .map_err(io::Error::other)?;
     Ok(WebSocketBytes {

@@ -170,7 +170,7 @@ fn the_origin_and_host_of_a_web_page_are_returned() {
         let (accepted, _asked) = tokio::join!(accept(server, 0), asks);
         accepted.unwrap().1
     });
-    let expected = Page {
+    let expected = WebOrigin {
         origin: "https://evil.example".to_owned(),
         host: "broker".to_owned(),
     };

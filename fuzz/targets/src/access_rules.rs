@@ -9,7 +9,7 @@
 
 use std::sync::Arc;
 
-use meridian_access::{Access, Client, Rules};
+use meridian_access::{Access, AccessRules, RuleClient};
 use meridian_mqtt::topic::{TopicFilter, TopicName};
 use toml::Value;
 
@@ -43,7 +43,7 @@ fn matches_name(pattern: &str, name: &str) -> bool {
 
 /// The filter of a rule with the client's names filled in. `None` if the client lacks such a name,
 /// or the name is not plain.
-fn filled(template: &str, client: Client<'_>) -> Option<String> {
+fn filled(template: &str, client: RuleClient<'_>) -> Option<String> {
     let names = [
         ("%c", Some(client.id)),
         ("${clientid}", Some(client.id)),
@@ -80,7 +80,7 @@ struct Permissions {
 }
 
 impl Permissions {
-    fn of(file: &toml::Table, key: &str, client: Client<'_>) -> Self {
+    fn of(file: &toml::Table, key: &str, client: RuleClient<'_>) -> Self {
         let texts = |rule: &Value, key: &str| -> Option<Vec<String>> {
             let list = rule.get(key)?.as_array()?;
             Some(
@@ -137,7 +137,7 @@ impl Permissions {
 pub fn run(data: &[u8]) {
     let input = leading_text(data);
     let (file, asked) = input.split_once('\0').unwrap_or((input, ""));
-    let rules = match Rules::parse(file) {
+    let rules = match AccessRules::parse(file) {
         Ok(rules) => rules,
         Err(mistake) => {
             assert!(!mistake.is_empty());
@@ -147,7 +147,7 @@ pub fn run(data: &[u8]) {
     let file: toml::Table = toml::from_str(file).expect("rules are TOML");
     let mut asked = asked.split('\n');
     let mut name = || asked.next().filter(|name| !name.is_empty());
-    let client = Client {
+    let client = RuleClient {
         id: name().unwrap_or("x"),
         user: name(),
         region: name(),

@@ -6,7 +6,9 @@
 
 use std::time::{Duration, Instant};
 
-use meridian_coap::{Event, Exchange, Notification, Options, RequestId, Response, Status};
+use meridian_coap::{
+    Exchange, ExchangeEvent, ExchangeOptions, Notification, RequestId, Response, Status,
+};
 
 const ECHO: [u8; 8] = *b"\xE0cho\0\x01\x02\x03";
 const PAYLOAD_BYTES_MAX: usize = 1000;
@@ -56,7 +58,8 @@ impl Client {
     fn receive(&mut self, datagram: &[u8]) {
         self.received += datagram.len();
         self.is_proved |= datagram.windows(ECHO.len()).any(|part| part == ECHO);
-        if let Some(Event::Request(id, request)) = self.exchange.receive(datagram, self.now) {
+        if let Some(ExchangeEvent::Request(id, request)) = self.exchange.receive(datagram, self.now)
+        {
             assert!(request.payload.len() <= PAYLOAD_BYTES_MAX);
             self.open.push(id);
         }
@@ -78,7 +81,7 @@ pub fn run(input: &[u8]) {
     };
     let is_proved = first & 1 != 0;
     let now = Instant::now();
-    let options = Options {
+    let options = ExchangeOptions {
         payload_bytes_max: PAYLOAD_BYTES_MAX,
         is_proved,
         first_id: u16::from(*first) << 8,

@@ -20,7 +20,7 @@ use meridian_mqtt::packet::{
 };
 use meridian_mqtt::reason::ReasonCode;
 use meridian_mqtt::session::{
-    Accepted, Delivery, Dropped, LOOSE_HANDLES, Limits, Matched, Output, Resume, Session,
+    Accepted, Delivery, Dropped, LOOSE_HANDLES, Matched, Output, Resume, Session, SessionLimits,
 };
 use meridian_mqtt::text::Text;
 use meridian_mqtt::topic::{TopicFilter, TopicName};
@@ -38,8 +38,8 @@ const REASONS: [ReasonCode; 5] = [
     ReasonCode::PacketIdentifierNotFound,
 ];
 
-fn limits() -> Arc<Limits> {
-    Arc::new(Limits {
+fn limits() -> Arc<SessionLimits> {
+    Arc::new(SessionLimits {
         connect_timeout: Duration::from_secs(10),
         receive_maximum: NonZeroU16::new(4).expect("not 0"),
         max_inflight: 3,
@@ -231,7 +231,7 @@ struct Queued {
 
 struct BrokerModel {
     now: Instant,
-    limits: Arc<Limits>,
+    limits: Arc<SessionLimits>,
     queue: BTreeMap<u64, Queued>,
     next_seq: u64,
     next_loose: u64,
@@ -526,7 +526,7 @@ impl Connection {
         *owed -= 1;
     }
 
-    fn server_sends(&mut self, packet: Packet, limits: &Limits) {
+    fn server_sends(&mut self, packet: Packet, limits: &SessionLimits) {
         match &packet {
             Packet::ConnAck(_) => {}
             _ => assert!(self.is_accepted, "before CONNACK: {packet:?}"),
@@ -565,7 +565,7 @@ impl Connection {
         }
     }
 
-    fn message(&mut self, publish: Publish, limits: &Limits) {
+    fn message(&mut self, publish: Publish, limits: &SessionLimits) {
         let alias_max = self.properties.topic_alias_maximum.unwrap_or(0);
         match (publish.topic_alias, publish.topic) {
             (Some(alias), topic) => {

@@ -11,7 +11,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use meridian_settings::units::{self, Unit};
-use meridian_settings::{Reader, region_mistake};
+use meridian_settings::{SettingsReader, region_mistake};
 use toml::Value;
 
 use crate::leading_text;
@@ -110,7 +110,7 @@ fn texts(value: &Value) -> Option<Vec<String>> {
 }
 
 fn measured<T: PartialOrd + Debug + Clone>(
-    reader: &mut Reader,
+    reader: &mut SettingsReader,
     expected: &mut Expected,
     key: &str,
     unit: &Unit<T>,
@@ -132,7 +132,7 @@ pub fn run(data: &[u8]) {
         .map(|(name, value)| (name.to_owned(), value.to_owned()))
         .collect();
     let table = toml::from_str::<toml::Table>(file);
-    let mut reader = match Reader::parse(file, variables.clone()) {
+    let mut reader = match SettingsReader::parse(file, variables.clone()) {
         Ok(reader) => reader,
         Err(mistake) => {
             assert!(
@@ -155,7 +155,7 @@ pub fn run(data: &[u8]) {
 }
 
 /// Texts, numbers and lists, which are read as they stand there.
-fn check_plain(reader: &mut Reader, expected: &mut Expected) {
+fn check_plain(reader: &mut SettingsReader, expected: &mut Expected) {
     for key in ["cluster.name", "node.zone"] {
         let wanted = expected.take(key, None, |value| text(value).map(Some));
         assert_eq!(reader.text(key), wanted, "{key}");
@@ -179,7 +179,7 @@ fn check_plain(reader: &mut Reader, expected: &mut Expected) {
 }
 
 /// Region names must be valid and different.
-fn check_regions(reader: &mut Reader, expected: &mut Expected) {
+fn check_regions(reader: &mut SettingsReader, expected: &mut Expected) {
     let regions = expected.take("sharding.regions", Vec::new(), texts);
     for (at, region) in regions.iter().enumerate() {
         if region_mistake(region).is_some() || regions[..at].contains(region) {
@@ -189,7 +189,7 @@ fn check_regions(reader: &mut Reader, expected: &mut Expected) {
     assert_eq!(reader.level_list("sharding.regions", &[]), regions);
 }
 
-fn check_units(reader: &mut Reader, expected: &mut Expected) {
+fn check_units(reader: &mut SettingsReader, expected: &mut Expected) {
     let second = Duration::from_secs(1);
     measured(
         reader,

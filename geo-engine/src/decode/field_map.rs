@@ -60,9 +60,9 @@ const UNKNOWN: [&str; 9] = [
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct FieldMap {
     texts: BTreeMap<String, String>,
-    places: Vec<(String, Place)>,
+    places: Vec<(String, FieldPath)>,
     list: Option<String>,
-    device: Option<Place>,
+    device: Option<FieldPath>,
     /// Whether messages have no time.
     lacks_time: bool,
 }
@@ -77,7 +77,7 @@ pub struct MappedFix {
 }
 
 #[derive(Debug, Clone, PartialEq)]
-struct Place {
+struct FieldPath {
     pointer: String,
     /// The number of a part of the text there, from 1.
     part: Option<usize>,
@@ -97,7 +97,7 @@ impl FieldMap {
             if field == "ts" && text.trim() == RECEIVED {
                 continue;
             }
-            let place = Place::parse(field, text).map_err(wrong)?;
+            let place = FieldPath::parse(field, text).map_err(wrong)?;
             if field == LIST {
                 map.list = Some(place.pointer);
             } else if field == DEVICE {
@@ -201,7 +201,7 @@ impl FieldMap {
     }
 
     fn fields(&self, item: &Value, received_ms: i64) -> Map<String, Value> {
-        let field = |(name, place): &(String, Place)| {
+        let field = |(name, place): &(String, FieldPath)| {
             let value = place.value(item)?;
             if value.as_str().is_some_and(is_unknown) {
                 return None;
@@ -223,7 +223,7 @@ impl FieldMap {
     }
 }
 
-impl Place {
+impl FieldPath {
     fn parse(field: &str, text: &str) -> Result<Self, String> {
         let (pointer, rest) = text.trim().split_once(' ').unwrap_or((text.trim(), ""));
         if !pointer.is_empty() && !pointer.starts_with('/') {
@@ -269,7 +269,7 @@ impl Place {
                  part of a text"
             )
         })?;
-        Ok(Place {
+        Ok(FieldPath {
             pointer: pointer.to_owned(),
             part,
             factor,

@@ -3,9 +3,9 @@
 //! `log ─► **told** ─► alerts`. Each counts by its own time, so a late one does not replace a newer
 //! one. An alarm is raised in any case.
 
-use super::Device;
+use super::TrackedDevice;
 use crate::alert::{AlertFacts, AlertKind};
-use crate::bytes::{Reader, Writer};
+use crate::bytes::{ByteReader, ByteWriter};
 use crate::driving::{self, DrivingRules};
 use crate::fix::Fix;
 use crate::status::Status;
@@ -23,13 +23,13 @@ pub(crate) struct Told {
 }
 
 impl Told {
-    pub(crate) fn write(self, writer: &mut Writer) {
+    pub(crate) fn write(self, writer: &mut ByteWriter) {
         for ts_ms in [self.alarm_ms, self.ignition_ms, self.battery_ms] {
             writer.i64(ts_ms);
         }
     }
 
-    pub(crate) fn read(reader: &mut Reader<'_>) -> Option<Self> {
+    pub(crate) fn read(reader: &mut ByteReader<'_>) -> Option<Self> {
         Some(Told {
             alarm_ms: reader.time_ms()?,
             ignition_ms: reader.time_ms()?,
@@ -38,8 +38,8 @@ impl Told {
     }
 }
 
-impl Device {
-    /// Whether [`Device::hear`] would change the device or return alerts.
+impl TrackedDevice {
+    /// Whether [`TrackedDevice::hear`] would change the device or return alerts.
     pub(crate) fn is_news(&self, rules: &DrivingRules, status: &Status, ts_ms: i64) -> bool {
         let is_alarm_news = match status.alarm.as_deref() {
             Some(alarm) => !self.has_alarm(alarm, ts_ms),

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, btree_map};
 use super::{GeoEngine, Tracked};
 use crate::alert::AlertFacts;
 use crate::fix::Fix;
-use crate::presence::{Carrier, Lapse, Presence, PresenceRules};
+use crate::presence::{FixConnection, Lapse, Presence, PresenceRules};
 
 /// For each [`Lapse`], the devices that it can happen to, by the beginning of their silence. A
 /// listed time may be earlier than the real one, but never later.
@@ -30,13 +30,13 @@ impl Silences {
 pub(super) struct Runs(BTreeMap<(u64, u64), usize>);
 
 impl Runs {
-    pub(super) fn add(&mut self, carriers: &[Carrier]) {
+    pub(super) fn add(&mut self, carriers: &[FixConnection]) {
         for carrier in carriers {
             *self.0.entry(carrier.run()).or_default() += 1;
         }
     }
 
-    pub(super) fn remove(&mut self, carriers: &[Carrier]) {
+    pub(super) fn remove(&mut self, carriers: &[FixConnection]) {
         for carrier in carriers {
             if let btree_map::Entry::Occupied(mut count) = self.0.entry(carrier.run()) {
                 *count.get_mut() -= 1;
@@ -70,7 +70,7 @@ impl GeoEngine {
     /// Whether `carrier` is already recorded as a source of the device's fixes. True for an unknown
     /// device, which needs no record.
     #[must_use]
-    pub fn is_carried_by(&self, device: &str, carrier: &Carrier) -> bool {
+    pub fn is_carried_by(&self, device: &str, carrier: &FixConnection) -> bool {
         self.devices
             .get(device)
             .is_none_or(|tracked| tracked.device.presence.is_carried_by(carrier))
@@ -78,7 +78,7 @@ impl GeoEngine {
 
     /// Records that `carrier` has delivered fixes of a device. The device has not left before all
     /// its carriers end.
-    pub fn carry(&mut self, device: &str, carrier: Carrier) {
+    pub fn carry(&mut self, device: &str, carrier: FixConnection) {
         if self.is_carried_by(device, &carrier) {
             return;
         }
@@ -87,7 +87,7 @@ impl GeoEngine {
 
     /// The recorded connections that have delivered fixes of a device.
     #[must_use]
-    pub fn carriers(&self, device: &str) -> &[Carrier] {
+    pub fn carriers(&self, device: &str) -> &[FixConnection] {
         let tracked = self.devices.get(device);
         tracked.map_or(&[], |tracked| tracked.device.presence.carriers())
     }
@@ -104,7 +104,7 @@ impl GeoEngine {
     /// Records the end of a connection that delivered fixes of a device. If the device is not
     /// `lost`, it has ended the connection itself, and only its silence can mean that it is
     /// offline. `now_ms` is the log's clock.
-    pub fn leave(&mut self, device: &str, carrier: &Carrier, lost: bool, now_ms: i64) {
+    pub fn leave(&mut self, device: &str, carrier: &FixConnection, lost: bool, now_ms: i64) {
         self.change_carriers(device, |presence| {
             let was_left = presence.has_left();
             let has_changed = presence.leave(now_ms, |other| other == carrier);
@@ -274,15 +274,15 @@ impl GeoEngine {
 mod tests {
     use super::*;
     use crate::coordinate::Coordinate;
-    use crate::engine::{Destination, Verdict};
+    use crate::engine::{HandoverTarget, Verdict};
     use crate::movement::Settings;
 
-    const FIRST: Carrier = Carrier {
+    const FIRST: FixConnection = FixConnection {
         node: 1,
         boot: 7,
         connection: 1,
     };
-    const SECOND: Carrier = Carrier {
+    const SECOND: FixConnection = FixConnection {
         connection: 2,
         ..FIRST
     };
@@ -404,7 +404,7 @@ mod tests {
     #[test]
     fn the_end_of_a_run_ends_all_connections_of_its_node() {
         let mut engine = engine();
-        let elsewhere = Carrier { node: 2, ..FIRST };
+        let elsewhere = FixConnection { node: 2, ..FIRST };
         for (device, carrier) in [("a", FIRST), ("b", SECOND), ("c", elsewhere)] {
             observe_fix(&mut engine, device, 100);
             engine.carry(device, carrier);
@@ -430,7 +430,7 @@ mod tests {
         engine.leave("a", &FIRST, true, 110);
         engine.leave("a", &SECOND, true, 110);
         engine.leave("a", &SECOND, true, 110);
-        let south = Destination {
+        let south = HandoverTarget {
             shard: "south",
             region: "south",
             erasures: 0,

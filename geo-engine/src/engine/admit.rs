@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use super::horizon::Horizon;
 use super::{GeoEngine, Tracked};
 use crate::coordinate::Coordinate;
-use crate::device::Device;
+use crate::device::TrackedDevice;
 use crate::distance::distance_m;
 use crate::fix::Fix;
 use crate::movement::{RejectReason, StopChange};
@@ -14,7 +14,7 @@ use crate::receiver::{self, Shift};
 use crate::remembered::position_id;
 use crate::status::Status;
 use crate::suppressed::Suppressed;
-use crate::visit::{self, Subject};
+use crate::visit::{self, VisitDevice};
 
 /// Decision about a fix before the log.
 #[allow(clippy::large_enum_variant, reason = "exists only for a moment")]
@@ -107,11 +107,11 @@ impl GeoEngine {
             Shift::Refined => return Verdict::Log,
         };
         let fix = &*judged;
-        let (step_m, elapsed_ms) = Device::step(last, fix);
+        let (step_m, elapsed_ms) = TrackedDevice::step(last, fix);
         if self.settings.is_outlier(step_m, elapsed_ms) {
             return or_log(Verdict::Reject(RejectReason::Outlier));
         }
-        let subject = Subject::of(device, region, fix.ts_ms);
+        let subject = VisitDevice::of(device, region, fix.ts_ms);
         let speed_mps = speed_mps(fix, step_m, elapsed_ms);
         let from_m = |at: Coordinate| match at == last.at {
             true => step_m,
@@ -143,7 +143,7 @@ impl GeoEngine {
     fn changes(
         &self,
         tracked: &Tracked,
-        subject: Subject<'_>,
+        subject: VisitDevice<'_>,
         (fix, speed_mps): (&Fix, Option<f64>),
         from_m: impl Fn(Coordinate) -> f64,
     ) -> bool {
@@ -179,7 +179,7 @@ impl GeoEngine {
 }
 
 /// Whether the fix must be reported from any place: a new alarm, or the ignition was switched.
-pub(super) fn has_news(state: &Device, fix: &Fix) -> bool {
+pub(super) fn has_news(state: &TrackedDevice, fix: &Fix) -> bool {
     fix.alarm.as_deref() != state.alarm.as_deref()
         || (fix.ignition.is_some() && fix.ignition != state.ignition)
 }

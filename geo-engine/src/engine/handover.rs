@@ -5,8 +5,8 @@
 //! repeat each step.
 
 use super::{GeoEngine, Suppressed, Tracked};
-use crate::bytes::{Reader, Writer};
-use crate::device::{Device, StateError, VERSION_RELEASED};
+use crate::bytes::{ByteReader, ByteWriter};
+use crate::device::{StateError, TrackedDevice, VERSION_RELEASED};
 
 /// A device that another shard has taken over or is about to take over.
 #[derive(Debug, Clone, PartialEq)]
@@ -17,7 +17,7 @@ pub(super) struct Released {
     to: Box<str>,
     /// The device's region in the new shard.
     region: Box<str>,
-    /// See [`Destination::erasures`].
+    /// See [`HandoverTarget::erasures`].
     erasures: u64,
     /// The released state, until the new shard has it.
     state: Option<Vec<u8>>,
@@ -25,7 +25,7 @@ pub(super) struct Released {
 
 /// The place that a released device goes to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Destination<'a> {
+pub struct HandoverTarget<'a> {
     /// The new shard.
     pub shard: &'a str,
     /// The device's region there.
@@ -63,7 +63,7 @@ pub enum Residence<'a> {
         to: &'a str,
         /// The device's region in the new shard.
         region: &'a str,
-        /// See [`Destination::erasures`].
+        /// See [`HandoverTarget::erasures`].
         erasures: u64,
         /// The released state; `None` once the new shard has it.
         state: Option<&'a [u8]>,
@@ -89,12 +89,12 @@ impl Released {
     }
 
     pub(super) fn to_bytes(&self) -> Vec<u8> {
-        let mut writer = Writer::default();
+        let mut writer = ByteWriter::default();
         writer.u8(VERSION_RELEASED);
         writer.u64(self.moves);
         writer.text(&self.to);
         writer.text(&self.region);
-        writer.option(self.state.as_deref(), Writer::bytes);
+        writer.option(self.state.as_deref(), ByteWriter::bytes);
         if self.erasures > 0 {
             writer.u64(self.erasures);
         }
@@ -102,13 +102,13 @@ impl Released {
     }
 
     fn from_bytes(bytes: &[u8]) -> Option<Self> {
-        let mut reader = Reader::new(bytes.get(1..)?);
+        let mut reader = ByteReader::new(bytes.get(1..)?);
         let mut released = Released {
             moves: reader.u64()?,
             to: reader.text()?.into(),
             region: reader.text()?.into(),
             erasures: 0,
-            state: reader.option(Reader::bytes)?.map(<[u8]>::to_vec),
+            state: reader.option(ByteReader::bytes)?.map(<[u8]>::to_vec),
         };
         if !reader.is_empty() {
             released.erasures = reader.u64().filter(|erasures| *erasures > 0)?;
@@ -157,7 +157,7 @@ impl GeoEngine {
         &mut self,
         device: &str,
         moves: u64,
-        to: Destination<'_>,
+        to: HandoverTarget<'_>,
         pending: Option<&Suppressed>,
     ) -> bool {
         let is_here =
@@ -186,7 +186,7 @@ impl GeoEngine {
     /// Releases a device that the new shard did not take: its region has left that shard, or
     /// devices were deleted there since the release. Returns false if the release is out of date or
     /// settled.
-    pub fn release_again(&mut self, device: &str, moves: u64, to: Destination<'_>) -> bool {
+    pub fn release_again(&mut self, device: &str, moves: u64, to: HandoverTarget<'_>) -> bool {
         let released = self.released.get_mut(device);
         let released = released.filter(|known| known.moves == moves && known.state.is_some());
         let Some(released) = released else {
@@ -214,10 +214,10 @@ impl GeoEngine {
         if self.residence(device).moves() >= Some(moves) {
             return Ok(false);
         }
-        let state = Device {
+        let state = TrackedDevice {
             region: region.into(),
             moves,
-            ..Device::from_bytes(state)?
+            ..TrackedDevice::from_bytes(state)?
         };
         self.released.remove(device);
         self.restore_device(device, &state.to_bytes())?;
@@ -243,7 +243,7 @@ impl GeoEngine {
     pub fn released_region(&self, device: &str) -> Option<Box<str>> {
         // Not from the position cache, which may be newer on the leader.
         let state = self.released.get(device)?.state.as_deref()?;
-        Some(Device::from_bytes(state).ok()?.region)
+        Some(TrackedDevice::from_bytes(state).ok()?.region)
     }
 
     /// Moves the device to another region without a fix.
@@ -276,7 +276,7 @@ impl GeoEngine {
         bytes: &[u8],
     ) -> Result<(), StateError> {
         let released = Released::from_bytes(bytes).ok_or(StateError::Malformed)?;
-        let state = released.state.as_deref().map(Device::from_bytes);
+        let state = released.state.as_deref().map(TrackedDevice::from_bytes);
         let state = state.transpose()?;
         // The device is here no more, if it was.
         self.remove_device(device);
@@ -311,8 +311,8 @@ mod tests {
         )
     }
 
-    fn to(name: &str) -> Destination<'_> {
-        Destination {
+    fn to(name: &str) -> HandoverTarget<'_> {
+        HandoverTarget {
             shard: name,
             region: name,
             erasures: 7,

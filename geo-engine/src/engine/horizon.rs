@@ -1,10 +1,10 @@
 //! The time and the area in which no fix of a device changes anything.
 
-use crate::device::Device;
+use crate::device::TrackedDevice;
 use crate::distance::distance_m;
 use crate::fence_index::FenceIndex;
-use crate::movement::{Moment, Settings, StopRules};
-use crate::visit::{self, Subject};
+use crate::movement::{Settings, StopRules, TimedPoint};
+use crate::visit::{self, VisitDevice};
 
 /// Margin that is subtracted from a safe radius for the rounding errors of three distances, in
 /// metres.
@@ -16,7 +16,7 @@ const MARGIN_M: f64 = 0.05;
 pub(super) struct Horizon {
     /// Generation of fences and settings that it was computed for.
     pub(super) generation: u64,
-    pub(super) center: Moment,
+    pub(super) center: TimedPoint,
     pub(super) radius_m: f64,
     pub(super) due_ms: i64,
 }
@@ -25,12 +25,12 @@ impl Horizon {
     /// `device` is the device's key.
     pub(super) fn of(
         device: &str,
-        state: &Device,
+        state: &TrackedDevice,
         (settings, stops): (&Settings, StopRules),
         fences: &FenceIndex,
         generation: u64,
     ) -> Self {
-        let subject = Subject::of(device, &state.region, state.last.ts_ms);
+        let subject = VisitDevice::of(device, &state.region, state.last.ts_ms);
         let at = state.last.at;
         let to_report_m = settings.min_distance_m - distance_m(state.reported.at, at);
         let to_leave_m = stops.radius_m - distance_m(state.stop.anchor.at, at);
@@ -46,7 +46,7 @@ impl Horizon {
         };
         Horizon {
             generation,
-            center: Moment::of(&state.last),
+            center: TimedPoint::of(&state.last),
             // A radius of zero would still include the same place. On a boundary, that place must
             // be evaluated.
             radius_m: if radius_m > 0.0 { radius_m } else { -1.0 },

@@ -1,21 +1,21 @@
 //! Applies a fix from the log to the state of its device. Returns the report and the alerts.
 
 use super::admit::has_news;
-use super::report::{Class, Report};
+use super::report::{Class, ForwardedPosition};
 use super::{Elapsed, GeoEngine, Remark, Tracked};
 use crate::alert::{AlertFacts, AlertKind};
-use crate::device::{Device, Pace};
+use crate::device::{SilenceTimers, TrackedDevice};
 use crate::distance::distance_m;
 use crate::driving::{self, DrivingRules};
 use crate::fence_index::FenceIndex;
 use crate::fix::Fix;
-use crate::movement::{Moment, RejectReason, StopChange, StopRules};
+use crate::movement::{RejectReason, StopChange, StopRules, TimedPoint};
 use crate::passage;
 use crate::receiver::{self, Shift};
 use crate::remembered::{alarm_id, position_id};
 use crate::status::Status;
 use crate::suppressed::Suppressed;
-use crate::visit::{self, Subject};
+use crate::visit::{self, VisitDevice};
 
 /// Result of a fix.
 #[derive(Debug, Clone, PartialEq)]
@@ -23,7 +23,7 @@ pub struct Observation {
     /// Classification of the fix.
     pub class: Class,
     /// Set if the position is forwarded.
-    pub report: Option<Report>,
+    pub report: Option<ForwardedPosition>,
     /// Sorted by kind, then by fence.
     pub alerts: Vec<AlertFacts>,
     /// Changes in the silence before the fix.
@@ -91,7 +91,7 @@ impl GeoEngine {
         let doubts_places = self.doubts_places();
         let id = position_id(fix);
         let Some(tracked) = self.devices.get_mut(device) else {
-            let first = Device::first(region, fix);
+            let first = TrackedDevice::first(region, fix);
             let first = match self.unplaced.remove(device) {
                 Some(unplaced) => first.after(unplaced),
                 None => first,
@@ -113,7 +113,7 @@ impl GeoEngine {
                 false => state.remember(fix),
             }
             let alerts = state.mark_online(now_ms);
-            let report = Report {
+            let report = ForwardedPosition {
                 distance_m: None,
                 speed_calc_mps: None,
                 odometer_calc_m: state.odometer_m,
@@ -133,7 +133,7 @@ impl GeoEngine {
             false => None,
         };
         let fix = judged.as_ref().unwrap_or(fix);
-        let (step_m, elapsed_ms) = Device::step(&state.last, fix);
+        let (step_m, elapsed_ms) = TrackedDevice::step(&state.last, fix);
         if self.settings.is_outlier(step_m, elapsed_ms) {
             return Observation::nothing(Class::Rejected(RejectReason::Outlier));
         }
@@ -161,12 +161,12 @@ impl GeoEngine {
             .expect("an accepted fix has a device");
         tracked.set_region(device, region, self.proximity.as_mut());
         let state = &mut tracked.device;
-        let subject = Subject::of(device, region, fix.ts_ms);
+        let subject = VisitDevice::of(device, region, fix.ts_ms);
         let previous = step.map(|_| state.last.clone());
         let (step_m, elapsed_ms) = step.unwrap_or((0.0, 0));
         let speed_calc_mps = step.map(|_| step_m * 1_000.0 / elapsed_ms as f64);
         let has_news = has_news(state, fix);
-        let arrival = visit::Arrival {
+        let arrival = visit::FixArrival {
             fix,
             speed_mps: fix.speed_mps.or(speed_calc_mps),
             previous: previous.as_ref(),
@@ -189,10 +189,10 @@ impl GeoEngine {
             || self.settings.is_silent(state.reported.ts_ms, fix)
             || has_news;
         let since_report_m = step.map(|_| from_reported_m);
-        let report = reported.then(|| Report::of(state, since_report_m, speed_calc_mps));
+        let report = reported.then(|| ForwardedPosition::of(state, since_report_m, speed_calc_mps));
         if reported {
             let from = step.map(|_| state.reported.at);
-            state.reported = Moment::of(fix);
+            state.reported = TimedPoint::of(fix);
             if let Some(proximity) = &mut self.proximity {
                 let to = state.reported;
                 alerts.extend(proximity.report(device, region, from, to, previous.as_ref()));
@@ -228,13 +228,13 @@ impl GeoEngine {
 /// Applies an accepted fix to the visits, the driving, the stop, the alarm and the ignition of its
 /// device. Returns the alerts.
 fn advance(
-    state: &mut Device,
+    state: &mut TrackedDevice,
     fences: &FenceIndex,
     (rules, stops): (&DrivingRules, Option<StopRules>),
-    subject: Subject<'_>,
-    arrival: visit::Arrival<'_>,
+    subject: VisitDevice<'_>,
+    arrival: visit::FixArrival<'_>,
 ) -> Vec<AlertFacts> {
-    let visit::Arrival {
+    let visit::FixArrival {
         fix,
         speed_mps,
         previous,
@@ -275,7 +275,7 @@ fn advance(
     alerts
 }
 
-impl Device {
+impl TrackedDevice {
     /// Applies a fix to the stop of the device. Returns the alert, if the device has stopped or
     /// moves again.
     pub(super) fn move_or_stop(
@@ -306,7 +306,7 @@ impl Device {
         match step {
             Some((id, elapsed_ms)) => {
                 self.recent.add(id);
-                self.pace = Pace::new(elapsed_ms);
+                self.pace = SilenceTimers::new(elapsed_ms);
             }
             None => self.remember(fix),
         }
@@ -328,8 +328,8 @@ impl Device {
     }
 
     /// This device, which has sent its first position, with what it has said before.
-    fn after(self, unplaced: Device) -> Self {
-        Device {
+    fn after(self, unplaced: TrackedDevice) -> Self {
+        TrackedDevice {
             alarm: unplaced.alarm,
             ignition: unplaced.ignition,
             driving: unplaced.driving,

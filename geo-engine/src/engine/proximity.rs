@@ -11,7 +11,7 @@ use crate::alert::{AlertFacts, AlertKind};
 use crate::coordinate::Coordinate;
 use crate::device_key::device_name;
 use crate::fix::Fix;
-use crate::movement::Moment;
+use crate::movement::TimedPoint;
 use crate::position_cache::PositionCache;
 
 /// Limit of alerts of each kind for one report, in a crowd. The first neighbours by name count, so
@@ -64,7 +64,7 @@ impl Proximity {
         &self.reported
     }
 
-    pub(super) fn put(&mut self, device: &str, region: &str, reported: Moment) {
+    pub(super) fn put(&mut self, device: &str, region: &str, reported: TimedPoint) {
         let fix = Fix::new(reported.ts_ms, reported.at);
         self.reported.put(device, region, &fix);
     }
@@ -80,7 +80,7 @@ impl Proximity {
         device: &str,
         region: &str,
         from: Option<Coordinate>,
-        to: Moment,
+        to: TimedPoint,
         previous: Option<&Fix>,
     ) -> Vec<AlertFacts> {
         let (come, gone) = if self.compares_all {

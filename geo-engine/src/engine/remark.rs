@@ -2,10 +2,10 @@
 //!
 //! `status, or a fix that is no new position ─► **remark** ─► alerts, report`.
 
-use super::report::{Class, Report};
+use super::report::{Class, ForwardedPosition};
 use super::{GeoEngine, Tracked};
 use crate::alert::AlertFacts;
-use crate::device::Device;
+use crate::device::TrackedDevice;
 use crate::fix::Fix;
 use crate::remembered::alarm_id;
 use crate::status::Status;
@@ -20,7 +20,7 @@ pub struct Remark {
     /// Sorted by kind.
     pub alerts: Vec<AlertFacts>,
     /// Set if the last position is reported again, because the alarm or the ignition has changed.
-    pub report: Option<Report>,
+    pub report: Option<ForwardedPosition>,
 }
 
 impl GeoEngine {
@@ -63,7 +63,7 @@ impl GeoEngine {
             ts_ms,
             last: Some(state.last.clone()),
             alerts,
-            report: has_changed.then(|| Report::of(state, Some(0.0), None)),
+            report: has_changed.then(|| ForwardedPosition::of(state, Some(0.0), None)),
         });
         self.note_step(device);
         remark
@@ -82,7 +82,7 @@ impl GeoEngine {
         }
         let ts_ms = status.ts_ms.unwrap_or(now_ms);
         let unplaced = self.unplaced.entry(device.into());
-        let state = unplaced.or_insert_with(|| Device::unplaced(region));
+        let state = unplaced.or_insert_with(|| TrackedDevice::unplaced(region));
         state.region = region.into();
         let alerts = state.hear_once(&self.driving_rules, status, (id, ts_ms), None);
         (!alerts.is_empty()).then_some(Remark {
@@ -119,14 +119,14 @@ impl GeoEngine {
     }
 }
 
-impl Device {
+impl TrackedDevice {
     /// A device without a position.
     fn unplaced(region: &str) -> Self {
         let anywhere = crate::coordinate::Coordinate::FIRST;
-        Device::first(region, &Fix::new(0, anywhere))
+        TrackedDevice::first(region, &Fix::new(0, anywhere))
     }
 
-    /// Like [`Device::hear`], but an alarm that the device sends again is none.
+    /// Like [`TrackedDevice::hear`], but an alarm that the device sends again is none.
     pub(super) fn hear_once(
         &mut self,
         rules: &crate::driving::DrivingRules,

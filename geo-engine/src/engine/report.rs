@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::device::Device;
+use crate::device::TrackedDevice;
 use crate::movement::RejectReason;
 
 /// Classification of a fix.
@@ -21,7 +21,7 @@ pub enum Class {
 
 /// A position that is forwarded.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Report {
+pub struct ForwardedPosition {
     /// Distance from the last reported position, in metres; `None` for the first fix and for a late
     /// one.
     pub distance_m: Option<f64>,
@@ -38,11 +38,15 @@ pub struct Report {
     pub late: bool,
 }
 
-impl Report {
+impl ForwardedPosition {
     /// The report of an accepted fix. The visits and the odometer in `state` include the fix.
-    pub(super) fn of(state: &Device, distance_m: Option<f64>, speed_calc_mps: Option<f64>) -> Self {
+    pub(super) fn of(
+        state: &TrackedDevice,
+        distance_m: Option<f64>,
+        speed_calc_mps: Option<f64>,
+    ) -> Self {
         let inside = state.visits.iter().filter(|visit| visit.inside);
-        Report {
+        ForwardedPosition {
             distance_m,
             speed_calc_mps,
             odometer_calc_m: state.odometer_m,

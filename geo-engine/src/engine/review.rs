@@ -11,11 +11,11 @@ use super::GeoEngine;
 use crate::alert::{AlertFacts, AlertKind};
 use crate::fence::Fence;
 use crate::fix::Fix;
-use crate::visit::{FenceChange, Subject, Visit, fence_changed};
+use crate::visit::{PendingFenceChange, Visit, VisitDevice, fence_changed};
 
 impl GeoEngine {
     /// Begins a review of the devices after a change of the fences; `None` ends it.
-    pub fn set_fence_change(&mut self, change: Option<FenceChange>) {
+    pub fn set_fence_change(&mut self, change: Option<PendingFenceChange>) {
         self.fence_change = change;
     }
 
@@ -32,7 +32,7 @@ impl GeoEngine {
             return false;
         };
         let state = &tracked.device;
-        let subject = Subject::of(device, &state.region, state.last.ts_ms);
+        let subject = VisitDevice::of(device, &state.region, state.last.ts_ms);
         let inside = self
             .fences
             .containing_where(state.last.at, |fence| is_at(fence, subject, &state.last));
@@ -73,7 +73,7 @@ impl GeoEngine {
         tracked.horizon = None;
         let state = &mut tracked.device;
         let (subject, last) = (
-            Subject::of(device, &state.region, state.last.ts_ms),
+            VisitDevice::of(device, &state.region, state.last.ts_ms),
             &state.last,
         );
         let change = fence_change.clone().unwrap_or_default();
@@ -112,7 +112,7 @@ impl GeoEngine {
 }
 
 /// Whether a fence applies to a device with this last fix, and can be judged by it.
-fn is_at(fence: &Fence, subject: Subject<'_>, last: &Fix) -> bool {
+fn is_at(fence: &Fence, subject: VisitDevice<'_>, last: &Fix) -> bool {
     subject.is_concern_of(fence) && fence.is_judged_by(last)
 }
 
@@ -158,7 +158,7 @@ mod tests {
             (Arc::clone(&fence.id), facts.fence.expect("its name"))
         };
         engine.set_fences(Arc::new(FenceIndex::new(fences)));
-        engine.set_fence_change(Some(FenceChange {
+        engine.set_fence_change(Some(PendingFenceChange {
             gone: gone.iter().map(name).collect(),
         }));
     }

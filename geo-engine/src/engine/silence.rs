@@ -9,10 +9,10 @@ use std::collections::BTreeSet;
 
 use super::{GeoEngine, Tracked};
 use crate::alert::AlertFacts;
-use crate::device::Device;
+use crate::device::TrackedDevice;
 use crate::fix::Fix;
 use crate::receiver::is_standing;
-use crate::visit::{self, Arrival, Silence, Subject};
+use crate::visit::{self, DeviceSilence, FixArrival, VisitDevice};
 
 /// A fix that comes within this time after a moment decides itself what happened, in milliseconds.
 const FIX_DECIDES_MS: i64 = 10_000;
@@ -45,7 +45,7 @@ pub(super) struct Steps(BTreeSet<(i64, Box<str>)>);
 
 /// A change of a silent device.
 #[derive(Debug, Clone, Copy, PartialEq)]
-struct Step {
+struct SilenceStep {
     kind: StepKind,
     /// When it happens, by the device's clock.
     ts_ms: i64,
@@ -78,15 +78,15 @@ pub struct Elapsed {
 
 impl GeoEngine {
     /// The next change of a device that sends nothing after its last fix.
-    fn next_step(&self, tracked: &Tracked) -> Option<Step> {
+    fn next_step(&self, tracked: &Tracked) -> Option<SilenceStep> {
         self.settings.max_silence_ms?;
         let stops = self.stop_rules?;
-        let Device {
+        let TrackedDevice {
             last, pace, stop, ..
         } = &tracked.device;
         let silent_ms = pace.interval_ms + pace.interval_ms / 2;
         let silent_ms = silent_ms.clamp(SILENT_AFTER_MS.0, SILENT_AFTER_MS.1);
-        let step = |kind, ts_ms: i64, silent_ms: i64| Step {
+        let step = |kind, ts_ms: i64, silent_ms: i64| SilenceStep {
             kind,
             ts_ms,
             final_ms: (ts_ms + FIX_DECIDES_MS).max(last.ts_ms + silent_ms),
@@ -112,7 +112,7 @@ impl GeoEngine {
     }
 
     /// The next time at which the visits of a silent device change.
-    fn next_visits_ms(&self, device: &Device) -> Option<i64> {
+    fn next_visits_ms(&self, device: &TrackedDevice) -> Option<i64> {
         let (fences, visits, last) = (&self.fences, &device.visits, &device.last);
         let judged_ms = device.pace.judged_ms.max(last.ts_ms);
         let hours_ms = visit::hours_end_ms(fences, visits, judged_ms);
@@ -125,7 +125,7 @@ impl GeoEngine {
     }
 
     /// Applies a step to the device. Returns its alerts.
-    fn take_step(&mut self, name: &str, step: Step) -> Option<Elapsed> {
+    fn take_step(&mut self, name: &str, step: SilenceStep) -> Option<Elapsed> {
         let stops = self.stop_rules.unwrap_or_default();
         let tracked = self.devices.get_mut(name)?;
         tracked.horizon = None;
@@ -138,7 +138,7 @@ impl GeoEngine {
         let mut alerts = Vec::new();
         match step.kind {
             StepKind::Visits => {
-                let arrival = Arrival {
+                let arrival = FixArrival {
                     fix: &assumed,
                     speed_mps: None,
                     previous: None,
@@ -146,7 +146,7 @@ impl GeoEngine {
                     reports_every_exit: self.reports_every_exit,
                     silence: Some(silence_of(state)),
                 };
-                let subject = Subject::of(name, &state.region, step.ts_ms);
+                let subject = VisitDevice::of(name, &state.region, step.ts_ms);
                 let visits = &mut state.visits;
                 visit::advance(&self.fences, subject, visits, arrival, &mut alerts);
                 state.pace.judged_ms = step.ts_ms;
@@ -195,7 +195,7 @@ impl GeoEngine {
     }
 
     /// The first device whose next step is due by `until_ms`.
-    fn first_step(&mut self, until_ms: i64) -> Option<(i64, Box<str>, Step)> {
+    fn first_step(&mut self, until_ms: i64) -> Option<(i64, Box<str>, SilenceStep)> {
         loop {
             let first = self.steps.0.first();
             let (noted_ms, name) = first.filter(|(noted_ms, _)| *noted_ms <= until_ms)?.clone();
@@ -214,7 +214,7 @@ impl GeoEngine {
     }
 
     /// The next step of a device, and its time by the clock of the log.
-    fn step_due(&self, name: &str) -> Option<(i64, Step)> {
+    fn step_due(&self, name: &str) -> Option<(i64, SilenceStep)> {
         let tracked = self.devices.get(name).filter(|known| !known.is_aside)?;
         let step = self.next_step(tracked)?;
         let heard_ms = tracked.device.presence.last_received_ms().unwrap_or(0);
@@ -229,7 +229,7 @@ impl GeoEngine {
 
     /// Lists the devices for which `has_changed` holds. Needed after a change of the rules, since a
     /// next step may now be earlier.
-    pub(super) fn note_steps(&mut self, has_changed: impl Fn(&Device) -> bool) {
+    pub(super) fn note_steps(&mut self, has_changed: impl Fn(&TrackedDevice) -> bool) {
         let changed = self
             .devices
             .iter()
@@ -276,8 +276,8 @@ impl GeoEngine {
     }
 }
 
-fn silence_of(device: &Device) -> Silence {
-    Silence {
+fn silence_of(device: &TrackedDevice) -> DeviceSilence {
+    DeviceSilence {
         since_ms: device.last.ts_ms,
         interval_ms: device.pace.interval_ms.max(SILENT_AFTER_MS.0),
     }

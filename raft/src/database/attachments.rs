@@ -15,7 +15,7 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 use rocksdb::{Direction, IteratorMode, Snapshot, WriteBatch, WriteOptions};
 
-use super::{Column, Database};
+use super::{Database, Family};
 use crate::attachment::Attachment;
 use crate::long_work::in_place;
 
@@ -61,7 +61,7 @@ impl Database {
     pub(crate) fn attach<'a>(
         &self,
         batch: &mut WriteBatch,
-        column: Column,
+        column: Family,
         held: impl IntoIterator<Item = &'a Held>,
     ) -> Result<(), rocksdb::Error> {
         let mut seen = BTreeSet::new();
@@ -80,7 +80,7 @@ impl Database {
     /// Deletes the attachments that no row holds any more.
     pub(crate) fn sweep(
         &self,
-        column: Column,
+        column: Family,
         options: &WriteOptions,
     ) -> Result<(), rocksdb::Error> {
         let (handle, mut batch) = (self.column(column), WriteBatch::default());
@@ -128,10 +128,10 @@ impl Database {
         }
         in_place(|| {
             let _turn = self.attachments.writing_states.lock();
-            self.attach(&mut batch, Column::State, held)?;
+            self.attach(&mut batch, Family::State, held)?;
             self.write(batch, &options)?;
             match sweeps {
-                true => self.sweep(Column::State, &options),
+                true => self.sweep(Family::State, &options),
                 false => Ok(()),
             }
         })
@@ -141,7 +141,7 @@ impl Database {
     pub(crate) fn attached(
         &self,
         moment: &Snapshot<'_>,
-        column: Column,
+        column: Family,
         id: &[u8],
     ) -> io::Result<Vec<u8>> {
         let found = moment.get_cf(&self.column(column), content_key(id));
@@ -173,7 +173,7 @@ impl Database {
         }
         let attachment = Attachment {
             id: id.to_owned(),
-            bytes: self.attached(moment, Column::Log, id.as_bytes())?.into(),
+            bytes: self.attached(moment, Family::Log, id.as_bytes())?.into(),
         };
         Ok(self.attachments.share(Arc::new(attachment)))
     }
@@ -181,7 +181,7 @@ impl Database {
     /// The first key from `from` on, if it begins with `prefix`.
     fn first_key(
         &self,
-        column: Column,
+        column: Family,
         from: &[u8],
         prefix: &[u8],
     ) -> Result<Option<Vec<u8>>, rocksdb::Error> {
@@ -202,12 +202,12 @@ mod tests {
     use openraft::storage::{RaftLogStorage as _, RaftLogStorageExt as _};
 
     use super::*;
-    use crate::codec::{self, Entry, Payload};
+    use crate::codec::{self, ConsensusEntry, ProposedPayload};
     use crate::replica::log_store::LogStore;
     use crate::storage::{StateWrites, Storage, StorageOptions};
 
     /// The stored attachments, and the number of rows in their index.
-    fn stored(storage: &Storage, column: Column) -> (Vec<String>, usize) {
+    fn stored(storage: &Storage, column: Family) -> (Vec<String>, usize) {
         let from = IteratorMode::From(CONTENT, Direction::Forward);
         let rows = storage
             .inner
@@ -223,14 +223,15 @@ mod tests {
         (texts, index.len())
     }
 
-    fn entry(index: u64, text: &'static str) -> Entry {
+    fn entry(index: u64, text: &'static str) -> ConsensusEntry {
         let id = meridian_proto::raft::v1::LogId {
             term: 1,
             node: 1,
             index,
         };
-        let payload = Payload::Attached("own".into(), Arc::new(Attachment::new(text.into())));
-        Entry::new(codec::id_from_disk(&id), EntryPayload::Normal(payload))
+        let payload =
+            ProposedPayload::Attached("own".into(), Arc::new(Attachment::new(text.into())));
+        ConsensusEntry::new(codec::id_from_disk(&id), EntryPayload::Normal(payload))
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -245,7 +246,7 @@ mod tests {
                 .await
                 .expect("stored");
         }
-        assert_eq!(stored(&storage, Column::Log).0, ["first", "second"]);
+        assert_eq!(stored(&storage, Family::Log).0, ["first", "second"]);
         open("hel")
             .purge(entries()[1].log_id())
             .await
@@ -255,13 +256,13 @@ mod tests {
         oulu.truncate_after(Some(entries()[0].log_id()))
             .await
             .expect("truncated");
-        assert_eq!(stored(&storage, Column::Log).0, ["first"]);
+        assert_eq!(stored(&storage, Family::Log).0, ["first"]);
         oulu.blocking_append([entry(1, "second")])
             .await
             .expect("stored");
         oulu.purge(entries()[0].log_id()).await.expect("purged");
         assert_eq!(
-            stored(&storage, Column::Log),
+            stored(&storage, Family::Log),
             (vec!["second".to_owned()], 1)
         );
     }
@@ -282,10 +283,10 @@ mod tests {
             });
         }
         change("hel", &|writes| writes.detach(b"a"));
-        assert_eq!(stored(&storage, Column::State).0, ["first", "second"]);
+        assert_eq!(stored(&storage, Family::State).0, ["first", "second"]);
         change("oulu", &|writes| writes.detach(b"a"));
         assert_eq!(
-            stored(&storage, Column::State),
+            stored(&storage, Family::State),
             (vec!["second".to_owned()], 2)
         );
         let mut found = Vec::new();

@@ -7,7 +7,7 @@ use rustix::process::{Resource, getrlimit};
 
 /// The column families.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Column {
+pub(crate) enum Family {
     /// Log entries, by group and index.
     Log,
     /// Votes, commit and purge marks, by group.
@@ -19,9 +19,9 @@ pub(crate) enum Column {
 }
 
 /// The columns of a group's state. A snapshot contains them in this order.
-pub(crate) const STATE_COLUMNS: [Column; 2] = [Column::State, Column::Events];
+pub(crate) const STATE_COLUMNS: [Family; 2] = [Family::State, Family::Events];
 
-/// The names of the column families, in the order of [`Column`].
+/// The names of the column families, in the order of [`Family`].
 pub(crate) const COLUMNS: [&str; 4] = ["raft_log", "raft_meta", "state", "events"];
 
 /// All column families with their options.
@@ -30,7 +30,7 @@ pub(crate) fn columns() -> [ColumnFamilyDescriptor; 4] {
 }
 
 /// A column family of an open store.
-pub(crate) fn column_of(store: &DB, column: Column) -> ColumnFamilyRef<'_> {
+pub(crate) fn column_of(store: &DB, column: Family) -> ColumnFamilyRef<'_> {
     store
         .cf_handle(COLUMNS[column as usize])
         .expect("opened with all its column families")
@@ -38,12 +38,12 @@ pub(crate) fn column_of(store: &DB, column: Column) -> ColumnFamilyRef<'_> {
 
 fn column_options(name: &str) -> Options {
     let mut options = Options::default();
-    options.set_compression_type(if name == COLUMNS[Column::Log as usize] {
+    options.set_compression_type(if name == COLUMNS[Family::Log as usize] {
         DBCompressionType::None
     } else {
         DBCompressionType::Lz4
     });
-    options.set_write_buffer_size(if name == COLUMNS[Column::Meta as usize] {
+    options.set_write_buffer_size(if name == COLUMNS[Family::Meta as usize] {
         4 << 20
     } else {
         64 << 20

@@ -89,22 +89,22 @@ fn engine_holder(folder: &Path) -> io::Result<Option<u32>> {
     }))
 }
 
-/// Waits until no other process uses the data directory `folder`, at most `patience`: the previous
+/// Waits until no other process uses the data directory `folder`, at most `timeout`: the previous
 /// process may still be stopping.
 ///
 /// # Errors
 /// [`OpenError::InUse`]. Opening the store reports any other fault of the folder.
-pub fn wait_until_free(folder: &Path, patience: Duration) -> Result<(), OpenError> {
+pub fn wait_until_free(folder: &Path, timeout: Duration) -> Result<(), OpenError> {
     let started = Instant::now();
     let mut is_logged = false;
     loop {
         match DirectoryLock::acquire(folder) {
-            Err(OpenError::InUse { process, .. }) if started.elapsed() < patience => {
+            Err(OpenError::InUse { process, .. }) if started.elapsed() < timeout => {
                 if !is_logged {
                     tracing::info!(
                         data_dir = %folder.display(),
                         process,
-                        patience_s = patience.as_secs(),
+                        patience_s = timeout.as_secs(),
                         "The data directory is in use: waiting for that process to stop"
                     );
                     is_logged = true;

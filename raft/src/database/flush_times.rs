@@ -11,16 +11,16 @@ use parking_lot::Mutex;
 /// Number of recent flushes that count. One or two slow flushes do not make a slow disk.
 const COUNTED: usize = 5;
 /// Age after which a flush no longer counts.
-const VALID: Duration = Duration::from_secs(10);
+const SAMPLE_LIFETIME: Duration = Duration::from_secs(10);
 
 /// Durations of recent flushes. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct FlushTimes {
-    shared: Arc<Mutex<Shared>>,
+    shared: Arc<Mutex<FlushSamples>>,
 }
 
 #[derive(Default)]
-struct Shared {
+struct FlushSamples {
     /// End and duration of the last flushes.
     ended: VecDeque<(Instant, Duration)>,
     started: Option<Instant>,
@@ -49,7 +49,10 @@ impl FlushTimes {
     #[must_use]
     pub fn recent(&self) -> Option<Duration> {
         let shared = self.shared.lock();
-        let valid = shared.ended.iter().filter(|(at, _)| at.elapsed() < VALID);
+        let valid = shared
+            .ended
+            .iter()
+            .filter(|(at, _)| at.elapsed() < SAMPLE_LIFETIME);
         let ended: Vec<Duration> = valid.map(|(_, took)| *took).collect();
         recent(&ended, shared.started.map(|started| started.elapsed()))
     }

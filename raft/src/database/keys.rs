@@ -49,7 +49,7 @@ pub(crate) fn numbered(prefix: &[u8], number: u64) -> Vec<u8> {
     [prefix, &number.to_be_bytes()].concat()
 }
 
-/// The key, in [`crate::database::Column::Meta`], that is set while the state of `group` is being
+/// The key, in [`crate::database::Family::Meta`], that is set while the state of `group` is being
 /// replaced.
 pub(crate) fn installation_mark(group: &str) -> Vec<u8> {
     [&prefix(group), INSTALLING].concat()

@@ -24,7 +24,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use rocksdb::{ColumnFamilyRef, DB, WriteBatch, WriteOptions};
 
 pub(crate) use column_families::{
-    COLUMNS, Column, STATE_COLUMNS, column_of, columns, database_options,
+    COLUMNS, Family, STATE_COLUMNS, column_of, columns, database_options,
 };
 pub use error::OpenError;
 pub use open_count::all_closed;
@@ -82,7 +82,7 @@ impl Database {
         }
     }
 
-    pub(crate) fn column(&self, column: Column) -> ColumnFamilyRef<'_> {
+    pub(crate) fn column(&self, column: Family) -> ColumnFamilyRef<'_> {
         column_of(&self.db, column)
     }
 

@@ -21,14 +21,14 @@ impl Drop for OpenStore {
     }
 }
 
-/// Waits until all stores of this process are closed, at most `patience`. Returns whether they are.
+/// Waits until all stores of this process are closed, at most `timeout`. Returns whether they are.
 /// A process must not end earlier: the threads of RocksDB would still use memory that is being torn
 /// down.
 #[must_use]
-pub fn all_closed(patience: Duration) -> bool {
+pub fn all_closed(timeout: Duration) -> bool {
     let started = Instant::now();
     while OPEN_STORES.load(Ordering::Acquire) > 0 {
-        if started.elapsed() > patience {
+        if started.elapsed() > timeout {
             return false;
         }
         std::thread::sleep(Duration::from_millis(5));

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::database::{Column, Database};
+use crate::database::{Database, Family};
 
 /// Whether the store is compacting.
 #[derive(Default)]
@@ -18,7 +18,7 @@ pub(crate) fn reclaim(store: &Arc<Database>, from: Vec<u8>, to: Vec<u8>) {
     }
     let merging = Arc::clone(store);
     let merges = move || {
-        let events = merging.column(Column::Events);
+        let events = merging.column(Family::Events);
         merging.db.compact_range_cf(&events, Some(from), Some(to));
         merging.reclaiming.0.store(false, Ordering::Release);
     };

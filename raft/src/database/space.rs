@@ -17,12 +17,12 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use crate::database::lost_directory::OpenDirectory;
-use crate::database::{Column, Database};
+use crate::database::{Database, Family};
 
 /// Interval of the measurements, also without any write.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Interval of the measurements while a write waits for space.
-const WAITING: Duration = Duration::from_millis(50);
+const WAITING_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How much disk space there is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -74,10 +74,10 @@ pub type Measure = Arc<dyn Fn(&Path) -> io::Result<Volume> + Send + Sync>;
 /// The free disk space of a store. Cheap to clone.
 #[derive(Clone)]
 pub struct Space {
-    shared: Arc<Shared>,
+    shared: Arc<SpaceState>,
 }
 
-struct Shared {
+struct SpaceState {
     path: PathBuf,
     measure: Measure,
     min_free: u64,
@@ -107,7 +107,7 @@ impl Space {
     pub(crate) fn new(path: &Path, min_free: Option<u64>, measure: Measure) -> io::Result<Self> {
         let volume = measure(path)?;
         let space = Space {
-            shared: Arc::new(Shared {
+            shared: Arc::new(SpaceState {
                 path: path.to_owned(),
                 measure,
                 min_free: min_free.unwrap_or_else(|| volume.min_free()),
@@ -132,7 +132,7 @@ impl Space {
             free: u64::MAX,
         };
         Space {
-            shared: Arc::new(Shared {
+            shared: Arc::new(SpaceState {
                 path: PathBuf::new(),
                 measure: Arc::new(move |_| Ok(volume)),
                 min_free: 0,
@@ -222,7 +222,7 @@ impl Space {
                     "The disk is full: waiting for free space before the next write"
                 );
             }
-            std::thread::sleep(WAITING);
+            std::thread::sleep(WAITING_POLL_INTERVAL);
         }
         if waits {
             tracing::info!(folder = %self.shared.path.display(), "Free space is available: writing the log again");
@@ -240,7 +240,7 @@ impl Space {
             if self.shared.closing.load(Ordering::Acquire) {
                 return Err(NoRoom);
             }
-            std::thread::sleep(WAITING);
+            std::thread::sleep(WAITING_POLL_INTERVAL);
         }
         Ok(())
     }
@@ -313,7 +313,7 @@ fn keep_files(store: &Weak<Database>) {
 /// Bytes in the memory tables; `None` once the store is closed.
 fn unwritten(store: &Weak<Database>) -> Option<u64> {
     let store = store.upgrade()?;
-    let columns = [Column::Log, Column::Meta, Column::State, Column::Events];
+    let columns = [Family::Log, Family::Meta, Family::State, Family::Events];
     let of = |column| {
         let name = "rocksdb.cur-size-all-mem-tables";
         let found = store.db.property_int_value_cf(&store.column(column), name);

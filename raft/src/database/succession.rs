@@ -160,14 +160,14 @@ pub(crate) fn set_successor(store: &Database, new: Successor) -> Result<(), Stri
 }
 
 /// The place of a node's cluster among the clusters of its name, as its handshake states it.
-pub(crate) struct Claim<'a> {
+pub(crate) struct LineageClaim<'a> {
     pub(crate) id: &'a str,
     pub(crate) replaces: &'a [String],
     pub(crate) replaced_by: &'a str,
 }
 
 /// Records a successor if the handshake of a node with the same cluster name shows one.
-pub(crate) fn learn(store: &Database, other: &Claim<'_>) -> Result<(), String> {
+pub(crate) fn learn(store: &Database, other: &LineageClaim<'_>) -> Result<(), String> {
     let Some(own) = cluster_id::read(store)?.map(|id| id.to_string()) else {
         return Ok(());
     };
@@ -202,7 +202,7 @@ mod tests {
         let learned = |claim: &dyn Fn(ClusterId) -> (ClusterId, ClusterId, Option<ClusterId>)| {
             let (_folder, storage, own) = store();
             let (id, replaces, replaced_by) = claim(own);
-            let claim = Claim {
+            let claim = LineageClaim {
                 id: &id.to_string(),
                 replaces: &[replaces.to_string()],
                 replaced_by: &replaced_by.map(|id| id.to_string()).unwrap_or_default(),

@@ -18,7 +18,7 @@ use std::time::Duration;
 /// The name of the file.
 pub(crate) const NAME: &str = "watermark";
 /// Interval between two flushes.
-const EVERY: Duration = Duration::from_millis(100);
+const FLUSH_INTERVAL: Duration = Duration::from_millis(100);
 /// Each mark has its own sector, so that a damaged one does not affect the others.
 const SLOT_BYTES: u64 = 4096;
 /// Two marks that are flushed in turn, followed by the newest mark.
@@ -68,7 +68,7 @@ impl Watermark {
                         return;
                     }
                     slot = 1 - slot;
-                    std::thread::sleep(EVERY);
+                    std::thread::sleep(FLUSH_INTERVAL);
                 }
             })?;
         Ok(Watermark { file, latest, wake })

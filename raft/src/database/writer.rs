@@ -21,7 +21,7 @@ use crate::database::attachments::Held;
 use crate::database::flush_times::FlushTimes;
 use crate::database::space::Space;
 use crate::database::watermark::Watermark;
-use crate::database::{Column, Database};
+use crate::database::{Database, Family};
 
 /// Maximum of queued submissions. Further callers wait.
 const WAITING_MAX: usize = 4096;
@@ -29,32 +29,32 @@ const WAITING_MAX: usize = 4096;
 const BATCH_MAX: usize = 1024;
 /// Time that a flush waits for more submissions if the previous flush had more than one. So busy
 /// groups share a flush, and a lone append never waits.
-const LINGER: Duration = Duration::from_micros(200);
+const BATCH_DELAY: Duration = Duration::from_micros(200);
 /// A batch is closed at this number of bytes.
 const BATCH_BYTES_MAX: usize = 16 << 20;
 
 /// A change in one column.
-pub(crate) enum Change {
-    Put(Column, Vec<u8>, Vec<u8>),
+pub(crate) enum ColumnChange {
+    Put(Family, Vec<u8>, Vec<u8>),
     /// Stores the attachment of a log entry that is put in the same submission.
     Attach(Held),
-    Delete(Column, Vec<u8>),
+    Delete(Family, Vec<u8>),
     /// Deletes from the first key to before the second.
-    DeleteRange(Column, Vec<u8>, Vec<u8>),
+    DeleteRange(Family, Vec<u8>, Vec<u8>),
 }
 
 /// The callback of a submission.
-pub(crate) enum Done {
+pub(crate) enum WriteCallback {
     Flushed(IOFlushed<Types>),
     Notify(oneshot::Sender<()>),
 }
 
-pub(crate) struct Submission {
-    pub(crate) changes: Vec<Change>,
-    pub(crate) done: Done,
+pub(crate) struct WriteSubmission {
+    pub(crate) changes: Vec<ColumnChange>,
+    pub(crate) done: WriteCallback,
 }
 
-pub(crate) type Queue = mpsc::Sender<Submission>;
+pub(crate) type WriteQueue = mpsc::Sender<WriteSubmission>;
 
 /// Starts the thread. It ends when all senders are dropped.
 pub(crate) fn start(
@@ -63,8 +63,8 @@ pub(crate) fn start(
     flush_times: FlushTimes,
     fsync: bool,
     on_failure: Arc<dyn Fn(&str) + Send + Sync>,
-) -> io::Result<(Queue, JoinHandle<()>)> {
-    let (queue, mut submissions) = mpsc::channel::<Submission>(WAITING_MAX);
+) -> io::Result<(WriteQueue, JoinHandle<()>)> {
+    let (queue, mut submissions) = mpsc::channel::<WriteSubmission>(WAITING_MAX);
     // Without fsync, data may be lost, so there must be no mark.
     let watermark = fsync
         .then(|| Watermark::start(&store.path, Arc::clone(&on_failure)))
@@ -77,7 +77,7 @@ pub(crate) fn start(
                 let mut round = vec![first];
                 let mut bytes = size(&round[0]);
                 if busy {
-                    std::thread::sleep(LINGER);
+                    std::thread::sleep(BATCH_DELAY);
                 }
                 while round.len() < BATCH_MAX && bytes < BATCH_BYTES_MAX {
                     let Ok(next) = submissions.try_recv() else {
@@ -110,8 +110,8 @@ pub(crate) fn start(
                 }
                 for submission in round {
                     match submission.done {
-                        Done::Flushed(callback) => callback.io_completed(Ok(())),
-                        Done::Notify(sender) => {
+                        WriteCallback::Flushed(callback) => callback.io_completed(Ok(())),
+                        WriteCallback::Notify(sender) => {
                             // The caller may have stopped waiting; the change is still valid.
                             let _receiver_dropped = sender.send(());
                         }
@@ -122,50 +122,52 @@ pub(crate) fn start(
     Ok((queue, thread))
 }
 
-/// Reports the failure to the waiting callers. For a [`Done::Notify`], the caller finds its channel
-/// closed.
-fn fail(round: Vec<Submission>, reason: &str) {
+/// Reports the failure to the waiting callers. For a [`WriteCallback::Notify`], the caller finds
+/// its channel closed.
+fn fail(round: Vec<WriteSubmission>, reason: &str) {
     for submission in round {
-        if let Done::Flushed(callback) = submission.done {
+        if let WriteCallback::Flushed(callback) = submission.done {
             callback.io_completed(Err(io::Error::other(reason.to_owned())));
         }
     }
 }
 
-fn write(store: &Database, round: &[Submission], fsync: bool) -> Result<(), rocksdb::Error> {
+fn write(store: &Database, round: &[WriteSubmission], fsync: bool) -> Result<(), rocksdb::Error> {
     let mut batch = WriteBatch::default();
     let (mut held, mut sweeps) = (Vec::new(), false);
     for change in round.iter().flat_map(|submission| &submission.changes) {
         match change {
-            Change::Attach(attachment) => held.push(attachment),
-            Change::Put(column, key, value) => batch.put_cf(&column_of(store, *column), key, value),
-            Change::Delete(column, key) => batch.delete_cf(&column_of(store, *column), key),
-            Change::DeleteRange(column, from, to) => {
-                sweeps |= *column == Column::Log;
+            ColumnChange::Attach(attachment) => held.push(attachment),
+            ColumnChange::Put(column, key, value) => {
+                batch.put_cf(&column_of(store, *column), key, value)
+            }
+            ColumnChange::Delete(column, key) => batch.delete_cf(&column_of(store, *column), key),
+            ColumnChange::DeleteRange(column, from, to) => {
+                sweeps |= *column == Family::Log;
                 batch.delete_range_cf(&column_of(store, *column), from, to)
             }
         }
     }
-    store.attach(&mut batch, Column::Log, held)?;
+    store.attach(&mut batch, Family::Log, held)?;
     let mut options = WriteOptions::default();
     options.set_sync(fsync);
     store.write(batch, &options)?;
     match sweeps {
-        true => store.sweep(Column::Log, &options),
+        true => store.sweep(Family::Log, &options),
         false => Ok(()),
     }
 }
 
-fn column_of(store: &Database, column: Column) -> ColumnFamilyRef<'_> {
+fn column_of(store: &Database, column: Family) -> ColumnFamilyRef<'_> {
     store.column(column)
 }
 
-fn size(submission: &Submission) -> usize {
-    let change = |change: &Change| match change {
-        Change::Put(_, key, value) => key.len() + value.len(),
-        Change::Attach((key, attachment)) => key.len() + attachment.bytes.len(),
-        Change::Delete(_, key) => key.len(),
-        Change::DeleteRange(_, from, to) => from.len() + to.len(),
+fn size(submission: &WriteSubmission) -> usize {
+    let change = |change: &ColumnChange| match change {
+        ColumnChange::Put(_, key, value) => key.len() + value.len(),
+        ColumnChange::Attach((key, attachment)) => key.len() + attachment.bytes.len(),
+        ColumnChange::Delete(_, key) => key.len(),
+        ColumnChange::DeleteRange(_, from, to) => from.len() + to.len(),
     };
     submission.changes.iter().map(change).sum()
 }

@@ -1,8 +1,8 @@
 //! Deletes the data of a group for good.
 
 use crate::database::keys::{deleted_key, prefix, prefix_end};
-use crate::database::writer::Change;
-use crate::database::{Column, OpenError};
+use crate::database::writer::ColumnChange;
+use crate::database::{Family, OpenError};
 use crate::replica::snapshot;
 use crate::storage::Storage;
 
@@ -17,9 +17,9 @@ impl Storage {
     pub fn delete_group(&self, group: &str) -> std::io::Result<()> {
         let (from, to) = (prefix(group), prefix_end(group));
         // All in one batch: a log without its state, or the reverse, would look like damage.
-        let columns = [Column::Log, Column::Meta, Column::State, Column::Events];
-        let delete = |column| Change::DeleteRange(column, from.clone(), to.clone());
-        let deleted = Change::Put(Column::Meta, deleted_key(group), Vec::new());
+        let columns = [Family::Log, Family::Meta, Family::State, Family::Events];
+        let delete = |column| ColumnChange::DeleteRange(column, from.clone(), to.clone());
+        let deleted = ColumnChange::Put(Family::Meta, deleted_key(group), Vec::new());
         let changes = columns.map(delete).into_iter().chain([deleted]);
         self.write_blocking(changes.collect())?;
         snapshot::remove_files(self, group)
@@ -30,7 +30,7 @@ impl Storage {
     /// # Errors
     /// [`OpenError::Engine`].
     pub fn has_deleted(&self, group: &str) -> Result<bool, OpenError> {
-        let column = self.inner.column(Column::Meta);
+        let column = self.inner.column(Family::Meta);
         let found = self.inner.db.get_cf(&column, deleted_key(group));
         Ok(found.map_err(|error| self.engine(&error))?.is_some())
     }

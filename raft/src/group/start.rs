@@ -14,8 +14,8 @@ use openraft::{Config, Raft, SnapshotPolicy, Vote};
 use tokio::task::spawn_blocking;
 
 use super::GroupOptions;
-use super::tasks::Tasks;
-use super::{AnyGroup, Backend, Shared};
+use super::tasks::GroupTasks;
+use super::{AnyGroup, GroupImplementation, RaftGroup};
 use crate::codec::Types;
 use crate::replica::fingerprint::Fingerprints;
 use crate::replica::first_election::FirstElection;
@@ -103,7 +103,7 @@ impl AnyGroup {
             let own = BasicNode::new(transport.advertise());
             let result = initialize_or_elect(&raft, is_initialized, init, own).await;
             result.map_err(|error| failed(&error))?;
-            let tasks = Tasks::default();
+            let tasks = GroupTasks::default();
             if !others.is_empty() {
                 let group = Arc::clone(&name);
                 let waiting = wait_to_elect(group, raft.clone(), network(), others, checks);
@@ -112,7 +112,7 @@ impl AnyGroup {
             let log_copy = tasks.purge_behind_copy(&raft, &log, storage.space(), options);
             let leader = tasks.start(&raft, log, storage.space(), options.flush_after_bytes);
             Ok(AnyGroup {
-                backend: Backend::Raft(Arc::new(Shared {
+                backend: GroupImplementation::Raft(Arc::new(RaftGroup {
                     name,
                     raft,
                     transport: transport.clone(),

@@ -18,7 +18,7 @@ use crate::replica::log_store::LogStore;
 use crate::replica::machine::Machine;
 
 /// Interval at which a group checks whether its log has grown enough to be purged.
-const UPKEEP: Duration = Duration::from_secs(5);
+const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Log bytes that trigger a flush while the disk is low on space.
 const LOW_FLUSH_BYTES: u64 = 1 << 20;
@@ -31,12 +31,12 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The tasks of a group, which end when the group stops.
 #[derive(Default)]
-pub(super) struct Tasks {
+pub(super) struct GroupTasks {
     pub(super) tracker: TaskTracker,
     pub(super) stopped: CancellationToken,
 }
 
-impl Tasks {
+impl GroupTasks {
     pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         let stopped = self.stopped.clone();
         self.tracker.spawn(stopped.run_until_cancelled_owned(task));
@@ -78,7 +78,7 @@ impl Tasks {
 /// needs the space of the log.
 async fn upkeep(raft: Raft<Types, Machine>, log: LogStore, space: Space, flush_after_bytes: u64) {
     loop {
-        tokio::time::sleep(UPKEEP).await;
+        tokio::time::sleep(UPKEEP_INTERVAL).await;
         let flush_after_bytes = match space.level() {
             SpaceLevel::Ample if space.free() / 2 >= space.min_free() => flush_after_bytes,
             SpaceLevel::Ample => flush_after_bytes.min(TIGHT_FLUSH_BYTES),

@@ -2,7 +2,7 @@
 //!
 //! `running node ─► **export** ─► files ─► **restoration** ─► node of a new cluster`. A file has
 //! the state of one group after one entry of its log, in the format of snapshots. The log begins
-//! behind that entry in the new cluster, or behind the entries of a [`Replay`].
+//! behind that entry in the new cluster, or behind the entries of a [`LogReplay`].
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -14,7 +14,7 @@ use std::time::Duration;
 use meridian_proto::raft::v1;
 use openraft::entry::EntryPayload;
 
-use crate::codec::{self, Payload};
+use crate::codec::{self, ProposedPayload};
 use crate::database::OpenError;
 use crate::database::directory_lock::{self, DirectoryLock, wait_until_free};
 use crate::replica::fingerprint::Fingerprints;
@@ -30,7 +30,7 @@ use crate::versions::Versions;
 /// the file system of the volume.
 const NO_DATA: [&str; 2] = [directory_lock::NAME, "lost+found"];
 /// How long the store may take to close.
-const CLOSE_MAX: Duration = Duration::from_secs(10);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Writes the states of `groups`, all of them as they are on this node at one moment. `open`
 /// returns the output for the group that it gets. Returns the last entry in each state. Blocks.
@@ -152,10 +152,14 @@ impl Restoration {
     ///
     /// # Errors
     /// The store cannot be read.
-    pub fn replay(&self, group: &str, machine: impl StateMachine + Sync) -> io::Result<Replay<'_>> {
+    pub fn replay(
+        &self,
+        group: &str,
+        machine: impl StateMachine + Sync,
+    ) -> io::Result<LogReplay<'_>> {
         let log = LogStore::open(&self.storage, group)?;
         let (storage, fingerprints) = (self.storage.clone(), Fingerprints::default());
-        Ok(Replay {
+        Ok(LogReplay {
             machine: Machine::open(Box::new(machine), storage, group, log, fingerprints)?,
             storage: &self.storage,
             group: group.to_owned(),
@@ -194,13 +198,13 @@ impl Restoration {
 }
 
 /// Applies entries from the copy of a log to a group that is being restored.
-pub struct Replay<'a> {
+pub struct LogReplay<'a> {
     machine: Machine,
     storage: &'a Storage,
     group: String,
 }
 
-impl Replay<'_> {
+impl LogReplay<'_> {
     /// Applies the next entries, which must follow the state without a gap. Blocks.
     ///
     /// # Errors
@@ -210,7 +214,10 @@ impl Replay<'_> {
         for entry in entries {
             let mut entry = codec::entry_from_disk(entry)?;
             // No other replica is there to compare with.
-            if matches!(entry.payload, EntryPayload::Normal(Payload::Fingerprint)) {
+            if matches!(
+                entry.payload,
+                EntryPayload::Normal(ProposedPayload::Fingerprint)
+            ) {
                 entry.payload = EntryPayload::Blank;
             }
             batch.push((entry, None));
@@ -240,7 +247,7 @@ struct Unfinished {
 
 impl Unfinished {
     fn complete(&mut self) -> io::Result<()> {
-        wait_until_free(&self.path, CLOSE_MAX).map_err(io::Error::other)?;
+        wait_until_free(&self.path, CLOSE_TIMEOUT).map_err(io::Error::other)?;
         std::fs::remove_file(self.path.join(UNFINISHED))?;
         File::open(&self.path)?.sync_all()?;
         self.is_complete = true;
@@ -254,7 +261,7 @@ impl Drop for Unfinished {
             return;
         }
         let marker = self.path.join(UNFINISHED);
-        let emptied = wait_until_free(&self.path, CLOSE_MAX)
+        let emptied = wait_until_free(&self.path, CLOSE_TIMEOUT)
             .map_err(io::Error::other)
             // `complete` may have removed the marker before it failed.
             .and_then(|()| File::create(&marker)?.sync_all())

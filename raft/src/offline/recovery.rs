@@ -17,8 +17,8 @@ use openraft::{LogId, Membership, Vote};
 use rocksdb::IteratorMode;
 use tokio::task::spawn_blocking;
 
-use crate::codec::{Entry, Id, Payload};
-use crate::database::Column;
+use crate::codec::{ConsensusEntry, Id, ProposedPayload};
+use crate::database::Family;
 use crate::database::cluster_id::ClusterId;
 use crate::replica::log_store::LogStore;
 use crate::replica::machine::read_applied;
@@ -95,11 +95,11 @@ pub async fn recover_as_only_member(
         let membership = Membership::new(vec![BTreeSet::from([node])], members);
         let alone = EntryPayload::Membership(membership.map_err(io::Error::other)?);
         let commands = commands.get(&name).into_iter().flatten();
-        let commands = commands.map(|command| Payload::Command(command.clone()));
+        let commands = commands.map(|command| ProposedPayload::Command(command.clone()));
         let payloads = std::iter::once(alone).chain(commands.map(EntryPayload::Normal));
         let entries = (last.index() + 1..)
             .zip(payloads)
-            .map(|(index, payload)| Entry::new(LogId::new(leader, index), payload));
+            .map(|(index, payload)| ConsensusEntry::new(LogId::new(leader, index), payload));
         log.write_offline(
             entries.collect(),
             &Vote {
@@ -114,7 +114,7 @@ pub async fn recover_as_only_member(
 
 /// Names of the groups that have a vote in this store.
 fn names(storage: &Storage) -> io::Result<Vec<String>> {
-    let column = storage.inner.column(Column::Meta);
+    let column = storage.inner.column(Family::Meta);
     let mut names = Vec::new();
     for row in (storage.inner.db).iterator_cf(&column, IteratorMode::Start) {
         let (key, _) = row.map_err(|error| storage.inner.unreadable(error))?;

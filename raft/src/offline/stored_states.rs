@@ -13,10 +13,10 @@ use openraft::entry::EntryPayload;
 use prost::Message as _;
 use rocksdb::{DB, Direction, InfoLogger, IteratorMode, LogLevel};
 
-use crate::codec::{Entry, Payload, applied_from_disk, entry_from_disk};
+use crate::codec::{ConsensusEntry, ProposedPayload, applied_from_disk, entry_from_disk};
 use crate::database::directory_lock;
 use crate::database::keys::{applied_key, numbered, prefix, prefix_end, user_prefix};
-use crate::database::{Column, column_of, columns, database_options};
+use crate::database::{Family, column_of, columns, database_options};
 
 /// The states of all groups in a data directory.
 pub struct StoredStates(DB);
@@ -57,7 +57,7 @@ impl StoredStates {
         let mut groups = Vec::new();
         let mut behind = Vec::new();
         loop {
-            let next = self.rows(Column::Log, &behind).next().transpose()?;
+            let next = self.rows(Family::Log, &behind).next().transpose()?;
             let name_of = |key: &[u8]| {
                 let end = key.iter().position(|byte| *byte == 0)?;
                 Some(String::from_utf8_lossy(&key[..end]).into_owned())
@@ -83,7 +83,7 @@ impl StoredStates {
     ) -> io::Result<()> {
         let own = user_prefix(group);
         let from = [&own, start].concat();
-        for row in self.rows(Column::State, &from) {
+        for row in self.rows(Family::State, &from) {
             let (key, value) = row?;
             if !key.starts_with(&from) {
                 break;
@@ -100,7 +100,7 @@ impl StoredStates {
     /// The error of RocksDB, or an entry that cannot be read.
     pub fn commands(&self, group: &str, visit: &mut dyn FnMut(&[u8])) -> io::Result<()> {
         self.unapplied(group, &mut |entry| {
-            if let EntryPayload::Normal(Payload::Command(command)) = entry.payload {
+            if let EntryPayload::Normal(ProposedPayload::Command(command)) = entry.payload {
                 visit(&command);
             }
         })
@@ -122,17 +122,17 @@ impl StoredStates {
     }
 
     fn applied(&self, group: &str) -> io::Result<v1::Applied> {
-        let state = column_of(&self.0, Column::State);
+        let state = column_of(&self.0, Family::State);
         let applied = self.0.get_cf(&state, applied_key(group));
         let applied = applied.map_err(io::Error::other)?.unwrap_or_default();
         v1::Applied::decode(&applied[..]).map_err(io::Error::other)
     }
 
     /// Calls `visit` with each entry in the log of a group that its state does not have yet.
-    fn unapplied(&self, group: &str, visit: &mut dyn FnMut(Entry)) -> io::Result<()> {
+    fn unapplied(&self, group: &str, visit: &mut dyn FnMut(ConsensusEntry)) -> io::Result<()> {
         let next = self.applied(group)?.last.map_or(0, |last| last.index + 1);
         let own = prefix(group);
-        for row in self.rows(Column::Log, &numbered(&own, next)) {
+        for row in self.rows(Family::Log, &numbered(&own, next)) {
             let (key, value) = row?;
             if !key.starts_with(&own) {
                 break;
@@ -143,7 +143,7 @@ impl StoredStates {
         Ok(())
     }
 
-    fn rows(&self, column: Column, from: &[u8]) -> impl Iterator<Item = io::Result<KeyAndValue>> {
+    fn rows(&self, column: Family, from: &[u8]) -> impl Iterator<Item = io::Result<KeyAndValue>> {
         let column = column_of(&self.0, column);
         let rows = (self.0).iterator_cf(&column, IteratorMode::From(from, Direction::Forward));
         rows.map(|row| row.map_err(io::Error::other))

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use rocksdb::{Direction, IteratorMode, ReadOptions};
 use sha2::{Digest as _, Sha256};
 
-use crate::database::Column;
+use crate::database::Family;
 use crate::database::keys::prefix;
 use crate::storage::Storage;
 
@@ -115,8 +115,8 @@ fn take(storage: &Storage, group: &str, fixed: impl FnOnce()) -> std::io::Result
     let mut hash = Sha256::new();
     let mut counts = [0, 0];
     let starts = [
-        (Column::State, crate::database::keys::user_prefix(group)),
-        (Column::Events, prefix(group)),
+        (Family::State, crate::database::keys::user_prefix(group)),
+        (Family::Events, prefix(group)),
     ];
     for (count, (column, start)) in counts.iter_mut().zip(starts) {
         let mut options = ReadOptions::default();

@@ -19,16 +19,16 @@ use crate::replica::network::MemberClient;
 use crate::transport::Transport;
 
 /// A voter that has not been heard counts as down after this time.
-const DOWN_AFTER: Duration = Duration::from_secs(4);
+const FIRST_CONTACT_TIMEOUT: Duration = Duration::from_secs(4);
 /// A voter that was heard counts as down after this silence. Connected nodes send something every
 /// second.
-const SILENCE_MAX: Duration = Duration::from_secs(3);
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The longest wait for a voter that is up. It may still open the group, or be unable to lead.
-const WAIT_MAX: Duration = Duration::from_secs(15);
+const VOTER_TIMEOUT: Duration = Duration::from_secs(15);
 /// Timeout of a question to a voter.
-const ANSWER_MAX: Duration = Duration::from_secs(1);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Pause before a voter is asked again.
-const ASK_AGAIN: Duration = Duration::from_millis(200);
+const ASK_INTERVAL: Duration = Duration::from_millis(200);
 /// Interval at which the end of the wait is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -37,10 +37,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 pub(crate) struct FirstElection {
     transport: Transport,
     /// `None` after the wait.
-    waiting: Arc<Mutex<Option<Waiting>>>,
+    waiting: Arc<Mutex<Option<ElectionWait>>>,
 }
 
-struct Waiting {
+struct ElectionWait {
     since: Instant,
     /// The last entry of this node.
     own: Option<Id>,
@@ -49,11 +49,12 @@ struct Waiting {
     last_logs: BTreeMap<u64, Option<Id>>,
 }
 
-impl Waiting {
+impl ElectionWait {
     /// Whether each other voter has told its last entry, or is down.
     fn has_all_answers(&self, waited: Duration, is_up: impl Fn(u64) -> bool) -> bool {
-        let is_known =
-            |node| self.last_logs.contains_key(node) || waited > DOWN_AFTER && !is_up(*node);
+        let is_known = |node| {
+            self.last_logs.contains_key(node) || waited > FIRST_CONTACT_TIMEOUT && !is_up(*node)
+        };
         self.others.iter().all(is_known)
     }
 
@@ -67,7 +68,7 @@ impl Waiting {
 impl FirstElection {
     /// Begins the wait for `others`, the other voters. There is none without other voters.
     pub(crate) fn new(transport: Transport, own: Option<Id>, others: BTreeSet<u64>) -> Self {
-        let waiting = (!others.is_empty()).then(|| Waiting {
+        let waiting = (!others.is_empty()).then(|| ElectionWait {
             since: Instant::now(),
             own,
             others,
@@ -83,7 +84,7 @@ impl FirstElection {
     pub(crate) fn permits(&self, last: Option<Id>) -> bool {
         let waiting = self.waiting.lock();
         waiting.as_ref().is_none_or(|waiting| {
-            let is_up = |node| self.transport.has_received_from(node, SILENCE_MAX);
+            let is_up = |node| self.transport.has_received_from(node, SILENCE_TIMEOUT);
             waiting.has_all_answers(waiting.since.elapsed(), is_up) && last >= waiting.newest(is_up)
         })
     }
@@ -125,14 +126,14 @@ impl FirstElection {
     async fn ask(&self, mut member: MemberClient, question: &VoteRequest<Types>) {
         loop {
             // Without an answer, the voter is down, or has not opened the group yet.
-            let option = RPCOption::new(ANSWER_MAX);
+            let option = RPCOption::new(ANSWER_TIMEOUT);
             if let Ok(answer) = member.pre_vote(question.clone(), option).await {
                 self.record_answer(member.target(), answer.last_log_id);
             } else if member.is_forked() {
                 // This node would refuse that voter as its leader, however new its log is.
                 self.record_answer(member.target(), None);
             }
-            tokio::time::sleep(ASK_AGAIN).await;
+            tokio::time::sleep(ASK_INTERVAL).await;
         }
     }
 
@@ -142,17 +143,17 @@ impl FirstElection {
             return true;
         };
         let waited = waiting.since.elapsed();
-        let is_up = |node| self.transport.has_received_from(node, SILENCE_MAX);
+        let is_up = |node| self.transport.has_received_from(node, SILENCE_TIMEOUT);
         if waiting.has_all_answers(waited, is_up) && waiting.own >= waiting.newest(is_up) {
             return true;
         }
-        if waited > WAIT_MAX {
+        if waited > VOTER_TIMEOUT {
             tracing::warn!(
                 group,
                 "No voter with the newest log was elected in time: this node takes part in elections without it"
             );
         }
-        waited > WAIT_MAX
+        waited > VOTER_TIMEOUT
     }
 }
 
@@ -169,7 +170,7 @@ mod tests {
 
     #[test]
     fn a_voter_votes_for_the_newest_log_of_those_that_are_up() {
-        let mut waiting = Waiting {
+        let mut waiting = ElectionWait {
             since: Instant::now(),
             own: entry(5),
             others: BTreeSet::from([2, 3]),
@@ -181,8 +182,8 @@ mod tests {
             "node 3 may be newer"
         );
         assert!(!waiting.has_all_answers(soon, |node| node == 2));
-        assert!(waiting.has_all_answers(DOWN_AFTER * 2, |node| node == 2));
-        assert!(!waiting.has_all_answers(DOWN_AFTER * 2, |_| true));
+        assert!(waiting.has_all_answers(FIRST_CONTACT_TIMEOUT * 2, |node| node == 2));
+        assert!(!waiting.has_all_answers(FIRST_CONTACT_TIMEOUT * 2, |_| true));
         waiting.last_logs.insert(3, entry(9));
         assert!(waiting.has_all_answers(soon, |_| true));
         assert_eq!(waiting.newest(|_| true), entry(9));

@@ -19,18 +19,18 @@ use crate::replica::term_starts::{Fork, TermStarts};
 
 /// A node follows its leader for this time after an accepted message. The refusal of another leader
 /// meanwhile does not keep it from serving.
-const FOLLOWS_FOR: Duration = Duration::from_secs(2);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// See the module. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Forks {
     group: Arc<str>,
     applied: Arc<Mutex<TermStarts>>,
-    known: Arc<Mutex<Known>>,
+    known: Arc<Mutex<KnownForks>>,
 }
 
 #[derive(Default)]
-struct Known {
+struct KnownForks {
     members: BTreeMap<NodeId, Fork>,
     /// The vote of the leader that was refused last.
     refused: Option<VoteOf<Types>>,
@@ -106,7 +106,7 @@ impl Forks {
             );
         }
         known.refused = Some(*vote);
-        known.lacks_leader = (known.followed_at).is_none_or(|at| at.elapsed() > FOLLOWS_FOR);
+        known.lacks_leader = (known.followed_at).is_none_or(|at| at.elapsed() > LEADER_TIMEOUT);
         true
     }
 

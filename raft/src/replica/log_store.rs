@@ -21,10 +21,10 @@ use rocksdb::{Direction, IteratorMode};
 use tokio::sync::oneshot;
 
 use crate::attachment::Attachment;
-use crate::codec::{self, Entry, Id, Payload, Types};
-use crate::database::Column;
+use crate::codec::{self, ConsensusEntry, Id, ProposedPayload, Types};
+use crate::database::Family;
 use crate::database::keys::{numbered, prefix};
-use crate::database::writer::{Change, Done, Submission};
+use crate::database::writer::{ColumnChange, WriteCallback, WriteSubmission};
 use crate::long_work::long_copy;
 use crate::storage::Storage;
 
@@ -44,12 +44,12 @@ const PURGED: &[u8] = b"purged";
 pub(crate) struct LogStore {
     storage: Storage,
     prefix: Vec<u8>,
-    shared: Arc<Mutex<Shared>>,
+    shared: Arc<Mutex<LogStoreState>>,
 }
 
 #[derive(Default)]
-struct Shared {
-    cache: BTreeMap<u64, Entry>,
+struct LogStoreState {
+    cache: BTreeMap<u64, ConsensusEntry>,
     cached_bytes: usize,
     last: Option<Id>,
     vote: Option<VoteOf<Types>>,
@@ -65,7 +65,7 @@ impl LogStore {
         let store = LogStore {
             storage: storage.clone(),
             prefix: prefix(group),
-            shared: Arc::new(Mutex::new(Shared::default())),
+            shared: Arc::new(Mutex::new(LogStoreState::default())),
         };
         let purged = store
             .meta(PURGED)?
@@ -73,7 +73,7 @@ impl LogStore {
             .transpose()
             .map_err(io::Error::other)?;
         let purged = purged.as_ref().map(codec::id_from_disk);
-        let column = storage.inner.column(Column::Log);
+        let column = storage.inner.column(Family::Log);
         let behind = numbered(&store.prefix, u64::MAX);
         let mut rows = storage
             .inner
@@ -123,7 +123,7 @@ impl LogStore {
         let to = numbered(&self.prefix, u64::MAX);
         let inner = &self.storage.inner;
         let sizes = (inner.db).get_approximate_sizes_cf(
-            &inner.column(Column::Log),
+            &inner.column(Family::Log),
             &[rocksdb::Range::new(&from, &to)],
         );
         sizes.iter().sum()
@@ -137,7 +137,7 @@ impl LogStore {
         self.shared().bytes_since_snapshot
     }
 
-    fn shared(&self) -> MutexGuard<'_, Shared> {
+    fn shared(&self) -> MutexGuard<'_, LogStoreState> {
         self.shared.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -147,7 +147,7 @@ impl LogStore {
             .storage
             .inner
             .db
-            .get_cf(&self.storage.inner.column(Column::Meta), key);
+            .get_cf(&self.storage.inner.column(Family::Meta), key);
         Ok(found.map_err(io::Error::other)?.map(Bytes::from))
     }
 
@@ -157,29 +157,29 @@ impl LogStore {
         Ok(vote.as_ref().map(codec::vote_from_disk))
     }
 
-    async fn submit(&self, changes: Vec<Change>, done: Done) -> io::Result<()> {
+    async fn submit(&self, changes: Vec<ColumnChange>, done: WriteCallback) -> io::Result<()> {
         self.storage
             .queue
-            .send(Submission { changes, done })
+            .send(WriteSubmission { changes, done })
             .await
             .map_err(|_| io::Error::other("the store has failed and accepts no more writes"))
     }
 
-    async fn submit_and_wait(&self, changes: Vec<Change>) -> io::Result<()> {
+    async fn submit_and_wait(&self, changes: Vec<ColumnChange>) -> io::Result<()> {
         let (sender, receiver) = oneshot::channel();
-        self.submit(changes, Done::Notify(sender)).await?;
+        self.submit(changes, WriteCallback::Notify(sender)).await?;
         receiver
             .await
             .map_err(|_| io::Error::other("the store has failed"))
     }
 
-    fn put_meta(&self, name: &[u8], value: Vec<u8>) -> Change {
-        Change::Put(Column::Meta, [&self.prefix, name].concat(), value)
+    fn put_meta(&self, name: &[u8], value: Vec<u8>) -> ColumnChange {
+        ColumnChange::Put(Family::Meta, [&self.prefix, name].concat(), value)
     }
 
-    fn delete_entries(&self, from: u64, before: u64) -> Change {
-        Change::DeleteRange(
-            Column::Log,
+    fn delete_entries(&self, from: u64, before: u64) -> ColumnChange {
+        ColumnChange::DeleteRange(
+            Family::Log,
             numbered(&self.prefix, from),
             numbered(&self.prefix, before),
         )
@@ -190,21 +190,26 @@ impl LogStore {
     /// Appends `entries` and writes `vote` in one write, for a group that is not open.
     pub(crate) async fn write_offline(
         &self,
-        entries: Vec<Entry>,
+        entries: Vec<ConsensusEntry>,
         vote: &VoteOf<Types>,
     ) -> io::Result<()> {
         let mut changes = vec![self.put_meta(VOTE, codec::vote_to_disk(vote).encode_to_vec())];
         for entry in &entries {
             let value = codec::entry_to_disk(entry).encode_to_vec();
             let key = numbered(&self.prefix, entry.log_id().index());
-            changes.push(Change::Put(Column::Log, key, value));
+            changes.push(ColumnChange::Put(Family::Log, key, value));
         }
         self.submit_and_wait(changes).await
     }
 
     /// The available entries from `start` to before `end`, with at most `bytes_max` of commands,
     /// but at least one entry.
-    pub(crate) fn entries(&self, start: u64, end: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
+    pub(crate) fn entries(
+        &self,
+        start: u64,
+        end: u64,
+        bytes_max: usize,
+    ) -> io::Result<Vec<ConsensusEntry>> {
         let (cached, end) = {
             let shared = self.shared();
             let last = shared.last.map_or(0, |last| last.index() + 1);
@@ -213,18 +218,18 @@ impl LogStore {
                 return Ok(Vec::new());
             }
             let cached = shared.cache.range(start..end);
-            let cached: Vec<Entry> = cached.map(|(_, entry)| entry.clone()).collect();
+            let cached: Vec<ConsensusEntry> = cached.map(|(_, entry)| entry.clone()).collect();
             (cached, end)
         };
         let on_disk_end = cached.first().map_or(end, |entry| entry.log_id().index());
         let mut entries = Vec::new();
         let mut bytes = 0;
-        let mut fits = |entry: &Entry, is_first: bool| {
+        let mut fits = |entry: &ConsensusEntry, is_first: bool| {
             bytes += payload_bytes(entry);
             is_first || bytes <= bytes_max
         };
         if start < on_disk_end {
-            let column = self.storage.inner.column(Column::Log);
+            let column = self.storage.inner.column(Family::Log);
             let from = numbered(&self.prefix, start);
             let mode = IteratorMode::From(&from, Direction::Forward);
             // The attachment of an entry may be deleted after a purge or a truncation.
@@ -262,7 +267,7 @@ impl LogStore {
 }
 
 /// The records of a log without entries that goes on behind entry `last`.
-pub(crate) fn records_behind(group: &str, last: &v1::LogId) -> Vec<Change> {
+pub(crate) fn records_behind(group: &str, last: &v1::LogId) -> Vec<ColumnChange> {
     let vote = v1::Vote {
         term: last.term,
         node: last.node,
@@ -270,7 +275,7 @@ pub(crate) fn records_behind(group: &str, last: &v1::LogId) -> Vec<Change> {
     };
     let put = |name: &[u8], value| {
         let key = [&prefix(group)[..], name].concat();
-        Change::Put(Column::Meta, key, value)
+        ColumnChange::Put(Family::Meta, key, value)
     };
     vec![
         put(VOTE, vote.encode_to_vec()),
@@ -282,7 +287,7 @@ impl RaftLogReader<Types> for LogStore {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
-    ) -> Result<Vec<Entry>, io::Error> {
+    ) -> Result<Vec<ConsensusEntry>, io::Error> {
         let start = match range.start_bound() {
             Bound::Included(start) => *start,
             Bound::Excluded(start) => start + 1,
@@ -301,7 +306,7 @@ impl RaftLogReader<Types> for LogStore {
         &mut self,
         start: u64,
         end: u64,
-    ) -> Result<Vec<Entry>, io::Error> {
+    ) -> Result<Vec<ConsensusEntry>, io::Error> {
         self.entries(start, end, MESSAGE_BYTES_MAX)
     }
 
@@ -354,10 +359,10 @@ impl RaftLogStorage<Types> for LogStore {
 
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<Types>) -> Result<(), io::Error>
     where
-        I: IntoIterator<Item = Entry> + OptionalSend,
+        I: IntoIterator<Item = ConsensusEntry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let entries: Vec<Entry> = entries.into_iter().collect();
+        let entries: Vec<ConsensusEntry> = entries.into_iter().collect();
         let bytes: usize = entries.iter().map(payload_bytes).sum();
         let values: Vec<Vec<u8>> = long_copy(bytes, || entries.iter().map(encode).collect());
         let mut changes = Vec::new();
@@ -369,11 +374,11 @@ impl RaftLogStorage<Types> for LogStore {
                 if let Some(attachment) = attachment_of(&mut entry) {
                     *attachment = self.storage.inner.attachments.share(Arc::clone(attachment));
                     shared.bytes_since_snapshot += attachment.bytes.len() as u64;
-                    changes.push(Change::Attach((key.clone(), Arc::clone(attachment))));
+                    changes.push(ColumnChange::Attach((key.clone(), Arc::clone(attachment))));
                 }
                 shared.cached_bytes += payload_bytes(&entry);
                 shared.bytes_since_snapshot += value.len() as u64;
-                changes.push(Change::Put(Column::Log, key, value));
+                changes.push(ColumnChange::Put(Family::Log, key, value));
                 shared.cache.insert(id.index(), entry);
                 shared.last = Some(id);
             }
@@ -383,7 +388,7 @@ impl RaftLogStorage<Types> for LogStore {
             let mark = codec::id_to_disk(&committed).encode_to_vec();
             changes.push(self.put_meta(COMMITTED, mark));
         }
-        let done = Done::Flushed(callback);
+        let done = WriteCallback::Flushed(callback);
         self.submit(changes, done).await
     }
 
@@ -427,27 +432,27 @@ impl LogStore {
 }
 
 /// Size of an entry's command, with its attachment.
-pub(crate) fn payload_bytes(entry: &Entry) -> usize {
+pub(crate) fn payload_bytes(entry: &ConsensusEntry) -> usize {
     match &entry.payload {
-        EntryPayload::Normal(Payload::Command(command)) => command.len(),
-        EntryPayload::Normal(Payload::Attached(command, attachment)) => {
+        EntryPayload::Normal(ProposedPayload::Command(command)) => command.len(),
+        EntryPayload::Normal(ProposedPayload::Attached(command, attachment)) => {
             command.len() + attachment.bytes.len()
         }
-        EntryPayload::Normal(Payload::Fingerprint)
+        EntryPayload::Normal(ProposedPayload::Fingerprint)
         | EntryPayload::Blank
         | EntryPayload::Membership(_) => 0,
     }
 }
 
-fn attachment_of(entry: &mut Entry) -> Option<&mut Arc<Attachment>> {
+fn attachment_of(entry: &mut ConsensusEntry) -> Option<&mut Arc<Attachment>> {
     match &mut entry.payload {
-        EntryPayload::Normal(Payload::Attached(_, attachment)) => Some(attachment),
+        EntryPayload::Normal(ProposedPayload::Attached(_, attachment)) => Some(attachment),
         _ => None,
     }
 }
 
 /// The row of an entry, which has only the id of its attachment.
-fn encode(entry: &Entry) -> Vec<u8> {
+fn encode(entry: &ConsensusEntry) -> Vec<u8> {
     let mut entry = codec::entry_to_disk(entry);
     if let Some(v1::entry::Payload::Attached(attached)) = &mut entry.payload {
         attached.attachment = Bytes::new();
@@ -455,7 +460,7 @@ fn encode(entry: &Entry) -> Vec<u8> {
     entry.encode_to_vec()
 }
 
-fn decode(value: &[u8]) -> io::Result<Entry> {
+fn decode(value: &[u8]) -> io::Result<ConsensusEntry> {
     let entry = v1::Entry::decode(Bytes::copy_from_slice(value)).map_err(io::Error::other)?;
     codec::entry_from_disk(entry)
 }

@@ -12,7 +12,7 @@ use openraft::storage::{ApplyResponder, EntryResponder, RaftSnapshotBuilder, Raf
 use openraft::{OptionalSend, Snapshot, SnapshotMeta, StoredMembership};
 use prost::Message as _;
 
-use crate::codec::{self, Answer, Id, Payload, Types};
+use crate::codec::{self, ApplyReply, Id, ProposedPayload, Types};
 use crate::long_work::long_work;
 use crate::replica::fingerprint::Fingerprints;
 use crate::replica::log_store::{LogStore, payload_bytes};
@@ -111,11 +111,11 @@ impl Machine {
             self.applied = Some(id);
             has_new_leader |= self.term_starts.lock().add(id);
             let command = match entry.payload {
-                EntryPayload::Normal(Payload::Command(payload)) => Some((payload, None)),
-                EntryPayload::Normal(Payload::Attached(payload, attachment)) => {
+                EntryPayload::Normal(ProposedPayload::Command(payload)) => Some((payload, None)),
+                EntryPayload::Normal(ProposedPayload::Attached(payload, attachment)) => {
                     Some((payload, Some(attachment.bytes.clone())))
                 }
-                EntryPayload::Normal(Payload::Fingerprint) => {
+                EntryPayload::Normal(ProposedPayload::Fingerprint) => {
                     // A fingerprint entry is the last one of its batch.
                     fingerprint = Some(id.index());
                     None
@@ -173,7 +173,7 @@ fn respond(responders: Vec<(bool, Option<ApplyResponder<Types>>)>, replies: Vec<
     for (is_command, responder) in responders {
         let reply = if is_command { replies.next() } else { None };
         if let Some(responder) = responder {
-            responder.send(Answer(Mutex::new(reply)));
+            responder.send(ApplyReply(Mutex::new(reply)));
         }
     }
 }
@@ -197,7 +197,10 @@ impl RaftStateMachine<Types> for Machine {
         let mut batch = Vec::new();
         while let Some(entry) = entries.next().await {
             let entry = entry?;
-            let is_cut = matches!(entry.0.payload, EntryPayload::Normal(Payload::Fingerprint));
+            let is_cut = matches!(
+                entry.0.payload,
+                EntryPayload::Normal(ProposedPayload::Fingerprint)
+            );
             batch.push(entry);
             if is_cut || batch.len() == BATCH_MAX {
                 self.apply_batch(std::mem::take(&mut batch))?;

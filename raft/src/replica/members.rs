@@ -24,9 +24,9 @@ use crate::replica::machine::Machine;
 const PROMOTION_LAG_MAX: u64 = 256;
 /// A node that has not answered the leader for this long counts as absent. Leaders send a heartbeat
 /// every 200 ms.
-const ANSWER_MAX: Duration = Duration::from_secs(2);
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout of a single change. A later call finds the change done, or continues it.
-const CHANGE_MAX: Duration = Duration::from_secs(5);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Progress of [`crate::AnyGroup::set_members`].
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -39,7 +39,7 @@ pub enum MembersProgress {
 
 /// The next step of a change.
 #[derive(Debug, PartialEq, Eq)]
-enum Step {
+enum MembershipStep {
     Done,
     Wait(String),
     /// Leave the joint configuration that a former leader left behind.
@@ -105,12 +105,12 @@ impl TargetMembers<'_> {
     /// The next step. Waits instead if no majority of the resulting voters answers: a change is in
     /// force as soon as it is proposed, so the group would stop until they return, unable to undo
     /// the change.
-    fn next(&self, view: &MembershipView<'_>) -> Step {
+    fn next(&self, view: &MembershipView<'_>) -> MembershipStep {
         let step = self.wanted(view);
         let voters = match &step {
-            Step::Change(ChangeMembers::ReplaceAllVoters(voters)) => voters.clone(),
-            Step::Change(ChangeMembers::AddVoterIds(added)) => &view.voters | added,
-            Step::TransferLeader(_) => self.voters.keys().map(|id| id.0).collect(),
+            MembershipStep::Change(ChangeMembers::ReplaceAllVoters(voters)) => voters.clone(),
+            MembershipStep::Change(ChangeMembers::AddVoterIds(added)) => &view.voters | added,
+            MembershipStep::TransferLeader(_) => self.voters.keys().map(|id| id.0).collect(),
             _ => return step,
         };
         let silent: Vec<String> = (&voters - &view.answering)
@@ -120,12 +120,12 @@ impl TargetMembers<'_> {
         if 2 * (voters.len() - silent.len()) > voters.len() {
             return step;
         }
-        Step::Wait(format!("no answer from {}", silent.join(", ")))
+        MembershipStep::Wait(format!("no answer from {}", silent.join(", ")))
     }
 
-    fn wanted(&self, view: &MembershipView<'_>) -> Step {
+    fn wanted(&self, view: &MembershipView<'_>) -> MembershipStep {
         if view.joint {
-            return Step::LeaveJoint;
+            return MembershipStep::LeaveJoint;
         }
         let wanted: BTreeMap<u64, &str> = self
             .learners
@@ -139,7 +139,7 @@ impl TargetMembers<'_> {
             .map(|(id, addr)| (*id, BasicNode::new(addr)))
             .collect();
         if !unknown_or_moved.is_empty() {
-            return Step::Change(ChangeMembers::SetNodes(unknown_or_moved));
+            return MembershipStep::Change(ChangeMembers::SetNodes(unknown_or_moved));
         }
         let voters: BTreeSet<u64> = self.voters.keys().map(|id| id.0).collect();
         let (ready, behind): (BTreeSet<u64>, BTreeSet<u64>) = voters
@@ -150,7 +150,7 @@ impl TargetMembers<'_> {
         // itself.
         let leaves = !view.voters.is_subset(&voters);
         if !ready.is_empty() && (!behind.is_empty() || leaves && !voters.contains(&view.own)) {
-            return Step::Change(ChangeMembers::AddVoterIds(ready));
+            return MembershipStep::Change(ChangeMembers::AddVoterIds(ready));
         }
         if !behind.is_empty() {
             let behind: Vec<_> = behind
@@ -160,7 +160,7 @@ impl TargetMembers<'_> {
                     format!("node {node} has {matched} of {} entries", view.last_index)
                 })
                 .collect();
-            return Step::Wait(behind.join(", "));
+            return MembershipStep::Wait(behind.join(", "));
         }
         if leaves && !voters.contains(&view.own) {
             let successor = voters
@@ -169,12 +169,12 @@ impl TargetMembers<'_> {
                 .filter(|node| view.answering.contains(node))
                 .max_by_key(|node| view.matched.get(node));
             return successor.map_or_else(
-                || Step::Wait("the group would have no voters".to_owned()),
-                Step::TransferLeader,
+                || MembershipStep::Wait("the group would have no voters".to_owned()),
+                MembershipStep::TransferLeader,
             );
         }
         if voters != view.voters {
-            return Step::Change(ChangeMembers::ReplaceAllVoters(voters));
+            return MembershipStep::Change(ChangeMembers::ReplaceAllVoters(voters));
         }
         let gone: BTreeSet<u64> = view
             .nodes
@@ -183,9 +183,9 @@ impl TargetMembers<'_> {
             .copied()
             .collect();
         if gone.is_empty() {
-            Step::Done
+            MembershipStep::Done
         } else {
-            Step::Change(ChangeMembers::RemoveNodes(gone))
+            MembershipStep::Change(ChangeMembers::RemoveNodes(gone))
         }
     }
 }
@@ -196,17 +196,20 @@ async fn next_confirmed(
     raft: &Raft<Types, Machine>,
     target: &TargetMembers<'_>,
     metrics: &RaftMetrics<Types>,
-) -> Step {
+) -> MembershipStep {
     let chosen_at = tokio::time::Instant::now();
-    let step = target.next(&MembershipView::of(metrics, ANSWER_MAX));
-    if !matches!(step, Step::Change(_) | Step::TransferLeader(_)) {
+    let step = target.next(&MembershipView::of(metrics, SILENCE_TIMEOUT));
+    if !matches!(
+        step,
+        MembershipStep::Change(_) | MembershipStep::TransferLeader(_)
+    ) {
         return step;
     }
     let next =
         |now: &RaftMetrics<Types>| target.next(&MembershipView::of(now, chosen_at.elapsed()));
-    let wait = raft.wait(Some(ANSWER_MAX));
+    let wait = raft.wait(Some(SILENCE_TIMEOUT));
     let answered = wait.metrics(
-        |now| !now.state.is_leader() || !matches!(next(now), Step::Wait(_)),
+        |now| !now.state.is_leader() || !matches!(next(now), MembershipStep::Wait(_)),
         "until those that stay have answered",
     );
     match answered.await {
@@ -247,23 +250,23 @@ pub(crate) async fn change_members(
             ));
         }
         let change = match next_confirmed(raft, target, &metrics).await {
-            Step::Done => return Ok(MembersProgress::Done),
-            Step::Wait(reason) => return Ok(MembersProgress::Pending(reason)),
-            Step::TransferLeader(successor) => {
+            MembershipStep::Done => return Ok(MembersProgress::Done),
+            MembershipStep::Wait(reason) => return Ok(MembersProgress::Pending(reason)),
+            MembershipStep::TransferLeader(successor) => {
                 transfer_leader(raft, successor, transfer_term).await?;
                 return Ok(MembersProgress::Pending(format!(
                     "node {successor} leads now and continues the change"
                 )));
             }
-            Step::LeaveJoint => ChangeMembers::AddVoterIds(BTreeSet::new()),
-            Step::Change(change) => change,
+            MembershipStep::LeaveJoint => ChangeMembers::AddVoterIds(BTreeSet::new()),
+            MembershipStep::Change(change) => change,
         };
         if let Some(reason) = propose_change(raft, change).await? {
             return Ok(MembersProgress::Pending(reason));
         }
         // The metrics show the change a little later.
         let seen = metrics.membership_config.log_id().map(|id| id.index());
-        let wait = raft.wait(Some(CHANGE_MAX));
+        let wait = raft.wait(Some(CHANGE_TIMEOUT));
         let changed = wait.metrics(
             |now| {
                 now.membership_config.log_id().map(|id| id.index()) > seen
@@ -289,7 +292,7 @@ async fn propose_change(
     tracing::info!(group = %raft.config().cluster_name, ?change, "Changing the members of a group");
     let retain_as_learners = true;
     let changed = raft.change_membership(change, retain_as_learners);
-    let Ok(changed) = tokio::time::timeout(CHANGE_MAX, changed).await else {
+    let Ok(changed) = tokio::time::timeout(CHANGE_TIMEOUT, changed).await else {
         return Ok(Some("the change waits for a majority".to_owned()));
     };
     match changed {
@@ -312,9 +315,9 @@ async fn propose_change(
 }
 
 /// Time within which a successor must be elected.
-const TRANSFER_MAX: Duration = Duration::from_secs(5);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time after which the successor is asked once more.
-const TRANSFER_ROUND: Duration = Duration::from_millis(1500);
+const TRANSFER_RETRY_DELAY: Duration = Duration::from_millis(1500);
 
 /// Transfers the leadership. `transfer_term` is the last term in which this node has asked a
 /// successor to take over. It never leads alone in that term again, also if the call fails: the
@@ -326,7 +329,7 @@ pub(crate) async fn transfer_leader(
     transfer_term: &AtomicU64,
 ) -> Result<(), ProposeError> {
     let own = *raft.node_id();
-    let until = tokio::time::Instant::now() + TRANSFER_MAX;
+    let until = tokio::time::Instant::now() + TRANSFER_TIMEOUT;
     if successor == own {
         return if raft.is_leader() {
             Ok(())
@@ -364,7 +367,7 @@ pub(crate) async fn transfer_leader(
             .await
             .map_err(|_| ProposeError::Stopped)?;
         asked = true;
-        let wait = raft.wait(Some(TRANSFER_ROUND));
+        let wait = raft.wait(Some(TRANSFER_RETRY_DELAY));
         let led = wait.metrics(
             |now| now.current_leader.is_some_and(|leader| leader != own),
             "until another node leads",
@@ -382,7 +385,7 @@ mod tests {
     const NODES: [(u64, &str); 3] = [(1, "a"), (2, "b"), (3, "c")];
 
     /// The next step of node 1, the leader of all three nodes, if only `voters` are to stay.
-    fn next(voters: &[u64], answering: &[u64]) -> Step {
+    fn next(voters: &[u64], answering: &[u64]) -> MembershipStep {
         let stay = NODES.iter().filter(|(id, _)| voters.contains(id));
         let target = TargetMembers {
             voters: &stay
@@ -405,14 +408,14 @@ mod tests {
     fn a_member_change_waits_until_a_quorum_of_the_remaining_voters_answers() {
         let without = |voters: &[u64]| {
             let voters = voters.iter().copied().collect();
-            Step::Change(ChangeMembers::ReplaceAllVoters(voters))
+            MembershipStep::Change(ChangeMembers::ReplaceAllVoters(voters))
         };
         assert_eq!(
             next(&[1, 2], &[1, 2]),
             without(&[1, 2]),
             "the silent one goes"
         );
-        let waits = Step::Wait("no answer from node 3".to_owned());
+        let waits = MembershipStep::Wait("no answer from node 3".to_owned());
         assert_eq!(next(&[1, 3], &[1, 2]), waits);
         assert_eq!(
             next(&[2, 3], &[1, 2]),
@@ -421,7 +424,7 @@ mod tests {
         );
         assert!(matches!(
             next(&[2, 3], &[1, 2, 3]),
-            Step::TransferLeader(2 | 3)
+            MembershipStep::TransferLeader(2 | 3)
         ));
     }
 }

@@ -25,7 +25,7 @@ use crate::codec::{Types, messages};
 use crate::replica::forks::Forks;
 use crate::replica::snapshot::SnapshotData;
 use crate::storage::Storage;
-use crate::transport::{Answer, Lane, Link, Transport};
+use crate::transport::{Lane, Link, PendingAnswer, Transport};
 use appends::Appends;
 use confirmed::AllConfirmed;
 
@@ -124,7 +124,7 @@ impl MemberClient {
         &self,
         link: &Arc<Link>,
         body: v1::group_request::Body,
-    ) -> Result<Answer, RPCError<Types>> {
+    ) -> Result<PendingAnswer, RPCError<Types>> {
         self.request_in(Lane::Raft, link, body)
     }
 
@@ -133,7 +133,7 @@ impl MemberClient {
         lane: Lane,
         link: &Arc<Link>,
         body: v1::group_request::Body,
-    ) -> Result<Answer, RPCError<Types>> {
+    ) -> Result<PendingAnswer, RPCError<Types>> {
         let request = v1::GroupRequest {
             group: self.group.to_string(),
             body: Some(body),
@@ -144,7 +144,7 @@ impl MemberClient {
 
     async fn answer(
         &self,
-        answer: &mut Answer,
+        answer: &mut PendingAnswer,
         within: Duration,
     ) -> Result<v1::group_response::Body, RPCError<Types>> {
         let body = tokio::time::timeout(within, answer)
@@ -180,7 +180,7 @@ impl MemberClient {
 
     async fn appended(
         &self,
-        answer: &mut Answer,
+        answer: &mut PendingAnswer,
         within: Duration,
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
         let body = self.answer(answer, within).await?;

@@ -20,23 +20,23 @@ use crate::replica::first_election::FirstElection;
 use crate::replica::forks::Forks;
 use crate::replica::log_store::LogStore;
 use crate::replica::machine::Machine;
-use crate::replica::snapshot::{Incoming, SnapshotData};
+use crate::replica::snapshot::{IncomingSnapshot, SnapshotData};
 use crate::replica::term_starts::TermStarts;
 use crate::storage::Storage;
 use crate::transport::RpcHandler;
 
 /// Answers the messages of one group.
 pub(crate) struct GroupRpcHandler {
-    inner: Arc<Inner>,
+    inner: Arc<RpcTarget>,
 }
 
-struct Inner {
+struct RpcTarget {
     group: String,
     storage: Storage,
     raft: Raft<Types, Machine>,
     checks: LeaderChecks,
     /// The snapshot that is arriving. The lock is fair, so the chunks keep their order.
-    incoming: Mutex<Option<Incoming>>,
+    incoming: Mutex<Option<IncomingSnapshot>>,
 }
 
 /// The data by which this node refuses leaders and candidates that openraft would accept, because
@@ -55,7 +55,7 @@ impl GroupRpcHandler {
         raft: Raft<Types, Machine>,
         checks: LeaderChecks,
     ) -> Self {
-        let inner = Inner {
+        let inner = RpcTarget {
             group: group.to_owned(),
             storage,
             raft,
@@ -84,10 +84,10 @@ impl RpcHandler for GroupRpcHandler {
 /// The answer to the leader, which then treats this follower as unreachable for a while.
 const NO_ROOM: &str = "the disk of the follower is nearly full";
 
-type Failure = Box<dyn std::error::Error + Send + Sync>;
+type RpcFailure = Box<dyn std::error::Error + Send + Sync>;
 
-impl Inner {
-    async fn answer(&self, from: u64, request: Request) -> Result<Response, Failure> {
+impl RpcTarget {
+    async fn answer(&self, from: u64, request: Request) -> Result<Response, RpcFailure> {
         let raft = &self.raft;
         let first_election = &self.checks.first_election;
         match request {
@@ -153,7 +153,7 @@ impl Inner {
         history.is_some_and(|history| self.checks.forks.compare(from, history))
     }
 
-    async fn append(&self, from: u64, append: v1::Append) -> Result<Response, Failure> {
+    async fn append(&self, from: u64, append: v1::Append) -> Result<Response, RpcFailure> {
         let forks = &self.checks.forks;
         let is_forked = self.is_forked(from, append.history.as_ref());
         let append = messages::append_from_wire(append)?;
@@ -190,14 +190,14 @@ impl Inner {
         &self,
         vote: &VoteOf<Types>,
         contradicts: impl FnOnce(&TermStarts) -> bool,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), RpcFailure> {
         if self.checks.forks.refuses(vote, contradicts) {
             return Err("this node has applied entries that the leader lacks".into());
         }
         Ok(())
     }
 
-    async fn begin(&self, begin: v1::SnapshotBegin) -> Result<Response, Failure> {
+    async fn begin(&self, begin: v1::SnapshotBegin) -> Result<Response, RpcFailure> {
         let mut incoming = self.incoming.lock().await;
         *incoming = None;
         let last = begin.applied.as_ref().and_then(|applied| applied.last);
@@ -221,12 +221,12 @@ impl Inner {
             "Receiving a snapshot"
         );
         let (path, group) = (self.storage.inner.path.clone(), self.group.clone());
-        let created = move || Incoming::create(&path, &group, begin);
+        let created = move || IncomingSnapshot::create(&path, &group, begin);
         *incoming = Some(tokio::task::spawn_blocking(created).await??);
         Ok(Response::SnapshotReady(true))
     }
 
-    async fn chunk(&self, chunk: v1::SnapshotChunk) -> Result<Response, Failure> {
+    async fn chunk(&self, chunk: v1::SnapshotChunk) -> Result<Response, RpcFailure> {
         let mut incoming = self.incoming.lock().await;
         let mut arriving = take(&mut incoming, chunk.snapshot)?;
         if chunk.number == 0 {
@@ -244,7 +244,7 @@ impl Inner {
         Ok(Response::SnapshotReady(true))
     }
 
-    async fn end(&self, end: v1::SnapshotEnd) -> Result<Response, Failure> {
+    async fn end(&self, end: v1::SnapshotEnd) -> Result<Response, RpcFailure> {
         let mut incoming = self.incoming.lock().await;
         let arriving = take(&mut incoming, end.snapshot)?;
         let vote = codec::vote_from_disk(&arriving.vote);
@@ -267,7 +267,10 @@ impl Inner {
 }
 
 /// The leaders of the entries in a snapshot, from its first chunk.
-fn leaders_in(first: &v1::SnapshotChunk, snapshot: &Incoming) -> Result<TermStarts, Failure> {
+fn leaders_in(
+    first: &v1::SnapshotChunk,
+    snapshot: &IncomingSnapshot,
+) -> Result<TermStarts, RpcFailure> {
     let rows = v1::SnapshotRows::decode(first.rows.clone())?.rows;
     let list = rows.first().filter(|row| row.key[..] == [TERM_STARTS]);
     let last = snapshot.applied.last.as_ref().map(codec::id_from_disk);
@@ -275,7 +278,10 @@ fn leaders_in(first: &v1::SnapshotChunk, snapshot: &Incoming) -> Result<TermStar
     Ok(TermStarts::from_bytes(list, last))
 }
 
-fn take(incoming: &mut Option<Incoming>, snapshot: u64) -> Result<Incoming, Failure> {
+fn take(
+    incoming: &mut Option<IncomingSnapshot>,
+    snapshot: u64,
+) -> Result<IncomingSnapshot, RpcFailure> {
     incoming
         .take_if(|arriving| arriving.snapshot == snapshot)
         .ok_or_else(|| "another snapshot is being received".into())

@@ -13,7 +13,7 @@ use crate::codec::{Id, Types};
 use crate::replica::fingerprint::Fingerprints;
 use crate::replica::log_store::LogStore;
 use crate::replica::machine::{Flusher, Machine};
-use crate::replica::snapshot::{Incoming, Piece, Received, SnapshotData, produce};
+use crate::replica::snapshot::{IncomingSnapshot, Piece, Received, SnapshotData, produce};
 use crate::state_machine::{Committed, StateMachine};
 use crate::storage::{StateReader, StateWrites, Storage, StorageOptions};
 use meridian_proto::raft::v1;
@@ -52,7 +52,7 @@ fn transferred(storage: &Storage) -> io::Result<Received> {
                     vote: Some(v1::Vote::default()),
                     applied: Some(applied),
                 };
-                incoming = Some(Incoming::create(&storage.inner.path, GROUP, begin)?);
+                incoming = Some(IncomingSnapshot::create(&storage.inner.path, GROUP, begin)?);
             }
             Piece::Chunk { number, rows } => {
                 let chunk = v1::SnapshotChunk {

@@ -11,7 +11,7 @@ use meridian_proto::raft::v1;
 use openraft::impls::leader_id_adv::LeaderId;
 
 use crate::codec::{self, Id};
-use crate::database::Column;
+use crate::database::Family;
 use crate::database::keys::term_starts_key;
 use crate::storage::Storage;
 
@@ -39,7 +39,7 @@ pub(crate) struct TermStarts {
 impl TermStarts {
     /// Reads the list of `group`, whose last applied entry is `applied`.
     pub(crate) fn read(storage: &Storage, group: &str, applied: Option<Id>) -> io::Result<Self> {
-        let column = storage.inner.column(Column::State);
+        let column = storage.inner.column(Family::State);
         let row = storage.inner.db.get_cf(&column, term_starts_key(group));
         let row = row.map_err(io::Error::other)?;
         Ok(Self::from_bytes(&row.unwrap_or_default(), applied))

@@ -8,7 +8,7 @@ use rocksdb::{DB, DBRecoveryMode, Direction, ErrorKind, IteratorMode};
 
 use crate::database::keys::installation_mark;
 use crate::database::keys::{applied_key, numbered, prefix, prefix_end};
-use crate::database::{Column, column_of, columns, database_options};
+use crate::database::{Family, column_of, columns, database_options};
 
 /// Opens the store in `path` read-only, up to the first gap in its write-ahead log. Returns `None`
 /// if it cannot be opened for a reason other than damage: the real opening gives the better error.
@@ -41,7 +41,7 @@ pub(crate) fn read_only(path: &Path) -> Result<Option<DB>, rocksdb::Error> {
 /// The error of RocksDB, if a row cannot be read.
 pub(crate) fn missing_entry(store: &DB) -> Result<Option<String>, Box<dyn std::error::Error>> {
     let [log, meta, state] =
-        [Column::Log, Column::Meta, Column::State].map(|column| column_of(store, column));
+        [Family::Log, Family::Meta, Family::State].map(|column| column_of(store, column));
     let from = |key: &[u8]| store.iterator_cf(&log, IteratorMode::From(key, Direction::Forward));
     let mut behind = Vec::new();
     while let Some((key, _)) = from(&behind).next().transpose()? {
@@ -140,8 +140,8 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::database::Column;
-    use crate::database::writer::Change;
+    use crate::database::Family;
+    use crate::database::writer::ColumnChange;
     use crate::storage::{Storage, StorageOptions};
 
     /// Offsets of the records of a short log. A record has a checksum (4 bytes), a length (2), a
@@ -169,13 +169,13 @@ mod tests {
         let storage = Storage::open(folder.path(), StorageOptions::default()).expect("opens");
         let key = |index| numbered(&prefix("group"), index);
         for index in 0..9 {
-            let change = Change::Put(Column::Log, key(index), vec![7; 100]);
+            let change = ColumnChange::Put(Family::Log, key(index), vec![7; 100]);
             storage.write_blocking(vec![change]).expect("written");
             if index % 3 == 2 {
                 storage.flush_states().expect("flushed");
             }
         }
-        let change = Change::Put(Column::Log, key(9), vec![7; 100]);
+        let change = ColumnChange::Put(Family::Log, key(9), vec![7; 100]);
         storage.write_blocking(vec![change]).expect("written");
         drop(storage);
         let whole = content(folder.path());
@@ -190,7 +190,7 @@ mod tests {
             let before = content(folder.path());
             match Storage::open(folder.path(), StorageOptions::default()) {
                 Ok(storage) => {
-                    let log = storage.inner.column(Column::Log);
+                    let log = storage.inner.column(Family::Log);
                     let held = |index| storage.inner.db.get_cf(&log, key(index));
                     let lacks = (0..10).find(|index| held(*index).expect("readable").is_none());
                     assert_eq!(lacks, None, "cut at {cut}");
@@ -222,9 +222,10 @@ mod tests {
             let storage = open(folder.path()).expect("opens");
             let entry = |index: &u64| {
                 let key = numbered(&prefix("group"), *index);
-                Change::Put(Column::Log, key, vec![7; 100])
+                ColumnChange::Put(Family::Log, key, vec![7; 100])
             };
-            let mark = Change::Put(Column::Meta, installation_mark("group"), b"file".to_vec());
+            let mark =
+                ColumnChange::Put(Family::Meta, installation_mark("group"), b"file".to_vec());
             let changes = indexes.iter().map(entry).chain([mark]);
             storage.write_blocking(changes.collect()).expect("written");
             drop(storage);
@@ -239,20 +240,20 @@ mod tests {
         let path = folder.path();
         let storage = Storage::open(path, StorageOptions::default()).expect("opens");
         let put = |column, key: u8| {
-            let change = Change::Put(column, vec![key], vec![key; 100]);
+            let change = ColumnChange::Put(column, vec![key], vec![key; 100]);
             storage.write_blocking(vec![change]).expect("written");
         };
-        put(Column::Meta, 1);
-        put(Column::Log, 2);
-        put(Column::Meta, 3);
+        put(Family::Meta, 1);
+        put(Family::Log, 2);
+        put(Family::Meta, 3);
         // The log continues in another file, and the first file is still needed for the other
         // column.
         let flushed = storage
             .inner
             .db
-            .flush_cf(&storage.inner.column(Column::Log));
+            .flush_cf(&storage.inner.column(Family::Log));
         flushed.expect("flushed");
-        put(Column::Meta, 4);
+        put(Family::Meta, 4);
         drop(storage);
         let logs = log_files(path);
         assert_eq!(logs.len(), 2, "{logs:?}");

@@ -7,7 +7,7 @@ use std::time::SystemTime;
 
 use rocksdb::{DB, WriteOptions};
 
-use super::{Storage, Writer};
+use super::{Storage, WriterThread};
 use crate::database::directory_lock::DirectoryLock;
 use crate::database::flush_times::FlushTimes;
 use crate::database::space::{Measure, Space, Volume};
@@ -108,7 +108,7 @@ impl Storage {
             options.on_failure,
         )
         .map_err(|error| engine(&error))?;
-        let writer = Arc::new(Writer {
+        let writer = Arc::new(WriterThread {
             space: space.clone(),
             thread: Some(thread),
         });

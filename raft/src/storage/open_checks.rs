@@ -8,7 +8,7 @@ use std::path::Path;
 use rocksdb::{DB, IteratorMode, Options, WriteOptions};
 
 use crate::database::watermark;
-use crate::database::{COLUMNS, Column, DIVERGED_KEY, Database, FORMAT_NAME, OpenError};
+use crate::database::{COLUMNS, DIVERGED_KEY, Database, FORMAT_NAME, Family, OpenError};
 use crate::storage::damage;
 use crate::versions::{self, Versions};
 
@@ -130,7 +130,7 @@ pub(crate) fn check_not_diverged(inner: &Database) -> Result<(), OpenError> {
 }
 
 fn is_empty(inner: &Database) -> Result<bool, rocksdb::Error> {
-    for column in [Column::Log, Column::Meta, Column::State, Column::Events] {
+    for column in [Family::Log, Family::Meta, Family::State, Family::Events] {
         if inner
             .db
             .iterator_cf(&inner.column(column), IteratorMode::Start)

@@ -11,7 +11,7 @@ use crate::database::attachments::Held;
 use crate::database::keys::{APPLIED, ATTACHED, TERM_STARTS, USER, numbered, prefix};
 use crate::database::reclaim::reclaim;
 use crate::database::space::{Space, SpaceLevel};
-use crate::database::{Column, Database};
+use crate::database::{Database, Family};
 use crate::storage::stand_in::{StateStandIn, WritesStandIn};
 
 impl Storage {
@@ -75,7 +75,7 @@ impl StateWrites {
                 let key = engine.user_key(key);
                 engine
                     .batch
-                    .put_cf(&engine.inner.column(Column::State), key, value);
+                    .put_cf(&engine.inner.column(Family::State), key, value);
             }
             WritesTo::StandIn(writes) => writes.put(key, value),
         }
@@ -88,7 +88,7 @@ impl StateWrites {
                 let key = engine.user_key(key);
                 engine
                     .batch
-                    .delete_cf(&engine.inner.column(Column::State), key);
+                    .delete_cf(&engine.inner.column(Family::State), key);
             }
             WritesTo::StandIn(writes) => writes.delete(key),
         }
@@ -101,7 +101,7 @@ impl StateWrites {
         match &mut self.0 {
             WritesTo::Engine(engine) => {
                 let key = [&engine.prefix, &[ATTACHED][..], key].concat();
-                let column = engine.inner.column(Column::State);
+                let column = engine.inner.column(Family::State);
                 engine.batch.put_cf(&column, &key, id);
                 let id = id.to_owned();
                 engine.held.push((key, Arc::new(Attachment { id, bytes })));
@@ -115,7 +115,7 @@ impl StateWrites {
         match &mut self.0 {
             WritesTo::Engine(engine) => {
                 let key = [&engine.prefix, &[ATTACHED][..], key].concat();
-                let column = engine.inner.column(Column::State);
+                let column = engine.inner.column(Family::State);
                 engine.batch.delete_cf(&column, key);
                 engine.has_detached = true;
             }
@@ -130,7 +130,7 @@ impl StateWrites {
                 let key = numbered(&engine.prefix, offset);
                 engine
                     .batch
-                    .put_cf(&engine.inner.column(Column::Events), key, record);
+                    .put_cf(&engine.inner.column(Family::Events), key, record);
             }
             WritesTo::StandIn(writes) => writes.append_event(offset, record),
         }
@@ -143,7 +143,7 @@ impl StateWrites {
                 let from = numbered(&engine.prefix, 0);
                 let to = numbered(&engine.prefix, offset);
                 engine.batch.delete_range_cf(
-                    &engine.inner.column(Column::Events),
+                    &engine.inner.column(Family::Events),
                     from,
                     to.clone(),
                 );
@@ -157,7 +157,7 @@ impl StateWrites {
     pub(crate) fn put_term_starts(&mut self, list: &[u8]) {
         if let WritesTo::Engine(engine) = &mut self.0 {
             let key = [&engine.prefix, &[TERM_STARTS][..]].concat();
-            let column = engine.inner.column(Column::State);
+            let column = engine.inner.column(Family::State);
             engine.batch.put_cf(&column, key, list);
         }
     }
@@ -179,7 +179,7 @@ impl EngineWrites {
     fn commit(mut self, applied: &[u8]) -> Result<(), rocksdb::Error> {
         let key = [&self.prefix, &[APPLIED][..]].concat();
         self.batch
-            .put_cf(&self.inner.column(Column::State), key, applied);
+            .put_cf(&self.inner.column(Family::State), key, applied);
         self.inner
             .write_state(self.batch, &self.held, self.has_detached)?;
         let purged = self
@@ -259,7 +259,7 @@ impl EngineReader {
         let mut options = ReadOptions::default();
         options.set_total_order_seek(true);
         let rows = self.inner.db.iterator_cf_opt(
-            &self.inner.column(Column::State),
+            &self.inner.column(Family::State),
             options,
             IteratorMode::From(&from, Direction::Forward),
         );
@@ -279,13 +279,13 @@ impl EngineReader {
         visit: &mut dyn FnMut(&[u8], &[u8]),
     ) -> std::io::Result<()> {
         let from = [&self.prefix, &[ATTACHED][..], prefix].concat();
-        let (moment, column) = (self.inner.db.snapshot(), self.inner.column(Column::State));
+        let (moment, column) = (self.inner.db.snapshot(), self.inner.column(Family::State));
         for row in moment.iterator_cf(&column, IteratorMode::From(&from, Direction::Forward)) {
             let (key, id) = row.map_err(|error| self.inner.unreadable(error))?;
             if !key.starts_with(&from) {
                 break;
             }
-            let value = self.inner.attached(&moment, Column::State, &id)?;
+            let value = self.inner.attached(&moment, Family::State, &id)?;
             visit(&key[self.prefix.len() + 1..], &value);
         }
         Ok(())
@@ -294,7 +294,7 @@ impl EngineReader {
     fn events(&self, from: u64, max: usize) -> std::io::Result<Vec<(u64, Bytes)>> {
         let start = numbered(&self.prefix, from);
         let rows = self.inner.db.iterator_cf(
-            &self.inner.column(Column::Events),
+            &self.inner.column(Family::Events),
             IteratorMode::From(&start, Direction::Forward),
         );
         let mut events = Vec::new();

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use meridian_proto::NodeId;
 
-use super::newcomer::Newcomer;
-use super::tls::Tls;
-use super::{Handler, Identity, TlsError, Transport, TransportTls, random, serve};
+use super::newcomer::JoinState;
+use super::tls::NodeTls;
+use super::{Handler, NodeIdentity, NodeTlsError, Transport, TransportTls, random, serve};
 use crate::versions::Versions;
 
 /// Options of the transport.
@@ -47,7 +47,7 @@ pub enum BindError {
     },
     /// The certificate, the key or the CA cannot be used.
     #[error(transparent)]
-    Tls(#[from] TlsError),
+    Tls(#[from] NodeTlsError),
     /// The address cannot be used.
     #[error("cannot listen for other nodes on {bind}: {source}")]
     Listen {
@@ -83,18 +83,18 @@ impl Transport {
             let tls = options
                 .tls
                 .as_ref()
-                .map(|files| Tls::load(files, &options.cluster))
+                .map(|files| NodeTls::load(files, &options.cluster))
                 .transpose()?;
             let listen = |source| BindError::Listen { bind, source };
             let listener = tokio::net::TcpListener::bind(bind).await.map_err(listen)?;
             let local_addr = listener.local_addr().map_err(listen)?;
-            let own = Identity {
+            let own = NodeIdentity {
                 cluster: options.cluster,
                 node: options.node.0,
                 run: random(),
                 versions: options.versions,
             };
-            let newcomer = Newcomer::new(options.is_member);
+            let newcomer = JoinState::new(options.is_member);
             let (addr, advertise) = (Some(local_addr), options.advertise);
             let transport = Self::new(own, addr, advertise, tls, handler, newcomer, None);
             let shared = Arc::clone(&transport.shared);

@@ -7,7 +7,7 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 
 use super::frame::{self, FrameReader, HELLO_BYTES_MAX};
 use crate::database::cluster_id::NamedCluster;
-use crate::database::succession::{self, Claim, Successor};
+use crate::database::succession::{self, LineageClaim, Successor};
 use crate::versions::Versions;
 
 /// Part of the reason if a node has connected to itself.
@@ -15,7 +15,7 @@ pub const DIALLED_ITSELF: &str = "dialled itself";
 
 /// The identity of a node in handshakes.
 #[derive(Clone)]
-pub(crate) struct Identity {
+pub(crate) struct NodeIdentity {
     pub(crate) cluster: String,
     pub(crate) node: u64,
     /// Random number of this run of the process.
@@ -23,7 +23,7 @@ pub(crate) struct Identity {
     pub(crate) versions: Versions,
 }
 
-impl Identity {
+impl NodeIdentity {
     /// The cluster id as text; empty if it is not known.
     fn cluster_id(&self) -> io::Result<String> {
         let id = self.versions.cluster_id().map_err(io::Error::other)?;
@@ -56,7 +56,7 @@ impl Identity {
     }
 
     /// Records it if the handshake of a node of `cluster` shows that this node was replaced.
-    fn learn(&self, cluster: &str, claim: &Claim<'_>) -> io::Result<()> {
+    fn learn(&self, cluster: &str, claim: &LineageClaim<'_>) -> io::Result<()> {
         let store = self.versions.store().filter(|_| cluster == self.cluster);
         let learned = store.map_or(Ok(()), |store| succession::learn(&store, claim));
         learned.map_err(io::Error::other)
@@ -84,7 +84,7 @@ pub(crate) enum HelloError {
 /// or any id if `to` is 0. `once` announces a connection for a single request. Returns the id of
 /// the node.
 pub(crate) async fn dial<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
-    own: &Identity,
+    own: &NodeIdentity,
     to: u64,
     once: bool,
     reader: &mut FrameReader<R>,
@@ -109,7 +109,7 @@ pub(crate) async fn dial<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
         .await?
         .ok_or(io::ErrorKind::UnexpectedEof)
         .map_err(io::Error::from)?;
-    let claim = Claim {
+    let claim = LineageClaim {
         id: &welcome.cluster_id,
         replaces: &welcome.replaces,
         replaced_by: &welcome.replaced_by,
@@ -148,8 +148,8 @@ pub(crate) async fn receive<R: AsyncRead + Unpin>(
 }
 
 /// The reason to refuse the node that sent `hello`, if any.
-pub(crate) fn objection(own: &Identity, hello: &v1::Hello) -> Option<String> {
-    let claim = Claim {
+pub(crate) fn objection(own: &NodeIdentity, hello: &v1::Hello) -> Option<String> {
+    let claim = LineageClaim {
         id: &hello.cluster_id,
         replaces: &hello.replaces,
         replaced_by: &hello.replaced_by,
@@ -208,7 +208,7 @@ fn next_step(expected: u64) -> String {
 }
 
 /// The reason to refuse a node of the cluster named `name` with the cluster id `id`, if any.
-fn of_another_cluster(own: &Identity, name: &str, id: &str) -> Option<String> {
+fn of_another_cluster(own: &NodeIdentity, name: &str, id: &str) -> Option<String> {
     let own_id = match own.cluster_id() {
         Ok(own_id) => own_id,
         Err(error) => return Some(error.to_string()),
@@ -222,7 +222,7 @@ fn of_another_cluster(own: &Identity, name: &str, id: &str) -> Option<String> {
 
 /// Answers a Hello with a Welcome, or with the reason of a refusal.
 pub(crate) async fn answer<W: AsyncWrite + Unpin>(
-    own: &Identity,
+    own: &NodeIdentity,
     refused: Option<&str>,
     writer: &mut W,
 ) -> io::Result<()> {
@@ -246,7 +246,7 @@ mod tests {
 
     #[test]
     fn a_node_at_the_address_of_a_replaced_one_names_the_next_step() {
-        let own = Identity {
+        let own = NodeIdentity {
             cluster: "a".to_owned(),
             node: 6,
             run: 1,

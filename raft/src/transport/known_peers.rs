@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use meridian_proto::NodeId;
 
-use super::peer::{Address, Peer};
+use super::peer::{Peer, PeerAddress};
 use super::{Link, Transport};
 
 /// The status of a peer.
@@ -47,7 +47,7 @@ impl Transport {
         if node == self.shared.own.node || node == 0 || alone || self.shared.ended.is_cancelled() {
             return;
         }
-        let address = Address {
+        let address = PeerAddress {
             addr: addr.to_owned(),
             given,
         };

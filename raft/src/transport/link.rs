@@ -20,7 +20,7 @@ use super::frame::{self, FRAME_BYTES_MAX, FrameReader};
 use super::{LastReceived, queue};
 
 /// A connection counts as dead after this time without any message.
-pub(crate) const IDLE_MAX: Duration = Duration::from_secs(3);
+pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Interval of the pings from the dialling side.
 const PING_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -34,8 +34,8 @@ const COALESCED_BYTES_MAX: usize = 64 << 10;
 const WRITE_BYTES: usize = 256 << 10;
 
 /// A stream of bytes in both directions.
-pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
-impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
+pub(crate) trait PeerStream: AsyncRead + AsyncWrite + Send + Unpin {}
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> PeerStream for S {}
 
 /// The sender of a message. Raft messages are sent before those of the application.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,24 +45,24 @@ pub(crate) enum Lane {
 }
 
 /// The sending side of a connection, in either role.
-pub(crate) struct Outgoing {
-    raft: queue::Sender,
-    application: queue::Sender,
+pub(crate) struct SendHalf {
+    raft: queue::QueueSender,
+    application: queue::QueueSender,
 }
 
 /// The queued messages that [`write_all`] sends.
-pub(crate) struct Waiting {
+pub(crate) struct SendQueue {
     raft: queue::Receiver,
     application: queue::Receiver,
 }
 
-impl Outgoing {
-    pub(crate) fn new() -> (Outgoing, Waiting) {
+impl SendHalf {
+    pub(crate) fn new() -> (SendHalf, SendQueue) {
         let (raft, raft_waiting) = queue::bounded(QUEUE_FRAMES_MAX, QUEUE_BYTES_MAX);
         let (application, application_waiting) = queue::bounded(QUEUE_FRAMES_MAX, QUEUE_BYTES_MAX);
         (
-            Outgoing { raft, application },
-            Waiting {
+            SendHalf { raft, application },
+            SendQueue {
                 raft: raft_waiting,
                 application: application_waiting,
             },
@@ -81,7 +81,7 @@ impl Outgoing {
 /// when all senders are dropped.
 pub(crate) async fn write_all(
     mut writer: impl AsyncWrite + Unpin,
-    mut waiting: Waiting,
+    mut waiting: SendQueue,
 ) -> io::Result<()> {
     let mut batch = BytesMut::new();
     loop {
@@ -122,19 +122,19 @@ pub(crate) async fn write_all(
     }
 }
 
-type Answers = Mutex<Option<HashMap<u64, oneshot::Sender<v1::frame::Body>>>>;
+type PendingAnswers = Mutex<Option<HashMap<u64, oneshot::Sender<v1::frame::Body>>>>;
 
 /// A connection that this node dialled.
 pub(crate) struct Link {
-    outgoing: Outgoing,
+    outgoing: SendHalf,
     next_id: AtomicU64,
     /// `None` once the connection has ended.
-    answers: Answers,
+    answers: PendingAnswers,
     closed: CancellationToken,
 }
 
 /// A pending answer. Dropping it ends the wait.
-pub(crate) struct Answer {
+pub(crate) struct PendingAnswer {
     link: Arc<Link>,
     id: u64,
     receiver: oneshot::Receiver<v1::frame::Body>,
@@ -144,7 +144,7 @@ pub(crate) struct Answer {
 #[derive(Debug)]
 pub(crate) struct Lost;
 
-impl Future for Answer {
+impl Future for PendingAnswer {
     type Output = Result<v1::frame::Body, Lost>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
@@ -154,7 +154,7 @@ impl Future for Answer {
     }
 }
 
-impl Drop for Answer {
+impl Drop for PendingAnswer {
     fn drop(&mut self) {
         if let Some(answers) = self.link.answers.lock().as_mut() {
             answers.remove(&self.id);
@@ -169,7 +169,7 @@ impl Link {
         writer: impl AsyncWrite + Unpin + Send + 'static,
         last_received: Arc<LastReceived>,
     ) -> (Arc<Link>, impl Future<Output = io::Error>) {
-        let (outgoing, waiting) = Outgoing::new();
+        let (outgoing, waiting) = SendHalf::new();
         let link = Arc::new(Link {
             outgoing,
             next_id: AtomicU64::new(1),
@@ -205,7 +205,7 @@ impl Link {
         self: &Arc<Self>,
         lane: Lane,
         body: v1::frame::Body,
-    ) -> Result<Answer, &'static str> {
+    ) -> Result<PendingAnswer, &'static str> {
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
         let frame = v1::Frame {
             id,
@@ -219,7 +219,7 @@ impl Link {
             Some(answers) => answers.insert(id, sender),
             None => return Err("the connection was closed"),
         };
-        let answer = Answer {
+        let answer = PendingAnswer {
             link: Arc::clone(self),
             id,
             receiver,

@@ -43,20 +43,20 @@ pub use handler::Handler;
 use handler::NoopHandler;
 pub(crate) use handler::RpcHandler;
 pub use hello::DIALLED_ITSELF;
-pub(crate) use hello::Identity;
+pub(crate) use hello::NodeIdentity;
 pub use known_peers::PeerStatus;
-pub(crate) use link::{Answer, Lane, Link};
+pub(crate) use link::{Lane, Link, PendingAnswer};
 pub use newcomer::ExpectedBy;
-use newcomer::Newcomer;
+use newcomer::JoinState;
 use peer::Peer;
-use refusals::Refusals;
+use refusals::RefusedPeers;
 pub use request::RequestError;
-use serve::Caller;
-use tls::Tls;
-pub use tls::{CertificateFault, TlsError, TransportTls, pem_mistake};
+use serve::InboundPeer;
+use tls::NodeTls;
+pub use tls::{CertificateFault, NodeTlsError, TransportTls, pem_mistake};
 
 /// Time that [`Transport::shutdown`] waits for running tasks.
-const SHUTDOWN_MAX: Duration = Duration::from_secs(5);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Time of the last message.
 #[derive(Default)]
@@ -72,18 +72,18 @@ impl LastReceived {
     }
 }
 
-pub(crate) struct Shared {
-    own: Identity,
+pub(crate) struct TransportState {
+    own: NodeIdentity,
     local_addr: Option<SocketAddr>,
     advertise: String,
-    tls: Option<Tls>,
+    tls: Option<NodeTls>,
     handler: Arc<dyn Handler>,
     stand_in: Option<Arc<dyn TransportStandIn>>,
     groups: RwLock<HashMap<String, Arc<dyn RpcHandler>>>,
     peers: RwLock<HashMap<u64, Arc<Peer>>>,
-    callers: Mutex<HashMap<u64, Caller>>,
-    refusals: Refusals,
-    newcomer: Newcomer,
+    callers: Mutex<HashMap<u64, InboundPeer>>,
+    refusals: RefusedPeers,
+    newcomer: JoinState,
     ended: CancellationToken,
     tasks: TaskTracker,
 }
@@ -91,20 +91,20 @@ pub(crate) struct Shared {
 /// The transport of a node. Cheap to clone.
 #[derive(Clone)]
 pub struct Transport {
-    shared: Arc<Shared>,
+    shared: Arc<TransportState>,
 }
 
 impl Transport {
     /// The transport of a single-node cluster: no listener, no peers.
     #[must_use]
     pub fn alone(node: NodeId) -> Transport {
-        let own = Identity {
+        let own = NodeIdentity {
             cluster: String::new(),
             node: node.0,
             run: random(),
             versions: Versions::default(),
         };
-        let newcomer = Newcomer::new(true);
+        let newcomer = JoinState::new(true);
         let handler = Arc::new(NoopHandler);
         Self::new(own, None, String::new(), None, handler, newcomer, None)
     }
@@ -112,28 +112,28 @@ impl Transport {
     /// A transport that a simulation implements.
     #[must_use]
     pub fn standing_in(node: NodeId, stand_in: Arc<dyn TransportStandIn>) -> Transport {
-        let own = Identity {
+        let own = NodeIdentity {
             cluster: String::new(),
             node: node.0,
             run: 0,
             versions: Versions::default(),
         };
         let handler = Arc::new(NoopHandler);
-        let newcomer = Newcomer::new(true);
+        let newcomer = JoinState::new(true);
         let stand_in = Some(stand_in);
         Self::new(own, None, String::new(), None, handler, newcomer, stand_in)
     }
 
     fn new(
-        own: Identity,
+        own: NodeIdentity,
         local_addr: Option<SocketAddr>,
         advertise: String,
-        tls: Option<Tls>,
+        tls: Option<NodeTls>,
         handler: Arc<dyn Handler>,
-        newcomer: Newcomer,
+        newcomer: JoinState,
         stand_in: Option<Arc<dyn TransportStandIn>>,
     ) -> Transport {
-        let shared = Shared {
+        let shared = TransportState {
             own,
             local_addr,
             advertise,
@@ -143,7 +143,7 @@ impl Transport {
             groups: RwLock::default(),
             peers: RwLock::default(),
             callers: Mutex::default(),
-            refusals: Refusals::default(),
+            refusals: RefusedPeers::default(),
             newcomer,
             ended: CancellationToken::new(),
             tasks: TaskTracker::new(),
@@ -202,7 +202,7 @@ impl Transport {
         Box::pin(async move {
             self.shared.ended.cancel();
             self.shared.tasks.close();
-            let ended = tokio::time::timeout(SHUTDOWN_MAX, self.shared.tasks.wait()).await;
+            let ended = tokio::time::timeout(SHUTDOWN_TIMEOUT, self.shared.tasks.wait()).await;
             if ended.is_err() {
                 tracing::warn!("Some tasks of the transport did not stop in time");
             }

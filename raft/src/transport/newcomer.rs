@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use meridian_proto::NodeId;
 use meridian_proto::raft::v1;
 
-use super::hello::Identity;
+use super::hello::NodeIdentity;
 use crate::database::cluster_id::ClusterId;
 
 /// A member of a cluster that expects a node at the address of this one, which has no data.
@@ -46,14 +46,14 @@ impl fmt::Display for ExpectedBy {
 }
 
 /// Whether this node is a member, and which member of a cluster has expected it before that.
-pub(crate) struct Newcomer {
+pub(crate) struct JoinState {
     is_member: AtomicBool,
     expected_by: OnceLock<ExpectedBy>,
 }
 
-impl Newcomer {
+impl JoinState {
     pub(crate) fn new(is_member: bool) -> Self {
-        Newcomer {
+        JoinState {
             is_member: AtomicBool::new(is_member),
             expected_by: OnceLock::new(),
         }
@@ -71,7 +71,7 @@ impl Newcomer {
     /// Connections for a single request are accepted: other nodes ask for the status over them.
     pub(crate) fn objection(
         &self,
-        own: &Identity,
+        own: &NodeIdentity,
         hello: &v1::Hello,
         from: IpAddr,
     ) -> Option<String> {

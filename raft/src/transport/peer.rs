@@ -11,24 +11,24 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::frame::FrameReader;
-use super::hello::{self, HelloError, Identity};
-use super::link::{IDLE_MAX, Link, Stream};
+use super::hello::{self, HelloError, NodeIdentity};
+use super::link::{IDLE_TIMEOUT, Link, PeerStream};
 use super::refusals::without_time;
-use super::tls::Tls;
+use super::tls::NodeTls;
 use super::{LastReceived, random};
 
 /// Timeout for a connection with TLS and the handshake.
-const DIAL_MAX: Duration = Duration::from_secs(2);
+const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause before a peer is dialled again. It doubles from the minimum to the maximum, each time
 /// with jitter.
-const PAUSE_MIN: Duration = Duration::from_millis(50);
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+const RETRY_DELAY_MIN: Duration = Duration::from_millis(50);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(1);
 /// Maximum of different reasons that are logged between two connections to a peer.
 const LOGGED_REASONS_MAX: usize = 16;
 
 /// The address of a peer, and its origin.
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) struct Address {
+pub(crate) struct PeerAddress {
     pub(crate) addr: String,
     /// Set by [`super::Transport::set_peer`], which takes precedence over a group's membership.
     pub(crate) given: bool,
@@ -36,7 +36,7 @@ pub(crate) struct Address {
 
 /// The state of the connection to a peer.
 #[derive(Clone)]
-pub(crate) enum State {
+pub(crate) enum PeerState {
     /// The first attempt is running, after the peer was added or its connection was lost.
     Dialling,
     Up(Arc<Link>),
@@ -47,18 +47,18 @@ pub(crate) enum State {
 /// A peer of this node.
 pub(crate) struct Peer {
     pub(crate) node: u64,
-    pub(crate) address: watch::Sender<Address>,
-    pub(crate) state: watch::Sender<State>,
+    pub(crate) address: watch::Sender<PeerAddress>,
+    pub(crate) state: watch::Sender<PeerState>,
     pub(crate) last_received: Arc<LastReceived>,
     pub(crate) forgotten: CancellationToken,
 }
 
 impl Peer {
-    pub(crate) fn new(node: u64, address: Address, forgotten: CancellationToken) -> Peer {
+    pub(crate) fn new(node: u64, address: PeerAddress, forgotten: CancellationToken) -> Peer {
         Peer {
             node,
             address: watch::Sender::new(address),
-            state: watch::Sender::new(State::Dialling),
+            state: watch::Sender::new(PeerState::Dialling),
             last_received: Arc::default(),
             forgotten,
         }
@@ -67,7 +67,7 @@ impl Peer {
     /// The connection, if it is open now.
     pub(crate) fn link(&self) -> Option<Arc<Link>> {
         match &*self.state.borrow() {
-            State::Up(link) if link.is_open() => Some(Arc::clone(link)),
+            PeerState::Up(link) if link.is_open() => Some(Arc::clone(link)),
             _ => None,
         }
     }
@@ -75,8 +75,8 @@ impl Peer {
     /// The reason why the last attempt to connect failed, if it did.
     pub(crate) fn failure(&self) -> Option<String> {
         match &*self.state.borrow() {
-            State::Down(reason) => Some(reason.clone()),
-            State::Dialling | State::Up(_) => None,
+            PeerState::Down(reason) => Some(reason.clone()),
+            PeerState::Dialling | PeerState::Up(_) => None,
         }
     }
 
@@ -84,17 +84,17 @@ impl Peer {
     pub(crate) async fn link_or_dialled(&self) -> Option<Arc<Link>> {
         let mut state = self.state.subscribe();
         let decided = state
-            .wait_for(|state| !matches!(state, State::Dialling))
+            .wait_for(|state| !matches!(state, PeerState::Dialling))
             .await;
         drop(decided);
         self.link()
     }
 
     /// Keeps the connection open until the peer is forgotten.
-    pub(crate) async fn keep(self: Arc<Self>, own: Identity, tls: Option<Tls>) {
+    pub(crate) async fn keep(self: Arc<Self>, own: NodeIdentity, tls: Option<NodeTls>) {
         let mut address = self.address.subscribe();
         let kept = async {
-            let mut pause = PAUSE_MIN;
+            let mut pause = RETRY_DELAY_MIN;
             let mut logged = BTreeSet::new();
             loop {
                 let addr = address.borrow_and_update().addr.clone();
@@ -103,15 +103,15 @@ impl Peer {
                         let (link, carry) =
                             Link::open(reader, writer, Arc::clone(&self.last_received));
                         self.last_received.set_now();
-                        self.state.send_replace(State::Up(link));
+                        self.state.send_replace(PeerState::Up(link));
                         tracing::info!(peer = self.node, addr, "Connected to another node");
-                        pause = PAUSE_MIN;
+                        pause = RETRY_DELAY_MIN;
                         logged.clear();
                         let ended = tokio::select! {
                             ended = carry => ended.to_string(),
                             _ = address.changed() => "the address of the node has changed".to_owned(),
                         };
-                        self.state.send_replace(State::Dialling);
+                        self.state.send_replace(PeerState::Dialling);
                         tracing::warn!(
                             peer = self.node,
                             addr,
@@ -121,7 +121,7 @@ impl Peer {
                     }
                     Err(error) => {
                         let reason = without_time(&error.to_string()).to_owned();
-                        self.state.send_replace(State::Down(reason.clone()));
+                        self.state.send_replace(PeerState::Down(reason.clone()));
                         if logged.len() < LOGGED_REASONS_MAX && logged.insert(reason.clone()) {
                             tracing::warn!(
                                 peer = self.node,
@@ -133,17 +133,17 @@ impl Peer {
                         tokio::select! {
                             () = tokio::time::sleep(jittered(pause)) => {}
                             _ = address.changed() => {
-                                self.state.send_replace(State::Dialling);
+                                self.state.send_replace(PeerState::Dialling);
                             }
                         }
-                        pause = (pause * 2).min(PAUSE_MAX);
+                        pause = (pause * 2).min(RETRY_DELAY_MAX);
                     }
                 }
             }
         };
         self.forgotten.run_until_cancelled(kept).await;
-        let forgotten = State::Down("the node is no peer any more".to_owned());
-        if let State::Up(link) = self.state.send_replace(forgotten) {
+        let forgotten = PeerState::Down("the node is no peer any more".to_owned());
+        if let PeerState::Up(link) = self.state.send_replace(forgotten) {
             link.close();
         }
     }
@@ -157,30 +157,30 @@ fn jittered(pause: Duration) -> Duration {
     half + Duration::from_nanos(random() % nanos.max(1))
 }
 
-pub(crate) type Reader = FrameReader<tokio::io::ReadHalf<Box<dyn Stream>>>;
-pub(crate) type Writer = tokio::io::WriteHalf<Box<dyn Stream>>;
+pub(crate) type StreamReader = FrameReader<tokio::io::ReadHalf<Box<dyn PeerStream>>>;
+pub(crate) type StreamWriter = tokio::io::WriteHalf<Box<dyn PeerStream>>;
 
 /// Connects to `addr` and performs the handshake.
 pub(crate) async fn dial(
-    own: &Identity,
-    tls: Option<&Tls>,
+    own: &NodeIdentity,
+    tls: Option<&NodeTls>,
     addr: &str,
     to: u64,
     once: bool,
-) -> Result<(Reader, Writer), HelloError> {
+) -> Result<(StreamReader, StreamWriter), HelloError> {
     let dialled = async {
         let tcp = TcpStream::connect(addr).await?;
         tcp.set_nodelay(true)?;
-        let stream: Box<dyn Stream> = match tls {
+        let stream: Box<dyn PeerStream> = match tls {
             None => Box::new(tcp),
             Some(tls) => Box::new(tls.connector.connect(tls.name.clone(), tcp).await?),
         };
         let (reader, mut writer) = tokio::io::split(stream);
-        let mut reader = FrameReader::new(reader, IDLE_MAX);
+        let mut reader = FrameReader::new(reader, IDLE_TIMEOUT);
         hello::dial(own, to, once, &mut reader, &mut writer).await?;
         Ok((reader, writer))
     };
-    tokio::time::timeout(DIAL_MAX, dialled)
+    tokio::time::timeout(DIAL_TIMEOUT, dialled)
         .await
         .map_err(|_| HelloError::Io(io::ErrorKind::TimedOut.into()))?
 }

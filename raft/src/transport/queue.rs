@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 #[derive(Debug)]
 pub(crate) struct Full;
 
-pub(crate) struct Sender {
+pub(crate) struct QueueSender {
     frames: mpsc::Sender<Bytes>,
     waiting: Arc<AtomicUsize>,
     bytes_max: usize,
@@ -24,11 +24,11 @@ pub(crate) struct Receiver {
 
 /// Creates a queue of at most `frames_max` frames and about `bytes_max` bytes. A single frame may
 /// be larger.
-pub(crate) fn bounded(frames_max: usize, bytes_max: usize) -> (Sender, Receiver) {
+pub(crate) fn bounded(frames_max: usize, bytes_max: usize) -> (QueueSender, Receiver) {
     let (sender, receiver) = mpsc::channel(frames_max);
     let waiting = Arc::new(AtomicUsize::new(0));
     (
-        Sender {
+        QueueSender {
             frames: sender,
             waiting: Arc::clone(&waiting),
             bytes_max,
@@ -40,7 +40,7 @@ pub(crate) fn bounded(frames_max: usize, bytes_max: usize) -> (Sender, Receiver)
     )
 }
 
-impl Sender {
+impl QueueSender {
     pub(crate) fn push(&self, frame: Bytes) -> Result<(), Full> {
         let length = frame.len();
         let before = self.waiting.fetch_add(length, Ordering::Relaxed);

@@ -8,20 +8,20 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 
 /// A reason that did not occur for this time no longer exists. It is new when it occurs again.
-const PRESENT_MAX: Duration = Duration::from_secs(60);
+const REASON_LIFETIME: Duration = Duration::from_secs(60);
 /// Maximum of remembered reasons. Further ones always count as new.
 const REASONS_MAX: usize = 1024;
 
 /// The last occurrence of each reason, by the address of the other node.
 #[derive(Default)]
-pub(crate) struct Refusals(Mutex<HashMap<(IpAddr, String), Instant>>);
+pub(crate) struct RefusedPeers(Mutex<HashMap<(IpAddr, String), Instant>>);
 
-impl Refusals {
+impl RefusedPeers {
     /// Records that a connection from `from` was closed at `now`. Returns whether the reason is
     /// new.
     pub(crate) fn is_new(&self, from: IpAddr, reason: &str, now: Instant) -> bool {
         let mut reasons = self.0.lock();
-        reasons.retain(|_, last| now.saturating_duration_since(*last) < PRESENT_MAX);
+        reasons.retain(|_, last| now.saturating_duration_since(*last) < REASON_LIFETIME);
         let key = (from, without_time(reason).to_owned());
         if reasons.len() >= REASONS_MAX && !reasons.contains_key(&key) {
             return true;
@@ -43,7 +43,7 @@ mod tests {
 
     #[test]
     fn a_reason_is_new_once_until_it_has_not_occurred_for_a_while() {
-        let refusals = Refusals::default();
+        let refusals = RefusedPeers::default();
         let from = IpAddr::from([192, 0, 2, 1]);
         let start = Instant::now();
         let is_new =

@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use meridian_proto::NodeId;
 use meridian_proto::raft::v1;
 
-use super::{Answer, Lane, Link, Transport, link, peer, queue};
+use super::{Lane, Link, PendingAnswer, Transport, link, peer, queue};
 
 /// Reason why a request has no answer.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -118,7 +118,7 @@ impl Transport {
 async fn response(
     node: &str,
     until: tokio::time::Instant,
-    answer: Answer,
+    answer: PendingAnswer,
 ) -> Result<Bytes, RequestError> {
     let unknown = |reason: &str| RequestError::Unknown {
         reason: format!("{node}: {reason}"),

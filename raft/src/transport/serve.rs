@@ -17,11 +17,11 @@ use tokio_util::sync::CancellationToken;
 
 use super::frame::{self, FRAME_BYTES_MAX, FrameReader};
 use super::hello::{self, HelloError};
-use super::link::{self, IDLE_MAX, Lane, Outgoing, Stream};
-use super::{LastReceived, Shared, queue};
+use super::link::{self, IDLE_TIMEOUT, Lane, PeerStream, SendHalf};
+use super::{LastReceived, TransportState, queue};
 
 /// Timeout for TLS and the Hello.
-const HELLO_MAX: Duration = Duration::from_secs(5);
+const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum of connections that have not identified themselves yet. Further ones wait to be
 /// accepted.
 const UNIDENTIFIED_MAX: usize = 64;
@@ -37,14 +37,14 @@ const NOTIFICATIONS_MAX: usize = 8192;
 const NOTIFICATIONS_BYTES_MAX: usize = 64 << 20;
 
 /// A node that dialled this one.
-pub(crate) struct Caller {
+pub(crate) struct InboundPeer {
     run: u64,
     pub(crate) last_received: Arc<LastReceived>,
     pub(crate) replaced: CancellationToken,
 }
 
 /// Accepts connections until the transport ends.
-pub(crate) async fn listen(shared: Arc<Shared>, listener: TcpListener) {
+pub(crate) async fn listen(shared: Arc<TransportState>, listener: TcpListener) {
     let places = Arc::new(Semaphore::new(UNIDENTIFIED_MAX));
     loop {
         let Ok(place) = Arc::clone(&places).acquire_owned().await else {
@@ -84,11 +84,11 @@ pub(crate) async fn listen(shared: Arc<Shared>, listener: TcpListener) {
 }
 
 async fn answer(
-    shared: Arc<Shared>,
+    shared: Arc<TransportState>,
     tcp: TcpStream,
     place: OwnedSemaphorePermit,
 ) -> Result<(), HelloError> {
-    let welcomed = tokio::time::timeout(HELLO_MAX, welcome(&shared, tcp)).await;
+    let welcomed = tokio::time::timeout(HELLO_TIMEOUT, welcome(&shared, tcp)).await;
     let (hello, reader, writer) =
         welcomed.map_err(|_| HelloError::Io(io::ErrorKind::TimedOut.into()))??;
     drop(place);
@@ -96,7 +96,7 @@ async fn answer(
     last_received.set_now();
     let replaced = CancellationToken::new();
     if !hello.once {
-        let caller = Caller {
+        let caller = InboundPeer {
             run: hello.run,
             last_received: Arc::clone(&last_received),
             replaced: replaced.clone(),
@@ -105,8 +105,8 @@ async fn answer(
             before.replaced.cancel();
         }
     }
-    let (outgoing, waiting) = Outgoing::new();
-    let connection = Connection {
+    let (outgoing, waiting) = SendHalf::new();
+    let connection = InboundConnection {
         shared: Arc::clone(&shared),
         from: hello.node,
         outgoing: Arc::new(outgoing),
@@ -146,14 +146,14 @@ async fn answer(
 
 type Welcomed = (
     v1::Hello,
-    FrameReader<tokio::io::ReadHalf<Box<dyn Stream>>>,
-    tokio::io::WriteHalf<Box<dyn Stream>>,
+    FrameReader<tokio::io::ReadHalf<Box<dyn PeerStream>>>,
+    tokio::io::WriteHalf<Box<dyn PeerStream>>,
 );
 
-async fn welcome(shared: &Shared, tcp: TcpStream) -> Result<Welcomed, HelloError> {
+async fn welcome(shared: &TransportState, tcp: TcpStream) -> Result<Welcomed, HelloError> {
     tcp.set_nodelay(true)?;
     let from = tcp.peer_addr()?.ip().to_canonical();
-    let stream: Box<dyn Stream> = match &shared.tls {
+    let stream: Box<dyn PeerStream> = match &shared.tls {
         None => Box::new(tcp),
         Some(tls) => {
             let stream = tls.acceptor.accept(tcp).await?;
@@ -167,7 +167,7 @@ async fn welcome(shared: &Shared, tcp: TcpStream) -> Result<Welcomed, HelloError
         }
     };
     let (reader, mut writer) = tokio::io::split(stream);
-    let mut reader = FrameReader::new(reader, IDLE_MAX);
+    let mut reader = FrameReader::new(reader, IDLE_TIMEOUT);
     let hello = hello::receive(&mut reader).await?;
     // First: a node that is a member by now has the id of its cluster, which is compared next.
     if let Some(reason) = shared.newcomer.objection(&shared.own, &hello, from) {
@@ -186,7 +186,7 @@ async fn welcome(shared: &Shared, tcp: TcpStream) -> Result<Welcomed, HelloError
 
 /// The reason to refuse a second process with the same node id: two such nodes would be one voter
 /// with two votes.
-fn second_of_its_id(shared: &Shared, hello: &v1::Hello) -> Option<String> {
+fn second_of_its_id(shared: &TransportState, hello: &v1::Hello) -> Option<String> {
     let callers = shared.callers.lock();
     let other = callers
         .get(&hello.node)
@@ -194,7 +194,7 @@ fn second_of_its_id(shared: &Shared, hello: &v1::Hello) -> Option<String> {
     let alive = other
         .last_received
         .get()
-        .is_some_and(|last_received| last_received > Instant::now() - IDLE_MAX);
+        .is_some_and(|last_received| last_received > Instant::now() - IDLE_TIMEOUT);
     alive.then(|| {
         format!(
             "another process is connected as node {}: each node needs its own id",
@@ -203,10 +203,10 @@ fn second_of_its_id(shared: &Shared, hello: &v1::Hello) -> Option<String> {
     })
 }
 
-struct Connection {
-    shared: Arc<Shared>,
+struct InboundConnection {
+    shared: Arc<TransportState>,
     from: u64,
-    outgoing: Arc<Outgoing>,
+    outgoing: Arc<SendHalf>,
     last_received: Arc<LastReceived>,
     closed: CancellationToken,
 }
@@ -214,7 +214,7 @@ struct Connection {
 /// Sends answers while the connection is open.
 #[derive(Clone)]
 struct Answerer {
-    outgoing: Arc<Outgoing>,
+    outgoing: Arc<SendHalf>,
     closed: CancellationToken,
 }
 
@@ -235,7 +235,7 @@ impl Answerer {
     }
 }
 
-impl Connection {
+impl InboundConnection {
     async fn read<R: tokio::io::AsyncRead + Unpin>(
         &self,
         mut reader: FrameReader<R>,
@@ -344,7 +344,7 @@ impl Connection {
 }
 
 /// Hands one-way messages to the application, one after the other.
-async fn take(shared: Arc<Shared>, from: u64, mut notifications: queue::Receiver) {
+async fn take(shared: Arc<TransportState>, from: u64, mut notifications: queue::Receiver) {
     let ended = shared.ended.clone();
     let taken = async {
         while let Some(body) = notifications.pop().await {

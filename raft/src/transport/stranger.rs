@@ -6,9 +6,9 @@
 use std::sync::Arc;
 
 use super::handler::NoopHandler;
-use super::newcomer::Newcomer;
-use super::tls::Tls;
-use super::{Identity, TlsError, Transport, TransportTls, random};
+use super::newcomer::JoinState;
+use super::tls::NodeTls;
+use super::{NodeIdentity, NodeTlsError, Transport, TransportTls, random};
 use crate::versions::Versions;
 
 /// The number of a stranger in handshakes. No node has it.
@@ -18,9 +18,9 @@ impl Transport {
     /// A transport that asks the nodes of all clusters named `cluster`.
     ///
     /// # Errors
-    /// [`TlsError`].
-    pub fn stranger(cluster: &str, tls: Option<&TransportTls>) -> Result<Transport, TlsError> {
-        let tls = tls.map(|files| Tls::load(files, cluster)).transpose()?;
+    /// [`NodeTlsError`].
+    pub fn stranger(cluster: &str, tls: Option<&TransportTls>) -> Result<Transport, NodeTlsError> {
+        let tls = tls.map(|files| NodeTls::load(files, cluster)).transpose()?;
         Ok(Self::stranger_with(cluster, tls))
     }
 
@@ -30,14 +30,14 @@ impl Transport {
         Self::stranger_with(&self.shared.own.cluster, self.shared.tls.clone())
     }
 
-    fn stranger_with(cluster: &str, tls: Option<Tls>) -> Transport {
-        let own = Identity {
+    fn stranger_with(cluster: &str, tls: Option<NodeTls>) -> Transport {
+        let own = NodeIdentity {
             cluster: cluster.to_owned(),
             node: STRANGER,
             run: random(),
             versions: Versions::default(),
         };
-        let (handler, newcomer) = (Arc::new(NoopHandler), Newcomer::new(true));
+        let (handler, newcomer) = (Arc::new(NoopHandler), JoinState::new(true));
         Self::new(own, None, String::new(), tls, handler, newcomer, None)
     }
 }

@@ -32,16 +32,16 @@ impl TransportTls {
     /// certificate carries the name of `cluster`: other nodes refuse a certificate without it.
     ///
     /// # Errors
-    /// [`TlsError`].
-    pub fn check(&self, cluster: &str) -> Result<bool, TlsError> {
+    /// [`NodeTlsError`].
+    pub fn check(&self, cluster: &str) -> Result<bool, NodeTlsError> {
         let chain = certificates(&self.cert)?;
-        Tls::load(self, cluster).map(|tls| tls.is_ours(Some(&chain)))
+        NodeTls::load(self, cluster).map(|tls| tls.is_ours(Some(&chain)))
     }
 }
 
 /// Reason why the files are not a valid TLS configuration.
 #[derive(Debug, thiserror::Error)]
-pub enum TlsError {
+pub enum NodeTlsError {
     /// A file cannot be read, or is not a PEM file of its kind.
     #[error("{path} cannot be used: {reason}")]
     File {
@@ -103,7 +103,7 @@ pub enum CertificateFault {
 }
 
 #[derive(Clone)]
-pub(crate) struct Tls {
+pub(crate) struct NodeTls {
     files: TransportTls,
     /// The certificates of this node, as they were read at its start.
     chain: Vec<CertificateDer<'static>>,
@@ -113,9 +113,9 @@ pub(crate) struct Tls {
     pub(crate) name: ServerName<'static>,
 }
 
-impl Tls {
-    pub(crate) fn load(files: &TransportTls, cluster: &str) -> Result<Tls, TlsError> {
-        let not_a_name = || TlsError::Cluster {
+impl NodeTls {
+    pub(crate) fn load(files: &TransportTls, cluster: &str) -> Result<NodeTls, NodeTlsError> {
+        let not_a_name = || NodeTlsError::Cluster {
             cluster: cluster.to_owned(),
         };
         if cluster.contains('.') {
@@ -130,7 +130,7 @@ impl Tls {
             roots.add(root).map_err(|e| file(&files.ca, &e))?;
         }
         let roots = Arc::new(roots);
-        let identity = |error: &dyn ToString| TlsError::Identity {
+        let identity = |error: &dyn ToString| NodeTlsError::Identity {
             reason: error.to_string(),
         };
         let provider = Arc::new(rustls::crypto::ring::default_provider());
@@ -151,7 +151,7 @@ impl Tls {
             .with_root_certificates(roots)
             .with_client_auth_cert(chain.clone(), key)
             .map_err(|e| identity(&e))?;
-        Ok(Tls {
+        Ok(NodeTls {
             files: files.clone(),
             chain,
             verifier: clients,
@@ -200,7 +200,7 @@ impl Tls {
     }
 }
 
-fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, NodeTlsError> {
     let found = CertificateDer::pem_file_iter(path)
         .and_then(Iterator::collect::<Result<Vec<_>, _>>)
         .map_err(|error| file(path, &pem_mistake(&error, "certificate")))?;
@@ -224,8 +224,8 @@ pub fn pem_mistake(error: &pem::Error, wanted: &str) -> String {
     }
 }
 
-fn file(path: &Path, error: &dyn ToString) -> TlsError {
-    TlsError::File {
+fn file(path: &Path, error: &dyn ToString) -> NodeTlsError {
+    NodeTlsError::File {
         path: path.to_owned(),
         reason: error.to_string(),
     }

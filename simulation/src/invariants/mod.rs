@@ -12,7 +12,7 @@ mod shared_messages_have_one_member;
 mod there_is_one_cluster;
 mod wills_come_once;
 
-use meridian_core::router::Stage;
+use meridian_core::router::MoveStage;
 use meridian_mqtt::packet::QoS;
 use meridian_mqtt::topic::{TopicFilter, TopicName};
 use meridian_node::node::Node;
@@ -141,7 +141,7 @@ fn node_left(cluster: &Cluster, id: u64, node: &Node, left: &mut Vec<String>) {
             continue;
         }
         let stage = map.stage(region);
-        if stage != Some(Stage::Routed) {
+        if stage != Some(MoveStage::Routed) {
             left.push(format!("{region} is {stage:?} on node {id}"));
         }
     }

@@ -34,7 +34,7 @@ pub fn append(path: &Path, lines: &[u8]) -> io::Result<()> {
 /// The file cannot be read or replaced, or a line is not a dead letter.
 pub fn erase(path: &Path, is_selected: impl Fn(&str, &str) -> bool) -> io::Result<u64> {
     let _writing = writing();
-    let is_selected = |event: &Subject| is_selected(&event.region, &event.device);
+    let is_selected = |event: &EventSubject| is_selected(&event.region, &event.device);
     let mut erased = 0;
     for_each_line(path, |_, event| {
         erased += u64::from(is_selected(event));
@@ -54,12 +54,12 @@ pub fn erase(path: &Path, is_selected: impl Fn(&str, &str) -> bool) -> io::Resul
 /// A line of the file. Other fields are skipped, however deep the attributes of a device are.
 #[derive(Deserialize)]
 struct Letter {
-    event: Subject,
+    event: EventSubject,
 }
 
 /// The device that an event is about. Both are empty for a message that names no device.
 #[derive(Deserialize)]
-struct Subject {
+struct EventSubject {
     #[serde(default)]
     region: String,
     #[serde(default)]
@@ -69,7 +69,7 @@ struct Subject {
 /// Calls `visit` with each line of a file of dead letters.
 fn for_each_line(
     path: &Path,
-    mut visit: impl FnMut(&[u8], &Subject) -> io::Result<()>,
+    mut visit: impl FnMut(&[u8], &EventSubject) -> io::Result<()>,
 ) -> io::Result<()> {
     let mut file = BufReader::new(File::open(path)?);
     let mut line = Vec::new();

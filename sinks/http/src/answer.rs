@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 use ureq::http::HeaderMap;
 
 /// Longest pause that a server can ask for.
-const PAUSE_MAX: Duration = Duration::from_secs(60 * 60);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(60 * 60);
 /// Characters of an answer that are shown to the operator.
 const SHOWN_CHARS_MAX: usize = 200;
 
@@ -22,7 +22,7 @@ pub fn retry_after(headers: &HeaderMap, now: SystemTime) -> Duration {
             .duration_since(now)
             .ok(),
     });
-    pause.unwrap_or_default().min(PAUSE_MAX)
+    pause.unwrap_or_default().min(RETRY_DELAY_MAX)
 }
 
 /// Returns the beginning of an answer's text, after a colon, for a message to the operator. Empty
@@ -50,7 +50,7 @@ mod tests {
             ("120", 120),
             ("Mon, 21 Dec 2026 10:02:00 GMT", 120),
             ("Mon, 21 Dec 2026 09:00:00 GMT", 0),
-            ("99999999", PAUSE_MAX.as_secs()),
+            ("99999999", RETRY_DELAY_MAX.as_secs()),
             ("-1", 0),
             ("soon", 0),
         ] {

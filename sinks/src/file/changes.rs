@@ -14,9 +14,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use crate::sink::Cursors;
 
 /// Longest time that another program needs to copy the file and to take it away.
-const COPY_MAX: Duration = Duration::from_secs(60);
+const COPY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time between two stored cursors.
-const STEP: Duration = Duration::from_secs(1);
+const CURSOR_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Whether `path` still leads to this file.
 pub(super) fn is_at(found: &Metadata, path: &Path) -> io::Result<bool> {
@@ -75,11 +75,11 @@ impl Recent {
     pub(super) fn note(&mut self, now: SystemTime, before: Cursors) {
         let is_older = |at: &SystemTime, age| now.duration_since(*at).is_ok_and(|of| of >= age);
         self.last = Some(now);
-        if (self.marks.back()).is_none_or(|(at, _)| is_older(at, STEP)) {
+        if (self.marks.back()).is_none_or(|(at, _)| is_older(at, CURSOR_INTERVAL)) {
             self.marks.push_back((now, before));
         }
         // The first mark may be older, so that it covers the whole time.
-        while (self.marks.get(1)).is_some_and(|(at, _)| is_older(at, COPY_MAX)) {
+        while (self.marks.get(1)).is_some_and(|(at, _)| is_older(at, COPY_TIMEOUT)) {
             self.marks.pop_front();
         }
     }
@@ -88,7 +88,7 @@ impl Recent {
     /// it had this status. `None` if there are no such events.
     pub(super) fn before_copy(&self, found: &Metadata) -> Option<Cursors> {
         let changed = u64::try_from(found.ctime()).unwrap_or(0);
-        let copied = UNIX_EPOCH + Duration::from_secs(changed).saturating_sub(COPY_MAX);
+        let copied = UNIX_EPOCH + Duration::from_secs(changed).saturating_sub(COPY_TIMEOUT);
         if self.last? < copied {
             return None;
         }
@@ -120,7 +120,7 @@ mod tests {
         assert_eq!(recent.before_copy(&found), Some(cursors(2400)));
         assert!(recent.marks.len() <= 62, "{}", recent.marks.len());
         let mut early = Recent::default();
-        early.note(changed - 2 * COPY_MAX, cursors(7));
+        early.note(changed - 2 * COPY_TIMEOUT, cursors(7));
         assert_eq!(early.before_copy(&found), None);
         early.note(changed, cursors(8));
         assert_eq!(early.before_copy(&found), Some(cursors(7)));

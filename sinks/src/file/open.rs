@@ -18,7 +18,7 @@ use crate::sink::Cursors;
 const WRITES_MAX: u32 = 5;
 
 #[derive(Debug)]
-pub(super) struct Open {
+pub(super) struct OpenFile {
     /// Writes go to its end, also after another program has emptied the file.
     file: File,
     /// Time of the first write; `None` while the file is empty.
@@ -29,7 +29,7 @@ pub(super) struct Open {
     pub(super) notice: Option<String>,
 }
 
-impl Open {
+impl OpenFile {
     /// Opens the file, and completes the steps that a kill interrupted.
     pub(super) fn new(options: &FileOptions) -> io::Result<Self> {
         create_folder(options.folder(), options.umask)?;
@@ -59,7 +59,7 @@ impl Open {
         // After a restart, the file keeps its age if the file system records a creation time.
         let created = file.metadata()?.created();
         let created = created.unwrap_or_else(|_| SystemTime::now());
-        let mut open = Open {
+        let mut open = OpenFile {
             file,
             since: (checkpoint.length > 0).then_some(created),
             checkpoint,
@@ -169,7 +169,7 @@ impl Open {
     /// its path now. `found` is the state of the open file.
     ///
     /// # Errors
-    /// The same as of [`Open::follow_changes`].
+    /// The same as of [`OpenFile::follow_changes`].
     fn begin_again(
         &mut self,
         options: &FileOptions,

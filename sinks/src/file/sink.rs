@@ -10,7 +10,7 @@ use tokio::sync::Mutex as AsyncMutex;
 use tokio::task::JoinHandle;
 
 use super::blocking::blocking;
-use super::open::Open;
+use super::open::OpenFile;
 use super::{FileFormat, FileOptions, spool};
 use crate::json;
 use crate::sink::{Confirmed, Cursors, DestinationScope, Record, Sink, SinkError};
@@ -23,7 +23,7 @@ const AGE_INTERVAL: Duration = Duration::from_secs(1);
 pub struct FileSink {
     options: FileOptions,
     /// Locked while an operation uses the disk.
-    open: Arc<AsyncMutex<Option<Open>>>,
+    open: Arc<AsyncMutex<Option<OpenFile>>>,
     notice: Arc<Mutex<Option<String>>>,
     ageing: Option<JoinHandle<()>>,
 }
@@ -44,7 +44,7 @@ impl FileSink {
     /// Runs disk operations on the open file. Errors name it.
     pub(super) async fn on_disk<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&FileOptions, &mut Option<Open>) -> io::Result<T> + Send + 'static,
+        work: impl FnOnce(&FileOptions, &mut Option<OpenFile>) -> io::Result<T> + Send + 'static,
     ) -> Result<T, SinkError> {
         let (options, notice) = (self.options.clone(), Arc::clone(&self.notice));
         // An abandoned write may still be in progress. Its end is awaited here and not in the
@@ -91,7 +91,7 @@ impl Sink for FileSink {
                 // The checkpoint is right all the same, and the next lines read it.
                 tracing::debug!(%error, "Could not follow a change of the file");
             }
-            let mut opened = Open::new(options)?;
+            let mut opened = OpenFile::new(options)?;
             opened.notice = opened.notice.or(notice);
             let cursors = opened.cursors();
             *open = Some(opened);
@@ -150,7 +150,7 @@ impl Sink for FileSink {
 }
 
 /// Rotates the file when it reaches its age, also while no events arrive.
-async fn rotate_when_old(options: FileOptions, watched: Weak<AsyncMutex<Option<Open>>>) {
+async fn rotate_when_old(options: FileOptions, watched: Weak<AsyncMutex<Option<OpenFile>>>) {
     let mut tick = tokio::time::interval(AGE_INTERVAL);
     loop {
         tick.tick().await;

@@ -8,16 +8,16 @@ use tonic::codec::{Codec, EncodeBuf, Encoder};
 use tonic_prost::ProstDecoder;
 
 /// The codec for the call `Write`. A request is an encoded `WriteRequest`.
-pub(super) struct Encoded;
+pub(super) struct WriteCodec;
 
-impl Codec for Encoded {
+impl Codec for WriteCodec {
     type Encode = Vec<u8>;
     type Decode = WriteResponse;
-    type Encoder = Encoded;
+    type Encoder = WriteCodec;
     type Decoder = ProstDecoder<WriteResponse>;
 
     fn encoder(&mut self) -> Self::Encoder {
-        Encoded
+        WriteCodec
     }
 
     fn decoder(&mut self) -> Self::Decoder {
@@ -25,7 +25,7 @@ impl Codec for Encoded {
     }
 }
 
-impl Encoder for Encoded {
+impl Encoder for WriteCodec {
     type Item = Vec<u8>;
     type Error = Status;
 

@@ -21,17 +21,17 @@ use ureq::http::Uri;
 use ureq::http::uri::PathAndQuery;
 
 use super::GrpcOptions;
-use super::codec::Encoded;
+use super::codec::WriteCodec;
 use super::service::event_receiver_client::EventReceiverClient;
 use crate::sink::SinkError;
-use crate::stream::{Stream, read_secret};
+use crate::stream::{RemoteStream, read_secret};
 
 /// The protocol that TLS must negotiate (ALPN).
 const HTTP_2: &[u8] = b"h2";
 /// The path of the call `Write`.
 const WRITE: &str = "/meridian.sink.v1.EventReceiver/Write";
 
-pub(super) struct Connection {
+pub(super) struct GrpcConnection {
     client: EventReceiverClient<Channel>,
     /// Sends the requests that are encoded already, over the same connection.
     writer: Grpc<Channel>,
@@ -40,7 +40,7 @@ pub(super) struct Connection {
     options: GrpcOptions,
 }
 
-impl Connection {
+impl GrpcConnection {
     pub(super) async fn open(options: &GrpcOptions) -> Result<Self, SinkError> {
         let token = options.token_file.as_deref().map(read_secret).transpose()?;
         let token = token
@@ -67,7 +67,7 @@ impl Connection {
         let channel = endpoint.connect_with_connector(Once(Some(stream))).await;
         let channel =
             channel.map_err(|error| SinkError::Retry(format!("{}: {error}", options.server)))?;
-        Ok(Connection {
+        Ok(GrpcConnection {
             writer: Grpc::new(channel.clone()),
             client: EventReceiverClient::new(channel),
             token,
@@ -90,7 +90,7 @@ impl Connection {
         let is_ready = self.writer.ready().await;
         is_ready.map_err(|error| self.failed(&Status::from_error(error.into())))?;
         let path = PathAndQuery::from_static(WRITE);
-        let answer = self.writer.unary(request, path, Encoded).await;
+        let answer = self.writer.unary(request, path, WriteCodec).await;
         answer
             .map(tonic::Response::into_inner)
             .map_err(|status| self.failed(&status))
@@ -147,7 +147,7 @@ type Broken = Arc<Mutex<Option<io::Error>>>;
 
 /// A stream that records the first error.
 struct Noting {
-    stream: Box<dyn Stream>,
+    stream: Box<dyn RemoteStream>,
     broken: Broken,
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ureq::http::Uri;
 
-use crate::stream::{Scheme, Server, TlsFiles};
+use crate::stream::{RemoteServer, Scheme, TlsFiles};
 
 const SCHEME: Scheme = Scheme {
     plain: ("http", 80),
@@ -22,7 +22,7 @@ pub struct GrpcOptions {
     pub token_file: Option<PathBuf>,
     /// The sink's name.
     pub(super) sink: String,
-    pub(super) server: Server,
+    pub(super) server: RemoteServer,
     /// Scheme, host and port of the calls.
     pub(super) origin: Uri,
 }
@@ -34,7 +34,7 @@ impl GrpcOptions {
     /// # Errors
     /// A message that says why the URL is not valid.
     pub fn new(sink: &str, url: &str, files: TlsFiles) -> Result<Self, String> {
-        let (server, path) = Server::parse(url, SCHEME, files)?;
+        let (server, path) = RemoteServer::parse(url, SCHEME, files)?;
         if !path.is_empty() {
             return Err("must end after the port: the paths of gRPC are fixed".into());
         }

@@ -12,7 +12,7 @@ const REQUEST_BYTES_MAX: usize = 2 << 20;
 const EVENT_BYTES: usize = 256;
 
 /// A request to a receiver.
-pub(super) struct Request {
+pub(super) struct GrpcRequest {
     /// The encoded `WriteRequest`.
     pub(super) encoded: Vec<u8>,
     /// Number of its events.
@@ -22,7 +22,12 @@ pub(super) struct Request {
 }
 
 /// Splits a batch into requests. Together, they move the cursors from `from` to `to`.
-pub(super) fn requests(sink: &str, batch: &[Record], from: &Cursors, to: &Cursors) -> Vec<Request> {
+pub(super) fn requests(
+    sink: &str,
+    batch: &[Record],
+    from: &Cursors,
+    to: &Cursors,
+) -> Vec<GrpcRequest> {
     requests_of(sink, batch, from, to, REQUEST_BYTES_MAX)
 }
 
@@ -32,7 +37,7 @@ fn requests_of(
     from: &Cursors,
     to: &Cursors,
     bytes_max: usize,
-) -> Vec<Request> {
+) -> Vec<GrpcRequest> {
     let cursor = |shard: &str| from.get(shard).copied().unwrap_or(0);
     let moved: Cursors = to
         .iter()
@@ -49,7 +54,7 @@ fn requests_of(
             cursors_after: after,
             replay,
         };
-        Request::new(encoded, events, rest)
+        GrpcRequest::new(encoded, events, rest)
     };
     let mut requests = Vec::new();
     let room = (batch.len() * EVENT_BYTES).min(REQUEST_BYTES_MAX);
@@ -81,12 +86,12 @@ fn requests_of(
     requests
 }
 
-impl Request {
+impl GrpcRequest {
     /// Completes a request that begins with `events` encoded events. The fields of a message may
     /// have any order.
     fn new(mut encoded: Vec<u8>, events: usize, rest: WriteRequest) -> Self {
         rest.encode(&mut encoded).expect("a Vec takes all");
-        Request {
+        GrpcRequest {
             encoded,
             events,
             cursors_after: rest.cursors_after,

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use meridian_proto::sink::v1::{OpenRequest, WriteResponse};
 
 use super::GrpcOptions;
-use super::connection::Connection;
-use super::request::{Request, requests};
+use super::connection::GrpcConnection;
+use super::request::{GrpcRequest, requests};
 use crate::cursor_store::CursorStore;
 use crate::dead_letters::DeadLetters;
 use crate::sink::{
@@ -25,11 +25,11 @@ pub struct GrpcSink {
     skipped: Vec<(Record, String)>,
     /// Number of these that were stored, and that no result of a write has yet.
     uncounted: u64,
-    open: Option<Open>,
+    open: Option<OpenGrpc>,
 }
 
-struct Open {
-    connection: Connection,
+struct OpenGrpc {
+    connection: GrpcConnection,
     /// The cursors as last confirmed, by the receiver or by the broker's own storage.
     cursors: Cursors,
     keeps_cursors: bool,
@@ -78,7 +78,7 @@ impl Sink for GrpcSink {
         self.open = None;
         // Left over if the disk was full. The receiver does not ask for them again.
         self.store_skipped(0).await?;
-        let mut connection = Connection::open(&self.options).await?;
+        let mut connection = GrpcConnection::open(&self.options).await?;
         let answer = connection
             .ask(OpenRequest {
                 sink: self.options.sink.clone(),
@@ -91,7 +91,7 @@ impl Sink for GrpcSink {
         } else {
             self.cursors.read(shards)?
         };
-        self.open = Some(Open {
+        self.open = Some(OpenGrpc {
             connection,
             cursors: cursors.clone(),
             keeps_cursors: answer.keeps_cursors,
@@ -117,7 +117,7 @@ impl Sink for GrpcSink {
         let mut unspent = (0, 0);
         let mut unsent = batch;
         for request in requests(&self.options.sink, batch, &open.cursors, cursors) {
-            let Request {
+            let GrpcRequest {
                 encoded,
                 events,
                 cursors_after: next,
@@ -166,7 +166,7 @@ impl Sink for GrpcSink {
     }
 
     async fn test(&self) -> Result<String, SinkError> {
-        let mut connection = Connection::open(&self.options).await?;
+        let mut connection = GrpcConnection::open(&self.options).await?;
         let request = OpenRequest {
             sink: self.options.sink.clone(),
             shards: Vec::new(),

@@ -16,7 +16,7 @@ use super::options::codecs;
 use crate::sink::{Cursors, SinkError};
 
 #[derive(Debug, Serialize, Deserialize)]
-struct Cursor {
+struct KafkaCursor {
     next_offset: u64,
 }
 
@@ -152,7 +152,7 @@ fn note(cursors: &mut Cursors, message: &BorrowedMessage<'_>, sink: &str) -> Res
     let (Some(shard), Some(value)) = (ours, message.payload()) else {
         return Ok(());
     };
-    let cursor: Cursor = serde_json::from_slice(value).map_err(|error| {
+    let cursor: KafkaCursor = serde_json::from_slice(value).map_err(|error| {
         SinkError::Blocked(format!("the cursor of {shard} is invalid: {error}"))
     })?;
     let furthest = cursors.entry(shard.to_owned()).or_default();

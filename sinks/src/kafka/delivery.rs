@@ -9,38 +9,38 @@ use rdkafka::producer::future_producer::OwnedDeliveryResult;
 use rdkafka::producer::{DeliveryFuture, FutureProducer, FutureRecord, Producer as _};
 
 use super::client::{Quiet, lacks_right, sink_error};
-use super::encode::Encoded;
+use super::encode::KafkaRecord;
 use crate::sink::SinkError;
 
 /// Pause before a retry while librdkafka's queue is full.
-const ROOM_PAUSE: Duration = Duration::from_millis(5);
+const QUEUE_RETRY_DELAY: Duration = Duration::from_millis(5);
 
-pub(super) type Client = Arc<FutureProducer<Quiet>>;
+pub(super) type KafkaProducer = Arc<FutureProducer<Quiet>>;
 
 /// Reasons why records were not acknowledged.
-pub(super) enum Undelivered {
+pub(super) enum DeliveryFailures {
     /// Their transaction has failed. librdkafka returns the reason only at the commit.
     TransactionFailed,
     /// Any other reason.
     Error(SinkError),
 }
 
-impl From<Undelivered> for SinkError {
-    fn from(undelivered: Undelivered) -> Self {
+impl From<DeliveryFailures> for SinkError {
+    fn from(undelivered: DeliveryFailures) -> Self {
         match undelivered {
-            Undelivered::TransactionFailed => {
+            DeliveryFailures::TransactionFailed => {
                 SinkError::Retry("the producer has dropped the records".into())
             }
-            Undelivered::Error(error) => error,
+            DeliveryFailures::Error(error) => error,
         }
     }
 }
 
 /// Sends events. [`confirmed`] waits for their acknowledgements.
 pub(super) async fn send_events<'a>(
-    producer: &Client,
-    records: impl Iterator<Item = &'a Encoded<'a>>,
-) -> Result<Vec<DeliveryFuture>, Undelivered> {
+    producer: &KafkaProducer,
+    records: impl Iterator<Item = &'a KafkaRecord<'a>>,
+) -> Result<Vec<DeliveryFuture>, DeliveryFailures> {
     let mut deliveries = Vec::new();
     for record in records {
         let out = FutureRecord::to(&record.topic)
@@ -55,10 +55,10 @@ pub(super) async fn send_events<'a>(
 
 /// Sends records with keys and texts to one topic. [`confirmed`] waits for their acknowledgements.
 pub(super) async fn send_texts(
-    producer: &Client,
+    producer: &KafkaProducer,
     topic: &str,
     records: &[(String, String)],
-) -> Result<Vec<DeliveryFuture>, Undelivered> {
+) -> Result<Vec<DeliveryFuture>, DeliveryFailures> {
     let mut deliveries = Vec::with_capacity(records.len());
     for (key, value) in records {
         let out = FutureRecord::to(topic).key(key).payload(value);
@@ -69,7 +69,7 @@ pub(super) async fn send_texts(
 
 /// Commits the transaction, or returns the reason why it has failed.
 pub(super) async fn commit(
-    producer: &Client,
+    producer: &KafkaProducer,
     timeout: Duration,
     transaction: &str,
 ) -> Result<(), SinkError> {
@@ -88,9 +88,9 @@ pub(super) async fn commit(
 
 /// Sends one record, and waits while librdkafka's queue is full.
 async fn send<K, V>(
-    producer: &Client,
+    producer: &KafkaProducer,
     mut record: FutureRecord<'_, K, V>,
-) -> Result<DeliveryFuture, Undelivered>
+) -> Result<DeliveryFuture, DeliveryFailures>
 where
     K: ToBytes + ?Sized + Sync,
     V: ToBytes + ?Sized + Sync,
@@ -100,22 +100,22 @@ where
             Ok(delivery) => return Ok(delivery),
             Err((KafkaError::MessageProduction(RDKafkaErrorCode::QueueFull), back)) => {
                 record = back;
-                tokio::time::sleep(ROOM_PAUSE).await;
+                tokio::time::sleep(QUEUE_RETRY_DELAY).await;
             }
             // The cluster has refused an earlier record of the transaction.
             Err((KafkaError::MessageProduction(RDKafkaErrorCode::State), _)) => {
-                return Err(Undelivered::TransactionFailed);
+                return Err(DeliveryFailures::TransactionFailed);
             }
             Err((error, _)) => {
                 let error = sink_error("could not send a record", &error);
-                return Err(Undelivered::Error(error));
+                return Err(DeliveryFailures::Error(error));
             }
         }
     }
 }
 
 /// Waits until all replicas have acknowledged the records.
-pub(super) async fn confirmed(deliveries: Vec<DeliveryFuture>) -> Result<(), Undelivered> {
+pub(super) async fn confirmed(deliveries: Vec<DeliveryFuture>) -> Result<(), DeliveryFailures> {
     for delivery in deliveries {
         let answer = answer(delivery).await?;
         answer.map_err(|(error, record)| undelivered(&error, record.topic()))?;
@@ -124,7 +124,7 @@ pub(super) async fn confirmed(deliveries: Vec<DeliveryFuture>) -> Result<(), Und
 }
 
 /// Checks the right to write to a topic. `probe` is the producer of the function with that name.
-pub(super) async fn may_write(probe: &Client, topic: &str) -> Result<(), Undelivered> {
+pub(super) async fn may_write(probe: &KafkaProducer, topic: &str) -> Result<(), DeliveryFailures> {
     let record = ("meridian sink test".to_owned(), String::new());
     for delivery in send_texts(probe, topic, &[record]).await? {
         match answer(delivery).await? {
@@ -139,17 +139,19 @@ pub(super) async fn may_write(probe: &Client, topic: &str) -> Result<(), Undeliv
     Ok(())
 }
 
-async fn answer(delivery: DeliveryFuture) -> Result<OwnedDeliveryResult, Undelivered> {
+async fn answer(delivery: DeliveryFuture) -> Result<OwnedDeliveryResult, DeliveryFailures> {
     let stopped = || SinkError::Retry("the producer has stopped".into());
-    delivery.await.map_err(|_| Undelivered::Error(stopped()))
+    delivery
+        .await
+        .map_err(|_| DeliveryFailures::Error(stopped()))
 }
 
-fn undelivered(error: &KafkaError, topic: &str) -> Undelivered {
+fn undelivered(error: &KafkaError, topic: &str) -> DeliveryFailures {
     match error.rdkafka_error_code() {
-        Some(RDKafkaErrorCode::PurgeQueue) => Undelivered::TransactionFailed,
+        Some(RDKafkaErrorCode::PurgeQueue) => DeliveryFailures::TransactionFailed,
         Some(RDKafkaErrorCode::TopicAuthorizationFailed) => {
-            Undelivered::Error(lacks_right("Write", &format!("the topic {topic}")))
+            DeliveryFailures::Error(lacks_right("Write", &format!("the topic {topic}")))
         }
-        _ => Undelivered::Error(sink_error("a record was not acknowledged", error)),
+        _ => DeliveryFailures::Error(sink_error("a record was not acknowledged", error)),
     }
 }

@@ -9,7 +9,7 @@ use meridian_proto::v1::{Alert, EnrichedPosition};
 use prost::Message as _;
 use rdkafka::message::{Header, OwnedHeaders};
 
-use super::Format;
+use super::ValueFormat;
 use crate::json;
 use crate::sink::{Content, Event, Record};
 
@@ -26,7 +26,7 @@ const JSON_BYTES: usize = 512;
 type Pair<'a> = (Cow<'a, str>, Cow<'a, [u8]>);
 
 /// One encoded record.
-pub(super) struct Encoded<'a> {
+pub(super) struct KafkaRecord<'a> {
     pub(super) topic: String,
     pub(super) shard: &'a str,
     /// The device name. All records of a device go to one partition, which keeps their order. The
@@ -38,15 +38,15 @@ pub(super) struct Encoded<'a> {
     headers: Vec<Pair<'a>>,
 }
 
-impl<'a> Encoded<'a> {
-    pub(super) fn new(record: &'a Record, topic: String, format: Format) -> Self {
+impl<'a> KafkaRecord<'a> {
+    pub(super) fn new(record: &'a Record, topic: String, format: ValueFormat) -> Self {
         match &record.content {
             Content::Event(event) => Self::event(record, event, topic, format),
             Content::Message(message) => Self::message(record, message, topic),
         }
     }
 
-    fn event(record: &'a Record, event: &'a Event, topic: String, format: Format) -> Self {
+    fn event(record: &'a Record, event: &'a Event, topic: String, format: ValueFormat) -> Self {
         let (event_id, device, region, ts_ms, schema) = match event {
             Event::Position(EnrichedPosition {
                 event_id,
@@ -71,12 +71,12 @@ impl<'a> Encoded<'a> {
             }
         };
         let (value, content_type) = match format {
-            Format::Json => {
+            ValueFormat::Json => {
                 let mut value = Vec::with_capacity(JSON_BYTES);
                 json::write_event(&mut value, event);
                 (value, "application/json")
             }
-            Format::Protobuf => {
+            ValueFormat::Protobuf => {
                 let value = match event {
                     Event::Position(position) => position.encode_to_vec(),
                     Event::Alert(alert) => alert.encode_to_vec(),
@@ -84,7 +84,7 @@ impl<'a> Encoded<'a> {
                 (value, "application/x-protobuf")
             }
         };
-        Encoded {
+        KafkaRecord {
             topic,
             shard: &record.shard,
             key: device,
@@ -114,7 +114,7 @@ impl<'a> Encoded<'a> {
             let name = format!("{USER}{}", property.name);
             headers.push((Cow::Owned(name), Cow::Borrowed(property.value.as_bytes())));
         }
-        Encoded {
+        KafkaRecord {
             topic,
             shard: &record.shard,
             key: key.map_or("", String::as_str),

@@ -20,6 +20,6 @@ mod tokens;
 mod topics;
 mod trial;
 
-pub use options::{Format, KafkaOptions};
+pub use options::{KafkaOptions, ValueFormat};
 pub use sink::KafkaSink;
 pub use tokens::{AwsKeys, ClientCredentials, TokenSource};

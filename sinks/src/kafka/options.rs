@@ -8,12 +8,12 @@ use std::time::Duration;
 use rdkafka::error::KafkaError;
 
 use super::naming::Naming;
-use super::tokens::{TokenSource, Tokens};
+use super::tokens::{AccessTokens, TokenSource};
 use crate::sink::{Content, Record};
 
 /// Encoding of record values.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Format {
+pub enum ValueFormat {
     /// The same JSON that MQTT subscribers get.
     #[default]
     Json,
@@ -39,7 +39,7 @@ pub struct KafkaOptions {
     /// Replicas of each partition of new topics; `None` uses the cluster's default.
     pub replication: Option<i32>,
     /// Encoding of record values. Default JSON.
-    pub format: Format,
+    pub format: ValueFormat,
     /// Whether records and cursor are committed in one transaction. Default false.
     pub transactional: bool,
     /// Time limit for one request, and for the acknowledgement of a record. Default 30s.
@@ -47,7 +47,7 @@ pub struct KafkaOptions {
     naming: Option<Naming>,
     message_naming: Option<Naming>,
     /// Access tokens, if the brokers require them.
-    tokens: Option<Arc<Tokens>>,
+    tokens: Option<Arc<AccessTokens>>,
     /// Additional librdkafka properties, for example for TLS and SASL.
     properties: BTreeMap<String, String>,
     /// Properties whose values are in files.
@@ -91,7 +91,7 @@ impl KafkaOptions {
             topics_max: 100,
             partitions: None,
             replication: None,
-            format: Format::default(),
+            format: ValueFormat::default(),
             transactional: false,
             timeout: Duration::from_secs(30),
             naming: None,
@@ -132,10 +132,10 @@ impl KafkaOptions {
     /// `security.protocol`, the connection uses TLS. To be called before
     /// [`KafkaOptions::property`].
     pub fn authenticate(&mut self, tokens: TokenSource) {
-        self.tokens = Some(Tokens::new(tokens));
+        self.tokens = Some(AccessTokens::new(tokens));
     }
 
-    pub(super) fn tokens(&self) -> Option<&Arc<Tokens>> {
+    pub(super) fn tokens(&self) -> Option<&Arc<AccessTokens>> {
         self.tokens.as_ref()
     }
 

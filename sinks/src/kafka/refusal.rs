@@ -31,7 +31,7 @@ pub(super) async fn unless_refused<T>(
     }
     let (sender, mut rejection) = watch::channel(Rejection::default());
     let context = ErrorContext { rejection: sender };
-    let _listener = Listener(Some(create_producer(options, &common(options)?, context)?));
+    let _listener = ErrorListener(Some(create_producer(options, &common(options)?, context)?));
     let reason = tokio::select! {
         done = work => return done,
         Ok(rejection) = rejection.wait_for(|rejection| rejection.by_all) => rejection.reason.clone(),
@@ -43,9 +43,9 @@ pub(super) async fn unless_refused<T>(
 }
 
 /// A producer, because it is the only librdkafka client here that polls for its callbacks.
-struct Listener(Option<Arc<FutureProducer<ErrorContext>>>);
+struct ErrorListener(Option<Arc<FutureProducer<ErrorContext>>>);
 
-impl Drop for Listener {
+impl Drop for ErrorListener {
     fn drop(&mut self) {
         end(self.0.take());
     }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::KafkaOptions;
 use super::cluster;
-use super::topics::{Limits, limits, prepare};
+use super::topics::{TopicLimits, limits, prepare};
 use crate::sink::{Content, Event, Record, SinkError};
 
 /// The topics that are ready for writes.
@@ -12,12 +12,12 @@ use crate::sink::{Content, Event, Record, SinkError};
 /// Topics of the template are created with their first event, up to [`KafkaOptions::topics_max`].
 /// Events beyond that limit, and events whose topic the cluster refuses, go to the two common
 /// topics. Devices can therefore neither create topics without limit nor delay other devices.
-pub(super) struct Routes {
+pub(super) struct TopicRoutes {
     positions: String,
     alerts: String,
     /// Created with the first message, because most sinks get none.
     messages: String,
-    ready: BTreeMap<String, Limits>,
+    ready: BTreeMap<String, TopicLimits>,
     /// Names that the cluster refused.
     refused: BTreeSet<String>,
     /// All topics with this sink's prefix, and the refused names. Refused names count towards the
@@ -25,7 +25,7 @@ pub(super) struct Routes {
     counted: BTreeSet<String>,
 }
 
-impl Routes {
+impl TopicRoutes {
     /// Opens the two common topics, and creates them if they are missing.
     pub(super) async fn open(options: &KafkaOptions) -> Result<Self, SinkError> {
         let mut counted = cluster::topics(options).await?;
@@ -40,7 +40,7 @@ impl Routes {
         counted.extend(common.clone());
         counted.insert(options.cursors_topic());
         let [positions, alerts] = common;
-        Ok(Routes {
+        Ok(TopicRoutes {
             positions,
             alerts,
             messages: options.messages_topic(),
@@ -119,7 +119,7 @@ impl Routes {
     }
 
     /// Returns the topic for an event, and the limits of that topic.
-    pub(super) fn of(&self, options: &KafkaOptions, record: &Record) -> (&str, Limits) {
+    pub(super) fn of(&self, options: &KafkaOptions, record: &Record) -> (&str, TopicLimits) {
         let common = match record.content {
             Content::Event(Event::Position(_)) => &self.positions,
             Content::Event(Event::Alert(_)) => &self.alerts,

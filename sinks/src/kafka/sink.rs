@@ -9,10 +9,12 @@ use tokio::task::JoinSet;
 use super::KafkaOptions;
 use super::client::{end, lacks_right, producer, prompt_producer, sink_error};
 use super::cursors;
-use super::delivery::{Client, Undelivered, commit, confirmed, send_events, send_texts};
-use super::encode::Encoded;
+use super::delivery::{
+    DeliveryFailures, KafkaProducer, commit, confirmed, send_events, send_texts,
+};
+use super::encode::KafkaRecord;
 use super::refusal::unless_refused;
-use super::routes::Routes;
+use super::routes::TopicRoutes;
 use super::trial::check_writes;
 use crate::clock::now_ms;
 use crate::dead_letters::DeadLetters;
@@ -24,11 +26,11 @@ use crate::sink::{
 pub struct KafkaSink {
     options: KafkaOptions,
     dead_letters: DeadLetters,
-    open: Option<Open>,
+    open: Option<OpenKafka>,
     /// The current attempt to open the cluster, with its shards. If the caller gives up, the
     /// attempt continues, and the next call gets its result. New attempts each time would never
     /// finish on a slow cluster, and each would fence off the one before.
-    opening: JoinSet<(Vec<String>, Result<Open, SinkError>)>,
+    opening: JoinSet<(Vec<String>, Result<OpenKafka, SinkError>)>,
 }
 
 /// The producer of all events, without transactions.
@@ -36,17 +38,17 @@ const EVENTS: &str = "events";
 /// The producer of all cursors, without transactions.
 const CURSORS: &str = "cursors";
 
-struct Open {
+struct OpenKafka {
     /// Producers by shard. Without transactions, there are only [`EVENTS`] and [`CURSORS`].
-    producers: BTreeMap<String, Client>,
+    producers: BTreeMap<String, KafkaProducer>,
     /// Largest batch of records that the producers send, bytes.
     batch_bytes_max: usize,
-    routes: Routes,
+    routes: TopicRoutes,
     /// The cursors as stored in the cluster.
     cursors: Cursors,
 }
 
-impl Drop for Open {
+impl Drop for OpenKafka {
     fn drop(&mut self) {
         end(std::mem::take(&mut self.producers));
     }
@@ -70,15 +72,15 @@ impl KafkaSink {
     fn encode<'a>(
         &self,
         batch: &'a [Record],
-        routes: &Routes,
-    ) -> (Vec<Encoded<'a>>, Vec<(&'a Record, String)>) {
+        routes: &TopicRoutes,
+    ) -> (Vec<KafkaRecord<'a>>, Vec<(&'a Record, String)>) {
         let (mut good, mut dead) = (Vec::new(), Vec::new());
         let now_ms = now_ms();
         for record in batch {
             let (topic, limits) = routes.of(&self.options, record);
             let earliest_ms = now_ms.saturating_sub(limits.behind_ms_max).max(0);
             let taken_ms = earliest_ms..=now_ms.saturating_add(limits.ahead_ms_max);
-            let encoded = Encoded::new(record, topic.to_owned(), self.options.format);
+            let encoded = KafkaRecord::new(record, topic.to_owned(), self.options.format);
             let bytes = encoded.bytes();
             if bytes > limits.batch_bytes_max {
                 let max = limits.batch_bytes_max;
@@ -187,7 +189,7 @@ impl Sink for KafkaSink {
             options.cursors_topic(),
         ];
         let read = async {
-            Routes::open(options).await?;
+            TopicRoutes::open(options).await?;
             check_writes(options, &topics).await?;
             let options = options.clone();
             waiting(move || {
@@ -210,8 +212,8 @@ impl Sink for KafkaSink {
     }
 }
 
-async fn open(options: &KafkaOptions, shards: &[String]) -> Result<Open, SinkError> {
-    let routes = Routes::open(options).await?;
+async fn open(options: &KafkaOptions, shards: &[String]) -> Result<OpenKafka, SinkError> {
+    let routes = TopicRoutes::open(options).await?;
     let batch_bytes_max = routes.batch_bytes_max();
     let (options, shards) = (options.clone(), shards.to_vec());
     waiting(move || {
@@ -219,7 +221,7 @@ async fn open(options: &KafkaOptions, shards: &[String]) -> Result<Open, SinkErr
         // Read the cursors only now. The new producers have fenced off a former writer, so its last
         // transaction is committed or aborted.
         let cursors = cursors::read(&options)?;
-        Ok(Open {
+        Ok(OpenKafka {
             producers,
             batch_bytes_max,
             routes,
@@ -243,7 +245,7 @@ fn producers(
     options: &KafkaOptions,
     batch_bytes_max: usize,
     shards: &[String],
-) -> Result<BTreeMap<String, Client>, SinkError> {
+) -> Result<BTreeMap<String, KafkaProducer>, SinkError> {
     if !options.transactional {
         return Ok(BTreeMap::from([
             (EVENTS.to_owned(), producer(options, batch_bytes_max, None)?),
@@ -264,8 +266,8 @@ fn transactional(
     options: &KafkaOptions,
     batch_bytes_max: usize,
     id: &str,
-) -> Result<Client, SinkError> {
-    let producer: Client = producer(options, batch_bytes_max, Some(id))?;
+) -> Result<KafkaProducer, SinkError> {
+    let producer: KafkaProducer = producer(options, batch_bytes_max, Some(id))?;
     let initialised = producer.init_transactions(options.timeout);
     initialised.map_err(|error| match error.rdkafka_error_code() {
         Some(RDKafkaErrorCode::TransactionalIdAuthorizationFailed) => {
@@ -276,7 +278,7 @@ fn transactional(
     Ok(producer)
 }
 
-impl Open {
+impl OpenKafka {
     /// Creates new producers if a topic accepts only smaller batches than the present ones send.
     async fn fit_producers(&mut self, options: &KafkaOptions) -> Result<(), SinkError> {
         let batch_bytes_max = self.routes.batch_bytes_max();
@@ -296,8 +298,8 @@ impl KafkaSink {
     /// Commits records and cursor in one transaction.
     async fn transaction<'a>(
         &self,
-        producer: &Client,
-        records: impl Iterator<Item = &'a Encoded<'a>>,
+        producer: &KafkaProducer,
+        records: impl Iterator<Item = &'a KafkaRecord<'a>>,
         shard: &str,
         moved: &Cursors,
     ) -> Result<(), SinkError> {
@@ -311,7 +313,7 @@ impl KafkaSink {
             confirmed(deliveries).await
         };
         let delivered = delivered.await;
-        if let Err(Undelivered::Error(error)) = delivered {
+        if let Err(DeliveryFailures::Error(error)) = delivered {
             return Err(error);
         }
         // The next open fences this producer, and then reads whether the transaction was committed.
@@ -321,9 +323,9 @@ impl KafkaSink {
 
     async fn send_cursors(
         &self,
-        producer: &Client,
+        producer: &KafkaProducer,
         moved: &Cursors,
-    ) -> Result<Vec<DeliveryFuture>, Undelivered> {
+    ) -> Result<Vec<DeliveryFuture>, DeliveryFailures> {
         let record = |(shard, next): (&String, &u64)| {
             let key = cursors::key(&self.options.sink, shard);
             (key, cursors::value(*next))

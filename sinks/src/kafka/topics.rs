@@ -34,7 +34,7 @@ const NO_LIMIT: i64 = i64::MAX;
 
 /// The limits of an event topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Limits {
+pub(super) struct TopicLimits {
     /// Size of one batch of records, and so of one record, bytes.
     pub(super) batch_bytes_max: usize,
     /// How far the time of a record may be ahead of the broker's clock, milliseconds.
@@ -43,7 +43,7 @@ pub(super) struct Limits {
     pub(super) behind_ms_max: i64,
 }
 
-impl Limits {
+impl TopicLimits {
     fn of(topic: &ConfigResource) -> Self {
         let value = |name: &str| topic.get(name)?.value.as_deref();
         let number = |name: &str| value(name)?.parse::<i64>().ok();
@@ -55,7 +55,7 @@ impl Limits {
             None | Some(NO_LIMIT) => both_ms_max,
             Some(own) => own,
         };
-        Limits {
+        TopicLimits {
             batch_bytes_max: bytes.unwrap_or(BATCH_BYTES_MAX),
             ahead_ms_max: of_side("message.timestamp.after.max.ms"),
             behind_ms_max: of_side("message.timestamp.before.max.ms"),
@@ -66,7 +66,7 @@ impl Limits {
 /// Pause before the settings of a new topic are read again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// Time in which all brokers should know a topic that another node has just created.
-const KNOWN_AFTER: Duration = Duration::from_secs(2);
+const NEW_TOPIC_DELAY: Duration = Duration::from_secs(2);
 
 /// Creates the missing ones of these event topics, and the cursor topic. Returns for each event
 /// topic, in the same order, its limits, or the reason why the sink cannot use it.
@@ -77,7 +77,7 @@ pub(super) async fn prepare(
     options: &KafkaOptions,
     existing: &BTreeSet<String>,
     events: &[String],
-) -> Result<Vec<Result<Limits, SinkError>>, SinkError> {
+) -> Result<Vec<Result<TopicLimits, SinkError>>, SinkError> {
     let admin = admin(options)?;
     let cursors = options.cursors_topic();
     let names = events.iter().map(String::as_str).chain([&*cursors]);
@@ -88,16 +88,16 @@ pub(super) async fn prepare(
         .filter(|&name| !existing.contains(name));
     let absent: Vec<&str> = absent.collect();
     let refused = create(options, &admin, &absent).await?;
-    let patience = AdminOptions::new().request_timeout(Some(options.timeout));
+    let request_options = AdminOptions::new().request_timeout(Some(options.timeout));
     let is_created = refused.len() < absent.len();
     let known_after = if is_created {
         options.timeout / 2
     } else {
-        KNOWN_AFTER
+        NEW_TOPIC_DELAY
     };
     let deadline = Instant::now() + known_after.min(options.timeout / 2);
     let found = loop {
-        let found = describe(&admin, &patience, &names).await?;
+        let found = describe(&admin, &request_options, &names).await?;
         // The topic was just created, and this broker does not know it yet.
         let awaited = |&name: &&str| !found.contains_key(name) && !refused.contains_key(name);
         if !names.iter().any(awaited) || Instant::now() >= deadline {
@@ -133,7 +133,7 @@ pub(super) async fn prepare(
         )));
     }
     let limits = events.iter().map(|name| {
-        let limits = found.get(name).map(Limits::of);
+        let limits = found.get(name).map(TopicLimits::of);
         limits.ok_or_else(|| unusable(name, "Write and DescribeConfigs"))
     });
     Ok(limits.collect())
@@ -205,13 +205,13 @@ fn refused(
 pub(super) async fn limits(
     options: &KafkaOptions,
     names: &[&str],
-) -> Result<BTreeMap<String, Limits>, SinkError> {
+) -> Result<BTreeMap<String, TopicLimits>, SinkError> {
     let admin = admin(options)?;
-    let patience = AdminOptions::new().request_timeout(Some(options.timeout));
-    let found = describe(&admin, &patience, names).await?;
+    let request_options = AdminOptions::new().request_timeout(Some(options.timeout));
+    let found = describe(&admin, &request_options, names).await?;
     let limits = found.into_iter();
     Ok(limits
-        .map(|(name, settings)| (name, Limits::of(&settings)))
+        .map(|(name, settings)| (name, TopicLimits::of(&settings)))
         .collect())
 }
 
@@ -219,14 +219,14 @@ pub(super) async fn limits(
 /// may not read its settings.
 async fn describe(
     admin: &AdminClient<Quiet>,
-    patience: &AdminOptions,
+    request_options: &AdminOptions,
     names: &[&str],
 ) -> Result<BTreeMap<String, ConfigResource>, SinkError> {
     let topics: Vec<_> = names
         .iter()
         .map(|&topic| ResourceSpecifier::Topic(topic))
         .collect();
-    let settings = admin.describe_configs(&topics, patience).await;
+    let settings = admin.describe_configs(&topics, request_options).await;
     let settings = settings
         .map_err(|error| sink_error("could not read the configuration of the topics", &error))?;
     let mut found = BTreeMap::new();
@@ -247,7 +247,7 @@ mod tests {
     use super::*;
     use rdkafka::admin::{ConfigEntry, ConfigSource};
 
-    fn limits(settings: &[(&str, &str)]) -> Limits {
+    fn limits(settings: &[(&str, &str)]) -> TopicLimits {
         let entry = |(name, value): &(&str, &str)| ConfigEntry {
             name: (*name).to_owned(),
             value: Some((*value).to_owned()),
@@ -256,7 +256,7 @@ mod tests {
             is_default: true,
             is_sensitive: false,
         };
-        Limits::of(&ConfigResource {
+        TopicLimits::of(&ConfigResource {
             specifier: OwnedResourceSpecifier::Topic("t".into()),
             entries: settings.iter().map(entry).collect(),
         })

@@ -2,7 +2,7 @@
 
 use super::KafkaOptions;
 use super::client::{end, probe};
-use super::delivery::{Client, may_write};
+use super::delivery::{KafkaProducer, may_write};
 use crate::sink::SinkError;
 
 /// Fails if this user may not write to one of the topics.
@@ -20,7 +20,7 @@ pub(super) async fn check_writes(
 }
 
 /// A producer of [`probe`], until it is dropped.
-struct Probe(Option<Client>);
+struct Probe(Option<KafkaProducer>);
 
 impl Drop for Probe {
     fn drop(&mut self) {

@@ -19,9 +19,9 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep_until};
 
 use super::MqttOptions;
-use super::flight::{Flight, Limits, Message, Settled};
+use super::flight::{BridgeMessage, Flight, RemoteLimits, Settled};
 use crate::sink::SinkError;
-use crate::stream::{Server, Stream, read_secret};
+use crate::stream::{RemoteServer, RemoteStream, read_secret};
 
 /// Keep-alive interval in the CONNECT. An MQTT 5.0 broker may set another one. Two pings are sent
 /// in each interval.
@@ -36,14 +36,14 @@ const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// A handle to the connection's task. Dropping it sends a DISCONNECT, and cancels a batch in
 /// progress.
 #[derive(Debug)]
-pub(super) struct Connection {
+pub(super) struct BridgeConnection {
     jobs: mpsc::Sender<Job>,
-    limits: Limits,
+    limits: RemoteLimits,
 }
 
 #[derive(Debug)]
 struct Job {
-    messages: Vec<Message>,
+    messages: Vec<BridgeMessage>,
     answer: oneshot::Sender<Result<Settled, SinkError>>,
 }
 
@@ -54,17 +54,17 @@ struct BatchInProgress {
     answer: oneshot::Sender<Result<Settled, SinkError>>,
 }
 
-impl Connection {
+impl BridgeConnection {
     /// Connects, and waits for a successful CONNACK.
     pub(super) async fn open(options: &MqttOptions) -> Result<Self, SinkError> {
         let connect = connect_packet(options)?;
-        let mut link = Link::new(options).await?;
+        let mut link = BufferedSocket::new(options).await?;
         link.encode(&connect)?;
         link.flush().await?;
         let limits = link.connack(options).await?;
         let (jobs, waiting) = mpsc::channel(1);
         tokio::spawn(async move { link.run(limits, waiting).await });
-        Ok(Connection { jobs, limits })
+        Ok(BridgeConnection { jobs, limits })
     }
 
     /// Number of messages without a PUBACK that the remote broker allows.
@@ -79,7 +79,7 @@ impl Connection {
 
     /// Publishes the messages, and returns when all are answered, or when a part was answered and
     /// the time limit is near. If the caller drops the future, the connection ends.
-    pub(super) async fn publish(&self, messages: Vec<Message>) -> Result<Settled, SinkError> {
+    pub(super) async fn publish(&self, messages: Vec<BridgeMessage>) -> Result<Settled, SinkError> {
         let closed = || SinkError::Retry("the connection to the broker was closed".into());
         let (answer, answered) = oneshot::channel();
         let job = Job { messages, answer };
@@ -89,19 +89,19 @@ impl Connection {
 }
 
 /// The socket with its input and output buffers.
-struct Link {
-    server: Server,
+struct BufferedSocket {
+    server: RemoteServer,
     /// Time limit for a batch.
     timeout: Duration,
-    reader: ReadHalf<Box<dyn Stream>>,
-    writer: WriteHalf<Box<dyn Stream>>,
+    reader: ReadHalf<Box<dyn RemoteStream>>,
+    writer: WriteHalf<Box<dyn RemoteStream>>,
     session: ClientSession,
 }
 
-impl Link {
+impl BufferedSocket {
     async fn new(options: &MqttOptions) -> Result<Self, SinkError> {
         let (reader, writer) = split(options.server.connect().await?);
-        Ok(Link {
+        Ok(BufferedSocket {
             server: options.server.clone(),
             timeout: options.timeout,
             reader,
@@ -121,7 +121,7 @@ impl Link {
     }
 
     /// Waits for the CONNACK.
-    async fn connack(&mut self, options: &MqttOptions) -> Result<Limits, SinkError> {
+    async fn connack(&mut self, options: &MqttOptions) -> Result<RemoteLimits, SinkError> {
         loop {
             match self.decoded()? {
                 Some(Packet::ConnAck(connack)) => return agreed(&connack, options),
@@ -149,7 +149,7 @@ impl Link {
     }
 
     /// Runs until the connection ends or its handle is dropped.
-    async fn run(mut self, limits: Limits, mut waiting: mpsc::Receiver<Job>) {
+    async fn run(mut self, limits: RemoteLimits, mut waiting: mpsc::Receiver<Job>) {
         let mut batch = None;
         let ended = self.serve(limits, &mut waiting, &mut batch).await;
         match (ended, batch) {
@@ -176,7 +176,7 @@ impl Link {
 
     async fn serve(
         &mut self,
-        limits: Limits,
+        limits: RemoteLimits,
         waiting: &mut mpsc::Receiver<Job>,
         batch: &mut Option<BatchInProgress>,
     ) -> Result<(), SinkError> {
@@ -304,7 +304,7 @@ fn connect_packet(options: &MqttOptions) -> Result<Packet, SinkError> {
 }
 
 /// Reads the limits from the CONNACK.
-fn agreed(connack: &ConnAck, options: &MqttOptions) -> Result<Limits, SinkError> {
+fn agreed(connack: &ConnAck, options: &MqttOptions) -> Result<RemoteLimits, SinkError> {
     let properties = &connack.properties;
     if connack.reason.is_error() {
         return Err(refused(connack));
@@ -320,7 +320,7 @@ fn agreed(connack: &ConnAck, options: &MqttOptions) -> Result<Limits, SinkError>
     let window = properties
         .receive_maximum
         .map_or(WINDOW_MAX, |max| max.get());
-    Ok(Limits {
+    Ok(RemoteLimits {
         version: options.version,
         window: window.min(WINDOW_MAX),
         packet_bytes_max: properties.maximum_packet_size.unwrap_or(PACKET_BYTES_MAX),

@@ -16,7 +16,7 @@ const OUT_BYTES_MAX: usize = 64 << 10;
 
 /// The message for one event, or for one message of a client.
 #[derive(Debug, Clone)]
-pub(super) struct Message {
+pub(super) struct BridgeMessage {
     /// Index of the event in the batch.
     pub(super) index: usize,
     pub(super) topic: TopicName,
@@ -28,7 +28,7 @@ pub(super) struct Message {
 
 /// The limits that the remote broker has set in its CONNACK.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Limits {
+pub(super) struct RemoteLimits {
     pub(super) version: Version,
     /// Number of messages that may be without a PUBACK at a time.
     pub(super) window: u16,
@@ -37,7 +37,7 @@ pub(super) struct Limits {
 }
 
 /// Events of a batch that the remote broker rejects permanently, with the reason.
-pub(super) type Refused = Vec<(usize, String)>;
+pub(super) type RejectedEvents = Vec<(usize, String)>;
 
 /// The result of a batch.
 #[derive(Debug)]
@@ -46,17 +46,17 @@ pub(super) struct Settled {
     /// it. `None` if it has answered all events.
     pub(super) again: Option<usize>,
     /// Only events before `again`.
-    pub(super) refused: Refused,
+    pub(super) refused: RejectedEvents,
 }
 
 /// The state of one batch; see the module documentation.
 #[derive(Debug)]
 pub(super) struct Flight {
-    limits: Limits,
+    limits: RemoteLimits,
     /// Index of the first event.
     first: usize,
     /// The messages that were not sent yet.
-    messages: std::vec::IntoIter<Message>,
+    messages: std::vec::IntoIter<BridgeMessage>,
     /// The first message that the remote broker did not accept, and the reason. No further messages
     /// are sent then.
     failed: Option<(usize, SinkError)>,
@@ -66,11 +66,11 @@ pub(super) struct Flight {
     free: Vec<PacketId>,
     /// Index and topic of each event in flight. The position is the packet identifier minus one.
     under_way: Vec<Option<(usize, TopicName)>>,
-    refused: Refused,
+    refused: RejectedEvents,
 }
 
 impl Flight {
-    pub(super) fn new(messages: Vec<Message>, limits: Limits) -> Self {
+    pub(super) fn new(messages: Vec<BridgeMessage>, limits: RemoteLimits) -> Self {
         let window = limits.window.max(1);
         Flight {
             limits,
@@ -210,7 +210,7 @@ fn slot(id: PacketId) -> usize {
     usize::from(id.get()) - 1
 }
 
-fn publish(message: Message, id: PacketId, version: Version) -> Packet {
+fn publish(message: BridgeMessage, id: PacketId, version: Version) -> Packet {
     let properties = match version {
         Version::V311 => None,
         Version::V5 => Some(Box::new(message.properties)),
@@ -227,8 +227,8 @@ mod tests {
     use super::*;
     use meridian_mqtt::codec::{Decoder, PACKET_BYTES_MAX};
 
-    fn messages(count: usize) -> Vec<Message> {
-        let message = |index: usize| Message {
+    fn messages(count: usize) -> Vec<BridgeMessage> {
+        let message = |index: usize| BridgeMessage {
             index,
             topic: TopicName::from_static("t"),
             payload: Bytes::from(index.to_string()),
@@ -239,7 +239,7 @@ mod tests {
     }
 
     fn flight(count: usize, window: u16) -> Flight {
-        let limits = Limits {
+        let limits = RemoteLimits {
             version: Version::V5,
             window,
             packet_bytes_max: PACKET_BYTES_MAX,
@@ -335,7 +335,7 @@ mod tests {
     fn a_message_above_the_packet_limit_of_the_remote_broker_is_not_sent() {
         let mut all = messages(3);
         all[1].payload = Bytes::from(vec![b'x'; 200]);
-        let limits = Limits {
+        let limits = RemoteLimits {
             version: Version::V5,
             window: 10,
             packet_bytes_max: 100,

@@ -8,7 +8,7 @@ use ring::digest;
 
 use super::topic::Topics;
 use crate::hex::hex;
-use crate::stream::{Scheme, Server, TlsFiles};
+use crate::stream::{RemoteServer, Scheme, TlsFiles};
 
 const SCHEME: Scheme = Scheme {
     plain: ("mqtt", 1883),
@@ -25,7 +25,7 @@ pub struct MqttOptions {
     pub retain: bool,
     /// Number of messages in a second, for brokers that limit it. Default no limit.
     pub rate: Option<u32>,
-    pub(super) server: Server,
+    pub(super) server: RemoteServer,
     pub(super) client_id: String,
     pub(super) username: Option<String>,
     /// The file is read at each connect.
@@ -46,7 +46,7 @@ impl MqttOptions {
     /// # Errors
     /// A message that says why the URL is not valid.
     pub fn new(url: &str, files: TlsFiles, client_id: &str) -> Result<Self, String> {
-        let (server, path) = Server::parse(url, SCHEME, files)?;
+        let (server, path) = RemoteServer::parse(url, SCHEME, files)?;
         if !path.is_empty() {
             return Err("must end after the port: set the topic with the key topic".into());
         }

@@ -13,7 +13,7 @@ const SECOND: Duration = Duration::from_secs(1);
 
 /// The pace of one sink.
 #[derive(Debug)]
-pub(super) struct Pace {
+pub(super) struct SendPace {
     /// The configured limit.
     max: usize,
     /// Messages in a second.
@@ -26,10 +26,10 @@ pub(super) struct Pace {
     waited: bool,
 }
 
-impl Pace {
+impl SendPace {
     pub(super) fn new(rate: Option<u32>) -> Self {
         let max = rate.map_or(usize::MAX, |rate| rate.max(1) as usize);
-        Pace {
+        SendPace {
             max,
             messages: max,
             batches: 0,
@@ -83,7 +83,7 @@ mod tests {
     #[test]
     fn the_pace_follows_what_the_broker_accepts_and_stays_below_the_configured_one() {
         let started = Instant::now();
-        let mut pace = Pace::new(None);
+        let mut pace = SendPace::new(None);
         for _ in 0..3 {
             assert_eq!(pace.begin(started, 1000), (usize::MAX, Duration::ZERO));
             pace.hold(1000);
@@ -100,7 +100,7 @@ mod tests {
             pace.hold(100);
         }
         assert_eq!(pace.messages, 200);
-        let mut pace = Pace::new(Some(150));
+        let mut pace = SendPace::new(Some(150));
         pace.fall(0);
         assert_eq!(pace.messages, 1);
         (0..1000).for_each(|_| pace.hold(150));
@@ -110,7 +110,7 @@ mod tests {
     #[test]
     fn batches_smaller_than_the_pace_follow_each_other_sooner() {
         let started = Instant::now();
-        let mut pace = Pace::new(Some(5000));
+        let mut pace = SendPace::new(Some(5000));
         assert_eq!(pace.begin(started, 1000), (5000, Duration::ZERO));
         assert_eq!(pace.begin(started, 1000), (5000, SECOND / 5));
         pace.fall(2000);

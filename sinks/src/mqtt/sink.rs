@@ -10,9 +10,9 @@ use meridian_proto::sink::v1::{Message as Published, UserProperty};
 use tokio::time::Instant;
 
 use super::MqttOptions;
-use super::connection::Connection;
-use super::flight::Message;
-use super::pace::Pace;
+use super::connection::BridgeConnection;
+use super::flight::BridgeMessage;
+use super::pace::SendPace;
 use crate::clock::now_ms;
 use crate::cursor_store::CursorStore;
 use crate::dead_letters::DeadLetters;
@@ -29,8 +29,8 @@ pub struct MqttSink {
     options: MqttOptions,
     cursors: Arc<dyn CursorStore>,
     dead_letters: DeadLetters,
-    connection: Option<Connection>,
-    pace: Pace,
+    connection: Option<BridgeConnection>,
+    pace: SendPace,
 }
 
 impl MqttSink {
@@ -43,7 +43,7 @@ impl MqttSink {
         dead_letters: DeadLetters,
     ) -> Self {
         MqttSink {
-            pace: Pace::new(options.rate),
+            pace: SendPace::new(options.rate),
             options,
             cursors,
             dead_letters,
@@ -53,24 +53,24 @@ impl MqttSink {
 
     /// Returns the open connection, or opens a new one. A connection that ended while idle
     /// therefore does not count as a failed batch.
-    async fn connection(&mut self) -> Result<&Connection, SinkError> {
-        let open = self.connection.take().filter(Connection::is_open);
+    async fn connection(&mut self) -> Result<&BridgeConnection, SinkError> {
+        let open = self.connection.take().filter(BridgeConnection::is_open);
         let connection = match open {
             Some(connection) => connection,
-            None => Connection::open(&self.options).await?,
+            None => BridgeConnection::open(&self.options).await?,
         };
         Ok(self.connection.insert(connection))
     }
 
     /// Returns the message for a record. `None` if there is nothing to send.
-    fn message(&self, index: usize, record: &Record) -> Result<Option<Message>, String> {
+    fn message(&self, index: usize, record: &Record) -> Result<Option<BridgeMessage>, String> {
         match &record.content {
             Content::Event(event) => self.event(index, record, event).map(Some),
             Content::Message(published) => self.forwarded(index, published),
         }
     }
 
-    fn event(&self, index: usize, record: &Record, event: &Event) -> Result<Message, String> {
+    fn event(&self, index: usize, record: &Record, event: &Event) -> Result<BridgeMessage, String> {
         let topic = self.options.topics.of(record);
         let mut payload = Vec::with_capacity(512);
         json::write_event(&mut payload, event);
@@ -80,7 +80,7 @@ impl MqttSink {
         };
         // The payload contains the id, too. Omit the property if the id is not valid MQTT text.
         let event_id = text(event_id).ok();
-        Ok(Message {
+        Ok(BridgeMessage {
             index,
             topic: topic.map_err(|error| error.to_string())?,
             payload: Bytes::from(payload),
@@ -99,7 +99,11 @@ impl MqttSink {
 
     /// Returns a message of a client unaltered, except for this sink's mark. `None` if the message
     /// has expired, or if the sink has forwarded it before and another broker has sent it back.
-    fn forwarded(&self, index: usize, published: &Published) -> Result<Option<Message>, String> {
+    fn forwarded(
+        &self,
+        index: usize,
+        published: &Published,
+    ) -> Result<Option<BridgeMessage>, String> {
         let mark = &self.options.mark;
         let is_mark = |property: &UserProperty| property.name == VIA && property.value == *mark;
         if published.user_properties.iter().any(is_mark) {
@@ -117,7 +121,7 @@ impl MqttSink {
         user.push((Text::from_static(VIA), text(mark)?));
         let content_type = published.content_type.as_deref().map(text);
         let response_topic = published.response_topic.as_deref().map(topic_name);
-        Ok(Some(Message {
+        Ok(Some(BridgeMessage {
             index,
             topic: topic_name(&published.topic)?,
             payload: published.payload.clone(),
@@ -222,7 +226,7 @@ impl Sink for MqttSink {
     async fn test(&self) -> Result<String, SinkError> {
         let mut options = self.options.clone();
         options.client_id.push_str("-test");
-        let connection = Connection::open(&options).await?;
+        let connection = BridgeConnection::open(&options).await?;
         let window = connection.window();
         Ok(format!(
             "the broker accepts the client {} and {window} messages at a time; the right to publish is checked with the first event",

@@ -17,26 +17,26 @@ use object_store::client::{
 use tokio::task::JoinSet;
 
 use crate::sink::SinkError;
-use crate::stream::Server;
+use crate::stream::RemoteServer;
 
 /// Longest body of an answer. Objects are read in smaller parts.
 const ANSWER_BYTES_MAX: usize = 32 << 20;
 
 #[derive(Debug, Clone)]
-pub(super) struct Client {
-    pub(super) server: Server,
+pub(super) struct ObjectClient {
+    pub(super) server: RemoteServer,
     /// Time limit for one request, with its connection and the whole answer.
     pub(super) timeout: Duration,
 }
 
-impl HttpConnector for Client {
+impl HttpConnector for ObjectClient {
     fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
         Ok(HttpClient::new(self.clone()))
     }
 }
 
 #[async_trait]
-impl HttpService for Client {
+impl HttpService for ObjectClient {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let late = |_| {
             let (server, timeout) = (&self.server, self.timeout);
@@ -48,7 +48,7 @@ impl HttpService for Client {
     }
 }
 
-impl Client {
+impl ObjectClient {
     async fn exchange(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let host = request.uri().authority().map_or("", |of| of.as_str());
         let host = HeaderValue::from_str(host);

@@ -19,7 +19,7 @@ use tokio::fs::File;
 use tokio::io::AsyncReadExt as _;
 
 use super::BucketOptions;
-use super::client::Client;
+use super::client::ObjectClient;
 use super::failure::{asks_for_checksum, failure};
 use super::options::{NO_TOKEN, fits_header};
 use crate::sink::SinkError;
@@ -69,7 +69,7 @@ impl Folder {
     /// # Errors
     /// The file of the secret key or of the session token cannot be read.
     pub fn in_bucket(options: &BucketOptions) -> Result<Self, SinkError> {
-        let client = Client {
+        let client = ObjectClient {
             server: options.server.clone(),
             timeout: options.timeout,
         };

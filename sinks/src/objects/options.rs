@@ -10,7 +10,7 @@ use object_store::path::Path;
 use ureq::http::Uri;
 
 use crate::secret::ConfiguredSecret;
-use crate::stream::{Scheme, Server, TlsFiles};
+use crate::stream::{RemoteServer, Scheme, TlsFiles};
 
 const SCHEME: Scheme = Scheme {
     plain: ("http", 80),
@@ -54,7 +54,7 @@ pub struct BucketOptions {
     pub(super) region: String,
     /// Scheme, host and port, without the port that the scheme implies.
     pub(super) origin: String,
-    pub(super) server: Server,
+    pub(super) server: RemoteServer,
     pub(super) access_key_id: String,
     /// The secret key, which may change between two connects.
     pub(super) secret: ConfiguredSecret,
@@ -185,11 +185,11 @@ fn parse_endpoint(
     url: &str,
     ca: Option<PathBuf>,
     allow_cleartext: bool,
-) -> Result<(Server, String), String> {
+) -> Result<(RemoteServer, String), String> {
     if url.contains('@') {
         return Err("must not contain credentials: set access_key_id and secret_access_key".into());
     }
-    let (mut server, path) = Server::parse(url, SCHEME, TlsFiles { ca, pair: None })?;
+    let (mut server, path) = RemoteServer::parse(url, SCHEME, TlsFiles { ca, pair: None })?;
     if !path.is_empty() {
         return Err("must end after the port: the bucket is part of path".into());
     }

@@ -13,25 +13,25 @@ use tokio::task::JoinHandle;
 
 use super::RedisOptions;
 use crate::sink::{Cursors, SinkError};
-use crate::stream::{Server, read_secret, refused_by_tls};
+use crate::stream::{RemoteServer, read_secret, refused_by_tls};
 
 /// Time that the other servers have to answer before the last one is asked again.
-const HEAD_START: Duration = Duration::from_secs(1);
+const LAST_SERVER_DELAY: Duration = Duration::from_secs(1);
 
-pub(super) struct Connection {
+pub(super) struct RedisConnection {
     pub(super) client: MultiplexedConnection,
-    pub(super) server: Server,
+    pub(super) server: RemoteServer,
     task: JoinHandle<()>,
 }
 
-impl Drop for Connection {
+impl Drop for RedisConnection {
     fn drop(&mut self) {
         // Without this, a server that hangs would keep the socket open until it responds.
         self.task.abort();
     }
 }
 
-impl Connection {
+impl RedisConnection {
     /// Maps an error of the client to a sink error.
     pub(super) fn failed(&self, error: &RedisError) -> SinkError {
         sink_error(&self.server, error)
@@ -75,8 +75,8 @@ pub(super) fn parse_cursors(
 /// Connects, authenticates and selects the database.
 pub(super) async fn connect(
     options: &RedisOptions,
-    server: &Server,
-) -> Result<Connection, SinkError> {
+    server: &RemoteServer,
+) -> Result<RedisConnection, SinkError> {
     let mut info = RedisConnectionInfo::default().set_db(options.database.into());
     if let Some(username) = &options.username {
         info = info.set_username(username);
@@ -90,7 +90,7 @@ pub(super) async fn connect(
     let opened = MultiplexedConnection::new_with_config(&info, stream, config).await;
     let (client, drive) = opened.map_err(|error| sink_error(server, &error))?;
     let task = tokio::spawn(drive);
-    Ok(Connection {
+    Ok(RedisConnection {
         client,
         server: server.clone(),
         task,
@@ -100,13 +100,13 @@ pub(super) async fn connect(
 /// Connects to the first of these servers that answers. Asks the server `last` after the others.
 pub(super) async fn connect_any<'a>(
     options: &RedisOptions,
-    servers: impl Iterator<Item = &'a Server>,
+    servers: impl Iterator<Item = &'a RemoteServer>,
     last: Option<&str>,
-) -> Result<Connection, SinkError> {
+) -> Result<RedisConnection, SinkError> {
     let attempts = servers.map(|server| {
         Box::pin(async move {
             if last == Some(&*server.to_string()) {
-                tokio::time::sleep(HEAD_START).await;
+                tokio::time::sleep(LAST_SERVER_DELAY).await;
             }
             connect(options, server).await
         })
@@ -115,7 +115,7 @@ pub(super) async fn connect_any<'a>(
     Ok(first)
 }
 
-fn sink_error(server: &Server, error: &RedisError) -> SinkError {
+fn sink_error(server: &RemoteServer, error: &RedisError) -> SinkError {
     let message = format!("{server}: {error}");
     // The client keeps no cause, and errors from a script contain the server's error code only in
     // their text.

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::stream::{Scheme, Server, TlsFiles};
+use crate::stream::{RemoteServer, Scheme, TlsFiles};
 
 const SCHEME: Scheme = Scheme {
     plain: ("redis", 6379),
@@ -21,7 +21,7 @@ pub struct RedisOptions {
     /// Default never.
     pub ttl: Option<Duration>,
     /// The server, or some nodes of a cluster.
-    pub(super) servers: Vec<Server>,
+    pub(super) servers: Vec<RemoteServer>,
     pub(super) database: u16,
     pub(super) username: Option<String>,
     /// The file is read at each connect.
@@ -41,7 +41,7 @@ impl RedisOptions {
         let mut servers = Vec::new();
         for host in hosts.split(',') {
             let url = format!("{scheme}://{}/{path}", host.trim());
-            servers.push(Server::parse(&url, SCHEME, files.clone())?.0);
+            servers.push(RemoteServer::parse(&url, SCHEME, files.clone())?.0);
         }
         let database = match path.trim_start_matches('/') {
             "" => Ok(0),

@@ -17,12 +17,12 @@ use crate::sink::Event;
 const LAT_DEG_MAX: f64 = 85.051_128_78;
 
 /// The newest position of a device, and its fix.
-pub(super) type Newest<'a> = (&'a EnrichedPosition, &'a Position);
+pub(super) type NewestPosition<'a> = (&'a EnrichedPosition, &'a Position);
 
 /// Returns the newest position of each device in the batch. Skips late positions, because a newer
 /// one was already written.
-pub(super) fn newest<'a>(batch: impl Iterator<Item = &'a Event>) -> Vec<Newest<'a>> {
-    let mut newest: HashMap<&str, Newest<'a>> = HashMap::new();
+pub(super) fn newest<'a>(batch: impl Iterator<Item = &'a Event>) -> Vec<NewestPosition<'a>> {
+    let mut newest: HashMap<&str, NewestPosition<'a>> = HashMap::new();
     for event in batch {
         let Event::Position(position) = event else {
             continue;
@@ -46,7 +46,7 @@ pub(super) fn newest<'a>(batch: impl Iterator<Item = &'a Event>) -> Vec<Newest<'
 }
 
 /// One position as the scripts expect it.
-pub(super) struct Row<'a> {
+pub(super) struct RedisRow<'a> {
     pub(super) region: &'a str,
     pub(super) device: &'a str,
     pub(super) time: String,
@@ -59,15 +59,15 @@ pub(super) struct Row<'a> {
     pub(super) fields: Vec<Cow<'a, [u8]>>,
 }
 
-impl<'a> Row<'a> {
-    pub(super) fn new((position, fix): Newest<'a>, ttl: Option<Duration>) -> Self {
+impl<'a> RedisRow<'a> {
+    pub(super) fn new((position, fix): NewestPosition<'a>, ttl: Option<Duration>) -> Self {
         let degree = |degree| match fix.lat_deg.abs() <= LAT_DEG_MAX {
             true => f64::to_string(&degree),
             false => String::new(),
         };
         let fields = POSITION_HASH.fields(position);
         let fields = fields.flat_map(|(column, value)| [column.name.as_bytes().into(), value]);
-        Row {
+        RedisRow {
             region: &position.region,
             device: &position.device,
             time: fix.ts_ms.to_string(),
@@ -139,7 +139,7 @@ mod tests {
                 position: Some(fix.clone()),
                 ..EnrichedPosition::default()
             };
-            let row = Row::new((&position, &fix), None);
+            let row = RedisRow::new((&position, &fix), None);
             let arguments = row.arguments().to_redis_args().into_iter();
             let texts = arguments.map(|bytes| String::from_utf8(bytes).unwrap());
             texts.collect::<Vec<String>>()

@@ -5,38 +5,38 @@ use futures::future::try_join_all;
 use meridian_proto::sink::v1::Message;
 
 use super::RedisOptions;
-use super::cluster::Cluster;
-use super::connection::{Connection, connect_any};
+use super::cluster::RedisCluster;
+use super::connection::{RedisConnection, connect_any};
 use super::messages;
-use super::positions::{Newest, Row, newest};
+use super::positions::{NewestPosition, RedisRow, newest};
 use super::trial;
 use crate::clock::now_ms;
 use crate::sink::{
     Confirmed, Content, Cursors, DestinationScope, Record, Sink, SinkError, moved_cursors,
     take_open,
 };
-use crate::stream::Server;
+use crate::stream::RemoteServer;
 
 /// Keeps the last position of every device and the last message of every topic in Redis.
 pub struct RedisSink {
     options: RedisOptions,
     script: Script,
-    open: Option<Open>,
+    open: Option<OpenRedis>,
     /// The masters of the cluster at the last open. They are asked, too, if the configured nodes do
     /// not answer.
-    masters: Vec<Server>,
+    masters: Vec<RemoteServer>,
     /// The node that was asked for the masters at the last open. It may have lost its cluster, so
     /// the others are asked first.
     asked: Option<String>,
 }
 
-enum Open {
+enum OpenRedis {
     Server {
-        connection: Connection,
+        connection: RedisConnection,
         /// The cursors as stored on the server.
         cursors: Cursors,
     },
-    Cluster(Box<Cluster>),
+    Cluster(Box<RedisCluster>),
 }
 
 impl RedisSink {
@@ -65,14 +65,14 @@ impl RedisSink {
             let open = &open;
             writes.push(async move {
                 match open {
-                    Open::Server { connection, .. } => {
+                    OpenRedis::Server { connection, .. } => {
                         let mut call = messages::SCRIPT.prepare_invoke();
                         call.key(key).arg(arguments);
                         let mut client = connection.client.clone();
                         let written: RedisResult<()> = call.invoke_async(&mut client).await;
                         written.map_err(|error| connection.failed(&error))
                     }
-                    Open::Cluster(cluster) => cluster.write_message(&key, &arguments).await,
+                    OpenRedis::Cluster(cluster) => cluster.write_message(&key, &arguments).await,
                 }
             });
         }
@@ -82,14 +82,14 @@ impl RedisSink {
     }
 
     /// Connects to the server, or to the cluster that it belongs to. `asked` is as in the sink.
-    async fn connect(&self, asked: &mut Option<String>) -> Result<Open, SinkError> {
+    async fn connect(&self, asked: &mut Option<String>) -> Result<OpenRedis, SinkError> {
         let configured = &self.options.servers;
         let servers = configured.iter().chain(&self.masters);
         let connection = connect_any(&self.options, servers, asked.as_deref()).await?;
         if connection.is_in_cluster().await? {
             *asked = Some(connection.server.to_string());
-            let cluster = Cluster::open(&self.options, &connection).await?;
-            return Ok(Open::Cluster(Box::new(cluster)));
+            let cluster = RedisCluster::open(&self.options, &connection).await?;
+            return Ok(OpenRedis::Cluster(Box::new(cluster)));
         }
         if configured.len() > 1 {
             return Err(SinkError::Blocked(format!(
@@ -98,7 +98,7 @@ impl RedisSink {
             )));
         }
         let cursors = connection.cursors(&self.options.cursors_key()).await?;
-        Ok(Open::Server {
+        Ok(OpenRedis::Server {
             connection,
             cursors,
         })
@@ -107,19 +107,19 @@ impl RedisSink {
     /// Writes positions and cursors to the server or to the cluster.
     async fn write_positions(
         &mut self,
-        newest: &[Newest<'_>],
+        newest: &[NewestPosition<'_>],
         cursors: &Cursors,
     ) -> Result<Confirmed, SinkError> {
         let mut open = take_open(&mut self.open)?;
         match &mut open {
-            Open::Server {
+            OpenRedis::Server {
                 connection,
                 cursors: stored,
             } => {
                 let written = self.write_to_server(connection, stored, newest, cursors);
                 written.await?;
             }
-            Open::Cluster(cluster) => cluster.write(newest, cursors, now_ms()).await?,
+            OpenRedis::Cluster(cluster) => cluster.write(newest, cursors, now_ms()).await?,
         }
         self.open = Some(open);
         Ok(Confirmed::default())
@@ -128,9 +128,9 @@ impl RedisSink {
     /// Writes positions and cursors with one script.
     async fn write_to_server(
         &self,
-        connection: &Connection,
+        connection: &RedisConnection,
         stored: &mut Cursors,
-        newest: &[Newest<'_>],
+        newest: &[NewestPosition<'_>],
         cursors: &Cursors,
     ) -> Result<(), SinkError> {
         let moved = moved_cursors(stored, cursors);
@@ -144,7 +144,7 @@ impl RedisSink {
             call.arg(shard).arg(seen.unwrap_or_default()).arg(*next);
         }
         for &of in newest {
-            call.arg(Row::new(of, self.options.ttl).arguments());
+            call.arg(RedisRow::new(of, self.options.ttl).arguments());
         }
         let answer = call.invoke_async(&mut connection.client.clone()).await;
         let elsewhere: String = answer.map_err(|error| connection.failed(&error))?;
@@ -169,8 +169,8 @@ impl Sink for RedisSink {
         self.asked = asked;
         let open = open?;
         let cursors = match &open {
-            Open::Server { cursors, .. } => cursors.clone(),
-            Open::Cluster(cluster) => {
+            OpenRedis::Server { cursors, .. } => cursors.clone(),
+            OpenRedis::Cluster(cluster) => {
                 self.masters = cluster.servers();
                 cluster.cursors()
             }
@@ -198,7 +198,7 @@ impl Sink for RedisSink {
 
     async fn test(&self) -> Result<String, SinkError> {
         let connection = match self.connect(&mut None).await? {
-            Open::Cluster(cluster) => {
+            OpenRedis::Cluster(cluster) => {
                 cluster.try_writes().await?;
                 return Ok(format!(
                     "the cluster answers with {} masters, and they accept writes; this sink has cursors of {} shards there",
@@ -206,7 +206,7 @@ impl Sink for RedisSink {
                     cluster.cursors().len()
                 ));
             }
-            Open::Server { connection, .. } => connection,
+            OpenRedis::Server { connection, .. } => connection,
         };
         let failed = |error| connection.failed(&error);
         let mut client = connection.client.clone();

@@ -26,14 +26,14 @@ const CONNECT_TIMEOUT_MAX: Duration = Duration::from_secs(10);
 /// and old versions of the extension do not know it.
 const DECOMPRESSED_MAX: &str = "timescaledb.max_tuples_decompressed_per_dml_transaction";
 
-pub(super) struct Connection {
+pub(super) struct PostgresConnection {
     client: Client,
     /// Time limit for each statement.
     timeout: Duration,
     task: JoinHandle<()>,
 }
 
-impl Connection {
+impl PostgresConnection {
     /// Begins a transaction with the settings of this sink.
     pub(super) async fn begin(&mut self) -> Result<Transaction<'_>, tokio_postgres::Error> {
         let settings = self.settings();
@@ -42,7 +42,7 @@ impl Connection {
         Ok(work)
     }
 
-    /// Begins a transaction that must run [`Connection::settings`] first.
+    /// Begins a transaction that must run [`PostgresConnection::settings`] first.
     pub(super) async fn transaction(&mut self) -> Result<Transaction<'_>, tokio_postgres::Error> {
         self.client.transaction().await
     }
@@ -65,14 +65,14 @@ impl Connection {
     }
 }
 
-impl Drop for Connection {
+impl Drop for PostgresConnection {
     fn drop(&mut self) {
         // Without this, a server that hangs would keep the socket open until it responds.
         self.task.abort();
     }
 }
 
-pub(super) async fn connect(options: &TimescaleOptions) -> Result<Connection, SinkError> {
+pub(super) async fn connect(options: &TimescaleOptions) -> Result<PostgresConnection, SinkError> {
     let timeout = options.timeout;
     let mut server = options.server.clone();
     server
@@ -157,7 +157,7 @@ fn drive<S, T>(
     client: Client,
     connection: tokio_postgres::Connection<S, T>,
     timeout: Duration,
-) -> Connection
+) -> PostgresConnection
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
@@ -168,7 +168,7 @@ where
             tracing::debug!(%error, "Lost the connection to the database");
         }
     });
-    Connection {
+    PostgresConnection {
         client,
         timeout,
         task,

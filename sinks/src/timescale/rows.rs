@@ -15,7 +15,7 @@ use crate::json;
 use crate::sink::{Content, Event};
 
 /// Values in the order of the table's columns.
-pub(super) type Row<'a> = Vec<Option<SqlValue<'a>>>;
+pub(super) type SqlRow<'a> = Vec<Option<SqlValue<'a>>>;
 
 /// 2000-01-01T00:00:00Z, from which PostgreSQL counts, in epoch milliseconds.
 const EPOCH_MS: i64 = 946_684_800_000;
@@ -75,7 +75,7 @@ impl Table {
     pub(super) async fn insert(
         &self,
         work: &Transaction<'_>,
-        rows: &[&Row<'_>],
+        rows: &[&SqlRow<'_>],
         way: Way,
     ) -> Result<(), tokio_postgres::Error> {
         if rows.is_empty() {
@@ -105,7 +105,7 @@ impl Table {
         work: &Transaction<'_>,
         into: &str,
         columns: &str,
-        rows: &[&Row<'_>],
+        rows: &[&SqlRow<'_>],
     ) -> Result<(), tokio_postgres::Error> {
         let copy = format!("copy {into} ({columns}) from stdin (format binary)");
         let types: Vec<Type> = (self.columns)().iter().map(sql_type).collect();
@@ -159,7 +159,7 @@ pub(super) async fn changed_type(
 
 /// # Errors
 /// The reason why the event or the message can never be stored as a row.
-pub(super) fn row(content: &Content) -> Result<Row<'_>, String> {
+pub(super) fn row(content: &Content) -> Result<SqlRow<'_>, String> {
     let (table, values) = match content {
         Content::Event(Event::Position(position)) if position.position.is_none() => {
             return Err("the position has no coordinates".into());

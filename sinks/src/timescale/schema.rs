@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio_postgres::Transaction;
 
 use super::TimescaleOptions;
-use super::connection::Connection;
+use super::connection::PostgresConnection;
 use super::failure::{error_text, sink_error};
 use crate::sink::SinkError;
 
@@ -21,7 +21,7 @@ const LOCK: i64 = 0x4d45_5249_4449_414e;
 
 /// Updates the schema to this version.
 pub(super) async fn migrate(
-    connection: &mut Connection,
+    connection: &mut PostgresConnection,
     options: &TimescaleOptions,
 ) -> Result<(), SinkError> {
     let error = |error| sink_error(&error);
@@ -76,7 +76,7 @@ async fn version(work: &Transaction<'_>) -> Result<usize, tokio_postgres::Error>
 /// Sets up the features of installed extensions. If an extension refuses a step, a warning is
 /// logged, and rows are written all the same.
 pub(super) async fn extend(
-    connection: &mut Connection,
+    connection: &mut PostgresConnection,
     options: &TimescaleOptions,
 ) -> Result<(), SinkError> {
     let extensions = extensions(connection).await?;
@@ -106,7 +106,7 @@ pub(super) async fn extend(
 }
 
 /// The installed extensions that this sink uses.
-async fn extensions(connection: &mut Connection) -> Result<Vec<String>, SinkError> {
+async fn extensions(connection: &mut PostgresConnection) -> Result<Vec<String>, SinkError> {
     let error = |error| sink_error(&error);
     let work = connection.begin().await.map_err(error)?;
     let select =
@@ -120,7 +120,7 @@ async fn extensions(connection: &mut Connection) -> Result<Vec<String>, SinkErro
 
 /// Creates the table of messages if it is missing, and sets up its features.
 pub(super) async fn add_messages(
-    connection: &mut Connection,
+    connection: &mut PostgresConnection,
     options: &TimescaleOptions,
 ) -> Result<(), SinkError> {
     let created = async {
@@ -184,20 +184,22 @@ end $$";
 
 /// The part of `positions_hourly` that is computed again regularly begins at most this long ago.
 /// Later fixes of earlier hours are not counted.
-const REFRESHED: Duration = Duration::from_secs(7 * 86_400);
+const REFRESH_WINDOW_MAX: Duration = Duration::from_secs(7 * 86_400);
 /// It ends this long ago. TimescaleDB computes newer hours from the rows at each query.
-const SETTLED: Duration = Duration::from_secs(60 * 60);
+const REFRESH_MARGIN: Duration = Duration::from_secs(60 * 60);
 /// Distance of the refreshed part from dropped rows. A refresh of hours whose rows were dropped
 /// deletes these hours.
-const MARGIN: Duration = Duration::from_secs(60 * 60);
+const RETENTION_MARGIN: Duration = Duration::from_secs(60 * 60);
 /// TimescaleDB requires two hours to refresh.
-const REFRESHED_MIN: Duration = Duration::from_secs(2 * 60 * 60);
+const REFRESH_WINDOW_MIN: Duration = Duration::from_secs(2 * 60 * 60);
 
 /// Returns how long ago the refreshed part of `positions_hourly` may begin. `None` if the rows are
 /// dropped so early that no hour can be refreshed.
 fn refreshed(retention: Option<Duration>) -> Option<Duration> {
-    let held = retention.map_or(REFRESHED, |age| age.saturating_sub(MARGIN));
-    Some(REFRESHED.min(held)).filter(|start| *start >= SETTLED + REFRESHED_MIN)
+    let held = retention.map_or(REFRESH_WINDOW_MAX, |age| {
+        age.saturating_sub(RETENTION_MARGIN)
+    });
+    Some(REFRESH_WINDOW_MAX.min(held)).filter(|start| *start >= REFRESH_MARGIN + REFRESH_WINDOW_MIN)
 }
 
 /// An SQL value of the type `interval`.
@@ -264,7 +266,7 @@ fn refresh_policy(retention: Option<Duration>) -> String {
         end $$;\n",
         interval(retention),
         interval(refreshed(retention)),
-        interval(Some(SETTLED)),
+        interval(Some(REFRESH_MARGIN)),
     )
 }
 
@@ -351,7 +353,7 @@ end $$";
 /// Runs one step in a transaction. An error from the server is logged as a warning; a lost
 /// connection is returned as an error.
 async fn step(
-    connection: &mut Connection,
+    connection: &mut PostgresConnection,
     options: &TimescaleOptions,
     name: &str,
     sql: &str,

@@ -3,13 +3,13 @@
 use futures::future::join;
 
 use super::TimescaleOptions;
-use super::connection::{Connection, connect};
+use super::connection::{PostgresConnection, connect};
 use super::failure::sink_error;
 use super::rows::Way;
 use super::schema::{add_messages, apply, extend, migrate};
 use super::trial::try_writes;
 use super::write::{check_types, insert, move_cursors, move_to_dead_letters};
-use crate::dead_letters::Allowance;
+use crate::dead_letters::DeadLetterBudget;
 use crate::sink::{
     Confirmed, Content, Cursors, DestinationScope, Record, Sink, SinkError, take_open,
 };
@@ -17,12 +17,12 @@ use crate::sink::{
 /// Writes events to PostgreSQL, exactly once.
 pub struct TimescaleSink {
     options: TimescaleOptions,
-    allowance: Allowance,
-    open: Option<Open>,
+    allowance: DeadLetterBudget,
+    open: Option<OpenPostgres>,
 }
 
-struct Open {
-    connection: Connection,
+struct OpenPostgres {
+    connection: PostgresConnection,
     /// The cursors as stored in the database.
     cursors: Cursors,
     /// The table of messages is ready. It is created for the first message.
@@ -35,7 +35,7 @@ impl TimescaleSink {
     #[must_use]
     pub fn new(options: TimescaleOptions) -> Self {
         TimescaleSink {
-            allowance: Allowance::new(options.dead_letters_max),
+            allowance: DeadLetterBudget::new(options.dead_letters_max),
             options,
             open: None,
         }
@@ -68,7 +68,7 @@ impl Sink for TimescaleSink {
         // The rows are dropped now. They keep their prepared statement, which must end before the
         // transaction.
         work.commit().await.map_err(error)?;
-        self.open = Some(Open {
+        self.open = Some(OpenPostgres {
             connection,
             cursors: cursors.clone(),
             has_messages: false,

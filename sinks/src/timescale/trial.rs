@@ -11,7 +11,7 @@ use super::rows::Way;
 use super::schema::create_messages;
 use super::write::{check_types, insert, move_cursors, store_dead_letter};
 use crate::clock::now_ms;
-use crate::dead_letters::Allowance;
+use crate::dead_letters::DeadLetterBudget;
 use crate::sink::{Content, Cursors, Event, Record, SinkError};
 
 /// Device, region and shard of the rows. No shard has a name with a space.
@@ -35,7 +35,7 @@ pub(super) async fn try_writes(
     move_cursors(work, &options.sink, &cursors(1), &cursors(2)).await?;
     let mut rejected = None;
     for way in [Way::Straight, Way::Staged] {
-        let dead = insert(work, &records, way, &Allowance::new(u64::MAX)).await?;
+        let dead = insert(work, &records, way, &DeadLetterBudget::new(u64::MAX)).await?;
         rejected = rejected.or(dead.into_iter().next().map(|(_, reason)| reason));
     }
     let stored = store_dead_letter(work, &options.sink, &records[0], TEST).await;

@@ -5,8 +5,8 @@ use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{ToSql, Type};
 
 use super::failure::{Fault, error_text, fault, sink_error};
-use super::rows::{ALERTS, MESSAGES, POSITIONS, Row, Way, changed_type, row};
-use crate::dead_letters::Allowance;
+use super::rows::{ALERTS, MESSAGES, POSITIONS, SqlRow, Way, changed_type, row};
+use crate::dead_letters::DeadLetterBudget;
 use crate::json;
 use crate::sink::{Content, Cursors, Event, Record, SinkError};
 
@@ -86,18 +86,18 @@ pub(super) async fn insert<'a>(
     work: &mut Transaction<'_>,
     batch: &'a [Record],
     mut way: Way,
-    allowance: &Allowance,
+    allowance: &DeadLetterBudget,
 ) -> Result<Vec<(&'a Record, String)>, SinkError> {
     let failed = |error| sink_error(&error);
     let mut dead: Vec<(&Record, String)> = Vec::new();
-    let mut rows: Vec<(&Record, Row<'_>)> = Vec::with_capacity(batch.len());
+    let mut rows: Vec<(&Record, SqlRow<'_>)> = Vec::with_capacity(batch.len());
     for record in batch {
         match row(&record.content) {
             Ok(row) => rows.push((record, row)),
             Err(reason) => dead.push((record, reason)),
         }
     }
-    let mut pieces: Vec<&[(&Record, Row<'_>)]> = vec![&rows];
+    let mut pieces: Vec<&[(&Record, SqlRow<'_>)]> = vec![&rows];
     while let Some(piece) = pieces.pop() {
         let savepoint = work.transaction().await.map_err(failed)?;
         match insert_piece(&savepoint, piece, way).await {
@@ -136,7 +136,7 @@ pub(super) async fn insert<'a>(
 /// Whether the database rejects each of some rows that are spread over `rows`. Inserts none.
 async fn refuses_samples(
     work: &mut Transaction<'_>,
-    rows: &[(&Record, Row<'_>)],
+    rows: &[(&Record, SqlRow<'_>)],
 ) -> Result<bool, SinkError> {
     // Devices often report in turn, so rows at equal distances may all belong to one device.
     for (at, chunk) in rows.chunks(rows.len().div_ceil(SAMPLES)).enumerate() {
@@ -156,10 +156,10 @@ async fn refuses_samples(
 
 async fn insert_piece(
     work: &Transaction<'_>,
-    piece: &[(&Record, Row<'_>)],
+    piece: &[(&Record, SqlRow<'_>)],
     way: Way,
 ) -> Result<(), tokio_postgres::Error> {
-    let of = |wanted: fn(&Content) -> bool| -> Vec<&Row<'_>> {
+    let of = |wanted: fn(&Content) -> bool| -> Vec<&SqlRow<'_>> {
         let chosen = piece.iter().filter(|(record, _)| wanted(&record.content));
         chosen.map(|(_, row)| row).collect()
     };

@@ -32,7 +32,7 @@ const ANSWER_BYTES_MAX: u64 = 64 << 10;
 const EVENT_BYTES: usize = 512;
 
 /// Longest time for the body of an answer.
-const BODY_MAX: Duration = Duration::from_secs(1);
+const BODY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Sends events to a URL with HTTP POST.
 pub struct WebhookSink {
@@ -48,7 +48,7 @@ pub struct WebhookSink {
 }
 
 /// The server's answer to a request.
-enum Answer {
+enum WebhookResponse {
     Taken,
     /// The server rejects these events permanently, at least in one request.
     Refused(String),
@@ -84,25 +84,25 @@ impl WebhookSink {
         loop {
             let (piece, rest) = batch.split_at(self.together.min(batch.len()));
             match (self.post(piece).await?, piece) {
-                (Answer::Taken, _) => {
+                (WebhookResponse::Taken, _) => {
                     self.together = self.together.saturating_mul(2);
                     self.dead_letters.store(&[], piece.len()).await?;
                     return Ok((rest, 0));
                 }
-                (Answer::Refused(reason), [record]) => {
+                (WebhookResponse::Refused(reason), [record]) => {
                     let dead_letters = self.dead_letters.store(&[(record, reason)], 0).await?;
                     return Ok((rest, dead_letters));
                 }
-                (Answer::Later(reason, pause), _) => {
+                (WebhookResponse::Later(reason, pause), _) => {
                     self.not_before = Some(Instant::now() + pause);
                     return Err(SinkError::Retry(reason));
                 }
-                (Answer::Refused(_), _) => self.together = piece.len() / 2,
+                (WebhookResponse::Refused(_), _) => self.together = piece.len() / 2,
             }
         }
     }
 
-    async fn post(&self, batch: &[Record]) -> Result<Answer, SinkError> {
+    async fn post(&self, batch: &[Record]) -> Result<WebhookResponse, SinkError> {
         let Some(agent) = self.agent.clone() else {
             return Err(SinkError::Retry("the sink is closed".into()));
         };
@@ -121,12 +121,12 @@ impl WebhookSink {
         body: Vec<u8>,
         delivery: String,
         delivery_id: String,
-    ) -> Result<Answer, SinkError> {
+    ) -> Result<WebhookResponse, SinkError> {
         let mut request = agent
             .post(self.options.target.url())
             .config()
             // The status counts. A body that never ends must not use up the time of the write.
-            .timeout_recv_body(Some((self.options.timeout / 4).min(BODY_MAX)))
+            .timeout_recv_body(Some((self.options.timeout / 4).min(BODY_TIMEOUT)))
             .build()
             .header("Content-Type", "application/json")
             .header(DELIVERY, delivery)
@@ -161,18 +161,18 @@ impl WebhookSink {
         let message = format!("the server answered {status}{}", reason(&text));
         let pause = retry_after(response.headers(), SystemTime::now());
         match status {
-            status if status.is_success() => Ok(Answer::Taken),
+            status if status.is_success() => Ok(WebhookResponse::Taken),
             status if status.is_redirection() => Err(SinkError::Blocked(format!(
                 "{message}; redirects are not followed: set url to their destination"
             ))),
             StatusCode::BAD_REQUEST
             | StatusCode::PAYLOAD_TOO_LARGE
-            | StatusCode::UNPROCESSABLE_ENTITY => Ok(Answer::Refused(message)),
+            | StatusCode::UNPROCESSABLE_ENTITY => Ok(WebhookResponse::Refused(message)),
             StatusCode::REQUEST_TIMEOUT | StatusCode::TOO_EARLY | StatusCode::TOO_MANY_REQUESTS => {
-                Ok(Answer::Later(message, pause))
+                Ok(WebhookResponse::Later(message, pause))
             }
             status if status.is_client_error() => Err(SinkError::Blocked(message)),
-            _ => Ok(Answer::Later(message, pause)),
+            _ => Ok(WebhookResponse::Later(message, pause)),
         }
     }
 }
@@ -224,11 +224,11 @@ impl Sink for WebhookSink {
         let agent = self.options.agent().map_err(SinkError::Blocked)?;
         let sent = self.send(agent, body(&[]), TEST.to_owned(), TEST.to_owned());
         match sent.await? {
-            Answer::Taken => Ok("the server accepted a request without events".into()),
-            Answer::Refused(reason) => Err(SinkError::Blocked(format!(
+            WebhookResponse::Taken => Ok("the server accepted a request without events".into()),
+            WebhookResponse::Refused(reason) => Err(SinkError::Blocked(format!(
                 "{reason} to a request without events"
             ))),
-            Answer::Later(reason, _) => Err(SinkError::Retry(reason)),
+            WebhookResponse::Later(reason, _) => Err(SinkError::Retry(reason)),
         }
     }
 }

@@ -60,11 +60,11 @@ pub(super) fn read(mut consumer: Command, deserializer: &str, at_least: usize) -
     let deadline = Instant::now() + PATIENCE;
     let mut records = Vec::new();
     loop {
-        let patience = match records.len() {
+        let timeout = match records.len() {
             so_far if so_far < at_least => deadline.saturating_duration_since(Instant::now()),
             _ => QUIET,
         };
-        match lines.recv_timeout(patience) {
+        match lines.recv_timeout(timeout) {
             Ok(line) => records.push(consumed(&line)),
             Err(mpsc::RecvTimeoutError::Timeout) => break,
             Err(mpsc::RecvTimeoutError::Disconnected) => {

@@ -14,16 +14,16 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 
 use crate::Api;
-use crate::access::client::Client;
-use crate::access::sessions::{self, Holder, Session};
-use meridian_auth::{ApiProof, ApiUser, Grant, Regions, Role, SignInError};
+use crate::access::client::ApiPeer;
+use crate::access::sessions::{self, Holder, SessionClaims};
+use meridian_auth::{ApiProof, ApiUser, Grant, Role, SignInError, VisibleRegions};
 use meridian_base::secret::same;
-use meridian_gateways::http::Problem;
+use meridian_gateways::http::HttpProblem;
 
 /// How long a password may wait for its turn to be verified.
-const TURN_MAX: Duration = Duration::from_secs(10);
+const TURN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval at which the caller of an answer that lasts is proved again.
-const PROVED_AGAIN: Duration = Duration::from_secs(10);
+const REAUTHENTICATION_INTERVAL: Duration = Duration::from_secs(10);
 /// Characters of a refused user name that are logged.
 const NAME_CHARS_MAX: usize = 128;
 /// The name of the user in the audit log that has the API token.
@@ -37,28 +37,28 @@ pub(crate) struct Caller {
     /// Role and regions.
     pub(crate) grant: Grant,
     /// The session, if the request has its token.
-    pub(crate) session: Option<Session>,
+    pub(crate) session: Option<SessionClaims>,
 }
 
 /// How a request proves its caller. The handlers get it from the guard.
 #[derive(Clone)]
-pub(crate) struct Proof {
-    pub(crate) client: Arc<Client>,
-    pub(crate) credentials: Option<Credentials>,
+pub(crate) struct CallerProof {
+    pub(crate) client: Arc<ApiPeer>,
+    pub(crate) credentials: Option<RequestCredentials>,
     /// Whether the request names loopback as its host.
     pub(crate) is_local_name: bool,
 }
 
 /// Credentials of a request.
 #[derive(Clone)]
-pub(crate) struct Credentials {
+pub(crate) struct RequestCredentials {
     /// `None` for a bearer token.
     pub(crate) name: Option<String>,
     pub(crate) password: Bytes,
 }
 
 /// A proved user, with the proof that a session is bound to.
-pub(crate) struct Proved {
+pub(crate) struct AuthenticatedUser {
     pub(crate) caller: Caller,
     pub(crate) holder: Holder,
     pub(crate) secret: Vec<u8>,
@@ -68,16 +68,15 @@ pub(crate) struct Proved {
     pub(crate) expires_s: Option<u64>,
 }
 
-impl Proof {
+impl CallerProof {
     /// Finds the caller.
-    pub(crate) async fn caller(&self, api: &Api) -> Result<Caller, Problem> {
+    pub(crate) async fn caller(&self, api: &Api) -> Result<Caller, HttpProblem> {
         match self.credentials.clone() {
             _ if !must_sign_in(api) && self.is_local_name => Ok(Caller::local()),
             _ if !must_sign_in(api) => Err(wrong_host()),
             Some(credentials) => find(api, &self.client, credentials).await,
-            None => {
-                by_certificate(api, &self.client).unwrap_or_else(|| Err(Problem::unauthorised()))
-            }
+            None => by_certificate(api, &self.client)
+                .unwrap_or_else(|| Err(HttpProblem::unauthorised())),
         }
     }
 
@@ -92,7 +91,7 @@ impl Proof {
     /// such as a stream, ends then.
     pub(crate) async fn lapsed(self, api: Arc<Api>, grant: Grant) {
         loop {
-            tokio::time::sleep(PROVED_AGAIN).await;
+            tokio::time::sleep(REAUTHENTICATION_INTERVAL).await;
             let caller = self.caller(&api).await;
             let is_same = caller.is_ok_and(|caller| caller.grant == grant);
             if !is_same || !self.client.has_valid_certificate() {
@@ -102,7 +101,7 @@ impl Proof {
     }
 }
 
-impl Credentials {
+impl RequestCredentials {
     /// Reads an Authorization header: a bearer token, or a user name with a password (RFC 7617).
     ///
     /// A browser sends these by itself, to this origin only. Requests that another origin's page
@@ -110,7 +109,7 @@ impl Credentials {
     pub(crate) fn read(authorization: &str) -> Option<Self> {
         let (scheme, credentials) = authorization.split_once(' ')?;
         if scheme.eq_ignore_ascii_case("bearer") {
-            return Some(Credentials {
+            return Some(RequestCredentials {
                 name: None,
                 password: Bytes::copy_from_slice(credentials.as_bytes()),
             });
@@ -120,7 +119,7 @@ impl Credentials {
             .then(|| STANDARD.decode(credentials));
         let pair = Bytes::from(pair?.ok()?);
         let colon = pair.iter().position(|byte| *byte == b':')?;
-        Some(Credentials {
+        Some(RequestCredentials {
             name: Some(String::from_utf8(pair[..colon].to_vec()).ok()?),
             password: pair.slice(colon + 1..),
         })
@@ -146,22 +145,22 @@ impl Caller {
     }
 
     /// The regions that the caller sees.
-    pub(crate) fn regions(&self) -> &Regions {
+    pub(crate) fn regions(&self) -> &VisibleRegions {
         &self.grant.regions
     }
 }
 
 impl<S: Send + Sync> FromRequestParts<S> for Caller {
-    type Rejection = Problem;
+    type Rejection = HttpProblem;
 
-    async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<Self, Problem> {
+    async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<Self, HttpProblem> {
         let caller = parts.extensions.get::<Caller>().cloned();
-        caller.ok_or_else(Problem::unauthorised)
+        caller.ok_or_else(HttpProblem::unauthorised)
     }
 }
 
 fn everything() -> Grant {
-    Grant::new(Role::Admin, Regions::default())
+    Grant::new(Role::Admin, VisibleRegions::default())
 }
 
 /// Whether callers must sign in.
@@ -169,24 +168,28 @@ pub(crate) fn must_sign_in(api: &Api) -> bool {
     !api.loopback || api.token.is_some() || api.node.broker.auth.gives_roles()
 }
 
-pub(crate) fn wrong_host() -> Problem {
-    Problem::forbidden(
+pub(crate) fn wrong_host() -> HttpProblem {
+    HttpProblem::forbidden(
         "the Host header must be localhost or a loopback address; to serve the API under another name, set auth.api_token",
     )
     .at("Host")
 }
 
 /// Finds the caller that `credentials` prove.
-async fn find(api: &Api, client: &Client, credentials: Credentials) -> Result<Caller, Problem> {
+async fn find(
+    api: &Api,
+    client: &ApiPeer,
+    credentials: RequestCredentials,
+) -> Result<Caller, HttpProblem> {
     if sessions::is_token(&credentials.password) {
         let session = sessions::read(&credentials.password);
         if let Some(key) = session.as_ref().and_then(|session| session.token_key()) {
             let auth = &api.node.broker.auth;
-            auth.look_for_token_key(key, Instant::now() + TURN_MAX)
+            auth.look_for_token_key(key, Instant::now() + TURN_TIMEOUT)
                 .await;
         }
         let ended = || {
-            Err(Problem::not_authenticated(
+            Err(HttpProblem::not_authenticated(
                 "the session has ended: sign in again",
             ))
         };
@@ -197,14 +200,14 @@ async fn find(api: &Api, client: &Client, credentials: Credentials) -> Result<Ca
 }
 
 /// Finds the caller that a client certificate names.
-fn by_certificate(api: &Api, client: &Client) -> Option<Result<Caller, Problem>> {
+fn by_certificate(api: &Api, client: &ApiPeer) -> Option<Result<Caller, HttpProblem>> {
     let name = client.user()?;
     let (_, grant) = api.node.broker.auth.api_user(name)?;
     Some(with_role(name, grant))
 }
 
 /// Returns `None` if the session has ended.
-fn by_session(api: &Api, password: &[u8]) -> Option<Result<Caller, Problem>> {
+fn by_session(api: &Api, password: &[u8]) -> Option<Result<Caller, HttpProblem>> {
     let unverified = sessions::read(password)?;
     let (user, grant, secret) = match unverified.holder() {
         Holder::ApiToken => {
@@ -234,14 +237,14 @@ fn by_session(api: &Api, password: &[u8]) -> Option<Result<Caller, Problem>> {
 /// Proves a user by the API token, a password or a JSON Web Token.
 pub(crate) async fn prove(
     api: &Api,
-    client: &Client,
-    credentials: Credentials,
-) -> Result<Proved, Problem> {
-    let Credentials { name, password } = credentials;
+    client: &ApiPeer,
+    credentials: RequestCredentials,
+) -> Result<AuthenticatedUser, HttpProblem> {
+    let RequestCredentials { name, password } = credentials;
     if let Some(token) = &api.token
         && same(token.expose().as_bytes(), &password)
     {
-        return Ok(Proved {
+        return Ok(AuthenticatedUser {
             caller: Caller::new(API_TOKEN.to_owned(), everything()),
             holder: Holder::ApiToken,
             secret: password.to_vec(),
@@ -249,20 +252,20 @@ pub(crate) async fn prove(
             expires_s: None,
         });
     }
-    let until = Instant::now() + TURN_MAX;
+    let until = Instant::now() + TURN_TIMEOUT;
     let auth = &api.node.broker.auth;
     let signed_in = auth.sign_in(name.as_deref(), password, client.address, until);
     let user = signed_in.await.map_err(|error| {
         log_refusal(api, client, name.as_deref(), error);
         match error {
-            SignInError::Wrong => Problem::not_authenticated(error.to_string()),
-            SignInError::Busy | SignInError::NoKeys => Problem::unavailable(error.to_string()),
+            SignInError::Wrong => HttpProblem::not_authenticated(error.to_string()),
+            SignInError::Busy | SignInError::NoKeys => HttpProblem::unavailable(error.to_string()),
         }
     })?;
     let ApiUser { name, grant, proof } = user;
     let caller = with_role(&name, grant)?;
     Ok(match proof {
-        ApiProof::Password(hash) => Proved {
+        ApiProof::Password(hash) => AuthenticatedUser {
             caller,
             holder: Holder::User(name),
             secret: hash.as_bytes().to_vec(),
@@ -271,7 +274,7 @@ pub(crate) async fn prove(
         },
         ApiProof::Token { expires, key } => {
             let since = expires.duration_since(std::time::UNIX_EPOCH);
-            Proved {
+            AuthenticatedUser {
                 holder: Holder::Subject(name, caller.grant.clone()),
                 caller,
                 secret: Vec::new(),
@@ -282,9 +285,9 @@ pub(crate) async fn prove(
     })
 }
 
-fn with_role(name: &str, grant: Option<Grant>) -> Result<Caller, Problem> {
+fn with_role(name: &str, grant: Option<Grant>) -> Result<Caller, HttpProblem> {
     let grant = grant.ok_or_else(|| {
-        Problem::forbidden(format!(
+        HttpProblem::forbidden(format!(
             "user {name} has no role, which the HTTP API requires: an administrator gives one with `meridian user role \
              {name} viewer`, or in the claim auth.jwt_role_claim of a token"
         ))
@@ -292,7 +295,7 @@ fn with_role(name: &str, grant: Option<Grant>) -> Result<Caller, Problem> {
     Ok(Caller::new(name.to_owned(), grant))
 }
 
-fn log_refusal(api: &Api, client: &Client, name: Option<&str>, error: SignInError) {
+fn log_refusal(api: &Api, client: &ApiPeer, name: Option<&str>, error: SignInError) {
     let Some(left_out) = api.node.broker.refusals.take() else {
         return;
     };
@@ -307,7 +310,7 @@ mod tests {
     #[test]
     fn credentials_are_a_bearer_token_or_a_user_with_a_password() {
         let read = |header| {
-            let read = Credentials::read(header)?;
+            let read = RequestCredentials::read(header)?;
             let password = String::from_utf8(read.password.to_vec()).unwrap();
             Some((read.name, password))
         };

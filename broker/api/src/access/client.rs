@@ -8,27 +8,27 @@ use rustls::pki_types::CertificateDer;
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 
-use meridian_auth::tls::{CertificateCheck, Tls};
+use meridian_auth::tls::{CertificateCheck, ListenerTls};
 
 /// See the module. Each request has it as an extension.
-pub(crate) struct Client {
+pub(crate) struct ApiPeer {
     /// Address of the client, or of the proxy in between.
     pub(crate) address: SocketAddr,
     /// The user that its certificate names.
     user: Option<String>,
-    certificate: Option<Mutex<Certificate>>,
+    certificate: Option<Mutex<CallerCertificate>>,
 }
 
 /// A certificate that was accepted in the handshake.
-struct Certificate {
+struct CallerCertificate {
     chain: Vec<CertificateDer<'static>>,
     certificate_check: CertificateCheck,
 }
 
-impl Client {
+impl ApiPeer {
     /// A client without a certificate.
     pub(crate) fn plain(address: SocketAddr) -> Self {
-        Client {
+        ApiPeer {
             address,
             user: None,
             certificate: None,
@@ -40,7 +40,7 @@ impl Client {
     pub(crate) fn secured(
         address: SocketAddr,
         stream: &TlsStream<TcpStream>,
-        tls: &Arc<Tls>,
+        tls: &Arc<ListenerTls>,
         generation: Option<u64>,
     ) -> Self {
         let connection = stream.get_ref().1;
@@ -48,12 +48,12 @@ impl Client {
         let user = tls.user(&chain);
         let certificate = generation.map(|generation| {
             let certificate_check = CertificateCheck::new(Arc::clone(tls), generation);
-            Mutex::new(Certificate {
+            Mutex::new(CallerCertificate {
                 chain,
                 certificate_check,
             })
         });
-        Client {
+        ApiPeer {
             address,
             user: user.map(|user| user.as_str().to_owned()),
             certificate,
@@ -64,7 +64,7 @@ impl Client {
     pub(crate) fn has_valid_certificate(&self) -> bool {
         self.certificate.as_ref().is_none_or(|certificate| {
             let mut certificate = certificate.lock();
-            let Certificate {
+            let CallerCertificate {
                 chain,
                 certificate_check,
             } = &mut *certificate;

@@ -14,16 +14,16 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 
 use crate::Api;
-use crate::access::caller::{Caller, Credentials, Proof, wrong_host};
-use crate::access::client::Client;
+use crate::access::caller::{Caller, CallerProof, RequestCredentials, wrong_host};
+use crate::access::client::ApiPeer;
 use crate::access::permissions::permission;
 use crate::access::recording::Recording;
 use meridian_auth::Role;
-use meridian_gateways::http::Problem;
+use meridian_gateways::http::HttpProblem;
 use meridian_gateways::listener::is_loopback_name;
 
 /// Time limit of one request.
-const REQUEST_MAX: Duration = Duration::from_secs(60);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// The header of requests by a script of a page. To those the browser must not add a dialog for the
 /// password: the dashboard has a form.
 const BY_SCRIPT: &str = "x-requested-with";
@@ -40,17 +40,17 @@ pub(crate) async fn authorise(
     mut request: Request,
     next: Next,
 ) -> Response {
-    let client = request.extensions().get::<Arc<Client>>().cloned();
+    let client = request.extensions().get::<Arc<ApiPeer>>().cloned();
     let client = client.expect("the server adds the client to each request");
     if !client.has_valid_certificate() {
-        let problem = Problem::forbidden("the client certificate is no longer trusted");
+        let problem = HttpProblem::forbidden("the client certificate is no longer trusted");
         return problem.into_response();
     }
     let permission = permission(request.method(), path.as_str());
     let Some(role) = permission.role else {
         return next.run(request).await;
     };
-    let proof = Proof {
+    let proof = CallerProof {
         client: Arc::clone(&client),
         credentials: credentials(&request),
         is_local_name: names_loopback(&request),
@@ -93,11 +93,11 @@ pub(crate) async fn authorise(
 /// role for it, and the change is added to the audit log.
 pub(crate) async fn change<T>(
     api: &Api,
-    (caller, client): (&Caller, &Client),
+    (caller, client): (&Caller, &ApiPeer),
     (method, path): (&Method, &str),
     object: &str,
-    change: impl Future<Output = Result<T, Problem>> + Send,
-) -> Result<T, Problem> {
+    change: impl Future<Output = Result<T, HttpProblem>> + Send,
+) -> Result<T, HttpProblem> {
     let permission = permission(method, path);
     let recording = permission
         .action
@@ -110,7 +110,7 @@ pub(crate) async fn change<T>(
         let status = changed
             .as_ref()
             .err()
-            .map_or(StatusCode::OK, Problem::status);
+            .map_or(StatusCode::OK, HttpProblem::status);
         recording.end(status, None);
     }
     changed
@@ -124,15 +124,15 @@ fn opens_socket(path: &str, request: &Request) -> bool {
         && request.headers().contains_key(header::UPGRADE)
 }
 
-fn credentials(request: &Request) -> Option<Credentials> {
+fn credentials(request: &Request) -> Option<RequestCredentials> {
     let header = request.headers().get(header::AUTHORIZATION)?;
-    Credentials::read(header.to_str().ok()?)
+    RequestCredentials::read(header.to_str().ok()?)
 }
 
-fn missing(role: Role, caller: &Caller) -> Problem {
+fn missing(role: Role, caller: &Caller) -> HttpProblem {
     let user = caller.user.as_deref().unwrap_or("the caller");
     let own = caller.grant.role;
-    Problem::forbidden(format!(
+    HttpProblem::forbidden(format!(
         "this needs the role {role}; {user} has the role {own}"
     ))
 }
@@ -171,7 +171,7 @@ pub(crate) async fn admit_page(
     } else if api.loopback {
         wrong_host().into_response()
     } else {
-        Problem::unauthorised().into_response()
+        HttpProblem::unauthorised().into_response()
     }
 }
 
@@ -195,12 +195,13 @@ pub(crate) async fn protect(request: Request, next: Next) -> Response {
     let is_last = request.headers().contains_key(header::TRANSFER_ENCODING);
     let is_by_script = request.headers().contains_key(BY_SCRIPT);
     let mut response = if is_foreign(&request) {
-        Problem::forbidden("cross-origin requests cannot change anything")
+        HttpProblem::forbidden("cross-origin requests cannot change anything")
             .at("Origin")
             .into_response()
     } else {
-        let answered = tokio::time::timeout(REQUEST_MAX, next.run(request)).await;
-        answered.unwrap_or_else(|_| Problem::unavailable("the request timed out").into_response())
+        let answered = tokio::time::timeout(REQUEST_TIMEOUT, next.run(request)).await;
+        answered
+            .unwrap_or_else(|_| HttpProblem::unavailable("the request timed out").into_response())
     };
     let is_refused = response.status() == StatusCode::UNAUTHORIZED;
     let headers = response.headers_mut();

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use axum::http::StatusCode;
 
 use crate::access::caller::Caller;
-use crate::access::client::Client;
+use crate::access::client::ApiPeer;
 use meridian_base::audit::{AuditLog, Entry, Outcome};
 use meridian_base::clock::wall_ms;
 use meridian_node::node::Node;
 
 /// A response may have this extension: the object of the change, if the path does not name it.
 #[derive(Debug, Clone)]
-pub(crate) struct Object(pub(crate) String);
+pub(crate) struct AuditedObject(pub(crate) String);
 
 /// A change whose result is not known yet. If the request is given up, its result stays unknown,
 /// and is recorded all the same.
@@ -25,7 +25,7 @@ impl Recording {
     pub(crate) fn begin(
         node: &Node,
         caller: &Caller,
-        client: &Client,
+        client: &ApiPeer,
         action: &'static str,
         object: String,
     ) -> Self {
@@ -44,7 +44,7 @@ impl Recording {
     }
 
     /// Records the change. `object`: the object, if the response has it.
-    pub(crate) fn end(mut self, status: StatusCode, object: Option<&Object>) {
+    pub(crate) fn end(mut self, status: StatusCode, object: Option<&AuditedObject>) {
         let Some(mut entry) = self.entry.take() else {
             return;
         };
@@ -55,7 +55,7 @@ impl Recording {
         } else {
             Outcome::Failed
         };
-        if let Some(Object(object)) = object {
+        if let Some(AuditedObject(object)) = object {
             entry.object.clone_from(object);
         }
         self.log.record(entry);

@@ -20,7 +20,7 @@ use tokio::sync::Mutex;
 
 use meridian_auth::Grant;
 use meridian_cluster::Member;
-use meridian_core::shards::Refused;
+use meridian_core::shards::CommandRefusal;
 
 /// How long a session lasts at most.
 pub(crate) const SESSION_S: u64 = 12 * 3600;
@@ -35,7 +35,7 @@ const PREFIX: &str = "meridian-session.";
 
 /// The content of a token.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Session {
+pub(crate) struct SessionClaims {
     /// The node that signed it.
     node: NodeId,
     id: u64,
@@ -64,16 +64,16 @@ pub(crate) enum Holder {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SessionError {
     #[error("the cluster could not save it ({0}): try again")]
-    Refused(#[from] Refused),
+    Refused(#[from] CommandRefusal),
     #[error("too many sessions were ended on this node in the last hours: ask another node")]
     TooMany,
 }
 
 /// Begins and ends sessions on this node, one after the other: each changes a fact as a whole.
 #[derive(Default)]
-pub struct Sessions(Mutex<()>);
+pub struct ApiSessions(Mutex<()>);
 
-impl Sessions {
+impl ApiSessions {
     /// Creates the token of a new session that ends at `expires_s`. `secret` is what proved the
     /// holder, and `token_key` the fingerprint of the key that signed its JSON Web Token.
     pub(crate) async fn begin(
@@ -84,7 +84,7 @@ impl Sessions {
         expires_s: u64,
     ) -> Result<String, SessionError> {
         let key = self.signing_key(cluster).await?;
-        let session = Session {
+        let session = SessionClaims {
             node: cluster.id,
             id: u64::from_be_bytes(random()),
             expires_s,
@@ -102,7 +102,7 @@ impl Sessions {
     pub(crate) async fn end(
         &self,
         cluster: &Member,
-        session: &Session,
+        session: &SessionClaims,
     ) -> Result<(), SessionError> {
         let _one_at_a_time = self.0.lock().await;
         let name = facts::key(facts::ENDED_SESSIONS, cluster.id.0);
@@ -163,7 +163,7 @@ pub(crate) fn read(token: &[u8]) -> Option<Unverified<'_>> {
     let token = std::str::from_utf8(token).ok()?;
     let (claims, tag) = token.strip_prefix(PREFIX)?.split_once('.')?;
     let session = URL_SAFE_NO_PAD.decode(claims).ok()?;
-    let session: Session = serde_json::from_slice(&session).ok()?;
+    let session: SessionClaims = serde_json::from_slice(&session).ok()?;
     let tag = URL_SAFE_NO_PAD.decode(tag).ok()?;
     let is_current = session.expires_s > now_s();
     is_current.then_some(Unverified {
@@ -175,7 +175,7 @@ pub(crate) fn read(token: &[u8]) -> Option<Unverified<'_>> {
 
 /// A session whose signature was not verified yet.
 pub(crate) struct Unverified<'a> {
-    session: Session,
+    session: SessionClaims,
     claims: &'a str,
     tag: Vec<u8>,
 }
@@ -192,7 +192,7 @@ impl Unverified<'_> {
     }
 
     /// Returns the session if a node has signed it for `secret`, and it was not ended.
-    pub(crate) fn verify(self, meta: &MetaState, secret: &[u8]) -> Option<Session> {
+    pub(crate) fn verify(self, meta: &MetaState, secret: &[u8]) -> Option<SessionClaims> {
         let name = facts::key(facts::SESSION_KEYS, self.session.node.0);
         let signed = signed(self.claims, secret);
         let now_s = now_s();
@@ -253,7 +253,7 @@ mod tests {
         meta
     }
 
-    fn token(numbers: &[u64], session: &Session, secret: &[u8]) -> String {
+    fn token(numbers: &[u64], session: &SessionClaims, secret: &[u8]) -> String {
         let claims = URL_SAFE_NO_PAD.encode(serde_json::to_vec(session).unwrap());
         let tag = URL_SAFE_NO_PAD.encode(hmac::sign(&key(numbers), &signed(&claims, secret)));
         format!("{PREFIX}{claims}.{tag}")
@@ -266,7 +266,7 @@ mod tests {
             vec![now_s - KEY_SIGNS_S, 2, 3, 4, 5],
             vec![now_s, 7, 8, 9, 10],
         ];
-        let session = Session {
+        let session = SessionClaims {
             node: NodeId(3),
             id: 77,
             expires_s: now_s + 60,
@@ -297,7 +297,7 @@ mod tests {
             .unwrap()
             .verify(&meta_before, b"hash");
         assert_eq!(verified, None);
-        let old = Session {
+        let old = SessionClaims {
             expires_s: now_s - 1,
             ..session.clone()
         };

@@ -6,16 +6,16 @@ use axum::Json;
 use axum::extract::{Request, State};
 use axum::http::{StatusCode, header};
 use bytes::Bytes;
-use meridian_auth::{Regions, Role};
+use meridian_auth::{Role, VisibleRegions};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::Shared;
-use crate::access::caller::{self, Caller, Credentials, Proved, must_sign_in};
-use crate::access::client::Client;
+use crate::ApiState;
+use crate::access::caller::{self, AuthenticatedUser, Caller, RequestCredentials, must_sign_in};
+use crate::access::client::ApiPeer;
 use crate::access::sessions::{SESSION_S, SessionError, now_s};
 use crate::http::request;
-use meridian_gateways::http::{Problem, read_body};
+use meridian_gateways::http::{HttpProblem, read_body};
 
 /// Largest body, bytes: a token, with room for the JSON around it.
 const BODY_MAX: usize = 128 << 10;
@@ -38,7 +38,7 @@ struct UserRights {
     role: Role,
     /// Regions that the user sees; null for all.
     #[schema(required, value_type = Option<Vec<String>>)]
-    regions: Regions,
+    regions: VisibleRegions,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -71,20 +71,20 @@ pub(crate) struct SignedIn {
     responses((status = 200, body = NewSession, description = "The session"), (status = 503)),
 )]
 pub(crate) async fn begin(
-    State(api): Shared,
+    State(api): ApiState,
     request: Request,
-) -> Result<Json<NewSession>, Problem> {
-    let client = request.extensions().get::<Arc<Client>>().cloned();
+) -> Result<Json<NewSession>, HttpProblem> {
+    let client = request.extensions().get::<Arc<ApiPeer>>().cloned();
     let client = client.expect("the server adds the client to each request");
     let header = request.headers().get(header::AUTHORIZATION);
-    let header = header.and_then(|header| Credentials::read(header.to_str().ok()?));
+    let header = header.and_then(|header| RequestCredentials::read(header.to_str().ok()?));
     let body = read_body(request.into_body(), BODY_MAX).await?;
     let credentials = if body.is_empty() {
-        header.ok_or_else(Problem::unauthorised)?
+        header.ok_or_else(HttpProblem::unauthorised)?
     } else {
         credentials(request::object(&body)?)?
     };
-    let Proved {
+    let AuthenticatedUser {
         caller,
         holder,
         secret,
@@ -103,7 +103,7 @@ pub(crate) async fn begin(
     }))
 }
 
-fn credentials(given: SignIn) -> Result<Credentials, Problem> {
+fn credentials(given: SignIn) -> Result<RequestCredentials, HttpProblem> {
     let (name, password) = match given {
         SignIn {
             username: Some(name),
@@ -117,10 +117,10 @@ fn credentials(given: SignIn) -> Result<Credentials, Problem> {
         } => (None, token),
         _ => {
             let detail = "must have username and password, or a token";
-            return Err(Problem::invalid("/", detail));
+            return Err(HttpProblem::invalid("/", detail));
         }
     };
-    Ok(Credentials {
+    Ok(RequestCredentials {
         name,
         password: Bytes::from(password),
     })
@@ -131,7 +131,7 @@ fn credentials(given: SignIn) -> Result<Credentials, Problem> {
     get, path = "/api/v1/session", operation_id = "showSession",
     responses((status = 200, body = SignedIn, description = "The user")),
 )]
-pub(crate) async fn show(State(api): Shared, caller: Caller) -> Json<SignedIn> {
+pub(crate) async fn show(State(api): ApiState, caller: Caller) -> Json<SignedIn> {
     let session = caller.session.as_ref();
     Json(SignedIn {
         user: describe(&caller),
@@ -148,9 +148,9 @@ pub(crate) async fn show(State(api): Shared, caller: Caller) -> Json<SignedIn> {
         (status = 409), (status = 503),
     ),
 )]
-pub(crate) async fn end(State(api): Shared, caller: Caller) -> Result<StatusCode, Problem> {
+pub(crate) async fn end(State(api): ApiState, caller: Caller) -> Result<StatusCode, HttpProblem> {
     let session = caller.session.ok_or_else(|| {
-        Problem::conflict(
+        HttpProblem::conflict(
             "the request has no session: send its token as `Authorization: Bearer TOKEN`",
         )
     })?;
@@ -167,6 +167,6 @@ fn describe(caller: &Caller) -> UserRights {
     }
 }
 
-fn unavailable(error: SessionError) -> Problem {
-    Problem::unavailable(error.to_string())
+fn unavailable(error: SessionError) -> HttpProblem {
+    HttpProblem::unavailable(error.to_string())
 }

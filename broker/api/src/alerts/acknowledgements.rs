@@ -23,9 +23,9 @@ use crate::history::schemas::Acknowledged;
 use crate::http::answer::{Long, Paged};
 use crate::http::request::{self, LIMIT_MAX, Name, Parameters};
 use crate::http::shared_parameters::Paging;
-use crate::{Api, Shared};
+use crate::{Api, ApiState};
 use meridian_base::clock::wall_ms;
-use meridian_gateways::http::Problem;
+use meridian_gateways::http::HttpProblem;
 use meridian_node::node::Node;
 
 /// Number of acknowledgements.
@@ -112,10 +112,10 @@ type AcknowledgedPage = Paged<AcknowledgedAlert>;
     ),
 )]
 pub(crate) async fn list(
-    State(api): Shared,
+    State(api): ApiState,
     caller: Caller,
     parameters: Parameters,
-) -> Result<Json<AcknowledgedPage>, Problem> {
+) -> Result<Json<AcknowledgedPage>, HttpProblem> {
     let since_ms = events::since(&parameters)?;
     let mut found = all(&api.node.cluster.meta.lock());
     found.retain(|one| one.ts >= since_ms && caller.regions().has(&one.region));
@@ -140,14 +140,14 @@ pub(crate) async fn list(
     ),
 )]
 pub(crate) async fn add(
-    State(api): Shared,
+    State(api): ApiState,
     caller: Caller,
     Name(id): Name,
-) -> Result<Json<Acknowledged>, Problem> {
+) -> Result<Json<Acknowledged>, HttpProblem> {
     let alert = find(&api, id.clone()).await?;
     let alert = alert.filter(|alert| caller.regions().has(&alert.region));
     let alert = alert.ok_or_else(|| {
-        Problem::not_found(format!("the event log has no alert {id}, or no longer"))
+        HttpProblem::not_found(format!("the event log has no alert {id}, or no longer"))
     })?;
     let _one_at_a_time = ONE_AT_A_TIME.lock().await;
     let known = all(&api.node.cluster.meta.lock());
@@ -177,10 +177,10 @@ pub(crate) async fn add(
     responses((status = 204, description = "The alert is open"), (status = 404), (status = 503)),
 )]
 pub(crate) async fn remove(
-    State(api): Shared,
+    State(api): ApiState,
     caller: Caller,
     Name(id): Name,
-) -> Result<StatusCode, Problem> {
+) -> Result<StatusCode, HttpProblem> {
     let _one_at_a_time = ONE_AT_A_TIME.lock().await;
     let known = all(&api.node.cluster.meta.lock());
     // Two nodes may have acknowledged the alert at the same time.
@@ -190,7 +190,7 @@ pub(crate) async fn remove(
     let keys: Vec<String> = found.map(Acknowledgement::key).collect();
     if keys.is_empty() {
         let detail = format!("no alert {id} is acknowledged");
-        return Err(Problem::not_found(detail));
+        return Err(HttpProblem::not_found(detail));
     }
     for key in keys {
         change(&api, facts::delete(&key)).await?;
@@ -198,10 +198,10 @@ pub(crate) async fn remove(
     Ok(StatusCode::NO_CONTENT)
 }
 
-async fn change(api: &Api, fact: log::MetaEntry) -> Result<(), Problem> {
+async fn change(api: &Api, fact: log::MetaEntry) -> Result<(), HttpProblem> {
     let changed = api.node.cluster.meta.change_fact(fact).await;
     changed.map_err(|error| {
-        Problem::unavailable(format!(
+        HttpProblem::unavailable(format!(
             "the cluster could not save it ({error}): try again"
         ))
     })
@@ -214,7 +214,7 @@ fn split(event_id: &str) -> Option<(&str, Offset)> {
 }
 
 /// Reads an alert from the event log.
-async fn find(api: &Api, id: String) -> Result<Option<v1::Alert>, Problem> {
+async fn find(api: &Api, id: String) -> Result<Option<v1::Alert>, HttpProblem> {
     let node = Arc::clone(&api.node);
     let read = move || -> io::Result<Option<v1::Alert>> {
         let place = split(&id);

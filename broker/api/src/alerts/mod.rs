@@ -18,9 +18,9 @@ use crate::history::schemas::{AlertAnswer, alert_json};
 use crate::http::answer::Paged;
 use crate::http::request::{LIMIT_MAX, Parameters};
 use crate::http::shared_parameters::{OrderParameter, Paging};
-use crate::{Api, Shared, history};
-use meridian_auth::Regions;
-use meridian_gateways::http::Problem;
+use crate::{Api, ApiState, history};
+use meridian_auth::VisibleRegions;
+use meridian_gateways::http::HttpProblem;
 
 /// The alerts that a request asks for.
 #[derive(Serialize, IntoParams, InputObject)]
@@ -49,26 +49,32 @@ pub(crate) type AlertPage = Paged<AlertAnswer>;
 
 /// Selects alerts.
 #[derive(Debug, Default)]
-pub(crate) struct Filter {
+pub(crate) struct AlertSelection {
     device: Option<String>,
     region: Option<String>,
     fence: Option<String>,
     kind: Option<String>,
     /// The regions that the caller sees.
-    regions: Regions,
+    regions: VisibleRegions,
 }
 
-impl Filter {
+impl AlertSelection {
     /// Reads `device`, `region`, `fence` and `type`. `regions`: those that the caller sees.
-    pub(crate) fn read(parameters: &Parameters, regions: &Regions) -> Result<Self, Problem> {
+    pub(crate) fn read(
+        parameters: &Parameters,
+        regions: &VisibleRegions,
+    ) -> Result<Self, HttpProblem> {
         let given = |name| parameters.get(name).map(str::to_owned);
         let kind = given("type");
         let is_known = |kind: &String| AlertKind::ALL.iter().any(|known| known.as_str() == kind);
         if kind.as_ref().is_some_and(|kind| !is_known(kind)) {
             let known = AlertKind::ALL.map(AlertKind::as_str).join(", ");
-            return Err(Problem::invalid("type", format!("must be one of {known}")));
+            return Err(HttpProblem::invalid(
+                "type",
+                format!("must be one of {known}"),
+            ));
         }
-        Ok(Filter {
+        Ok(AlertSelection {
             device: given("device"),
             region: given("region"),
             fence: given("fence"),
@@ -100,10 +106,10 @@ impl Filter {
     responses((status = 200, body = AlertPage, description = "One page"), (status = 503)),
 )]
 pub(crate) async fn list(
-    State(api): Shared,
+    State(api): ApiState,
     caller: Caller,
     parameters: Parameters,
-) -> Result<Json<Paged<Value>>, Problem> {
+) -> Result<Json<Paged<Value>>, HttpProblem> {
     let found = find(&api, caller.regions(), &parameters, LIMIT_MAX).await;
     found.map(Json)
 }
@@ -112,12 +118,12 @@ pub(crate) async fn list(
 /// parameters have no limit.
 pub(crate) async fn find(
     api: &Api,
-    regions: &Regions,
+    regions: &VisibleRegions,
     parameters: &Parameters,
     limit: usize,
-) -> Result<Paged<Value>, Problem> {
+) -> Result<Paged<Value>, HttpProblem> {
     let limit = parameters.limit(limit)?;
-    let filter = Filter::read(parameters, regions)?;
+    let filter = AlertSelection::read(parameters, regions)?;
     let wanted = parameters.boolean("acknowledged")?;
     let known = acknowledgements::by_event(&api.node.cluster.meta.lock());
     let pick = move |event: &log::Event| match &event.body {

@@ -8,16 +8,16 @@ use meridian_geo_engine::AlertKind;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::Shared;
+use crate::ApiState;
 use crate::access::caller::Caller;
-use crate::access::recording::Object;
+use crate::access::recording::AuditedObject;
 use crate::access::sessions::now_s;
 use crate::http::answer::Paged;
 use crate::http::request::{self, LIMIT_MAX, Name, Parameters};
 use crate::http::shared_parameters::Paging;
-use meridian_gateways::http::{Problem, read_body};
+use meridian_gateways::http::{HttpProblem, read_body};
 use meridian_node::push::{
-    self, BrowserKeys, BrowserReport, Endpoint, PushOptions, SaveError, Subscription, Units,
+    self, BrowserKeys, BrowserReport, Endpoint, PushOptions, PushSubscription, SaveError, Units,
     subscriptions,
 };
 
@@ -71,7 +71,7 @@ type BrowserPage = Paged<BrowserReport>;
     get, path = "/api/v1/push", operation_id = "getPushKey",
     responses((status = 200, body = PushKeyAnswer, description = "The key")),
 )]
-pub(crate) async fn key(State(api): Shared) -> Json<PushKeyAnswer> {
+pub(crate) async fn key(State(api): ApiState) -> Json<PushKeyAnswer> {
     let key = api.push.as_ref().map(|push| push.key.public());
     Json(PushKeyAnswer {
         public_key: key.map(|key| key.to_string()),
@@ -85,10 +85,10 @@ pub(crate) async fn key(State(api): Shared) -> Json<PushKeyAnswer> {
     responses((status = 200, body = BrowserPage, description = "One page")),
 )]
 pub(crate) async fn list(
-    State(api): Shared,
+    State(api): ApiState,
     caller: Caller,
     parameters: Parameters,
-) -> Result<Json<BrowserPage>, Problem> {
+) -> Result<Json<BrowserPage>, HttpProblem> {
     let known = subscriptions(&api.node.cluster.meta.lock()).into_iter();
     let own = known.filter(|known| known.user == caller.user);
     let entries = own.map(|own| (own.id(), own.report()));
@@ -110,21 +110,21 @@ pub(crate) async fn list(
     ),
 )]
 pub(crate) async fn subscribe(
-    State(api): Shared,
+    State(api): ApiState,
     caller: Caller,
     body: Body,
-) -> Result<(Extension<Object>, Json<BrowserReport>), Problem> {
+) -> Result<(Extension<AuditedObject>, Json<BrowserReport>), HttpProblem> {
     let options = api.push.as_ref().ok_or_else(|| {
         let detail =
             "the node sends no notifications: an administrator sets push.key_file, on all nodes";
-        Problem::conflict(detail)
+        HttpProblem::conflict(detail)
     })?;
     let body = read_body(body, BODY_BYTES_MAX).await?;
     let wanted: Wanted = request::object(&body)?;
     check(&wanted, options)?;
     let user = caller.user.as_deref();
     let is_listed = user.is_some_and(|name| api.node.broker.auth.api_user(name).is_some());
-    let subscription = Subscription {
+    let subscription = PushSubscription {
         place: 0,
         endpoint: wanted.subscription.endpoint,
         keys: wanted.subscription.keys,
@@ -139,29 +139,29 @@ pub(crate) async fn subscribe(
         renewed_s: now_s(),
     };
     let answer = subscription.report();
-    let object = Object(subscription.id());
+    let object = AuditedObject(subscription.id());
     let saved = push::save(&api.node.cluster.meta, subscription).await;
     saved.map_err(|error| match error {
-        SaveError::Refused(_) => Problem::unavailable(error.to_string()),
-        SaveError::Full => Problem::conflict(error.to_string()),
+        SaveError::Refused(_) => HttpProblem::unavailable(error.to_string()),
+        SaveError::Full => HttpProblem::conflict(error.to_string()),
     })?;
     Ok((Extension(object), Json(answer)))
 }
 
-fn check(wanted: &Wanted, options: &PushOptions) -> Result<(), Problem> {
+fn check(wanted: &Wanted, options: &PushOptions) -> Result<(), HttpProblem> {
     let BrowserSubscription { endpoint, keys } = &wanted.subscription;
     if let Err(detail) = Endpoint::read(endpoint, &options.hosts) {
-        return Err(Problem::invalid("/subscription/endpoint", detail));
+        return Err(HttpProblem::invalid("/subscription/endpoint", detail));
     }
     if !keys.are_valid() {
         let detail = "must have p256dh and auth, as the browser gives them";
-        return Err(Problem::invalid("/subscription/keys", detail));
+        return Err(HttpProblem::invalid("/subscription/keys", detail));
     }
     let is_known = |kind: &String| AlertKind::ALL.iter().any(|known| known.as_str() == kind);
     if let Some(at) = wanted.types.iter().position(|kind| !is_known(kind)) {
         let known = AlertKind::ALL.map(AlertKind::as_str).join(", ");
         let detail = format!("must be one of {known}");
-        return Err(Problem::invalid(format!("/types/{at}"), detail));
+        return Err(HttpProblem::invalid(format!("/types/{at}"), detail));
     }
     let is_language = |name: &String| {
         name.len() <= LANGUAGE_BYTES_MAX
@@ -169,7 +169,7 @@ fn check(wanted: &Wanted, options: &PushOptions) -> Result<(), Problem> {
     };
     match wanted.language.as_ref().is_none_or(is_language) {
         true => Ok(()),
-        false => Err(Problem::invalid(
+        false => Err(HttpProblem::invalid(
             "/language",
             "must be the name of a language, such as en",
         )),
@@ -186,15 +186,15 @@ fn check(wanted: &Wanted, options: &PushOptions) -> Result<(), Problem> {
     ),
 )]
 pub(crate) async fn unsubscribe(
-    State(api): Shared,
+    State(api): ApiState,
     caller: Caller,
     Name(id): Name,
-) -> Result<StatusCode, Problem> {
+) -> Result<StatusCode, HttpProblem> {
     let known = subscriptions(&api.node.cluster.meta.lock());
     let mut own = known.iter().filter(|known| known.user == caller.user);
     let found = own.find(|own| own.id() == id);
-    let found = found.ok_or_else(|| Problem::not_found(format!("you have no browser {id}")))?;
+    let found = found.ok_or_else(|| HttpProblem::not_found(format!("you have no browser {id}")))?;
     let removed = push::remove(&api.node.cluster.meta, found).await;
-    removed.map_err(|error| Problem::unavailable(error.to_string()))?;
+    removed.map_err(|error| HttpProblem::unavailable(error.to_string()))?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -1,75 +1,75 @@
 //! The files of the page. Written by `scripts/dashboard build`.
 
-use super::File;
+use super::PageFile;
 
 /// All files.
-pub(super) const FILES: &[File] = &[
-    File {
+pub(super) const FILES: &[PageFile] = &[
+    PageFile {
         path: "/countries-10m.json",
         kind: "application/json",
         gzipped: include_bytes!("built/countries-10m.json.gz"),
     },
-    File {
+    PageFile {
         path: "/countries-50m.json",
         kind: "application/json",
         gzipped: include_bytes!("built/countries-50m.json.gz"),
     },
-    File {
+    PageFile {
         path: "/dashboard.css",
         kind: "text/css; charset=utf-8",
         gzipped: include_bytes!("built/dashboard.css.gz"),
     },
-    File {
+    PageFile {
         path: "/dashboard.js",
         kind: "text/javascript; charset=utf-8",
         gzipped: include_bytes!("built/dashboard.js.gz"),
     },
-    File {
+    PageFile {
         path: "/draw.js",
         kind: "text/javascript; charset=utf-8",
         gzipped: include_bytes!("built/draw.js.gz"),
     },
-    File {
+    PageFile {
         path: "/icon-192.png",
         kind: "image/png",
         gzipped: include_bytes!("built/icon-192.png.gz"),
     },
-    File {
+    PageFile {
         path: "/icon-512.png",
         kind: "image/png",
         gzipped: include_bytes!("built/icon-512.png.gz"),
     },
-    File {
+    PageFile {
         path: "/icon.svg",
         kind: "image/svg+xml",
         gzipped: include_bytes!("built/icon.svg.gz"),
     },
-    File {
+    PageFile {
         path: "/",
         kind: "text/html; charset=utf-8",
         gzipped: include_bytes!("built/index.html.gz"),
     },
-    File {
+    PageFile {
         path: "/manifest.webmanifest",
         kind: "application/manifest+json",
         gzipped: include_bytes!("built/manifest.webmanifest.gz"),
     },
-    File {
+    PageFile {
         path: "/maplibre-gl-worker.js",
         kind: "text/javascript; charset=utf-8",
         gzipped: include_bytes!("built/maplibre-gl-worker.js.gz"),
     },
-    File {
+    PageFile {
         path: "/mqtt.esm.js",
         kind: "text/javascript; charset=utf-8",
         gzipped: include_bytes!("built/mqtt.esm.js.gz"),
     },
-    File {
+    PageFile {
         path: "/places.json",
         kind: "application/json",
         gzipped: include_bytes!("built/places.json.gz"),
     },
-    File {
+    PageFile {
         path: "/service-worker.js",
         kind: "text/javascript; charset=utf-8",
         gzipped: include_bytes!("built/service-worker.js.gz"),

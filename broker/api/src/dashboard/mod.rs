@@ -20,12 +20,12 @@ use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
 use flate2::read::GzDecoder;
 
-use crate::{Api, Shared};
-use meridian_gateways::http::Problem;
+use crate::{Api, ApiState};
+use meridian_gateways::http::HttpProblem;
 pub use policy::PageServers;
 
 /// A file of the page.
-struct File {
+struct PageFile {
     /// Its path on the server.
     path: &'static str,
     /// Its content type.
@@ -34,7 +34,7 @@ struct File {
     gzipped: &'static [u8],
 }
 
-impl File {
+impl PageFile {
     /// Changes with the content: the checksum and the length at the end of the gzip format
     /// (RFC 1952 §2.3.1).
     fn tag(&self) -> u64 {
@@ -47,7 +47,7 @@ impl File {
 pub(super) fn routes() -> Router<Arc<Api>> {
     let mut router = Router::new();
     for file in files::FILES {
-        let serve = move |State(api): Shared, request: HeaderMap| async move {
+        let serve = move |State(api): ApiState, request: HeaderMap| async move {
             answer(file, &api.page_servers, &request)
         };
         router = router.route(file.path, get(serve));
@@ -56,7 +56,7 @@ pub(super) fn routes() -> Router<Arc<Api>> {
 }
 
 /// Sends a file; to a browser that has it already, only the confirmation.
-fn answer(file: &File, servers: &PageServers, request: &HeaderMap) -> Response {
+fn answer(file: &PageFile, servers: &PageServers, request: &HeaderMap) -> Response {
     let tag = format!("W/\"{:016x}\"", file.tag());
     let is_known = request
         .get(header::IF_NONE_MATCH)
@@ -69,7 +69,7 @@ fn answer(file: &File, servers: &PageServers, request: &HeaderMap) -> Response {
         let mut plain = Vec::new();
         if let Err(error) = GzDecoder::new(file.gzipped).read_to_end(&mut plain) {
             let detail = format!("the file {} is damaged: {error}", file.path);
-            return Problem::unavailable(detail).into_response();
+            return HttpProblem::unavailable(detail).into_response();
         }
         (StatusCode::OK, plain, None)
     };

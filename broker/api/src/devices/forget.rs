@@ -18,23 +18,23 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use crate::devices::forget_feeds;
-use crate::devices::{Filter, key, matching, unknown};
+use crate::devices::{DeviceSelection, key, matching, unknown};
 use crate::history::events;
 use crate::http::request::{Name, Parameters};
 use crate::http::shared_parameters::{DeviceInPath, RegionOfDevice};
-use crate::{Api, Shared};
-use meridian_auth::Regions;
+use crate::{Api, ApiState};
+use meridian_auth::VisibleRegions;
 use meridian_base::clock::wall_ms;
 use meridian_base::runtime;
 use meridian_core::shards::Shard;
-use meridian_gateways::http::Problem;
+use meridian_gateways::http::HttpProblem;
 use meridian_node::node::Node;
 
 /// Devices that one command forgets.
 const DEVICES_MAX: usize = 500;
 /// How long the search for their retained messages may take in total. The replicas search again
 /// when they apply the command, and serve no client of the shard meanwhile.
-const SEARCH_MAX: Duration = Duration::from_millis(10);
+const SEARCH_TIMEOUT: Duration = Duration::from_millis(10);
 /// Events that one command erases.
 const EVENTS_MAX: usize = 10_000;
 /// Messages in queues that one command looks at, approximately.
@@ -101,7 +101,7 @@ impl Forgotten {
         &self,
         shard: &Shard,
         is_meant: fn(&Self, &Shard, &str) -> bool,
-    ) -> Result<(), Problem> {
+    ) -> Result<(), HttpProblem> {
         let mut keys = self.keys.iter();
         loop {
             let devices = self.next_in(shard, &mut keys, is_meant).await;
@@ -125,7 +125,7 @@ impl Forgotten {
         let mut meant = Vec::new();
         let mut searched = Duration::ZERO;
         while meant.len() < DEVICES_MAX
-            && searched < SEARCH_MAX
+            && searched < SEARCH_TIMEOUT
             && let Some(key) = keys.next()
         {
             let begun = runtime::now();
@@ -166,12 +166,12 @@ pub(crate) struct DeletedDevices {
     ),
 )]
 pub(crate) async fn forget(
-    State(api): Shared,
+    State(api): ApiState,
     Name(device): Name,
     parameters: Parameters,
-) -> Result<Json<DeletedDevices>, Problem> {
+) -> Result<Json<DeletedDevices>, HttpProblem> {
     // Only an admin forgets devices, and sees all regions.
-    let key = key(&api, &Regions::default(), &device, &parameters)?;
+    let key = key(&api, &VisibleRegions::default(), &device, &parameters)?;
     catch_up(&api).await?;
     let forgotten = Forgotten::new(&api.node, HashSet::from([key]));
     if has_data(&api, &forgotten).await? {
@@ -199,12 +199,12 @@ pub(crate) async fn forget(
     ),
 )]
 pub(crate) async fn forget_silent(
-    State(api): Shared,
+    State(api): ApiState,
     parameters: Parameters,
-) -> Result<Json<DeletedDevices>, Problem> {
+) -> Result<Json<DeletedDevices>, HttpProblem> {
     let silent = parameters.get("silent_for").map(humantime::parse_duration);
     let Some(Ok(silent)) = silent else {
-        return Err(Problem::invalid(
+        return Err(HttpProblem::invalid(
             "silent_for",
             "must be a duration such as 90days",
         ));
@@ -213,7 +213,7 @@ pub(crate) async fn forget_silent(
     let since_ms = wall_ms().saturating_sub(i64::try_from(silent.as_millis()).unwrap_or(i64::MAX));
     let mut keys = HashSet::new();
     for shard in api.node.shards.iter() {
-        let devices = matching(shard, &Filter::default(), "", usize::MAX).await;
+        let devices = matching(shard, &DeviceSelection::default(), "", usize::MAX).await;
         let is_silent =
             |device: &DeviceView| device.heard_ms.unwrap_or(device.last.ts_ms) < since_ms;
         keys.extend(
@@ -233,18 +233,18 @@ pub(crate) async fn forget_silent(
 }
 
 /// Data that this node's replicas do not have yet would not be found.
-async fn catch_up(api: &Api) -> Result<(), Problem> {
+async fn catch_up(api: &Api) -> Result<(), HttpProblem> {
     if api.node.broker.tracking.catch_up_all().await {
         return Ok(());
     }
-    Err(Problem::unavailable(
+    Err(HttpProblem::unavailable(
         "a shard has no leader, so nothing was deleted: try again when `meridian cluster status` reports no problem",
     ))
 }
 
 /// Whether there is anything of the devices. An earlier deletion may have ended after the state,
 /// and before the messages.
-async fn has_data(api: &Api, forgotten: &Arc<Forgotten>) -> Result<bool, Problem> {
+async fn has_data(api: &Api, forgotten: &Arc<Forgotten>) -> Result<bool, HttpProblem> {
     let is_known = |shard: &Shard| {
         let mut keys = forgotten.keys.iter();
         keys.any(|key| forgotten.is_known_in(shard, key))
@@ -269,10 +269,10 @@ async fn has_data(api: &Api, forgotten: &Arc<Forgotten>) -> Result<bool, Problem
 }
 
 /// Deletes the events of the devices from the dead letters of all nodes. Returns their number.
-async fn erase_dead_letters(api: &Api, forgotten: &Forgotten) -> Result<u64, Problem> {
+async fn erase_dead_letters(api: &Api, forgotten: &Forgotten) -> Result<u64, HttpProblem> {
     let erased = api.node.cluster.dead_letters.erase(&forgotten.keys).await;
     erased.map_err(|missed| {
-        Problem::unavailable(format!(
+        HttpProblem::unavailable(format!(
             "{missed}. The dead letters there may have events of the devices, so nothing else was \
              deleted: repeat the request when all nodes answer"
         ))
@@ -282,9 +282,9 @@ async fn erase_dead_letters(api: &Api, forgotten: &Forgotten) -> Result<u64, Pro
 async fn forget_all(
     api: &Api,
     forgotten: &Arc<Forgotten>,
-) -> Result<Json<DeletedDevices>, Problem> {
+) -> Result<Json<DeletedDevices>, HttpProblem> {
     if let Some(region) = moving_region(&api.node) {
-        return Err(Problem::unavailable(format!(
+        return Err(HttpProblem::unavailable(format!(
             "the data of region {region} are moving to its own shard, so nothing was deleted: try again when \
              `meridian region list` shows the region as settled"
         )));
@@ -299,7 +299,7 @@ async fn forget_all(
     }
     let cleared = forget_feeds::clear_retained(&api.node, &forgotten.keys).await;
     cleared.map_err(|error| {
-        Problem::unavailable(format!(
+        HttpProblem::unavailable(format!(
             "a retained message was not deleted: {error}; repeat the request to delete the remaining data"
         ))
     })?;
@@ -327,7 +327,7 @@ async fn forget_all(
     // Sinks may have read the events before these were erased.
     let erased_letters = api.node.cluster.dead_letters.erase(&forgotten.keys).await;
     erased_letters.map_err(|missed| {
-        Problem::unavailable(format!(
+        HttpProblem::unavailable(format!(
             "the devices were deleted, but {missed}. The dead letters there may have their last \
              events: delete these there, or repeat the request with the name of each device"
         ))
@@ -349,7 +349,7 @@ fn moving_region(node: &Node) -> Option<String> {
 }
 
 /// Erases messages from the queues of the sessions with this home shard.
-async fn erase_queued(shard: &Shard, forgotten: &Forgotten) -> Result<(), Problem> {
+async fn erase_queued(shard: &Shard, forgotten: &Forgotten) -> Result<(), HttpProblem> {
     // This command is for no session. After it, no message arrives that was read from the events
     // before they were erased.
     let refuse = log::EraseQueued {
@@ -376,11 +376,11 @@ async fn erase_queued(shard: &Shard, forgotten: &Forgotten) -> Result<(), Proble
     Ok(())
 }
 
-async fn propose(shard: &Shard, command: log::command::Body) -> Result<(), Problem> {
+async fn propose(shard: &Shard, command: log::command::Body) -> Result<(), HttpProblem> {
     let done = shard.propose(command).await;
     done.map(drop).map_err(|error| {
         let shard = &shard.name;
-        Problem::unavailable(format!(
+        HttpProblem::unavailable(format!(
             "{shard}: {error}; repeat the request to delete the remaining data"
         ))
     })
@@ -391,7 +391,7 @@ async fn events_of(
     api: &Api,
     shard: &Shard,
     forgotten: &Arc<Forgotten>,
-) -> Result<Vec<log::ErasedEvent>, Problem> {
+) -> Result<Vec<log::ErasedEvent>, HttpProblem> {
     let (node, index) = (Arc::clone(&api.node), shard.index);
     let forgotten = Arc::clone(forgotten);
     let read = move || find_events(&node, node.shards.get(index), &forgotten);

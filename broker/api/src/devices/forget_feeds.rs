@@ -14,8 +14,8 @@ use meridian_mqtt::topic::{TopicFilter, TopicName};
 use meridian_shard::{Offset, log};
 
 use meridian_base::clock::wall_ms;
-use meridian_core::router::{Outgoing, Owner};
-use meridian_core::shards::{Refused, Shard};
+use meridian_core::router::{Owner, RoutedMessage};
+use meridian_core::shards::{CommandRefusal, Shard};
 use meridian_core::tracking::Tracking;
 use meridian_node::node::Node;
 
@@ -28,7 +28,7 @@ pub(crate) fn is_about(
     keys: &HashSet<String>,
     message: &log::Message,
 ) -> bool {
-    let Some(message) = Outgoing::from_message(message) else {
+    let Some(message) = RoutedMessage::from_message(message) else {
         return false;
     };
     let devices = tracking.devices_of_feed(&message);
@@ -36,7 +36,10 @@ pub(crate) fn is_about(
 }
 
 /// Clears the retained messages of feeds that are about these devices.
-pub(crate) async fn clear_retained(node: &Node, keys: &HashSet<String>) -> Result<(), Refused> {
+pub(crate) async fn clear_retained(
+    node: &Node,
+    keys: &HashSet<String>,
+) -> Result<(), CommandRefusal> {
     let tracking = &node.broker.tracking;
     for filter in tracking.geo.feed_filters() {
         for shard in node.shards.iter() {
@@ -79,8 +82,8 @@ async fn retained(
     }
 }
 
-fn clearing(topic: TopicName) -> Outgoing {
-    Outgoing {
+fn clearing(topic: TopicName) -> RoutedMessage {
+    RoutedMessage {
         topic,
         payload: Bytes::new(),
         qos: QoS::AtLeastOnce,

@@ -26,13 +26,13 @@ use crate::history::schemas::{FixAnswer, ReportedPosition, position_json};
 use crate::http::answer::{Long, Paged, one_of};
 use crate::http::request::{Name, Parameters};
 use crate::http::shared_parameters::{DeviceInPath, OrderParameter, Paging, RegionOfDevice};
-use crate::{Api, Shared, history};
-use meridian_auth::Regions;
+use crate::{Api, ApiState, history};
+use meridian_auth::VisibleRegions;
 use meridian_base::clock::wall_ms;
 use meridian_base::runtime;
 use meridian_core::geo::ExplainedFix;
 use meridian_core::shards::Shard;
-use meridian_gateways::http::Problem;
+use meridian_gateways::http::HttpProblem;
 use meridian_node::node::Node;
 
 /// Default number of results in one answer.
@@ -42,7 +42,7 @@ const CHUNK: usize = 2000;
 /// Fixes in one explanation.
 const EXPLAINED_MAX: usize = 50;
 /// Time limit for the answer of one node.
-const ANSWER_MAX: Duration = Duration::from_secs(2);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
 const PRESENCES: [&str; 3] = ["online", "offline", "inactive"];
 const MOTIONS: [&str; 2] = ["moving", "parked"];
@@ -127,27 +127,30 @@ pub(crate) struct TrackFilter {
 
 /// Selects the devices of a list.
 #[derive(Default)]
-pub(crate) struct Filter {
+pub(crate) struct DeviceSelection {
     text: String,
     region: Option<String>,
     fence: Option<String>,
     state: Option<String>,
     /// The regions that the caller sees.
-    regions: Regions,
+    regions: VisibleRegions,
 }
 
-impl Filter {
+impl DeviceSelection {
     /// Reads `q`, `region`, `fence` and `state`. `regions`: those that the caller sees.
-    pub(crate) fn read(parameters: &Parameters, regions: &Regions) -> Result<Self, Problem> {
+    pub(crate) fn read(
+        parameters: &Parameters,
+        regions: &VisibleRegions,
+    ) -> Result<Self, HttpProblem> {
         let given = |name| parameters.get(name).map(str::to_owned);
         let states = [&PRESENCES[..], &MOTIONS].concat();
         if given("state").is_some_and(|state| !states.contains(&state.as_str())) {
-            return Err(Problem::invalid(
+            return Err(HttpProblem::invalid(
                 "state",
                 format!("must be one of {}", states.join(", ")),
             ));
         }
-        Ok(Filter {
+        Ok(DeviceSelection {
             text: given("q").unwrap_or_default().to_lowercase(),
             region: given("region"),
             fence: given("fence"),
@@ -180,27 +183,32 @@ impl Filter {
     responses((status = 200, body = DevicePage, description = "One page")),
 )]
 pub(crate) async fn list(
-    State(api): Shared,
+    State(api): ApiState,
     caller: Caller,
     parameters: Parameters,
-) -> Result<Json<DevicePage>, Problem> {
+) -> Result<Json<DevicePage>, HttpProblem> {
     find(&api, caller.regions(), &parameters).await.map(Json)
 }
 
 /// The answer of [`list`] for a caller with these regions.
 pub(crate) async fn find(
     api: &Api,
-    regions: &Regions,
+    regions: &VisibleRegions,
     parameters: &Parameters,
-) -> Result<DevicePage, Problem> {
+) -> Result<DevicePage, HttpProblem> {
     let limit = parameters.limit(LIMIT)?;
-    let filter = Filter::read(parameters, regions)?;
+    let filter = DeviceSelection::read(parameters, regions)?;
     let after = parameters.get("cursor").unwrap_or_default();
     Ok(page(api, &filter, after, limit).await)
 }
 
 /// Up to `limit` devices of all shards after the key `after`, and the cursor of the next page.
-pub(crate) async fn page(api: &Api, filter: &Filter, after: &str, limit: usize) -> DevicePage {
+pub(crate) async fn page(
+    api: &Api,
+    filter: &DeviceSelection,
+    after: &str,
+    limit: usize,
+) -> DevicePage {
     let mut found: Vec<(String, DeviceView)> = Vec::new();
     for shard in api.node.shards.iter() {
         found.extend(matching(shard, filter, after, limit + 1).await);
@@ -221,7 +229,7 @@ pub(crate) async fn page(api: &Api, filter: &Filter, after: &str, limit: usize) 
 /// of a large shard.
 pub(crate) async fn matching(
     shard: &Shard,
-    filter: &Filter,
+    filter: &DeviceSelection,
     after: &str,
     limit: usize,
 ) -> Vec<(String, DeviceView)> {
@@ -254,21 +262,21 @@ pub(crate) async fn matching(
     responses((status = 200, body = DeviceAnswer, description = "The device"), (status = 404)),
 )]
 pub(crate) async fn get(
-    State(api): Shared,
+    State(api): ApiState,
     caller: Caller,
     Name(device): Name,
     parameters: Parameters,
-) -> Result<Json<DeviceAnswer>, Problem> {
+) -> Result<Json<DeviceAnswer>, HttpProblem> {
     find_one(&api, caller.regions(), &device, &parameters).map(Json)
 }
 
 /// The answer of [`get`] for a caller with these regions.
 pub(crate) fn find_one(
     api: &Api,
-    regions: &Regions,
+    regions: &VisibleRegions,
     device: &str,
     parameters: &Parameters,
-) -> Result<DeviceAnswer, Problem> {
+) -> Result<DeviceAnswer, HttpProblem> {
     let key = key(api, regions, device, parameters)?;
     let view = view(&api.node, &key).filter(|view| regions.has(&view.region));
     let view = view.ok_or_else(|| unknown(device))?;
@@ -291,11 +299,11 @@ pub(crate) fn view(node: &Node, key: &str) -> Option<DeviceView> {
     responses((status = 200, body = ExplanationPage, description = "The fixes"), (status = 404)),
 )]
 pub(crate) async fn explain(
-    State(api): Shared,
+    State(api): ApiState,
     caller: Caller,
     Name(device): Name,
     parameters: Parameters,
-) -> Result<Json<Paged<Value>>, Problem> {
+) -> Result<Json<Paged<Value>>, HttpProblem> {
     let key = key(&api, caller.regions(), &device, &parameters)?;
     // The region of a device without an accepted fix is not known.
     if caller.regions().names().is_some()
@@ -311,7 +319,7 @@ pub(crate) async fn explain(
             .broker
             .dispatch
             .peers
-            .ask(*node, request, ANSWER_MAX)
+            .ask(*node, request, ANSWER_TIMEOUT)
     });
     for answer in futures::future::join_all(asked).await {
         // An unreachable node, or one of an earlier release, contributes nothing.
@@ -340,11 +348,11 @@ pub(crate) async fn explain(
     responses((status = 200, body = TrackPage, description = "One page"), (status = 503)),
 )]
 pub(crate) async fn track(
-    State(api): Shared,
+    State(api): ApiState,
     caller: Caller,
     Name(device): Name,
     parameters: Parameters,
-) -> Result<Json<Paged<Value>>, Problem> {
+) -> Result<Json<Paged<Value>>, HttpProblem> {
     let found = track_of(&api, caller.regions(), device, &parameters).await;
     found.map(Json)
 }
@@ -352,10 +360,10 @@ pub(crate) async fn track(
 /// The answer of [`track`] for a caller with these regions.
 pub(crate) async fn track_of(
     api: &Api,
-    regions: &Regions,
+    regions: &VisibleRegions,
     device: String,
     parameters: &Parameters,
-) -> Result<Paged<Value>, Problem> {
+) -> Result<Paged<Value>, HttpProblem> {
     let limit = parameters.limit(LIMIT)?;
     let region = parameters.get("region").map(str::to_owned);
     let regions = regions.clone();
@@ -377,10 +385,10 @@ pub(crate) async fn track_of(
 /// The key of the device that a request names. `seen`: the regions that the caller sees.
 pub(crate) fn key(
     api: &Api,
-    seen: &Regions,
+    seen: &VisibleRegions,
     device: &str,
     parameters: &Parameters,
-) -> Result<String, Problem> {
+) -> Result<String, HttpProblem> {
     let by_region = api.node.cluster.agreed.settings().shards.devices_by_region;
     match (by_region, parameters.get("region")) {
         (true, Some(region)) => Ok(device_key(region, device, true).into_owned()),
@@ -395,7 +403,7 @@ pub(crate) fn key(
             match &regions[..] {
                 [] => Err(unknown(device)),
                 [region] => Ok(device_key(region, device, true).into_owned()),
-                several => Err(Problem::invalid(
+                several => Err(HttpProblem::invalid(
                     "region",
                     format!(
                         "is required: {device} exists in the regions {}",
@@ -427,8 +435,8 @@ fn regions(node: &Node) -> BTreeSet<String> {
     regions
 }
 
-pub(crate) fn unknown(device: &str) -> Problem {
-    Problem::not_found(format!("no device \"{device}\""))
+pub(crate) fn unknown(device: &str) -> HttpProblem {
+    HttpProblem::not_found(format!("no device \"{device}\""))
 }
 
 fn motion(device: &DeviceView) -> &'static str {

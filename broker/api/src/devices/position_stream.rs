@@ -17,29 +17,29 @@ use futures::StreamExt as _;
 use serde_json::json;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 
-use crate::access::caller::{Caller, Proof};
+use crate::access::caller::{Caller, CallerProof};
 use crate::http::accept;
 use crate::http::request::Parameters;
-use crate::{Api, Shared, fences};
-use meridian_auth::Regions;
+use crate::{Api, ApiState, fences};
+use meridian_auth::VisibleRegions;
 use meridian_base::descriptors;
 use meridian_core::areas::{
-    AreaFilter, AreaSubscription, Place, Progress, Start, all_positions, position_topics,
-    too_many_devices,
+    AreaFilter, AreaProgress, AreaSubscription, Start, SubscribedArea, all_positions,
+    position_topics, too_many_devices,
 };
-use meridian_gateways::http::Problem;
+use meridian_gateways::http::HttpProblem;
 
 const EVENT_STREAM: &str = "text/event-stream";
 /// Interval of comments without news, which keep proxies from closing the connection.
-const HEARTBEAT: Duration = Duration::from_secs(15);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(15);
 /// Size at which a part of the response is closed, bytes.
 const PART_BYTES_MAX: usize = 64 << 10;
 /// Maximum number of streams. Other requests need connections, too.
 const STREAMS_MAX: u64 = 256;
 /// How long a client waits before it connects again.
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The same after a refusal.
-const RETRY_REFUSED: Duration = Duration::from_secs(60);
+const REFUSED_RETRY_DELAY: Duration = Duration::from_secs(60);
 
 /// One permit for each stream that may still begin. A process that may open few files has few
 /// connections to spare: see `server.rs`.
@@ -78,17 +78,17 @@ static STREAMS: LazyLock<Arc<Semaphore>> = LazyLock::new(|| {
     ),
 )]
 pub(crate) async fn follow(
-    State(api): Shared,
+    State(api): ApiState,
     caller: Caller,
-    Extension(proof): Extension<Proof>,
+    Extension(proof): Extension<CallerProof>,
     headers: HeaderMap,
     parameters: Parameters,
-) -> Result<Response, Problem> {
+) -> Result<Response, HttpProblem> {
     let place = place(&api, caller.regions(), &parameters)?;
     let topics = match parameters.get("filter") {
         None => all_positions(),
         Some(filter) => position_topics(filter)
-            .map_err(|error| Problem::invalid("filter", error.to_string()))?,
+            .map_err(|error| HttpProblem::invalid("filter", error.to_string()))?,
     };
     let Ok(permit) = Arc::clone(&STREAMS).try_acquire_owned() else {
         let detail =
@@ -97,11 +97,11 @@ pub(crate) async fn follow(
         if accept::weight(&headers, EVENT_STREAM) > 0.0 {
             return Ok(response(refusal(detail).into()));
         }
-        return Err(Problem::unavailable(detail).retry_after(HEARTBEAT));
+        return Err(HttpProblem::unavailable(detail).retry_after(HEARTBEAT_INTERVAL));
     };
     let seen = headers.get("last-event-id");
     // With an unknown id, the client gets all devices.
-    let seen: Option<Progress> = seen.and_then(|id| id.to_str().ok()?.parse().ok());
+    let seen: Option<AreaProgress> = seen.and_then(|id| id.to_str().ok()?.parse().ok());
     let start = seen.map_or(Start::Positions, Start::After);
     let news = Arc::new(Notify::new());
     let wake = {
@@ -138,26 +138,30 @@ fn response(events: Body) -> Response {
     ([(header::CONTENT_TYPE, EVENT_STREAM)], unbuffered, events).into_response()
 }
 
-fn place(api: &Api, regions: &Regions, parameters: &Parameters) -> Result<Place, Problem> {
+fn place(
+    api: &Api,
+    regions: &VisibleRegions,
+    parameters: &Parameters,
+) -> Result<SubscribedArea, HttpProblem> {
     let sides = parameters.numbers::<4>("bbox")?;
     let circle = parameters.numbers::<3>("circle")?;
     let (name, place) = match (sides, circle, parameters.get("fence")) {
-        (Some(sides), None, None) => ("bbox", Place::bounded(sides)),
-        (None, Some(circle), None) => ("circle", Place::circle(circle)),
-        (None, None, Some(id)) => ("fence", Ok(Place::Fence(id.into()))),
+        (Some(sides), None, None) => ("bbox", SubscribedArea::bounded(sides)),
+        (None, Some(circle), None) => ("circle", SubscribedArea::circle(circle)),
+        (None, None, Some(id)) => ("fence", Ok(SubscribedArea::Fence(id.into()))),
         (None, None, None) => {
             let detail = "is missing: use bbox=w,s,e,n, circle=lon,lat,m or fence=id";
-            return Err(Problem::invalid("bbox", detail));
+            return Err(HttpProblem::invalid("bbox", detail));
         }
         _ => {
             let detail = "use only one of bbox, circle and fence";
-            return Err(Problem::invalid("bbox", detail));
+            return Err(HttpProblem::invalid("bbox", detail));
         }
     };
-    if let Ok(Place::Fence(id)) = &place {
+    if let Ok(SubscribedArea::Fence(id)) = &place {
         fences::check_parameter(api, regions, id)?;
     }
-    place.map_err(|error| Problem::invalid(name, error.to_string()))
+    place.map_err(|error| HttpProblem::invalid(name, error.to_string()))
 }
 
 struct PositionStream {
@@ -179,7 +183,7 @@ impl PositionStream {
     /// told that the area has too many devices.
     async fn next_part(&mut self) -> Option<Vec<u8>> {
         if !std::mem::replace(&mut self.is_open, true) {
-            return Some(format!("retry: {}\n\n", RETRY.as_millis()).into_bytes());
+            return Some(format!("retry: {}\n\n", RETRY_DELAY.as_millis()).into_bytes());
         }
         loop {
             if self.subscription.is_over() {
@@ -192,7 +196,7 @@ impl PositionStream {
             }
             let is_quiet = tokio::select! {
                 () = self.news.notified() => false,
-                () = tokio::time::sleep(HEARTBEAT) => true,
+                () = tokio::time::sleep(HEARTBEAT_INTERVAL) => true,
                 _ = self.closed.wait_for(|is_closed| *is_closed) => return None,
             };
             if is_quiet {
@@ -245,7 +249,7 @@ impl PositionStream {
 /// The last event of a stream that is refused for this reason.
 fn refusal(detail: &str) -> Vec<u8> {
     let data = json!({ "detail": detail });
-    let retry_ms = RETRY_REFUSED.as_millis();
+    let retry_ms = REFUSED_RETRY_DELAY.as_millis();
     format!("retry: {retry_ms}\nevent: refused\ndata: {data}\n\n").into_bytes()
 }
 

@@ -5,7 +5,7 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::HeaderValue;
 use axum::response::{IntoResponse as _, Response};
-use meridian_geo_engine::{Area, Coordinate, Located, Page, device_name};
+use meridian_geo_engine::{Area, AreaPage, Coordinate, Located, device_name};
 use meridian_shard::ShardState;
 use serde::Serialize;
 use utoipa::openapi::ObjectBuilder;
@@ -18,10 +18,10 @@ use crate::http::answer::{Paged, one_of};
 use crate::http::request::{LIMIT_MAX, Name, Parameters, wrong_cursor};
 use crate::http::shared_parameters::{DeviceInPath, Paging, RegionOfDevice};
 use crate::located::{by_distance, each, nearest, present, sort_by_distance};
-use crate::{Api, Shared, fences};
-use meridian_auth::Regions;
+use crate::{Api, ApiState, fences};
+use meridian_auth::VisibleRegions;
 use meridian_core::shards::Shard;
-use meridian_gateways::http::Problem;
+use meridian_gateways::http::HttpProblem;
 
 /// Default number of results in one answer.
 const LIMIT: usize = 100;
@@ -30,7 +30,7 @@ const VISITS_MAX: usize = 5000;
 /// How often the shards are asked for a device that is just moving between shards, and the pause
 /// between the attempts.
 const READS_MAX: u32 = 100;
-const READ_AGAIN: std::time::Duration = std::time::Duration::from_millis(20);
+const RETRY_DELAY: std::time::Duration = std::time::Duration::from_millis(20);
 /// Half the earth's circumference and a little more, metres: everything is within it.
 const RADIUS_MAX_M: f64 = 20_100_000.0;
 
@@ -99,11 +99,11 @@ fn consistencies() -> ObjectBuilder {
     ),
 )]
 pub(crate) async fn get(
-    State(api): Shared,
+    State(api): ApiState,
     caller: Caller,
     Name(device): Name,
     parameters: Parameters,
-) -> Result<Response, Problem> {
+) -> Result<Response, HttpProblem> {
     let device = crate::devices::key(&api, caller.regions(), &device, &parameters)?;
     let read = PositionRead {
         consistency: parameters.get("consistency"),
@@ -111,14 +111,14 @@ pub(crate) async fn get(
     match read.consistency {
         None | Some("cache") => cached(&api, &device, caller.regions()),
         Some("linearizable") => linearizable(&api, &device, caller.regions()).await,
-        Some(_) => Err(Problem::invalid(
+        Some(_) => Err(HttpProblem::invalid(
             "consistency",
             "must be cache or linearizable",
         )),
     }
 }
 
-fn cached(api: &Api, device: &str, regions: &Regions) -> Result<Response, Problem> {
+fn cached(api: &Api, device: &str, regions: &VisibleRegions) -> Result<Response, HttpProblem> {
     let of_shard = |shard| {
         let shard: &Shard = shard;
         // Read first, so that the position is at least as new.
@@ -139,7 +139,11 @@ fn cached(api: &Api, device: &str, regions: &Regions) -> Result<Response, Proble
     Ok(response)
 }
 
-async fn linearizable(api: &Api, device: &str, regions: &Regions) -> Result<Response, Problem> {
+async fn linearizable(
+    api: &Api,
+    device: &str,
+    regions: &VisibleRegions,
+) -> Result<Response, HttpProblem> {
     let mut attempts = 0..READS_MAX;
     loop {
         // Only all shards together know which one the device was in last.
@@ -150,7 +154,7 @@ async fn linearizable(api: &Api, device: &str, regions: &Regions) -> Result<Resp
         });
         let reads = futures::future::try_join_all(reads).await;
         let reads = reads.map_err(|reason| {
-            Problem::unavailable(format!(
+            HttpProblem::unavailable(format!(
                 "no majority confirms the last position: {reason}; consistency=cache returns the copy of this node"
             ))
         })?;
@@ -160,7 +164,7 @@ async fn linearizable(api: &Api, device: &str, regions: &Regions) -> Result<Resp
             .max_by_key(|(_, read)| (read.moves, !read.is_elsewhere));
         let is_missed = newest.is_some_and(|(_, read)| read.is_elsewhere && read.moves.is_some());
         if is_missed && attempts.next().is_some() {
-            tokio::time::sleep(READ_AGAIN).await;
+            tokio::time::sleep(RETRY_DELAY).await;
             continue;
         }
         let located = reads
@@ -173,8 +177,8 @@ async fn linearizable(api: &Api, device: &str, regions: &Regions) -> Result<Resp
     }
 }
 
-fn unknown(device: &str) -> Problem {
-    Problem::not_found(format!("no device \"{}\"", device_name(device)))
+fn unknown(device: &str) -> HttpProblem {
+    HttpProblem::not_found(format!("no device \"{}\"", device_name(device)))
 }
 
 /// A position, with its shard and its consistency in the headers.
@@ -200,7 +204,7 @@ fn answer(
 
 /// The place that a query is about.
 #[derive(Debug, Clone, PartialEq)]
-enum Place {
+enum QueryArea {
     Nearest(Coordinate),
     Within(Coordinate, f64),
     /// West, south, east, north; with west above east it crosses the antimeridian (RFC 7946 §5.2).
@@ -222,35 +226,39 @@ enum Place {
     ),
 )]
 pub(crate) async fn query(
-    State(api): Shared,
+    State(api): ApiState,
     caller: Caller,
     parameters: Parameters,
-) -> Result<Json<PositionPage>, Problem> {
+) -> Result<Json<PositionPage>, HttpProblem> {
     find(&api, caller.regions(), &parameters).await.map(Json)
 }
 
 /// The answer of [`query`] for a caller with these regions.
 pub(crate) async fn find(
     api: &Api,
-    regions: &Regions,
+    regions: &VisibleRegions,
     parameters: &Parameters,
-) -> Result<PositionPage, Problem> {
+) -> Result<PositionPage, HttpProblem> {
     let limit = parameters.limit(LIMIT)?;
     let place = place(parameters)?;
-    if matches!(place, Place::Nearest(_) | Place::Within(..)) && parameters.get("since").is_some() {
-        return Err(Problem::invalid("since", "requires bbox or fence"));
+    if matches!(place, QueryArea::Nearest(_) | QueryArea::Within(..))
+        && parameters.get("since").is_some()
+    {
+        return Err(HttpProblem::invalid("since", "requires bbox or fence"));
     }
     let (found, cursor) = match &place {
-        Place::Nearest(at) => (nearest(api, *at, limit, regions), None),
-        Place::Within(at, radius_m) => within(api, parameters, (*at, *radius_m), limit, regions)?,
-        Place::Box(sides) => {
+        QueryArea::Nearest(at) => (nearest(api, *at, limit, regions), None),
+        QueryArea::Within(at, radius_m) => {
+            within(api, parameters, (*at, *radius_m), limit, regions)?
+        }
+        QueryArea::Box(sides) => {
             let ask = |state: &ShardState, after: &str, limit| {
                 let area = Area::Box(*sides);
                 state.positions().page(area, after, limit, VISITS_MAX)
             };
             page(api, parameters, limit, regions, ask).await?
         }
-        Place::Fence(id) => {
+        QueryArea::Fence(id) => {
             fences::check_parameter(api, regions, id)?;
             let ask = |state: &ShardState, after: &str, limit| {
                 state.positions_in_fence(id, after, limit, VISITS_MAX)
@@ -279,8 +287,8 @@ fn within(
     parameters: &Parameters,
     (at, radius_m): (Coordinate, f64),
     limit: usize,
-    regions: &Regions,
-) -> Result<(Vec<Located>, Option<String>), Problem> {
+    regions: &VisibleRegions,
+) -> Result<(Vec<Located>, Option<String>), HttpProblem> {
     let cursor = parameters.get("cursor").unwrap_or_default();
     let last = cursor.strip_prefix(FARTHER).map(read_farther).transpose()?;
     let skipped = match last {
@@ -315,7 +323,7 @@ fn within(
 }
 
 /// The distance and the name in a cursor after [`FARTHER`].
-fn read_farther(cursor: &str) -> Result<(f64, &str), Problem> {
+fn read_farther(cursor: &str) -> Result<(f64, &str), HttpProblem> {
     let (distance_m, device) = cursor.split_once(':').ok_or_else(wrong_cursor)?;
     let distance_m = distance_m.parse().map_err(|_| wrong_cursor())?;
     Ok((distance_m, device))
@@ -327,9 +335,9 @@ async fn page(
     api: &Api,
     parameters: &Parameters,
     limit: usize,
-    regions: &Regions,
-    ask: impl Fn(&ShardState, &str, usize) -> Page,
-) -> Result<(Vec<Located>, Option<String>), Problem> {
+    regions: &VisibleRegions,
+    ask: impl Fn(&ShardState, &str, usize) -> AreaPage,
+) -> Result<(Vec<Located>, Option<String>), HttpProblem> {
     let cursor = parameters.get("cursor").unwrap_or(AFTER);
     let (begin, skipped) = match cursor.strip_prefix(AFTER) {
         Some(name) => (name, 0),
@@ -365,18 +373,23 @@ async fn page(
 }
 
 /// A hint if nothing was found near a place: the client may have swapped latitude and longitude.
-fn hint(api: &Api, place: &Place, found: &[Located], regions: &Regions) -> Option<String> {
+fn hint(
+    api: &Api,
+    place: &QueryArea,
+    found: &[Located],
+    regions: &VisibleRegions,
+) -> Option<String> {
     let asked = match place {
-        Place::Nearest(at) | Place::Within(at, _) => *at,
-        Place::Box([west, south, east, north]) if west <= east && found.is_empty() => {
+        QueryArea::Nearest(at) | QueryArea::Within(at, _) => *at,
+        QueryArea::Box([west, south, east, north]) if west <= east && found.is_empty() => {
             Coordinate::from_degrees((south + north) / 2.0, (west + east) / 2.0)?
         }
-        Place::Box(_) | Place::Fence(_) => return None,
+        QueryArea::Box(_) | QueryArea::Fence(_) => return None,
     };
     meridian_geo_engine::swapped_hint(asked, |at| nearest(api, at, 1, regions).pop())
 }
 
-fn place(parameters: &Parameters) -> Result<Place, Problem> {
+fn place(parameters: &Parameters) -> Result<QueryArea, HttpProblem> {
     let radius_m = parameters
         .numbers::<1>("radius_m")?
         .map(|[radius_m]| radius_m);
@@ -384,21 +397,21 @@ fn place(parameters: &Parameters) -> Result<Place, Problem> {
     let bbox = parameters.numbers::<4>("bbox")?;
     let fence = parameters.get("fence");
     if radius_m.is_some() && near.is_none() {
-        return Err(Problem::invalid("radius_m", "requires near=lon,lat"));
+        return Err(HttpProblem::invalid("radius_m", "requires near=lon,lat"));
     }
     match (near, bbox, fence) {
         (Some(near), None, None) => {
             let at = at("near", near)?;
             match radius_m {
-                None if parameters.get("cursor").is_some() => Err(Problem::invalid(
+                None if parameters.get("cursor").is_some() => Err(HttpProblem::invalid(
                     "cursor",
                     "cannot be used with near: one answer has all results; raise limit for more",
                 )),
-                None => Ok(Place::Nearest(at)),
+                None => Ok(QueryArea::Nearest(at)),
                 Some(radius_m) if (0.0..=RADIUS_MAX_M).contains(&radius_m) => {
-                    Ok(Place::Within(at, radius_m))
+                    Ok(QueryArea::Within(at, radius_m))
                 }
-                Some(_) => Err(Problem::invalid(
+                Some(_) => Err(HttpProblem::invalid(
                     "radius_m",
                     format!("must be from 0 to {RADIUS_MAX_M} metres"),
                 )),
@@ -408,32 +421,32 @@ fn place(parameters: &Parameters) -> Result<Place, Problem> {
             at("bbox", [west, south])?;
             at("bbox", [east, north])?;
             if south > north {
-                return Err(Problem::invalid(
+                return Err(HttpProblem::invalid(
                     "bbox",
                     "must be west,south,east,north with south not above north",
                 ));
             }
-            Ok(Place::Box([west, south, east, north]))
+            Ok(QueryArea::Box([west, south, east, north]))
         }
-        (None, None, Some(fence)) => Ok(Place::Fence(fence.to_owned())),
-        (None, None, None) => Err(Problem::invalid(
+        (None, None, Some(fence)) => Ok(QueryArea::Fence(fence.to_owned())),
+        (None, None, None) => Err(HttpProblem::invalid(
             "near",
             "is missing: use near=lon,lat, bbox=w,s,e,n or fence=id",
         )),
-        (Some(_), Some(_), _) | (None, Some(_), Some(_)) => Err(Problem::invalid(
+        (Some(_), Some(_), _) | (None, Some(_), Some(_)) => Err(HttpProblem::invalid(
             "bbox",
             "use only one of near, bbox and fence",
         )),
-        (Some(_), None, Some(_)) => Err(Problem::invalid(
+        (Some(_), None, Some(_)) => Err(HttpProblem::invalid(
             "fence",
             "use only one of near, bbox and fence",
         )),
     }
 }
 
-fn at(field: &str, [lon, lat]: [f64; 2]) -> Result<Coordinate, Problem> {
+fn at(field: &str, [lon, lat]: [f64; 2]) -> Result<Coordinate, HttpProblem> {
     Coordinate::from_degrees(lat, lon).ok_or_else(|| {
-        Problem::invalid(
+        HttpProblem::invalid(
             field,
             format!(
                 "{lon},{lat} is out of range: write the longitude (-180 to 180) first, then the latitude (-90 to 90)"
@@ -443,7 +456,7 @@ fn at(field: &str, [lon, lat]: [f64; 2]) -> Result<Coordinate, Problem> {
 }
 
 /// Number of results on the previous pages, from `cursor`.
-fn skip(parameters: &Parameters) -> Result<usize, Problem> {
+fn skip(parameters: &Parameters) -> Result<usize, HttpProblem> {
     let Some(cursor) = parameters.get("cursor") else {
         return Ok(0);
     };

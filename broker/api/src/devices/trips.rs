@@ -11,21 +11,21 @@ use meridian_shard::log;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::Shared;
+use crate::ApiState;
 use crate::access::caller::Caller;
 use crate::history::events;
 use crate::http::answer::Paged;
 use crate::http::request::{LIMIT_MAX, Name, Parameters, wrong_cursor};
 use crate::http::shared_parameters::{DeviceInPath, Paging, RegionOfDevice};
 use meridian_base::clock::wall_ms;
-use meridian_gateways::http::Problem;
+use meridian_gateways::http::HttpProblem;
 
 /// Without `since`, trips of the last day are returned.
 const DAY_MS: i64 = 24 * 3_600_000;
 
 /// One entry of the event log about a device.
 #[derive(Debug, Clone, Copy, PartialEq)]
-enum Step {
+enum TripStep {
     Reported { at: Moment, odometer_m: f64 },
     Moving { from: Moment },
     Stopped { at: Moment },
@@ -70,11 +70,11 @@ pub(crate) struct Trip {
     ),
 )]
 pub(crate) async fn list(
-    State(api): Shared,
+    State(api): ApiState,
     caller: Caller,
     Name(device): Name,
     parameters: Parameters,
-) -> Result<Json<TripPage>, Problem> {
+) -> Result<Json<TripPage>, HttpProblem> {
     let limit = parameters.limit(LIMIT_MAX)?;
     let after = parameters.get("cursor").map(str::parse::<i64>).transpose();
     let after = after.map_err(|_| wrong_cursor())?;
@@ -91,7 +91,7 @@ pub(crate) async fn list(
     let found = events::all(&api, since_ms, pick).await?;
     let Some(steps) = found else {
         let detail = "is too early: the answer would have too many events; choose a later time";
-        return Err(Problem::invalid("since", detail));
+        return Err(HttpProblem::invalid("since", detail));
     };
     let mut trips = trips(steps.into_iter());
     trips.retain(|trip| after.is_none_or(|after| trip.start.ts > after));
@@ -102,7 +102,11 @@ pub(crate) async fn list(
     Ok(Json(Paged::new(trips, cursor)))
 }
 
-fn step(event: &log::Event, device: &str, is_wanted: &dyn Fn(&str) -> bool) -> Option<(i64, Step)> {
+fn step(
+    event: &log::Event,
+    device: &str,
+    is_wanted: &dyn Fn(&str) -> bool,
+) -> Option<(i64, TripStep)> {
     let concerns =
         |its_device: &str, its_region: &str| its_device == device && is_wanted(its_region);
     match event.body.as_ref()? {
@@ -111,7 +115,7 @@ fn step(event: &log::Event, device: &str, is_wanted: &dyn Fn(&str) -> bool) -> O
         {
             let at = moment(report.position.as_ref()?);
             let odometer_m = report.odometer_calc_m;
-            Some((at.ts, Step::Reported { at, odometer_m }))
+            Some((at.ts, TripStep::Reported { at, odometer_m }))
         }
         log::event::Body::Alert(alert) if concerns(&alert.device, &alert.region) => {
             let at = moment(alert.position.as_ref()?);
@@ -119,13 +123,13 @@ fn step(event: &log::Event, device: &str, is_wanted: &dyn Fn(&str) -> bool) -> O
                 let from = alert.previous.as_ref().map_or(at, moment);
                 // A vehicle that was switched off has left shortly before it was heard again.
                 let ts = from.ts.max(at.ts - STOP_AFTER_MS);
-                Step::Moving {
+                TripStep::Moving {
                     from: Moment { ts, ..from },
                 }
             } else if alert.r#type == AlertKind::DeviceStopped.as_str() {
                 // The alert can be later than the last position.
                 let ts = alert.ts_ms - alert.dwell_ms.unwrap_or(0);
-                Step::Stopped {
+                TripStep::Stopped {
                     at: Moment { ts, ..at },
                 }
             } else {
@@ -152,7 +156,7 @@ fn moment(position: &v1::Position) -> Moment {
     }
 }
 
-fn trips(steps: impl Iterator<Item = Step>) -> Vec<Trip> {
+fn trips(steps: impl Iterator<Item = TripStep>) -> Vec<Trip> {
     let mut trips: Vec<Trip> = Vec::new();
     // Where the device began to move. Before its first stop, that is its first report.
     let mut start: Option<Moment> = None;
@@ -161,13 +165,13 @@ fn trips(steps: impl Iterator<Item = Step>) -> Vec<Trip> {
     let mut reports: Vec<(Moment, f64)> = Vec::new();
     for step in steps {
         match step {
-            Step::Reported { at, odometer_m } => {
+            TripStep::Reported { at, odometer_m } => {
                 if !has_stopped {
                     start.get_or_insert(at);
                 }
                 reports.push((at, odometer_m));
             }
-            Step::Moving { from } => {
+            TripStep::Moving { from } => {
                 if let Some(Trip {
                     end: Some(end),
                     stop_s: stop_s @ None,
@@ -181,7 +185,7 @@ fn trips(steps: impl Iterator<Item = Step>) -> Vec<Trip> {
                 reports.drain(..on_the_way.saturating_sub(1));
                 (start, has_stopped) = (Some(from), true);
             }
-            Step::Stopped { at } => {
+            TripStep::Stopped { at } => {
                 trips.extend(trip(start.take(), &reports, Some(at)));
                 has_stopped = true;
             }
@@ -220,8 +224,8 @@ mod tests {
         }
     }
 
-    fn reported(minute: i64, odometer_m: f64) -> Step {
-        Step::Reported {
+    fn reported(minute: i64, odometer_m: f64) -> TripStep {
+        TripStep::Reported {
             at: at(minute),
             odometer_m,
         }
@@ -241,14 +245,14 @@ mod tests {
         let steps = [
             reported(0, 0.0),
             reported(10, 5_000.0),
-            Step::Stopped { at: at(10) },
+            TripStep::Stopped { at: at(10) },
             reported(20, 5_020.0),
             reported(31, 5_200.0),
-            Step::Moving { from: at(30) },
+            TripStep::Moving { from: at(30) },
             reported(40, 9_020.0),
-            Step::Stopped { at: at(40) },
+            TripStep::Stopped { at: at(40) },
             reported(51, 13_020.0),
-            Step::Moving { from: at(50) },
+            TripStep::Moving { from: at(50) },
         ];
         assert_eq!(
             short(&trips(steps.into_iter())),
@@ -262,7 +266,7 @@ mod tests {
 
     #[test]
     fn a_parked_device_has_no_trips() {
-        let jitter = |minute: i64| Step::Reported {
+        let jitter = |minute: i64| TripStep::Reported {
             at: Moment {
                 ts: minute * 60_000,
                 ..at(0)
@@ -271,7 +275,10 @@ mod tests {
         };
         assert_eq!(trips((0..1_000).map(jitter)), []);
         // The night before a trip does not count for it.
-        let morning = [Step::Moving { from: at(999) }, reported(1_010, 13_000.0)];
+        let morning = [
+            TripStep::Moving { from: at(999) },
+            reported(1_010, 13_000.0),
+        ];
         let found = trips((0..1_000).map(jitter).chain(morning));
         assert_eq!(short(&found), [(999, None, 13_000.0 - 999.0 * 12.0, None)]);
     }

@@ -28,12 +28,12 @@ use utoipa::ToSchema;
 
 use crate::access::caller::Caller;
 use crate::http::answer::Long;
-use crate::http::condition::{Condition, Version, tagged, unchanged};
+use crate::http::condition::{Condition, ObjectVersion, tagged, unchanged};
 use crate::http::request::{self, Lenient, Name, Parameters};
 use crate::http::shared_parameters::{FenceFileParameters, IfChanged, IfMatch, Paging};
-use crate::{Api, Shared, located};
-use meridian_auth::Regions;
-use meridian_gateways::http::{Problem, read_body};
+use crate::{Api, ApiState, located};
+use meridian_auth::VisibleRegions;
+use meridian_gateways::http::{HttpProblem, read_body};
 use own_properties::{as_given, set_aside};
 use schemas::{FenceCollection, FenceFeature};
 use trial::FenceTrial;
@@ -46,16 +46,16 @@ const ALL_BYTES_MAX: usize = 60 << 20;
 /// How often a change with a condition is tried while other changes come first, and the pause
 /// between the attempts, in which this node learns of them.
 const ATTEMPTS_MAX: u32 = 100;
-const TRY_AGAIN: Duration = Duration::from_millis(20);
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// Whether a caller with these regions sees a fence: it applies to one of them.
-pub(crate) fn is_seen(fence: &Fence, regions: &Regions) -> bool {
+pub(crate) fn is_seen(fence: &Fence, regions: &VisibleRegions) -> bool {
     let own = fence.regions();
     own.is_empty() || own.iter().any(|region| regions.has(region))
 }
 
 /// Whether a caller with these regions may change a fence: it applies to no other region.
-fn is_own(fence: &Fence, regions: &Regions) -> bool {
+fn is_own(fence: &Fence, regions: &VisibleRegions) -> bool {
     let own = fence.regions();
     regions.names().is_none() || !own.is_empty() && own.iter().all(|region| regions.has(region))
 }
@@ -71,13 +71,13 @@ fn is_own(fence: &Fence, regions: &Regions) -> bool {
     ),
 )]
 pub(crate) async fn list(
-    State(api): Shared,
+    State(api): ApiState,
     caller: Caller,
     headers: HeaderMap,
     Lenient(parameters): Lenient,
-) -> Result<Response, Problem> {
+) -> Result<Response, HttpProblem> {
     let fences = api.node.cluster.meta.lock().fences().clone();
-    let version = Version::seen_with(caller.regions(), fences.revision);
+    let version = ObjectVersion::seen_with(caller.regions(), fences.revision);
     if let Some(unchanged) = unchanged(&headers, version)? {
         return Ok(unchanged);
     }
@@ -91,9 +91,9 @@ pub(crate) async fn list(
 /// Takes `fences`, so that they are freed here if they have changed meanwhile.
 fn collection(
     fences: FenceStore,
-    regions: &Regions,
+    regions: &VisibleRegions,
     parameters: &Parameters,
-) -> Result<String, Problem> {
+) -> Result<String, HttpProblem> {
     let (records, cursor) = page(&fences, regions, parameters)?;
     let features: Vec<Cow<'_, str>> = (records.iter())
         .map(|record| as_given(&record.feature_json))
@@ -110,9 +110,9 @@ fn collection(
 /// the last id.
 pub(crate) fn page<'a>(
     fences: &'a FenceStore,
-    regions: &Regions,
+    regions: &VisibleRegions,
     parameters: &Parameters,
-) -> Result<(Vec<&'a log::FenceRecord>, Option<&'a str>), Problem> {
+) -> Result<(Vec<&'a log::FenceRecord>, Option<&'a str>), HttpProblem> {
     let limit = parameters.limit(usize::MAX)?;
     let after = parameters.get("cursor");
     let seen = fences.records().zip(fences.iter());
@@ -139,11 +139,11 @@ pub(crate) fn page<'a>(
     ),
 )]
 pub(crate) async fn get(
-    State(api): Shared,
+    State(api): ApiState,
     caller: Caller,
     Name(id): Name,
     headers: HeaderMap,
-) -> Result<Response, Problem> {
+) -> Result<Response, HttpProblem> {
     let fences = api.node.cluster.meta.lock().fences().clone();
     let record = find(&fences, caller.regions(), &id)?;
     if let Some(unchanged) = unchanged(&headers, record.rev)? {
@@ -159,18 +159,22 @@ pub(crate) async fn get(
 /// The fence `id`, if a caller with these regions sees it.
 pub(crate) fn find<'a>(
     fences: &'a FenceStore,
-    regions: &Regions,
+    regions: &VisibleRegions,
     id: &str,
-) -> Result<&'a log::FenceRecord, Problem> {
+) -> Result<&'a log::FenceRecord, HttpProblem> {
     let found = fences.get(id);
     let found = found.filter(|(_, fence)| is_seen(fence, regions));
     let found = found.map(|(record, _)| record);
-    found.ok_or_else(|| Problem::not_found(format!("there is no fence {id}")))
+    found.ok_or_else(|| HttpProblem::not_found(format!("there is no fence {id}")))
 }
 
 /// Refuses the parameter `fence` of a caller with these regions if there is no such fence, and also
 /// if it applies only to other regions: the answer must not tell that it exists.
-pub(crate) fn check_parameter(api: &Api, regions: &Regions, id: &str) -> Result<(), Problem> {
+pub(crate) fn check_parameter(
+    api: &Api,
+    regions: &VisibleRegions,
+    id: &str,
+) -> Result<(), HttpProblem> {
     let found = find(api.node.cluster.meta.lock().fences(), regions, id).map(|_| ());
     found.map_err(|problem| problem.at("fence"))
 }
@@ -198,14 +202,14 @@ pub(crate) fn check_parameter(api: &Api, regions: &Regions, id: &str) -> Result<
     ),
 )]
 pub(crate) async fn put(
-    State(api): Shared,
+    State(api): ApiState,
     caller: Caller,
     Name(id): Name,
     headers: HeaderMap,
     // With `dry_run`, which only lists of fences have, the client expects no change.
     _refuses_all: Parameters,
     body: Body,
-) -> Result<Response, Problem> {
+) -> Result<Response, HttpProblem> {
     let condition = Condition::read(&headers)?;
     let body = read_body(body, BODY_MAX).await?;
     let stored = store(&api, caller.regions(), &id, &body, &condition).await?;
@@ -247,11 +251,11 @@ pub(crate) struct StoredFences {
 /// gets this one.
 pub(crate) async fn store(
     api: &Api,
-    regions: &Regions,
+    regions: &VisibleRegions,
     id: &str,
     body: &[u8],
     condition: &Condition,
-) -> Result<StoredFence, Problem> {
+) -> Result<StoredFence, HttpProblem> {
     let stored = api.node.cluster.meta.lock().fences().clone();
     let is_new = stored.get(id).is_none();
     let (record, mut warnings) = long_work(body.len(), || read_one(id, body, &stored))?;
@@ -269,7 +273,7 @@ pub(crate) async fn store(
 }
 
 /// Warnings about fences whose latitudes and longitudes seem to be swapped.
-fn swapped_fences(api: &Api, regions: &Regions, wanted: &log::PutFences) -> Vec<String> {
+fn swapped_fences(api: &Api, regions: &VisibleRegions, wanted: &log::PutFences) -> Vec<String> {
     let features = wanted.upserts.iter();
     let features = features.map(|record| (&*record.id, &*record.feature_json));
     long_work(wanted.encoded_len(), || {
@@ -284,7 +288,7 @@ fn read_one(
     id: &str,
     body: &[u8],
     stored: &FenceStore,
-) -> Result<(log::FenceRecord, Vec<String>), Problem> {
+) -> Result<(log::FenceRecord, Vec<String>), HttpProblem> {
     let body = read_fence_file(body).map_err(|error| wrong(&error, body))?;
     let body = with_offsets(body, Timestamp::now());
     let feature: Map<String, Value> = request::object(body.as_bytes())?;
@@ -295,14 +299,15 @@ fn read_one(
         Some(("/properties/id", below))
     });
     if let Some((place, own)) = own.as_ref().filter(|(_, own)| !names(own, id)) {
-        return Err(Problem::invalid(
+        return Err(HttpProblem::invalid(
             *place,
             format!("the id of the Feature is {own}, but the path has {id}"),
         ));
     }
     // All other members keep their texts.
-    let mut members = JsonMembers::read(&body)
-        .map_err(|error| Problem::malformed("/", format!("the body is not valid JSON: {error}")))?;
+    let mut members = JsonMembers::read(&body).map_err(|error| {
+        HttpProblem::malformed("/", format!("the body is not valid JSON: {error}"))
+    })?;
     if own.is_none() {
         members.set("id", json!(id).to_string());
     }
@@ -339,12 +344,12 @@ fn names(id: &Value, path: &str) -> bool {
     ),
 )]
 pub(crate) async fn replace(
-    State(api): Shared,
+    State(api): ApiState,
     caller: Caller,
     headers: HeaderMap,
     parameters: Parameters,
     body: Body,
-) -> Result<Response, Problem> {
+) -> Result<Response, HttpProblem> {
     put_all(&api, caller.regions(), &headers, &parameters, body, true).await
 }
 
@@ -364,23 +369,23 @@ pub(crate) async fn replace(
     ),
 )]
 pub(crate) async fn add(
-    State(api): Shared,
+    State(api): ApiState,
     caller: Caller,
     headers: HeaderMap,
     parameters: Parameters,
     body: Body,
-) -> Result<Response, Problem> {
+) -> Result<Response, HttpProblem> {
     put_all(&api, caller.regions(), &headers, &parameters, body, false).await
 }
 
 async fn put_all(
     api: &Api,
-    regions: &Regions,
+    regions: &VisibleRegions,
     headers: &HeaderMap,
     parameters: &Parameters,
     body: Body,
     replace_all: bool,
-) -> Result<Response, Problem> {
+) -> Result<Response, HttpProblem> {
     let condition = Condition::read(headers)?;
     let body = read_body(body, BODY_MAX).await?;
     let id_property = parameters.get("id_property").map(str::to_owned);
@@ -399,22 +404,22 @@ async fn put_all(
         let regions = regions.clone();
         let compare = move || trial::compare(&node, &wanted, &regions);
         let changes = tokio::task::spawn_blocking(compare).await;
-        let changes = changes.map_err(|error| Problem::unavailable(error.to_string()))?;
+        let changes = changes.map_err(|error| HttpProblem::unavailable(error.to_string()))?;
         answer.dry_run = Some(changes);
         return Ok(Json(answer).into_response());
     }
     let revision = change(api, regions, wanted, &condition, None).await?;
-    let version = Version::seen_with(regions, revision);
+    let version = ObjectVersion::seen_with(regions, revision);
     Ok(tagged(Json(answer).into_response(), version))
 }
 
 /// Stores the fences of a FeatureCollection for a caller with these regions, or changes nothing.
 pub(crate) async fn store_all(
     api: &Api,
-    regions: &Regions,
+    regions: &VisibleRegions,
     body: Bytes,
     replace_all: bool,
-) -> Result<StoredFences, Problem> {
+) -> Result<StoredFences, HttpProblem> {
     let (wanted, mut warnings) = read_change(api, body, None, replace_all).await?;
     warnings.extend(swapped_fences(api, regions, &wanted));
     let fences = Long::from(wanted.upserts.len() as u64);
@@ -433,7 +438,7 @@ async fn read_change(
     body: Bytes,
     id_property: Option<String>,
     replace_all: bool,
-) -> Result<(log::PutFences, Vec<String>), Problem> {
+) -> Result<(log::PutFences, Vec<String>), HttpProblem> {
     let stored = api.node.cluster.meta.lock().fences().clone();
     // Many fences take long to parse: not on a thread that serves connections.
     let read = tokio::task::spawn_blocking(move || {
@@ -448,10 +453,10 @@ async fn read_change(
             replace_all,
             ..Default::default()
         };
-        Ok::<_, Problem>((wanted, warnings))
+        Ok::<_, HttpProblem>((wanted, warnings))
     });
     let read = read.await;
-    read.map_err(|error| Problem::unavailable(error.to_string()))?
+    read.map_err(|error| HttpProblem::unavailable(error.to_string()))?
 }
 
 /// Ids and texts of a collection's Features. The original text is stored, so it is split and not
@@ -460,7 +465,7 @@ fn read_collection(
     body: &[u8],
     id_property: Option<&str>,
     stored: &FenceStore,
-) -> Result<Vec<(String, String)>, Problem> {
+) -> Result<Vec<(String, String)>, HttpProblem> {
     let mut text = read_fence_file(body).map_err(|error| wrong(&error, body))?;
     if let Some(property) = id_property {
         let named = with_ids_from(&text, property);
@@ -479,7 +484,7 @@ fn read_collection(
                 "the type must be FeatureCollection, not {:?}",
                 collection.r#type
             );
-            return Err(Problem::invalid("/type", found));
+            return Err(HttpProblem::invalid("/type", found));
         }
         let file = json!({ "features": collection.features });
         Err(wrong_in(&error, &file))
@@ -494,16 +499,16 @@ struct Collection {
 
 /// The mistakes in `body`. The field has the place of the first one, and the detail describes all
 /// in words.
-fn wrong(error: &FenceError, body: &[u8]) -> Problem {
+fn wrong(error: &FenceError, body: &[u8]) -> HttpProblem {
     wrong_in(error, &serde_json::from_slice(body).unwrap_or_default())
 }
 
-fn wrong_in(error: &FenceError, file: &Value) -> Problem {
+fn wrong_in(error: &FenceError, file: &Value) -> HttpProblem {
     let place = match error.pointer.as_str() {
         "" => "/",
         pointer => pointer,
     };
-    Problem::invalid(place, error.in_words(file))
+    HttpProblem::invalid(place, error.in_words(file))
 }
 
 /// Remove one fence.
@@ -516,12 +521,12 @@ fn wrong_in(error: &FenceError, file: &Value) -> Problem {
     ),
 )]
 pub(crate) async fn remove(
-    State(api): Shared,
+    State(api): ApiState,
     caller: Caller,
     Name(id): Name,
     headers: HeaderMap,
     _refuses_all: Parameters,
-) -> Result<StatusCode, Problem> {
+) -> Result<StatusCode, HttpProblem> {
     let condition = Condition::read(&headers)?;
     remove_one(&api, caller.regions(), &id, &condition).await?;
     Ok(StatusCode::NO_CONTENT)
@@ -530,10 +535,10 @@ pub(crate) async fn remove(
 /// Removes the fence `id`, for a caller with these regions.
 pub(crate) async fn remove_one(
     api: &Api,
-    regions: &Regions,
+    regions: &VisibleRegions,
     id: &str,
     condition: &Condition,
-) -> Result<(), Problem> {
+) -> Result<(), HttpProblem> {
     find(api.node.cluster.meta.lock().fences(), regions, id)?;
     let wanted = log::PutFences {
         removes: vec![id.to_owned()],
@@ -547,11 +552,11 @@ pub(crate) async fn remove_one(
 /// fence `id`, or else by all fences as one object. Returns the new revision.
 async fn change(
     api: &Api,
-    regions: &Regions,
+    regions: &VisibleRegions,
     wanted: log::PutFences,
     condition: &Condition,
     id: Option<&str>,
-) -> Result<u64, Problem> {
+) -> Result<u64, HttpProblem> {
     let bytes = wanted.encoded_len();
     // The checks must still be right when the change is made.
     let is_checked = condition.is_given() || regions.names().is_some();
@@ -564,11 +569,11 @@ async fn change(
                 // Without effect if the fences change before.
                 attempt.revision = fences.revision + 1;
             }
-            Ok::<_, Problem>(attempt)
+            Ok::<_, HttpProblem>(attempt)
         })?;
         let changed = api.node.cluster.groups.change_fences(attempt).await;
         let changed = changed.map_err(|error| {
-            Problem::unavailable(format!(
+            HttpProblem::unavailable(format!(
                 "it is unknown whether the fences have changed: {error}; the change may still take effect, and can be \
                  repeated"
             ))
@@ -577,9 +582,9 @@ async fn change(
             long_copy(bytes, || drop(wanted));
             return Ok(revision);
         }
-        tokio::time::sleep(TRY_AGAIN).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
-    Err(Problem::unavailable(
+    Err(HttpProblem::unavailable(
         "nothing was changed, because other changes of the fences came first each time: try again",
     ))
 }
@@ -589,10 +594,10 @@ async fn change(
 fn check(
     fences: &FenceStore,
     wanted: &log::PutFences,
-    regions: &Regions,
+    regions: &VisibleRegions,
     condition: &Condition,
     id: Option<&str>,
-) -> Result<(), Problem> {
+) -> Result<(), HttpProblem> {
     check_regions(fences, wanted, regions)?;
     let (current, what) = match id {
         Some(id) => (
@@ -609,8 +614,8 @@ fn check(
 fn check_regions(
     fences: &FenceStore,
     change: &log::PutFences,
-    regions: &Regions,
-) -> Result<(), Problem> {
+    regions: &VisibleRegions,
+) -> Result<(), HttpProblem> {
     if regions.names().is_none() {
         return Ok(());
     }
@@ -624,7 +629,7 @@ fn check_regions(
     let mut changed = put.map(Arc::new).chain(replaced).chain(others);
     match changed.find(|fence| !is_own(fence, regions)) {
         None => Ok(()),
-        Some(fence) => Err(Problem::forbidden(format!(
+        Some(fence) => Err(HttpProblem::forbidden(format!(
             "fence {} applies to other regions than yours: list only your regions in its property `regions`",
             fence.id()
         ))),
@@ -632,12 +637,12 @@ fn check_regions(
 }
 
 /// Refuses a change that makes the fences too large. Fences can always be removed.
-fn check_size(fences: &FenceStore, change: &log::PutFences) -> Result<(), Problem> {
+fn check_size(fences: &FenceStore, change: &log::PutFences) -> Result<(), HttpProblem> {
     let bytes = fences.bytes_after(change);
     if bytes <= ALL_BYTES_MAX || change.upserts.is_empty() {
         return Ok(());
     }
-    Err(Problem::too_large(
+    Err(HttpProblem::too_large(
         "/",
         format!(
             "all fences together would have {bytes} bytes, and the limit is {ALL_BYTES_MAX}: remove fences, or draw \
@@ -652,8 +657,8 @@ mod tests {
 
     #[test]
     fn a_user_with_regions_changes_only_fences_of_these_regions() {
-        let regions = Regions::only(["hel".to_owned()]);
-        let check = |of_fence: Value, regions: &Regions| {
+        let regions = VisibleRegions::only(["hel".to_owned()]);
+        let check = |of_fence: Value, regions: &VisibleRegions| {
             let feature = json!({
                 "type": "Feature", "id": "f", "properties": { "radius_m": 100, "regions": of_fence },
                 "geometry": { "type": "Point", "coordinates": [24.9, 60.2] },
@@ -672,7 +677,7 @@ mod tests {
         assert!(check(json!(["hel"]), &regions));
         assert!(!check(json!(["hel", "oulu"]), &regions));
         assert!(!check(json!([]), &regions));
-        assert!(check(json!([]), &Regions::default()));
+        assert!(check(json!([]), &VisibleRegions::default()));
     }
 
     #[test]

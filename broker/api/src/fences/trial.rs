@@ -9,7 +9,7 @@ use meridian_shard::log;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use meridian_auth::Regions;
+use meridian_auth::VisibleRegions;
 use meridian_core::shards::Shard;
 use meridian_node::node::Node;
 
@@ -36,7 +36,11 @@ struct AffectedDevice {
 }
 
 /// The changes for all devices of `regions` if the fences of `change` were put.
-pub(crate) fn compare(node: &Node, change: &log::PutFences, regions: &Regions) -> FenceTrial {
+pub(crate) fn compare(
+    node: &Node,
+    change: &log::PutFences,
+    regions: &VisibleRegions,
+) -> FenceTrial {
     let put = change.upserts.iter();
     // They were validated before.
     let put =
@@ -69,7 +73,7 @@ pub(crate) fn compare(node: &Node, change: &log::PutFences, regions: &Regions) -
 fn for_each_change(
     shard: &Shard,
     indexes: &[FenceIndex; 2],
-    regions: &Regions,
+    regions: &VisibleRegions,
     mut found: impl FnMut(AffectedDevice),
 ) {
     let mut after: Arc<str> = "".into();

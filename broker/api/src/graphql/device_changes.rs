@@ -22,7 +22,7 @@ use crate::devices::DeviceAnswer;
 use crate::{Api, devices};
 use meridian_base::clock::wall_ms;
 use meridian_base::runtime;
-use meridian_core::areas::{LocalPositions, PositionLog as _, Successor};
+use meridian_core::areas::{LocalPositions, NextLocation, PositionLog as _};
 use meridian_core::router::{position_topic, topic};
 use meridian_node::node::Node;
 
@@ -30,7 +30,7 @@ use meridian_node::node::Node;
 const PAGE: usize = 1000;
 /// How long a subscription waits for a device that another shard is about to take over. Its other
 /// changes wait, too.
-const MOVE_MAX: Duration = Duration::from_secs(5);
+const DEVICE_MOVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The alerts that tell of another state.
 const STATE_ALERTS: [AlertKind; 7] = [
     AlertKind::DeviceOnline,
@@ -43,9 +43,9 @@ const STATE_ALERTS: [AlertKind; 7] = [
 ];
 
 /// A subscription with the devices that its client has not taken yet.
-struct Subscriber {
+struct DeviceSubscriber {
     api: Arc<Api>,
-    filter: devices::Filter,
+    filter: devices::DeviceSelection,
     /// The key after which the next page of present devices begins; `None` after the last page.
     after: Option<String>,
     present: VecDeque<DeviceAnswer>,
@@ -59,9 +59,9 @@ struct Subscriber {
 pub(super) fn follow(
     api: &Arc<Api>,
     place: SemaphorePermit<'static>,
-    filter: devices::Filter,
+    filter: devices::DeviceSelection,
 ) -> BoxStream<'static, Result<DeviceAnswer>> {
-    let subscriber = Subscriber {
+    let subscriber = DeviceSubscriber {
         api: Arc::clone(api),
         filter,
         after: Some(String::new()),
@@ -70,14 +70,14 @@ pub(super) fn follow(
         changed: live::follow(api, place, |event: &Body| changed_device(event).map(Ok)),
         last: None,
     };
-    let next = |mut subscriber: Subscriber| async move {
+    let next = |mut subscriber: DeviceSubscriber| async move {
         let device = subscriber.next().await.transpose()?;
         Some((device, subscriber))
     };
     stream::unfold(subscriber, next).boxed()
 }
 
-impl Subscriber {
+impl DeviceSubscriber {
     async fn next(&mut self) -> Result<Option<DeviceAnswer>> {
         loop {
             if let Some(device) = self.present.pop_front() {
@@ -145,8 +145,10 @@ async fn wait_for_move(node: &Node, region: &str, name: &str) {
     };
     let positions = LocalPositions::new(Arc::clone(&node.shards));
     let began = runtime::now();
-    while positions.successor(&topic) == Successor::Soon && runtime::since(began) < MOVE_MAX {
-        tokio::time::sleep(live::GATHER).await;
+    while positions.successor(&topic) == NextLocation::Soon
+        && runtime::since(began) < DEVICE_MOVE_TIMEOUT
+    {
+        tokio::time::sleep(live::BATCH_DELAY).await;
     }
 }
 

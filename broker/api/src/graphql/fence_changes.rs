@@ -15,18 +15,18 @@ use meridian_raft::long_copy;
 use meridian_shard::FenceStore;
 use tokio::sync::{SemaphorePermit, watch};
 
-use super::live::GATHER;
+use super::live::BATCH_DELAY;
 use super::query::fence;
 use super::types::FenceChange;
 use crate::fences;
-use meridian_auth::Regions;
+use meridian_auth::VisibleRegions;
 use meridian_node::node::Node;
 
 /// A subscription with the changes that its client has not taken yet.
-struct Subscriber {
+struct FenceSubscriber {
     node: Arc<Node>,
     /// The regions that the caller sees.
-    regions: Regions,
+    regions: VisibleRegions,
     /// Notified of each change of the meta group's state.
     changed: watch::Receiver<u64>,
     /// The fences that the client knows when it has taken `waiting`.
@@ -42,7 +42,7 @@ struct Subscriber {
 pub(super) fn follow(
     node: &Arc<Node>,
     place: SemaphorePermit<'static>,
-    regions: Regions,
+    regions: VisibleRegions,
 ) -> BoxStream<'static, Result<FenceChange>> {
     // Before the fences are read, so that no change is between both.
     let changed = node.cluster.meta.changed();
@@ -57,7 +57,7 @@ pub(super) fn follow(
         fence: None,
         removed: None,
     };
-    let subscriber = Subscriber {
+    let subscriber = FenceSubscriber {
         node: Arc::clone(node),
         regions,
         changed,
@@ -65,7 +65,7 @@ pub(super) fn follow(
         waiting,
         _place: place,
     };
-    let next = |mut subscriber: Subscriber| async move {
+    let next = |mut subscriber: FenceSubscriber| async move {
         let change = subscriber.next().await?;
         Some((change, subscriber))
     };
@@ -73,7 +73,7 @@ pub(super) fn follow(
     stream::iter([Ok(first)]).chain(changes).boxed()
 }
 
-impl Subscriber {
+impl FenceSubscriber {
     /// Waits for the next change. `None` when the node stops.
     async fn next(&mut self) -> Option<Result<FenceChange>> {
         loop {
@@ -81,7 +81,7 @@ impl Subscriber {
                 return Some(self.change_of(changed.id()));
             }
             self.changed.changed().await.ok()?;
-            tokio::time::sleep(GATHER).await;
+            tokio::time::sleep(BATCH_DELAY).await;
             let present = self.node.cluster.meta.lock().fences().clone();
             if present.revision != self.fences.revision {
                 self.compare(present);
@@ -113,7 +113,11 @@ impl Subscriber {
 
 /// The fences that a caller with these regions saw `before` and no longer sees `after`, and those
 /// that were added or changed. Unchanged fences are the same objects in both.
-fn differences(before: &FenceStore, after: &FenceStore, regions: &Regions) -> VecDeque<Arc<Fence>> {
+fn differences(
+    before: &FenceStore,
+    after: &FenceStore,
+    regions: &VisibleRegions,
+) -> VecDeque<Arc<Fence>> {
     let seen_in = |fences: &FenceStore, id: &str| {
         let found = fences.get(id).map(|(_, fence)| Arc::clone(fence));
         found.filter(|fence| fences::is_seen(fence, regions))
@@ -171,14 +175,17 @@ mod tests {
             &[],
         );
         let second = put(&[("left", "oulu"), ("new", "hel")], &["gone", "far"]);
-        let changed = |regions: &Regions| {
+        let changed = |regions: &VisibleRegions| {
             let fences = differences(&first, &second, regions);
             let mut ids: Vec<String> = fences.iter().map(|fence| fence.id().to_owned()).collect();
             ids.sort_unstable();
             ids
         };
-        let hel = Regions::only(["hel".to_owned()]);
+        let hel = VisibleRegions::only(["hel".to_owned()]);
         assert_eq!(changed(&hel), ["gone", "left", "new"]);
-        assert_eq!(changed(&Regions::default()), ["far", "gone", "left", "new"]);
+        assert_eq!(
+            changed(&VisibleRegions::default()),
+            ["far", "gone", "left", "new"]
+        );
     }
 }

@@ -13,7 +13,7 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 use super::refused;
-use meridian_gateways::http::Problem;
+use meridian_gateways::http::HttpProblem;
 
 /// Size of a query, in bytes, whose checks cost about as much as a change of the thread.
 const SMALL_BYTES_MAX: usize = 1 << 10;
@@ -111,7 +111,7 @@ fn large_size(request: &Request) -> Option<usize> {
 
 /// The answer for a query that this node cannot check now.
 fn failure(detail: String) -> Answers {
-    let mut error = refused(Problem::unavailable(detail)).into_server_error(Pos::default());
+    let mut error = refused(HttpProblem::unavailable(detail)).into_server_error(Pos::default());
     error.locations.clear();
     stream::iter([Response::from_errors(vec![error])]).boxed()
 }

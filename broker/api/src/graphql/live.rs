@@ -20,23 +20,23 @@ use super::refused;
 use crate::Api;
 use crate::running_sinks::ShardEvents;
 use meridian_core::shards::Shards;
-use meridian_gateways::http::Problem;
+use meridian_gateways::http::HttpProblem;
 
 /// How long the first of several new events waits for the others. A thousand subscriptions would
 /// otherwise read each log entry alone.
-pub(super) const GATHER: Duration = Duration::from_millis(50);
+pub(super) const BATCH_DELAY: Duration = Duration::from_millis(50);
 
 /// The offset of the next event, by shard.
 type Offsets = BTreeMap<String, u64>;
 
 /// A place in the event logs of all shards.
-struct Follower {
+struct EventCursor {
     source: Arc<ShardEvents>,
     growth: <ShardEvents as EventSource>::Growth,
     next: Offsets,
 }
 
-impl Follower {
+impl EventCursor {
     /// Begins with the next event of each shard.
     fn new(shards: &Arc<Shards>) -> Self {
         let source = ShardEvents::new(Arc::clone(shards), DestinationScope::Own);
@@ -45,7 +45,7 @@ impl Follower {
             (shard, end)
         };
         let next = source.shards().into_iter().map(end).collect();
-        Follower {
+        EventCursor {
             growth: source.growth(),
             source: Arc::new(source),
             next,
@@ -53,7 +53,7 @@ impl Follower {
     }
 
     /// Waits for further events with a result of `pick`, and returns these results.
-    async fn read<T, F>(&mut self, pick: &Arc<F>) -> Result<Vec<Result<T>>, Problem>
+    async fn read<T, F>(&mut self, pick: &Arc<F>) -> Result<Vec<Result<T>>, HttpProblem>
     where
         T: Send + 'static,
         F: Fn(&Body) -> Option<Result<T>> + Send + Sync + 'static,
@@ -65,11 +65,11 @@ impl Follower {
             // Events that are no longer in memory come from the disk.
             let read = tokio::task::spawn_blocking(move || {
                 let results = read_on(&source, &mut next, &*pick)?;
-                Ok::<_, Problem>((results, next))
+                Ok::<_, HttpProblem>((results, next))
             });
             let read = read.await;
             let (results, next) =
-                read.map_err(|error| Problem::unavailable(error.to_string()))??;
+                read.map_err(|error| HttpProblem::unavailable(error.to_string()))??;
             let is_at_end = next == self.next;
             self.next = next;
             if !results.is_empty() {
@@ -77,7 +77,7 @@ impl Follower {
             }
             if is_at_end {
                 self.growth.changed().await;
-                tokio::time::sleep(GATHER).await;
+                tokio::time::sleep(BATCH_DELAY).await;
             }
         }
     }
@@ -88,26 +88,26 @@ fn read_on<T>(
     source: &ShardEvents,
     next: &mut Offsets,
     pick: &impl Fn(&Body) -> Option<T>,
-) -> Result<Vec<T>, Problem> {
+) -> Result<Vec<T>, HttpProblem> {
     let mut results = Vec::new();
     for shard in source.shards() {
         let (first, _) = source.bounds(&shard);
         // All events of a shard that was added meanwhile are new.
         let offset = next.entry(shard.clone()).or_insert(first);
         if *offset < first {
-            return Err(Problem::unavailable(format!(
+            return Err(HttpProblem::unavailable(format!(
                 "the next events of shard {shard} are no longer in its log: query what you missed, and subscribe again"
             )));
         }
         let end = source.visit(&shard, *offset, |event| results.extend(pick(event)));
-        *offset = end.map_err(|error| Problem::unavailable(error.to_string()))?;
+        *offset = end.map_err(|error| HttpProblem::unavailable(error.to_string()))?;
     }
     Ok(results)
 }
 
 /// A subscription with the results that its client has not taken yet.
-struct Subscriber<T, F> {
-    follower: Follower,
+struct EventSubscriber<T, F> {
+    follower: EventCursor,
     pick: Arc<F>,
     waiting: VecDeque<Result<T>>,
     /// Limits the subscriptions.
@@ -124,13 +124,13 @@ where
     T: Send + 'static,
     F: Fn(&Body) -> Option<Result<T>> + Send + Sync + 'static,
 {
-    let subscriber = Subscriber {
-        follower: Follower::new(&api.node.shards),
+    let subscriber = EventSubscriber {
+        follower: EventCursor::new(&api.node.shards),
         pick: Arc::new(pick),
         waiting: VecDeque::new(),
         _place: place,
     };
-    let next = |subscriber: Option<Subscriber<T, F>>| async move {
+    let next = |subscriber: Option<EventSubscriber<T, F>>| async move {
         let mut subscriber = subscriber?;
         loop {
             if let Some(result) = subscriber.waiting.pop_front() {

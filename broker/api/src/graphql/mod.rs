@@ -39,16 +39,16 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use crate::access::caller::Caller;
-use crate::access::client::Client;
+use crate::access::client::ApiPeer;
 use crate::http::request::{self, LIMIT_MAX, Parameters};
-use crate::{Api, Shared};
+use crate::{Api, ApiState};
 use large_queries::LargeQueries;
 use limits::QueryLimits;
-use meridian_gateways::http::{Problem, read_body};
+use meridian_gateways::http::{HttpProblem, read_body};
 use messages::{GraphqlRequest, GraphqlResult};
 use mutation::Mutation;
 use query::Query;
-use subscription::Subscription;
+use subscription::SubscriptionRoot;
 
 /// Largest request, bytes. Larger files of fences go to `PUT fences`.
 const BODY_MAX: usize = 4 << 20;
@@ -64,10 +64,10 @@ const FENCE_COMPLEXITY: usize = 10_000;
 /// Number of fields as which a search for one device counts.
 const DEVICE_COMPLEXITY: usize = 100;
 
-type ApiSchema = Schema<Query, Mutation, Subscription>;
+type ApiSchema = Schema<Query, Mutation, SubscriptionRoot>;
 
 static SCHEMA: LazyLock<LargeQueries<ApiSchema>> = LazyLock::new(|| {
-    let schema = Schema::build(Query, Mutation, Subscription);
+    let schema = Schema::build(Query, Mutation, SubscriptionRoot);
     LargeQueries::new(schema.extension(QueryLimits).finish())
 });
 
@@ -91,12 +91,12 @@ pub fn schema_text() -> String {
     responses((status = 200, body = GraphqlResult, description = "The result")),
 )]
 pub(super) async fn answer(
-    State(api): Shared,
+    State(api): ApiState,
     caller: Caller,
-    Extension(client): Extension<Arc<Client>>,
+    Extension(client): Extension<Arc<ApiPeer>>,
     headers: HeaderMap,
     body: Body,
-) -> Result<Response, Problem> {
+) -> Result<Response, HttpProblem> {
     let body = read_body(body, BODY_MAX).await?;
     let request: Request = request::object(&body)?;
     let request = request.data(api).data(caller).data(client);
@@ -118,9 +118,9 @@ pub(super) async fn answer(
     ),
 )]
 pub(super) async fn open(
-    State(api): Shared,
+    State(api): ApiState,
     request: axum::extract::Request,
-) -> Result<Response, Problem> {
+) -> Result<Response, HttpProblem> {
     if request.headers().contains_key(header::UPGRADE) {
         return socket::open(api, request);
     }
@@ -161,12 +161,12 @@ fn parameters(filter: &impl Serialize, others: &Value) -> Parameters {
 fn typed<T: DeserializeOwned>(event: Option<Value>) -> Result<T> {
     serde_json::from_value(event.unwrap_or_default()).map_err(|error| {
         let detail = format!("this node could not convert an event: {error}");
-        refused(Problem::unavailable(detail))
+        refused(HttpProblem::unavailable(detail))
     })
 }
 
 /// A problem as an error of GraphQL: the detail, and the other members as extensions.
-fn refused(problem: Problem) -> Error {
+fn refused(problem: HttpProblem) -> Error {
     let document = problem.to_json();
     let mut extensions = ErrorExtensionValues::default();
     for name in ["title", "status", "field"] {
@@ -209,7 +209,7 @@ mod tests {
 
     #[test]
     fn an_error_has_the_words_and_the_members_of_the_problem_document() {
-        let error = refused(Problem::invalid("limit", "must be a number"));
+        let error = refused(HttpProblem::invalid("limit", "must be a number"));
         assert_eq!(error.message, "must be a number");
         let extensions = json!(error.extensions);
         let expected = json!({ "title": "Invalid", "status": 422, "field": "limit" });

@@ -9,13 +9,13 @@ use serde_json::Value;
 
 use super::types::StoredRevision;
 use super::{api, caller, refused};
-use crate::access::client::Client;
+use crate::access::client::ApiPeer;
 use crate::access::guard;
 use crate::fences;
 use crate::fences::StoredFences;
 use crate::http::answer::Long;
 use crate::http::condition::Condition;
-use meridian_gateways::http::Problem;
+use meridian_gateways::http::HttpProblem;
 
 /// The REST routes with the same changes.
 const FENCES: &str = "/api/v1/fences";
@@ -84,18 +84,18 @@ async fn changed<T>(
     ctx: &Context<'_>,
     route: (&Method, &str),
     object: &str,
-    change: impl Future<Output = Result<T, Problem>> + Send,
+    change: impl Future<Output = Result<T, HttpProblem>> + Send,
 ) -> Result<T> {
-    let client: &Client = ctx.data_unchecked::<Arc<Client>>();
+    let client: &ApiPeer = ctx.data_unchecked::<Arc<ApiPeer>>();
     let changed = guard::change(api(ctx), (caller(ctx), client), route, object, change);
     changed.await.map_err(refused)
 }
 
-fn condition(if_rev: Option<Long>) -> Result<Condition, Problem> {
+fn condition(if_rev: Option<Long>) -> Result<Condition, HttpProblem> {
     let revision = if_rev.map(|Long(revision)| u64::try_from(revision));
     let revision = revision.transpose().map_err(|_| {
         let detail = "must be the revision of the fence, which is not negative";
-        Problem::invalid("if_rev", detail)
+        HttpProblem::invalid("if_rev", detail)
     })?;
     Ok(Condition::revision(revision))
 }

@@ -11,18 +11,18 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
 /// Interval of the pings.
-const EVERY: Duration = Duration::from_secs(30);
+const PING_INTERVAL: Duration = Duration::from_secs(30);
 /// How long a client may take to answer. A slow client gets all earlier messages before the ping.
-const ANSWER_MAX: Duration = Duration::from_secs(60);
+const PONG_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The pings to one client.
 pub(super) struct Pings {
     every: Duration,
     answer_max: Duration,
-    state: Mutex<State>,
+    state: Mutex<PingState>,
 }
 
-struct State {
+struct PingState {
     /// When the next ping is due.
     next: Instant,
     /// When the first ping was sent after the last message from the client.
@@ -31,14 +31,14 @@ struct State {
 
 impl Default for Pings {
     fn default() -> Self {
-        Pings::new(EVERY, ANSWER_MAX)
+        Pings::new(PING_INTERVAL, PONG_TIMEOUT)
     }
 }
 
 impl Pings {
     /// The first ping is due after the interval `every`.
     pub(super) fn new(every: Duration, answer_max: Duration) -> Self {
-        let state = State {
+        let state = PingState {
             next: Instant::now() + every,
             asked: None,
         };

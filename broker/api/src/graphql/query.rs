@@ -1,7 +1,7 @@
 //! The queries.
 
 use async_graphql::{Context, Object, Result};
-use meridian_gateways::http::Problem;
+use meridian_gateways::http::HttpProblem;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
@@ -133,7 +133,9 @@ pub(super) fn fence(record: &meridian_shard::log::FenceRecord) -> Result<Version
 }
 
 /// Converts a page of events.
-fn events<T: DeserializeOwned>(page: Result<Paged<Value>, Problem>) -> Result<Option<Paged<T>>> {
+fn events<T: DeserializeOwned>(
+    page: Result<Paged<Value>, HttpProblem>,
+) -> Result<Option<Paged<T>>> {
     let Paged { data, meta } = page.map_err(refused)?;
     let data: Result<Vec<T>> = data.into_iter().map(|event| typed(Some(event))).collect();
     Ok(Some(Paged { data: data?, meta }))

@@ -30,10 +30,10 @@ use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig
 use super::pings::Pings;
 use super::{BODY_MAX, SCHEMA, refused};
 use crate::Api;
-use crate::access::caller::{Caller, Credentials, Proof};
+use crate::access::caller::{Caller, CallerProof, RequestCredentials};
 use crate::access::guard;
 use meridian_auth::Grant;
-use meridian_gateways::http::Problem;
+use meridian_gateways::http::HttpProblem;
 
 /// The subprotocol.
 const PROTOCOL: &str = "graphql-transport-ws";
@@ -42,7 +42,7 @@ const SOCKETS_MAX: usize = 256;
 /// WebSockets of this node whose callers are not known yet.
 const UNKNOWN_MAX: usize = 32;
 /// How long the first message may take, and the check of a password in it.
-const BEGIN_MAX: Duration = Duration::from_secs(20);
+const INIT_TIMEOUT: Duration = Duration::from_secs(20);
 /// Subscriptions of this node. Each reads the event logs, or compares the fences.
 const SUBSCRIPTIONS_MAX: usize = 1024;
 /// Longest reason in a close frame, bytes (RFC 6455 §5.5).
@@ -54,17 +54,17 @@ static SUBSCRIPTIONS: Semaphore = Semaphore::const_new(SUBSCRIPTIONS_MAX);
 
 /// Answers the handshake, and serves the WebSocket until the client leaves, its caller loses
 /// rights, or the node stops.
-pub(super) fn open(api: Arc<Api>, mut request: Request) -> Result<Response, Problem> {
+pub(super) fn open(api: Arc<Api>, mut request: Request) -> Result<Response, HttpProblem> {
     let accept = check(request.headers())?;
     let Some(upgrade) = request.extensions_mut().remove::<OnUpgrade>() else {
         return Err(wrong(header::UPGRADE, "needs a connection of its own"));
     };
     let caller = request.extensions_mut().remove::<Caller>();
-    let proof = request.extensions_mut().remove::<Proof>();
+    let proof = request.extensions_mut().remove::<CallerProof>();
     let unknown = match caller {
         Some(_) => None,
         None => Some(UNKNOWN.try_acquire().map_err(|_| {
-            Problem::unavailable(format!(
+            HttpProblem::unavailable(format!(
                 "{UNKNOWN_MAX} clients have opened a WebSocket and not signed in yet, the most that this node allows: try \
                  again in a moment"
             ))
@@ -74,12 +74,12 @@ pub(super) fn open(api: Arc<Api>, mut request: Request) -> Result<Response, Prob
     let opening = Opening {
         api: Arc::clone(&api),
         caller,
-        proof: proof.ok_or_else(Problem::unauthorised)?,
+        proof: proof.ok_or_else(HttpProblem::unauthorised)?,
         begun,
         _unknown: unknown,
     };
     let place = SOCKETS.try_acquire().map_err(|_| {
-        Problem::unavailable(format!(
+        HttpProblem::unavailable(format!(
             "this node has {SOCKETS_MAX} WebSockets, the most that it serves: close some, or use another node"
         ))
     })?;
@@ -111,11 +111,11 @@ pub(super) fn open(api: Arc<Api>, mut request: Request) -> Result<Response, Prob
 }
 
 /// Checks the handshake (RFC 6455 §4.2.1), and returns the proof that it was understood.
-fn check(headers: &HeaderMap) -> Result<HeaderValue, Problem> {
+fn check(headers: &HeaderMap) -> Result<HeaderValue, HttpProblem> {
     // Browsers let any page open a WebSocket to any server, and read what comes from it.
     if guard::has_foreign_origin(headers) {
         let detail = "a page of another origin cannot open a WebSocket here";
-        return Err(Problem::forbidden(detail).at("Origin"));
+        return Err(HttpProblem::forbidden(detail).at("Origin"));
     }
     let has = |name: &HeaderName, wanted: &str| {
         let values = headers.get_all(name).iter();
@@ -142,8 +142,8 @@ fn check(headers: &HeaderMap) -> Result<HeaderValue, Problem> {
     }
 }
 
-fn wrong(name: HeaderName, detail: &str) -> Problem {
-    Problem::malformed(name.as_str(), format!("{detail}, to open a WebSocket"))
+fn wrong(name: HeaderName, detail: &str) -> HttpProblem {
+    HttpProblem::malformed(name.as_str(), format!("{detail}, to open a WebSocket"))
 }
 
 /// A WebSocket before its first message.
@@ -151,9 +151,9 @@ struct Opening {
     api: Arc<Api>,
     /// `None` if the request has no credentials.
     caller: Option<Caller>,
-    proof: Proof,
+    proof: CallerProof,
     /// Gets the proof of the caller, with its rights.
-    begun: oneshot::Sender<(Proof, Grant)>,
+    begun: oneshot::Sender<(CallerProof, Grant)>,
     /// Limits the WebSockets without a known caller.
     _unknown: Option<SemaphorePermit<'static>>,
 }
@@ -180,15 +180,15 @@ impl Opening {
 }
 
 /// The member `Authorization` of a payload, which has the form of the header.
-fn credentials(payload: &Value) -> Option<Credentials> {
+fn credentials(payload: &Value) -> Option<RequestCredentials> {
     let mut members = payload.as_object()?.iter();
     let (_, header) = members.find(|(name, _)| name.eq_ignore_ascii_case("authorization"))?;
-    Credentials::read(header.as_str()?)
+    RequestCredentials::read(header.as_str()?)
 }
 
 /// Returns when the first message is late, or the caller has lost rights.
-async fn lapsed(api: Arc<Api>, begun: oneshot::Receiver<(Proof, Grant)>) {
-    match tokio::time::timeout(BEGIN_MAX, begun).await {
+async fn lapsed(api: Arc<Api>, begun: oneshot::Receiver<(CallerProof, Grant)>) {
+    match tokio::time::timeout(INIT_TIMEOUT, begun).await {
         Ok(Ok((proof, grant))) => proof.lapsed(api, grant).await,
         // The client was refused. The WebSocket closes when it has sent the reason.
         Ok(Err(_)) => pending().await,
@@ -267,7 +267,7 @@ where
 /// Takes the place of one subscription until it ends.
 pub(super) fn take_place() -> Result<SemaphorePermit<'static>> {
     SUBSCRIPTIONS.try_acquire().map_err(|_| {
-        refused(Problem::unavailable(format!(
+        refused(HttpProblem::unavailable(format!(
             "this node has {SUBSCRIPTIONS_MAX} subscriptions, the most that it serves: end some, or use another node"
         )))
     })
@@ -280,11 +280,11 @@ mod tests {
 
     use super::*;
 
-    const ANSWER_MAX: Duration = Duration::from_secs(1);
+    const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
     /// Serves a client until it leaves or is given up.
     async fn serve_client(stream: DuplexStream) {
-        let pings = Pings::new(ANSWER_MAX / 20, ANSWER_MAX);
+        let pings = Pings::new(ANSWER_TIMEOUT / 20, ANSWER_TIMEOUT);
         let socket = WebSocketStream::from_raw_socket(stream, Role::Server, None).await;
         converse(socket, pings, |_| ready(Ok(Data::default()))).await;
     }
@@ -293,7 +293,7 @@ mod tests {
     async fn a_client_that_answers_no_ping_is_given_up() {
         // Its connection stays open, like that of a proxy whose client has vanished.
         let (stream, _open) = duplex(4096);
-        let ended = timeout(20 * ANSWER_MAX, serve_client(stream)).await;
+        let ended = timeout(20 * ANSWER_TIMEOUT, serve_client(stream)).await;
         assert!(ended.is_ok(), "the client keeps its place");
     }
 
@@ -306,7 +306,7 @@ mod tests {
         tokio::select! {
             () = serve_client(stream) => panic!("the client was given up"),
             () = reading => panic!("the WebSocket was closed"),
-            () = sleep(2 * ANSWER_MAX) => {}
+            () = sleep(2 * ANSWER_TIMEOUT) => {}
         }
     }
 }

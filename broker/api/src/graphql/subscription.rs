@@ -13,10 +13,14 @@ use crate::devices::DeviceAnswer;
 use crate::history::schemas::{AlertAnswer, ReportedPosition, alert_json, position_json};
 use crate::{alerts, devices};
 
-pub(super) struct Subscription;
+pub(super) struct SubscriptionRoot;
 
-#[Subscriptions(rename_fields = "snake_case", rename_args = "snake_case")]
-impl Subscription {
+#[Subscriptions(
+    name = "Subscription",
+    rename_fields = "snake_case",
+    rename_args = "snake_case"
+)]
+impl SubscriptionRoot {
     /// Positions that pass the movement filter, from now on
     async fn positions(
         &self,
@@ -56,7 +60,8 @@ impl Subscription {
         let place = take_place()?;
         let others = json!({ "device": device, "region": region, "fence": fence, "type": kind });
         let parameters = parameters(&Value::Null, &others);
-        let filter = alerts::Filter::read(&parameters, caller(ctx).regions()).map_err(refused)?;
+        let filter =
+            alerts::AlertSelection::read(&parameters, caller(ctx).regions()).map_err(refused)?;
         let pick = move |event: &Body| match event {
             Body::Alert(alert) if filter.has(alert) => Some(typed(alert_json(alert))),
             _ => None,
@@ -76,7 +81,8 @@ impl Subscription {
         let place = take_place()?;
         let others = json!({ "q": q, "region": region, "fence": fence, "state": state });
         let parameters = parameters(&Value::Null, &others);
-        let filter = devices::Filter::read(&parameters, caller(ctx).regions()).map_err(refused)?;
+        let filter =
+            devices::DeviceSelection::read(&parameters, caller(ctx).regions()).map_err(refused)?;
         Ok(device_changes::follow(api(ctx), place, filter))
     }
 

@@ -15,7 +15,7 @@ use crate::http::answer::Paged;
 use crate::http::request::{Parameters, time_ms};
 use meridian_base::clock::wall_ms;
 use meridian_core::shards::Shard;
-use meridian_gateways::http::Problem;
+use meridian_gateways::http::HttpProblem;
 use meridian_node::node::Node;
 
 /// Events that one answer reads. An answer that reaches this limit has a cursor, and may have few
@@ -31,29 +31,29 @@ pub(crate) type Pick<T> = dyn Fn(&log::Event) -> Option<(i64, T)>;
 
 /// The times of the wanted events, both included.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Range {
+pub(crate) struct TimeRange {
     pub(crate) since_ms: i64,
     pub(crate) until_ms: i64,
 }
 
-impl Range {
+impl TimeRange {
     pub(crate) fn has(self, ts_ms: i64) -> bool {
         (self.since_ms..=self.until_ms).contains(&ts_ms)
     }
 }
 
 /// `since`: returns events of this time or later.
-pub(crate) fn since(parameters: &Parameters) -> Result<i64, Problem> {
+pub(crate) fn since(parameters: &Parameters) -> Result<i64, HttpProblem> {
     time(parameters, "since", i64::MIN)
 }
 
 /// The time in the parameter `name`, or else `default`.
-pub(crate) fn time(parameters: &Parameters, name: &str, default: i64) -> Result<i64, Problem> {
+pub(crate) fn time(parameters: &Parameters, name: &str, default: i64) -> Result<i64, HttpProblem> {
     let Some(time) = parameters.get(name) else {
         return Ok(default);
     };
     time_ms(time).ok_or_else(|| {
-        Problem::invalid(
+        HttpProblem::invalid(
             name,
             "must be a time: epoch milliseconds or seconds, or RFC 3339 such as 2026-11-24T08:00:00Z",
         )
@@ -63,10 +63,10 @@ pub(crate) fn time(parameters: &Parameters, name: &str, default: i64) -> Result<
 /// Runs `read` on a thread that may block, and not on one that serves connections.
 pub(crate) async fn from_disk<T: Send + 'static>(
     read: impl FnOnce() -> io::Result<T> + Send + 'static,
-) -> Result<T, Problem> {
+) -> Result<T, HttpProblem> {
     let done = tokio::task::spawn_blocking(read).await;
     done.unwrap_or_else(|error| Err(io::Error::other(error)))
-        .map_err(|error| Problem::unavailable(error.to_string()))
+        .map_err(|error| HttpProblem::unavailable(error.to_string()))
 }
 
 /// All results of `pick`, in the order of their own times: those of `since_ms` or later. `None` if
@@ -75,9 +75,9 @@ pub(crate) async fn all<T: Send + 'static>(
     api: &Api,
     since_ms: i64,
     pick: impl Fn(&log::Event) -> Option<(i64, T)> + Send + 'static,
-) -> Result<Option<Vec<T>>, Problem> {
+) -> Result<Option<Vec<T>>, HttpProblem> {
     let node = Arc::clone(&api.node);
-    let range = Range {
+    let range = TimeRange {
         since_ms,
         until_ms: i64::MAX,
     };
@@ -133,7 +133,7 @@ pub(crate) fn first_since(node: &Node, shard: &Shard, since_ms: i64) -> io::Resu
 
 pub(crate) fn read_page<T>(
     node: &Node,
-    range: Range,
+    range: TimeRange,
     from: Option<Vec<u64>>,
     limit: usize,
     pick: &Pick<T>,
@@ -144,7 +144,7 @@ pub(crate) fn read_page<T>(
             Some(offsets) => Offset(offsets.get(shard.index.at()).copied().unwrap_or(0)),
             None => first_since(node, shard, range.since_ms)?,
         };
-        readers.push(Reader {
+        readers.push(EventReader {
             shard,
             next,
             read: VecDeque::new(),
@@ -176,13 +176,13 @@ pub(crate) fn read_page<T>(
 }
 
 /// One shard's events from `next` on, a chunk in memory at a time.
-struct Reader<'a> {
+struct EventReader<'a> {
     shard: &'a Shard,
     next: Offset,
     read: VecDeque<(Offset, Arc<log::Event>)>,
 }
 
-impl Reader<'_> {
+impl EventReader<'_> {
     /// When the next event was logged; `None` at the end.
     fn peek_ms(&mut self) -> io::Result<Option<i64>> {
         if self.read.is_empty() {
@@ -193,7 +193,7 @@ impl Reader<'_> {
 }
 
 /// Takes the event that was logged first among the next events of all shards.
-fn next_by_time(readers: &mut [Reader<'_>]) -> io::Result<Option<Arc<log::Event>>> {
+fn next_by_time(readers: &mut [EventReader<'_>]) -> io::Result<Option<Arc<log::Event>>> {
     let mut first: Option<(i64, usize)> = None;
     for (at, reader) in readers.iter_mut().enumerate() {
         let Some(at_ms) = reader.peek_ms()? else {

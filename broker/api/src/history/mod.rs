@@ -8,14 +8,14 @@ use std::io;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use meridian_gateways::http::Problem;
+use meridian_gateways::http::HttpProblem;
 use meridian_node::node::Node;
 use meridian_shard::{Offset, log};
 
 use crate::Api;
 use crate::http::answer::{Long, Paged};
 use crate::http::request::{Parameters, wrong_cursor};
-use events::{Range, from_disk, read_page, since, time};
+use events::{TimeRange, from_disk, read_page, since, time};
 
 /// One page of the results of `pick`, by the parameters `since`, `until`, `order` and `cursor`.
 pub(crate) async fn page<T: Send + 'static>(
@@ -23,15 +23,15 @@ pub(crate) async fn page<T: Send + 'static>(
     parameters: &Parameters,
     limit: usize,
     pick: impl Fn(&log::Event) -> Option<(i64, T)> + Send + 'static,
-) -> Result<Paged<T>, Problem> {
-    let range = Range {
+) -> Result<Paged<T>, HttpProblem> {
+    let range = TimeRange {
         since_ms: since(parameters)?,
         until_ms: time(parameters, "until", i64::MAX)?,
     };
     let newest_first = match parameters.get("order") {
         None | Some("oldest") => false,
         Some("newest") => true,
-        Some(_) => return Err(Problem::invalid("order", "must be oldest or newest")),
+        Some(_) => return Err(HttpProblem::invalid("order", "must be oldest or newest")),
     };
     let map = api.node.shards.map();
     let shards = map.founding()..=map.names().len();

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use meridian_shard::{Offset, log};
 
-use crate::history::events::{CHUNK, Pick, Range, SCAN_MAX, first_since};
+use crate::history::events::{CHUNK, Pick, SCAN_MAX, TimeRange, first_since};
 use crate::http::answer::Paged;
 use meridian_core::shards::Shard;
 use meridian_node::node::Node;
@@ -20,7 +20,7 @@ pub(crate) const CURSOR: &str = "newest.";
 /// previous page ended.
 pub(crate) fn read_page<T>(
     node: &Node,
-    range: Range,
+    range: TimeRange,
     below: Option<Vec<u64>>,
     limit: usize,
     pick: &Pick<T>,
@@ -32,7 +32,7 @@ pub(crate) fn read_page<T>(
             Some(offsets) => Offset(offsets.get(shard.index.at()).copied().unwrap_or(0)),
             None => shard.state.lock().next_offset(),
         };
-        readers.push(Reader {
+        readers.push(ReverseEventReader {
             shard,
             first: first_since(node, shard, range.since_ms)?,
             end,
@@ -58,7 +58,7 @@ pub(crate) fn read_page<T>(
 }
 
 /// The offsets at which the page ended, in the order of the shard map.
-fn cursor(readers: &[Reader<'_>]) -> String {
+fn cursor(readers: &[ReverseEventReader<'_>]) -> String {
     let places = readers.last().map_or(0, |last| last.shard.index.at() + 1);
     let mut offsets = vec!["0".to_owned(); places];
     for reader in readers {
@@ -68,7 +68,7 @@ fn cursor(readers: &[Reader<'_>]) -> String {
 }
 
 /// The events of one shard from `first` on and below `end`, a chunk in memory at a time.
-struct Reader<'a> {
+struct ReverseEventReader<'a> {
     shard: &'a Shard,
     first: Offset,
     end: Offset,
@@ -76,7 +76,7 @@ struct Reader<'a> {
     read: Vec<(Offset, Arc<log::Event>)>,
 }
 
-impl Reader<'_> {
+impl ReverseEventReader<'_> {
     /// When the last event below `end` was logged; `None` if there is none.
     fn peek_ms(&mut self) -> io::Result<Option<i64>> {
         if self.read.is_empty() && self.first < self.end {
@@ -91,7 +91,7 @@ impl Reader<'_> {
 }
 
 /// Takes the event that was logged last among the last events of all shards.
-fn last_by_time(readers: &mut [Reader<'_>]) -> io::Result<Option<Arc<log::Event>>> {
+fn last_by_time(readers: &mut [ReverseEventReader<'_>]) -> io::Result<Option<Arc<log::Event>>> {
     let mut last: Option<(i64, usize)> = None;
     for (at, reader) in readers.iter_mut().enumerate() {
         let Some(at_ms) = reader.peek_ms()? else {

@@ -8,36 +8,36 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 
-use meridian_auth::Regions;
-use meridian_gateways::http::Problem;
+use meridian_auth::VisibleRegions;
+use meridian_gateways::http::HttpProblem;
 
 /// Revision of an object, and the part of it that the caller sees.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Version {
+pub(crate) struct ObjectVersion {
     revision: u64,
     /// Hash of the caller's regions, if they are limited.
     part: Option<u64>,
 }
 
-impl From<u64> for Version {
+impl From<u64> for ObjectVersion {
     fn from(revision: u64) -> Self {
-        Version {
+        ObjectVersion {
             revision,
             part: None,
         }
     }
 }
 
-impl Version {
+impl ObjectVersion {
     /// The version of a list for a caller with these regions. A client that changes its user must
     /// not take the list of the former user for the current one.
-    pub(crate) fn seen_with(regions: &Regions, revision: u64) -> Self {
+    pub(crate) fn seen_with(regions: &VisibleRegions, revision: u64) -> Self {
         let part = regions.names().map(|names| {
             let mut hasher = DefaultHasher::new();
             names.hash(&mut hasher);
             hasher.finish()
         });
-        Version { revision, part }
+        ObjectVersion { revision, part }
     }
 
     fn tag(self) -> String {
@@ -67,7 +67,7 @@ enum Tags {
 /// How tags are compared (RFC 9110 §8.8.3.2). A proxy that compresses answers makes their tags
 /// weak.
 #[derive(Debug, Clone, Copy)]
-enum Comparison {
+enum TagComparison {
     /// A weak tag is equal to no other.
     Strong,
     Weak,
@@ -75,7 +75,7 @@ enum Comparison {
 
 impl Condition {
     /// Reads the condition of a request.
-    pub(crate) fn read(headers: &HeaderMap) -> Result<Self, Problem> {
+    pub(crate) fn read(headers: &HeaderMap) -> Result<Self, HttpProblem> {
         Ok(Condition {
             if_match: Tags::read(headers, header::IF_MATCH)?,
             if_none_match: Tags::read(headers, header::IF_NONE_MATCH)?,
@@ -97,12 +97,12 @@ impl Condition {
 
     /// Checks the condition for an object with this revision; `None` if it does not exist. `what`:
     /// the object in words.
-    pub(crate) fn check(&self, revision: Option<u64>, what: &str) -> Result<(), Problem> {
+    pub(crate) fn check(&self, revision: Option<u64>, what: &str) -> Result<(), HttpProblem> {
         let matches = |tags: &Option<Tags>, comparison| {
             let tags = tags.as_ref();
             tags.map(|tags| revision.is_some_and(|revision| tags.have(revision, comparison)))
         };
-        if matches(&self.if_match, Comparison::Strong) == Some(false) {
+        if matches(&self.if_match, TagComparison::Strong) == Some(false) {
             let detail = match revision {
                 Some(revision) => format!(
                     "{what} has changed, and has the ETag {}: read it again, and repeat your change",
@@ -110,21 +110,21 @@ impl Condition {
                 ),
                 None => format!("{what} does not exist any more"),
             };
-            return Err(Problem::precondition_failed(detail).at(header::IF_MATCH.as_str()));
+            return Err(HttpProblem::precondition_failed(detail).at(header::IF_MATCH.as_str()));
         }
-        if matches(&self.if_none_match, Comparison::Weak) == Some(true) {
+        if matches(&self.if_none_match, TagComparison::Weak) == Some(true) {
             let detail = format!("{what} exists: send If-Match with its ETag to replace it");
-            return Err(Problem::precondition_failed(detail).at(header::IF_NONE_MATCH.as_str()));
+            return Err(HttpProblem::precondition_failed(detail).at(header::IF_NONE_MATCH.as_str()));
         }
         Ok(())
     }
 }
 
 impl Tags {
-    fn read(headers: &HeaderMap, name: HeaderName) -> Result<Option<Self>, Problem> {
+    fn read(headers: &HeaderMap, name: HeaderName) -> Result<Option<Self>, HttpProblem> {
         let wrong = || {
             let detail = "must be *, or the ETag of an earlier answer with its quotes";
-            Problem::malformed(name.as_str(), detail)
+            HttpProblem::malformed(name.as_str(), detail)
         };
         let mut listed = Vec::new();
         for value in headers.get_all(&name) {
@@ -148,15 +148,15 @@ impl Tags {
     }
 
     /// Whether an object of this revision has one of the tags, whichever part of it the caller saw.
-    fn have(&self, revision: u64, comparison: Comparison) -> bool {
+    fn have(&self, revision: u64, comparison: TagComparison) -> bool {
         let Tags::Listed(tags) = self else {
             return true;
         };
         let current = revision.to_string();
         let is_current = |tag: &String| {
             let tag = match comparison {
-                Comparison::Strong => tag.as_str(),
-                Comparison::Weak => tag.strip_prefix("W/").unwrap_or(tag),
+                TagComparison::Strong => tag.as_str(),
+                TagComparison::Weak => tag.strip_prefix("W/").unwrap_or(tag),
             };
             let opaque = tag.strip_prefix('"').and_then(|tag| tag.strip_suffix('"'));
             let revision = opaque.and_then(|opaque| opaque.split('-').next());
@@ -166,7 +166,7 @@ impl Tags {
     }
 
     /// Whether one of the tags is that of `version`. The comparison is weak.
-    fn have_version(&self, version: Version) -> bool {
+    fn have_version(&self, version: ObjectVersion) -> bool {
         let Tags::Listed(tags) = self else {
             return true;
         };
@@ -181,7 +181,7 @@ fn tag(revision: u64) -> String {
 }
 
 /// Adds the `ETag` of an object of this version.
-pub(crate) fn tagged(mut response: Response, version: impl Into<Version>) -> Response {
+pub(crate) fn tagged(mut response: Response, version: impl Into<ObjectVersion>) -> Response {
     // Digits in quotes are a valid value.
     if let Ok(tag) = HeaderValue::from_str(&version.into().tag()) {
         response.headers_mut().insert(header::ETAG, tag);
@@ -192,8 +192,8 @@ pub(crate) fn tagged(mut response: Response, version: impl Into<Version>) -> Res
 /// The answer for a client that has this version already; `None` if it needs the object.
 pub(crate) fn unchanged(
     headers: &HeaderMap,
-    version: impl Into<Version>,
-) -> Result<Option<Response>, Problem> {
+    version: impl Into<ObjectVersion>,
+) -> Result<Option<Response>, HttpProblem> {
     let version = version.into();
     let known = Tags::read(headers, header::IF_NONE_MATCH)?;
     let is_known = known.is_some_and(|tags| tags.have_version(version));
@@ -204,7 +204,7 @@ pub(crate) fn unchanged(
 mod tests {
     use super::*;
 
-    fn condition(name: HeaderName, value: &str) -> Result<Condition, Problem> {
+    fn condition(name: HeaderName, value: &str) -> Result<Condition, HttpProblem> {
         let value = HeaderValue::from_str(value).expect("a value");
         Condition::read(&HeaderMap::from_iter([(name, value)]))
     }
@@ -234,14 +234,15 @@ mod tests {
 
     #[test]
     fn a_list_is_unchanged_only_for_a_caller_with_the_same_regions() {
-        let of = |names: &[&str]| Regions::only(names.iter().map(|name| (*name).to_owned()));
+        let of = |names: &[&str]| VisibleRegions::only(names.iter().map(|name| (*name).to_owned()));
         let callers = [of(&["*"]), of(&["hel"]), of(&["hel", "tku"])];
         for (at, first) in callers.iter().enumerate() {
-            let tag = Version::seen_with(first, 7).tag();
+            let tag = ObjectVersion::seen_with(first, 7).tag();
             let value = HeaderValue::from_str(&tag).expect("a value");
             let headers = HeaderMap::from_iter([(header::IF_NONE_MATCH, value)]);
             for (next, caller) in callers.iter().enumerate() {
-                let answer = unchanged(&headers, Version::seen_with(caller, 7)).expect("a tag");
+                let answer =
+                    unchanged(&headers, ObjectVersion::seen_with(caller, 7)).expect("a tag");
                 assert_eq!(answer.is_some(), at == next, "{tag}");
             }
             let change = condition(header::IF_MATCH, &tag).expect("a tag");

@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::http::answer::Paged;
-use meridian_gateways::http::Problem;
+use meridian_gateways::http::HttpProblem;
 
 /// Largest number of results in one answer.
 pub(crate) const LIMIT_MAX: usize = 10_000;
@@ -21,12 +21,12 @@ pub(crate) const LIMIT_MAX: usize = 10_000;
 pub(crate) struct Name(pub(crate) String);
 
 impl<S: Send + Sync> FromRequestParts<S> for Name {
-    type Rejection = Problem;
+    type Rejection = HttpProblem;
 
-    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, HttpProblem> {
         let path = Path::<String>::from_request_parts(parts, state).await;
         path.map(|Path(name)| Name(name))
-            .map_err(|error| Problem::malformed("path", error.body_text()))
+            .map_err(|error| HttpProblem::malformed("path", error.body_text()))
     }
 }
 
@@ -50,17 +50,17 @@ fn described(parts: &Parts) -> Vec<&str> {
 }
 
 impl<S: Send + Sync> FromRequestParts<S> for Parameters {
-    type Rejection = Problem;
+    type Rejection = HttpProblem;
 
-    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, HttpProblem> {
         Parameters::read(&parts.uri, &described(parts))
     }
 }
 
 impl<S: Send + Sync> FromRequestParts<S> for Lenient {
-    type Rejection = Problem;
+    type Rejection = HttpProblem;
 
-    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, HttpProblem> {
         Parameters::read_known(&parts.uri, &described(parts)).map(Lenient)
     }
 }
@@ -69,7 +69,7 @@ impl Parameters {
     /// Reads the parameters of `uri`; only those in `known` are allowed, because an ignored filter
     /// gives wrong results. Names that begin with `_` are ignored all the same: programs add a
     /// parameter such as `_=1700000000` to each URL, so that no cache answers.
-    fn read(uri: &Uri, known: &[&str]) -> Result<Self, Problem> {
+    fn read(uri: &Uri, known: &[&str]) -> Result<Self, HttpProblem> {
         let is_unknown = |name: &str| !name.starts_with('_') && !known.contains(&name);
         let all = pairs(uri)?;
         if let Some((name, _)) = all.iter().find(|(name, _)| is_unknown(name)) {
@@ -78,21 +78,21 @@ impl Parameters {
                 _ => format!("the parameters are {}", known.join(", ")),
             };
             let detail = format!("unknown parameter; {expected}");
-            return Err(Problem::invalid(name, detail));
+            return Err(HttpProblem::invalid(name, detail));
         }
         Self::select(all, known)
     }
 
     /// Reads the parameters in `known` of `uri`, and ignores all others.
-    fn read_known(uri: &Uri, known: &[&str]) -> Result<Self, Problem> {
+    fn read_known(uri: &Uri, known: &[&str]) -> Result<Self, HttpProblem> {
         Self::select(pairs(uri)?, known)
     }
 
-    fn select(mut pairs: Vec<(String, String)>, known: &[&str]) -> Result<Self, Problem> {
+    fn select(mut pairs: Vec<(String, String)>, known: &[&str]) -> Result<Self, HttpProblem> {
         pairs.retain(|(name, _)| known.contains(&name.as_str()));
         for (at, (name, _)) in pairs.iter().enumerate() {
             if pairs[..at].iter().any(|(earlier, _)| earlier == name) {
-                return Err(Problem::invalid(name, "is given twice"));
+                return Err(HttpProblem::invalid(name, "is given twice"));
             }
         }
         Ok(Parameters(pairs))
@@ -111,7 +111,7 @@ impl Parameters {
     }
 
     /// `limit`, from 1 to [`LIMIT_MAX`].
-    pub(crate) fn limit(&self, default: usize) -> Result<usize, Problem> {
+    pub(crate) fn limit(&self, default: usize) -> Result<usize, HttpProblem> {
         let Some(limit) = self.get("limit") else {
             return Ok(default);
         };
@@ -120,7 +120,7 @@ impl Parameters {
             .ok()
             .filter(|limit| (1..=LIMIT_MAX).contains(limit))
             .ok_or_else(|| {
-                Problem::invalid(
+                HttpProblem::invalid(
                     "limit",
                     format!("must be a whole number from 1 to {LIMIT_MAX}"),
                 )
@@ -128,16 +128,19 @@ impl Parameters {
     }
 
     /// `true` or `false`.
-    pub(crate) fn boolean(&self, name: &str) -> Result<Option<bool>, Problem> {
+    pub(crate) fn boolean(&self, name: &str) -> Result<Option<bool>, HttpProblem> {
         let read = |text: &str| {
             text.parse()
-                .map_err(|_| Problem::invalid(name, "must be true or false".to_owned()))
+                .map_err(|_| HttpProblem::invalid(name, "must be true or false".to_owned()))
         };
         self.get(name).map(read).transpose()
     }
 
     /// `N` finite numbers with commas between.
-    pub(crate) fn numbers<const N: usize>(&self, name: &str) -> Result<Option<[f64; N]>, Problem> {
+    pub(crate) fn numbers<const N: usize>(
+        &self,
+        name: &str,
+    ) -> Result<Option<[f64; N]>, HttpProblem> {
         let Some(text) = self.get(name) else {
             return Ok(None);
         };
@@ -155,13 +158,13 @@ impl Parameters {
         };
         numbers
             .map(Some)
-            .ok_or_else(|| Problem::invalid(name, expected()))
+            .ok_or_else(|| HttpProblem::invalid(name, expected()))
     }
 }
 
-fn pairs(uri: &Uri) -> Result<Vec<(String, String)>, Problem> {
-    let Query(pairs) =
-        Query::try_from_uri(uri).map_err(|error| Problem::malformed("query", error.body_text()))?;
+fn pairs(uri: &Uri) -> Result<Vec<(String, String)>, HttpProblem> {
+    let Query(pairs) = Query::try_from_uri(uri)
+        .map_err(|error| HttpProblem::malformed("query", error.body_text()))?;
     Ok(pairs)
 }
 
@@ -187,8 +190,8 @@ pub(crate) fn rfc3339_ms(text: &str) -> Option<i64> {
 }
 
 /// The mistake of an invalid cursor.
-pub(crate) fn wrong_cursor() -> Problem {
-    Problem::invalid("cursor", "must be the meta.cursor of an earlier answer")
+pub(crate) fn wrong_cursor() -> HttpProblem {
+    HttpProblem::invalid("cursor", "must be the meta.cursor of an earlier answer")
 }
 
 /// One page of a short list, by `limit` and `cursor`. Each entry comes with its place in the order
@@ -199,7 +202,7 @@ pub(crate) fn wrong_cursor() -> Problem {
 pub(crate) fn page<P: Ord + Display + FromStr, T>(
     parameters: &Parameters,
     mut entries: Vec<(P, T)>,
-) -> Result<Paged<T>, Problem> {
+) -> Result<Paged<T>, HttpProblem> {
     let limit = parameters.limit(LIMIT_MAX)?;
     entries.sort_by(|(a, _), (b, _)| a.cmp(b));
     if let Some(cursor) = parameters.get("cursor") {
@@ -215,23 +218,24 @@ pub(crate) fn page<P: Ord + Display + FromStr, T>(
 }
 
 /// Reads JSON: any value.
-pub(crate) fn json(body: &[u8]) -> Result<Value, Problem> {
-    serde_json::from_slice(body)
-        .map_err(|error| Problem::malformed("/", format!("the body is not valid JSON: {error}")))
+pub(crate) fn json(body: &[u8]) -> Result<Value, HttpProblem> {
+    serde_json::from_slice(body).map_err(|error| {
+        HttpProblem::malformed("/", format!("the body is not valid JSON: {error}"))
+    })
 }
 
 /// Reads a JSON object into `T`; a mistake names its place and the value found there.
-pub(crate) fn object<T: DeserializeOwned>(body: &[u8]) -> Result<T, Problem> {
+pub(crate) fn object<T: DeserializeOwned>(body: &[u8]) -> Result<T, HttpProblem> {
     let value = json(body)?;
     if !value.is_object() {
-        return Err(Problem::invalid(
+        return Err(HttpProblem::invalid(
             "/",
             format!("the body must be a JSON object, not {}", kind(&value)),
         ));
     }
     serde_path_to_error::deserialize(value).map_err(|error| {
         let pointer = pointer(error.path());
-        Problem::invalid(pointer, error.into_inner().to_string())
+        HttpProblem::invalid(pointer, error.into_inner().to_string())
     })
 }
 
@@ -295,7 +299,7 @@ mod tests {
 
     #[test]
     fn a_parameter_against_caches_is_ignored_and_an_unknown_filter_only_where_it_always_was() {
-        let read = |query: &str, read: fn(&Uri, &[&str]) -> Result<Parameters, Problem>| {
+        let read = |query: &str, read: fn(&Uri, &[&str]) -> Result<Parameters, HttpProblem>| {
             let uri: Uri = format!("/api/v1/nodes?{query}").parse().expect("a URI");
             read(&uri, &["limit", "cursor"]).map(|parameters| parameters.0.len())
         };

@@ -10,17 +10,17 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use utoipa::ToSchema;
 
-use crate::Shared;
+use crate::ApiState;
 use crate::history::events;
 use crate::http::request::Parameters;
 use crate::http::shared_parameters::LimitParameter;
 use meridian_base::audit::Entry;
-use meridian_gateways::http::Problem;
+use meridian_gateways::http::HttpProblem;
 
 /// Default number of changes in one answer.
 const LIMIT: usize = 100;
 /// Time limit for the answer of one node.
-const ANSWER_MAX: Duration = Duration::from_secs(2);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Serialize, ToSchema)]
 pub(crate) struct AuditAnswer {
@@ -55,9 +55,9 @@ struct AuditMeta {
     responses((status = 200, body = AuditAnswer, description = "The changes")),
 )]
 pub(crate) async fn list(
-    State(api): Shared,
+    State(api): ApiState,
     parameters: Parameters,
-) -> Result<Json<AuditAnswer>, Problem> {
+) -> Result<Json<AuditAnswer>, HttpProblem> {
     let limit = parameters.limit(LIMIT)?;
     let since_ms = events::since(&parameters)?;
     let own = json!(api.node.cluster.audit.newest(limit));
@@ -66,7 +66,7 @@ pub(crate) async fn list(
     let others = peers.others();
     let asked = others.iter().map(|node| async move {
         let request = request::Body::Audit(u32::try_from(limit).unwrap_or(u32::MAX));
-        let answer = match peers.ask(*node, request, ANSWER_MAX).await {
+        let answer = match peers.ask(*node, request, ANSWER_TIMEOUT).await {
             Ok(reply::Body::Audit(text)) => serde_json::from_slice(&text).ok(),
             // An unreachable node, or one of an earlier release.
             _ => None,

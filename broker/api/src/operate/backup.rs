@@ -14,10 +14,10 @@ use meridian_proto::NodeId;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::Shared;
+use crate::ApiState;
 use crate::http::request;
 use meridian_base::clock::wall_ms;
-use meridian_gateways::http::{Problem, read_body};
+use meridian_gateways::http::{HttpProblem, read_body};
 use meridian_node::backup::{self, AuthPaths, ExportError, LastBackup, time_text};
 use meridian_node::node::Node;
 
@@ -36,7 +36,7 @@ const BODY_BYTES_MAX: usize = 4096;
         (status = 409), (status = 503),
     ),
 )]
-pub(crate) async fn create(State(api): Shared) -> Result<Response, Problem> {
+pub(crate) async fn create(State(api): ApiState) -> Result<Response, HttpProblem> {
     let paths = AuthPaths {
         users: api.users_file.clone(),
         acl: api.acl_file.clone(),
@@ -44,8 +44,10 @@ pub(crate) async fn create(State(api): Shared) -> Result<Response, Problem> {
     let mut ready = backup::export(&api.node, paths)
         .await
         .map_err(|error| match error {
-            ExportError::Moving { .. } => Problem::conflict(error.to_string()),
-            ExportError::NoStore | ExportError::Behind => Problem::unavailable(error.to_string()),
+            ExportError::Moving { .. } => HttpProblem::conflict(error.to_string()),
+            ExportError::NoStore | ExportError::Behind => {
+                HttpProblem::unavailable(error.to_string())
+            }
         })?;
     let frames = stream::poll_fn(move |context| ready.poll_recv(context));
     let body = Body::from_stream(frames.map(Ok::<Bytes, Infallible>));
@@ -68,20 +70,20 @@ struct StoredBackup {
     request_body = StoredBackup,
     responses((status = 204, description = "The time was noted"), (status = 503)),
 )]
-pub(crate) async fn stored(State(api): Shared, body: Body) -> Result<StatusCode, Problem> {
+pub(crate) async fn stored(State(api): ApiState, body: Body) -> Result<StatusCode, HttpProblem> {
     let body = read_body(body, BODY_BYTES_MAX).await?;
     let stored: StoredBackup = request::object(&body)?;
     let taken_ms = request::rfc3339_ms(&stored.taken_at)
         .filter(|taken_ms| *taken_ms <= wall_ms() + CLOCK_DIFFERENCE_MAX_MS);
     let taken_s = taken_ms.and_then(|taken_ms| u64::try_from(taken_ms / 1000).ok());
     let taken_s = taken_s.ok_or_else(|| {
-        Problem::invalid(
+        HttpProblem::invalid(
             "/taken_at",
             "must be an RFC 3339 time that is not in the future",
         )
     })?;
     let noted = backup::note(&api.node, taken_s).await;
-    noted.map_err(Problem::unavailable)?;
+    noted.map_err(HttpProblem::unavailable)?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -141,7 +143,7 @@ struct BackupLogStatus {
     get, path = "/api/v1/backup", operation_id = "getBackupSchedule",
     responses((status = 200, body = BackupStatus, description = "The schedule")),
 )]
-pub(crate) async fn schedule(State(api): Shared) -> Json<BackupStatus> {
+pub(crate) async fn schedule(State(api): ApiState) -> Json<BackupStatus> {
     let last = backup::last_s(&api.node).map(Duration::from_secs);
     let at = |since: Duration| {
         let time = UNIX_EPOCH.checked_add(since)?;

@@ -9,20 +9,20 @@ use axum::extract::State;
 use meridian_mqtt::topic::TopicFilter;
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1::{self, reply, request};
-use meridian_shard::Session;
+use meridian_shard::StoredSession;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::Shared;
+use crate::ApiState;
 use crate::http::answer::Paged;
 use crate::http::request::{LIMIT_MAX, Name, Parameters};
 use crate::http::shared_parameters::Paging;
-use crate::operate::STATUS_MAX;
+use crate::operate::ANSWER_TIMEOUT;
 use meridian_base::client_trace::PastConnectionReport;
 use meridian_base::runtime;
 use meridian_cluster::{BacklogReport, NodeClients};
 use meridian_core::session::{BacklogSnapshot, SessionHandle};
-use meridian_gateways::http::Problem;
+use meridian_gateways::http::HttpProblem;
 use meridian_node::node::Node;
 
 /// Ended connections of one client in an answer.
@@ -131,9 +131,9 @@ struct ClientLimitsAnswer {
     responses((status = 200, body = ClientPage, description = "One page")),
 )]
 pub(crate) async fn list(
-    State(api): Shared,
+    State(api): ApiState,
     parameters: Parameters,
-) -> Result<Json<ClientPage>, Problem> {
+) -> Result<Json<ClientPage>, HttpProblem> {
     let limit = parameters.limit(LIMIT_MAX)?;
     let is_slow = parameters.boolean("slow")?.unwrap_or(false);
     let after = parameters.get("cursor").unwrap_or_default();
@@ -157,9 +157,9 @@ pub(crate) async fn list(
     responses((status = 200, body = ClientDetails, description = "The client"), (status = 404)),
 )]
 pub(crate) async fn show(
-    State(api): Shared,
+    State(api): ApiState,
     Name(id): Name,
-) -> Result<Json<ClientDetails>, Problem> {
+) -> Result<Json<ClientDetails>, HttpProblem> {
     let node = &api.node;
     let mut known = ask_nodes(node, vec![id.clone()], Vec::new()).await;
     // A handshake that fails names no client, so the address has to tell.
@@ -173,11 +173,11 @@ pub(crate) async fn show(
     let stored = session(node, &id);
     let is_connected = known.iter().any(|node| node.connections.contains_key(&id));
     if stored.is_none() && !is_connected && refused.is_empty() && ended.is_empty() {
-        return Err(Problem::not_found(format!(
+        return Err(HttpProblem::not_found(format!(
             "no node has seen a client \"{id}\" lately; `meridian trace --client` shows its next attempt"
         )));
     }
-    let unknown = || describe(node, &id, None, Stored::default());
+    let unknown = || describe(node, &id, None, HomeSession::default());
     let mut client = [stored.unwrap_or_else(unknown)];
     add_connections(&mut client, &known);
     let [client] = client;
@@ -232,7 +232,7 @@ fn client_ids(node: &Node, after: &str, count: usize, is_slow: bool) -> Vec<Stri
 
 /// The state of a session in its home shard.
 #[derive(Default)]
-struct Stored {
+struct HomeSession {
     /// The node that the client is connected to.
     node: Option<NodeId>,
     owner: String,
@@ -241,11 +241,11 @@ struct Stored {
     subscriptions: Vec<String>,
 }
 
-impl Stored {
-    fn of(session: &Session) -> Self {
+impl HomeSession {
+    fn of(session: &StoredSession) -> Self {
         let record = &session.record;
         let filters = session.subscriptions();
-        Stored {
+        HomeSession {
             node: record.connected.then_some(NodeId(record.node)),
             owner: record.owner.clone(),
             queued_messages: session.queue.len(),
@@ -262,16 +262,21 @@ fn session(node: &Node, id: &str) -> Option<ClientAnswer> {
     let home = home.map_or_else(|| node.shards.home_of(id), |home| home.shard);
     let stored = {
         let state = node.shards.get(home).state.lock();
-        state.session(id).map(Stored::of)
+        state.session(id).map(HomeSession::of)
     };
     let is_known = handle.is_some() || stored.is_some();
     is_known.then(|| describe(node, id, handle.as_deref(), stored.unwrap_or_default()))
 }
 
-fn describe(node: &Node, id: &str, handle: Option<&SessionHandle>, stored: Stored) -> ClientAnswer {
+fn describe(
+    node: &Node,
+    id: &str,
+    handle: Option<&SessionHandle>,
+    stored: HomeSession,
+) -> ClientAnswer {
     let at = match handle {
         Some(handle) if handle.is_online() => Some(node.id),
-        Some(handle) => handle.away(),
+        Some(handle) => handle.remote_node(),
         None => stored.node,
     };
     let subscriptions: Vec<String> = match handle {
@@ -328,7 +333,7 @@ pub(crate) async fn ask_nodes(
     let answers = others.iter().map(|other| {
         let request = request::Body::AskClients(asked.clone());
         async move {
-            match peers.ask(*other, request, STATUS_MAX).await {
+            match peers.ask(*other, request, ANSWER_TIMEOUT).await {
                 Ok(reply::Body::Clients(clients)) => serde_json::from_slice(&clients).ok(),
                 _ => None,
             }

@@ -11,13 +11,13 @@ use serde::{Deserialize, Serialize};
 use utoipa::openapi::ObjectBuilder;
 use utoipa::{IntoParams, ToSchema};
 
-use crate::Shared;
+use crate::ApiState;
 use crate::http::answer::one_of;
 use crate::http::request::Parameters;
-use crate::operate::STATUS_MAX;
+use crate::operate::ANSWER_TIMEOUT;
 use crate::operate::unknown_node::unknown_node;
 use meridian_cluster::NotPromoted;
-use meridian_gateways::http::Problem;
+use meridian_gateways::http::HttpProblem;
 use meridian_node::node::Node;
 
 #[derive(Deserialize, IntoParams)]
@@ -44,9 +44,9 @@ fn operations() -> ObjectBuilder {
     ),
 )]
 pub(crate) async fn change_node(
-    State(api): Shared,
+    State(api): ApiState,
     Path(NodeOperation { id, what }): Path<NodeOperation>,
-) -> Result<StatusCode, Problem> {
+) -> Result<StatusCode, HttpProblem> {
     let node = &api.node;
     refuse_alone(node)?;
     if what == "accept" {
@@ -56,7 +56,7 @@ pub(crate) async fn change_node(
         let accepted = meridian_cluster::accept_node(&node.cluster.meta, id).await;
         return accepted
             .map(|()| StatusCode::ACCEPTED)
-            .map_err(|error| Problem::unavailable(error.to_string()));
+            .map_err(|error| HttpProblem::unavailable(error.to_string()));
     }
     let change: fn(&mut log::ClusterNode) = match what.as_str() {
         "drain" => |member| member.draining = true,
@@ -66,7 +66,7 @@ pub(crate) async fn change_node(
         },
         "leave" | "evict" => |member| member.leaving = true,
         _ => {
-            return Err(Problem::not_found(
+            return Err(HttpProblem::not_found(
                 "unknown operation; the operations are accept, drain, undrain, leave and evict",
             ));
         }
@@ -78,18 +78,20 @@ pub(crate) async fn change_node(
         *other != id && !member.leaving && !standbys.contains(other)
     };
     if takes_out && !node.cluster.meta.lock().nodes().iter().any(stays) {
-        return Err(Problem::forbidden("the last node cannot leave its cluster"));
+        return Err(HttpProblem::forbidden(
+            "the last node cannot leave its cluster",
+        ));
     }
     if what == "evict"
         && let Some(witness) = node.cluster.others.connected_to(id).await
     {
-        return Err(Problem::forbidden(format!(
+        return Err(HttpProblem::forbidden(format!(
             "node {id} is running: node {witness} is connected to it. Remove a running node with \
              `meridian cluster leave {id}`, which first moves its replicas"
         )));
     }
     let changed = node.cluster.meta.change_member(id, change).await;
-    match changed.map_err(|error| Problem::unavailable(error.to_string()))? {
+    match changed.map_err(|error| HttpProblem::unavailable(error.to_string()))? {
         Some(()) => Ok(StatusCode::ACCEPTED),
         None => Err(unknown_node(node, id).await),
     }
@@ -108,13 +110,13 @@ pub(crate) async fn change_node(
     ),
 )]
 pub(crate) async fn transfer(
-    State(api): Shared,
+    State(api): ApiState,
     Path((name, to)): Path<(String, NodeId)>,
-) -> Result<StatusCode, Problem> {
+) -> Result<StatusCode, HttpProblem> {
     let node = &api.node;
     let status = status(node, &name)?;
     if !status.voters.contains_key(&to) {
-        return Err(Problem::conflict(format!(
+        return Err(HttpProblem::conflict(format!(
             "node {to} is not a voter of {name}, so it cannot lead it; the voters are {}",
             numbers(status.voters.keys())
         )));
@@ -128,17 +130,17 @@ pub(crate) async fn transfer(
         .get(&to)
         .is_some_and(is_drained)
     {
-        return Err(Problem::conflict(format!(
+        return Err(HttpProblem::conflict(format!(
             "node {to} is drained, so it cannot lead: run `meridian cluster undrain {to}` first"
         )));
     }
     let Some(leader) = status.leader else {
-        return Err(Problem::unavailable(format!(
+        return Err(HttpProblem::unavailable(format!(
             "{name} has no leader at the moment; try again"
         )));
     };
     if !node.cluster.others.is_live(to).await {
-        return Err(Problem::unavailable(format!(
+        return Err(HttpProblem::unavailable(format!(
             "node {to} does not answer, so it cannot lead {name}: start it, or choose another voter"
         )));
     }
@@ -172,7 +174,7 @@ async fn hand_over(node: &Node, group: &str, leader: NodeId, to: NodeId) -> Resu
         to: to.0,
     });
     let peers = &node.broker.dispatch.peers;
-    match peers.ask(leader, request, STATUS_MAX).await {
+    match peers.ask(leader, request, ANSWER_TIMEOUT).await {
         Ok(reply::Body::Done(_)) => Ok(()),
         Ok(reply::Body::Refusal(refusal)) => Err(refusal.reason),
         Ok(_) => Err(
@@ -196,9 +198,9 @@ async fn hand_over(node: &Node, group: &str, leader: NodeId, to: NodeId) -> Resu
     ),
 )]
 pub(crate) async fn move_copy(
-    State(api): Shared,
+    State(api): ApiState,
     Path((name, from, to)): Path<(String, NodeId, NodeId)>,
-) -> Result<StatusCode, Problem> {
+) -> Result<StatusCode, HttpProblem> {
     let node = &api.node;
     status(node, &name)?;
     place(node, &name, |meta, placement| {
@@ -209,7 +211,7 @@ pub(crate) async fn move_copy(
             return Ok(());
         }
         if let Some(problem) = objection_to_move(meta, &name, &voters, (from, to)) {
-            return Err(Problem::conflict(problem));
+            return Err(HttpProblem::conflict(problem));
         }
         for voter in &mut voters {
             if *voter == from {
@@ -260,7 +262,7 @@ fn objection_to_move(
         (status = 503),
     ),
 )]
-pub(crate) async fn rebalance(State(api): Shared) -> Result<StatusCode, Problem> {
+pub(crate) async fn rebalance(State(api): ApiState) -> Result<StatusCode, HttpProblem> {
     refuse_alone(&api.node)?;
     let placed = api.node.cluster.meta.lock().placed_groups();
     for group in placed {
@@ -292,9 +294,9 @@ pub(crate) async fn rebalance(State(api): Shared) -> Result<StatusCode, Problem>
     ),
 )]
 pub(crate) async fn promote(
-    State(api): Shared,
+    State(api): ApiState,
     parameters: Parameters,
-) -> Result<StatusCode, Problem> {
+) -> Result<StatusCode, HttpProblem> {
     let is_forced = parameters.boolean("forced")?.unwrap_or(false);
     refuse_alone(&api.node)?;
     let promoted = if is_forced {
@@ -306,9 +308,9 @@ pub(crate) async fn promote(
     match promoted {
         Ok(()) => Ok(StatusCode::ACCEPTED),
         Err(error @ (NotPromoted::Serves | NotPromoted::Answers(_))) => {
-            Err(Problem::conflict(error.to_string()))
+            Err(HttpProblem::conflict(error.to_string()))
         }
-        Err(error) => Err(Problem::unavailable(error.to_string())),
+        Err(error) => Err(HttpProblem::unavailable(error.to_string())),
     }
 }
 
@@ -352,15 +354,15 @@ struct ComparedReplica {
     ),
 )]
 pub(crate) async fn verify(
-    State(api): Shared,
+    State(api): ApiState,
     Path(name): Path<String>,
-) -> Result<Json<ShardComparison>, Problem> {
+) -> Result<Json<ShardComparison>, HttpProblem> {
     if api.node.cluster.groups.status(&name).is_none() {
-        return Err(Problem::not_found(format!("there is no shard {name}")));
+        return Err(HttpProblem::not_found(format!("there is no shard {name}")));
     }
     let compared = meridian_cluster::compare_replicas(&api.node.cluster.groups, &name)
         .await
-        .map_err(Problem::unavailable)?;
+        .map_err(HttpProblem::unavailable)?;
     let replica = |(node, taken): (&NodeId, &Result<Fingerprint, String>)| ComparedReplica {
         node: *node,
         hash: taken.as_ref().ok().map(|taken| taken.hash.clone()),
@@ -380,21 +382,21 @@ fn is_member(node: &Node, id: NodeId) -> bool {
     node.cluster.meta.lock().nodes().contains_key(&id)
 }
 
-fn refuse_alone(node: &Node) -> Result<(), Problem> {
+fn refuse_alone(node: &Node) -> Result<(), HttpProblem> {
     if node.cluster.is_alone() {
-        return Err(Problem::forbidden(
+        return Err(HttpProblem::forbidden(
             "this node runs without a cluster: set cluster.bind, so that other nodes can join",
         ));
     }
     Ok(())
 }
 
-fn status(node: &Node, group: &str) -> Result<meridian_raft::GroupStatus, Problem> {
+fn status(node: &Node, group: &str) -> Result<meridian_raft::GroupStatus, HttpProblem> {
     refuse_alone(node)?;
     node.cluster
         .groups
         .status(group)
-        .ok_or_else(|| Problem::not_found(format!("there is no shard {group}")))
+        .ok_or_else(|| HttpProblem::not_found(format!("there is no shard {group}")))
 }
 
 /// Changes the placement of a group by operators. `change` may be called again, with a newer state
@@ -402,8 +404,8 @@ fn status(node: &Node, group: &str) -> Result<meridian_raft::GroupStatus, Proble
 async fn place(
     node: &Node,
     group: &str,
-    change: impl Fn(&MetaState, &mut log::Placement) -> Result<(), Problem>,
-) -> Result<(), Problem> {
+    change: impl Fn(&MetaState, &mut log::Placement) -> Result<(), HttpProblem>,
+) -> Result<(), HttpProblem> {
     let placed = node.cluster.meta.update(|meta| {
         let known = meta.placement(group).cloned();
         let mut placement = known.unwrap_or_else(|| log::Placement {
@@ -417,7 +419,7 @@ async fn place(
     });
     let placed = placed.await;
     placed
-        .map_err(|error| Problem::unavailable(error.to_string()))?
+        .map_err(|error| HttpProblem::unavailable(error.to_string()))?
         .map(|_| ())
 }
 

@@ -7,13 +7,13 @@ use meridian_mqtt::reason::ReasonCode;
 use meridian_shard::{MayTakeOver, Reply, log};
 
 use meridian_base::runtime;
-use meridian_core::shards::Refused;
+use meridian_core::shards::CommandRefusal;
 use meridian_node::node::Node;
 
 /// The session may change its owner or its shard between the lookup and the command.
 const ATTEMPTS_MAX: usize = 10;
 /// Pause between two attempts.
-const PAUSE: std::time::Duration = std::time::Duration::from_millis(50);
+const RETRY_DELAY: std::time::Duration = std::time::Duration::from_millis(50);
 
 /// Disconnects the client and ends its session, with its subscriptions and its queue. Returns
 /// whether there was one.
@@ -22,8 +22,8 @@ const PAUSE: std::time::Duration = std::time::Duration::from_millis(50);
 /// ends the session with its disconnect. Nodes of earlier releases understand that, too.
 ///
 /// # Errors
-/// [`Refused`]: the session's shard cannot take commands now.
-pub(crate) async fn end_session(node: &Node, client_id: &str) -> Result<bool, Refused> {
+/// [`CommandRefusal`]: the session's shard cannot take commands now.
+pub(crate) async fn end_session(node: &Node, client_id: &str) -> Result<bool, CommandRefusal> {
     // No client connects by this id to this node meanwhile.
     let _turn = node.broker.registry.turn(client_id).await;
     let session = node.broker.registry.get(client_id);
@@ -58,8 +58,8 @@ pub(crate) async fn end_session(node: &Node, client_id: &str) -> Result<bool, Re
         };
         let opened = match shard.propose(log::command::Body::OpenSession(open)).await {
             Ok(Reply::Opened(opened)) => opened,
-            Ok(_) | Err(Refused::Moved) => {
-                runtime::sleep(PAUSE).await;
+            Ok(_) | Err(CommandRefusal::Moved) => {
+                runtime::sleep(RETRY_DELAY).await;
                 continue;
             }
             Err(error) => {
@@ -80,5 +80,5 @@ pub(crate) async fn end_session(node: &Node, client_id: &str) -> Result<bool, Re
         }
         return Ok(true);
     }
-    Err(Refused::Unavailable)
+    Err(CommandRefusal::Unavailable)
 }

@@ -7,11 +7,11 @@ use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
 use meridian_raft::SpaceLevel;
 
-use crate::Shared;
+use crate::ApiState;
 use crate::operate::backup;
 use meridian_base::clock::wall_ms;
 use meridian_base::log_queue::{self, LogQueue};
-use meridian_base::startup::{REACH_MAX, Startup};
+use meridian_base::startup::{REACH_TIMEOUT, Startup};
 use meridian_cluster::{NotReady, disk_full};
 use meridian_node::node::Node;
 
@@ -46,7 +46,7 @@ pub(crate) async fn starting_in_order(State(startup): State<Arc<Startup>>) -> im
             description = "The node is not ready; the text has the reason and the next step"),
     ),
 )]
-pub(crate) async fn ready(State(api): Shared) -> impl IntoResponse {
+pub(crate) async fn ready(State(api): ApiState) -> impl IntoResponse {
     readiness(&api.node)
 }
 
@@ -62,9 +62,10 @@ pub(crate) async fn ready(State(api): Shared) -> impl IntoResponse {
             the reason and the next step"),
     ),
 )]
-pub(crate) async fn ready_in_order(State(api): Shared) -> impl IntoResponse {
+pub(crate) async fn ready_in_order(State(api): ApiState) -> impl IntoResponse {
     let node = &api.node;
-    let lacks_nodes = node.cluster.uptime() >= REACH_MAX && node.cluster.readiness.lacks_nodes();
+    let lacks_nodes =
+        node.cluster.uptime() >= REACH_TIMEOUT && node.cluster.readiness.lacks_nodes();
     // A node that stands by may do so for years.
     in_order(
         readiness(node),
@@ -98,7 +99,7 @@ fn readiness(node: &Node) -> (StatusCode, String) {
     get, path = "/metrics", operation_id = "metrics",
     responses((status = 200, body = String, description = "The metrics")),
 )]
-pub(crate) async fn metrics(State(api): Shared) -> impl IntoResponse {
+pub(crate) async fn metrics(State(api): ApiState) -> impl IntoResponse {
     let node = &api.node;
     metrics::gauge!("meridian_connections").set(node.broker.counters.connections() as f64);
     metrics::counter!("meridian_connections_total")

@@ -28,17 +28,17 @@ use crate::access::caller::Caller;
 use crate::http::answer::Paged;
 use crate::http::request::{LIMIT_MAX, Lenient, Name, Parameters, page};
 use crate::http::shared_parameters::Paging;
-use crate::{Api, Shared};
+use crate::{Api, ApiState};
 use end_session::end_session;
 use meridian_auth::Role;
 use meridian_base::problems::Remedy;
-use meridian_base::reload::Outcome;
+use meridian_base::reload::ReloadOutcome;
 use meridian_cluster::{NodeReport, RaftReport};
-use meridian_gateways::http::Problem;
+use meridian_gateways::http::HttpProblem;
 use meridian_node::node::Node;
 
 /// How long another node may take to report its status.
-pub(crate) const STATUS_MAX: std::time::Duration = std::time::Duration::from_secs(2);
+pub(crate) const ANSWER_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);
 
 /// A node. If it does not answer, the members of its own report are absent.
 #[derive(Serialize, ToSchema)]
@@ -78,9 +78,9 @@ type NodePage = Paged<NodeAnswer>;
     responses((status = 200, body = NodePage, description = "One page")),
 )]
 pub(crate) async fn nodes(
-    State(api): Shared,
+    State(api): ApiState,
     Lenient(parameters): Lenient,
-) -> Result<Json<NodePage>, Problem> {
+) -> Result<Json<NodePage>, HttpProblem> {
     let nodes = statuses(&api.node).await.into_iter();
     page(&parameters, nodes.map(|node| (node.id.0, node)).collect()).map(Json)
 }
@@ -95,7 +95,7 @@ pub(crate) async fn statuses(node: &Node) -> Vec<NodeAnswer> {
             .broker
             .dispatch
             .peers
-            .ask(*id, request, STATUS_MAX)
+            .ask(*id, request, ANSWER_TIMEOUT)
             .await
         {
             Ok(reply::Body::Status(status)) => serde_json::from_slice(&status).ok(),
@@ -103,7 +103,7 @@ pub(crate) async fn statuses(node: &Node) -> Vec<NodeAnswer> {
         };
         let status = match status {
             Some(status) => status,
-            None => meridian_cluster::probe(&node.cluster.links, *id, STATUS_MAX).await,
+            None => meridian_cluster::probe(&node.cluster.links, *id, ANSWER_TIMEOUT).await,
         };
         describe(node, status)
     });
@@ -172,9 +172,9 @@ type ShardPage = Paged<ShardAnswer>;
     responses((status = 200, body = ShardPage, description = "One page")),
 )]
 pub(crate) async fn shards(
-    State(api): Shared,
+    State(api): ApiState,
     Lenient(parameters): Lenient,
-) -> Result<Json<ShardPage>, Problem> {
+) -> Result<Json<ShardPage>, HttpProblem> {
     page(&parameters, shard_answers(&api)).map(Json)
 }
 
@@ -239,17 +239,17 @@ pub(crate) fn shard_answers(api: &Api) -> Vec<(usize, ShardAnswer)> {
     ),
 )]
 pub(crate) async fn kick(
-    State(api): Shared,
+    State(api): ApiState,
     Name(id): Name,
     parameters: Parameters,
-) -> Result<StatusCode, Problem> {
+) -> Result<StatusCode, HttpProblem> {
     if parameters.boolean("end_session")?.unwrap_or(false) {
         return match end_session(&api.node, &id).await {
             Ok(true) => Ok(StatusCode::NO_CONTENT),
-            Ok(false) => Err(Problem::not_found(format!(
+            Ok(false) => Err(HttpProblem::not_found(format!(
                 "client \"{id}\" has no session"
             ))),
-            Err(error) => Err(Problem::unavailable(format!(
+            Err(error) => Err(HttpProblem::unavailable(format!(
                 "could not end the session of client \"{id}\": {error}; try again"
             ))),
         };
@@ -271,7 +271,7 @@ pub(crate) async fn kick(
     if ended {
         Ok(StatusCode::NO_CONTENT)
     } else {
-        Err(Problem::not_found(format!(
+        Err(HttpProblem::not_found(format!(
             "no connected client \"{id}\"; to end its stored session, use end_session=true (`client kick --end-session`)"
         )))
     }
@@ -287,7 +287,7 @@ pub(crate) async fn kick(
             description = "The keys of the configuration file, by section"),
     ),
 )]
-pub(crate) async fn config(State(api): Shared, caller: Caller) -> Json<Value> {
+pub(crate) async fn config(State(api): ApiState, caller: Caller) -> Json<Value> {
     let config = &api.config;
     if caller.grant.role >= Role::Operator {
         return Json(config.clone());
@@ -327,11 +327,12 @@ type ReloadPage = Paged<ReloadedFile>;
         (status = 503),
     ),
 )]
-pub(crate) async fn reload(State(api): Shared) -> Result<Json<ReloadPage>, Problem> {
+pub(crate) async fn reload(State(api): ApiState) -> Result<Json<ReloadPage>, HttpProblem> {
     let outcomes = api.reloads.all().await;
-    let outcomes = outcomes
-        .ok_or_else(|| Problem::unavailable("the file watcher has stopped: restart this node"))?;
-    let file = |outcome: Outcome| ReloadedFile {
+    let outcomes = outcomes.ok_or_else(|| {
+        HttpProblem::unavailable("the file watcher has stopped: restart this node")
+    })?;
+    let file = |outcome: ReloadOutcome| ReloadedFile {
         what: outcome.name.to_string(),
         result: match outcome.result {
             Ok(_) => ReloadResult::Done,

@@ -14,7 +14,7 @@ use axum::extract::State;
 use meridian_auth::Role;
 use serde_json::{Value, json};
 
-use crate::Shared;
+use crate::ApiState;
 use crate::access::caller::Caller;
 use crate::operate;
 pub use answer::ClusterProblem;
@@ -31,7 +31,7 @@ pub use find::find_problems;
     operation_id = "listProblems",
     responses((status = 200, description = "All problems, the worst first.", body = ClusterProblems))
 )]
-pub(crate) async fn list(State(api): Shared, caller: Caller) -> Json<ClusterProblems> {
+pub(crate) async fn list(State(api): ApiState, caller: Caller) -> Json<ClusterProblems> {
     let mut nodes = operate::statuses(&api.node).await;
     nodes.sort_by_key(|node| node.id);
     let nodes: Vec<Value> = nodes.iter().map(|node| json!(node)).collect();

@@ -7,14 +7,14 @@ use meridian_shard::{Unremovable, is_whole, label_of, log};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::Shared;
+use crate::ApiState;
 use crate::http::answer::Paged;
 use crate::http::request::{self, LIMIT_MAX, Lenient, Name};
 use crate::http::shared_parameters::Paging;
 use meridian_cluster::NotRemoved;
 use meridian_config::{region_mistake, unusual_character};
-use meridian_core::router::Stage;
-use meridian_gateways::http::Problem;
+use meridian_core::router::MoveStage;
+use meridian_gateways::http::HttpProblem;
 use meridian_node::node::Node;
 
 /// A region with its own shard, as this node sees it.
@@ -61,9 +61,9 @@ struct RegionShard {
     responses((status = 200, body = RegionPage, description = "One page")),
 )]
 pub(crate) async fn list(
-    State(api): Shared,
+    State(api): ApiState,
     Lenient(parameters): Lenient,
-) -> Result<Json<RegionPage>, Problem> {
+) -> Result<Json<RegionPage>, HttpProblem> {
     let map = api.node.cluster.meta.lock().map().cloned();
     let regions = map.iter().flat_map(|map| &map.regions);
     // A removed region keeps its place.
@@ -94,18 +94,18 @@ pub(crate) async fn list(
     ),
 )]
 pub(crate) async fn add(
-    State(api): Shared,
+    State(api): ApiState,
     Name(name): Name,
     Lenient(parameters): Lenient,
-) -> Result<(StatusCode, Json<RegionAnswer>), Problem> {
+) -> Result<(StatusCode, Json<RegionAnswer>), HttpProblem> {
     let node = &api.node;
     let any_name = parameters.boolean("any_name")?;
     if let Some(mistake) = region_mistake(&name) {
-        return Err(Problem::invalid("name", mistake));
+        return Err(HttpProblem::invalid("name", mistake));
     }
     let known = node.cluster.meta.lock().region(&name).cloned();
     if known.as_ref().is_some_and(|known| known.removing) {
-        return Err(Problem::conflict(format!(
+        return Err(HttpProblem::conflict(format!(
             "region {name} is being removed: add it again when `meridian region list` no longer shows it"
         )));
     }
@@ -114,7 +114,7 @@ pub(crate) async fn add(
         && known.is_none()
     {
         let character = character.escape_debug();
-        return Err(Problem::invalid(
+        return Err(HttpProblem::invalid(
             "name",
             format!(
                 "`{name}` contains `{character}`, which may be a typing error; if the name is right, use any_name=true \
@@ -123,12 +123,12 @@ pub(crate) async fn add(
         ));
     }
     if !node.cluster.regions.has_room_for_shards() {
-        return Err(Problem::conflict(
+        return Err(HttpProblem::conflict(
             "the cluster has reached its maximum number of shards",
         ));
     }
     let added = node.cluster.regions.add_region(&name).await;
-    let added = added.map_err(|error| Problem::unavailable(error.to_string()))?;
+    let added = added.map_err(|error| HttpProblem::unavailable(error.to_string()))?;
     let region = node.cluster.meta.lock().region(&name).cloned();
     let described = match &region {
         Some(region) => describe(node, region),
@@ -163,16 +163,16 @@ pub(crate) async fn add(
     ),
 )]
 pub(crate) async fn remove(
-    State(api): Shared,
+    State(api): ApiState,
     Name(name): Name,
-) -> Result<(StatusCode, Json<RegionAnswer>), Problem> {
+) -> Result<(StatusCode, Json<RegionAnswer>), HttpProblem> {
     let removed = meridian_cluster::remove_region(&api.node.cluster.regions, &name).await;
     removed.map_err(|error| {
         let detail = error.to_string();
         match error {
-            NotRemoved::Unremovable(Unremovable::Unknown(_)) => Problem::not_found(detail),
-            NotRemoved::Unconfirmed { .. } => Problem::unavailable(detail),
-            _ => Problem::conflict(detail),
+            NotRemoved::Unremovable(Unremovable::Unknown(_)) => HttpProblem::not_found(detail),
+            NotRemoved::Unconfirmed { .. } => HttpProblem::unavailable(detail),
+            _ => HttpProblem::conflict(detail),
         }
     })?;
     let removing = RegionAnswer {
@@ -197,15 +197,15 @@ pub(crate) async fn remove(
     ),
 )]
 pub(crate) async fn split(
-    State(api): Shared,
+    State(api): ApiState,
     Name(name): Name,
-) -> Result<(StatusCode, Json<RegionAnswer>), Problem> {
+) -> Result<(StatusCode, Json<RegionAnswer>), HttpProblem> {
     let node = &api.node;
     if node.shards.named(&name).is_none() {
-        return Err(Problem::not_found(format!("there is no shard {name}")));
+        return Err(HttpProblem::not_found(format!("there is no shard {name}")));
     }
     if !node.cluster.regions.has_room_for_shards() {
-        return Err(Problem::conflict(
+        return Err(HttpProblem::conflict(
             "the cluster has reached its maximum number of shards",
         ));
     }
@@ -215,14 +215,14 @@ pub(crate) async fn split(
         .geo
         .devices_share_regions(&node.cluster.regions.sharding.roots)
     {
-        return Err(Problem::conflict(
+        return Err(HttpProblem::conflict(
             "the shard cannot be split by device: geo.input has a pattern whose third level is not {device}",
         ));
     }
     let split = node.cluster.regions.split_shard(&name).await;
-    match split.map_err(|error| Problem::unavailable(error.to_string()))? {
+    match split.map_err(|error| HttpProblem::unavailable(error.to_string()))? {
         Some(part) => Ok((StatusCode::ACCEPTED, Json(describe(node, &part)))),
-        None => Err(Problem::conflict(format!(
+        None => Err(HttpProblem::conflict(format!(
             "{name} is not the shard of a region: add shards for its regions with `meridian region add`"
         ))),
     }
@@ -233,8 +233,8 @@ fn describe(node: &Node, region: &log::Region) -> RegionAnswer {
     let standing = node.cluster.regions.standing(&region.name);
     let state = match node.shards.map().stage(&region.name) {
         _ if region.removing => RegionState::Removing,
-        Some(Stage::Routed) => RegionState::Active,
-        Some(Stage::Held) => RegionState::Moving,
+        Some(MoveStage::Routed) => RegionState::Active,
+        Some(MoveStage::Held) => RegionState::Moving,
         _ if standing.sealed => RegionState::Moving,
         _ => RegionState::Opening,
     };

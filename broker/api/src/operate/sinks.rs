@@ -4,7 +4,9 @@ use axum::Json;
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::StatusCode;
-use meridian_sinks::{Place, ReplayError, ReplayRequest, ReplayStatus, SinkError, SinkStatus};
+use meridian_sinks::{
+    ReplayBound, ReplayError, ReplayRequest, ReplayStatus, SinkError, SinkStatus,
+};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::ToSchema;
@@ -13,8 +15,8 @@ use utoipa::openapi::{KnownFormat, ObjectBuilder, OneOfBuilder, SchemaFormat, Ty
 use crate::http::answer::Paged;
 use crate::http::request::{self, LIMIT_MAX, Lenient, Name};
 use crate::http::shared_parameters::Paging;
-use crate::{Api, Shared};
-use meridian_gateways::http::{Problem, read_body};
+use crate::{Api, ApiState};
+use meridian_gateways::http::{HttpProblem, read_body};
 
 /// Largest body of a request for a replay, bytes.
 const BODY_BYTES_MAX: usize = 64 << 10;
@@ -28,9 +30,9 @@ type SinkPage = Paged<SinkStatus>;
     responses((status = 200, body = SinkPage, description = "One page")),
 )]
 pub(crate) async fn list(
-    State(api): Shared,
+    State(api): ApiState,
     Lenient(parameters): Lenient,
-) -> Result<Json<SinkPage>, Problem> {
+) -> Result<Json<SinkPage>, HttpProblem> {
     let sinks = api.sinks.status().into_iter();
     let entries = sinks.map(|sink| (sink.name.clone(), sink));
     request::page(&parameters, entries.collect()).map(Json)
@@ -42,7 +44,10 @@ pub(crate) async fn list(
     params(("name" = String, Path, description = "Name of the sink")),
     responses((status = 204, description = "The sink is paused"), (status = 404), (status = 503)),
 )]
-pub(crate) async fn pause(State(api): Shared, Name(name): Name) -> Result<StatusCode, Problem> {
+pub(crate) async fn pause(
+    State(api): ApiState,
+    Name(name): Name,
+) -> Result<StatusCode, HttpProblem> {
     set_paused(&api, &name, true)
 }
 
@@ -52,15 +57,18 @@ pub(crate) async fn pause(State(api): Shared, Name(name): Name) -> Result<Status
     params(("name" = String, Path, description = "Name of the sink")),
     responses((status = 204, description = "The sink continues"), (status = 404), (status = 503)),
 )]
-pub(crate) async fn resume(State(api): Shared, Name(name): Name) -> Result<StatusCode, Problem> {
+pub(crate) async fn resume(
+    State(api): ApiState,
+    Name(name): Name,
+) -> Result<StatusCode, HttpProblem> {
     set_paused(&api, &name, false)
 }
 
-fn set_paused(api: &Api, name: &str, paused: bool) -> Result<StatusCode, Problem> {
+fn set_paused(api: &Api, name: &str, paused: bool) -> Result<StatusCode, HttpProblem> {
     match api.sinks.set_paused(name, paused) {
         Ok(true) => Ok(StatusCode::NO_CONTENT),
         Ok(false) => Err(no_such_sink(name)),
-        Err(error) => Err(Problem::unavailable(format!(
+        Err(error) => Err(HttpProblem::unavailable(format!(
             "could not save the change: {error}"
         ))),
     }
@@ -104,10 +112,10 @@ fn offset_or_time() -> OneOfBuilder {
     ),
 )]
 pub(crate) async fn replay(
-    State(api): Shared,
+    State(api): ApiState,
     Name(name): Name,
     body: Body,
-) -> Result<(StatusCode, Json<ReplayStatus>), Problem> {
+) -> Result<(StatusCode, Json<ReplayStatus>), HttpProblem> {
     let body = read_body(body, BODY_BYTES_MAX).await?;
     let wanted: Replay = request::object(&body)?;
     let to = match &wanted.to {
@@ -125,32 +133,32 @@ pub(crate) async fn replay(
         // To find a time, the logs are searched, which may block on the disk.
         tokio::task::spawn_blocking(move || api.sinks.replay(&name, &wanted)).await
     };
-    let asked = asked.map_err(|error| Problem::unavailable(error.to_string()))?;
+    let asked = asked.map_err(|error| HttpProblem::unavailable(error.to_string()))?;
     match asked.ok_or_else(|| no_such_sink(&name))? {
         Ok(status) => Ok((StatusCode::ACCEPTED, Json(status))),
         Err(error) => Err(refused(&error)),
     }
 }
 
-fn refused(error: &ReplayError) -> Problem {
+fn refused(error: &ReplayError) -> HttpProblem {
     let reason = error.to_string();
     match error {
-        ReplayError::NotHeld { .. } => Problem::invalid("/from", reason),
-        ReplayError::Empty => Problem::invalid("/to", reason),
-        ReplayError::NoSuchShard(_) => Problem::invalid("/shard", reason),
-        ReplayError::UnderWay => Problem::conflict(reason),
+        ReplayError::NotHeld { .. } => HttpProblem::invalid("/from", reason),
+        ReplayError::Empty => HttpProblem::invalid("/to", reason),
+        ReplayError::NoSuchShard(_) => HttpProblem::invalid("/shard", reason),
+        ReplayError::UnderWay => HttpProblem::conflict(reason),
     }
 }
 
-fn place(field: &str, value: &Value) -> Result<Place, Problem> {
+fn place(field: &str, value: &Value) -> Result<ReplayBound, HttpProblem> {
     let place = match value {
-        Value::Number(offset) => offset.as_u64().map(Place::Offset),
-        Value::String(text) => request::rfc3339_ms(text).map(Place::TimeMs),
+        Value::Number(offset) => offset.as_u64().map(ReplayBound::Offset),
+        Value::String(text) => request::rfc3339_ms(text).map(ReplayBound::TimeMs),
         _ => None,
     };
     let detail =
         "must be an offset, such as 1200, or an RFC 3339 time, such as \"2026-11-24T08:00:00Z\"";
-    place.ok_or_else(|| Problem::invalid(field, detail))
+    place.ok_or_else(|| HttpProblem::invalid(field, detail))
 }
 
 /// Stop the running replay.
@@ -160,12 +168,12 @@ fn place(field: &str, value: &Value) -> Result<Place, Problem> {
     responses((status = 204, description = "The replay was stopped"), (status = 404)),
 )]
 pub(crate) async fn stop_replay(
-    State(api): Shared,
+    State(api): ApiState,
     Name(name): Name,
-) -> Result<StatusCode, Problem> {
+) -> Result<StatusCode, HttpProblem> {
     match api.sinks.stop_replay(&name) {
         Some(true) => Ok(StatusCode::NO_CONTENT),
-        Some(false) => Err(Problem::not_found(format!(
+        Some(false) => Err(HttpProblem::not_found(format!(
             "sink {name} has no running replay"
         ))),
         None => Err(no_such_sink(&name)),
@@ -195,7 +203,10 @@ enum SinkTestResult {
     params(("name" = String, Path, description = "Name of the sink")),
     responses((status = 200, body = SinkTest, description = "The result"), (status = 404)),
 )]
-pub(crate) async fn test(State(api): Shared, Name(name): Name) -> Result<Json<SinkTest>, Problem> {
+pub(crate) async fn test(
+    State(api): ApiState,
+    Name(name): Name,
+) -> Result<Json<SinkTest>, HttpProblem> {
     let tested = api.sinks.test(&name).await;
     let (result, said) = match tested.ok_or_else(|| no_such_sink(&name))? {
         Ok(message) => (SinkTestResult::Fine, message),
@@ -205,8 +216,8 @@ pub(crate) async fn test(State(api): Shared, Name(name): Name) -> Result<Json<Si
     Ok(Json(SinkTest { result, said }))
 }
 
-fn no_such_sink(name: &str) -> Problem {
-    Problem::not_found(format!("there is no sink {name}"))
+fn no_such_sink(name: &str) -> HttpProblem {
+    HttpProblem::not_found(format!("there is no sink {name}"))
 }
 
 #[cfg(test)]
@@ -218,10 +229,10 @@ mod tests {
     #[test]
     fn a_place_is_an_offset_or_a_time() {
         let read = |value: Value| place("/from", &value).ok();
-        assert_eq!(read(json!(1200)), Some(Place::Offset(1200)));
+        assert_eq!(read(json!(1200)), Some(ReplayBound::Offset(1200)));
         let ms = 1_764_000_000_123;
         for time in ["2025-11-24T16:00:00.123Z", "2025-11-24 16:00:00.123"] {
-            assert_eq!(read(json!(time)), Some(Place::TimeMs(ms)), "{time}");
+            assert_eq!(read(json!(time)), Some(ReplayBound::TimeMs(ms)), "{time}");
         }
         for wrong in [
             json!(-1),

@@ -22,14 +22,14 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use utoipa::ToSchema;
 
-use crate::access::caller::{Caller, Proof};
+use crate::access::caller::{Caller, CallerProof};
 use crate::http::request::Parameters;
-use crate::operate::STATUS_MAX;
+use crate::operate::ANSWER_TIMEOUT;
 use crate::operate::clients::{addresses_of, ask_nodes};
-use crate::{Api, Shared};
+use crate::{Api, ApiState};
 use meridian_base::client_trace::format_time;
 use meridian_base::runtime;
-use meridian_gateways::http::Problem;
+use meridian_gateways::http::HttpProblem;
 
 /// Interval at which the nodes are asked for new lines.
 const READ_INTERVAL: Duration = Duration::from_millis(250);
@@ -84,11 +84,11 @@ struct TraceLine {
     ),
 )]
 pub(crate) async fn trace(
-    State(api): Shared,
+    State(api): ApiState,
     caller: Caller,
-    Extension(proof): Extension<Proof>,
+    Extension(proof): Extension<CallerProof>,
     parameters: Parameters,
-) -> Result<Response, Problem> {
+) -> Result<Response, HttpProblem> {
     let given = |name: &str| parameters.get(name).unwrap_or_default().to_owned();
     let mut asked = v1::TraceClients {
         id: new_id(),
@@ -99,7 +99,7 @@ pub(crate) async fn trace(
         after: 0,
     };
     if asked.client_id.is_empty() && asked.user.is_empty() && asked.address.is_empty() {
-        return Err(Problem::invalid(
+        return Err(HttpProblem::invalid(
             "client",
             "is missing: give the client, the user or the address to trace",
         ));
@@ -107,7 +107,7 @@ pub(crate) async fn trace(
     if !asked.address.is_empty() {
         let address: Result<IpAddr, _> = asked.address.parse();
         let address = address.map_err(|_| {
-            Problem::invalid(
+            HttpProblem::invalid(
                 "address",
                 "must be an IP address without a port, such as 10.0.0.7",
             )
@@ -120,16 +120,16 @@ pub(crate) async fn trace(
         asked.known_addresses = addresses_of(&known);
     }
     let begun = api.node.cluster.clients.trace_clients(asked.clone());
-    begun.map_err(|error| Problem::too_many(error.to_string()))?;
+    begun.map_err(|error| HttpProblem::too_many(error.to_string()))?;
     let lapsed = proof.lapsed(Arc::clone(&api), caller.grant);
-    let reader = Reader {
+    let reader = TraceReader {
         api,
         asked,
         last: BTreeMap::new(),
         until: Instant::now() + Duration::from_secs(seconds),
         has_begun: false,
     };
-    let lines = stream::unfold(reader, Reader::next).take_until(lapsed);
+    let lines = stream::unfold(reader, TraceReader::next).take_until(lapsed);
     let body = Body::from_stream(lines);
     let kind = [(header::CONTENT_TYPE, "application/x-ndjson")];
     Ok((kind, body).into_response())
@@ -141,7 +141,7 @@ fn new_id() -> u64 {
     u64::from_be_bytes(random.expect("the system gives random bytes").expose())
 }
 
-fn read_seconds(parameters: &Parameters) -> Result<u64, Problem> {
+fn read_seconds(parameters: &Parameters) -> Result<u64, HttpProblem> {
     let Some(seconds) = parameters.get("seconds") else {
         return Ok(SECONDS);
     };
@@ -150,12 +150,12 @@ fn read_seconds(parameters: &Parameters) -> Result<u64, Problem> {
         .filter(|seconds| (1..=SECONDS_MAX).contains(seconds))
         .ok_or_else(|| {
             let detail = format!("must be a whole number from 1 to {SECONDS_MAX}");
-            Problem::invalid("seconds", detail)
+            HttpProblem::invalid("seconds", detail)
         })
 }
 
 /// Reads the lines of one trace from all nodes.
-struct Reader {
+struct TraceReader {
     api: Arc<Api>,
     asked: v1::TraceClients,
     /// The number of the last line of each node.
@@ -164,7 +164,7 @@ struct Reader {
     has_begun: bool,
 }
 
-impl Drop for Reader {
+impl Drop for TraceReader {
     /// The other nodes notice that their lines are not read any more.
     fn drop(&mut self) {
         let traces = &self.api.node.broker.client_traces;
@@ -172,9 +172,9 @@ impl Drop for Reader {
     }
 }
 
-impl Reader {
+impl TraceReader {
     /// Waits for new lines. Returns `None` when the time is over, or when this node stops.
-    async fn next(mut self) -> Option<(Result<Bytes, Infallible>, Reader)> {
+    async fn next(mut self) -> Option<(Result<Bytes, Infallible>, TraceReader)> {
         let mut stopped = self.api.stopped.clone();
         loop {
             if *stopped.borrow() || Instant::now() >= self.until {
@@ -235,7 +235,7 @@ impl Reader {
         let asked = others.iter().map(|id| {
             let request = request::Body::TraceClients(request_of(*id));
             async move {
-                match peers.ask(*id, request, STATUS_MAX).await {
+                match peers.ask(*id, request, ANSWER_TIMEOUT).await {
                     Ok(reply::Body::ClientLines(lines)) => {
                         let lines: Value = serde_json::from_slice(&lines).ok()?;
                         Some((*id, lines))

@@ -3,12 +3,12 @@
 use meridian_proto::NodeId;
 
 use crate::operate::statuses;
-use meridian_gateways::http::Problem;
+use meridian_gateways::http::HttpProblem;
 use meridian_node::node::Node;
 
 /// Names the node that the caller may mean: one that has replaced a lost disk has a new number, but
 /// still the old one in its file.
-pub(crate) async fn unknown_node(node: &Node, id: NodeId) -> Problem {
+pub(crate) async fn unknown_node(node: &Node, id: NodeId) -> HttpProblem {
     let nodes = statuses(node).await;
     let renumbered = nodes
         .iter()
@@ -25,5 +25,5 @@ pub(crate) async fn unknown_node(node: &Node, id: NodeId) -> Problem {
             format!("the nodes are {}", numbers.join(", "))
         }
     };
-    Problem::not_found(format!("there is no node {id}: {hint}"))
+    HttpProblem::not_found(format!("there is no node {id}: {hint}"))
 }

@@ -24,7 +24,7 @@ use meridian_core::shards::{Shard, Shards};
 /// Interval between two entries that move cursors of one shard.
 const INTERVAL: Duration = Duration::from_millis(300);
 /// How long the last of these entries may take when the node stops.
-const STOP_GRACE: Duration = Duration::from_secs(2);
+const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval of the checks whether the log has the cursors of the old files.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -204,11 +204,12 @@ impl SinkCursors {
     }
 }
 
-/// Returns when the node has been stopping for [`STOP_GRACE`]; then the last entries are given up.
+/// Returns when the node has been stopping for [`STOP_TIMEOUT`]; then the last entries are given
+/// up.
 async fn given_up(stop: &mut watch::Receiver<bool>) {
     // An error means that the sender is gone, which is equivalent to a stop.
     drop(stop.wait_for(|stop| *stop).await);
-    tokio::time::sleep(STOP_GRACE).await;
+    tokio::time::sleep(STOP_TIMEOUT).await;
 }
 
 /// Reads a file of cursors, if it exists.

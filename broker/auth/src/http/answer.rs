@@ -17,8 +17,8 @@ use meridian_access::OwnRules;
 
 /// Decision of the service.
 #[derive(Debug)]
-pub(crate) enum Answer {
-    Allow(Box<Granted>),
+pub(crate) enum AuthDecision {
+    Allow(Box<ServiceGrant>),
     Deny,
     /// The next authentication method decides.
     Ignore,
@@ -26,7 +26,7 @@ pub(crate) enum Answer {
 
 /// Data of a client that the service allows.
 #[derive(Debug, Default)]
-pub(crate) struct Granted {
+pub(crate) struct ServiceGrant {
     /// User name, if the service gives one.
     pub(crate) user: Option<Text>,
     /// Access rules for this client alone.
@@ -35,12 +35,12 @@ pub(crate) struct Granted {
     pub(crate) expires: Option<SystemTime>,
 }
 
-impl Answer {
+impl AuthDecision {
     pub(super) fn label(&self) -> &'static str {
         match self {
-            Answer::Allow(_) => "allow",
-            Answer::Deny => "deny",
-            Answer::Ignore => "ignore",
+            AuthDecision::Allow(_) => "allow",
+            AuthDecision::Deny => "deny",
+            AuthDecision::Ignore => "ignore",
         }
     }
 
@@ -61,11 +61,11 @@ impl Answer {
         }
         match result.as_ref().and_then(Value::as_str) {
             Some("allow") => {}
-            Some("deny") => return Ok(Answer::Deny),
-            Some("ignore") => return Ok(Answer::Ignore),
+            Some("deny") => return Ok(AuthDecision::Deny),
+            Some("ignore") => return Ok(AuthDecision::Ignore),
             _ => return Err("result must be allow, deny or ignore".into()),
         }
-        Ok(Answer::Allow(Box::new(Granted {
+        Ok(AuthDecision::Allow(Box::new(ServiceGrant {
             user: user.map(name).transpose()?,
             rules: rules.map(|rules| OwnRules::read(&rules)).transpose()?,
             expires: expires.map(moment).transpose()?,
@@ -96,9 +96,9 @@ fn moment(value: Value) -> Result<SystemTime, String> {
 mod tests {
     use super::*;
 
-    fn granted(body: &str) -> Granted {
-        match Answer::parse(body.as_bytes()) {
-            Ok(Answer::Allow(granted)) => *granted,
+    fn granted(body: &str) -> ServiceGrant {
+        match AuthDecision::parse(body.as_bytes()) {
+            Ok(AuthDecision::Allow(granted)) => *granted,
             other => panic!("{body}: {other:?}"),
         }
     }
@@ -120,7 +120,7 @@ mod tests {
             (r#"{"result":"deny"}"#, "deny"),
             (r#"{"result":"ignore","user":"x"}"#, "ignore"),
         ] {
-            assert_eq!(Answer::parse(body.as_bytes()).unwrap().label(), label);
+            assert_eq!(AuthDecision::parse(body.as_bytes()).unwrap().label(), label);
         }
     }
 
@@ -153,7 +153,7 @@ mod tests {
                 "rules[1].publish[0]",
             ),
         ] {
-            let error = Answer::parse(body.as_bytes()).unwrap_err();
+            let error = AuthDecision::parse(body.as_bytes()).unwrap_err();
             assert!(error.contains(expected), "{body}: {error}");
             assert!(!error.contains("hunter2"), "{body}: {error}");
         }

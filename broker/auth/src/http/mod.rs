@@ -16,7 +16,7 @@ use meridian_http_client::HttpTarget;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use ureq::http::{StatusCode, header};
 
-pub(super) use answer::{Answer, Granted};
+pub(super) use answer::{AuthDecision, ServiceGrant};
 use meridian_base::log_pace::LogPace;
 use meridian_base::request_headers::RequestHeader;
 use meridian_base::secret::Secret;
@@ -53,7 +53,7 @@ pub struct HttpAuth {
 /// Reason why there is no answer. Each label is a value of
 /// `meridian_auth_http_requests_total{result}`.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Failure {
+pub(super) enum AuthServiceFailure {
     #[error("too many requests to the authentication service were running until CONNECT timed out")]
     Busy,
     #[error("the authentication service timed out")]
@@ -66,27 +66,29 @@ pub(super) enum Failure {
     Invalid(String),
 }
 
-impl Failure {
+impl AuthServiceFailure {
     fn label(&self) -> &'static str {
         match self {
-            Failure::Busy => "busy",
-            Failure::Timeout => "timeout",
-            Failure::Unreachable(_) => "unreachable",
-            Failure::Status(_) => "status",
-            Failure::Invalid(_) => "invalid",
+            AuthServiceFailure::Busy => "busy",
+            AuthServiceFailure::Timeout => "timeout",
+            AuthServiceFailure::Unreachable(_) => "unreachable",
+            AuthServiceFailure::Status(_) => "status",
+            AuthServiceFailure::Invalid(_) => "invalid",
         }
     }
 }
 
-impl From<ureq::Error> for Failure {
+impl From<ureq::Error> for AuthServiceFailure {
     fn from(error: ureq::Error) -> Self {
         match &error {
-            ureq::Error::Timeout(_) => Failure::Timeout,
-            ureq::Error::Io(io) if io.kind() == io::ErrorKind::TimedOut => Failure::Timeout,
-            ureq::Error::BodyExceedsLimit(_) => {
-                Failure::Invalid(format!("larger than {ANSWER_BYTES_MAX} bytes"))
+            ureq::Error::Timeout(_) => AuthServiceFailure::Timeout,
+            ureq::Error::Io(io) if io.kind() == io::ErrorKind::TimedOut => {
+                AuthServiceFailure::Timeout
             }
-            _ => Failure::Unreachable(error.to_string()),
+            ureq::Error::BodyExceedsLimit(_) => {
+                AuthServiceFailure::Invalid(format!("larger than {ANSWER_BYTES_MAX} bytes"))
+            }
+            _ => AuthServiceFailure::Unreachable(error.to_string()),
         }
     }
 }
@@ -116,7 +118,7 @@ impl HttpAuth {
         self: &Arc<Self>,
         question: &Question<'_>,
         until: Instant,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<AuthDecision, AuthServiceFailure> {
         let answer = match tokio::time::timeout_at(until.into(), self.turn()).await {
             Ok(turn) => {
                 let (service, body) = (Arc::clone(self), question.to_body());
@@ -128,9 +130,10 @@ impl HttpAuth {
                     answer
                 };
                 let called = tokio::task::spawn_blocking(call).await;
-                called.unwrap_or_else(|error| Err(Failure::Unreachable(error.to_string())))
+                called
+                    .unwrap_or_else(|error| Err(AuthServiceFailure::Unreachable(error.to_string())))
             }
-            Err(_) => Err(Failure::Busy),
+            Err(_) => Err(AuthServiceFailure::Busy),
         };
         let result = match &answer {
             Ok(answer) => answer.label(),
@@ -148,12 +151,12 @@ impl HttpAuth {
         turn.expect("the semaphore is never closed")
     }
 
-    fn call(&self, body: &Secret<Vec<u8>>) -> Result<Answer, Failure> {
+    fn call(&self, body: &Secret<Vec<u8>>) -> Result<AuthDecision, AuthServiceFailure> {
         let began = Instant::now();
         let mut answer = self.post(body, self.options.timeout);
         // The service may have closed a kept connection at the moment of its use. Asking twice does
         // no harm.
-        if let Err(Failure::Unreachable(_)) = answer {
+        if let Err(AuthServiceFailure::Unreachable(_)) = answer {
             let left = self.options.timeout.checked_sub(began.elapsed());
             if let Some(left) = left.filter(|left| !left.is_zero()) {
                 answer = self.post(body, left);
@@ -163,7 +166,11 @@ impl HttpAuth {
         answer
     }
 
-    fn post(&self, body: &Secret<Vec<u8>>, timeout: Duration) -> Result<Answer, Failure> {
+    fn post(
+        &self,
+        body: &Secret<Vec<u8>>,
+        timeout: Duration,
+    ) -> Result<AuthDecision, AuthServiceFailure> {
         let mut request = self
             .agent
             .post(self.options.target.url())
@@ -177,14 +184,14 @@ impl HttpAuth {
         }
         let mut response = request.send(&body.expose()[..])?;
         if response.status() != StatusCode::OK {
-            return Err(Failure::Status(response.status()));
+            return Err(AuthServiceFailure::Status(response.status()));
         }
         let body = response.body_mut().with_config().limit(ANSWER_BYTES_MAX);
-        Answer::parse(&body.read_to_vec()?).map_err(Failure::Invalid)
+        AuthDecision::parse(&body.read_to_vec()?).map_err(AuthServiceFailure::Invalid)
     }
 
     /// Logs the failure, unless another one was logged a moment ago.
-    fn log_failure(&self, failure: &Failure) {
+    fn log_failure(&self, failure: &AuthServiceFailure) {
         let Some(left_out) = self.failure_log.take() else {
             return;
         };

@@ -23,10 +23,10 @@ fn signing_key() -> Ed25519KeyPair {
     Ed25519KeyPair::from_seed_unchecked(&[7; 32]).unwrap()
 }
 
-fn keys() -> Tokens {
+fn keys() -> TokenValidator {
     let public = URL_SAFE_NO_PAD.encode(signing_key().public_key());
     let key = json!({"kty": "OKP", "crv": "Ed25519", "x": public});
-    Tokens::parse(&json!({ "keys": [key] }).to_string(), Demands::default()).unwrap()
+    TokenValidator::parse(&json!({ "keys": [key] }).to_string(), Demands::default()).unwrap()
 }
 
 fn token(user: &str) -> String {
@@ -113,7 +113,7 @@ fn blocks_the_device(question: &Value) -> Value {
 
 /// The user of a client with a certificate, or the reason why it is refused.
 async fn with_certificate(
-    auth: &Auth,
+    auth: &Authenticator,
     (username, password): (Option<&str>, Option<&str>),
 ) -> Result<String, LoginError> {
     let username = username.map(|name| Text::try_from(name).unwrap());
@@ -128,7 +128,10 @@ async fn with_certificate(
     Ok(identity.user.unwrap().as_str().to_owned())
 }
 
-async fn asked_in_time(auth: &Auth, credentials: Credentials<'_>) -> Result<Identity, LoginError> {
+async fn asked_in_time(
+    auth: &Authenticator,
+    credentials: Credentials<'_>,
+) -> Result<ClientIdentity, LoginError> {
     let attempt = Attempt {
         client_id: &Text::from_static("x"),
         version: Version::V311,
@@ -144,21 +147,21 @@ async fn the_certificate_proves_the_user_whatever_unchecked_name_is_beside_it() 
     let anna = || Some(Arc::new(users(&[("anna", "right")])));
     let of_device = token(DEVICE);
     for (method, auth) in [
-        ("none", Auth::new(false, None)),
-        ("anonymous", Auth::new(true, None)),
-        ("users", Auth::new(false, anna())),
-        ("users, anonymous", Auth::new(true, anna())),
+        ("none", Authenticator::new(false, None)),
+        ("anonymous", Authenticator::new(true, None)),
+        ("users", Authenticator::new(false, anna())),
+        ("users, anonymous", Authenticator::new(true, anna())),
         (
             "tokens",
-            Auth::new(false, None).with_tokens(Some(Arc::new(keys()))),
+            Authenticator::new(false, None).with_tokens(Some(Arc::new(keys()))),
         ),
         (
             "service",
-            Auth::new(false, anna()).with_service(Some(service(knows_anna))),
+            Authenticator::new(false, anna()).with_service(Some(service(knows_anna))),
         ),
         (
             "trusting",
-            Auth::new(false, None).with_service(Some(service(trusts_certificates))),
+            Authenticator::new(false, None).with_service(Some(service(trusts_certificates))),
         ),
     ] {
         for claim in [
@@ -185,17 +188,17 @@ async fn the_certificate_proves_the_user_whatever_unchecked_name_is_beside_it() 
 #[tokio::test]
 async fn a_password_beside_a_certificate_is_refused_if_it_is_known_to_be_wrong() {
     let users = || Some(Arc::new(users(&[("anna", "right")])));
-    let with_tokens = Auth::new(false, None).with_tokens(Some(Arc::new(keys())));
-    let with_service = Auth::new(true, None).with_service(Some(service(knows_anna)));
+    let with_tokens = Authenticator::new(false, None).with_tokens(Some(Arc::new(keys())));
+    let with_service = Authenticator::new(true, None).with_service(Some(service(knows_anna)));
     let (of_anna, forged) = (token("anna"), token("anna").replace(".ey", ".eY"));
     for (auth, password, refused) in [
         (
-            &Auth::new(false, users()),
+            &Authenticator::new(false, users()),
             "wrong",
             Some(LoginError::Password),
         ),
         (
-            &Auth::new(true, users()),
+            &Authenticator::new(true, users()),
             "wrong",
             Some(LoginError::Password),
         ),
@@ -207,7 +210,7 @@ async fn a_password_beside_a_certificate_is_refused_if_it_is_known_to_be_wrong()
             Some(LoginError::OtherSubject),
         ),
         // Nothing can check it.
-        (&Auth::new(false, None), &*forged, None),
+        (&Authenticator::new(false, None), &*forged, None),
     ] {
         let user = with_certificate(auth, (Some("anna"), Some(password))).await;
         let expected = refused.map_or(Ok(DEVICE.to_owned()), Err);
@@ -220,7 +223,7 @@ async fn a_password_beside_a_certificate_is_refused_if_it_is_known_to_be_wrong()
 /// Otherwise a blocked device would get in with a password that the service does not know.
 #[tokio::test]
 async fn the_service_decides_about_the_certificate_whatever_name_is_beside_it() {
-    let auth = Auth::new(true, None).with_service(Some(service(blocks_the_device)));
+    let auth = Authenticator::new(true, None).with_service(Some(service(blocks_the_device)));
     for claim in [
         (None, None),
         (Some(AWS), None),
@@ -237,10 +240,16 @@ async fn the_service_decides_about_the_certificate_whatever_name_is_beside_it() 
 async fn without_a_certificate_such_a_name_is_checked_as_before() {
     let anna = || Some(Arc::new(users(&[("anna", "right")])));
     for (auth, expected) in [
-        (Auth::new(false, None), Err(LoginError::NoUsers)),
-        (Auth::new(false, anna()), Err(LoginError::UnknownUser)),
-        (Auth::new(true, anna()), Err(LoginError::UnknownUser)),
-        (Auth::new(true, None), Ok(None)),
+        (Authenticator::new(false, None), Err(LoginError::NoUsers)),
+        (
+            Authenticator::new(false, anna()),
+            Err(LoginError::UnknownUser),
+        ),
+        (
+            Authenticator::new(true, anna()),
+            Err(LoginError::UnknownUser),
+        ),
+        (Authenticator::new(true, None), Ok(None)),
     ] {
         let credentials = Credentials {
             certificate: None,

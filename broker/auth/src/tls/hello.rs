@@ -120,7 +120,7 @@ mod tests {
     use tokio::io::AsyncWriteExt as _;
     use tokio::net::TcpListener;
 
-    use super::super::{IdentityField, ListenerKind, Tls, TlsFiles};
+    use super::super::{IdentityField, ListenerKind, ListenerTls, ListenerTlsFiles};
     use super::*;
 
     fn vector(length_bytes: usize, content: &[u8]) -> Vec<u8> {
@@ -178,7 +178,7 @@ mod tests {
     }
 
     /// A certificate that is larger than a record, because it has many names.
-    fn large_certificate(folder: &std::path::Path) -> Tls {
+    fn large_certificate(folder: &std::path::Path) -> ListenerTls {
         let mut names: Vec<String> = (0..500).map(|at| format!("host-{at}.example")).collect();
         names.push("localhost".to_owned());
         let key = KeyPair::generate().unwrap();
@@ -186,7 +186,7 @@ mod tests {
         let (cert, key_file) = (folder.join("cert.pem"), folder.join("key.pem"));
         std::fs::write(&cert, certificate.unwrap().pem()).unwrap();
         std::fs::write(&key_file, key.serialize_pem()).unwrap();
-        let files = TlsFiles {
+        let files = ListenerTlsFiles {
             cert,
             key: key_file,
             client_ca: None,
@@ -195,7 +195,7 @@ mod tests {
             tls12: true,
             listener: ListenerKind::Tls,
         };
-        Tls::load(files).unwrap()
+        ListenerTls::load(files).unwrap()
     }
 
     /// Reads `content_bytes` from a TLS server. Returns the sizes of all records from there.

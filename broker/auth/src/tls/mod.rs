@@ -34,7 +34,7 @@ use trust::{Narrowed, Trust};
 
 /// The files of one listener, PEM.
 #[derive(Debug, Clone)]
-pub struct TlsFiles {
+pub struct ListenerTlsFiles {
     /// The chain, leaf first.
     pub cert: PathBuf,
     /// The key.
@@ -52,7 +52,7 @@ pub struct TlsFiles {
     pub listener: ListenerKind,
 }
 
-impl TlsFiles {
+impl ListenerTlsFiles {
     /// Their paths.
     pub fn all(&self) -> Vec<PathBuf> {
         [&self.cert, &self.key]
@@ -66,7 +66,7 @@ impl TlsFiles {
 
 /// Why a listener has no certificate.
 #[derive(Debug, thiserror::Error)]
-pub enum TlsError {
+pub enum ListenerTlsError {
     /// A file cannot be used.
     #[error("{path}: {message}")]
     File {
@@ -109,16 +109,16 @@ impl Validity {
 }
 
 /// One listener's TLS, by the current content of its files.
-pub struct Tls {
-    files: TlsFiles,
+pub struct ListenerTls {
+    files: ListenerTlsFiles,
     file_states: FileStates,
-    current: RwLock<Current>,
+    current: RwLock<LoadedTls>,
     /// Generation of `current`, for frequent checks without its lock.
     generation: AtomicU64,
 }
 
 /// The result of one reading of the files.
-struct Current {
+struct LoadedTls {
     config: Arc<ServerConfig>,
     /// Validity period of the leaf.
     validity: Validity,
@@ -130,14 +130,14 @@ struct Current {
     authority_gone: u64,
 }
 
-impl Current {
-    fn read(files: &TlsFiles) -> Result<Self, TlsError> {
+impl LoadedTls {
+    fn read(files: &ListenerTlsFiles) -> Result<Self, ListenerTlsError> {
         let chain = certificates(&files.cert)?;
         let (_, leaf) = x509_parser::parse_x509_certificate(&chain[0])
             .map_err(|error| failed(&files.cert, &error))?;
         let validity = Validity::of(&leaf);
         let trust = trust(files)?;
-        Ok(Current {
+        Ok(LoadedTls {
             validity,
             config: server_config(files, chain, trust.as_ref())?,
             trust,
@@ -147,15 +147,15 @@ impl Current {
     }
 }
 
-impl Tls {
+impl ListenerTls {
     /// Reads `files`.
     ///
     /// # Errors
-    /// [`TlsError`] names the file.
-    pub fn load(files: TlsFiles) -> Result<Self, TlsError> {
+    /// [`ListenerTlsError`] names the file.
+    pub fn load(files: ListenerTlsFiles) -> Result<Self, ListenerTlsError> {
         let file_states = reload::file_states(&files.all());
-        let current = RwLock::new(Current::read(&files)?);
-        Ok(Tls {
+        let current = RwLock::new(LoadedTls::read(&files)?);
+        Ok(ListenerTls {
             files,
             file_states,
             current,
@@ -163,7 +163,7 @@ impl Tls {
         })
     }
 
-    /// State of the files before [`Tls::load`] read them.
+    /// State of the files before [`ListenerTls::load`] read them.
     #[must_use]
     pub fn file_states(&self) -> &FileStates {
         &self.file_states
@@ -173,9 +173,9 @@ impl Tls {
     /// check their certificates again.
     ///
     /// # Errors
-    /// [`TlsError`]; then everything stays as it was.
-    pub fn reload(&self) -> Result<bool, TlsError> {
-        let mut new = Current::read(&self.files)?;
+    /// [`ListenerTlsError`]; then everything stays as it was.
+    pub fn reload(&self) -> Result<bool, ListenerTlsError> {
+        let mut new = LoadedTls::read(&self.files)?;
         let mut current = self.current.write();
         let narrowed = match (&current.trust, &new.trust) {
             (Some(old), Some(new)) => old.narrowed_by(new),
@@ -219,7 +219,7 @@ impl Tls {
         self.files.identity.read(certificate)
     }
 
-    /// The files that [`Tls::reload`] reads.
+    /// The files that [`ListenerTls::reload`] reads.
     #[must_use]
     pub fn files(&self) -> Vec<PathBuf> {
         self.files.all()
@@ -264,7 +264,7 @@ impl Tls {
 }
 
 /// Reads the trust that checks client certificates, if clients need one.
-fn trust(files: &TlsFiles) -> Result<Option<Trust>, TlsError> {
+fn trust(files: &ListenerTlsFiles) -> Result<Option<Trust>, ListenerTlsError> {
     let Some(path) = &files.client_ca else {
         return Ok(None);
     };
@@ -290,14 +290,14 @@ fn trust(files: &TlsFiles) -> Result<Option<Trust>, TlsError> {
 }
 
 fn server_config(
-    files: &TlsFiles,
+    files: &ListenerTlsFiles,
     chain: Vec<CertificateDer<'static>>,
     trust: Option<&Trust>,
-) -> Result<Arc<ServerConfig>, TlsError> {
+) -> Result<Arc<ServerConfig>, ListenerTlsError> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let key = PrivateKeyDer::from_pem_file(&files.key)
         .map_err(|error| failed(&files.key, &pem_mistake(&error, "private key")))?;
-    let pair = |error: rustls::Error| TlsError::Pair {
+    let pair = |error: rustls::Error| ListenerTlsError::Pair {
         cert: files.cert.clone(),
         key: files.key.clone(),
         message: error.to_string(),
@@ -324,7 +324,9 @@ fn server_config(
     Ok(Arc::new(config))
 }
 
-fn revocations(path: &Path) -> Result<Vec<CertificateRevocationListDer<'static>>, TlsError> {
+fn revocations(
+    path: &Path,
+) -> Result<Vec<CertificateRevocationListDer<'static>>, ListenerTlsError> {
     let wrong = |error| failed(path, &pem_mistake(&error, "revocation list"));
     let read = CertificateRevocationListDer::pem_file_iter(path).map_err(wrong)?;
     let lists: Vec<_> = read.collect::<Result<_, _>>().map_err(wrong)?;
@@ -338,7 +340,7 @@ fn revocations(path: &Path) -> Result<Vec<CertificateRevocationListDer<'static>>
     }
 }
 
-fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, ListenerTlsError> {
     let wrong = |error| failed(path, &pem_mistake(&error, "certificate"));
     let read = CertificateDer::pem_file_iter(path).map_err(wrong)?;
     let chain: Vec<_> = read.collect::<Result<_, _>>().map_err(wrong)?;
@@ -349,8 +351,8 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     }
 }
 
-fn failed(path: &Path, message: &dyn ToString) -> TlsError {
-    TlsError::File {
+fn failed(path: &Path, message: &dyn ToString) -> ListenerTlsError {
+    ListenerTlsError::File {
         path: path.to_owned(),
         message: message.to_string(),
     }

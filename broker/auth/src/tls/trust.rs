@@ -15,7 +15,7 @@ use x509_parser::prelude::{
     CertificateRevocationList, FromDer as _, RevokedCertificate, X509Certificate, X509Name,
 };
 
-use super::Tls;
+use super::ListenerTls;
 
 /// The rules for client certificates, from one reading of the files.
 pub(super) struct Trust {
@@ -135,14 +135,14 @@ fn hash(issuer: &X509Name<'_>, serial: &[u8]) -> u64 {
 /// The check that a connection's certificate has passed. Small, because every connection with a
 /// certificate has one.
 pub struct CertificateCheck {
-    tls: Arc<Tls>,
+    tls: Arc<ListenerTls>,
     /// Generation of the trust that accepted the certificate.
     generation: u64,
 }
 
 impl CertificateCheck {
     /// For a connection whose handshake saw this `generation` of the files.
-    pub fn new(tls: Arc<Tls>, generation: u64) -> Self {
+    pub fn new(tls: Arc<ListenerTls>, generation: u64) -> Self {
         CertificateCheck { tls, generation }
     }
 

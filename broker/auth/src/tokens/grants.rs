@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value};
 
-use crate::{Grant, Regions, Role};
+use crate::{Grant, Role, VisibleRegions};
 
 /// The claims with the role and the regions.
 #[derive(Debug, Clone, Default)]
@@ -27,11 +27,11 @@ impl GrantClaims {
         };
         let role = values.iter().filter_map(role).max()?;
         let regions = match &self.regions {
-            None => Regions::default(),
+            None => VisibleRegions::default(),
             // A token without the claim is valid for no region.
             Some(claim) => {
                 let names = texts(find(claims, claim)).into_iter();
-                Regions::only(names.map(str::to_owned))
+                VisibleRegions::only(names.map(str::to_owned))
             }
         };
         Some(Grant::new(role, regions))

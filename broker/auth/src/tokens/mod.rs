@@ -36,8 +36,8 @@ const NOT_BEFORE_LEEWAY_S: f64 = 60.0;
 
 /// Keys, and the claims that a token must have.
 #[derive(Debug, Clone, Default)]
-pub struct Tokens {
-    keys: Vec<Key>,
+pub struct TokenValidator {
+    keys: Vec<TokenKey>,
     demands: Demands,
 }
 
@@ -69,7 +69,7 @@ impl Demands {
 }
 
 #[derive(Clone, Debug)]
-struct Key {
+struct TokenKey {
     /// `kid`
     id: Option<String>,
     algorithm: Algorithm,
@@ -80,7 +80,7 @@ struct Key {
 
 /// Result of a valid token.
 #[derive(Debug, Clone)]
-pub(super) struct Proved {
+pub(super) struct ValidToken {
     /// `sub`
     pub(super) user: Text,
     /// `exp`
@@ -98,7 +98,7 @@ pub(super) struct Proved {
 pub(super) struct ProvedBy(Arc<Jwk>);
 
 impl ProvedBy {
-    /// Names the key for [`Tokens::has_key`].
+    /// Names the key for [`TokenValidator::has_key`].
     pub(super) fn fingerprint(&self) -> String {
         fingerprint(&self.0)
     }
@@ -127,7 +127,7 @@ struct Set {
     keys: Vec<Value>,
 }
 
-impl Tokens {
+impl TokenValidator {
     /// Reads a key set (RFC 7517 §5).
     ///
     /// # Errors
@@ -157,7 +157,7 @@ impl Tokens {
             }
             message
         })?;
-        let mut keys: Vec<Key> = Vec::new();
+        let mut keys: Vec<TokenKey> = Vec::new();
         let mut skipped = Vec::new();
         for (at, value) in set.keys.into_iter().enumerate() {
             let place = |error: &str| format!("keys[{at}]: {error}");
@@ -172,7 +172,7 @@ impl Tokens {
                     continue;
                 }
             };
-            let is_same = |other: &Key| other.id == key.id && other.algorithm == key.algorithm;
+            let is_same = |other: &TokenKey| other.id == key.id && other.algorithm == key.algorithm;
             if key.id.is_some() && keys.iter().any(is_same) {
                 return Err(place("another key has the same kid"));
             }
@@ -191,7 +191,7 @@ impl Tokens {
                 "Skipped keys of the key set that cannot verify tokens"
             );
         }
-        Ok(Tokens { keys, demands })
+        Ok(TokenValidator { keys, demands })
     }
 
     /// Number of keys.
@@ -218,12 +218,12 @@ impl Tokens {
     }
 
     /// Verifies `token`, and returns its claims.
-    pub(super) fn verify(&self, token: &[u8]) -> Result<Proved, TokenError> {
+    pub(super) fn verify(&self, token: &[u8]) -> Result<ValidToken, TokenError> {
         if token.len() > TOKEN_BYTES_MAX {
             return Err(TokenError::Claims);
         }
         let header = decode_header(token)?;
-        let is_named = |key: &&Key| match (&header.kid, &key.id) {
+        let is_named = |key: &&TokenKey| match (&header.kid, &key.id) {
             (Some(asked), Some(id)) => asked == id,
             // A key without an id can be any. With a single key, the token needs none.
             (Some(_), None) => true,
@@ -243,7 +243,7 @@ impl Tokens {
         Err(refused)
     }
 
-    fn verify_with(&self, key: &Key, token: &[u8]) -> Result<Proved, TokenError> {
+    fn verify_with(&self, key: &TokenKey, token: &[u8]) -> Result<ValidToken, TokenError> {
         let mut validation = Validation::new(key.algorithm);
         validation.leeway = 0;
         validation.validate_aud = self.demands.audience.is_some();
@@ -277,7 +277,7 @@ impl Tokens {
         let client_id = client_id.filter(|id| !id.is_null());
         let expires = claims.get("exp").map(seconds).transpose()?;
         let expires = expires.and_then(|expires| Duration::try_from_secs_f64(expires).ok());
-        Ok(Proved {
+        Ok(ValidToken {
             user: text(claims.get("sub").unwrap_or(&Value::Null))?,
             client_id: client_id.map(text).transpose()?,
             grant: self.demands.grants.read(&claims),
@@ -311,7 +311,7 @@ fn fingerprint(key: &Jwk) -> String {
 
 /// # Errors
 /// The reason why the key verifies no tokens. The reason does not quote the key.
-fn read_key(value: Value) -> Result<Key, String> {
+fn read_key(value: Value) -> Result<TokenKey, String> {
     let jwk: Jwk = serde_json::from_value(value).map_err(|_| "unsupported type of key")?;
     let of_key = &jwk.common;
     let purpose = of_key.public_key_use.as_ref();
@@ -323,7 +323,7 @@ fn read_key(value: Value) -> Result<Key, String> {
     }
     let algorithm = algorithm(&jwk)?;
     let decoding = DecodingKey::from_jwk(&jwk).map_err(|error| error.to_string())?;
-    Ok(Key {
+    Ok(TokenKey {
         id: jwk.common.key_id.clone(),
         algorithm,
         decoding: Arc::new(decoding),

@@ -7,7 +7,7 @@ use meridian_http_client::HttpTarget;
 use serde::Deserialize;
 use ureq::http::header;
 
-use super::{Demands, Tokens};
+use super::{Demands, TokenValidator};
 
 /// Time limit for a request.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -73,8 +73,8 @@ impl KeyAddress {
 impl KeyProvider {
     /// The keys before the first answer: no token is valid.
     #[must_use]
-    pub fn without_keys(&self) -> Tokens {
-        Tokens {
+    pub fn without_keys(&self) -> TokenValidator {
+        TokenValidator {
             keys: Vec::new(),
             demands: self.demands.clone(),
         }

@@ -12,17 +12,17 @@ use std::time::{Duration, Instant};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use super::{KeyProvider, Tokens};
+use super::{KeyProvider, TokenValidator};
 use meridian_base::problems::Problems;
 
 /// Shortest time between two fetches that clients cause. Any client can send an unknown key id.
-const ASKED_INTERVAL_MIN: Duration = Duration::from_secs(10);
+const FETCH_INTERVAL_MIN: Duration = Duration::from_secs(10);
 /// Longest time that a client waits for a fetch.
-const WAIT_MAX: Duration = Duration::from_secs(5);
+const FETCH_WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause after the first failure. It doubles with each further one.
-const RETRY_MIN: Duration = Duration::from_secs(1);
+const RETRY_DELAY_MIN: Duration = Duration::from_secs(1);
 /// Longest pause after a failure.
-const RETRY_MAX: Duration = Duration::from_secs(60);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
 /// Code of the problem while fetches fail.
 const PROBLEM: &str = "token_keys";
 /// Name of the file with the last key set.
@@ -30,10 +30,10 @@ const SAVED: &str = "token-keys.json";
 
 /// Lets clients ask for a fetch, and wait for it.
 #[derive(Debug, Clone)]
-pub(crate) struct Fetches(watch::Sender<Progress>);
+pub(crate) struct Fetches(watch::Sender<RefreshProgress>);
 
 #[derive(Debug, Default)]
-struct Progress {
+struct RefreshProgress {
     /// Whether a fetch is running, or about to begin.
     is_running: bool,
     /// Whether the last fetch has returned a key set.
@@ -42,12 +42,12 @@ struct Progress {
     asked_at: Option<Instant>,
 }
 
-impl Progress {
+impl RefreshProgress {
     /// Begins a fetch for a client, if one may begin.
     fn ask(&mut self, now: Instant) -> bool {
         let is_early = self
             .asked_at
-            .is_some_and(|at| now < at + ASKED_INTERVAL_MIN);
+            .is_some_and(|at| now < at + FETCH_INTERVAL_MIN);
         if self.is_running || is_early {
             return false;
         }
@@ -64,7 +64,8 @@ impl Fetches {
         self.0.send_if_modified(|progress| progress.ask(now));
         let mut progress = self.0.subscribe();
         let ended = progress.wait_for(|progress| !progress.is_running);
-        let ended = tokio::time::timeout_at(until.min(now + WAIT_MAX).into(), ended).await;
+        let ended =
+            tokio::time::timeout_at(until.min(now + FETCH_WAIT_TIMEOUT).into(), ended).await;
         matches!(ended, Ok(Ok(progress)) if progress.has_succeeded)
     }
 }
@@ -90,9 +91,9 @@ impl KeyRefresh {
     /// Prepares the task, which keeps the last key set in `data_dir`.
     #[must_use]
     pub fn new(provider: Arc<KeyProvider>, data_dir: &Path) -> Self {
-        let first = Progress {
+        let first = RefreshProgress {
             is_running: true,
-            ..Progress::default()
+            ..RefreshProgress::default()
         };
         KeyRefresh {
             provider,
@@ -107,7 +108,7 @@ impl KeyRefresh {
     }
 
     /// The keys that an earlier run has fetched from the same address.
-    pub(crate) fn saved(&self) -> Option<Tokens> {
+    pub(crate) fn saved(&self) -> Option<TokenValidator> {
         let read = std::fs::read(&self.file);
         let saved = match read.and_then(|bytes| Ok(serde_json::from_slice::<Saved>(&bytes)?)) {
             Ok(saved) if saved.address == self.address() => self.parse(&saved.key_set),
@@ -122,9 +123,9 @@ impl KeyRefresh {
     }
 
     /// Fetches the keys for ever, and calls `replace` with each new set.
-    pub async fn run(mut self, problems: Problems, replace: impl Fn(Tokens)) {
+    pub async fn run(mut self, problems: Problems, replace: impl Fn(TokenValidator)) {
         let mut asked = self.fetches.0.subscribe();
-        let mut retry = RETRY_MIN;
+        let mut retry = RETRY_DELAY_MIN;
         loop {
             let fetched = self.fetch().await.map(|tokens| tokens.map(&replace));
             self.fetches.0.send_modify(|progress| {
@@ -135,7 +136,7 @@ impl KeyRefresh {
             let pause = match fetched {
                 Ok(_) => {
                     problems.resolve(PROBLEM, "");
-                    retry = RETRY_MIN;
+                    retry = RETRY_DELAY_MIN;
                     self.provider.refresh
                 }
                 Err(error) => {
@@ -145,7 +146,7 @@ impl KeyRefresh {
                     let next_step = "check the identity provider, and its address in [auth]";
                     problems.report(PROBLEM, "", reason, next_step.to_owned());
                     let pause = retry.min(self.provider.refresh);
-                    retry = (2 * retry).min(RETRY_MAX);
+                    retry = (2 * retry).min(RETRY_DELAY_MAX);
                     pause
                 }
             };
@@ -159,7 +160,7 @@ impl KeyRefresh {
     }
 
     /// Returns the keys of the provider; `None` if they are those in force.
-    async fn fetch(&mut self) -> Result<Option<Tokens>, String> {
+    async fn fetch(&mut self) -> Result<Option<TokenValidator>, String> {
         let provider = Arc::clone(&self.provider);
         let fetched = tokio::task::spawn_blocking(move || provider.fetch()).await;
         let key_set = fetched.map_err(|error| error.to_string())??;
@@ -183,8 +184,8 @@ impl KeyRefresh {
         self.provider.address.target().place()
     }
 
-    fn parse(&self, key_set: &str) -> Result<Tokens, String> {
-        Tokens::parse(key_set, self.provider.demands.clone())
+    fn parse(&self, key_set: &str) -> Result<TokenValidator, String> {
+        TokenValidator::parse(key_set, self.provider.demands.clone())
     }
 }
 
@@ -200,11 +201,11 @@ mod tests {
 
     #[test]
     fn clients_cause_one_fetch_at_a_time_and_pause_between_two() {
-        let (mut progress, now) = (Progress::default(), Instant::now());
+        let (mut progress, now) = (RefreshProgress::default(), Instant::now());
         assert!(progress.ask(now));
-        assert!(!progress.ask(now + ASKED_INTERVAL_MIN), "it still runs");
+        assert!(!progress.ask(now + FETCH_INTERVAL_MIN), "it still runs");
         progress.is_running = false;
-        assert!(!progress.ask(now + ASKED_INTERVAL_MIN / 2));
-        assert!(progress.ask(now + ASKED_INTERVAL_MIN));
+        assert!(!progress.ask(now + FETCH_INTERVAL_MIN / 2));
+        assert!(progress.ask(now + FETCH_INTERVAL_MIN));
     }
 }

@@ -54,8 +54,8 @@ impl Signer {
     }
 }
 
-fn set(keys: &[Value]) -> Tokens {
-    Tokens::parse(&json!({ "keys": keys }).to_string(), Demands::default()).unwrap()
+fn set(keys: &[Value]) -> TokenValidator {
+    TokenValidator::parse(&json!({ "keys": keys }).to_string(), Demands::default()).unwrap()
 }
 fn now() -> u64 {
     let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
@@ -74,7 +74,7 @@ fn claims_without(name: &str) -> Value {
     claims.as_object_mut().unwrap().remove(name);
     claims
 }
-fn user(tokens: &Tokens, token: &str) -> Option<String> {
+fn user(tokens: &TokenValidator, token: &str) -> Option<String> {
     let proved = tokens.verify(token.as_bytes()).ok()?;
     Some(proved.user.as_str().to_owned())
 }
@@ -86,7 +86,7 @@ fn a_token_of_a_known_key_proves_its_subject_until_it_expires() {
     let by_p256 = p256.token(&json!({"alg": "ES256", "kid": "a"}), &claims());
     let by_ed = ed.token(&json!({"alg": "EdDSA", "kid": "b"}), &claims());
     for token in [by_p256, by_ed] {
-        assert!(Tokens::looks_like_one(token.as_bytes()));
+        assert!(TokenValidator::looks_like_one(token.as_bytes()));
         assert_eq!(user(&tokens, &token).as_deref(), Some("truck-7"));
         let proved = tokens.verify(token.as_bytes()).unwrap();
         let left = proved.expires.duration_since(SystemTime::now()).unwrap();
@@ -183,7 +183,7 @@ fn issuer_and_audience_are_asked_for_where_they_are_demanded() {
         ..Demands::default()
     };
     let text = json!({ "keys": [key.jwk("a")] }).to_string();
-    let tokens = Tokens::parse(&text, demands).unwrap();
+    let tokens = TokenValidator::parse(&text, demands).unwrap();
     let token = |more: Value| {
         let mut claims = claims();
         claims
@@ -213,7 +213,7 @@ fn issuer_and_audience_are_asked_for_where_they_are_demanded() {
 #[test]
 fn a_mistake_in_a_key_set_is_told_without_the_value() {
     for text in ["{\"keys\": \"hunter2\"}", "\"hunter2\""] {
-        let error = Tokens::parse(text, Demands::default()).unwrap_err();
+        let error = TokenValidator::parse(text, Demands::default()).unwrap_err();
         assert!(
             error.starts_with("line 1, column ") && !error.contains("hunter2"),
             "{error}"
@@ -239,8 +239,8 @@ fn a_key_set_with_what_is_no_public_key_for_signatures_is_refused() {
         ),
         (json!([wrong_use]), "ES384"),
     ] {
-        let error =
-            Tokens::parse(&json!({ "keys": keys }).to_string(), Demands::default()).unwrap_err();
+        let error = TokenValidator::parse(&json!({ "keys": keys }).to_string(), Demands::default())
+            .unwrap_err();
         assert!(error.contains(expected), "{expected}: {error}");
     }
 }
@@ -263,7 +263,7 @@ fn keys_for_other_purposes_are_skipped() {
     assert!(user(&tokens, &token(&key, "sig")).is_some());
     assert!(user(&tokens, &token(&other, "enc")).is_none());
     let only_encryption = json!({ "keys": [encryption] }).to_string();
-    let error = Tokens::parse(&only_encryption, Demands::default()).unwrap_err();
+    let error = TokenValidator::parse(&only_encryption, Demands::default()).unwrap_err();
     assert!(
         error.contains("keys[0]: the key is not for signatures"),
         "{error}"
@@ -312,7 +312,7 @@ fn the_claim_that_binds_a_token_to_a_client_id_can_be_another_one() {
             ..Demands::default()
         };
         let text = json!({ "keys": [key.jwk("a")] }).to_string();
-        let tokens = Tokens::parse(&text, demands).unwrap();
+        let tokens = TokenValidator::parse(&text, demands).unwrap();
         let token = key.token(&json!({"alg": "ES256", "typ": "at+jwt"}), claims);
         let proved = tokens.verify(token.as_bytes()).unwrap();
         proved.client_id.map(|id| id.as_str().to_owned())

@@ -22,7 +22,7 @@ pub(super) fn install() {
     let _installed = RING.install_default();
 }
 
-struct Key {
+struct VerifierKey {
     algorithm: Algorithm,
     key: DecodingKey,
 }
@@ -35,19 +35,19 @@ fn verifier(algorithm: &Algorithm, key: &DecodingKey) -> Result<Box<dyn JwtVerif
     if !is_ours || algorithm.family() != key.family() {
         return Err(ErrorKind::InvalidAlgorithm.into());
     }
-    Ok(Box::new(Key {
+    Ok(Box::new(VerifierKey {
         algorithm: *algorithm,
         key: key.clone(),
     }))
 }
 
-impl JwtVerifier for Key {
+impl JwtVerifier for VerifierKey {
     fn algorithm(&self) -> Algorithm {
         self.algorithm
     }
 }
 
-impl Verifier<Vec<u8>> for Key {
+impl Verifier<Vec<u8>> for VerifierKey {
     fn verify(
         &self,
         message: &[u8],

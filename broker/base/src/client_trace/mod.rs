@@ -16,7 +16,7 @@ use serde_json::Value;
 
 use past::Past;
 pub use past::{PastConnectionReport, PastConnections};
-use trace::{Line, Trace};
+use trace::{ClientAction, LiveTrace};
 pub use trace::{TooManyTraces, TraceFilter};
 
 use crate::runtime;
@@ -30,7 +30,7 @@ const NAME_CHARS_MAX: usize = 128;
 
 /// A client, as far as it is known.
 #[derive(Debug, Clone, Copy)]
-pub struct Subject<'a> {
+pub struct TracedClient<'a> {
     /// Its address.
     pub address: SocketAddr,
     /// Empty until CONNECT has named it.
@@ -44,7 +44,7 @@ pub struct Subject<'a> {
 pub struct ClientTraces {
     /// Whether any trace is running. Changed only while `traces` is locked.
     is_on: AtomicBool,
-    traces: Mutex<Vec<Trace>>,
+    traces: Mutex<Vec<LiveTrace>>,
     past: Mutex<Past>,
 }
 
@@ -56,7 +56,12 @@ impl ClientTraces {
     }
 
     /// Adds a line to the traces of this client. `detail` runs only if there are any.
-    pub fn note(&self, subject: Subject<'_>, event: &'static str, detail: impl FnOnce() -> String) {
+    pub fn note(
+        &self,
+        subject: TracedClient<'_>,
+        event: &'static str,
+        detail: impl FnOnce() -> String,
+    ) {
         if !self.is_on() {
             return;
         }
@@ -65,7 +70,7 @@ impl ClientTraces {
         if !traces.iter().any(|trace| trace.takes(&subject)) {
             return;
         }
-        let line = Line::new(subject, event, &detail());
+        let line = ClientAction::new(subject, event, &detail());
         for trace in traces.iter_mut().filter(|trace| trace.takes(&subject)) {
             trace.add(line.clone());
         }
@@ -84,7 +89,7 @@ impl ClientTraces {
             Some(at) => at,
             None if traces.len() >= TRACES_MAX => return Err(TooManyTraces),
             None => {
-                traces.push(Trace::new(id, after));
+                traces.push(LiveTrace::new(id, after));
                 traces.len() - 1
             }
         };
@@ -99,25 +104,25 @@ impl ClientTraces {
         self.end_old(&mut traces);
     }
 
-    fn end_old(&self, traces: &mut Vec<Trace>) {
+    fn end_old(&self, traces: &mut Vec<LiveTrace>) {
         let now = runtime::now();
         traces.retain(|trace| trace.until > now);
         self.is_on.store(!traces.is_empty(), Ordering::Relaxed);
     }
 
     /// Records that a client was not let in.
-    pub fn refused(&self, subject: Subject<'_>, listener: &'static str, cause: &str) {
+    pub fn refused(&self, subject: TracedClient<'_>, listener: &'static str, cause: &str) {
         self.past.lock().refused(subject, listener, cause);
         self.note(subject, "refused", || cause.to_owned());
     }
 
     /// Records that a client was refused something, if the traces have a line of their own for it.
-    pub fn remember_refusal(&self, subject: Subject<'_>, listener: &'static str, cause: &str) {
+    pub fn remember_refusal(&self, subject: TracedClient<'_>, listener: &'static str, cause: &str) {
         self.past.lock().refused(subject, listener, cause);
     }
 
     /// Records the end of a connection that was accepted before.
-    pub fn ended(&self, subject: Subject<'_>, listener: &'static str, cause: &str) {
+    pub fn ended(&self, subject: TracedClient<'_>, listener: &'static str, cause: &str) {
         self.past.lock().ended(subject, listener, cause);
         self.note(subject, "disconnected", || cause.to_owned());
     }

@@ -8,7 +8,7 @@ use std::net::{IpAddr, SocketAddr};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::{Subject, format_time, shortened};
+use super::{TracedClient, format_time, shortened};
 use crate::runtime;
 
 /// Refused connections that are remembered: those that have named a client.
@@ -61,7 +61,7 @@ struct PastConnection {
 }
 
 impl PastConnection {
-    fn new(subject: Subject<'_>, listener: &'static str, cause: &str) -> Self {
+    fn new(subject: TracedClient<'_>, listener: &'static str, cause: &str) -> Self {
         PastConnection {
             client_id: shortened(subject.client_id),
             user: shortened(subject.user),
@@ -104,7 +104,12 @@ pub(super) struct Past {
 
 impl Past {
     /// Adds a refused connection. A client that tries again and again fills one place.
-    pub(super) fn refused(&mut self, subject: Subject<'_>, listener: &'static str, cause: &str) {
+    pub(super) fn refused(
+        &mut self,
+        subject: TracedClient<'_>,
+        listener: &'static str,
+        cause: &str,
+    ) {
         let (list, max) = if subject.client_id.is_empty() {
             (&mut self.unnamed, UNNAMED_MAX)
         } else {
@@ -118,7 +123,7 @@ impl Past {
         push(list, new, max);
     }
 
-    pub(super) fn ended(&mut self, subject: Subject<'_>, listener: &'static str, cause: &str) {
+    pub(super) fn ended(&mut self, subject: TracedClient<'_>, listener: &'static str, cause: &str) {
         let new = PastConnection::new(subject, listener, cause);
         push(&mut self.ended, new, ENDED_MAX);
     }

@@ -1,7 +1,7 @@
 use super::*;
 
-fn subject(last: u8, client_id: &'static str) -> Subject<'static> {
-    Subject {
+fn subject(last: u8, client_id: &'static str) -> TracedClient<'static> {
+    TracedClient {
         address: ([192, 0, 2, last], 4000).into(),
         client_id,
         user: "",

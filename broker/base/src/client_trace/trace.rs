@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use super::{Subject, format_now, shortened};
+use super::{TracedClient, format_now, shortened};
 use crate::runtime;
 
 /// Lines that wait for the reader. Without room, the oldest ones are left out.
@@ -14,7 +14,7 @@ const LINES_MAX: usize = 1000;
 /// Addresses of the client that a trace remembers.
 const ADDRESSES_MAX: usize = 16;
 /// How long a trace runs without a reader.
-const UNREAD_MAX: Duration = Duration::from_secs(10);
+const UNREAD_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The clients of a trace: those that fit all given values.
 #[derive(Debug, Clone, Default)]
@@ -37,7 +37,7 @@ pub struct TooManyTraces;
 
 /// One action of a client.
 #[derive(Debug, Clone)]
-pub(super) struct Line {
+pub(super) struct ClientAction {
     number: u64,
     time: Box<str>,
     address: Box<str>,
@@ -48,9 +48,9 @@ pub(super) struct Line {
     detail: Box<str>,
 }
 
-impl Line {
-    pub(super) fn new(subject: Subject<'_>, event: &'static str, detail: &str) -> Self {
-        Line {
+impl ClientAction {
+    pub(super) fn new(subject: TracedClient<'_>, event: &'static str, detail: &str) -> Self {
+        ClientAction {
             number: 0,
             time: format_now().into(),
             address: subject.address.to_string().into(),
@@ -72,24 +72,24 @@ impl Line {
 
 /// See the module.
 #[derive(Debug)]
-pub(super) struct Trace {
+pub(super) struct LiveTrace {
     pub(super) id: u64,
     /// When it ends, unless it is read before.
     pub(super) until: Instant,
     filter: TraceFilter,
-    lines: VecDeque<Line>,
+    lines: VecDeque<ClientAction>,
     /// Number of the last line.
     last: u64,
     /// Lines that were removed unread.
     left_out: u64,
 }
 
-impl Trace {
+impl LiveTrace {
     /// A trace whose first line has the number behind `last`.
     pub(super) fn new(id: u64, last: u64) -> Self {
-        Trace {
+        LiveTrace {
             id,
-            until: runtime::now() + UNREAD_MAX,
+            until: runtime::now() + UNREAD_TIMEOUT,
             filter: TraceFilter::default(),
             lines: VecDeque::new(),
             last,
@@ -98,7 +98,7 @@ impl Trace {
     }
 
     /// Whether the trace is about this client.
-    pub(super) fn takes(&self, subject: &Subject<'_>) -> bool {
+    pub(super) fn takes(&self, subject: &TracedClient<'_>) -> bool {
         let filter = &self.filter;
         let address = subject.address.ip().to_canonical();
         if filter.address.is_some_and(|wanted| wanted != address) {
@@ -116,8 +116,8 @@ impl Trace {
         is_wanted(&filter.client_id, subject.client_id) && is_wanted(&filter.user, subject.user)
     }
 
-    /// Adds a line that the trace [takes](Trace::takes).
-    pub(super) fn add(&mut self, mut line: Line) {
+    /// Adds a line that the trace [takes](LiveTrace::takes).
+    pub(super) fn add(&mut self, mut line: ClientAction) {
         if !line.client_id.is_empty() {
             self.know(line.ip);
         }
@@ -139,11 +139,11 @@ impl Trace {
 
     /// Returns the lines behind line `after`. The reader has got the others, so they are removed.
     pub(super) fn read(&mut self, filter: TraceFilter, after: u64) -> Value {
-        self.until = runtime::now() + UNREAD_MAX;
+        self.until = runtime::now() + UNREAD_TIMEOUT;
         let known = std::mem::replace(&mut self.filter, filter).known_addresses;
         known.into_iter().for_each(|address| self.know(address));
         self.lines.retain(|line| line.number > after);
-        let lines: Vec<Value> = self.lines.iter().map(Line::to_json).collect();
+        let lines: Vec<Value> = self.lines.iter().map(ClientAction::to_json).collect();
         json!({ "lines": lines, "last": self.last, "left_out": std::mem::take(&mut self.left_out) })
     }
 }

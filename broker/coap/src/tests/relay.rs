@@ -8,7 +8,7 @@ use fastrand::Rng;
 
 use super::{exchange, request};
 use crate::message::{empty, encode};
-use crate::{Event, Method, RequestId, Response, Status};
+use crate::{ExchangeEvent, Method, RequestId, Response, Status};
 
 const SEEDS: u64 = 100;
 const MESSAGES: usize = 12;
@@ -132,7 +132,7 @@ fn each_message_counts_once_whatever_happens_to_its_datagrams() {
             assert!(now < end, "seed {seed}: {} are left", client.messages.len());
             now += Duration::from_millis(100);
             for datagram in arrived(&mut relay.to_broker, now) {
-                if let Some(Event::Request(id, request)) = broker.receive(&datagram, now) {
+                if let Some(ExchangeEvent::Request(id, request)) = broker.receive(&datagram, now) {
                     counted.push(request.payload);
                     let work = Duration::from_millis(relay.random.u64(..2500));
                     worked_on.push((now + work, id));

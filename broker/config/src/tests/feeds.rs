@@ -4,7 +4,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use meridian_core::geo::*;
-use meridian_core::router::{Outgoing, Owner};
+use meridian_core::router::{Owner, RoutedMessage};
 use meridian_mqtt::packet::{PublishProperties, QoS};
 use meridian_mqtt::text::Text;
 use meridian_mqtt::topic::TopicName;
@@ -20,8 +20,8 @@ fn inputs(text: &str) -> GeoInputs {
     GeoInputs::new(config.geo.inputs, config.geo.regions)
 }
 
-fn message(topic: &'static str, payload: impl ToString) -> Outgoing {
-    Outgoing {
+fn message(topic: &'static str, payload: impl ToString) -> RoutedMessage {
+    RoutedMessage {
         topic: TopicName::from_static(topic),
         payload: Bytes::from(payload.to_string()),
         qos: QoS::AtLeastOnce,
@@ -34,7 +34,7 @@ fn message(topic: &'static str, payload: impl ToString) -> Outgoing {
 }
 
 /// Each device with its payload.
-fn reports(inputs: &GeoInputs, message: &Outgoing) -> Vec<(String, Value)> {
+fn reports(inputs: &GeoInputs, message: &RoutedMessage) -> Vec<(String, Value)> {
     let reports = inputs.reports(message).into_iter();
     let read = |report: DeviceReport| {
         let payload = serde_json::from_slice(&report.payload).unwrap();

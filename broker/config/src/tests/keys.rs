@@ -1,6 +1,6 @@
 //! Every key, with the range of its number.
 
-use meridian_settings::Kind;
+use meridian_settings::ValueKind;
 
 use super::*;
 
@@ -19,8 +19,8 @@ pub(super) const EVERYTHING: &str = "[node]\n[cluster]\n[sharding]\n[auth]\n[aut
     [sinks.w]\ntype = \"webhook\"\nurl = \"https://h/\"\n[backup]\npath = \"b\"\n";
 
 /// Every key that a node reads, with the kind of its values.
-pub(super) fn all_keys() -> BTreeMap<String, Kind> {
-    let mut reader = Reader::parse(EVERYTHING, []).unwrap();
+pub(super) fn all_keys() -> BTreeMap<String, ValueKind> {
+    let mut reader = SettingsReader::parse(EVERYTHING, []).unwrap();
     let _config = read(&mut reader, Path::new(""));
     let known = reader.known().clone();
     assert_eq!(reader.finish(), [], "the file that has everything is right");
@@ -44,7 +44,7 @@ fn ends(range: &str) -> (String, String, bool) {
 /// The mistakes with `value` at `key`, set by an environment variable.
 fn mistakes_with(key: &str, value: &str) -> Vec<Mistake> {
     let variable = format!("MERIDIAN__{}", key.to_ascii_uppercase().replace('.', "__"));
-    let mut reader = Reader::parse(EVERYTHING, [(variable, value.to_owned())]).unwrap();
+    let mut reader = SettingsReader::parse(EVERYTHING, [(variable, value.to_owned())]).unwrap();
     let _config = read(&mut reader, Path::new(""));
     reader.finish()
 }
@@ -53,7 +53,7 @@ fn mistakes_with(key: &str, value: &str) -> Vec<Mistake> {
 fn every_number_is_refused_outside_its_range_with_key_and_range() {
     let mut tried = 0;
     for (key, kind) in all_keys() {
-        let Kind::Measured(range) = kind else {
+        let ValueKind::Measured(range) = kind else {
             continue;
         };
         tried += 1;
@@ -109,7 +109,7 @@ fn every_number_is_refused_outside_its_range_with_key_and_range() {
 fn zero_is_accepted_only_where_it_means_something() {
     let zero: Vec<String> = all_keys()
         .into_iter()
-        .filter(|(_, kind)| *kind != Kind::Other)
+        .filter(|(_, kind)| *kind != ValueKind::Other)
         .map(|(key, _)| key)
         .filter(|key| {
             ["0", "0m", "0s", "0B"]

@@ -6,7 +6,7 @@ use std::process::Command;
 use meridian_raft::StoredStates;
 
 use super::*;
-use crate::upgrade::Stored;
+use crate::upgrade::StoredFacts;
 
 /// A folder with the data that a release wrote, as `data`.
 fn stored_by(release: &str) -> tempfile::TempDir {
@@ -123,7 +123,7 @@ fn devices_in_several_regions_are_found_also_in_the_log_of_a_running_node() {
             names
         };
         let before = listed(&data);
-        let stored = Stored::read(&data).unwrap();
+        let stored = StoredFacts::read(&data).unwrap();
         assert!(
             stored.fences > 0 && stored.regions.len() > 1,
             "{state}: {stored:?}"
@@ -135,7 +135,7 @@ fn devices_in_several_regions_are_found_also_in_the_log_of_a_running_node() {
 
 #[test]
 fn a_device_counts_as_shared_only_if_its_regions_differ() {
-    let mut stored = Stored::default();
+    let mut stored = StoredFacts::default();
     let mut devices = BTreeMap::new();
     for (device, region) in [
         ("1", "a"),

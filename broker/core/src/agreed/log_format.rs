@@ -14,13 +14,13 @@ use meridian_shard::MetaState;
 use parking_lot::Mutex;
 
 use crate::delivery::{Peers, received_within};
-use crate::shards::Refused;
+use crate::shards::CommandRefusal;
 
 /// How long one member may take to answer.
-const ANSWER_MAX: Duration = Duration::from_secs(2);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// A member must answer if a message of it arrived within this time. Another one gets the version
 /// when it connects.
-const SILENCE_MAX: Duration = Duration::from_secs(3);
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The format of the entries that this node writes.
 pub struct LogFormat {
@@ -116,13 +116,13 @@ impl LogFormat {
 
     async fn announce_newest(&self, member: NodeId) -> bool {
         let request = request::Body::Version(NEWEST_VERSION);
-        match self.peers.ask(member, request, ANSWER_MAX).await {
+        match self.peers.ask(member, request, ANSWER_TIMEOUT).await {
             Ok(reply::Body::Done(is_done)) => is_done,
             // The first message of the member's next connection has the version.
-            Err(Refused::Unavailable) => {
+            Err(CommandRefusal::Unavailable) => {
                 let peers = self.transport.peers();
                 let mut peers = peers.iter().filter(|peer| peer.node == member);
-                !peers.any(|peer| received_within(peer, SILENCE_MAX))
+                !peers.any(|peer| received_within(peer, SILENCE_TIMEOUT))
             }
             Ok(_) | Err(_) => false,
         }

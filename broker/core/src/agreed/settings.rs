@@ -277,7 +277,7 @@ impl Agreed {
 mod tests {
     use meridian_geo_engine::{Coordinate, Fix, RejectReason};
     use meridian_shard::log::command::Body;
-    use meridian_shard::{Admission, Arrival, Fate, FenceCatalog, MemoryStore, ShardState};
+    use meridian_shard::{Admission, FenceCatalog, FixVerdict, MemoryStore, NewFixes, ShardState};
 
     use super::*;
 
@@ -331,7 +331,7 @@ mod tests {
         };
         apply(&mut state, Body::Settings(settings.in_log()));
         let at = Coordinate::from_degrees(60.0, 25.0).expect("a place");
-        let arrival = Arrival {
+        let arrival = NewFixes {
             device: "truck",
             region: "hel",
             fixes: vec![Fix::new(now_ms, at), Fix::new(now_ms + HOUR_MS, at)],
@@ -344,8 +344,10 @@ mod tests {
         };
         let admitted = Admission::default().admit(&mut state, arrival);
         let judged = admitted.judged.iter();
-        let judged: Vec<(i64, Fate)> = judged.map(|judged| (judged.ts_ms, judged.fate)).collect();
-        let future = Fate::Rejected(RejectReason::Future);
+        let judged: Vec<(i64, FixVerdict)> = judged
+            .map(|judged| (judged.ts_ms, judged.verdict))
+            .collect();
+        let future = FixVerdict::Rejected(RejectReason::Future);
         assert_eq!(judged, [(now_ms + HOUR_MS, future)]);
         for fixes in admitted.commands {
             apply(&mut state, Body::Fixes(fixes));

@@ -18,11 +18,11 @@ use parking_lot::RwLock;
 pub struct SinkTopics {
     /// The topics of this node's own sinks.
     own: Vec<String>,
-    wanted: RwLock<Wanted>,
+    wanted: RwLock<WantedTopics>,
 }
 
 #[derive(Debug)]
-struct Wanted {
+struct WantedTopics {
     /// By node, the topics of its sinks.
     of_nodes: BTreeMap<NodeId, Vec<String>>,
     /// The topics of all nodes.
@@ -30,7 +30,7 @@ struct Wanted {
     filters: TopicTree<usize, ()>,
 }
 
-impl Wanted {
+impl WantedTopics {
     fn new(of_nodes: BTreeMap<NodeId, Vec<String>>) -> Self {
         let texts: BTreeSet<&String> = of_nodes.values().flatten().collect();
         // A newer release may note a selector that this one cannot read.
@@ -45,7 +45,7 @@ impl Wanted {
         for (at, selector) in selectors.iter().enumerate() {
             filters.insert(selector.filter(), at, ());
         }
-        Wanted {
+        WantedTopics {
             of_nodes,
             selectors,
             filters,
@@ -56,7 +56,7 @@ impl Wanted {
 impl SinkTopics {
     /// Starts with the topics of the sinks of `node`, which is this node.
     pub fn new(node: NodeId, own: Vec<String>) -> Self {
-        let wanted = Wanted::new(BTreeMap::from([(node, own.clone())]));
+        let wanted = WantedTopics::new(BTreeMap::from([(node, own.clone())]));
         SinkTopics {
             own,
             wanted: RwLock::new(wanted),
@@ -86,7 +86,7 @@ impl SinkTopics {
     pub fn adopt(&self, of_nodes: BTreeMap<NodeId, Vec<String>>) {
         let mut wanted = self.wanted.write();
         if of_nodes != wanted.of_nodes {
-            *wanted = Wanted::new(of_nodes);
+            *wanted = WantedTopics::new(of_nodes);
         }
     }
 }

@@ -12,7 +12,9 @@ use meridian_shard::Offset;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::position_log::{Events, Found, LastPosition, PositionLog, Successor, place_of, time_of};
+use super::position_log::{
+    AreaDevices, Events, LastPosition, NextLocation, PositionLog, place_of, time_of,
+};
 use crate::router::{ShardIndex, position_topic, topic};
 
 /// The only shard.
@@ -69,7 +71,7 @@ impl PositionLog for FakePositions {
         watch::channel(()).1
     }
 
-    fn find<'a>(&'a self, _: ShardIndex, area: Area<'a>, _: &'a str) -> BoxFuture<'a, Found> {
+    fn find<'a>(&'a self, _: ShardIndex, area: Area<'a>, _: &'a str) -> BoxFuture<'a, AreaDevices> {
         let replica = self.0.lock();
         let is_inside = |position: &&v1::EnrichedPosition| {
             let at = place_of(position);
@@ -81,7 +83,7 @@ impl PositionLog for FakePositions {
             ts_ms: time_of(position),
             next: Offset(0),
         });
-        let found = Found {
+        let found = AreaDevices {
             devices: devices.collect(),
             more_after: None,
         };
@@ -95,7 +97,7 @@ impl PositionLog for FakePositions {
         found.cloned()
     }
 
-    fn successor(&self, _: &TopicName) -> Successor {
-        Successor::Nowhere
+    fn successor(&self, _: &TopicName) -> NextLocation {
+        NextLocation::Nowhere
     }
 }

@@ -9,7 +9,7 @@ use meridian_mqtt::reason::ReasonCode;
 use meridian_mqtt::topic::TopicFilter;
 
 use crate::router::fence_id;
-use meridian_auth::Regions;
+use meridian_auth::VisibleRegions;
 
 /// Beginning of the filters.
 const PREFIX: &str = "$geo/";
@@ -71,7 +71,7 @@ impl AreaError {
 
 /// The place that a subscription is about.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Place {
+pub enum SubscribedArea {
     /// West, south, east and north in degrees; with west above east it crosses the antimeridian.
     Box([f64; 4]),
     /// All places up to a distance from a centre.
@@ -80,7 +80,7 @@ pub enum Place {
     Fence(Arc<str>),
 }
 
-impl Place {
+impl SubscribedArea {
     /// A box: west, south, east and north in degrees.
     ///
     /// # Errors
@@ -92,7 +92,7 @@ impl Place {
         if south > north {
             return Err(AreaError::UpsideDown);
         }
-        Ok(Place::Box(sides))
+        Ok(SubscribedArea::Box(sides))
     }
 
     /// A circle: longitude and latitude in degrees, and the radius in metres.
@@ -104,15 +104,15 @@ impl Place {
         if !(0.0..=RADIUS_MAX_M).contains(&radius_m) {
             return Err(AreaError::Radius);
         }
-        Ok(Place::Circle(Circle { center, radius_m }))
+        Ok(SubscribedArea::Circle(Circle { center, radius_m }))
     }
 
     /// The area; `None` if its fence does not exist. `fence` is the current one with the id.
     pub(super) fn area<'a>(&self, fence: Option<&'a Fence>) -> Option<Area<'a>> {
         match self {
-            Place::Box(sides) => Some(Area::Box(*sides)),
-            Place::Circle(circle) => Some(Area::Circle(*circle)),
-            Place::Fence(_) => fence.map(Area::Fence),
+            SubscribedArea::Box(sides) => Some(Area::Box(*sides)),
+            SubscribedArea::Circle(circle) => Some(Area::Circle(*circle)),
+            SubscribedArea::Fence(_) => fence.map(Area::Fence),
         }
     }
 }
@@ -130,11 +130,11 @@ pub struct GroupMember {
 #[derive(Debug, Clone, PartialEq)]
 pub struct AreaFilter {
     /// The area.
-    pub place: Place,
+    pub place: SubscribedArea,
     /// Selects devices by the topics of their positions.
     pub topics: TopicFilter,
     /// Selects devices by their regions.
-    pub regions: Regions,
+    pub regions: VisibleRegions,
     /// Selects the devices of one member; `None` if the subscription is not shared.
     pub member: Option<GroupMember>,
 }
@@ -156,16 +156,16 @@ impl AreaFilter {
             return Err(AreaError::Form);
         };
         let place = match kind {
-            "bbox" => Place::bounded(numbers(area)?)?,
-            "circle" => Place::circle(numbers(area)?)?,
-            "fence" => Place::Fence(fence_id(area).into()),
+            "bbox" => SubscribedArea::bounded(numbers(area)?)?,
+            "circle" => SubscribedArea::circle(numbers(area)?)?,
+            "fence" => SubscribedArea::Fence(fence_id(area).into()),
             _ => return Err(AreaError::Form),
         };
         let topics = position_topics(topics)?;
         Ok(AreaFilter {
             place,
             topics,
-            regions: Regions::default(),
+            regions: VisibleRegions::default(),
             member: None,
         })
     }
@@ -220,9 +220,9 @@ mod tests {
     fn areas_are_read_from_topic_filters() {
         let boxed = read("$geo/bbox/179.5,-1,-179.5,1/geo/hel/+/position");
         let expected = AreaFilter {
-            place: Place::Box([179.5, -1.0, -179.5, 1.0]),
+            place: SubscribedArea::Box([179.5, -1.0, -179.5, 1.0]),
             topics: TopicFilter::from_static("geo/hel/+/position"),
-            regions: Regions::default(),
+            regions: VisibleRegions::default(),
             member: None,
         };
         assert_eq!(boxed, Some(Ok(expected)));
@@ -243,9 +243,9 @@ mod tests {
             radius_m: 500.0,
         };
         let read_circle = place("$geo/circle/24.94,60.17,500/#");
-        assert_eq!(read_circle, Ok(Place::Circle(circle)));
+        assert_eq!(read_circle, Ok(SubscribedArea::Circle(circle)));
         let fence = place("$geo/fence/relation%2F8398090/geo/#");
-        assert_eq!(fence, Ok(Place::Fence("relation/8398090".into())));
+        assert_eq!(fence, Ok(SubscribedArea::Fence("relation/8398090".into())));
         assert_eq!(read("geo/+/+/position"), None);
     }
 

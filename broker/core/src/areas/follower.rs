@@ -12,9 +12,9 @@ use meridian_shard::{MetaState, Offset, log};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
-use super::filter::{AreaError, AreaFilter, Place, all_positions};
-use super::position_log::{Events, PositionLog, Successor, place_of};
-use super::remembered::Remembered;
+use super::filter::{AreaError, AreaFilter, SubscribedArea, all_positions};
+use super::position_log::{Events, NextLocation, PositionLog, place_of};
+use super::remembered::AreaDeviceCount;
 use super::subscription::{AreaSubscription, News, Start};
 use crate::router::{ShardIndex, position_topic, topic};
 use meridian_base::runtime;
@@ -22,7 +22,7 @@ use meridian_base::runtime;
 /// How often the fences, the shard map and the members of groups are checked without events.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a device is looked for that another shard takes over.
-const MOVE_MAX: Duration = Duration::from_secs(60);
+const DEVICE_MOVE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Maximum number of members of a group that have devices at a time. Each compares itself with the
 /// others for each position in the area.
@@ -66,9 +66,9 @@ impl Areas {
     ///
     /// # Errors
     /// [`AreaError::NoFence`].
-    pub fn check(&self, place: &Place) -> Result<(), AreaError> {
+    pub fn check(&self, place: &SubscribedArea) -> Result<(), AreaError> {
         match place {
-            Place::Fence(id) if self.fence(place).is_none() => {
+            SubscribedArea::Fence(id) if self.fence(place).is_none() => {
                 Err(AreaError::NoFence(id.to_string()))
             }
             _ => Ok(()),
@@ -83,7 +83,7 @@ impl Areas {
         &self,
         filter: AreaFilter,
         start: Start,
-        remembered: Arc<Remembered>,
+        remembered: Arc<AreaDeviceCount>,
         wake: impl Fn() + Send + Sync + 'static,
     ) -> Arc<AreaSubscription> {
         let log = Arc::clone(&self.log);
@@ -108,8 +108,10 @@ impl Areas {
     }
 
     /// The current fence of a place that is one.
-    fn fence(&self, place: &Place) -> Option<Arc<meridian_geo_engine::Fence>> {
-        let Place::Fence(id) = place else { return None };
+    fn fence(&self, place: &SubscribedArea) -> Option<Arc<meridian_geo_engine::Fence>> {
+        let SubscribedArea::Fence(id) = place else {
+            return None;
+        };
         let meta = self.meta.lock();
         meta.fences().get(id).map(|(_, fence)| Arc::clone(fence))
     }
@@ -124,7 +126,7 @@ impl Areas {
 
 /// Serves the geo-subscriptions of a node until `stop` is set.
 pub async fn run(areas: Arc<Areas>, mut stop: watch::Receiver<bool>) {
-    let mut follower = Follower::new(&areas);
+    let mut follower = AreaFollower::new(&areas);
     while !*stop.borrow() {
         let subscriptions = areas.current();
         if subscriptions.is_empty() {
@@ -152,7 +154,7 @@ pub async fn run(areas: Arc<Areas>, mut stop: watch::Receiver<bool>) {
     }
 }
 
-struct Follower<'a> {
+struct AreaFollower<'a> {
     areas: &'a Areas,
     /// The first event of each shard that was not read.
     next: BTreeMap<ShardIndex, Offset>,
@@ -166,9 +168,9 @@ struct Follower<'a> {
     positions: TopicFilter,
 }
 
-impl<'a> Follower<'a> {
+impl<'a> AreaFollower<'a> {
     fn new(areas: &'a Areas) -> Self {
-        Follower {
+        AreaFollower {
             areas,
             next: BTreeMap::new(),
             placement: areas.log.placement(),
@@ -200,7 +202,7 @@ impl<'a> Follower<'a> {
         }
         self.divide(subscriptions);
         for subscription in subscriptions {
-            let is_fence = matches!(subscription.place(), Place::Fence(_));
+            let is_fence = matches!(subscription.place(), SubscribedArea::Fence(_));
             if is_all || subscription.needs_search() || is_fence && has_new_fences {
                 let fence = self.areas.fence(subscription.place());
                 subscription.search(fence).await;
@@ -285,14 +287,14 @@ impl<'a> Follower<'a> {
         let mut found = Vec::new();
         self.moving
             .retain(|(news, since)| match log.successor(&news.topic) {
-                Successor::At(topic) => {
+                NextLocation::At(topic) => {
                     let position = log.position(&topic);
                     let at = position.as_ref().and_then(place_of);
                     found.push(News::new(topic, at));
                     false
                 }
-                Successor::Soon => runtime::since(*since) < MOVE_MAX,
-                Successor::Nowhere => false,
+                NextLocation::Soon => runtime::since(*since) < DEVICE_MOVE_TIMEOUT,
+                NextLocation::Nowhere => false,
             });
         if !found.is_empty() {
             for subscription in subscriptions {
@@ -311,9 +313,9 @@ mod tests {
 
     use super::super::fake_positions::{FakePositions, SHARD};
     use super::super::filter::GroupMember;
-    use super::super::members::Change;
+    use super::super::members::AreaChange;
     use super::*;
-    use meridian_auth::Regions;
+    use meridian_auth::VisibleRegions;
 
     fn alone(log: Arc<FakePositions>) -> Areas {
         Areas::new(log, Arc::default(), Box::new(|_| Vec::new()))
@@ -321,9 +323,9 @@ mod tests {
 
     fn follow(areas: &Areas, member: Option<GroupMember>) -> Arc<AreaSubscription> {
         let filter = AreaFilter {
-            place: Place::bounded([24.0, 59.0, 26.0, 61.0]).expect("a box"),
+            place: SubscribedArea::bounded([24.0, 59.0, 26.0, 61.0]).expect("a box"),
             topics: all_positions(),
-            regions: Regions::default(),
+            regions: VisibleRegions::default(),
             member,
         };
         areas.subscribe(filter, Start::Positions, Arc::default(), || {})
@@ -335,7 +337,7 @@ mod tests {
         log.0.lock().head = 3;
         let areas = alone(Arc::clone(&log));
         let subscriptions = [follow(&areas, None)];
-        let mut follower = Follower::new(&areas);
+        let mut follower = AreaFollower::new(&areas);
         let seen = || subscriptions[0].progress().map(|seen| seen.to_string());
         assert_eq!(seen(), None);
         follower.search(&subscriptions).await;
@@ -359,10 +361,10 @@ mod tests {
         log.0.lock().behind.push(position("bus", 5));
         let areas = alone(log);
         let subscriptions = [follow(&areas, None)];
-        Follower::new(&areas).search(&subscriptions).await;
+        AreaFollower::new(&areas).search(&subscriptions).await;
         let change = subscriptions[0].take().expect("the device");
         assert_eq!(change.topic.as_str(), "geo/hel/bus/position");
-        assert_eq!(change.change, Change::Present);
+        assert_eq!(change.change, AreaChange::Present);
     }
 
     /// A position in the area.
@@ -381,7 +383,7 @@ mod tests {
     }
 
     /// The devices of all changes that a member gets now, each of which must be of this kind.
-    fn taken(member: &AreaSubscription, kind: Change) -> BTreeSet<TopicName> {
+    fn taken(member: &AreaSubscription, kind: AreaChange) -> BTreeSet<TopicName> {
         let changes = std::iter::from_fn(|| member.take());
         let devices = changes.map(|change| {
             assert_eq!(change.change, kind, "{}", change.topic.as_str());
@@ -413,18 +415,18 @@ mod tests {
             };
             follow(&areas, Some(member))
         };
-        let mut follower = Follower::new(&areas);
+        let mut follower = AreaFollower::new(&areas);
         let a = join("a");
         follower.search(&[Arc::clone(&a)]).await;
-        let all = taken(&a, Change::Present);
+        let all = taken(&a, AreaChange::Present);
         assert_eq!(all.len(), DEVICES);
 
         let b = join("b");
         connected.lock().push("b".into());
         let both = [Arc::clone(&a), Arc::clone(&b)];
         follower.search(&both).await;
-        let of_b = taken(&b, Change::Present);
-        assert_eq!(taken(&a, Change::Reassigned), of_b);
+        let of_b = taken(&b, AreaChange::Present);
+        assert_eq!(taken(&a, AreaChange::Reassigned), of_b);
         assert!(!of_b.is_empty() && of_b.len() < DEVICES);
 
         log.0.lock().positions = positions(2).collect();
@@ -434,12 +436,12 @@ mod tests {
         });
         let news: Vec<News> = news.collect();
         both.iter().for_each(|member| member.observe(&news, None));
-        assert_eq!(taken(&b, Change::Moved), of_b);
+        assert_eq!(taken(&b, AreaChange::Moved), of_b);
         let of_a: BTreeSet<TopicName> = all.difference(&of_b).cloned().collect();
-        assert_eq!(taken(&a, Change::Moved), of_a);
+        assert_eq!(taken(&a, AreaChange::Moved), of_a);
 
         connected.lock().remove(0);
         follower.search(&[Arc::clone(&b)]).await;
-        assert_eq!(taken(&b, Change::Present), of_a);
+        assert_eq!(taken(&b, AreaChange::Present), of_a);
     }
 }

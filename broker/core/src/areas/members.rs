@@ -14,7 +14,7 @@ const LOOKED_UP_MAX: usize = 1000;
 
 /// A change of a device, from the point of view of one client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Change {
+pub enum AreaChange {
     /// The device was in the area when the subscription began.
     Present,
     /// It entered the area.
@@ -27,16 +27,16 @@ pub enum Change {
     Reassigned,
 }
 
-impl Change {
+impl AreaChange {
     /// The value of `change` in messages.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
-            Change::Present => "present",
-            Change::Entered => "entered",
-            Change::Moved => "moved",
-            Change::Left => "left",
-            Change::Reassigned => "reassigned",
+            AreaChange::Present => "present",
+            AreaChange::Entered => "entered",
+            AreaChange::Moved => "moved",
+            AreaChange::Left => "left",
+            AreaChange::Reassigned => "reassigned",
         }
     }
 }
@@ -126,7 +126,7 @@ impl<K: Clone + Eq + Hash> Members<K> {
     pub(super) fn take<P>(
         &mut self,
         mut locate: impl FnMut(&K) -> Location<P>,
-    ) -> Option<(K, Change, Option<P>)> {
+    ) -> Option<(K, AreaChange, Option<P>)> {
         for _ in 0..LOOKED_UP_MAX {
             let device = self.changed.pop_front()?;
             let is_first = self.waiting.remove(&device).unwrap_or(false);
@@ -135,9 +135,9 @@ impl<K: Clone + Eq + Hash> Members<K> {
                 Location::Inside { ts_ms, position } if reported_ms != Some(ts_ms) => {
                     self.reported.insert(device.clone(), ts_ms);
                     let change = match reported_ms {
-                        Some(_) => Change::Moved,
-                        None if is_first => Change::Present,
-                        None => Change::Entered,
+                        Some(_) => AreaChange::Moved,
+                        None if is_first => AreaChange::Present,
+                        None => AreaChange::Entered,
                     };
                     return Some((device, change, Some(position)));
                 }
@@ -146,11 +146,11 @@ impl<K: Clone + Eq + Hash> Members<K> {
                     if reported_ms.is_some() || is_first && self.is_shared =>
                 {
                     self.reported.remove(&device);
-                    return Some((device, Change::Left, position));
+                    return Some((device, AreaChange::Left, position));
                 }
                 Location::Reassigned(position) if reported_ms.is_some() => {
                     self.reported.remove(&device);
-                    return Some((device, Change::Reassigned, Some(position)));
+                    return Some((device, AreaChange::Reassigned, Some(position)));
                 }
                 // The client knows the position, or the device was never reported to it.
                 Location::Inside { .. } | Location::Outside(_) | Location::Reassigned(_) => {}
@@ -231,12 +231,12 @@ mod tests {
     struct Client(BTreeMap<u64, Coordinate>);
 
     impl Client {
-        fn receive(&mut self, device: u64, change: Change, at: Option<Coordinate>) {
+        fn receive(&mut self, device: u64, change: AreaChange, at: Option<Coordinate>) {
             let known = match change {
-                Change::Left => self.0.remove(&device),
+                AreaChange::Left => self.0.remove(&device),
                 _ => self.0.insert(device, at.expect("a position")),
             };
-            let was_known = matches!(change, Change::Moved | Change::Left);
+            let was_known = matches!(change, AreaChange::Moved | AreaChange::Left);
             assert_eq!(known.is_some(), was_known, "{device}: {change:?}");
         }
     }
@@ -331,16 +331,16 @@ mod tests {
         members.observe(&"bus", true);
         members.observe(&"far", false);
         let parked = members.take(|_| inside(1));
-        assert_eq!(parked, Some(("parked", Change::Present, Some(1))));
+        assert_eq!(parked, Some(("parked", AreaChange::Present, Some(1))));
         assert_eq!(
             members.take(|_| inside(2)),
-            Some(("bus", Change::Entered, Some(2)))
+            Some(("bus", AreaChange::Entered, Some(2)))
         );
         assert_eq!(members.take(|_| inside(2)), None);
         members.observe(&"bus", false);
         members.observe(&"van", true);
         let gone = |_: &&str| Location::<i64>::Outside(None);
-        assert_eq!(members.take(gone), Some(("bus", Change::Left, None)));
+        assert_eq!(members.take(gone), Some(("bus", AreaChange::Left, None)));
         assert_eq!(members.take(gone), None, "the client never knew the van");
     }
 
@@ -352,13 +352,13 @@ mod tests {
             ts_ms: 1,
             position: 1,
         };
-        let present = Some(("bus", Change::Present, Some(1)));
+        let present = Some(("bus", AreaChange::Present, Some(1)));
         assert_eq!(former.take(inside), present);
         former.review();
-        let reassigned = Some(("bus", Change::Reassigned, Some(1)));
+        let reassigned = Some(("bus", AreaChange::Reassigned, Some(1)));
         assert_eq!(former.take(|_| Location::Reassigned(1)), reassigned);
         new.found(&"bus");
-        let left = Some(("bus", Change::Left, Some(2)));
+        let left = Some(("bus", AreaChange::Left, Some(2)));
         assert_eq!(new.take(|_| Location::Outside(Some(2))), left);
         // Neither has the device any more.
         for members in [&mut former, &mut new] {
@@ -389,6 +389,9 @@ mod tests {
             reported.push((device, change));
         }
         reported.sort_by_key(|(device, _)| *device);
-        assert_eq!(reported, [("left", Change::Left), ("moved", Change::Moved)]);
+        assert_eq!(
+            reported,
+            [("left", AreaChange::Left), ("moved", AreaChange::Moved)]
+        );
     }
 }

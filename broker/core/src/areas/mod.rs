@@ -21,10 +21,14 @@ mod position_log;
 mod remembered;
 mod subscription;
 
-pub use filter::{AreaError, AreaFilter, GroupMember, Place, all_positions, position_topics};
+pub use filter::{
+    AreaError, AreaFilter, GroupMember, SubscribedArea, all_positions, position_topics,
+};
 pub use follower::Areas;
 pub use follower::run;
-pub use members::Change;
-pub use position_log::{Events, Found, LastPosition, LocalPositions, PositionLog, Successor};
-pub use remembered::{Remembered, too_many_devices};
-pub use subscription::{AreaSubscription, DeviceChange, Progress, Start};
+pub use members::AreaChange;
+pub use position_log::{
+    AreaDevices, Events, LastPosition, LocalPositions, NextLocation, PositionLog,
+};
+pub use remembered::{AreaDeviceCount, too_many_devices};
+pub use subscription::{AreaProgress, AreaSubscription, DeviceChange, Start};

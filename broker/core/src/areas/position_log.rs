@@ -28,7 +28,7 @@ const VISITS_MAX: usize = 1000;
 /// metres: that setting may have been larger when the position was reported.
 const MARGIN_M: f64 = 1000.0;
 /// How long the replicas of a node may take to catch up: longer than an election.
-const CATCH_UP_MAX: Duration = Duration::from_secs(2);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A reported position that is the last one of its device.
 #[derive(Debug, Clone, PartialEq)]
@@ -43,7 +43,7 @@ pub struct LastPosition {
 
 /// Some devices in an area.
 #[derive(Debug, Default)]
-pub struct Found {
+pub struct AreaDevices {
     /// The devices.
     pub devices: Vec<LastPosition>,
     /// Name to continue after; `None` at the end.
@@ -52,7 +52,7 @@ pub struct Found {
 
 /// Where a device is whose position was deleted.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub enum Successor {
+pub enum NextLocation {
     /// In the region of this topic, under which its position is.
     At(TopicName),
     /// Another shard is about to take over the device.
@@ -94,13 +94,13 @@ pub trait PositionLog: Send + Sync {
         shard: ShardIndex,
         area: Area<'a>,
         after: &'a str,
-    ) -> BoxFuture<'a, Found>;
+    ) -> BoxFuture<'a, AreaDevices>;
 
     /// The last reported position with this topic.
     fn position(&self, topic: &TopicName) -> Option<v1::EnrichedPosition>;
 
     /// Where the device of this topic is, if its position was deleted.
-    fn successor(&self, topic: &TopicName) -> Successor;
+    fn successor(&self, topic: &TopicName) -> NextLocation;
 }
 
 /// The region and the device in the topic of a position.
@@ -134,13 +134,13 @@ impl LocalPositions {
         LocalPositions { shards }
     }
 
-    fn find_now(&self, shard: &Shard, area: Area<'_>, after: &str) -> Found {
+    fn find_now(&self, shard: &Shard, area: Area<'_>, after: &str) -> AreaDevices {
         let map = self.shards.map();
         let state = shard.state.lock();
         let margin_m = state.settings().min_distance_m + MARGIN_M;
         let positions = state.positions();
         let candidates = positions.candidates(area, margin_m, after, VISITS_MAX);
-        let mut found = Found::default();
+        let mut found = AreaDevices::default();
         for (name, region) in &candidates {
             let device = device_name(name);
             let Some(topic) = topic(&position_topic(region, device)) else {
@@ -195,7 +195,9 @@ impl PositionLog for LocalPositions {
 
     fn catch_up(&self) -> BoxFuture<'_, ()> {
         let shards = self.shards.iter();
-        let caught_up: Vec<_> = shards.map(|shard| shard.catch_up(CATCH_UP_MAX)).collect();
+        let caught_up: Vec<_> = shards
+            .map(|shard| shard.catch_up(CATCH_UP_TIMEOUT))
+            .collect();
         Box::pin(async move {
             // While a shard has no leader, the positions of this replica must do.
             join_all(caught_up).await;
@@ -211,7 +213,7 @@ impl PositionLog for LocalPositions {
         shard: ShardIndex,
         area: Area<'a>,
         after: &'a str,
-    ) -> BoxFuture<'a, Found> {
+    ) -> BoxFuture<'a, AreaDevices> {
         let found = self.find_now(self.shards.get(shard), area, after);
         Box::pin(std::future::ready(found))
     }
@@ -232,9 +234,9 @@ impl PositionLog for LocalPositions {
         })
     }
 
-    fn successor(&self, topic: &TopicName) -> Successor {
+    fn successor(&self, topic: &TopicName) -> NextLocation {
         let (_, device) = device_of(topic);
-        let mut newest = Newest::default();
+        let mut newest = NewestLocation::default();
         for shard in self.shards.iter() {
             newest.add(device, shard.state.lock().residence(device));
         }
@@ -245,13 +247,13 @@ impl PositionLog for LocalPositions {
 /// The newest of the places where a device is according to the replicas of this node. Some of them
 /// may lag behind.
 #[derive(Default)]
-struct Newest {
+struct NewestLocation {
     /// Number of the device's changes of shard, and the time of its last fix there.
     known: Option<(u64, i64)>,
-    successor: Successor,
+    successor: NextLocation,
 }
 
-impl Newest {
+impl NewestLocation {
     /// Adds what one shard knows.
     fn add(&mut self, device: &str, residence: Residence<'_>) {
         let (known, successor) = match residence {
@@ -261,15 +263,15 @@ impl Newest {
                 last_ms,
             } => {
                 let topic = topic(&position_topic(region, device));
-                let successor = topic.map_or(Successor::Nowhere, Successor::At);
+                let successor = topic.map_or(NextLocation::Nowhere, NextLocation::At);
                 ((moves, last_ms), successor)
             }
-            Residence::Released { moves, .. } => ((moves, i64::MAX), Successor::Soon),
+            Residence::Released { moves, .. } => ((moves, i64::MAX), NextLocation::Soon),
             // All areas are searched after the move of a region.
             Residence::Aside { .. } | Residence::Unknown => return,
         };
         if self.known < Some(known) {
-            *self = Newest {
+            *self = NewestLocation {
                 known: Some(known),
                 successor,
             };
@@ -303,17 +305,17 @@ mod tests {
     fn a_device_is_where_it_has_moved_last_also_if_a_replica_lags_behind() {
         let at = |region| {
             let topic = topic(&position_topic(region, "bus"));
-            Successor::At(topic.expect("a topic"))
+            NextLocation::At(topic.expect("a topic"))
         };
         for (known, expected) in [
-            (vec![Residence::Unknown], Successor::Nowhere),
+            (vec![Residence::Unknown], NextLocation::Nowhere),
             (vec![released(0), here("west", 1)], at("west")),
             // It went to the west and back, and the replica in the west has only the first move.
-            (vec![released(0), released(1)], Successor::Soon),
-            (vec![here("east", 0), released(1)], Successor::Soon),
+            (vec![released(0), released(1)], NextLocation::Soon),
+            (vec![here("east", 0), released(1)], NextLocation::Soon),
             (vec![here("east", 2), released(1)], at("east")),
         ] {
-            let mut newest = Newest::default();
+            let mut newest = NewestLocation::default();
             for residence in &known {
                 newest.add("bus", *residence);
             }

@@ -11,9 +11,9 @@ pub(super) const DEVICES_MAX: usize = 500_000;
 
 /// The number of devices that the subscriptions of a client remember.
 #[derive(Debug, Default)]
-pub struct Remembered(AtomicUsize);
+pub struct AreaDeviceCount(AtomicUsize);
 
-impl Remembered {
+impl AreaDeviceCount {
     /// Replaces the number of one subscription. Returns whether the client has room for all.
     pub(super) fn replace(&self, before: usize, now: usize) -> bool {
         // Wraps around if there are fewer devices than before, and so does the sum.
@@ -38,7 +38,7 @@ mod tests {
 
     #[test]
     fn the_subscriptions_of_a_client_share_the_limit() {
-        let remembered = Remembered::default();
+        let remembered = AreaDeviceCount::default();
         assert!(remembered.replace(0, DEVICES_MAX - 1));
         assert!(remembered.replace(0, 1));
         assert!(!remembered.replace(1, 2));

@@ -17,13 +17,13 @@ use meridian_shard::Offset;
 use parking_lot::{Mutex, MutexGuard};
 use serde_json::json;
 
-use super::filter::{AreaFilter, GroupMember, Place};
-use super::members::{Change, Location, Members};
+use super::filter::{AreaFilter, GroupMember, SubscribedArea};
+use super::members::{AreaChange, Location, Members};
 use super::position_log::{LastPosition, PositionLog, device_of, place_of, time_of};
-use super::remembered::Remembered;
+use super::remembered::AreaDeviceCount;
 use crate::router::ShardIndex;
 use crate::session::has_device;
-use meridian_auth::Regions;
+use meridian_auth::VisibleRegions;
 
 /// Selects the devices that a client is told of first.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,37 +33,37 @@ pub enum Start {
     /// Only changes from now on.
     Changes,
     /// The devices that have changed since an earlier subscription to the same area.
-    After(Progress),
+    After(AreaProgress),
 }
 
 /// How much of the events a client has seen: the same on every node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Progress {
+pub struct AreaProgress {
     /// Revision of the fence; 0 for other areas. With another revision, other devices are inside.
     fence_rev: u64,
     /// The next offset of each shard, in the order of the shard map.
     next: Vec<u64>,
 }
 
-impl fmt::Display for Progress {
+impl fmt::Display for AreaProgress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.fence_rev)?;
         self.next.iter().try_for_each(|next| write!(f, ".{next}"))
     }
 }
 
-impl FromStr for Progress {
+impl FromStr for AreaProgress {
     type Err = std::num::ParseIntError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let mut numbers = text.split('.').map(str::parse::<u64>);
         let fence_rev = numbers.next().transpose()?.unwrap_or_default();
         let next = numbers.collect::<Result<_, _>>()?;
-        Ok(Progress { fence_rev, next })
+        Ok(AreaProgress { fence_rev, next })
     }
 }
 
-impl Progress {
+impl AreaProgress {
     /// Whether the client has seen the event of a position.
     fn includes(&self, shard: ShardIndex, position: &LastPosition) -> bool {
         let next = self.next.get(shard.at()).copied().unwrap_or(0);
@@ -77,7 +77,7 @@ pub struct DeviceChange {
     /// Topic of the device's positions.
     pub topic: TopicName,
     /// The kind of the change.
-    pub change: Change,
+    pub change: AreaChange,
     /// Its last reported position, which is outside the area if the device has left; `None` if it
     /// was deleted.
     position: Option<v1::EnrichedPosition>,
@@ -129,22 +129,22 @@ impl News {
 
 /// The devices in an area, for one client. The subscription ends when this is dropped.
 pub struct AreaSubscription {
-    place: Place,
+    place: SubscribedArea,
     topics: TopicFilter,
-    regions: Regions,
+    regions: VisibleRegions,
     /// The client, if it shares the area with a group.
     member: Option<GroupMember>,
     start: Start,
     log: Arc<dyn PositionLog>,
     /// Shared by all subscriptions of the client.
-    remembered: Arc<Remembered>,
+    remembered: Arc<AreaDeviceCount>,
     /// Called when there is something to take.
     wake: Box<dyn Fn() + Send + Sync>,
-    state: Mutex<State>,
+    state: Mutex<AreaState>,
 }
 
 #[derive(Default)]
-struct State {
+struct AreaState {
     members: Members<TopicName>,
     /// The part of `members` in the number of devices that the client has.
     counted: usize,
@@ -169,7 +169,7 @@ impl AreaSubscription {
         filter: AreaFilter,
         start: Start,
         log: Arc<dyn PositionLog>,
-        remembered: Arc<Remembered>,
+        remembered: Arc<AreaDeviceCount>,
         wake: Box<dyn Fn() + Send + Sync>,
     ) -> Self {
         let members = match filter.member {
@@ -185,15 +185,15 @@ impl AreaSubscription {
             log,
             remembered,
             wake,
-            state: Mutex::new(State {
+            state: Mutex::new(AreaState {
                 members,
-                ..State::default()
+                ..AreaState::default()
             }),
         }
     }
 
     /// Whether the client wants to know of the device with this topic, wherever it is. `sharing`:
-    /// see [`State`].
+    /// see [`AreaState`].
     fn selects(&self, topic: &TopicName, sharing: &[Box<str>]) -> bool {
         let (region, device) = device_of(topic);
         self.topics.matches(topic) && self.regions.has(region) && self.has(device, sharing)
@@ -232,7 +232,7 @@ impl AreaSubscription {
     }
 
     /// The place that the subscription is about.
-    pub(super) fn place(&self) -> &Place {
+    pub(super) fn place(&self) -> &SubscribedArea {
         &self.place
     }
 
@@ -257,7 +257,7 @@ impl AreaSubscription {
 
     /// How much the client has seen, if it was told everything.
     #[must_use]
-    pub fn progress(&self) -> Option<Progress> {
+    pub fn progress(&self) -> Option<AreaProgress> {
         let state = self.state.lock();
         if !state.is_complete || !state.members.is_settled() {
             return None;
@@ -269,7 +269,7 @@ impl AreaSubscription {
             next[shard.at()] = offset.0;
         }
         let fence_rev = state.fence.as_ref().map_or(0, |fence| fence.rev());
-        Some(Progress { fence_rev, next })
+        Some(AreaProgress { fence_rev, next })
     }
 
     /// Takes the next change that the client must be told. If there may be more after `None`, the
@@ -277,7 +277,7 @@ impl AreaSubscription {
     #[must_use]
     pub fn take(&self) -> Option<DeviceChange> {
         let mut state = self.state.lock();
-        let State {
+        let AreaState {
             members,
             fence,
             sharing,
@@ -319,7 +319,7 @@ impl AreaSubscription {
         if state.is_over {
             return;
         }
-        let State {
+        let AreaState {
             members,
             fence,
             sharing,
@@ -402,7 +402,7 @@ impl AreaSubscription {
 
     /// Counts the devices that are remembered now. If the client has too many, forgets those of
     /// this subscription and ends it. Returns whether it did.
-    fn count(&self, state: &mut State) -> bool {
+    fn count(&self, state: &mut AreaState) -> bool {
         let remembered = state.members.remembered();
         let has_room = self.remembered.replace(state.counted, remembered);
         state.counted = remembered;
@@ -417,7 +417,7 @@ impl AreaSubscription {
     }
 
     /// Tells the client's side, once, that there is something to take.
-    fn signal(&self, mut state: MutexGuard<'_, State>) {
+    fn signal(&self, mut state: MutexGuard<'_, AreaState>) {
         // The client's side may just be taking the last change, and must look again.
         let has_ended = self.count(&mut state);
         let is_news = has_ended || !state.members.is_settled() && !state.is_signalled;
@@ -447,13 +447,13 @@ mod tests {
 
     #[test]
     fn a_subscription_ends_when_the_areas_of_its_client_have_too_many_devices() {
-        let remembered = Arc::new(Remembered::default());
+        let remembered = Arc::new(AreaDeviceCount::default());
         // Those of another area.
         assert!(remembered.replace(0, DEVICES_MAX - 1));
         let filter = AreaFilter {
-            place: Place::bounded([24.0, 59.0, 26.0, 61.0]).expect("a box"),
+            place: SubscribedArea::bounded([24.0, 59.0, 26.0, 61.0]).expect("a box"),
             topics: all_positions(),
-            regions: Regions::default(),
+            regions: VisibleRegions::default(),
             member: None,
         };
         let woken = Arc::new(AtomicUsize::new(0));
@@ -479,13 +479,13 @@ mod tests {
 
     #[test]
     fn progress_survives_its_text_and_covers_only_events_before_it() {
-        let progress = Progress {
+        let progress = AreaProgress {
             fence_rev: 3,
             next: vec![10, 0, 7],
         };
         assert_eq!(progress.to_string(), "3.10.0.7");
-        assert_eq!("3.10.0.7".parse::<Progress>(), Ok(progress.clone()));
-        assert!("3.x".parse::<Progress>().is_err());
+        assert_eq!("3.10.0.7".parse::<AreaProgress>(), Ok(progress.clone()));
+        assert!("3.x".parse::<AreaProgress>().is_err());
         let position = |next| LastPosition {
             topic: TopicName::from_static("geo/r/d/position"),
             ts_ms: 1,
@@ -508,7 +508,7 @@ mod tests {
         for position in [Some(position), None] {
             let change = DeviceChange {
                 topic: topic.clone(),
-                change: Change::Left,
+                change: AreaChange::Left,
                 position,
             };
             let payload: serde_json::Value =

@@ -18,8 +18,8 @@ use tokio::sync::watch;
 use super::dispatch::Dispatch;
 use super::homes::{Home, propose};
 use super::parts::place;
-use crate::router::{Outgoing, ShardIndex};
-use crate::session::{Recipient, Route, Source, Subscriptions};
+use crate::router::{RoutedMessage, ShardIndex};
+use crate::session::{MessageSource, Recipient, Route, Subscriptions};
 use crate::shards::{Shard, Shards};
 
 /// Maximum number of choices in one command.
@@ -32,20 +32,23 @@ fn wanted(
     shard: ShardIndex,
     offset: Offset,
     event: &log::Event,
-) -> Vec<(Outgoing, Vec<Vec<Arc<Route>>>)> {
+) -> Vec<(RoutedMessage, Vec<Vec<Arc<Route>>>)> {
     let Some(log::event::Body::Returned(queued)) = &event.body else {
-        let with_groups = |message: Outgoing| {
-            let groups = subscriptions.groups(&message, Source::Event { shard, offset });
+        let with_groups = |message: RoutedMessage| {
+            let groups = subscriptions.groups(&message, MessageSource::Event { shard, offset });
             (message, groups)
         };
         return subscriptions.wanted(event).map(with_groups).collect();
     };
-    let message = queued.message.as_ref().and_then(Outgoing::from_message);
+    let message = queued
+        .message
+        .as_ref()
+        .and_then(RoutedMessage::from_message);
     let Some(message) = message else {
         return Vec::new();
     };
     // Includes members that subscribed after the message was published.
-    let mut groups = subscriptions.groups(&message, Source::Direct);
+    let mut groups = subscriptions.groups(&message, MessageSource::Direct);
     groups.retain(|members| {
         let mut meant = queued.groups.iter();
         meant.any(|group| group == members[0].filter.as_str())
@@ -124,7 +127,7 @@ pub(super) async fn choose(
 fn one_of(
     (shards, subscriptions): (&Shards, &Subscriptions),
     mut members: Vec<Arc<Route>>,
-    (offset, message): (Offset, &Outgoing),
+    (offset, message): (Offset, &RoutedMessage),
     homes: &BTreeMap<ShardIndex, Home>,
 ) -> Option<(log::Choice, Recipient)> {
     while !members.is_empty() {

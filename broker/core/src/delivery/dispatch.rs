@@ -11,9 +11,10 @@ use super::offline_queue::OfflineQueueLimit;
 use super::peers::Peers;
 use super::redelivery::RedeliveryQueue;
 use crate::geo::FixHistory;
-use crate::router::Outgoing;
+use crate::router::RoutedMessage;
 use crate::session::{
-    Audience, MailboxLimits, Recipient, SharedDelivery, Source, Subscriptions, Undelivered,
+    Audience, MailboxLimits, MailboxRefusal, MessageSource, Recipient, SharedDelivery,
+    Subscriptions,
 };
 use crate::spans;
 use meridian_base::clock::{Clocks, wall_ms};
@@ -53,19 +54,19 @@ struct Timing {
 
 impl Dispatch {
     /// Sends a message that is in no log to its live subscribers on all nodes.
-    pub fn everywhere(&self, message: &Outgoing, seen: Option<v1::Seen>) {
+    pub fn everywhere(&self, message: &RoutedMessage, seen: Option<v1::Seen>) {
         self.peers.live(message, seen);
-        self.live(message, Source::Direct);
+        self.live(message, MessageSource::Direct);
     }
 
     /// Sends a message that is in no log to this node's live subscribers only, and to one member of
     /// each shared subscription.
-    pub fn here(&self, message: &Outgoing) {
-        self.live(message, Source::Direct);
+    pub fn here(&self, message: &RoutedMessage) {
+        self.live(message, MessageSource::Direct);
     }
 
     /// Sends a message to its live subscribers. Returns their number.
-    pub fn live(&self, message: &Outgoing, source: Source) -> usize {
+    pub fn live(&self, message: &RoutedMessage, source: MessageSource) -> usize {
         let begun = spans::begin();
         let mut recipients = 0;
         let mut alone = None;
@@ -75,7 +76,7 @@ impl Dispatch {
                 recipients += 1;
                 // A message that may wait for long gets its own copy, so that it does not keep the
                 // whole receive buffer alive.
-                let message: &Outgoing = if to.session.backlog.is_stuck() {
+                let message: &RoutedMessage = if to.session.backlog.is_stuck() {
                     alone.get_or_insert_with(|| message.detach())
                 } else {
                     message
@@ -117,8 +118,8 @@ impl Dispatch {
 
     /// Sends a message to one recipient that needs no queue, through the node that it is connected
     /// to.
-    pub fn send_anywhere(&self, message: &Outgoing, to: Recipient) {
-        match to.session.away() {
+    pub fn send_anywhere(&self, message: &RoutedMessage, to: Recipient) {
+        match to.session.remote_node() {
             None => self.send(message, to),
             Some(node) => self
                 .peers
@@ -131,7 +132,7 @@ impl Dispatch {
     pub fn choose_again(&self, shared_delivery: &SharedDelivery) {
         let groups = self
             .subscriptions
-            .groups(&shared_delivery.message, Source::Direct);
+            .groups(&shared_delivery.message, MessageSource::Direct);
         for members in groups {
             if shared_delivery.groups.contains(&members[0].filter) {
                 let to = self
@@ -142,7 +143,7 @@ impl Dispatch {
         }
     }
 
-    fn timing(&self, message: &Outgoing) -> Timing {
+    fn timing(&self, message: &RoutedMessage) -> Timing {
         let now_ms = self.clocks.message_ms();
         Timing {
             now_ms,
@@ -151,13 +152,13 @@ impl Dispatch {
     }
 
     /// Sends a message to one recipient, if it is connected here and keeps up.
-    pub fn send(&self, message: &Outgoing, to: Recipient) {
+    pub fn send(&self, message: &RoutedMessage, to: Recipient) {
         self.send_at(message, to, self.timing(message));
     }
 
-    fn send_at(&self, message: &Outgoing, to: Recipient, timing: Timing) {
+    fn send_at(&self, message: &RoutedMessage, to: Recipient, timing: Timing) {
         // The recipient's own node sends the message.
-        if to.session.away().is_some() {
+        if to.session.remote_node().is_some() {
             return;
         }
         let delivery =
@@ -175,7 +176,7 @@ impl Dispatch {
         ) {
             Ok(()) => {}
             // The member has disconnected since it was chosen, so another member gets the message.
-            Err(Undelivered::Offline) => {
+            Err(MailboxRefusal::Offline) => {
                 // QoS 0 messages are not kept for offline clients.
                 if let Some(shared_delivery) =
                     shared_delivery.filter(|shared_delivery| shared_delivery.qos > QoS::AtMostOnce)
@@ -183,7 +184,7 @@ impl Dispatch {
                     self.redeliveries.try_requeue(shared_delivery);
                 }
             }
-            Err(Undelivered::SlowConsumer) => {
+            Err(MailboxRefusal::SlowConsumer) => {
                 to.session.backlog.dropped();
                 self.counters.dropped();
                 let reason = if to.qos == QoS::AtMostOnce {

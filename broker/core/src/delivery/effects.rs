@@ -19,9 +19,9 @@ use super::choices::eligible_members;
 use super::dispatch::Dispatch;
 use super::follow_ups::{FollowUp, FollowUps};
 use super::routes::SessionRoutes;
-use crate::geo::{self, Outcome, Spot};
-use crate::router::{ShardIndex, Stage};
-use crate::session::{Registry, Source};
+use crate::geo::{self, FixOutcome, Spot};
+use crate::router::{MoveStage, ShardIndex};
+use crate::session::{MessageSource, Registry};
 use crate::shards::{EffectSink, EventTail, Leading};
 use crate::spans;
 
@@ -123,7 +123,7 @@ impl ShardEffects {
     fn report(&self, device: &str, region: &str, spot: Spot, result: FixResult) {
         self.dispatch.counters.judged(result.as_str());
         let received_ms = self.dispatch.clocks.message_ms();
-        let outcome = Outcome::Result(result);
+        let outcome = FixOutcome::Result(result);
         let history = &self.dispatch.fix_history;
         history.note(device, Some(spot), outcome, received_ms);
         if let FixResult::Rejected(reason) = result {
@@ -156,7 +156,7 @@ impl ShardEffects {
     fn take_back(&self, removed: &str) {
         let map = self.routes.current_map.get();
         let shard = map.named(removed);
-        let is_behind = map.stage(removed) != Some(Stage::Closing);
+        let is_behind = map.stage(removed) != Some(MoveStage::Closing);
         drop(map);
         if let Some(shard) = shard.filter(|_| is_behind) {
             self.disconnect_subscribers_that_missed_events(shard);
@@ -181,7 +181,7 @@ impl ShardEffects {
             let (shard, begun) = (self.shard, spans::begin());
             let recipients = self
                 .dispatch
-                .live(&message, Source::Event { shard, offset });
+                .live(&message, MessageSource::Event { shard, offset });
             // A position or an alert has no publisher, so only its event leads to its trace.
             if let Some(begun) = begun
                 && recipients > 0

@@ -19,9 +19,9 @@ use tokio::sync::{mpsc, watch};
 
 use super::lanes::Lanes;
 use crate::bridge_state;
-use crate::router::{Outgoing, ShardIndex};
+use crate::router::{RoutedMessage, ShardIndex};
 use crate::shards::{OverQuota, RetainedQuota, Shard, Shards};
-use meridian_access::{Access, Client, OwnRules};
+use meridian_access::{Access, OwnRules, RuleClient};
 use meridian_base::clock::Clocks;
 use meridian_base::limit_log::Limit;
 use meridian_base::runtime;
@@ -265,7 +265,7 @@ async fn publish_will(
         shards.get(home).submit(confirm).await;
         return;
     }
-    let outgoing = Outgoing::from_message(&message);
+    let outgoing = RoutedMessage::from_message(&message);
     let has_rules = message.publisher_rules.take().is_some();
     let index = shards.map().of_topic(&topic);
     message.received_ms = clocks.message_ms();
@@ -319,7 +319,7 @@ fn may_still_publish(
     let Ok(own) = own.transpose() else {
         return false;
     };
-    let client = Client {
+    let client = RuleClient {
         id: client_id,
         user: Some(will.publisher_user.as_str()).filter(|user| !user.is_empty()),
         region,

@@ -29,10 +29,10 @@ use tokio::sync::watch;
 
 use super::choices;
 use super::dispatch::Dispatch;
-use super::homes::{CATCH_UP, Home, RETRY, position_of, transfer};
+use super::homes::{CATCH_UP_POLL_INTERVAL, Home, RETRY_DELAY, position_of, transfer};
 use super::parts::{Items, parts, place_of, unshared_place};
 use crate::router::ShardIndex;
-use crate::session::{Audience, Source};
+use crate::session::{Audience, MessageSource};
 use crate::shards::{Shard, Shards};
 use meridian_base::runtime;
 
@@ -44,7 +44,7 @@ const ROUND_BYTES_MAX: usize = 16 << 20;
 /// need not read them again.
 const SILENT_MAX: u64 = 4096;
 /// Maximum time for which the next round waits for a home.
-const ROUND_MAX: Duration = Duration::from_millis(200);
+const ROUND_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Runs the handover of shard `source` while this node leads it, until `stop` is set.
 pub async fn run(
@@ -240,7 +240,7 @@ impl<'a> Handover<'a> {
             Ok(events) => events,
             Err(error) => {
                 tracing::error!(shard = shard.name, %error, "Could not read the event log");
-                runtime::sleep(RETRY).await;
+                runtime::sleep(RETRY_DELAY).await;
                 return true;
             }
         };
@@ -253,7 +253,7 @@ impl<'a> Handover<'a> {
         };
         self.next = upto;
         let mut round = self.transfer_to_idle(items, upto, stop);
-        let mut patience = std::pin::pin!(runtime::sleep(ROUND_MAX));
+        let mut timeout = std::pin::pin!(runtime::sleep(ROUND_TIMEOUT));
         while !round.is_empty() {
             tokio::select! {
                 biased;
@@ -263,7 +263,7 @@ impl<'a> Handover<'a> {
                         return false;
                     }
                 }
-                () = &mut patience => break,
+                () = &mut timeout => break,
             }
         }
         true
@@ -298,7 +298,7 @@ impl<'a> Handover<'a> {
     /// Collects the messages of an event for subscriptions that are not shared.
     fn collect_queued(&self, offset: Offset, event: &log::Event, items: &mut Items) {
         let subscriptions = &self.dispatch.subscriptions;
-        let from = Source::Event {
+        let from = MessageSource::Event {
             shard: self.source.index,
             offset,
         };
@@ -382,7 +382,7 @@ async fn wait_for_sources(shard: &Shard, shards: &Shards) {
             // A shard is removed only when all homes have everything.
             let is_over = || [shard, source, home].iter().any(|one| one.is_removed());
             while !is_handed(home) && !is_over() {
-                runtime::sleep(CATCH_UP).await;
+                runtime::sleep(CATCH_UP_POLL_INTERVAL).await;
             }
         }
     }

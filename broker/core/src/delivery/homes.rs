@@ -8,17 +8,17 @@ use std::time::Duration;
 use meridian_shard::{Offset, Reply, log};
 use tokio::sync::watch;
 
-use super::offline_queue::Admitted;
-use super::parts::Part;
+use super::offline_queue::QueueAdmission;
+use super::parts::EnqueuePart;
 use crate::shards::Shard;
 use meridian_base::runtime;
 
 /// Delay between two attempts while a home shard cannot take commands.
-pub(super) const RETRY: Duration = Duration::from_millis(200);
+pub(super) const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Polling interval while the local replica of a home shard catches up.
-pub(super) const CATCH_UP: Duration = Duration::from_millis(5);
+pub(super) const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Maximum duration of one attempt to bring the local replica of the source shard up to date.
-const CATCH_UP_MAX: Duration = Duration::from_secs(1);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Handover position of one home shard.
 #[derive(Debug, Clone)]
@@ -58,11 +58,11 @@ pub(super) async fn transfer(
     source: &Shard,
     home: &Shard,
     mut at: Home,
-    parts: Vec<Part>,
-    admitted: Admitted<'_>,
+    parts: Vec<EnqueuePart>,
+    admitted: QueueAdmission<'_>,
     mut stop: watch::Receiver<bool>,
 ) -> Option<Home> {
-    let Admitted {
+    let QueueAdmission {
         expired,
         counted: _until_it_is_there,
         ..
@@ -112,7 +112,7 @@ async fn catch_up(
         // events. This replica of the source must have erased them, too, before it is read again.
         let is_erased = now.erasures > before.erasures;
         let is_ready = match is_erased {
-            true => source.catch_up(CATCH_UP_MAX).await,
+            true => source.catch_up(CATCH_UP_TIMEOUT).await,
             false => has_moved || now.revision > before.revision,
         };
         if is_ready || *stop.borrow() || home.is_removed() {
@@ -120,7 +120,7 @@ async fn catch_up(
         }
         tokio::select! {
             biased;
-            () = runtime::sleep(CATCH_UP) => {}
+            () = runtime::sleep(CATCH_UP_POLL_INTERVAL) => {}
             _ = stop.changed() => {}
         }
     }
@@ -141,7 +141,7 @@ pub(super) async fn propose(
             Err(_) if *stop.borrow() || shard.is_removed() => return None,
             Err(_) => tokio::select! {
                 biased;
-                () = runtime::sleep(RETRY) => {}
+                () = runtime::sleep(RETRY_DELAY) => {}
                 _ = stop.changed() => {}
             },
         }

@@ -51,15 +51,15 @@ impl<'a, T> Lanes<'a, T> {
     }
 
     /// Does the same as [`Lanes::add`], but works until there is room. Returns the item if no work
-    /// is done for `patience`.
-    pub(super) async fn add_patiently(
+    /// is done for `timeout`.
+    pub(super) async fn add_with_timeout(
         &mut self,
         shard: ShardIndex,
         mut item: T,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<(), T> {
         while let Err(rejected) = self.add(shard, item) {
-            if runtime::timeout(patience, self.work()).await.is_err() {
+            if runtime::timeout(timeout, self.work()).await.is_err() {
                 return Err(rejected);
             }
             item = rejected;
@@ -123,8 +123,8 @@ mod tests {
                 lanes.work().await
             }
         };
-        let patience = Duration::from_millis(50);
-        assert!(tokio::time::timeout(patience, quiet).await.is_err());
+        let timeout = Duration::from_millis(50);
+        assert!(tokio::time::timeout(timeout, quiet).await.is_err());
         assert_eq!(*done.lock(), [vec![0], vec![1, 2], vec![3]], "in order");
         assert_eq!(lanes.busy(), BTreeSet::from([ShardIndex(1)]));
         let added = (4..).take_while(|item| lanes.add(ShardIndex(1), *item).is_ok());
@@ -133,7 +133,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_full_queue_takes_further_items_as_long_as_work_is_done() {
-        let patience = Duration::from_millis(50);
+        let timeout = Duration::from_millis(50);
         let done = Mutex::new(0);
         let mut lanes = Lanes::new(100, |shard, items: Vec<usize>| {
             let done = &done;
@@ -147,7 +147,7 @@ mod tests {
         });
         let count = 3 * WAITING_MAX;
         for item in 0..count {
-            let added = lanes.add_patiently(ShardIndex(2), item, patience).await;
+            let added = lanes.add_with_timeout(ShardIndex(2), item, timeout).await;
             assert_eq!(added, Ok(()));
         }
         assert!(*done.lock() > WAITING_MAX);
@@ -155,7 +155,7 @@ mod tests {
         for item in 0..=WAITING_MAX {
             assert_eq!(lanes.add(ShardIndex(1), item), Ok(()));
         }
-        let added = lanes.add_patiently(ShardIndex(1), count, patience).await;
+        let added = lanes.add_with_timeout(ShardIndex(1), count, timeout).await;
         assert_eq!(added, Err(count), "its shard takes nothing");
     }
 }

@@ -12,7 +12,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use meridian_shard::{Offset, Session, ShardState, log};
+use meridian_shard::{Offset, ShardState, StoredSession, log};
 use parking_lot::Mutex;
 
 use crate::router::ShardIndex;
@@ -28,12 +28,12 @@ pub struct OfflineQueueLimit {
     /// Maximum number of messages in one queue.
     messages_max: u64,
     memory: Arc<Memory>,
-    under_way: Mutex<Vec<UnderWay>>,
+    under_way: Mutex<Vec<PendingEnqueues>>,
 }
 
 /// Messages that one shard is currently adding to the queues of a home shard.
 #[derive(Debug)]
-struct UnderWay {
+struct PendingEnqueues {
     source: String,
     home: ShardIndex,
     /// The messages have arrived once the home has the events below this offset.
@@ -60,7 +60,7 @@ impl QueueUsage {
 
 /// Result of applying the limit to the items for one home.
 #[derive(Debug, Default)]
-pub(super) struct Admitted<'a> {
+pub(super) struct QueueAdmission<'a> {
     /// Number of messages dropped for lack of room.
     pub(super) left_out: usize,
     /// Commands that remove expired messages from the queues. They must be in the log before the
@@ -103,9 +103,9 @@ impl OfflineQueueLimit {
         home: &Shard,
         items: &mut Vec<(Offset, log::EnqueueItem)>,
         upto: Offset,
-    ) -> Admitted<'a> {
+    ) -> QueueAdmission<'a> {
         if items.is_empty() {
-            return Admitted::default();
+            return QueueAdmission::default();
         }
         let before = items.len();
         let (counts, expired) = {
@@ -118,7 +118,7 @@ impl OfflineQueueLimit {
             source: &source.name,
             home: home.index,
         });
-        Admitted {
+        QueueAdmission {
             left_out: before - items.len(),
             expired,
             counted,
@@ -141,18 +141,18 @@ impl OfflineQueueLimit {
         items.retain(|(_, item)| {
             let client_id = &item.client_id;
             let session = state.session(client_id);
-            let is_away = |session: &&Session| {
+            let is_offline = |session: &&StoredSession| {
                 let is_stuck = is_short && session.queue.len() > KEEPS_UP;
                 let record = &session.record;
                 (!record.connected || is_stuck) && record.epoch == item.session_epoch
             };
-            let Some(session) = session.filter(is_away) else {
+            let Some(session) = session.filter(is_offline) else {
                 return true;
             };
             let queued = session.queue.len() as u64;
             let room = rooms.entry(client_id.clone()).or_insert_with(|| {
                 // Messages in flight are already in the queue if the home has their events.
-                let is_coming = |other: &&UnderWay| {
+                let is_coming = |other: &&PendingEnqueues| {
                     other.home == home && state.handed(&other.source) < other.upto
                 };
                 let coming = under_way.iter().filter(is_coming);
@@ -183,7 +183,7 @@ impl OfflineQueueLimit {
         });
         let counts = rooms.values().any(|room| room.taken > 0);
         if counts {
-            under_way.push(UnderWay {
+            under_way.push(PendingEnqueues {
                 source: source.to_owned(),
                 home,
                 upto,

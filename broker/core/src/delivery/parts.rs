@@ -64,7 +64,7 @@ pub(super) fn place_of(item: &log::EnqueueItem) -> String {
 
 /// See [`log::Enqueue`].
 #[derive(Debug)]
-pub(super) struct Part {
+pub(super) struct EnqueuePart {
     pub(super) items: Vec<log::EnqueueItem>,
     /// The first offset that this part does not cover completely.
     pub(super) upto: Offset,
@@ -74,7 +74,7 @@ pub(super) struct Part {
 
 /// Splits the items for one home shard, from events below `upto`. Returns at least one part; the
 /// last part ends at `upto`.
-pub(super) fn parts(mut items: Vec<(Offset, log::EnqueueItem)>, upto: Offset) -> Vec<Part> {
+pub(super) fn parts(mut items: Vec<(Offset, log::EnqueueItem)>, upto: Offset) -> Vec<EnqueuePart> {
     items.sort_by_cached_key(|(offset, item)| (*offset, place_of(item)));
     let mut parts = Vec::new();
     let mut part = Vec::new();
@@ -89,7 +89,7 @@ pub(super) fn parts(mut items: Vec<(Offset, log::EnqueueItem)>, upto: Offset) ->
         };
         if bytes + following.encoded_len() > PART_BYTES_MAX {
             let is_whole = *next > offset;
-            parts.push(Part {
+            parts.push(EnqueuePart {
                 items: std::mem::take(&mut part),
                 upto: if is_whole { offset.next() } else { offset },
                 upto_client: if is_whole { String::new() } else { place },
@@ -97,7 +97,7 @@ pub(super) fn parts(mut items: Vec<(Offset, log::EnqueueItem)>, upto: Offset) ->
             bytes = 0;
         }
     }
-    parts.push(Part {
+    parts.push(EnqueuePart {
         items: part,
         upto,
         upto_client: String::new(),
@@ -127,15 +127,15 @@ mod tests {
     }
 
     /// Splits items, each with the number of its offset.
-    fn split(items: Vec<(u64, log::EnqueueItem)>, upto: u64) -> Vec<Part> {
+    fn split(items: Vec<(u64, log::EnqueueItem)>, upto: u64) -> Vec<EnqueuePart> {
         let items = items.into_iter();
         let items = items.map(|(offset, item)| (Offset(offset), item));
         parts(items.collect(), Offset(upto))
     }
 
     /// Returns the end of each part, and its number of messages.
-    fn cuts(parts: &[Part]) -> Vec<(u64, &str, usize)> {
-        let cut = |part: &Part| (part.upto.0, part.items.len());
+    fn cuts(parts: &[EnqueuePart]) -> Vec<(u64, &str, usize)> {
+        let cut = |part: &EnqueuePart| (part.upto.0, part.items.len());
         let cuts = parts.iter().map(cut);
         let clients = parts.iter().map(|part| part.upto_client.as_str());
         cuts.zip(clients)

@@ -12,14 +12,14 @@ use meridian_shard::log;
 use parking_lot::RwLock;
 use prost::Message as _;
 
-use crate::router::Outgoing;
-use crate::shards::Refused;
+use crate::router::RoutedMessage;
+use crate::shards::CommandRefusal;
 use meridian_base::runtime;
 
 /// Interval between two checks whether a node that does not answer is there at all, and the silence
 /// after which it counts as away.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-const SILENT: Duration = Duration::from_millis(1500);
+const SILENCE_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// Whether the last message of a peer arrived within the time `limit`.
 #[must_use]
@@ -58,7 +58,7 @@ impl Peers {
 
     /// Sends a message that is in no log to the other nodes, for subscribers there that share no
     /// subscription.
-    pub fn live(&self, message: &Outgoing, seen: Option<v1::Seen>) {
+    pub fn live(&self, message: &RoutedMessage, seen: Option<v1::Seen>) {
         let others = self.others();
         if others.is_empty() {
             return;
@@ -86,7 +86,7 @@ impl Peers {
         let notice = encode(notice::Body::Vitals(vitals));
         for node in self.others().iter() {
             // A node that is away gets the next report when it is back.
-            let _away = self.transport.notify(*node, notice.clone());
+            let _unsent = self.transport.notify(*node, notice.clone());
         }
     }
 
@@ -102,7 +102,7 @@ impl Peers {
         }));
         for node in others.iter() {
             // A node that is away has no connections that these devices could use.
-            let _away = self.transport.notify(*node, notice.clone());
+            let _unsent = self.transport.notify(*node, notice.clone());
         }
     }
 
@@ -117,10 +117,10 @@ impl Peers {
     }
 
     /// Has `node` read all that a client has sent to it. Returns when that is done, or cannot be.
-    pub async fn drain_connection(&self, node: NodeId, client_id: &str, patience: Duration) {
+    pub async fn drain_connection(&self, node: NodeId, client_id: &str, timeout: Duration) {
         let body = request::Body::Hear(client_id.to_owned());
         let request = v1::Request { body: Some(body) }.encode_to_vec().into();
-        let mut asked = pin!(self.transport.request(node, request, patience));
+        let mut asked = pin!(self.transport.request(node, request, timeout));
         loop {
             match runtime::timeout(POLL_INTERVAL, &mut asked).await {
                 Ok(Ok(_drained)) => return,
@@ -131,7 +131,7 @@ impl Peers {
                 Err(_) => {
                     let peers = self.transport.peers();
                     let peer = peers.iter().find(|peer| peer.node == node);
-                    if !peer.is_some_and(|peer| received_within(peer, SILENT)) {
+                    if !peer.is_some_and(|peer| received_within(peer, SILENCE_TIMEOUT)) {
                         return;
                     }
                 }
@@ -142,13 +142,13 @@ impl Peers {
     /// Sends a request to another node.
     ///
     /// # Errors
-    /// [`Refused`] tells whether the node was certainly not reached, or may have been.
+    /// [`CommandRefusal`] tells whether the node was certainly not reached, or may have been.
     pub async fn ask(
         &self,
         node: NodeId,
         request: request::Body,
         timeout: Duration,
-    ) -> Result<reply::Body, Refused> {
+    ) -> Result<reply::Body, CommandRefusal> {
         let request = v1::Request {
             body: Some(request),
         };
@@ -158,9 +158,9 @@ impl Peers {
             Ok(reply) => v1::Reply::decode(reply)
                 .ok()
                 .and_then(|reply| reply.body)
-                .ok_or(Refused::Unknown),
-            Err(RequestError::Unsent { .. }) => Err(Refused::Unavailable),
-            Err(_) => Err(Refused::Unknown),
+                .ok_or(CommandRefusal::Unknown),
+            Err(RequestError::Unsent { .. }) => Err(CommandRefusal::Unavailable),
+            Err(_) => Err(CommandRefusal::Unknown),
         }
     }
 

@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use crate::bridge_state;
 use crate::router::ShardIndex;
 use crate::shards::{Shard, Shards};
-use meridian_access::{Access, Client, Rights};
+use meridian_access::{Access, Rights, RuleClient};
 
 /// Interval between two checks for changed rules or new leaders.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -74,7 +74,7 @@ async fn purge(shards: &Shards, shard: &Shard, access: &Access) {
     for (topic, clear) in messages {
         let who = (clear.publisher.clone(), clear.publisher_user.clone());
         let rights = rights.entry(who).or_insert_with(|| {
-            let client = Client {
+            let client = RuleClient {
                 id: &clear.publisher,
                 user: Some(&clear.publisher_user),
                 region: shards.map().client_region(&clear.publisher),

@@ -17,7 +17,7 @@ use futures::future::join_all;
 use meridian_shard::{Reply, log};
 use tokio::sync::{mpsc, watch};
 
-use super::homes::{RETRY, propose};
+use super::homes::{RETRY_DELAY, propose};
 use super::lanes::Lanes;
 use crate::router::ShardIndex;
 use crate::session::SharedDelivery;
@@ -32,7 +32,7 @@ const RETURNED_MAX: usize = 4096;
 /// A shard that commits no message for this long, although many wait for it, accepts no commands:
 /// longer than an election takes. Further messages for it are dropped, so that they do not delay
 /// those for other shards.
-const BLOCKED_AFTER: Duration = Duration::from_secs(3);
+const BLOCKED_TIMEOUT: Duration = Duration::from_secs(3);
 /// Interval between two checks whether all messages are in the log.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -135,7 +135,7 @@ pub async fn run(
                 let added = if blocked.contains(&shard) {
                     lanes.add(shard, message)
                 } else {
-                    lanes.add_patiently(shard, message, BLOCKED_AFTER).await
+                    lanes.add_with_timeout(shard, message, BLOCKED_TIMEOUT).await
                 };
                 if added.is_ok() {
                     blocked.remove(&shard);
@@ -170,7 +170,7 @@ async fn give_back(
             None if to.is_removed() => {}
             _ => return,
         }
-        runtime::sleep(RETRY).await;
+        runtime::sleep(RETRY_DELAY).await;
         shard = shards.map().of_topic(&topic);
     }
 }

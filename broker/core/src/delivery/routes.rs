@@ -11,7 +11,9 @@ use std::sync::atomic::Ordering;
 
 use meridian_mqtt::topic::TopicFilter;
 use meridian_proto::NodeId;
-use meridian_shard::{ConnectionEpoch, NodeRun, Offset, Session, SessionEpoch, ShardState, log};
+use meridian_shard::{
+    ConnectionEpoch, NodeRun, Offset, SessionEpoch, ShardState, StoredSession, log,
+};
 use parking_lot::Mutex;
 
 use super::dispatch::Dispatch;
@@ -49,7 +51,7 @@ struct SessionStatus {
 }
 
 impl SessionStatus {
-    fn of(session: &Session) -> Self {
+    fn of(session: &StoredSession) -> Self {
         let record = &session.record;
         SessionStatus {
             client_id: record.client_id.clone(),
@@ -160,8 +162,8 @@ impl SessionRoutes {
         if !status.owner.is_empty() {
             self.registry.own(&handle, &status.owner);
         }
-        let is_away = status.connected && status.run.node != self.run.node;
-        handle.set_away(is_away.then_some(status.run.node));
+        let is_remote = status.connected && status.run.node != self.run.node;
+        handle.set_remote_node(is_remote.then_some(status.run.node));
         // Also if that connection has already ended: a snapshot skips the changes in between.
         if status.run != self.run {
             handle.served_elsewhere();
@@ -224,7 +226,7 @@ impl SessionRoutes {
         let wanted: HashSet<TopicFilter> = {
             let state = self.state.lock();
             let session = state.session(&handle.client_id).into_iter();
-            let subscriptions = session.flat_map(Session::subscriptions);
+            let subscriptions = session.flat_map(StoredSession::subscriptions);
             subscriptions
                 .filter_map(|subscription| filter_of(&subscription.filter))
                 .collect()

@@ -11,7 +11,7 @@ use prost::Message as _;
 
 /// Time and place as they were sent, also if no fix has them.
 #[derive(Debug, Clone, Copy)]
-struct Sent {
+struct SentCoordinates {
     ts_ms: i64,
     lat_e7: i64,
     lon_e7: i64,
@@ -38,11 +38,11 @@ pub(super) fn decode_batch(positions: Vec<Bytes>) -> Vec<Result<Fix, FixError>> 
 }
 
 /// `last`: the position before this one in the batch, which this one replaces.
-fn fix(position: CompactPosition, last: &mut Option<Sent>) -> Result<Fix, FixError> {
+fn fix(position: CompactPosition, last: &mut Option<SentCoordinates>) -> Result<Fix, FixError> {
     let sent = sent(&position, *last);
     *last = sent;
     let degrees = |units: i64| units as f64 / f64::from(UNITS_PER_DEGREE);
-    let place = |sent: Sent| check_place(degrees(sent.lat_e7), degrees(sent.lon_e7));
+    let place = |sent: SentCoordinates| check_place(degrees(sent.lat_e7), degrees(sent.lon_e7));
     let missing = || FixError::new("ts", FixFault::Missing);
     let read = sent
         .ok_or_else(missing)
@@ -73,16 +73,16 @@ fn fix(position: CompactPosition, last: &mut Option<Sent>) -> Result<Fix, FixErr
 
 /// The time and the place of a position: its own, or `last` with its differences. `None` if the
 /// differences have no `last`.
-fn sent(position: &CompactPosition, last: Option<Sent>) -> Option<Sent> {
+fn sent(position: &CompactPosition, last: Option<SentCoordinates>) -> Option<SentCoordinates> {
     if position.ts_ms > 0 {
-        return Some(Sent {
+        return Some(SentCoordinates {
             ts_ms: i64::try_from(position.ts_ms).unwrap_or(i64::MAX),
             lat_e7: position.lat_e7.into(),
             lon_e7: position.lon_e7.into(),
         });
     }
     let last = last?;
-    Some(Sent {
+    Some(SentCoordinates {
         ts_ms: last.ts_ms.saturating_add(position.ts_delta_ms),
         lat_e7: last.lat_e7.saturating_add(position.lat_delta_e7),
         lon_e7: last.lon_e7.saturating_add(position.lon_delta_e7),

@@ -11,7 +11,7 @@ use meridian_shard::TopicNames;
 use serde_json::Value;
 
 use super::{Encoding, InputPattern};
-use crate::router::Outgoing;
+use crate::router::RoutedMessage;
 
 /// The fields that are worth a report. A message without them is about something else, such as the
 /// name of a ship or the state of a lamp.
@@ -32,7 +32,7 @@ pub struct DeviceReport {
 /// The reports in a message to `input`, by device. `encoding` is that of the payload.
 pub(super) fn reports(
     input: &InputPattern,
-    message: &Outgoing,
+    message: &RoutedMessage,
     encoding: Encoding,
 ) -> Vec<DeviceReport> {
     let Some(names) = input.topics.names(message.topic.as_str()) else {
@@ -70,7 +70,7 @@ pub(super) fn device_of(names: TopicNames) -> Option<String> {
 
 /// The fixes of each device, in Meridian's JSON. A payload that is no JSON stays as it is: the
 /// reason is reported where the fixes are judged.
-fn by_device(fields: &FieldMap, message: &Outgoing) -> Vec<(Option<String>, Bytes)> {
+fn by_device(fields: &FieldMap, message: &RoutedMessage) -> Vec<(Option<String>, Bytes)> {
     let payload = &message.payload;
     let Ok(fixes) = fields.fixes(payload, message.received_ms) else {
         let whole = (!payload.is_empty()).then(|| (None, payload.clone()));

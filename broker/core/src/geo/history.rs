@@ -26,7 +26,7 @@ const PART_DEVICES_MAX: usize = 1_875;
 
 /// Result of a fix.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Outcome {
+pub enum FixOutcome {
     /// The fix was judged.
     Result(FixResult),
     /// The time of the fix was corrected by 1,024 weeks; its result follows.
@@ -78,10 +78,10 @@ fn results() -> ObjectBuilder {
 }
 
 #[derive(Debug, Clone)]
-struct Entry {
+struct HistoryEntry {
     received_ms: i64,
     spot: Option<Spot>,
-    outcome: Outcome,
+    outcome: FixOutcome,
 }
 
 /// The fixes that the next one is compared with.
@@ -92,21 +92,21 @@ struct PreviousFixes {
 }
 
 #[derive(Debug, Default)]
-struct Device {
+struct DeviceHistory {
     /// The state before the first of `entries`.
     known: PreviousFixes,
-    entries: VecDeque<Entry>,
+    entries: VecDeque<HistoryEntry>,
 }
 
 #[derive(Debug, Default)]
-struct Devices {
-    by_key: HashMap<String, Device>,
+struct DeviceHistories {
+    by_key: HashMap<String, DeviceHistory>,
     /// For each key, a time at which its device sent a fix, the earliest first. The device may have
     /// sent others since.
     by_time: BinaryHeap<Reverse<(i64, String)>>,
 }
 
-impl Devices {
+impl DeviceHistories {
     /// Drops the device that has been silent for longest.
     fn drop_oldest(&mut self) {
         while let Some(Reverse((noted_ms, key))) = self.by_time.pop() {
@@ -125,7 +125,7 @@ impl Devices {
 /// See the module.
 #[derive(Debug, Default)]
 pub struct FixHistory {
-    parts: [Mutex<Devices>; PARTS],
+    parts: [Mutex<DeviceHistories>; PARTS],
     hasher: RandomState,
     /// Settings by which fixes are judged.
     settings: RwLock<log::Settings>,
@@ -137,15 +137,15 @@ impl FixHistory {
         *self.settings.write() = settings;
     }
 
-    fn part(&self, device: &str) -> &Mutex<Devices> {
+    fn part(&self, device: &str) -> &Mutex<DeviceHistories> {
         let hash = self.hasher.hash_one(device);
         &self.parts[hash as usize % PARTS]
     }
 
     /// Records the result of a fix; `device` is the key of the device.
-    pub fn note(&self, device: &str, spot: Option<Spot>, outcome: Outcome, received_ms: i64) {
+    pub fn note(&self, device: &str, spot: Option<Spot>, outcome: FixOutcome, received_ms: i64) {
         let mut devices = self.part(device).lock();
-        let entry = Entry {
+        let entry = HistoryEntry {
             received_ms,
             spot,
             outcome,
@@ -164,7 +164,7 @@ impl FixHistory {
         }
         let noted = Reverse((received_ms, device.to_owned()));
         devices.by_time.push(noted);
-        let known = Device {
+        let known = DeviceHistory {
             entries: VecDeque::from([entry]),
             ..Default::default()
         };
@@ -210,24 +210,26 @@ impl FixHistory {
 }
 
 impl PreviousFixes {
-    fn pass(&mut self, entry: &Entry) {
+    fn pass(&mut self, entry: &HistoryEntry) {
         match entry.outcome {
-            Outcome::Result(FixResult::Reported) => {
+            FixOutcome::Result(FixResult::Reported) => {
                 self.reported = entry.spot;
                 self.accepted = entry.spot;
             }
-            Outcome::Result(FixResult::Filtered) => self.accepted = entry.spot,
+            FixOutcome::Result(FixResult::Filtered) => self.accepted = entry.spot,
             _ => {}
         }
     }
 
-    fn explain(&self, entry: &Entry, settings: &log::Settings) -> Value {
+    fn explain(&self, entry: &HistoryEntry, settings: &log::Settings) -> Value {
         let (result, reason) = match &entry.outcome {
-            Outcome::Result(FixResult::Rejected(reason)) => ("rejected", Some(reason.to_string())),
-            Outcome::Result(result) => (result.as_str(), None),
-            Outcome::Corrected => ("corrected", Some("gps_week".to_owned())),
-            Outcome::Clocked => ("corrected", Some("clock".to_owned())),
-            Outcome::Unreadable(_) => ("rejected", Some("malformed".to_owned())),
+            FixOutcome::Result(FixResult::Rejected(reason)) => {
+                ("rejected", Some(reason.to_string()))
+            }
+            FixOutcome::Result(result) => (result.as_str(), None),
+            FixOutcome::Corrected => ("corrected", Some("gps_week".to_owned())),
+            FixOutcome::Clocked => ("corrected", Some("clock".to_owned())),
+            FixOutcome::Unreadable(_) => ("rejected", Some("malformed".to_owned())),
         };
         json!(ExplainedFix {
             heard: entry.received_ms,
@@ -240,23 +242,23 @@ impl PreviousFixes {
         })
     }
 
-    fn detail(&self, entry: &Entry, settings: &log::Settings) -> String {
+    fn detail(&self, entry: &HistoryEntry, settings: &log::Settings) -> String {
         let result = match (&entry.outcome, entry.spot) {
-            (Outcome::Unreadable(reason), _) => return reason.to_string(),
-            (Outcome::Corrected, _) => {
+            (FixOutcome::Unreadable(reason), _) => return reason.to_string(),
+            (FixOutcome::Corrected, _) => {
                 return "the receiver has a GPS week error: 1,024 weeks were added to the time"
                     .to_owned();
             }
-            (Outcome::Clocked, _) => {
+            (FixOutcome::Clocked, _) => {
                 return "the clock of the device is wrong: the time of arrival counts instead"
                     .to_owned();
             }
-            (Outcome::Result(FixResult::Rejected(RejectReason::NoFix)), _) => {
+            (FixOutcome::Result(FixResult::Rejected(RejectReason::NoFix)), _) => {
                 return "the device does not know its place; everything else in the message counts"
                     .to_owned();
             }
-            (Outcome::Result(result), Some(spot)) => (*result, spot),
-            (Outcome::Result(_), None) => return String::new(),
+            (FixOutcome::Result(result), Some(spot)) => (*result, spot),
+            (FixOutcome::Result(_), None) => return String::new(),
         };
         let (result, spot) = result;
         let from = |known: Option<Spot>| {
@@ -361,7 +363,7 @@ mod tests {
 
     fn note(history: &FixHistory, ts_ms: i64, lat: f64, result: FixResult) {
         let at = Coordinate::from_degrees(lat, 25.0).expect("a place");
-        let outcome = Outcome::Result(result);
+        let outcome = FixOutcome::Result(result);
         history.note("d", Some(Spot { ts_ms, at }), outcome, 0);
     }
 
@@ -441,7 +443,12 @@ mod tests {
         const NOTED: usize = 2 * PARTS * PART_DEVICES_MAX;
         let history = FixHistory::default();
         let note = |device: usize, received_ms: i64| {
-            history.note(&device.to_string(), None, Outcome::Corrected, received_ms);
+            history.note(
+                &device.to_string(),
+                None,
+                FixOutcome::Corrected,
+                received_ms,
+            );
         };
         for (device, received_ms) in (0..NOTED).zip(0..) {
             note(device, received_ms);

@@ -15,12 +15,12 @@ use meridian_mqtt::topic::{TopicFilter, TopicName};
 use parking_lot::RwLock;
 
 pub use feed::DeviceReport;
-pub use history::{ExplainedFix, FixHistory, Outcome, Spot};
+pub use history::{ExplainedFix, FixHistory, FixOutcome, Spot};
 pub use input::{InputError, InputPattern};
 pub use payload::Encoding;
 pub use regions::DeviceRegions;
 
-use crate::router::{Outgoing, Owner, topic};
+use crate::router::{Owner, RoutedMessage, topic};
 
 /// The topics that carry positions.
 #[derive(Debug)]
@@ -103,7 +103,7 @@ impl GeoInputs {
     }
 
     /// The reports in a message to a feed, by device. None for all other messages.
-    pub fn reports(&self, message: &Outgoing) -> Vec<DeviceReport> {
+    pub fn reports(&self, message: &RoutedMessage) -> Vec<DeviceReport> {
         let patterns = self.patterns.read();
         let Some(input) = patterns.feed(&message.topic) else {
             return Vec::new();
@@ -114,7 +114,7 @@ impl GeoInputs {
 
     /// The region, if the topic has one, and the name of each device that a message to a feed is
     /// about.
-    pub(crate) fn devices_of_feed(&self, message: &Outgoing) -> Vec<(Option<String>, String)> {
+    pub(crate) fn devices_of_feed(&self, message: &RoutedMessage) -> Vec<(Option<String>, String)> {
         let patterns = self.patterns.read();
         let Some(input) = patterns.feed(&message.topic) else {
             return Vec::new();
@@ -146,7 +146,10 @@ impl GeoInputs {
 
     /// Decodes the payload of a publish to an input: by its content type, or else by the encoding
     /// of the input.
-    pub fn decode(&self, message: &Outgoing) -> Result<Vec<Result<Fix, FixError>>, DecodeError> {
+    pub fn decode(
+        &self,
+        message: &RoutedMessage,
+    ) -> Result<Vec<Result<Fix, FixError>>, DecodeError> {
         let named = encoding_of(message);
         let (encoding, fields) = {
             let patterns = self.patterns.read();
@@ -173,7 +176,7 @@ impl GeoInputs {
     /// The fixes of a publish, if there are more than `count`. Reports no errors yet.
     pub(crate) fn read_many(
         &self,
-        message: &Outgoing,
+        message: &RoutedMessage,
         count: usize,
     ) -> Option<Vec<Result<Fix, FixError>>> {
         let decoded = self.decode(message).ok();
@@ -182,7 +185,7 @@ impl GeoInputs {
 }
 
 /// The encoding that the content type of a message names, if it is a known one.
-fn encoding_of(message: &Outgoing) -> Option<Encoding> {
+fn encoding_of(message: &RoutedMessage) -> Option<Encoding> {
     let properties = message.properties.0.as_deref()?;
     Encoding::of_content_type(properties.content_type.as_ref()?.as_str())
 }
@@ -196,7 +199,7 @@ pub fn rejected(
     ts_ms: Option<i64>,
     reason: &str,
     detail: Option<&str>,
-) -> Option<Outgoing> {
+) -> Option<RoutedMessage> {
     let topic = topic(&format!("geo/{region}/{device}/rejected"))?;
     let mut report = serde_json::json!({
         "schema": "meridian.rejected.v1", "device": device, "region": region, "reason": reason,
@@ -207,7 +210,7 @@ pub fn rejected(
     if let Some(detail) = detail {
         report["detail"] = detail.into();
     }
-    Some(Outgoing {
+    Some(RoutedMessage {
         topic,
         payload: Bytes::from(report.to_string()),
         qos: QoS::AtMostOnce,

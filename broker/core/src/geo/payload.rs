@@ -71,7 +71,7 @@ fn sort(fixes: &mut [Result<Fix, FixError>]) {
 /// A `PositionBatch` or a `CompactPositionBatch` whose positions are still encoded. Each is decoded
 /// separately, so many small ones need no more memory than their encoding.
 #[derive(Clone, PartialEq, prost::Message)]
-struct Batch {
+struct EncodedPositions {
     #[prost(bytes = "bytes", repeated, tag = "1")]
     positions: Vec<Bytes>,
     #[prost(bytes = "bytes", repeated, tag = "2")]
@@ -105,7 +105,7 @@ fn decode_protobuf(payload: &Bytes) -> Result<Vec<Result<Fix, FixError>>, Decode
     }
     // Fields 1 and 2 tell batches from single positions: they are messages in a batch, and numbers
     // or absent in a position.
-    let batch = Batch::decode(payload.clone()).unwrap_or_default();
+    let batch = EncodedPositions::decode(payload.clone()).unwrap_or_default();
     let found = batch.positions.len().max(batch.compact.len());
     if found == 0 {
         if let Some(fix) = compact::decode_one(payload) {

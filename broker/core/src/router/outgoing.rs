@@ -15,7 +15,7 @@ use meridian_base::runtime;
 
 /// A message that is matched with subscriptions. It is created once and shared by all recipients.
 #[derive(Debug, Clone)]
-pub struct Outgoing {
+pub struct RoutedMessage {
     /// Its topic.
     pub topic: TopicName,
     /// Its payload.
@@ -43,12 +43,12 @@ pub struct Owner {
     pub has_rules: bool,
 }
 
-impl Outgoing {
+impl RoutedMessage {
     /// Converts a logged message. Returns `None` if its topic is invalid, which never happens for
     /// an accepted message.
     #[must_use]
     pub fn from_message(message: &log::Message) -> Option<Self> {
-        Some(Outgoing {
+        Some(RoutedMessage {
             topic: topic(&message.topic)?,
             payload: message.payload.clone(),
             qos: qos(message.qos),
@@ -89,7 +89,7 @@ impl Outgoing {
         retain: bool,
         received_ms: i64,
     ) -> Option<Self> {
-        Some(Outgoing {
+        Some(RoutedMessage {
             topic: topic(name)?,
             payload: payload.into(),
             qos: QoS::AtLeastOnce,
@@ -139,7 +139,7 @@ impl Outgoing {
     /// memory of the whole receive buffer.
     #[must_use]
     pub fn detach(&self) -> Self {
-        Outgoing {
+        RoutedMessage {
             topic: self.topic.detach(),
             payload: Bytes::copy_from_slice(&self.payload),
             properties: self.properties.detach(),
@@ -291,7 +291,7 @@ mod tests {
     #[test]
     fn a_message_that_waits_for_the_log_keeps_only_its_own_memory() {
         let read = Bytes::from(vec![7; 64 << 10]);
-        let message = Outgoing {
+        let message = RoutedMessage {
             topic: TopicName::from_static("t"),
             payload: read.slice(..3),
             qos: QoS::AtLeastOnce,
@@ -320,7 +320,7 @@ mod tests {
             }),
             ..Default::default()
         };
-        let message = Outgoing::from_alert(&alert).expect("a valid topic");
+        let message = RoutedMessage::from_alert(&alert).expect("a valid topic");
         assert_eq!(
             message.topic.as_str(),
             "geo/hel/truck/alert/geofenceEnter/relation%2F8398090%2B%23"

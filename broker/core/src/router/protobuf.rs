@@ -10,12 +10,12 @@ use meridian_proto::v1;
 use meridian_shard::{log, only_clears};
 use prost::Message as _;
 
-use super::outgoing::{Outgoing, alert_topic, position_topic};
+use super::outgoing::{RoutedMessage, alert_topic, position_topic};
 
 /// The first level of the topics of positions and alerts.
 const REPORTS: &str = "geo/";
 
-impl Outgoing {
+impl RoutedMessage {
     /// From a position or an alert; or from the notice that a position is no longer retained, which
     /// has no payload.
     #[must_use]
@@ -45,19 +45,25 @@ impl Outgoing {
     }
 }
 
-fn position_in_protobuf(position: &v1::EnrichedPosition) -> Option<Outgoing> {
+fn position_in_protobuf(position: &v1::EnrichedPosition) -> Option<RoutedMessage> {
     let topic = position_topic(&position.region, &position.device);
     let payload = position.encode_to_vec();
     in_protobuf(&topic, payload, !position.late, position.received_ts_ms)
 }
 
-fn in_protobuf(topic: &str, payload: Vec<u8>, retain: bool, received_ms: i64) -> Option<Outgoing> {
+fn in_protobuf(
+    topic: &str,
+    payload: Vec<u8>,
+    retain: bool,
+    received_ms: i64,
+) -> Option<RoutedMessage> {
     let properties = MessageProperties {
         content_type: Some(Text::from_static("application/x-protobuf")),
         ..Default::default()
     };
-    let message = Outgoing::report(&format!("{PROTOBUF}{topic}"), payload, retain, received_ms)?;
-    Some(Outgoing {
+    let message =
+        RoutedMessage::report(&format!("{PROTOBUF}{topic}"), payload, retain, received_ms)?;
+    Some(RoutedMessage {
         properties: PublishProperties(Some(Box::new(properties))),
         ..message
     })
@@ -76,7 +82,7 @@ mod tests {
             ..Default::default()
         };
         let event = log::event::Body::Alert(alert.clone());
-        let message = Outgoing::event_in_protobuf(&event).expect("a message");
+        let message = RoutedMessage::event_in_protobuf(&event).expect("a message");
         assert_eq!(message.topic.as_str(), "$protobuf/geo/hel/truck/alert/sos");
         assert_eq!(v1::Alert::decode(message.payload), Ok(alert));
     }

@@ -38,7 +38,7 @@ pub struct ShardMap {
     roots: Vec<String>,
     /// Sorted by the length of the region's name, longest first, then by the size of the part,
     /// smallest first.
-    regions: Vec<Region>,
+    regions: Vec<MappedRegion>,
     defaults: Range<usize>,
     client_region: Option<regex::Regex>,
     /// Number of shards that the cluster started with.
@@ -49,7 +49,7 @@ pub struct ShardMap {
 
 /// A region with a shard of its own, or a part of one.
 #[derive(Debug, Clone)]
-struct Region {
+struct MappedRegion {
     name: String,
     shard: ShardIndex,
     /// Hashes of its devices; `None` if it has all devices. Includes devices that later parts have
@@ -57,12 +57,12 @@ struct Region {
     hashes: Option<RangeInclusive<u32>>,
     /// The shards that its topics belonged to before; empty for an initial region.
     sources: Vec<ShardIndex>,
-    stage: Stage,
+    stage: MoveStage,
 }
 
 /// Progress of a region's move to its own shard, on this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Stage {
+pub enum MoveStage {
     /// The shard is open, but the topics still belong to the former shards.
     Opened,
     /// The shard serves the region. This node holds back new publishes until earlier ones have
@@ -105,12 +105,12 @@ impl ShardMap {
             client_region,
         };
         for (at, name) in regions.iter().enumerate() {
-            map.insert(Region {
+            map.insert(MappedRegion {
                 name: name.clone(),
                 shard: index(at),
                 hashes: None,
                 sources: Vec::new(),
-                stage: Stage::Routed,
+                stage: MoveStage::Routed,
             });
         }
         map
@@ -127,7 +127,7 @@ impl ShardMap {
         );
         map.names.push(region.name.clone());
         let hashes = |part: &log::Part| part.first_hash..=part.last_hash;
-        map.insert(Region {
+        map.insert(MappedRegion {
             name: region_of(region).to_owned(),
             shard: index(self.names.len()),
             hashes: region.part.as_ref().map(hashes),
@@ -136,14 +136,14 @@ impl ShardMap {
                 .iter()
                 .filter_map(|source| self.place_of(source))
                 .collect(),
-            stage: Stage::Opened,
+            stage: MoveStage::Opened,
         });
         map
     }
 
     /// Returns the map with the region of `shard` at another stage.
     #[must_use]
-    pub fn with_stage(&self, shard: ShardIndex, stage: Stage) -> Self {
+    pub fn with_stage(&self, shard: ShardIndex, stage: MoveStage) -> Self {
         let mut map = self.clone();
         let regions = map.regions.iter_mut();
         for region in regions.filter(|region| region.shard == shard) {
@@ -162,7 +162,7 @@ impl ShardMap {
         map
     }
 
-    fn insert(&mut self, region: Region) {
+    fn insert(&mut self, region: MappedRegion) {
         self.regions.push(region);
         self.regions.sort_by_key(|region| {
             let hashes = region.hashes.as_ref();
@@ -181,7 +181,7 @@ impl ShardMap {
     pub fn all(&self) -> impl Iterator<Item = ShardIndex> {
         let unrouted = |shard: &ShardIndex| {
             let mut regions = self.regions.iter();
-            regions.any(|region| region.shard == *shard && region.stage != Stage::Routed)
+            regions.any(|region| region.shard == *shard && region.stage != MoveStage::Routed)
         };
         (0..self.names.len())
             .map(index)
@@ -217,7 +217,7 @@ impl ShardMap {
     /// Returns the stage of the shard of a region or of a part of one; `None` if there is no such
     /// shard.
     #[must_use]
-    pub fn stage(&self, name: &str) -> Option<Stage> {
+    pub fn stage(&self, name: &str) -> Option<MoveStage> {
         let shard = self.named(name)?;
         let mut regions = self.regions.iter();
         let region = regions.find(|known| known.shard == shard)?;
@@ -246,7 +246,7 @@ impl ShardMap {
     #[must_use]
     pub fn has_moved(&self) -> bool {
         let mut regions = self.regions.iter();
-        regions.any(|region| region.stage == Stage::Routed && !region.sources.is_empty())
+        regions.any(|region| region.stage == MoveStage::Routed && !region.sources.is_empty())
     }
 }
 

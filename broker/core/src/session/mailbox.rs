@@ -30,7 +30,7 @@ use crate::router::ShardIndex;
 use meridian_base::runtime;
 
 /// Maximum wait for a connection that has stopped reading because its client accepts no data.
-const STUCK_PATIENCE: Duration = Duration::from_millis(100);
+const STUCK_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// An item in a connection's mailbox.
 #[derive(Debug)]
@@ -149,7 +149,7 @@ pub struct MailboxLimits {
 /// The reason why a message was not put into a mailbox. Each one is a value of the label in
 /// `meridian_messages_dropped_total{reason}`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Undelivered {
+pub enum MailboxRefusal {
     /// The client is not connected.
     Offline,
     /// The connection does not keep up.
@@ -158,8 +158,8 @@ pub enum Undelivered {
 
 /// Value of the atomic `sent_upto` if this node does not know how much of the queue was sent.
 const SENT_UNKNOWN: u64 = u64::MAX;
-/// Value of the atomic `away` if the client is connected to no other node.
-const NOWHERE: u64 = 0;
+/// Value of the atomic `remote_node` if the client is connected to no other node.
+const NO_NODE: u64 = 0;
 
 /// A session as its home shard knows it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -179,8 +179,8 @@ pub struct SessionHandle {
     pub client_id: Box<str>,
     /// Its place in its home shard; `None` if only this node knows the session.
     pub home: Option<SessionHome>,
-    /// See [`SessionHandle::away`].
-    away: AtomicU64,
+    /// See [`SessionHandle::remote_node`].
+    remote_node: AtomicU64,
     /// See [`SessionHandle::sent_upto`].
     sent_upto: AtomicU64,
     /// The authenticated user that owns the session, if known. No other user may connect with this
@@ -195,11 +195,11 @@ pub struct SessionHandle {
     pub backlog: Backlog,
     /// The connections whose publishes are no longer accepted.
     refused: RefusedConnections,
-    inner: Mutex<Inner>,
+    inner: Mutex<MailboxState>,
 }
 
 #[derive(Debug, Default)]
-struct Inner {
+struct MailboxState {
     /// The connection that has the mailbox; `None` if the last one has ended or was taken over.
     connection: Option<ConnectionId>,
     /// The epoch of that connection, if the home shard knows it.
@@ -226,7 +226,7 @@ struct Inner {
 
 /// The result of [`SessionHandle::poll_take`].
 #[derive(Debug)]
-pub enum Taken {
+pub enum TakenMail {
     /// Mail was moved into the caller's list.
     Mail {
         /// The session's replicated queue has grown since the last time.
@@ -245,7 +245,7 @@ impl SessionHandle {
         SessionHandle {
             client_id: client_id.into(),
             home,
-            away: AtomicU64::new(NOWHERE),
+            remote_node: AtomicU64::new(NO_NODE),
             sent_upto: AtomicU64::new(0),
             owner: OnceLock::new(),
             filters: Mutex::default(),
@@ -379,9 +379,9 @@ impl SessionHandle {
     }
 
     /// Records the other node that the client is connected to, if there is one.
-    pub fn set_away(&self, node: Option<NodeId>) {
-        let node = node.map_or(NOWHERE, |node| node.0);
-        self.away.store(node, Ordering::Release);
+    pub fn set_remote_node(&self, node: Option<NodeId>) {
+        let node = node.map_or(NO_NODE, |node| node.0);
+        self.remote_node.store(node, Ordering::Release);
     }
 
     /// Records that a connection may have been on another node, or in an earlier run of this one.
@@ -392,9 +392,9 @@ impl SessionHandle {
 
     /// The other node that the client is connected to, if there is one.
     #[must_use]
-    pub fn away(&self) -> Option<NodeId> {
-        let node = self.away.load(Ordering::Acquire);
-        (node != NOWHERE).then_some(NodeId(node))
+    pub fn remote_node(&self) -> Option<NodeId> {
+        let node = self.remote_node.load(Ordering::Acquire);
+        (node != NO_NODE).then_some(NodeId(node))
     }
 
     /// Whether the connection `epoch` is served here.
@@ -420,7 +420,7 @@ impl SessionHandle {
     /// Whether the client is connected to this node or to another one.
     #[must_use]
     pub fn is_connected(&self) -> bool {
-        self.is_online() || self.away().is_some()
+        self.is_online() || self.remote_node().is_some()
     }
 
     /// The connection that has the mailbox.
@@ -432,19 +432,19 @@ impl SessionHandle {
     /// milliseconds.
     ///
     /// # Errors
-    /// [`Undelivered`] if the client is not connected or does not keep up.
+    /// [`MailboxRefusal`] if the client is not connected or does not keep up.
     pub fn deliver(
         &self,
         delivery: Delivery,
         shared_delivery: Option<Box<SharedDelivery>>,
         received_ms: i64,
         limits: MailboxLimits,
-    ) -> Result<(), Undelivered> {
+    ) -> Result<(), MailboxRefusal> {
         let size = delivery.bytes();
         let waker = {
             let mut inner = self.inner.lock();
             if inner.connection.is_none() {
-                return Err(Undelivered::Offline);
+                return Err(MailboxRefusal::Offline);
             }
             // QoS 0 leaves the last quarter of the room to messages with a delivery guarantee.
             let room = |max: usize| {
@@ -457,7 +457,7 @@ impl SessionHandle {
             let too_many = inner.mail.len() >= room(limits.messages_max);
             let too_large = inner.bytes + size > room(limits.bytes_max) && inner.bytes > 0;
             if too_many || too_large {
-                return Err(Undelivered::SlowConsumer);
+                return Err(MailboxRefusal::SlowConsumer);
             }
             inner.bytes += size;
             inner.oldest_ms.get_or_insert(received_ms);
@@ -524,20 +524,20 @@ impl SessionHandle {
     }
 
     /// Waits until the current connection has read all packets that the client had sent, and until
-    /// its end is processed if a packet ended it [MQTT-3.14.4-3]. Waits for at most `patience`, and
+    /// its end is processed if a packet ended it [MQTT-3.14.4-3]. Waits for at most `timeout`, and
     /// only briefly for a connection that has stopped reading because its client accepts no data.
-    pub async fn drain_connection(&self, patience: Duration) {
+    pub async fn drain_connection(&self, timeout: Duration) {
         let Some(connection) = self.connection() else {
             return;
         };
         // The client may have closed the connection, which is about to notice.
-        let patience = match self.backlog.is_stuck() {
-            true => patience.min(STUCK_PATIENCE),
-            false => patience,
+        let timeout = match self.backlog.is_stuck() {
+            true => timeout.min(STUCK_TIMEOUT),
+            false => timeout,
         };
         let (sender, drained) = oneshot::channel();
         self.notify(connection, Mail::Successor(sender));
-        let _drained_or_not = runtime::timeout(patience, drained).await;
+        let _drained_or_not = runtime::timeout(timeout, drained).await;
     }
 
     /// Returns the reason why `connection` must end, if it must: it was taken over, or was told to
@@ -585,10 +585,10 @@ impl SessionHandle {
         connection: ConnectionId,
         into: &mut VecDeque<Mail>,
         context: &mut Context<'_>,
-    ) -> Poll<Taken> {
+    ) -> Poll<TakenMail> {
         let mut inner = self.inner.lock();
         if inner.connection != Some(connection) {
-            return Poll::Ready(Taken::Overtaken);
+            return Poll::Ready(TakenMail::Overtaken);
         }
         if inner.mail.is_empty() && !inner.queue_grew {
             match &mut inner.waker {
@@ -599,7 +599,7 @@ impl SessionHandle {
         }
         inner.bytes = 0;
         std::mem::swap(&mut inner.mail, into);
-        Poll::Ready(Taken::Mail {
+        Poll::Ready(TakenMail::Mail {
             queue_grew: std::mem::take(&mut inner.queue_grew),
             oldest_ms: inner.oldest_ms.take(),
         })

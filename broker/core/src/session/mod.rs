@@ -15,13 +15,15 @@ use std::time::Duration;
 pub use backlog::{Backlog, BacklogSnapshot, SLOW_AFTER_MS};
 pub use client_connection::ClientConnection;
 pub use connection_id::{ConnectionId, ConnectionIds};
-pub use mailbox::{Filters, Mail, MailboxLimits, SessionHandle, SessionHome, Taken, Undelivered};
+pub use mailbox::{
+    Filters, Mail, MailboxLimits, MailboxRefusal, SessionHandle, SessionHome, TakenMail,
+};
 pub use registry::{PerUser, Registry, SessionQuota};
-pub use route::{Route, RouteOptions, Source};
+pub use route::{MessageSource, Route, RouteOptions};
 pub use shared::{SharedStrategy, has_device};
 pub use shared_delivery::SharedDelivery;
 pub use subscriptions::{Audience, Recipient, Subscriptions};
 
 /// How long a CONNECT waits for an earlier connection of the client. That one reads the packets it
 /// has received, and has its end logged, which may take the election of a new leader.
-pub const PREDECESSOR_WAIT: Duration = Duration::from_secs(5);
+pub const PREDECESSOR_TIMEOUT: Duration = Duration::from_secs(5);

@@ -17,7 +17,7 @@ use crate::router::ShardIndex;
 /// See the module.
 #[derive(Debug, Default)]
 pub struct Registry {
-    sessions: Mutex<Sessions>,
+    sessions: Mutex<RegisteredSessions>,
     /// Serialises the CONNECTs of one client id: the latest one gets the session.
     connecting: Mutex<HashMap<Box<str>, Weak<AsyncMutex<()>>>>,
     /// Clients that were refused because their home shard did not answer in time, by that shard: it
@@ -26,7 +26,7 @@ pub struct Registry {
 }
 
 #[derive(Debug, Default)]
-struct Sessions {
+struct RegisteredSessions {
     by_client: HashMap<Box<str>, Arc<SessionHandle>>,
     /// Sessions that outlive their connections.
     persistent: usize,
@@ -63,7 +63,7 @@ pub struct SessionQuota {
     pub per_user_max: PerUser,
 }
 
-impl Sessions {
+impl RegisteredSessions {
     fn insert(&mut self, session: Arc<SessionHandle>) -> Option<Arc<SessionHandle>> {
         let old = self.remove(&session.client_id);
         if session.is_persistent() {

@@ -108,10 +108,10 @@ impl Route {
             .chain(many.iter().map(|(shard, since)| (*shard, since)))
     }
 
-    pub(super) fn sees(&self, source: Source) -> bool {
+    pub(super) fn sees(&self, source: MessageSource) -> bool {
         match source {
-            Source::Direct | Source::Relayed => true,
-            Source::Event { shard, offset } => {
+            MessageSource::Direct | MessageSource::Relayed => true,
+            MessageSource::Event { shard, offset } => {
                 let mut placed = self.placed();
                 match placed.find(|(of, _)| *of == shard) {
                     Some((_, since)) => since.is_some_and(|since| offset >= since),
@@ -130,7 +130,7 @@ impl Route {
 
 /// The source of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Source {
+pub enum MessageSource {
     /// The message is in no log.
     Direct,
     /// The message is in no log, and comes from a node that has already served the shared

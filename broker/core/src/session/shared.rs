@@ -9,7 +9,7 @@ use std::sync::Arc;
 use meridian_mqtt::topic::PROTOBUF;
 
 use super::route::Route;
-use crate::router::Outgoing;
+use crate::router::RoutedMessage;
 
 /// How a shared subscription distributes messages among its members (`subscriptions.shared`).
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -34,7 +34,7 @@ impl SharedStrategy {
     pub(super) fn choose<'a>(
         &self,
         members: &'a [Arc<Route>],
-        message: &Outgoing,
+        message: &RoutedMessage,
         turn: u64,
     ) -> &'a Arc<Route> {
         let connected = members.iter().filter(|route| route.session.is_connected());

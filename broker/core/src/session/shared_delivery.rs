@@ -6,13 +6,13 @@ use meridian_mqtt::packet::QoS;
 use meridian_mqtt::topic::TopicFilter;
 use meridian_shard::log;
 
-use crate::router::{Outgoing, qos};
+use crate::router::{RoutedMessage, qos};
 
 /// A message, and the shared subscriptions that it was sent for.
 #[derive(Debug, Clone)]
 pub struct SharedDelivery {
     /// The message as it was published.
-    pub message: Arc<Outgoing>,
+    pub message: Arc<RoutedMessage>,
     /// The QoS at which the member receives it.
     pub qos: QoS,
     /// The filters of the shared subscriptions, including the share name; usually one.
@@ -26,7 +26,10 @@ impl SharedDelivery {
         let groups: Vec<TopicFilter> = (queued.groups.iter())
             .filter_map(|group| group.parse().ok())
             .collect();
-        let message = queued.message.as_ref().and_then(Outgoing::from_message)?;
+        let message = queued
+            .message
+            .as_ref()
+            .and_then(RoutedMessage::from_message)?;
         (!groups.is_empty()).then(|| SharedDelivery {
             message: Arc::new(message),
             qos: qos(queued.qos),

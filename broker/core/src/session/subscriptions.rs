@@ -18,9 +18,9 @@ use parking_lot::RwLock;
 use tokio::sync::watch;
 
 use super::mailbox::SessionHandle;
-use super::route::{Route, RouteOptions, Source};
+use super::route::{MessageSource, Route, RouteOptions};
 use super::shared::SharedStrategy;
-use crate::router::{Outgoing, ShardIndex, alert_topic, position_topic, topic};
+use crate::router::{RoutedMessage, ShardIndex, alert_topic, position_topic, topic};
 
 /// The group of recipients to select.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,7 +64,7 @@ pub struct Recipient {
 }
 
 impl Recipient {
-    fn new(found: Match, message: &Outgoing) -> Self {
+    fn new(found: Match, message: &RoutedMessage) -> Self {
         let mut recipient = Recipient {
             session: found.session,
             qos: QoS::AtMostOnce,
@@ -77,7 +77,7 @@ impl Recipient {
     }
 
     /// Adds the options of a matching subscription of the session.
-    fn add(&mut self, options: RouteOptions, message: &Outgoing) {
+    fn add(&mut self, options: RouteOptions, message: &RoutedMessage) {
         self.qos = self.qos.max(options.qos.min(message.qos));
         self.retain |= message.retain && options.retain_as_published;
         self.subscription_ids.extend(options.subscription_id);
@@ -85,7 +85,7 @@ impl Recipient {
 
     /// Returns the message as the session's queue stores it.
     #[must_use]
-    pub fn queued(&self, message: &Outgoing) -> log::QueuedMessage {
+    pub fn queued(&self, message: &RoutedMessage) -> log::QueuedMessage {
         log::QueuedMessage {
             message: Some(message.to_message()),
             qos: self.qos as u32,
@@ -101,7 +101,7 @@ impl Recipient {
 /// All subscriptions on this node.
 #[derive(Debug, Default)]
 pub struct Subscriptions {
-    tree: RwLock<TopicTree<Key, Arc<Route>>>,
+    tree: RwLock<TopicTree<RouteKey, Arc<Route>>>,
     /// Number of subscriptions whose messages go through a replicated queue.
     queued: AtomicUsize,
     /// Number of subscriptions with a share name.
@@ -191,13 +191,13 @@ impl Subscriptions {
 
     /// Converts an event into messages. A position or an alert is encoded only for subscriptions:
     /// in JSON, and in protobuf for those below `$protobuf/`.
-    pub fn wanted(&self, event: &log::Event) -> impl Iterator<Item = Outgoing> + use<> {
+    pub fn wanted(&self, event: &log::Event) -> impl Iterator<Item = RoutedMessage> + use<> {
         let body = event.body.as_ref();
         let wanted = body.map(|body| self.wanted_encodings(body));
         let wanted = wanted.unwrap_or_default();
         let plain = body.filter(|_| wanted.plain).and_then(encode);
         let in_protobuf = body.filter(|_| wanted.protobuf);
-        let in_protobuf = in_protobuf.and_then(Outgoing::event_in_protobuf);
+        let in_protobuf = in_protobuf.and_then(RoutedMessage::event_in_protobuf);
         [plain, in_protobuf].into_iter().flatten()
     }
 
@@ -225,7 +225,7 @@ impl Subscriptions {
 
     /// Whether a message must go into the log because a replicated queue needs it.
     #[must_use]
-    pub fn wants_queued(&self, message: &Outgoing) -> bool {
+    pub fn wants_queued(&self, message: &RoutedMessage) -> bool {
         if message.qos == QoS::AtMostOnce || !self.any_queued() {
             return false;
         }
@@ -240,8 +240,8 @@ impl Subscriptions {
     /// Calls `each` with every recipient of `message` in `audience`.
     pub fn recipients(
         &self,
-        message: &Outgoing,
-        source: Source,
+        message: &RoutedMessage,
+        source: MessageSource,
         audience: Audience,
         mut each: impl FnMut(Recipient),
     ) {
@@ -259,7 +259,7 @@ impl Subscriptions {
             }
             if route.filter.share().is_some() {
                 // For a message in a log, the log records the chosen members.
-                if source == Source::Direct {
+                if source == MessageSource::Direct {
                     shared.push(Arc::clone(route));
                 }
                 return;
@@ -293,7 +293,7 @@ impl Subscriptions {
     /// all its matching subscriptions.
     fn unite(
         &self,
-        message: &Outgoing,
+        message: &RoutedMessage,
         is_meant: impl Fn(&Route) -> bool,
         audience: Audience,
         plain: &mut Vec<Match>,
@@ -320,7 +320,7 @@ impl Subscriptions {
 
     /// Returns the members of each shared subscription that matches `message`.
     #[must_use]
-    pub fn groups(&self, message: &Outgoing, source: Source) -> Vec<Vec<Arc<Route>>> {
+    pub fn groups(&self, message: &RoutedMessage, source: MessageSource) -> Vec<Vec<Arc<Route>>> {
         let mut shared: Vec<Arc<Route>> = Vec::new();
         self.tree.read().for_each_match(&message.topic, |_, route| {
             if route.filter.share().is_some() && route.sees(source) {
@@ -351,7 +351,7 @@ impl Subscriptions {
 
     /// Chooses one of the `members` of a shared subscription, which must not be empty.
     #[must_use]
-    pub fn choose(&self, members: &[Arc<Route>], message: &Outgoing, turn: u64) -> Recipient {
+    pub fn choose(&self, members: &[Arc<Route>], message: &RoutedMessage, turn: u64) -> Recipient {
         let chosen = self.shared.choose(members, message, turn);
         Recipient {
             groups: vec![chosen.filter.clone()],
@@ -361,7 +361,7 @@ impl Subscriptions {
 
     /// Chooses a member for a message that is in no log, and uses this node's next turn.
     #[must_use]
-    pub fn choose_next(&self, members: &[Arc<Route>], message: &Outgoing) -> Recipient {
+    pub fn choose_next(&self, members: &[Arc<Route>], message: &RoutedMessage) -> Recipient {
         let turn = self.turns.fetch_add(1, Ordering::Relaxed);
         self.choose(members, message, turn)
     }
@@ -394,11 +394,11 @@ struct Encodings {
 }
 
 /// Converts an event into a message in its plain encoding.
-fn encode(event: &log::event::Body) -> Option<Outgoing> {
+fn encode(event: &log::event::Body) -> Option<RoutedMessage> {
     match event {
-        log::event::Body::Message(message) => Outgoing::from_message(message),
-        log::event::Body::Position(position) => Outgoing::from_position(position),
-        log::event::Body::Alert(alert) => Outgoing::from_alert(alert),
+        log::event::Body::Message(message) => RoutedMessage::from_message(message),
+        log::event::Body::Position(position) => RoutedMessage::from_position(position),
+        log::event::Body::Alert(alert) => RoutedMessage::from_alert(alert),
         log::event::Body::Returned(_) => None,
     }
 }
@@ -411,15 +411,15 @@ fn by_group(mut shared: Vec<Arc<Route>>) -> Vec<Vec<Arc<Route>>> {
     groups.map(<[_]>::to_vec).collect()
 }
 
-fn is_publisher(route: &Route, message: &Outgoing) -> bool {
+fn is_publisher(route: &Route, message: &RoutedMessage) -> bool {
     *route.session.client_id == *message.publisher.as_str()
 }
 
 /// Key of a subscription below its topic pattern: the session, and the share name. One session may
 /// subscribe to a pattern both with and without sharing.
-type Key = (usize, Option<Box<str>>);
+type RouteKey = (usize, Option<Box<str>>);
 
-fn key(session: &Arc<SessionHandle>, filter: &TopicFilter) -> Key {
+fn key(session: &Arc<SessionHandle>, filter: &TopicFilter) -> RouteKey {
     (Arc::as_ptr(session).addr(), filter.share().map(Into::into))
 }
 

@@ -9,17 +9,17 @@ use meridian_shard::log;
 use prost::Message as _;
 use tokio::sync::{mpsc, oneshot};
 
-use super::Refused;
+use super::CommandRefusal;
 use super::proposal::Publisher;
 use super::queue::Queued;
-use crate::router::Outgoing;
+use crate::router::RoutedMessage;
 use crate::session::{ConnectionId, Mail, SessionHandle};
 
 /// A publish of fixes, as it is sent to the leader.
 #[derive(Debug, Clone)]
 pub struct FixesItem {
     /// The original publish.
-    pub message: Outgoing,
+    pub message: RoutedMessage,
     /// Its exactly-once id, if it needs one.
     pub once: Option<log::Once>,
     /// Whether the leader may have received it before.
@@ -67,17 +67,17 @@ pub enum FixesWaiter {
         connection: ConnectionId,
         id: PacketId,
     },
-    Reply(oneshot::Sender<Result<(), Refused>>),
+    Reply(oneshot::Sender<Result<(), CommandRefusal>>),
     /// The sender of the next part of the message. Has the publisher, if that waits for an answer
     /// to the message.
     Part {
         publisher: Option<Publisher>,
-        done: oneshot::Sender<Result<(), Refused>>,
+        done: oneshot::Sender<Result<(), CommandRefusal>>,
     },
 }
 
 impl FixesPublish {
-    pub fn send_result(self, result: Result<(), Refused>) {
+    pub fn send_result(self, result: Result<(), CommandRefusal>) {
         match self.waiter {
             FixesWaiter::None => {}
             FixesWaiter::Reply(sender) | FixesWaiter::Part { done: sender, .. } => {
@@ -93,7 +93,7 @@ impl FixesPublish {
                 Err(refused) => {
                     // The publish is certainly in no log, unless it was sent before. The client may
                     // then be told.
-                    if refused != Refused::Unknown && !self.item.resend {
+                    if refused != CommandRefusal::Unknown && !self.item.resend {
                         session.notify(connection, Mail::Unavailable(id));
                     }
                     session.refuse(connection, ReasonCode::ServerUnavailable);

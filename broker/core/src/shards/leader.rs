@@ -25,18 +25,18 @@ use meridian_base::clock::LeaderClock;
 use meridian_base::runtime;
 
 /// Maximum time for appending an entry. After it, the outcome counts as unknown.
-const APPEND_MAX: Duration = Duration::from_secs(2);
+const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum time for which a reader waits for its replica to catch up.
-const READ_MAX: Duration = Duration::from_secs(1);
+const READ_TIMEOUT: Duration = Duration::from_secs(1);
 /// Interval at which a leader checks that it still has a majority.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A leader without answers from a majority for this long appends nothing: each attempt would
 /// lengthen a log that may be truncated.
-const MAJORITY_MAX: Duration = Duration::from_secs(2);
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(2);
 /// A leader may decide alone for this long after an answer from a majority, because no other node
 /// can become leader before, unless this one transfers its leadership. A voter that restarts within
 /// this time is not covered: openraft forgets its promise, so it may vote for another node at once.
-const LEASE: Duration = Duration::from_millis(700);
+const LEASE_LIFETIME: Duration = Duration::from_millis(700);
 
 /// Why an entry is not known to be in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -97,7 +97,7 @@ impl Leader {
         entry: Bytes,
         attachment: Option<Arc<Attachment>>,
     ) -> Result<(), AppendError> {
-        let has_majority = |ago: Duration| ago < MAJORITY_MAX;
+        let has_majority = |ago: Duration| ago < QUORUM_TIMEOUT;
         let leads = self.group.quorum_acked().is_some_and(has_majority);
         if !leads || !self.knows_time() || !self.serving.permits() {
             return Err(AppendError::NotNow);
@@ -106,7 +106,7 @@ impl Leader {
         let stamped = long_copy(entry.len(), || stamp(entry, now_ms));
         metrics::counter!("meridian_shard_entries_total").increment(1);
         let proposed = self.group.propose_with(stamped, attachment);
-        match runtime::timeout(APPEND_MAX, proposed).await {
+        match runtime::timeout(APPEND_TIMEOUT, proposed).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(ProposeError::Stopped)) => Err(AppendError::Stopped),
             Ok(Err(_)) | Err(_) => Err(AppendError::NotNow),
@@ -135,7 +135,7 @@ impl Leader {
         let request = long_copy(bytes, || Bytes::from(request.encode_to_vec()));
         let reply = self
             .transport
-            .request(leader, request, APPEND_MAX)
+            .request(leader, request, APPEND_TIMEOUT)
             .await
             .map_err(|_| AppendError::NotNow)?;
         match v1::Reply::decode(reply).map(|reply| reply.body) {
@@ -151,7 +151,7 @@ impl Leader {
 
     /// Returns the last index of the log if this node is certainly still the leader.
     pub async fn read_index(&self, leading: &Leading) -> Option<u64> {
-        if !leading.has_lease(&self.group) && self.group.linearize(READ_MAX).await.is_err() {
+        if !leading.has_lease(&self.group) && self.group.linearize(READ_TIMEOUT).await.is_err() {
             return None;
         }
         // An acknowledged entry may be committed a moment before the status shows it, but it was
@@ -169,7 +169,7 @@ impl Leader {
             None => None,
         };
         let Some(index) = index else { return false };
-        let deadline = runtime::now() + READ_MAX;
+        let deadline = runtime::now() + READ_TIMEOUT;
         while self.group.status().applied_index < index {
             if runtime::now() > deadline {
                 return false;
@@ -184,7 +184,7 @@ impl Leader {
             body: Some(v1::request::Body::ReadIndex(self.shard.to_string())),
         };
         let request = Bytes::from(request.encode_to_vec());
-        let reply = self.transport.request(leader, request, READ_MAX).await;
+        let reply = self.transport.request(leader, request, READ_TIMEOUT).await;
         match v1::Reply::decode(reply.ok()?).ok()?.body? {
             v1::reply::Body::Index(index) => Some(index),
             _ => None,
@@ -279,7 +279,7 @@ impl Leading {
             let now = i64::try_from(runtime::since(self.since).as_millis()).unwrap_or(i64::MAX);
             let ago = i64::try_from(ago.as_millis()).unwrap_or(i64::MAX);
             now.saturating_sub(ago)
-                .saturating_add(i64::try_from(LEASE.as_millis()).unwrap_or(0))
+                .saturating_add(i64::try_from(LEASE_LIFETIME.as_millis()).unwrap_or(0))
         });
         self.lease_ms.store(until, Ordering::Release);
     }
@@ -318,7 +318,7 @@ pub(crate) async fn follow(
                 follows = true;
             }
         }
-        if leads && !leading.leads() && group.linearize(APPEND_MAX).await.is_ok() {
+        if leads && !leading.leads() && group.linearize(APPEND_TIMEOUT).await.is_ok() {
             admission.lock().forget_pending();
             leading.renew(group.quorum_acked());
             leading.set(term);

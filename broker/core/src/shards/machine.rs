@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::sync::watch;
 
-use super::proposal::Refused;
+use super::proposal::CommandRefusal;
 use super::unapplied::Unapplied;
 use crate::spans;
 use meridian_base::clock::LeaderClock;
@@ -131,7 +131,7 @@ impl StateMachine for ShardMachine {
     fn restore(&mut self, reader: &StateReader) {
         let shard = self.state.lock().shard().to_owned();
         // Connections need the state meanwhile, so it is not locked while the new one is read.
-        let restored = ShardState::restore(&shard, self.catalog.clone(), &Stored(reader));
+        let restored = ShardState::restore(&shard, self.catalog.clone(), &StateSource(reader));
         let next = restored.next_of(self.run);
         let may_have_moved = restored.may_have_returned_commands();
         // The former state may be large, and is freed when it is unlocked.
@@ -140,7 +140,7 @@ impl StateMachine for ShardMachine {
         // The log may have rejected commands of a region or a device that moved away. The snapshot
         // does not say which, so their outcome is unknown.
         let publishes = if may_have_moved {
-            Err(Refused::Unknown)
+            Err(CommandRefusal::Unknown)
         } else {
             Ok(())
         };
@@ -206,7 +206,7 @@ impl StateMachine for MetaMachine {
     }
 
     fn restore(&mut self, reader: &StateReader) {
-        let restored = MetaState::restore(&Stored(reader), self.catalog.clone());
+        let restored = MetaState::restore(&StateSource(reader), self.catalog.clone());
         // The former state may have many fences, which are freed when it is unlocked.
         let _former = std::mem::replace(&mut *self.state.lock(), restored);
         self.changed.send_modify(|count| *count += 1);
@@ -238,9 +238,9 @@ impl Writes for Store<'_> {
 }
 
 /// Lets a state read from the store of the node.
-pub struct Stored<'a>(pub &'a StateReader);
+pub struct StateSource<'a>(pub &'a StateReader);
 
-impl Reads for Stored<'_> {
+impl Reads for StateSource<'_> {
     fn scan(&self, prefix: &[u8], visit: &mut dyn FnMut(&[u8], &[u8])) {
         self.0.scan(prefix, visit);
     }

@@ -49,12 +49,12 @@ pub use intake::Gate;
 pub use intake::Intake;
 pub(crate) use leader::{Leader, Leading};
 pub use machine::{EffectSink, MetaMachine, ShardMachine};
-pub use machine::{Store, Stored, decode_entry};
-pub use open::{Core, Shared};
+pub use machine::{StateSource, Store, decode_entry};
+pub use open::{Core, ShardContext};
 pub(crate) use pipeline::ENTRY_FIXES_MAX;
-pub use proposal::Refused;
+pub use proposal::CommandRefusal;
 pub use proposal::{Proposal, Publisher, Waiter};
-use queue::Queue;
+use queue::CommandQueue;
 pub(crate) use queue::Queued;
 pub use redirect::{Redirected, Redirects};
 pub use retained_quota::RetainedQuota;
@@ -69,9 +69,9 @@ use crate::router::{CurrentMap, SHARDS_MAX, ShardIndex, ShardMap};
 use meridian_base::runtime;
 
 /// Maximum wait for an answer. After it, the outcome of the command counts as unknown.
-const PATIENCE: Duration = Duration::from_secs(30);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum wait for room among the commands of a shard. After it, the command is refused.
-const ROOM_PATIENCE: Duration = Duration::from_secs(5);
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval between two checks for a leader.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -106,8 +106,8 @@ pub struct Shard {
     /// The decisions that this node may take as its leader.
     pub leading: Arc<Leading>,
     pub(crate) reader: StateReader,
-    pub(crate) proposals: Queue<Box<Proposal>>,
-    pub(crate) fixes: Queue<Box<FixesPublish>>,
+    pub(crate) proposals: CommandQueue<Box<Proposal>>,
+    pub(crate) fixes: CommandQueue<Box<FixesPublish>>,
     /// The publishes in `fixes`, and those taken from there whose outcome is unknown.
     pub(crate) fixes_under_way: Mutex<DeviceCounts>,
     /// Number of publishes ever put into `fixes`, and how many of them have a known outcome.
@@ -125,11 +125,11 @@ impl Shard {
     }
 
     /// Waits until this replica has applied everything that was acknowledged on any node. Gives up
-    /// after `patience`, for example without a leader. Returns whether it has caught up.
-    pub async fn catch_up(&self, patience: Duration) -> bool {
+    /// after `timeout`, for example without a leader. Returns whether it has caught up.
+    pub async fn catch_up(&self, timeout: Duration) -> bool {
         let begun = runtime::now();
         while !self.leader.catch_up(&self.leading).await {
-            if runtime::since(begun) >= patience {
+            if runtime::since(begun) >= timeout {
                 return false;
             }
             runtime::sleep(POLL_INTERVAL).await;
@@ -137,12 +137,12 @@ impl Shard {
         true
     }
 
-    /// Waits until the entry `index` is applied here, for at most `patience`. Returns whether it
+    /// Waits until the entry `index` is applied here, for at most `timeout`. Returns whether it
     /// is.
-    pub async fn has_applied(&self, index: u64, patience: Duration) -> bool {
+    pub async fn has_applied(&self, index: u64, timeout: Duration) -> bool {
         let begun = runtime::now();
         while self.group.status().applied_index < index {
-            if runtime::since(begun) >= patience {
+            if runtime::since(begun) >= timeout {
                 return false;
             }
             runtime::sleep(Duration::from_millis(1)).await;
@@ -153,8 +153,8 @@ impl Shard {
     /// Proposes a command and waits until it is applied here.
     ///
     /// # Errors
-    /// [`Refused`].
-    pub async fn propose(&self, command: log::command::Body) -> Result<Reply, Refused> {
+    /// [`CommandRefusal`].
+    pub async fn propose(&self, command: log::command::Body) -> Result<Reply, CommandRefusal> {
         self.propose_from(None, command).await
     }
 
@@ -164,9 +164,9 @@ impl Shard {
         &self,
         connection: Option<log::Connection>,
         command: log::command::Body,
-    ) -> Result<Reply, Refused> {
+    ) -> Result<Reply, CommandRefusal> {
         if !self.gate.takes_commands() {
-            return Err(Refused::Unavailable);
+            return Err(CommandRefusal::Unavailable);
         }
         let (sender, receiver) = oneshot::channel();
         self.submit_with(Box::new(Proposal {
@@ -175,21 +175,24 @@ impl Shard {
             waiter: Waiter::Reply(sender),
         }))
         .await;
-        match runtime::timeout(PATIENCE, receiver).await {
+        match runtime::timeout(COMMAND_TIMEOUT, receiver).await {
             Ok(Ok(reply)) => reply,
-            Ok(Err(_)) => Err(Refused::Unavailable),
-            Err(_) => Err(Refused::Unknown),
+            Ok(Err(_)) => Err(CommandRefusal::Unavailable),
+            Err(_) => Err(CommandRefusal::Unknown),
         }
     }
 
     /// Appends an entry that other shards get, too, if this node leads. The entry has no origin, so
     /// its commands must do no harm if they are applied twice.
-    pub(crate) async fn propose_attached(&self, entry: Arc<Attachment>) -> Result<(), Refused> {
+    pub(crate) async fn propose_attached(
+        &self,
+        entry: Arc<Attachment>,
+    ) -> Result<(), CommandRefusal> {
         if !self.gate.takes_commands() {
-            return Err(Refused::Unavailable);
+            return Err(CommandRefusal::Unavailable);
         }
         let appended = self.leader.append_with(Bytes::new(), Some(entry)).await;
-        appended.map_err(|_| Refused::Unknown)
+        appended.map_err(|_| CommandRefusal::Unknown)
     }
 
     /// Proposes a command without waiting for its outcome.
@@ -213,7 +216,7 @@ impl Shard {
     /// command is refused and this returns false.
     pub async fn submit_with(&self, proposal: Box<Proposal>) -> bool {
         let bytes = proposal.command.encoded_len();
-        match runtime::timeout(ROOM_PATIENCE, self.proposals.reserve(bytes)).await {
+        match runtime::timeout(QUEUE_TIMEOUT, self.proposals.reserve(bytes)).await {
             Ok(Some(place)) => {
                 place.send(proposal);
                 true
@@ -221,7 +224,7 @@ impl Shard {
             // The waiter's channel closes with the proposal.
             Ok(None) => false,
             Err(_) => {
-                let refused = Err(Refused::Unavailable);
+                let refused = Err(CommandRefusal::Unavailable);
                 proposal.waiter.answer(refused, &self.admission);
                 false
             }
@@ -247,14 +250,14 @@ impl Shard {
         // Copied, so that the waiting message does not keep the whole receive buffer alive.
         fixes.item.message = fixes.item.message.detach();
         let bytes = fixes.item.bytes();
-        match runtime::timeout(ROOM_PATIENCE, self.fixes.reserve(bytes)).await {
+        match runtime::timeout(QUEUE_TIMEOUT, self.fixes.reserve(bytes)).await {
             Ok(Some(place)) => {
                 self.fixes_under_way.lock().add(&fixes.device);
                 self.fixes_submitted.fetch_add(1, Ordering::AcqRel);
                 place.send(fixes);
             }
             Ok(None) => {}
-            Err(_) => fixes.send_result(Err(Refused::Unavailable)),
+            Err(_) => fixes.send_result(Err(CommandRefusal::Unavailable)),
         }
     }
 
@@ -271,8 +274,8 @@ impl Shard {
     /// certainly never will be.
     ///
     /// # Errors
-    /// [`Refused`] if some may still be in flight.
-    pub async fn drained(&self) -> Result<(), Refused> {
+    /// [`CommandRefusal`] if some may still be in flight.
+    pub async fn drained(&self) -> Result<(), CommandRefusal> {
         // Fixes come first: if this node leads the shard, they become commands.
         let upto = self.fixes_submitted.load(Ordering::Acquire);
         while self.fixes_done.load(Ordering::Acquire) < upto && !self.is_removed() {
@@ -356,7 +359,7 @@ impl Shards {
         drop(map);
         let mut changed = self.current_map.watch();
         let freed = async { while self.map().holds(topic) && changed.changed().await.is_ok() {} };
-        let _held_too_long = runtime::timeout(ROOM_PATIENCE, freed).await;
+        let _held_too_long = runtime::timeout(QUEUE_TIMEOUT, freed).await;
         self.map()
     }
 

@@ -24,7 +24,7 @@ use meridian_base::clock::{Clocks, LeaderClock};
 use meridian_base::runtime::{self, Task};
 
 /// The values that the shards of a node share while they are opened.
-pub struct Shared {
+pub struct ShardContext {
     pub clocks: Arc<Clocks>,
     /// This run of this node.
     pub run: NodeRun,
@@ -54,7 +54,7 @@ pub struct Core {
 }
 
 impl Core {
-    fn new(name: &str, shared: &Shared) -> Self {
+    fn new(name: &str, shared: &ShardContext) -> Self {
         // The machine's `restore` loads the state.
         let nothing = meridian_shard::MemoryStore::default();
         let state = ShardState::restore(name, shared.catalog.clone(), &nothing);
@@ -72,7 +72,7 @@ impl Core {
     }
 }
 
-impl Shared {
+impl ShardContext {
     /// Opens the shard and starts to process its log. `effects` creates the receiver of the effects
     /// of its log.
     pub(crate) async fn open_shard(

@@ -23,7 +23,7 @@ use prost::Message as _;
 use tokio::sync::{mpsc, watch};
 
 pub(crate) use incoming::ENTRY_FIXES_MAX;
-use incoming::Incoming;
+use incoming::IncomingCommands;
 pub(super) use incoming::{QUEUE_BYTES_MAX, QUEUE_MAX};
 
 use super::leader::{AppendError, Leader};
@@ -38,8 +38,8 @@ use meridian_base::telemetry;
 /// this node.
 const UNAPPLIED_MAX: usize = 4 * QUEUE_MAX;
 /// Delay between two attempts: initial and maximum value.
-const RETRY_MIN: Duration = Duration::from_millis(10);
-const RETRY_MAX: Duration = Duration::from_millis(200);
+const RETRY_DELAY_MIN: Duration = Duration::from_millis(10);
+const RETRY_DELAY_MAX: Duration = Duration::from_millis(200);
 /// Interval between two checks for publishers that have waited too long.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -51,7 +51,7 @@ pub(crate) async fn run(
     queue: mpsc::Receiver<Queued<Box<Proposal>>>,
 ) {
     let publish_commit = telemetry::publish_commit();
-    let mut incoming = Incoming::new(queue);
+    let mut incoming = IncomingCommands::new(queue);
     let mut first = 1;
     let mut applied = unapplied.watch();
     while incoming.wait(&unapplied).await {
@@ -113,11 +113,11 @@ async fn put(
     leader: &Leader,
     unapplied: &Unapplied,
     applied: &mut watch::Receiver<u64>,
-    incoming: &mut Incoming,
+    incoming: &mut IncomingCommands,
     entry: &Bytes,
     upto: u64,
 ) -> bool {
-    let mut pause = RETRY_MIN;
+    let mut pause = RETRY_DELAY_MIN;
     loop {
         // The leader may have failed without an answer: a new leader is asked at once.
         let appended = {
@@ -146,8 +146,8 @@ async fn put(
         tokio::select! {
             biased;
             reached = applied.wait_for(|next| *next >= upto) => return reached.is_ok(),
-            () = leader.changed() => pause = RETRY_MIN,
-            () = runtime::sleep(pause) => pause = (pause * 2).min(RETRY_MAX),
+            () = leader.changed() => pause = RETRY_DELAY_MIN,
+            () = runtime::sleep(pause) => pause = (pause * 2).min(RETRY_DELAY_MAX),
         }
     }
 }

@@ -14,7 +14,7 @@ use crate::session::{ConnectionId, Mail, SessionHandle};
 
 /// Time after which publishers get an error: that nothing was done, if their commands were not sent
 /// yet, or that the outcome is unknown. They then reconnect and send the messages again.
-pub(super) const PUBLISHER_PATIENCE: Duration = Duration::from_secs(4);
+pub(super) const PUBLISH_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// A connection of this node, with its session's mailbox.
 pub type Publisher = (Arc<SessionHandle>, ConnectionId);
@@ -32,7 +32,7 @@ pub struct Proposal {
 pub enum Waiter {
     /// The outcome is not reported.
     None,
-    Reply(oneshot::Sender<Result<Reply, Refused>>),
+    Reply(oneshot::Sender<Result<Reply, CommandRefusal>>),
     /// The publisher's connection, by its mailbox. If the publish contains fixes, the admission of
     /// the device is told, too.
     Publisher {
@@ -63,7 +63,7 @@ pub enum Waiter {
         device: String,
         /// The connection of this node that sent them, if it waits for the outcome.
         publisher: Option<Publisher>,
-        done: oneshot::Sender<Result<Reply, Refused>>,
+        done: oneshot::Sender<Result<Reply, CommandRefusal>>,
     },
     /// Devices whose `last seen` times are in the command.
     Seen(Vec<String>),
@@ -71,7 +71,7 @@ pub enum Waiter {
 
 /// Why a command was not applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Refused {
+pub enum CommandRefusal {
     /// The command was certainly not applied, and can be tried again.
     #[error("the shard is not available")]
     Unavailable,
@@ -101,7 +101,7 @@ impl Waiter {
     }
 
     /// Answers the waiter, once the command is applied or certainly never will be.
-    pub fn answer(self, reply: Result<Reply, Refused>, admission: &Mutex<Admission>) {
+    pub fn answer(self, reply: Result<Reply, CommandRefusal>, admission: &Mutex<Admission>) {
         // Must come before the device counts as settled. Other publishes of the device may wait for
         // that, and must not be sent if this one was refused. A publish without a packet identifier
         // expects no answer.
@@ -126,7 +126,7 @@ impl Waiter {
         self.send_reply(reply);
     }
 
-    pub(super) fn send_reply(self, reply: Result<Reply, Refused>) {
+    pub(super) fn send_reply(self, reply: Result<Reply, CommandRefusal>) {
         match self {
             Waiter::None | Waiter::Seen(_) => {}
             Waiter::Reply(sender) | Waiter::Fixes { done: sender, .. } => {
@@ -155,7 +155,7 @@ impl Waiter {
                     Err(refused) => {
                         // A publish that may still be committed gets no negative acknowledgement:
                         // the client sends it again after the connection has closed.
-                        if refused != Refused::Unknown && !resend {
+                        if refused != CommandRefusal::Unknown && !resend {
                             session.notify(connection, Mail::Unavailable(id));
                         }
                         session.refuse(connection, ReasonCode::ServerUnavailable);

@@ -14,7 +14,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use meridian_base::runtime;
 
 /// The sending side of the queue.
-pub(crate) struct Queue<T> {
+pub(crate) struct CommandQueue<T> {
     sender: mpsc::Sender<Queued<T>>,
     room: Arc<Semaphore>,
     bytes_max: u32,
@@ -29,15 +29,18 @@ pub struct Queued<T> {
 }
 
 /// Reserved room for one element.
-pub(crate) struct Place<'a, T> {
+pub(crate) struct QueueSlot<'a, T> {
     slot: mpsc::Permit<'a, Queued<T>>,
     room: OwnedSemaphorePermit,
 }
 
 /// Creates a queue with a limit for the number of elements and for their bytes.
-pub(crate) fn queue<T>(count_max: usize, bytes_max: u32) -> (Queue<T>, mpsc::Receiver<Queued<T>>) {
+pub(crate) fn queue<T>(
+    count_max: usize,
+    bytes_max: u32,
+) -> (CommandQueue<T>, mpsc::Receiver<Queued<T>>) {
     let (sender, receiver) = mpsc::channel(count_max);
-    let queue = Queue {
+    let queue = CommandQueue {
         sender,
         room: Arc::new(Semaphore::new(bytes_max as usize)),
         bytes_max,
@@ -45,7 +48,7 @@ pub(crate) fn queue<T>(count_max: usize, bytes_max: u32) -> (Queue<T>, mpsc::Rec
     (queue, receiver)
 }
 
-impl<T> Queue<T> {
+impl<T> CommandQueue<T> {
     /// An element that is larger than the whole queue takes all of its room.
     fn weight(&self, bytes: usize) -> u32 {
         u32::try_from(bytes).map_or(self.bytes_max, |bytes| bytes.min(self.bytes_max))
@@ -66,15 +69,15 @@ impl<T> Queue<T> {
     }
 
     /// Waits for room, in order of arrival. Returns `None` if the node stops.
-    pub(crate) async fn reserve(&self, bytes: usize) -> Option<Place<'_, T>> {
+    pub(crate) async fn reserve(&self, bytes: usize) -> Option<QueueSlot<'_, T>> {
         let room = Arc::clone(&self.room).acquire_many_owned(self.weight(bytes));
         let room = room.await.ok()?;
         let slot = self.sender.reserve().await.ok()?;
-        Some(Place { slot, room })
+        Some(QueueSlot { slot, room })
     }
 }
 
-impl<T> Place<'_, T> {
+impl<T> QueueSlot<'_, T> {
     /// Adds the element.
     pub(crate) fn send(self, element: T) {
         self.slot.send(Queued::new(element, self.room));

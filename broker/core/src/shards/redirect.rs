@@ -18,7 +18,7 @@ use tokio::sync::mpsc;
 
 use super::device_counts::DeviceCounts;
 use super::fixes_queue::FixesPublish;
-use super::proposal::{Refused, Waiter};
+use super::proposal::{CommandRefusal, Waiter};
 use meridian_base::runtime;
 
 /// Maximum number of waiting publishes.
@@ -108,8 +108,10 @@ impl Redirects {
 impl Redirected {
     pub(crate) fn refuse(self, admission: &Mutex<Admission>) {
         match self {
-            Redirected::Command(_, waiter) => waiter.answer(Err(Refused::Unavailable), admission),
-            Redirected::Fixes(fixes) => fixes.send_result(Err(Refused::Unavailable)),
+            Redirected::Command(_, waiter) => {
+                waiter.answer(Err(CommandRefusal::Unavailable), admission)
+            }
+            Redirected::Fixes(fixes) => fixes.send_result(Err(CommandRefusal::Unavailable)),
         }
     }
 

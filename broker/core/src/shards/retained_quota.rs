@@ -15,7 +15,7 @@ use meridian_mqtt::text::Text;
 use parking_lot::Mutex;
 
 use super::Shards;
-use crate::router::Outgoing;
+use crate::router::RoutedMessage;
 use crate::session::PerUser;
 use meridian_base::memory::Memory;
 
@@ -53,7 +53,7 @@ impl RetainedQuota {
     /// clears the topic, or if it replaces a message of the same user.
     pub fn reserve(
         &self,
-        message: &Outgoing,
+        message: &RoutedMessage,
         shards: &Shards,
     ) -> Result<Option<Box<Reserved>>, OverQuota> {
         if !message.retain || message.payload.is_empty() {

@@ -55,7 +55,7 @@ impl EventLimits {
 
 /// State of the quota for unread events.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-enum Alarm {
+enum QuotaAlarm {
     #[default]
     None,
     /// Events that a sink has not read will soon be dropped.
@@ -82,7 +82,7 @@ pub(super) struct Retention {
     checked_at: Option<Instant>,
     /// Offset below which all events may be dropped, according to the last check.
     keep_from: u64,
-    alarm: Alarm,
+    alarm: QuotaAlarm,
     /// Dropped unread events below this offset are already counted.
     counted: u64,
 }
@@ -95,7 +95,7 @@ impl Retention {
             weight: None,
             checked_at: None,
             keep_from: 0,
-            alarm: Alarm::None,
+            alarm: QuotaAlarm::None,
             counted: 0,
         }
     }
@@ -147,7 +147,7 @@ impl Retention {
     pub(super) fn leave(&mut self, shard: &Shard) {
         self.checked_at = None;
         self.keep_from = 0;
-        self.report_alarm(shard, Alarm::None);
+        self.report_alarm(shard, QuotaAlarm::None);
     }
 
     fn check(
@@ -156,7 +156,7 @@ impl Retention {
         unread: u64,
         (first, next): (u64, u64),
         now_ms: i64,
-    ) -> io::Result<Alarm> {
+    ) -> io::Result<QuotaAlarm> {
         let weigh = |offset: u64| {
             let events = shard.events(Offset(offset), 1)?;
             let weight =
@@ -181,17 +181,17 @@ impl Retention {
         };
         self.keep_from = keep_from(limits, unread, next, now_ms, weigh)?;
         if self.keep_from > unread {
-            return Ok(Alarm::Over);
+            return Ok(QuotaAlarm::Over);
         }
         let near = keep_from(limits.percent(ALARM_PERCENT), unread, next, now_ms, weigh)?;
         Ok(if near > unread {
-            Alarm::Near
+            QuotaAlarm::Near
         } else {
-            Alarm::None
+            QuotaAlarm::None
         })
     }
 
-    fn report_alarm(&mut self, shard: &Shard, alarm: Alarm) {
+    fn report_alarm(&mut self, shard: &Shard, alarm: QuotaAlarm) {
         metrics::gauge!("meridian_events_unread_alarm", "shard" => shard.name.clone())
             .set(f64::from(alarm as u8));
         // Without a first value of 0, `increase()` does not see the first count.

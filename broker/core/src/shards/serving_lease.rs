@@ -11,10 +11,10 @@ use meridian_base::runtime;
 
 /// See the module. It is not required at first.
 #[derive(Debug, Default)]
-pub struct ServingLease(Mutex<State>);
+pub struct ServingLease(Mutex<LeaseState>);
 
 #[derive(Debug, Default)]
-struct State {
+struct LeaseState {
     is_required: bool,
     until: Option<Instant>,
 }

@@ -21,12 +21,12 @@ const BYTES_MAX: usize = 16 << 20;
 /// The newest events of a shard.
 #[derive(Debug)]
 pub struct EventTail {
-    events: Mutex<Kept>,
+    events: Mutex<TailEvents>,
     head: watch::Sender<Offset>,
 }
 
 #[derive(Debug, Default)]
-struct Kept {
+struct TailEvents {
     events: VecDeque<(Offset, Arc<log::Event>)>,
     bytes: usize,
 }

@@ -9,23 +9,23 @@ use meridian_shard::{Admission, Applied, Reply};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::proposal::{PUBLISHER_PATIENCE, Refused, Waiter};
+use super::proposal::{CommandRefusal, PUBLISH_TIMEOUT, Waiter};
 use super::redirect::Redirects;
 use meridian_base::runtime;
 
 /// A log that has applied nothing for this long counts as stalled.
-const STANDSTILL: Duration = Duration::from_secs(1);
+const STALL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The waiters for this node's commands to one shard.
 pub(crate) struct Unapplied {
-    waiting: Mutex<Waiting>,
+    waiting: Mutex<WaitingCommands>,
     /// The number of the first command that is not applied here.
     next: watch::Sender<u64>,
     admission: Arc<Mutex<Admission>>,
     redirects: Redirects,
 }
 
-struct Waiting {
+struct WaitingCommands {
     /// The number of the command that the first of `waiters` waits for.
     first: u64,
     /// The waiters in order, each with the arrival time of its command.
@@ -37,7 +37,7 @@ struct Waiting {
 impl Unapplied {
     pub(crate) fn new(admission: Arc<Mutex<Admission>>, redirects: Redirects) -> Self {
         Unapplied {
-            waiting: Mutex::new(Waiting {
+            waiting: Mutex::new(WaitingCommands {
                 first: 1,
                 waiters: VecDeque::new(),
                 answered: runtime::now(),
@@ -78,7 +78,7 @@ impl Unapplied {
 
     /// Answers the waiters of commands below `upto`. They were applied, but a snapshot replaced
     /// their replies. `publishes` is the answer for publishers.
-    pub(crate) fn passed(&self, upto: u64, publishes: Result<(), Refused>) {
+    pub(crate) fn passed(&self, upto: u64, publishes: Result<(), CommandRefusal>) {
         loop {
             let waiter = {
                 let mut waiting = self.waiting.lock();
@@ -99,7 +99,7 @@ impl Unapplied {
                 Waiter::Releaser { .. } | Waiter::Receiver { .. } => {
                     waiter.answer(Ok(Reply::Done), &self.admission);
                 }
-                _ => waiter.answer(Err(Refused::Unknown), &self.admission),
+                _ => waiter.answer(Err(CommandRefusal::Unknown), &self.admission),
             }
         }
         self.next.send_if_modified(|next| {
@@ -133,11 +133,11 @@ impl Unapplied {
             let mut waiting = self.waiting.lock();
             let now = runtime::now();
             // A log that is slow but makes progress does not count as stalled.
-            if now.saturating_duration_since(waiting.answered) < STANDSTILL {
+            if now.saturating_duration_since(waiting.answered) < STALL_TIMEOUT {
                 return;
             }
             let is_late =
-                |since: &Instant| now.saturating_duration_since(*since) >= PUBLISHER_PATIENCE;
+                |since: &Instant| now.saturating_duration_since(*since) >= PUBLISH_TIMEOUT;
             let give_up = |(_, waiter): &mut (Instant, Waiter)| {
                 let stays = match waiter {
                     Waiter::Publisher { device, .. } => device
@@ -155,7 +155,7 @@ impl Unapplied {
             late.filter_map(give_up).collect()
         };
         for waiter in given_up {
-            waiter.send_reply(Err(Refused::Unknown));
+            waiter.send_reply(Err(CommandRefusal::Unknown));
         }
     }
 }
@@ -174,12 +174,12 @@ mod tests {
         let before = |time: Duration| now.checked_sub(time).expect("a machine that runs");
         let waiter = |session, id| publication(session, id, id as u16, false).waiter;
         unapplied.add(vec![
-            (before(PUBLISHER_PATIENCE), waiter(&late, 1)),
+            (before(PUBLISH_TIMEOUT), waiter(&late, 1)),
             (now, waiter(&other, 2)),
         ]);
         unapplied.give_up_on_publishers();
         assert_eq!(refusals(&late, 1), (vec![], false), "it goes on");
-        unapplied.waiting.lock().answered = before(STANDSTILL);
+        unapplied.waiting.lock().answered = before(STALL_TIMEOUT);
         unapplied.give_up_on_publishers();
         assert_eq!(refusals(&late, 1), (vec![], true), "it may be in the log");
         assert_eq!(refusals(&other, 2), (vec![], false));

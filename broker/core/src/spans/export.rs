@@ -26,17 +26,17 @@ use meridian_base::request_headers::RequestHeader;
 /// Maximum number of spans in one request.
 const BATCH_MAX: usize = 1024;
 /// How long the first span of a request waits for others.
-const GATHER: Duration = Duration::from_millis(500);
+const BATCH_DELAY: Duration = Duration::from_millis(500);
 /// Time limit for a request.
-const SEND_MAX: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Largest answer that is read, bytes.
 const ANSWER_BYTES_MAX: u64 = 64 << 10;
 /// Pause after the first failure. It doubles with each further one.
-const RETRY_MIN: Duration = Duration::from_secs(1);
+const RETRY_DELAY_MIN: Duration = Duration::from_secs(1);
 /// Longest pause, unless the receiver asks for a longer one.
-const RETRY_MAX: Duration = Duration::from_secs(30);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(30);
 /// How long a request is repeated.
-const REPEATED_MAX: Duration = Duration::from_secs(300);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(300);
 /// Failed requests that are logged each second, at most.
 const LOGGED_PER_S: u32 = 1;
 
@@ -50,7 +50,7 @@ pub(super) struct Exporter {
 }
 
 /// The result of a request.
-enum Outcome {
+enum ExportOutcome {
     Taken,
     /// The receiver will never take this number of the spans, for this reason.
     Rejected(usize, String),
@@ -72,7 +72,7 @@ impl Exporter {
         Ok(Exporter {
             target: receiver.clone(),
             headers: headers.to_vec(),
-            agent: receiver.agent(SEND_MAX, 1)?,
+            agent: receiver.agent(REQUEST_TIMEOUT, 1)?,
             resource: Resource {
                 attributes: attributes.into_iter().map(attribute).collect(),
                 ..Resource::default()
@@ -102,7 +102,7 @@ impl Exporter {
     }
 
     /// Sends one request, which has `count` spans. Blocks.
-    fn send(&self, body: &[u8], count: usize) -> Outcome {
+    fn send(&self, body: &[u8], count: usize) -> ExportOutcome {
         let request = self.agent.post(self.target.url());
         let mut request = request.header(header::CONTENT_TYPE, "application/x-protobuf");
         for (name, value) in &self.headers {
@@ -110,15 +110,18 @@ impl Exporter {
         }
         let mut answer = match request.send(body) {
             Ok(answer) => answer,
-            Err(error) => return Outcome::Later(Duration::ZERO, error.to_string()),
+            Err(error) => return ExportOutcome::Later(Duration::ZERO, error.to_string()),
         };
         let status = format!("the receiver answered {}", answer.status());
         match answer.status().as_u16() {
             200..300 => {}
             429 | 502 | 503 | 504 => {
-                return Outcome::Later(retry_after(answer.headers(), SystemTime::now()), status);
+                return ExportOutcome::Later(
+                    retry_after(answer.headers(), SystemTime::now()),
+                    status,
+                );
             }
-            _ => return Outcome::Rejected(count, status),
+            _ => return ExportOutcome::Rejected(count, status),
         }
         // The status counts if the body cannot be read: some receivers answer with JSON.
         let body = answer.body_mut().with_config().limit(ANSWER_BYTES_MAX);
@@ -127,36 +130,36 @@ impl Exporter {
         match answer.and_then(|answer| answer.partial_success) {
             Some(partial) if partial.rejected_spans > 0 => {
                 let rejected = usize::try_from(partial.rejected_spans).unwrap_or(count);
-                Outcome::Rejected(
+                ExportOutcome::Rejected(
                     rejected.min(count),
                     format!("{status}{}", reason(&partial.error_message)),
                 )
             }
-            _ => Outcome::Taken,
+            _ => ExportOutcome::Taken,
         }
     }
 
-    /// Sends `spans` until the receiver takes or rejects them, or for [`REPEATED_MAX`].
+    /// Sends `spans` until the receiver takes or rejects them, or for [`RETRY_TIMEOUT`].
     async fn export(self: &Arc<Self>, spans: Vec<Span>) {
         let (count, begun) = (spans.len(), Instant::now());
         let body: Arc<[u8]> = self.encode(spans).into();
-        let mut retry = RETRY_MIN;
+        let mut retry = RETRY_DELAY_MIN;
         loop {
             let (exporter, body) = (Arc::clone(self), Arc::clone(&body));
             let sent = tokio::task::spawn_blocking(move || exporter.send(&body, count)).await;
-            match sent.unwrap_or_else(|error| Outcome::Rejected(count, error.to_string())) {
-                Outcome::Taken => return,
-                Outcome::Rejected(count, failure) => return self.give_up(count, &failure),
-                Outcome::Later(asked, failure) => {
+            match sent.unwrap_or_else(|error| ExportOutcome::Rejected(count, error.to_string())) {
+                ExportOutcome::Taken => return,
+                ExportOutcome::Rejected(count, failure) => return self.give_up(count, &failure),
+                ExportOutcome::Later(asked, failure) => {
                     let pause = asked.max(jittered(retry));
-                    if begun.elapsed() + pause > REPEATED_MAX {
+                    if begun.elapsed() + pause > RETRY_TIMEOUT {
                         self.give_up(count, &failure);
                         // The pause holds for the next request, too.
                         return tokio::time::sleep(pause).await;
                     }
                     self.log(&failure, "trying again");
                     tokio::time::sleep(pause).await;
-                    retry = (2 * retry).min(RETRY_MAX);
+                    retry = (2 * retry).min(RETRY_DELAY_MAX);
                 }
             }
         }
@@ -197,7 +200,7 @@ pub(super) async fn run(exporter: Exporter, mut spans: mpsc::Receiver<Span>) {
     let exporter = Arc::new(exporter);
     let mut batch = Vec::new();
     while spans.recv_many(&mut batch, BATCH_MAX).await > 0 {
-        tokio::time::sleep(GATHER).await;
+        tokio::time::sleep(BATCH_DELAY).await;
         while batch.len() < BATCH_MAX
             && let Ok(span) = spans.try_recv()
         {

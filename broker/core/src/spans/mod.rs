@@ -23,11 +23,11 @@ use opentelemetry_proto::tonic::trace::v1::span::SpanKind;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
-use crate::router::Outgoing;
+use crate::router::RoutedMessage;
 use events::TracedEvents;
 use meridian_base::request_headers::RequestHeader;
 use meridian_base::runtime;
-use trace::{Publication, Trace};
+use trace::{PublicationTrace, TracedPublication};
 
 /// Receipt of a publication from its client: the span to which all others of the broker belong.
 pub const RECEIVE: &str = "receive";
@@ -91,11 +91,11 @@ pub fn begin() -> Option<Instant> {
 }
 
 /// Ends the span `name` of this publication, if it is traced.
-pub fn end(begun: Option<Instant>, name: &'static str, message: &Outgoing) {
+pub fn end(begun: Option<Instant>, name: &'static str, message: &RoutedMessage) {
     let (Some(spans), Some(begun)) = (SPANS.get(), begun) else {
         return;
     };
-    if let Some(trace) = spans.trace(&Publication::from(message)) {
+    if let Some(trace) = spans.trace(&TracedPublication::from(message)) {
         let topic = ("messaging.destination.name", message.topic.to_string());
         let client = ("messaging.client.id", message.publisher.to_string());
         spans.record(&trace, name, begun, vec![topic, client]);
@@ -104,7 +104,7 @@ pub fn end(begun: Option<Instant>, name: &'static str, message: &Outgoing) {
 
 /// The traced publications of a log entry that is being proposed.
 pub(crate) struct Proposed {
-    traces: Vec<Trace>,
+    traces: Vec<PublicationTrace>,
     since: Instant,
 }
 
@@ -120,7 +120,7 @@ pub(crate) fn proposed<'a>(
             Some(log::command::Body::Fixes(fixes)) => fixes.raw.as_ref(),
             _ => None,
         };
-        let trace = message.and_then(|message| spans.trace(&Publication::from(message)));
+        let trace = message.and_then(|message| spans.trace(&TracedPublication::from(message)));
         if let Some(trace) = trace {
             spans.record(&trace, PROPOSE, arrived, Vec::new());
             traces.push(trace);
@@ -146,14 +146,14 @@ impl Proposed {
 /// the positions and alerts that follow a message belong to its trace.
 pub(crate) fn applied(begun: Instant, shard: &str, effects: &[Effect]) {
     let Some(spans) = SPANS.get() else { return };
-    let mut current: Option<(Trace, i64)> = None;
+    let mut current: Option<(PublicationTrace, i64)> = None;
     for effect in effects {
         let Effect::Event { offset, event } = effect else {
             continue;
         };
         let received_ms = match &event.body {
             Some(log::event::Body::Message(message)) => {
-                let trace = spans.trace(&Publication::from(message));
+                let trace = spans.trace(&TracedPublication::from(message));
                 current = trace.map(|trace| (trace, message.received_ms));
                 if let Some(trace) = &trace {
                     let event = ("meridian.event", event_id(shard, offset.0));
@@ -190,7 +190,7 @@ pub fn written<'a>(begun: Instant, sink: &str, events: impl Iterator<Item = (&'a
 }
 
 impl Spans {
-    fn trace(&self, publication: &Publication<'_>) -> Option<Trace> {
+    fn trace(&self, publication: &TracedPublication<'_>) -> Option<PublicationTrace> {
         publication.trace(self.ratio)
     }
 
@@ -211,7 +211,7 @@ impl Spans {
     /// Queues a span that ends now.
     fn record(
         &self,
-        trace: &Trace,
+        trace: &PublicationTrace,
         name: &'static str,
         begun: Instant,
         attributes: Vec<(&'static str, String)>,

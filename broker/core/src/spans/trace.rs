@@ -3,7 +3,7 @@
 use meridian_shard::log;
 use ring::digest;
 
-use crate::router::Outgoing;
+use crate::router::RoutedMessage;
 
 /// The user property of MQTT 5.0 with the trace of the client (W3C Trace Context §3.2).
 const TRACEPARENT: &str = "traceparent";
@@ -12,7 +12,7 @@ const PAYLOAD_BYTES: usize = 256;
 
 /// See the module.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Trace {
+pub(super) struct PublicationTrace {
     pub(super) id: [u8; 16],
     /// The span of the receipt.
     pub(super) root: [u8; 8],
@@ -22,7 +22,7 @@ pub(super) struct Trace {
 
 /// The parts of a publication that all nodes know.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Publication<'a> {
+pub(super) struct TracedPublication<'a> {
     topic: &'a str,
     /// Empty for messages of the broker itself.
     publisher: &'a str,
@@ -31,14 +31,14 @@ pub(super) struct Publication<'a> {
     traceparent: Option<&'a str>,
 }
 
-impl<'a> From<&'a Outgoing> for Publication<'a> {
-    fn from(message: &'a Outgoing) -> Self {
+impl<'a> From<&'a RoutedMessage> for TracedPublication<'a> {
+    fn from(message: &'a RoutedMessage) -> Self {
         let properties = message.properties.0.as_deref();
         let mut user = properties
             .into_iter()
             .flat_map(|properties| &properties.user);
         let traceparent = user.find(|(name, _)| name.as_str() == TRACEPARENT);
-        Publication {
+        TracedPublication {
             topic: message.topic.as_str(),
             publisher: message.publisher.as_str(),
             received_ms: message.received_ms,
@@ -48,11 +48,11 @@ impl<'a> From<&'a Outgoing> for Publication<'a> {
     }
 }
 
-impl<'a> From<&'a log::Message> for Publication<'a> {
+impl<'a> From<&'a log::Message> for TracedPublication<'a> {
     fn from(message: &'a log::Message) -> Self {
         let mut user = message.user.iter();
         let traceparent = user.find(|property| property.name == TRACEPARENT);
-        Publication {
+        TracedPublication {
             topic: &message.topic,
             publisher: &message.publisher,
             received_ms: message.received_ms,
@@ -62,10 +62,10 @@ impl<'a> From<&'a log::Message> for Publication<'a> {
     }
 }
 
-impl Publication<'_> {
+impl TracedPublication<'_> {
     /// Returns the trace, if the publication is traced: either the client has decided that, or the
     /// id of the trace is within `ratio`.
-    pub(super) fn trace(&self, ratio: f64) -> Option<Trace> {
+    pub(super) fn trace(&self, ratio: f64) -> Option<PublicationTrace> {
         let of_client = self.traceparent.and_then(read_traceparent);
         let is_traced = match &of_client {
             Some(client) => client.is_sampled,
@@ -78,7 +78,7 @@ impl Publication<'_> {
         let digest: &[u8] = digest.as_ref();
         let root: [u8; 8] = *digest.last_chunk()?;
         if let Some(client) = of_client {
-            return Some(Trace {
+            return Some(PublicationTrace {
                 id: client.trace,
                 root,
                 parent: Some(client.span),
@@ -87,7 +87,7 @@ impl Publication<'_> {
         let id: [u8; 16] = *digest.first_chunk()?;
         let number = u64::from_be_bytes(*id.last_chunk()?);
         let is_within = (number as f64) <= ratio * u64::MAX as f64;
-        is_within.then_some(Trace {
+        is_within.then_some(PublicationTrace {
             id,
             root,
             parent: None,
@@ -143,8 +143,8 @@ fn read_traceparent(text: &str) -> Option<TraceParent> {
 mod tests {
     use super::*;
 
-    fn publication<'a>(publisher: &'a str, traceparent: Option<&'a str>) -> Publication<'a> {
-        Publication {
+    fn publication<'a>(publisher: &'a str, traceparent: Option<&'a str>) -> TracedPublication<'a> {
+        TracedPublication {
             topic: "t",
             publisher,
             received_ms: 1_700_000_000_000,
@@ -192,9 +192,9 @@ mod tests {
             received_ms: 5,
             ..log::Message::default()
         };
-        let outgoing = Outgoing::from_message(&message).expect("a topic");
-        let in_log = Publication::from(&message).trace(1.0);
+        let outgoing = RoutedMessage::from_message(&message).expect("a topic");
+        let in_log = TracedPublication::from(&message).trace(1.0);
         assert!(in_log.is_some());
-        assert_eq!(Publication::from(&outgoing).trace(1.0), in_log);
+        assert_eq!(TracedPublication::from(&outgoing).trace(1.0), in_log);
     }
 }

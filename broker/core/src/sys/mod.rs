@@ -16,12 +16,12 @@ use bytes::Bytes;
 use meridian_mqtt::packet::{PublishProperties, QoS};
 use meridian_mqtt::text::Text;
 use meridian_mqtt::topic::TopicFilter;
-use meridian_shard::Kept;
+use meridian_shard::MessageTotals;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::delivery::Dispatch;
-use crate::router::{Outgoing, Owner, topic};
+use crate::router::{Owner, RoutedMessage, topic};
 use crate::session::{Registry, SessionHandle};
 use crate::shards::Shards;
 use load::{Load, SPANS_MIN};
@@ -33,11 +33,11 @@ const INTERVAL: Duration = Duration::from_secs(10);
 
 /// The last value of each topic, for clients that subscribe between two rounds.
 #[derive(Debug, Default)]
-pub struct SysTopics(Mutex<BTreeMap<String, Outgoing>>);
+pub struct SysTopics(Mutex<BTreeMap<String, RoutedMessage>>);
 
 impl SysTopics {
     /// Visits the topics that `filter` matches.
-    pub fn for_each_match(&self, filter: &TopicFilter, visit: &mut impl FnMut(&Outgoing)) {
+    pub fn for_each_match(&self, filter: &TopicFilter, visit: &mut impl FnMut(&RoutedMessage)) {
         self.0
             .lock()
             .values()
@@ -77,7 +77,7 @@ pub async fn run(node: Observed, mut stop: watch::Receiver<bool>) {
         for (name, value) in values.chain(loads) {
             let name = format!("$SYS/broker/{name}");
             let Some(topic) = topic(&name) else { continue };
-            let message = Outgoing {
+            let message = RoutedMessage {
                 topic,
                 payload: Bytes::from(value),
                 qos: QoS::AtMostOnce,
@@ -118,7 +118,7 @@ fn rates(counters: &Counters) -> [(&'static str, u64); 9] {
 fn values(node: &Observed) -> Vec<(&'static str, String)> {
     let counters = &node.dispatch.counters;
     let traffic = counters.traffic();
-    let (mut retained, mut kept) = (0, Kept::default());
+    let (mut retained, mut kept) = (0, MessageTotals::default());
     for shard in node.shards.iter() {
         let state = shard.state.lock();
         retained += state.retained_count();
@@ -126,8 +126,8 @@ fn values(node: &Observed) -> Vec<(&'static str, String)> {
     }
     let sessions = node.registry.all();
     // The session waits for its client, which is connected to no node.
-    let is_away = |session: &&Arc<SessionHandle>| !session.is_connected();
-    let disconnected = sessions.iter().filter(is_away).count();
+    let is_offline = |session: &&Arc<SessionHandle>| !session.is_connected();
+    let disconnected = sessions.iter().filter(is_offline).count();
     let sum = |counts: [u64; 3]| counts.iter().sum::<u64>().to_string();
     let mut values = vec![
         (

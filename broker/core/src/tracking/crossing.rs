@@ -24,22 +24,22 @@ use tokio::sync::watch;
 
 use super::Tracking;
 use crate::router::ShardIndex;
-use crate::shards::{Proposal, Refused, Shard, Waiter};
+use crate::shards::{CommandRefusal, Proposal, Shard, Waiter};
 use meridian_base::runtime;
 
 /// Maximum time for which a publish waits for the state of its device.
-const PATIENCE: Duration = Duration::from_secs(4);
+const DEVICE_MOVE_TIMEOUT: Duration = Duration::from_secs(4);
 /// Timeout for one answer of a shard's leader.
-const ANSWER_MAX: Duration = Duration::from_secs(2);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Delay between two attempts.
-const RETRY: Duration = Duration::from_millis(20);
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 /// Maximum duration of an election.
-const NEW_LEADER_MAX: Duration = Duration::from_secs(2);
+const NEW_LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval between two checks for unfinished moves.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Delay before a device returns from the region of a late fix. By then the fix is judged, and
 /// further late ones may have followed it.
-const RETURN_AFTER: Duration = Duration::from_secs(2);
+const RETURN_DELAY: Duration = Duration::from_secs(2);
 /// A warning is logged after each such number of moves: several vehicles may share one name.
 const MOVES_NOTED: u64 = 100;
 
@@ -80,7 +80,7 @@ struct Leaving {
 
 /// The location of a device's newest state.
 #[derive(Debug, Clone, PartialEq)]
-enum Place {
+enum DeviceLocation {
     /// In this shard.
     Here {
         shard: ShardIndex,
@@ -90,29 +90,29 @@ enum Place {
         last_ms: i64,
     },
     /// Released by one shard, and not yet taken by the other.
-    OnItsWay(Leaving),
+    InTransit(Leaving),
     /// Moving together with its region.
-    Aside,
+    RegionMoving,
     /// The device was deleted: shards had its state, and none has it now.
-    Nowhere,
+    Deleted,
 }
 
-impl Place {
+impl DeviceLocation {
     /// Returns the location of a device according to `shard`, with the number of moves and a time.
     /// The location with the greater values is the newer one.
-    fn of(shard: ShardIndex, residence: Residence<'_>) -> Option<(u64, i64, Place)> {
+    fn of(shard: ShardIndex, residence: Residence<'_>) -> Option<(u64, i64, DeviceLocation)> {
         Some(match residence {
             Residence::Unknown => return None,
             // If the region has arrived in its new shard, that shard has the state with the same
             // number of moves.
-            Residence::Aside { moves } => (moves, i64::MIN, Place::Aside),
+            Residence::Aside { moves } => (moves, i64::MIN, DeviceLocation::RegionMoving),
             Residence::Here {
                 moves,
                 region,
                 last_ms,
             } => {
                 let region = region.to_owned();
-                let here = Place::Here {
+                let here = DeviceLocation::Here {
                     shard,
                     region,
                     moves,
@@ -135,9 +135,9 @@ impl Place {
                     erasures,
                     state: state.to_vec(),
                 };
-                (moves, i64::MAX, Place::OnItsWay(leaving))
+                (moves, i64::MAX, DeviceLocation::InTransit(leaving))
             }
-            Residence::Released { moves, .. } => (moves, i64::MAX, Place::Nowhere),
+            Residence::Released { moves, .. } => (moves, i64::MAX, DeviceLocation::Deleted),
         })
     }
 }
@@ -167,8 +167,14 @@ impl Tracking {
     /// all of them are late, the device returns.
     ///
     /// # Errors
-    /// [`Refused`] if the state is not there. The shard must then accept no data of the device.
-    pub async fn bring(&self, device: &str, region: &str, to: ShardIndex) -> Result<(), Refused> {
+    /// [`CommandRefusal`] if the state is not there. The shard must then accept no data of the
+    /// device.
+    pub async fn bring(
+        &self,
+        device: &str,
+        region: &str,
+        to: ShardIndex,
+    ) -> Result<(), CommandRefusal> {
         let last = self.last_fix(device);
         self.move_device(device, region, to).await?;
         if let Some(last) = last.filter(|last| last.region != region) {
@@ -185,7 +191,7 @@ impl Tracking {
 
     /// The last fix of a device, as far as this node knows.
     fn last_fix(&self, device: &str) -> Option<LastFix> {
-        let Some(Place::Here { shard, region, .. }) = self.find_device(device) else {
+        let Some(DeviceLocation::Here { shard, region, .. }) = self.find_device(device) else {
             return None;
         };
         let last = self.shards.get(shard).state.lock().positions().get(device);
@@ -202,7 +208,7 @@ impl Tracking {
         let due = {
             let mut crossed = self.crossed.0.lock();
             let all = std::mem::take(&mut *crossed).into_iter();
-            let is_due = |(_, last): &(String, LastFix)| runtime::since(last.since) >= RETURN_AFTER;
+            let is_due = |(_, last): &(String, LastFix)| runtime::since(last.since) >= RETURN_DELAY;
             let (due, rest): (BTreeMap<_, _>, BTreeMap<_, _>) = all.partition(is_due);
             *crossed = rest;
             due
@@ -223,30 +229,36 @@ impl Tracking {
         }
     }
 
-    async fn move_device(&self, device: &str, region: &str, to: ShardIndex) -> Result<(), Refused> {
+    async fn move_device(
+        &self,
+        device: &str,
+        region: &str,
+        to: ShardIndex,
+    ) -> Result<(), CommandRefusal> {
         let begun = runtime::now();
         let mut is_fresh = false;
         loop {
             let place = self.find_device(device);
-            if matches!(place, None | Some(Place::Nowhere)) && !is_fresh && !self.is_alone {
+            if matches!(place, None | Some(DeviceLocation::Deleted)) && !is_fresh && !self.is_alone
+            {
                 // Another node may have created the device a moment ago.
                 is_fresh = self.catch_up_all().await;
-                if !is_fresh && runtime::since(begun) > PATIENCE {
-                    return Err(Refused::Unavailable);
+                if !is_fresh && runtime::since(begun) > DEVICE_MOVE_TIMEOUT {
+                    return Err(CommandRefusal::Unavailable);
                 }
                 continue;
             }
             is_fresh = false;
             let done = match place {
                 None => return Ok(()),
-                Some(Place::Here {
+                Some(DeviceLocation::Here {
                     shard,
                     region: known,
                     ..
                 }) if shard == to && known == region => {
                     return Ok(());
                 }
-                Some(Place::Here { shard, last_ms, .. }) if shard == to => {
+                Some(DeviceLocation::Here { shard, last_ms, .. }) if shard == to => {
                     let set = log::SetRegion {
                         device: device.to_owned(),
                         region: region.to_owned(),
@@ -254,10 +266,10 @@ impl Tracking {
                     };
                     self.set_region(to, set).await
                 }
-                Some(Place::Here { .. }) if self.refuses(to, region, device) => {
-                    return Err(Refused::Moved);
+                Some(DeviceLocation::Here { .. }) if self.refuses(to, region, device) => {
+                    return Err(CommandRefusal::Moved);
                 }
-                Some(Place::Here { shard, moves, .. }) => {
+                Some(DeviceLocation::Here { shard, moves, .. }) => {
                     note_restless(device, moves);
                     let release = v1::ReleaseDevice {
                         shard: self.shards.get(shard).name.clone(),
@@ -269,29 +281,32 @@ impl Tracking {
                     };
                     self.release(self.shards.get(shard), release).await
                 }
-                Some(Place::OnItsWay(leaving)) => self.hand_over(device, leaving).await,
-                Some(Place::Aside) => Err(Refused::Unavailable),
-                Some(Place::Nowhere) => self.forget_traces(device).await,
+                Some(DeviceLocation::InTransit(leaving)) => self.hand_over(device, leaving).await,
+                Some(DeviceLocation::RegionMoving) => Err(CommandRefusal::Unavailable),
+                Some(DeviceLocation::Deleted) => self.forget_traces(device).await,
             };
             match done {
                 Ok(()) => {}
-                Err(Refused::Moved) => return Err(Refused::Moved),
-                Err(_) if runtime::since(begun) > PATIENCE => return Err(Refused::Unavailable),
-                Err(_) => runtime::sleep(RETRY).await,
+                Err(CommandRefusal::Moved) => return Err(CommandRefusal::Moved),
+                Err(_) if runtime::since(begun) > DEVICE_MOVE_TIMEOUT => {
+                    return Err(CommandRefusal::Unavailable);
+                }
+                Err(_) => runtime::sleep(RETRY_DELAY).await,
             }
         }
     }
 
     /// Returns the location of the device's newest state according to this node's replicas; `None`
     /// if no shard knows the device.
-    fn find_device(&self, device: &str) -> Option<Place> {
-        let mut found: Option<(u64, i64, Place)> = None;
+    fn find_device(&self, device: &str) -> Option<DeviceLocation> {
+        let mut found: Option<(u64, i64, DeviceLocation)> = None;
         for shard in self.shards.iter() {
             let state = shard.state.lock();
-            let Some(place) = Place::of(shard.index, state.residence(device)) else {
+            let Some(place) = DeviceLocation::of(shard.index, state.residence(device)) else {
                 continue;
             };
-            let is_newer = |known: &(u64, i64, Place)| (known.0, known.1) < (place.0, place.1);
+            let is_newer =
+                |known: &(u64, i64, DeviceLocation)| (known.0, known.1) < (place.0, place.1);
             if found.as_ref().is_none_or(is_newer) {
                 found = Some(place);
             }
@@ -313,14 +328,16 @@ impl Tracking {
     /// The shard that has the state of a device, as far as this node knows.
     pub fn shard_of_device(&self, device: &str) -> Option<ShardIndex> {
         match self.find_device(device)? {
-            Place::Here { shard, .. } => Some(shard),
-            Place::OnItsWay(_) | Place::Aside | Place::Nowhere => None,
+            DeviceLocation::Here { shard, .. } => Some(shard),
+            DeviceLocation::InTransit(_)
+            | DeviceLocation::RegionMoving
+            | DeviceLocation::Deleted => None,
         }
     }
 
     /// Clears the entries of a deleted device in shards that still record it as moved to another
     /// shard.
-    async fn forget_traces(&self, device: &str) -> Result<(), Refused> {
+    async fn forget_traces(&self, device: &str) -> Result<(), CommandRefusal> {
         for shard in self.shards.iter() {
             if matches!(
                 shard.state.lock().residence(device),
@@ -348,7 +365,7 @@ impl Tracking {
         }
         let covers = self.freshness.asked.load(Ordering::Acquire);
         let shards = self.shards.iter();
-        let caught_up = shards.map(|shard| shard.catch_up(NEW_LEADER_MAX));
+        let caught_up = shards.map(|shard| shard.catch_up(NEW_LEADER_TIMEOUT));
         let caught_up = futures::future::join_all(caught_up).await;
         let have_all = caught_up.into_iter().all(|has_caught_up| has_caught_up);
         if have_all {
@@ -357,55 +374,72 @@ impl Tracking {
         have_all
     }
 
-    async fn step(&self, shard: ShardIndex, command: log::command::Body) -> Result<Reply, Refused> {
+    async fn step(
+        &self,
+        shard: ShardIndex,
+        command: log::command::Body,
+    ) -> Result<Reply, CommandRefusal> {
         let proposed = self.shards.get(shard).propose(command);
-        match runtime::timeout(ANSWER_MAX, proposed)
+        match runtime::timeout(ANSWER_TIMEOUT, proposed)
             .await
-            .unwrap_or(Err(Refused::Unknown))?
+            .unwrap_or(Err(CommandRefusal::Unknown))?
         {
-            Reply::Moved(_) => Err(Refused::Moved),
+            Reply::Moved(_) => Err(CommandRefusal::Moved),
             reply => Ok(reply),
         }
     }
 
-    async fn set_region(&self, shard: ShardIndex, set: log::SetRegion) -> Result<(), Refused> {
+    async fn set_region(
+        &self,
+        shard: ShardIndex,
+        set: log::SetRegion,
+    ) -> Result<(), CommandRefusal> {
         match self.step(shard, log::command::Body::SetRegion(set)).await? {
             // Another publish has moved the device, or it has a newer fix. The next attempt finds
             // out.
-            Reply::Duplicate => Err(Refused::Unavailable),
+            Reply::Duplicate => Err(CommandRefusal::Unavailable),
             _ => Ok(()),
         }
     }
 
     /// Asks the leader of a shard to release a device. Only the leader knows the fixes that are in
     /// no log.
-    async fn release(&self, shard: &Shard, release: v1::ReleaseDevice) -> Result<(), Refused> {
+    async fn release(
+        &self,
+        shard: &Shard,
+        release: v1::ReleaseDevice,
+    ) -> Result<(), CommandRefusal> {
         let index = match shard.group.status().leader {
             Some(leader) if leader == self.id => self.release_here(release).await?,
             Some(leader) => {
                 let request = request::Body::ReleaseDevice(release);
-                match self.dispatch.peers.ask(leader, request, ANSWER_MAX).await? {
+                match self
+                    .dispatch
+                    .peers
+                    .ask(leader, request, ANSWER_TIMEOUT)
+                    .await?
+                {
                     reply::Body::Index(index) => index,
-                    _ => return Err(Refused::Unavailable),
+                    _ => return Err(CommandRefusal::Unavailable),
                 }
             }
-            None => return Err(Refused::Unavailable),
+            None => return Err(CommandRefusal::Unavailable),
         };
-        match shard.has_applied(index, ANSWER_MAX).await {
+        match shard.has_applied(index, ANSWER_TIMEOUT).await {
             true => Ok(()),
-            false => Err(Refused::Unknown),
+            false => Err(CommandRefusal::Unknown),
         }
     }
 
     /// Releases a device as the leader of the shard. Returns the applied index of the log after
     /// that.
-    pub async fn release_here(&self, release: v1::ReleaseDevice) -> Result<u64, Refused> {
+    pub async fn release_here(&self, release: v1::ReleaseDevice) -> Result<u64, CommandRefusal> {
         let shard = self
             .shards
             .named(&release.shard)
-            .ok_or(Refused::Unavailable)?;
+            .ok_or(CommandRefusal::Unavailable)?;
         if !shard.leading.leads() || !shard.gate.takes_commands() {
-            return Err(Refused::Unavailable);
+            return Err(CommandRefusal::Unavailable);
         }
         let new_shard = self.shards.named(&release.to);
         let erasures = new_shard.map_or(0, |to| to.state.lock().erasures());
@@ -429,15 +463,15 @@ impl Tracking {
             },
         };
         shard.submit_with(Box::new(proposal)).await;
-        match runtime::timeout(ANSWER_MAX, answer).await {
+        match runtime::timeout(ANSWER_TIMEOUT, answer).await {
             Ok(Ok(reply)) => reply.map(|_| shard.group.status().applied_index),
-            Ok(Err(_)) | Err(_) => Err(Refused::Unknown),
+            Ok(Err(_)) | Err(_) => Err(CommandRefusal::Unknown),
         }
     }
 
     /// Transfers a released device, with its retained position, to the shard that it was released
     /// to.
-    async fn hand_over(&self, device: &str, leaving: Leaving) -> Result<(), Refused> {
+    async fn hand_over(&self, device: &str, leaving: Leaving) -> Result<(), CommandRefusal> {
         let Leaving {
             from,
             moves,
@@ -446,7 +480,7 @@ impl Tracking {
         } = leaving;
         let to = self.shards.named(&leaving.to).map(|to| to.index);
         if to.is_none() && !self.shards.map().has_removed(&leaving.to) {
-            return Err(Refused::Unavailable);
+            return Err(CommandRefusal::Unavailable);
         }
         let Some((former, retained)) = self.left_behind(from, device) else {
             // The move was completed in the meantime.
@@ -463,7 +497,7 @@ impl Tracking {
         let taken = match to {
             Some(to) => self.step(to, log::command::Body::TakeDevice(take)).await,
             // The region was removed before the device arrived.
-            None => Err(Refused::Moved),
+            None => Err(CommandRefusal::Moved),
         };
         match taken {
             Ok(Reply::Stale) => {
@@ -472,7 +506,7 @@ impl Tracking {
                     .release_again(device, release, leaving.region, None)
                     .await;
             }
-            Err(Refused::Moved) => {
+            Err(CommandRefusal::Moved) => {
                 let (release, left) = ((from, moves), Some(leaving.to.as_str()));
                 return self
                     .release_again(device, release, leaving.region, left)
@@ -502,24 +536,24 @@ impl Tracking {
         (from, moves): (ShardIndex, u64),
         region: String,
         left: Option<&str>,
-    ) -> Result<(), Refused> {
+    ) -> Result<(), CommandRefusal> {
         if !self.is_alone && !self.catch_up_all().await {
-            return Err(Refused::Unavailable);
+            return Err(CommandRefusal::Unavailable);
         }
         let is_newest = matches!(
             self.find_device(device),
-            Some(Place::OnItsWay(newest)) if newest.from == from && newest.moves == moves
+            Some(DeviceLocation::InTransit(newest)) if newest.from == from && newest.moves == moves
         );
         if !is_newest {
             // The device was deleted, or the new shard had it before and it has moved on.
             return Ok(());
         }
-        let topic = position_topic(&region, device).ok_or(Refused::Unavailable)?;
+        let topic = position_topic(&region, device).ok_or(CommandRefusal::Unavailable)?;
         // The region's move may be waiting for this publish, so the next shard is used already.
         let to = self.shards.get(self.shards.map().next_of_topic(&topic));
         if left == Some(to.name.as_str()) {
             // This node does not know the new shard of the region yet.
-            return Err(Refused::Unavailable);
+            return Err(CommandRefusal::Unavailable);
         }
         let release = log::ReleaseDevice {
             device: device.to_owned(),
@@ -573,12 +607,13 @@ impl Tracking {
     /// Completes the move of a device that `from` has released, if it is unfinished: the publisher,
     /// or the node that began the move, may have failed.
     async fn finish(&self, from: &Shard, device: &str) {
-        let place = Place::of(from.index, from.state.lock().residence(device));
-        let Some((moves, _, Place::OnItsWay(leaving))) = place else {
+        let place = DeviceLocation::of(from.index, from.state.lock().residence(device));
+        let Some((moves, _, DeviceLocation::InTransit(leaving))) = place else {
             return;
         };
         let newest = self.find_device(device);
-        let is_taken = !matches!(newest, Some(Place::OnItsWay(newest)) if newest.moves == moves);
+        let is_taken =
+            !matches!(newest, Some(DeviceLocation::InTransit(newest)) if newest.moves == moves);
         if is_taken {
             if let Some((region, _)) = self.left_behind(from.index, device) {
                 let settle = log::SettleDevice {

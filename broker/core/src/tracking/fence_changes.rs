@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use prost::Message as _;
 
 use super::{Tracking, review};
-use crate::shards::{Refused, Shard};
+use crate::shards::{CommandRefusal, Shard};
 
 /// A change of at least this size is attached.
 const ATTACHED_BYTES_MIN: usize = 16 << 10;
@@ -87,7 +87,7 @@ pub(super) async fn update(
     tracking: &Tracking,
     shard: &Shard,
     meta: &Mutex<MetaState>,
-) -> Result<(), Refused> {
+) -> Result<(), CommandRefusal> {
     let changes = missed(&shard.state, meta);
     // An unfinished review may concern any fence.
     let mut changed: Option<Vec<Arc<Fence>>> = (!shard.state.lock().is_reviewing()).then(Vec::new);
@@ -114,7 +114,11 @@ pub(super) async fn update(
     review::run(shard, changed.filter(|fences| !fences.is_empty())).await
 }
 
-async fn propose(tracking: &Tracking, shard: &Shard, missed: &Missed) -> Result<(), Refused> {
+async fn propose(
+    tracking: &Tracking,
+    shard: &Shard,
+    missed: &Missed,
+) -> Result<(), CommandRefusal> {
     let bytes = missed.bytes();
     if bytes >= ATTACHED_BYTES_MIN && tracking.log_format.may_write_newest().await {
         let attachment = tracking.fence_attachments.of(missed, bytes).await;

@@ -23,8 +23,8 @@ use tokio::sync::oneshot;
 use super::Tracking;
 use crate::router::ShardIndex;
 use crate::shards::{
-    FixesItem, FixesPublish, FixesQueue, Proposal, Publisher, Queued, Redirected, Refused, Shard,
-    Waiter,
+    CommandRefusal, FixesItem, FixesPublish, FixesQueue, Proposal, Publisher, Queued, Redirected,
+    Shard, Waiter,
 };
 use meridian_base::runtime;
 
@@ -33,15 +33,15 @@ const BATCH_MAX: usize = 512;
 /// Maximum size of the messages in one batch, unless the first one alone is larger.
 const BATCH_BYTES_MAX: usize = 4 << 20;
 /// Delay between two attempts.
-const RETRY: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// Maximum time for the attempts to send a batch. After it, the publishers get an error.
-const PATIENCE: Duration = Duration::from_secs(3);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout of one attempt.
-const ATTEMPT_MAX: Duration = Duration::from_secs(2);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum time for the leader to get fixes into the log.
-const LOGGED_MAX: Duration = Duration::from_secs(5);
+const APPEND_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum wait until this node's replica has applied the acknowledged fixes.
-const VISIBLE_MAX: Duration = Duration::from_millis(500);
+const APPLY_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Runs for one shard until all senders are dropped.
 pub async fn run(tracking: Arc<Tracking>, shard: ShardIndex, mut queue: FixesQueue) {
@@ -74,27 +74,27 @@ pub async fn run(tracking: Arc<Tracking>, shard: ShardIndex, mut queue: FixesQue
             tracking.redirects.give(redirected, &of.admission);
         }
         let begun = runtime::now();
-        let mut known = Refused::Unavailable;
+        let mut known = CommandRefusal::Unavailable;
         let results = loop {
             match attempt(&tracking, of, &mut batch, known).await {
                 Ok(results) => break results,
                 // Once the leader may have accepted the batch, a later refusal does not prove that
                 // it has not.
-                Err(Refused::Unknown) => {
-                    known = Refused::Unknown;
+                Err(CommandRefusal::Unknown) => {
+                    known = CommandRefusal::Unknown;
                     let items = batch.iter_mut().map(|publish| &mut publish.element.item);
                     items.for_each(|item| item.resend = true);
                 }
-                Err(Refused::Unavailable | Refused::Moved) => {}
+                Err(CommandRefusal::Unavailable | CommandRefusal::Moved) => {}
             }
-            if runtime::since(begun) > PATIENCE {
+            if runtime::since(begun) > RETRY_TIMEOUT {
                 break vec![Err(known); batch.len()];
             }
-            runtime::sleep(RETRY).await;
+            runtime::sleep(RETRY_DELAY).await;
         };
         for (publish, result) in batch.into_iter().zip(results) {
             let publish = publish.element;
-            if result == Err(Refused::Moved) {
+            if result == Err(CommandRefusal::Moved) {
                 let redirected = Redirected::Fixes(publish);
                 tracking.redirects.give(redirected, &of.admission);
             } else {
@@ -106,22 +106,24 @@ pub async fn run(tracking: Arc<Tracking>, shard: ShardIndex, mut queue: FixesQue
     }
 }
 
-/// Returns `Err` if no leader has accepted the batch: certainly ([`Refused::Unavailable`]) or
-/// possibly. `known` is the result of earlier attempts.
+/// Returns `Err` if no leader has accepted the batch: certainly ([`CommandRefusal::Unavailable`])
+/// or possibly. `known` is the result of earlier attempts.
 async fn attempt(
     tracking: &Arc<Tracking>,
     shard: &Shard,
     batch: &mut Vec<Queued<Box<FixesPublish>>>,
-    known: Refused,
-) -> Result<Vec<Result<(), Refused>>, Refused> {
+    known: CommandRefusal,
+) -> Result<Vec<Result<(), CommandRefusal>>, CommandRefusal> {
     let leads = shard.leading.leads();
     if !leads && tracking.has_fixes_before(shard, batch) {
-        return Err(Refused::Unavailable);
+        return Err(CommandRefusal::Unavailable);
     }
     // Only now is it certain that no earlier publish will still be refused.
-    if known == Refused::Unavailable {
+    if known == CommandRefusal::Unavailable {
         for publish in batch.extract_if(.., |publish| publish.is_refused()) {
-            publish.element.send_result(Err(Refused::Unavailable));
+            publish
+                .element
+                .send_result(Err(CommandRefusal::Unavailable));
         }
     }
     if batch.is_empty() {
@@ -142,15 +144,15 @@ async fn attempt(
         .status()
         .leader
         .filter(|leader| *leader != tracking.id)
-        .ok_or(Refused::Unavailable)?;
+        .ok_or(CommandRefusal::Unavailable)?;
     // The leader may have failed without an answer: a new leader is asked at once.
     let (results, applied_index) = tokio::select! {
         biased;
         answer = ask(&tracking.transport, leader, &shard.name, batch) => answer?,
-        () = shard.leader.changed() => return Err(Refused::Unknown),
+        () = shard.leader.changed() => return Err(CommandRefusal::Unknown),
     };
     // Fixes that this node acknowledges must be readable on this node.
-    let _visible_or_late = shard.has_applied(applied_index, VISIBLE_MAX).await;
+    let _visible_or_late = shard.has_applied(applied_index, APPLY_TIMEOUT).await;
     Ok(results)
 }
 
@@ -159,7 +161,7 @@ async fn ask(
     leader: NodeId,
     shard: &str,
     batch: &[Queued<Box<FixesPublish>>],
-) -> Result<(Vec<Result<(), Refused>>, u64), Refused> {
+) -> Result<(Vec<Result<(), CommandRefusal>>, u64), CommandRefusal> {
     let item = |publish: &Queued<Box<FixesPublish>>| {
         let item = &publish.item;
         v1::FixesItem {
@@ -178,10 +180,10 @@ async fn ask(
         })),
     };
     let request = Bytes::from(request.encode_to_vec());
-    let reply = match transport.request(leader, request, ATTEMPT_MAX).await {
+    let reply = match transport.request(leader, request, ATTEMPT_TIMEOUT).await {
         Ok(reply) => reply,
-        Err(RequestError::Unsent { .. }) => return Err(Refused::Unavailable),
-        Err(_) => return Err(Refused::Unknown),
+        Err(RequestError::Unsent { .. }) => return Err(CommandRefusal::Unavailable),
+        Err(_) => return Err(CommandRefusal::Unknown),
     };
     match v1::Reply::decode(reply).map(|reply| reply.body) {
         Ok(Some(reply::Body::Fixes(fixes))) if fixes.accepted.len() == batch.len() => {
@@ -189,16 +191,16 @@ async fn ask(
                 let is_so = |list: &[bool]| list.get(at) == Some(&true);
                 match accepted {
                     true => Ok(()),
-                    false if is_so(&fixes.moved) => Err(Refused::Moved),
-                    false if is_so(&fixes.refused) => Err(Refused::Unavailable),
-                    false => Err(Refused::Unknown),
+                    false if is_so(&fixes.moved) => Err(CommandRefusal::Moved),
+                    false if is_so(&fixes.refused) => Err(CommandRefusal::Unavailable),
+                    false => Err(CommandRefusal::Unknown),
                 }
             };
             let results = fixes.accepted.iter().enumerate().map(result);
             Ok((results.collect(), fixes.applied_index))
         }
-        Ok(Some(reply::Body::Refusal(_))) => Err(Refused::Unavailable),
-        _ => Err(Refused::Unknown),
+        Ok(Some(reply::Body::Refusal(_))) => Err(CommandRefusal::Unavailable),
+        _ => Err(CommandRefusal::Unknown),
     }
 }
 
@@ -207,7 +209,7 @@ async fn ask(
 pub(super) fn waiter(
     device: Option<String>,
     publisher: Option<Publisher>,
-    done: oneshot::Sender<Result<Reply, Refused>>,
+    done: oneshot::Sender<Result<Reply, CommandRefusal>>,
 ) -> Waiter {
     match device {
         Some(device) => Waiter::Fixes {
@@ -221,14 +223,14 @@ pub(super) fn waiter(
 
 /// Waits until a publish is in the log and applied.
 pub(super) async fn outcome(
-    answer: oneshot::Receiver<Result<Reply, Refused>>,
-) -> Result<(), Refused> {
-    match runtime::timeout(LOGGED_MAX, answer).await {
+    answer: oneshot::Receiver<Result<Reply, CommandRefusal>>,
+) -> Result<(), CommandRefusal> {
+    match runtime::timeout(APPEND_TIMEOUT, answer).await {
         // The client is connected elsewhere.
-        Ok(Ok(Ok(Reply::Stale))) => Err(Refused::Unknown),
-        Ok(Ok(Ok(Reply::Moved(_)))) => Err(Refused::Moved),
+        Ok(Ok(Ok(Reply::Stale))) => Err(CommandRefusal::Unknown),
+        Ok(Ok(Ok(Reply::Moved(_)))) => Err(CommandRefusal::Moved),
         Ok(Ok(reply)) => reply.map(|_| ()),
-        Ok(Err(_)) | Err(_) => Err(Refused::Unknown),
+        Ok(Err(_)) | Err(_) => Err(CommandRefusal::Unknown),
     }
 }
 
@@ -240,7 +242,7 @@ impl Tracking {
         &self,
         index: ShardIndex,
         items: Vec<(FixesItem, Option<Publisher>)>,
-    ) -> Vec<Result<(), Refused>> {
+    ) -> Vec<Result<(), CommandRefusal>> {
         let shard = self.shards.get(index);
         let begun = runtime::now();
         let mut waiting = Vec::with_capacity(items.len());
@@ -254,9 +256,9 @@ impl Tracking {
             let is_behind =
                 !refused.is_empty() && self.geo.input(&item.message.topic).is_some_and(is_refused);
             // The other node has given up on its request by now, and will send it again.
-            let is_given_up = publisher.is_none() && runtime::since(begun) > ATTEMPT_MAX;
+            let is_given_up = publisher.is_none() && runtime::since(begun) > ATTEMPT_TIMEOUT;
             if is_given_up || is_behind {
-                waiting.push(Err(Refused::Unavailable));
+                waiting.push(Err(CommandRefusal::Unavailable));
                 continue;
             }
             let connection = item.connection.clone();
@@ -272,7 +274,7 @@ impl Tracking {
                     shard.admission.lock().settled(&device);
                     refused.insert(device);
                 }
-                waiting.push(Err(Refused::Unavailable));
+                waiting.push(Err(CommandRefusal::Unavailable));
                 continue;
             }
             let (done, answer) = oneshot::channel();

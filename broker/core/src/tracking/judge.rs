@@ -8,15 +8,15 @@
 use meridian_geo_engine::{Fix, FixError, RejectReason, Status, device_name};
 use meridian_proto::cluster::v1::{self, FixesPart};
 use meridian_shard::{
-    Admitted, Arrival, Fate, FixResult, Judged, ShardState, device_key, fix_from_log, fix_to_log,
-    log, status_from_log,
+    AdmittedFixes, FixResult, FixVerdict, Judged, NewFixes, ShardState, device_key, fix_from_log,
+    fix_to_log, log, status_from_log,
 };
 
 use super::Tracking;
-use crate::geo::{Outcome, Spot, rejected};
-use crate::router::{Outgoing, ShardIndex};
+use crate::geo::{FixOutcome, Spot, rejected};
+use crate::router::{RoutedMessage, ShardIndex};
 use crate::session::{ConnectionId, SessionHandle};
-use crate::shards::{FixesItem, Proposal, Stored, Waiter};
+use crate::shards::{FixesItem, Proposal, StateSource, Waiter};
 use crate::spans;
 
 /// The leader's decision about a publish that may have fixes.
@@ -38,7 +38,7 @@ enum Judgement {
 
 /// The content of a publish to a topic of positions.
 #[derive(Default)]
-pub(super) struct Report {
+pub(super) struct PositionPayload {
     pub(super) fixes: Vec<Fix>,
     /// The statements of its parts without a position.
     pub(super) statuses: Vec<Status>,
@@ -46,7 +46,7 @@ pub(super) struct Report {
 
 impl Judgement {
     /// `must_log`: the publish must be durable.
-    fn of(mut admitted: Admitted, must_log: bool) -> Self {
+    fn of(mut admitted: AdmittedFixes, must_log: bool) -> Self {
         match admitted.commands.pop() {
             Some(fixes) => Judgement::Changed {
                 before: admitted.commands,
@@ -185,15 +185,15 @@ impl Tracking {
             Some(part) => Some(report_of(part, &key, &shard.state.lock())),
             None => self.read(message, (&key, region)),
         };
-        let Some(Report { fixes, statuses }) = report else {
-            return Judgement::of(Admitted::default(), must_log);
+        let Some(PositionPayload { fixes, statuses }) = report else {
+            return Judgement::of(AdmittedFixes::default(), must_log);
         };
         let may_repeat = {
             let admission = shard.admission.lock();
             admission.may_repeat(&shard.state.lock(), &key, &fixes)
         };
         let known = match may_repeat {
-            true => ShardState::ids_in(&Stored(&shard.reader), &key),
+            true => ShardState::ids_in(&StateSource(&shard.reader), &key),
             false => Vec::new(),
         };
         let mut admission = shard.admission.lock();
@@ -208,7 +208,7 @@ impl Tracking {
         // A leader without a lease may have been deposed, so it decides nothing alone.
         let must_log =
             must_log || is_elsewhere || is_refused || !shard.leading.has_lease(&shard.group);
-        let arrival = Arrival {
+        let arrival = NewFixes {
             device: &key,
             region,
             fixes,
@@ -232,7 +232,11 @@ impl Tracking {
 
     /// The content of a publish; `None` if the publish does not show that the device is active.
     /// Errors are counted, and published to the device's owner.
-    fn read(&self, message: &Outgoing, (key, region): (&str, &str)) -> Option<Report> {
+    fn read(
+        &self,
+        message: &RoutedMessage,
+        (key, region): (&str, &str),
+    ) -> Option<PositionPayload> {
         let decoded = self.geo.decode(message);
         // Trackers send other messages on the same topic, among them their wills. An empty message
         // clears a retained one.
@@ -249,11 +253,11 @@ impl Tracking {
     /// The usable content of a publish. Errors are counted and reported.
     pub(super) fn usable(
         &self,
-        message: &Outgoing,
+        message: &RoutedMessage,
         of: (&str, &str),
         fixes: Vec<Result<Fix, FixError>>,
-    ) -> Report {
-        let mut report = Report::default();
+    ) -> PositionPayload {
+        let mut report = PositionPayload::default();
         for fix in fixes {
             match fix {
                 Ok(fix) => report.fixes.push(fix),
@@ -270,7 +274,7 @@ impl Tracking {
     /// the words that programs compare, and `detail` the rest.
     fn refuse(
         &self,
-        message: &Outgoing,
+        message: &RoutedMessage,
         (key, region): (&str, &str),
         (reason, detail): (&str, Option<&str>),
     ) {
@@ -279,10 +283,10 @@ impl Tracking {
         report.inspect(|report| self.dispatch.everywhere(report, None));
         let outcome = match detail {
             _ if reason == RejectReason::NoFix.to_string() => {
-                Outcome::Result(FixResult::Rejected(RejectReason::NoFix))
+                FixOutcome::Result(FixResult::Rejected(RejectReason::NoFix))
             }
-            Some(detail) => Outcome::Unreadable(format!("{reason}: {detail}").into()),
-            None => Outcome::Unreadable(reason.into()),
+            Some(detail) => FixOutcome::Unreadable(format!("{reason}: {detail}").into()),
+            None => FixOutcome::Unreadable(reason.into()),
         };
         let history = &self.dispatch.fix_history;
         history.note(key, None, outcome, message.received_ms);
@@ -290,18 +294,20 @@ impl Tracking {
 
     /// Counts and records the result of a fix that needs no log entry.
     fn note(&self, (key, region): (&str, &str), judged: &Judged, received_ms: i64) {
-        let Judged { ts_ms, at, fate } = *judged;
-        let (result, outcome) = match fate {
-            Fate::Suppressed => ("suppressed", Outcome::Result(FixResult::Filtered)),
-            Fate::Duplicate => ("duplicate", Outcome::Result(FixResult::Duplicate)),
-            Fate::Rejected(reason) => ("rejected", Outcome::Result(FixResult::Rejected(reason))),
-            Fate::Corrected => ("corrected", Outcome::Corrected),
-            Fate::Clocked => ("corrected", Outcome::Clocked),
+        let Judged { ts_ms, at, verdict } = *judged;
+        let (result, outcome) = match verdict {
+            FixVerdict::Suppressed => ("suppressed", FixOutcome::Result(FixResult::Filtered)),
+            FixVerdict::Duplicate => ("duplicate", FixOutcome::Result(FixResult::Duplicate)),
+            FixVerdict::Rejected(reason) => {
+                ("rejected", FixOutcome::Result(FixResult::Rejected(reason)))
+            }
+            FixVerdict::Corrected => ("corrected", FixOutcome::Corrected),
+            FixVerdict::Clocked => ("corrected", FixOutcome::Clocked),
         };
         self.dispatch.counters.judged(result);
         let history = &self.dispatch.fix_history;
         history.note(key, Some(Spot { ts_ms, at }), outcome, received_ms);
-        if let Fate::Rejected(reason) = fate {
+        if let FixVerdict::Rejected(reason) = verdict {
             let detail = history.last_detail(key);
             let (device, reason) = (device_name(key), reason.to_string());
             let report = rejected(region, device, Some(ts_ms), &reason, detail.as_deref());
@@ -313,11 +319,11 @@ impl Tracking {
 /// The content of a part of a large message. Nothing if the device has sent the whole message
 /// again, and the shard has the part. The last part is logged again, with the message and the
 /// device's new connection.
-fn report_of(part: &FixesPart, key: &str, state: &ShardState) -> Report {
+fn report_of(part: &FixesPart, key: &str, state: &ShardState) -> PositionPayload {
     if !part.last && state.has_received(key, part.id) {
-        return Report::default();
+        return PositionPayload::default();
     }
-    Report {
+    PositionPayload {
         fixes: part.fixes.iter().filter_map(fix_from_log).collect(),
         statuses: part.statuses.iter().map(status_from_log).collect(),
     }

@@ -20,8 +20,10 @@ use prost::Message as _;
 use tokio::sync::{Semaphore, oneshot};
 
 use super::Tracking;
-use crate::router::{Outgoing, ShardIndex};
-use crate::shards::{ENTRY_FIXES_MAX, FixesItem, FixesPublish, FixesWaiter, Redirected, Refused};
+use crate::router::{RoutedMessage, ShardIndex};
+use crate::shards::{
+    CommandRefusal, ENTRY_FIXES_MAX, FixesItem, FixesPublish, FixesWaiter, Redirected,
+};
 use meridian_base::runtime;
 
 /// Number of fixes in one part.
@@ -38,7 +40,7 @@ const WHOLE_BYTES_MAX: usize = 1 << 10;
 /// of the payload, and thousands of devices may come back at once after an outage.
 const DECODED_MAX: usize = 16;
 /// How long a large message waits for its turn.
-const TURN_PATIENCE: Duration = Duration::from_secs(30);
+const TURN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Gives large messages their turns.
 #[derive(Debug)]
@@ -51,7 +53,7 @@ impl Default for LargeMessages {
 }
 
 /// Whether a message may have so many fixes that they go to the leader in parts.
-pub fn may_need_parts(message: &Outgoing) -> bool {
+pub fn may_need_parts(message: &RoutedMessage) -> bool {
     message.payload.len() > WHOLE_BYTES_MAX
 }
 
@@ -65,16 +67,16 @@ impl Tracking {
             return self.shards.get(index).submit_fixes(fixes).await;
         }
         // Until all parts are on their way.
-        let turn = runtime::timeout(TURN_PATIENCE, self.large_messages.0.acquire()).await;
+        let turn = runtime::timeout(TURN_TIMEOUT, self.large_messages.0.acquire()).await;
         if turn.is_err() {
-            return fixes.send_result(Err(Refused::Unavailable));
+            return fixes.send_result(Err(CommandRefusal::Unavailable));
         }
         let mut parts = self.parts_of(&fixes.item.message);
         let last = parts.pop();
         for part in parts {
             let (publish, outcome) = fixes.with_part(part);
             self.send_after_region(index, Box::new(publish)).await;
-            match outcome.await.unwrap_or(Err(Refused::Unknown)) {
+            match outcome.await.unwrap_or(Err(CommandRefusal::Unknown)) {
                 // From now on, the client must not be told that nothing was done.
                 Ok(()) => fixes.item.resend = true,
                 refused => return fixes.send_result(refused),
@@ -90,7 +92,7 @@ impl Tracking {
         let shard = self.shards.get(index);
         let map = self.shards.map_without_hold(&topic).await;
         if map.holds(&topic) {
-            fixes.send_result(Err(Refused::Unavailable));
+            fixes.send_result(Err(CommandRefusal::Unavailable));
         } else if map.of_topic(&topic) == index {
             shard.submit_fixes(fixes).await;
         } else {
@@ -102,7 +104,7 @@ impl Tracking {
     }
 
     /// The parts of the fixes in a message; none if it has few.
-    fn parts_of(&self, message: &Outgoing) -> Vec<FixesPart> {
+    fn parts_of(&self, message: &RoutedMessage) -> Vec<FixesPart> {
         let Some(fixes) = self.geo.read_many(message, WHOLE_MAX) else {
             return Vec::new();
         };
@@ -121,9 +123,9 @@ impl Tracking {
 
 impl FixesPublish {
     /// A publish with a part of the fixes and without the payload, and the receiver of its outcome.
-    fn with_part(&self, part: FixesPart) -> (Self, oneshot::Receiver<Result<(), Refused>>) {
+    fn with_part(&self, part: FixesPart) -> (Self, oneshot::Receiver<Result<(), CommandRefusal>>) {
         let (done, outcome) = oneshot::channel();
-        let message = Outgoing {
+        let message = RoutedMessage {
             payload: Bytes::new(),
             ..self.item.message.clone()
         };

@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 use super::fixes::{outcome, waiter};
 use super::{Tracking, may_need_parts};
 use crate::router::ShardIndex;
-use crate::shards::{FixesItem, FixesPublish, FixesWaiter, Proposal, Redirected, Refused};
+use crate::shards::{CommandRefusal, FixesItem, FixesPublish, FixesWaiter, Proposal, Redirected};
 use meridian_base::runtime;
 
 impl Tracking {
@@ -19,20 +19,20 @@ impl Tracking {
     /// are in the log, unless they need none.
     ///
     /// # Errors
-    /// [`Refused`].
+    /// [`CommandRefusal`].
     pub(crate) async fn publish_fixes(
         &self,
         index: ShardIndex,
         device: String,
         item: FixesItem,
-    ) -> Result<(), Refused> {
+    ) -> Result<(), CommandRefusal> {
         let shard = self.shards.get(index);
         let is_direct = shard.judges_here(&device)
             && !self.redirects.has(&device)
             && !may_need_parts(&item.message);
         if is_direct {
             let outcome = self.judge_at_once(index, item.clone()).await;
-            if outcome != Err(Refused::Moved) {
+            if outcome != Err(CommandRefusal::Moved) {
                 return outcome;
             }
         }
@@ -50,11 +50,15 @@ impl Tracking {
         } else {
             self.send_fixes(index, fixes).await;
         }
-        receiver.await.unwrap_or(Err(Refused::Unavailable))
+        receiver.await.unwrap_or(Err(CommandRefusal::Unavailable))
     }
 
     /// Judges fixes as the leader of their shard, and waits until they are in the log.
-    async fn judge_at_once(&self, index: ShardIndex, item: FixesItem) -> Result<(), Refused> {
+    async fn judge_at_once(
+        &self,
+        index: ShardIndex,
+        item: FixesItem,
+    ) -> Result<(), CommandRefusal> {
         let connection = item.connection.clone();
         let Some((command, device)) = self.judge(index, item, None) else {
             return Ok(());
@@ -63,8 +67,8 @@ impl Tracking {
         let (done, answer) = oneshot::channel();
         let waiter = waiter(device, None, done);
         if !shard.gate.takes_publications() {
-            waiter.answer(Err(Refused::Unavailable), &shard.admission);
-            return Err(Refused::Unavailable);
+            waiter.answer(Err(CommandRefusal::Unavailable), &shard.admission);
+            return Err(CommandRefusal::Unavailable);
         }
         let proposal = Box::new(Proposal {
             command,

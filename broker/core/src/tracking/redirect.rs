@@ -11,14 +11,14 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use super::Tracking;
-use crate::router::{Outgoing, ShardIndex};
+use crate::router::{RoutedMessage, ShardIndex};
 use crate::session::Mail;
 use crate::shards::{FixesItem, FixesPublish, FixesWaiter, Proposal, Redirected, Waiter};
 use meridian_base::runtime;
 
 /// Maximum wait for the shard of the region to open. After it, the publisher is told that nothing
 /// was done.
-const PATIENCE: Duration = Duration::from_secs(5);
+const NEW_SHARD_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Runs until the node stops.
 pub async fn run(tracking: Arc<Tracking>, mut queue: mpsc::Receiver<(Instant, Redirected)>) {
@@ -53,7 +53,7 @@ async fn wait_for_shard(
         if !has_left {
             return Some(shard);
         }
-        let left = PATIENCE.checked_sub(runtime::since(since))?;
+        let left = NEW_SHARD_TIMEOUT.checked_sub(runtime::since(since))?;
         // The sender belongs to the shards, and outlives this function.
         runtime::timeout(left, changed.changed()).await.ok()?.ok()?;
     }
@@ -141,8 +141,8 @@ fn as_fixes(
         Some(log::command::Body::Fixes(fixes)) => (&fixes.raw, &fixes.once, fixes.carrier),
         _ => return Err((command, waiter)),
     };
-    let message = message.as_ref().and_then(Outgoing::from_message);
-    let key = |message: &Outgoing| {
+    let message = message.as_ref().and_then(RoutedMessage::from_message);
+    let key = |message: &RoutedMessage| {
         let (region, device) = tracking.geo.input(&message.topic)?;
         Some(tracking.device_key(region, device).into_owned())
     };

@@ -7,12 +7,12 @@ use meridian_mqtt::text::Text;
 
 use super::Tracking;
 use crate::geo::{DeviceReport, Encoding};
-use crate::router::{Outgoing, Owner, topic};
+use crate::router::{Owner, RoutedMessage, topic};
 
 impl Tracking {
     /// The positions in a message to a feed ([`crate::geo::GeoInputs::is_feed`]), as if each device
     /// had published its own. None for other messages.
-    pub fn reports(&self, message: &Outgoing) -> Vec<Outgoing> {
+    pub fn reports(&self, message: &RoutedMessage) -> Vec<RoutedMessage> {
         let reports = self.geo.reports(message).into_iter();
         let published = |report: DeviceReport| {
             let published = self.as_published(message, report);
@@ -27,7 +27,7 @@ impl Tracking {
     }
 
     /// The keys of the devices that a message to a feed is about.
-    pub fn devices_of_feed(&self, message: &Outgoing) -> Vec<String> {
+    pub fn devices_of_feed(&self, message: &RoutedMessage) -> Vec<String> {
         let devices = self.geo.devices_of_feed(message).into_iter();
         let key = |(region, device): (Option<String>, String)| {
             let region = region.unwrap_or_else(|| self.region_of(&device));
@@ -43,7 +43,7 @@ impl Tracking {
         regions.of(device, map.client_region(device)).to_owned()
     }
 
-    fn as_published(&self, message: &Outgoing, report: DeviceReport) -> Option<Outgoing> {
+    fn as_published(&self, message: &RoutedMessage, report: DeviceReport) -> Option<RoutedMessage> {
         let device = report.device.filter(|device| !device.contains('/'))?;
         let region = report.region.unwrap_or_else(|| self.region_of(&device));
         let topic = topic(&format!("gps/{region}/{device}/position"))?;
@@ -57,7 +57,7 @@ impl Tracking {
             ..Default::default()
         };
         let user = message.owner.user.clone();
-        Some(Outgoing {
+        Some(RoutedMessage {
             // Only sinks need to know the user.
             owner: Owner {
                 user: user.filter(|_| self.sink_topics.wants(&topic)),

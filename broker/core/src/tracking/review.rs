@@ -11,7 +11,7 @@ use std::sync::Arc;
 use meridian_geo_engine::{Area, Fence};
 use meridian_shard::{ShardState, log};
 
-use crate::shards::{Refused, Shard};
+use crate::shards::{CommandRefusal, Shard};
 
 /// Maximum number of devices that are checked while the shard is locked.
 const DEVICES_MAX: usize = 1000;
@@ -36,7 +36,10 @@ pub(super) fn fences(state: &ShardState, ids: &[String]) -> Vec<Arc<Fence>> {
 }
 
 /// Reviews the devices in `fences`, or all devices if `fences` is `None` or too long.
-pub(super) async fn run(shard: &Shard, fences: Option<Vec<Arc<Fence>>>) -> Result<(), Refused> {
+pub(super) async fn run(
+    shard: &Shard,
+    fences: Option<Vec<Arc<Fence>>>,
+) -> Result<(), CommandRefusal> {
     let has_few = |fences: &Vec<Arc<Fence>>| fences.len() <= FENCES_MAX;
     match fences.filter(has_few) {
         Some(fences) => {
@@ -86,7 +89,7 @@ fn devices_where(
 async fn walk(
     shard: &Shard,
     next: impl Fn(&ShardState, &str) -> (Vec<String>, Option<String>),
-) -> Result<(), Refused> {
+) -> Result<(), CommandRefusal> {
     let mut after = Some(String::new());
     while let Some(behind) = after {
         let devices: Vec<String> = {
@@ -105,7 +108,7 @@ async fn walk(
     Ok(())
 }
 
-async fn propose(shard: &Shard, devices: Vec<String>, done: bool) -> Result<(), Refused> {
+async fn propose(shard: &Shard, devices: Vec<String>, done: bool) -> Result<(), CommandRefusal> {
     let review = log::ReviewDevices { devices, done };
     let command = log::command::Body::ReviewDevices(review);
     shard.propose(command).await.map(drop)

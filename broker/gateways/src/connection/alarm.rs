@@ -6,23 +6,23 @@ use std::time::{Duration, Instant};
 use meridian_base::runtime::{self, Timer};
 
 /// Stands for "no deadline": longer than any deadline of a connection.
-const REST: Duration = Duration::from_secs(30 * 24 * 3600);
-/// Number of calls of [`Alarm::poll_in_turn`] for one look at the timer, which costs more than
-/// counting.
+const UNLIMITED_TIMEOUT: Duration = Duration::from_secs(30 * 24 * 3600);
+/// Number of calls of [`DeadlineTimer::poll_in_turn`] for one look at the timer, which costs more
+/// than counting.
 const TURN: u8 = 64;
 
 /// Goes off once for each time that it is set.
 ///
 /// A timer whose deadline has passed is ready at every poll. A connection without any deadline,
 /// such as an idle one with keep alive 0, would then never sleep.
-pub(super) struct Alarm {
+pub(super) struct DeadlineTimer {
     timer: Timer,
 }
 
-impl Alarm {
+impl DeadlineTimer {
     /// An alarm that goes off at `deadline`.
     pub(super) fn new(deadline: Instant) -> Self {
-        Alarm {
+        DeadlineTimer {
             timer: Timer::new(deadline),
         }
     }
@@ -33,7 +33,7 @@ impl Alarm {
         match deadline {
             Some(deadline) if deadline < self.timer.deadline() => self.timer.reset(deadline),
             Some(_) => {}
-            None if self.timer.deadline() < runtime::now() + REST / 2 => self.rest(),
+            None if self.timer.deadline() < runtime::now() + UNLIMITED_TIMEOUT / 2 => self.rest(),
             None => {}
         }
     }
@@ -45,8 +45,8 @@ impl Alarm {
         Poll::Ready(())
     }
 
-    /// Does the same as [`Alarm::poll`], but only at each [`TURN`]th call, which `calls` counts.
-    /// For a connection that always has something else to do, and never comes to `poll`.
+    /// Does the same as [`DeadlineTimer::poll`], but only at each [`TURN`]th call, which `calls`
+    /// counts. For a connection that always has something else to do, and never comes to `poll`.
     pub(super) fn poll_in_turn(&mut self, calls: &mut u8, context: &mut Context<'_>) -> Poll<()> {
         *calls = (*calls + 1) % TURN;
         if *calls > 0 {
@@ -56,7 +56,7 @@ impl Alarm {
     }
 
     fn rest(&mut self) {
-        self.timer.reset(runtime::now() + REST);
+        self.timer.reset(runtime::now() + UNLIMITED_TIMEOUT);
     }
 }
 
@@ -69,13 +69,13 @@ mod tests {
 
     const HOUR: Duration = Duration::from_secs(3600);
 
-    async fn goes_off(alarm: &mut Alarm) -> bool {
+    async fn goes_off(alarm: &mut DeadlineTimer) -> bool {
         poll_fn(|context| Poll::Ready(alarm.poll(context).is_ready())).await
     }
 
     #[tokio::test]
     async fn an_alarm_whose_time_has_passed_goes_off_once() {
-        let mut alarm = Alarm::new(Instant::now());
+        let mut alarm = DeadlineTimer::new(Instant::now());
         tokio::time::sleep_until(alarm.timer.deadline().into()).await;
         assert!(goes_off(&mut alarm).await);
         assert!(!goes_off(&mut alarm).await);
@@ -85,7 +85,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_connection_that_is_always_busy_notices_its_alarm_in_its_turn() {
-        let mut alarm = Alarm::new(Instant::now());
+        let mut alarm = DeadlineTimer::new(Instant::now());
         tokio::time::sleep_until(alarm.timer.deadline().into()).await;
         let mut calls = 0;
         let mut went_off = 0;
@@ -101,7 +101,7 @@ mod tests {
     #[tokio::test]
     async fn an_alarm_that_is_not_set_does_not_go_off_though_an_earlier_deadline_has_passed() {
         let deadline = Instant::now() + Duration::from_millis(10);
-        let mut alarm = Alarm::new(deadline);
+        let mut alarm = DeadlineTimer::new(deadline);
         alarm.set(None);
         tokio::time::sleep_until((deadline + Duration::from_millis(10)).into()).await;
         assert!(!goes_off(&mut alarm).await);
@@ -109,7 +109,7 @@ mod tests {
 
     #[tokio::test]
     async fn an_alarm_follows_an_earlier_deadline_and_after_it_went_off_a_later_one() {
-        let mut alarm = Alarm::new(Instant::now() + HOUR);
+        let mut alarm = DeadlineTimer::new(Instant::now() + HOUR);
         assert!(!goes_off(&mut alarm).await);
         alarm.set(Some(Instant::now()));
         tokio::time::sleep_until(alarm.timer.deadline().into()).await;

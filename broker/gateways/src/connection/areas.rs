@@ -15,7 +15,8 @@ use super::scope::{SessionScope, count_withheld};
 use meridian_access::Rights;
 use meridian_base::runtime;
 use meridian_core::areas::{
-    AreaError, AreaFilter, AreaSubscription, Change, DeviceChange, GroupMember, Remembered, Start,
+    AreaChange, AreaDeviceCount, AreaError, AreaFilter, AreaSubscription, DeviceChange,
+    GroupMember, Start,
 };
 use meridian_core::broker::Broker;
 use meridian_core::session::Mail;
@@ -43,7 +44,7 @@ pub(super) struct ClientAreas(Option<Box<FollowedAreas>>);
 struct FollowedAreas {
     all: Vec<FollowedArea>,
     /// Limits the devices in all areas together.
-    remembered: Arc<Remembered>,
+    remembered: Arc<AreaDeviceCount>,
     /// Whether there may be something to take.
     has_news: bool,
 }
@@ -202,7 +203,7 @@ fn delivery(change: DeviceChange, subscription_id: Option<u32>) -> Delivery {
         payload: change.payload().into(),
         qos: QoS::AtMostOnce,
         // The same as for the retained messages of other subscriptions.
-        retain: change.change == Change::Present,
+        retain: change.change == AreaChange::Present,
         topic: change.topic,
         properties: PublishProperties(Some(Box::new(properties))),
         subscription_ids: subscription_id.into_iter().collect(),

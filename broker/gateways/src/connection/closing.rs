@@ -3,51 +3,51 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use meridian_mqtt::session::WillFate;
+use meridian_mqtt::session::WillAction;
 use meridian_shard::log;
 
-use super::conversation::{Conversation, Ended};
-use super::link::Link;
+use super::conversation::{ConnectionEnd, Conversation};
+use super::link::AcceptedClient;
 use super::packets::PacketStream;
-use super::read_limits::PublishRates;
-use super::stream::Stream;
+use super::read_limits::ConnectionRates;
+use super::stream::ClientStream;
 use super::{groups, unsent_retained};
 use meridian_base::runtime;
 use meridian_core::broker::Broker;
 use meridian_core::router::ShardIndex;
 use meridian_core::session::Mail;
-use meridian_core::shards::Refused;
+use meridian_core::shards::CommandRefusal;
 
 /// Interval at which the end of a session is reported again to a shard that takes no commands.
-const CLOSE_AGAIN: Duration = Duration::from_secs(1);
+const CLOSE_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// How long a closing connection may take to accept its last packet.
-const LINGER: Duration = Duration::from_secs(2);
+const LINGER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Writes what is left, ends the session, and closes.
 pub(super) async fn finish(
     conversation: &mut Conversation,
-    packets: &mut PacketStream<impl Stream>,
-    rates: &mut PublishRates,
+    packets: &mut PacketStream<impl ClientStream>,
+    rates: &mut ConnectionRates,
 ) {
     // A client that sent DISCONNECT may be back as soon as the socket is closed. By then, its
     // session must know of the DISCONNECT and have no will [MQTT-3.14.4-3].
-    let is_in_order = |ended: &Ended| ended.will == WillFate::Discard;
+    let is_in_order = |ended: &ConnectionEnd| ended.will == WillAction::Discard;
     if conversation.ended.as_ref().is_some_and(is_in_order) {
         Box::pin(end_session(conversation, rates)).await;
     }
     let last = packets.shut_down(&conversation.broker.counters);
     // A client that takes no more data loses its last packet. The broker does not wait longer
     // for it.
-    let _slow = runtime::timeout(LINGER, last).await;
+    let _slow = runtime::timeout(LINGER_TIMEOUT, last).await;
     Box::pin(end_session(conversation, rates)).await;
     // Reads what the client had sent meanwhile. If unread data were left at the close, the
     // system would reset the connection, and the client could lose the last packet.
     let drained = packets.discard_input(&conversation.broker.counters);
-    let _slow = runtime::timeout(LINGER, drained).await;
+    let _slow = runtime::timeout(LINGER_TIMEOUT, drained).await;
 }
 
 /// Reports to the home shard how the connection ended.
-async fn end_session(conversation: &mut Conversation, rates: &mut PublishRates) {
+async fn end_session(conversation: &mut Conversation, rates: &mut ConnectionRates) {
     let Some(accepted) = conversation.accepted.take() else {
         return;
     };
@@ -56,7 +56,7 @@ async fn end_session(conversation: &mut Conversation, rates: &mut PublishRates) 
     rates.count_published(broker);
     if let Some(devices) = parts.publications.devices {
         let ended = conversation.ended.as_ref();
-        let on_purpose = ended.is_some_and(|ended| ended.will == WillFate::Discard);
+        let on_purpose = ended.is_some_and(|ended| ended.will == WillAction::Discard);
         devices.leave(broker, link.connection, on_purpose);
     }
     let mut shared_delivery = parts.shared.unfinished(session);
@@ -88,28 +88,33 @@ async fn end_session(conversation: &mut Conversation, rates: &mut PublishRates) 
     groups::give_to_others(&broker.dispatch, shared_delivery).await;
 }
 
-async fn close_session(broker: &Arc<Broker>, link: &Link, ended: Option<Ended>, unsent_from: u64) {
-    let ended = ended.unwrap_or(Ended {
-        will: WillFate::Publish,
+async fn close_session(
+    broker: &Arc<Broker>,
+    link: &AcceptedClient,
+    ended: Option<ConnectionEnd>,
+    unsent_from: u64,
+) {
+    let ended = ended.unwrap_or(ConnectionEnd {
+        will: WillAction::Publish,
         session_expiry_s: 0,
     });
     if let Some(logged) = link.logged {
         let close = log::CloseSession {
             client_id: link.client_id.as_str().to_owned(),
             connection_epoch: logged.connection_epoch.0,
-            publish_will: ended.will == WillFate::Publish,
+            publish_will: ended.will == WillAction::Publish,
             expiry_s: ended.session_expiry_s,
             unsent_from: Some(unsent_from),
         };
         let home = broker.shards.get(link.home);
         let body = log::command::Body::CloseSession(close.clone());
         match home.propose(body).await {
-            Err(Refused::Unavailable) => {
+            Err(CommandRefusal::Unavailable) => {
                 let broker = Arc::downgrade(broker);
                 let _detached = runtime::spawn(close_later(broker, link.home, close));
             }
             // Done, or still on its way with an unknown outcome.
-            Ok(_) | Err(Refused::Unknown | Refused::Moved) => {}
+            Ok(_) | Err(CommandRefusal::Unknown | CommandRefusal::Moved) => {}
         }
     }
 }
@@ -118,14 +123,14 @@ async fn close_session(broker: &Arc<Broker>, link: &Link, ended: Option<Ended>, 
 /// would count as connected for ever.
 async fn close_later(broker: Weak<Broker>, home: ShardIndex, close: log::CloseSession) {
     loop {
-        runtime::sleep(CLOSE_AGAIN).await;
+        runtime::sleep(CLOSE_RETRY_DELAY).await;
         let Some(broker) = broker.upgrade() else {
             return;
         };
         let body = log::command::Body::CloseSession(close.clone());
         match broker.shards.get(home).propose(body).await {
-            Err(Refused::Unavailable) => {}
-            Ok(_) | Err(Refused::Unknown | Refused::Moved) => return,
+            Err(CommandRefusal::Unavailable) => {}
+            Ok(_) | Err(CommandRefusal::Unknown | CommandRefusal::Moved) => return,
         }
     }
 }

@@ -14,27 +14,27 @@ use tokio::sync::OwnedMutexGuard;
 use super::conversation::{Conversation, SessionParts};
 use super::opening;
 use super::packets::PacketStream;
-use super::read_limits::PublishRates;
+use super::read_limits::ConnectionRates;
 use super::refusals::{ConnectRefusal, Refusal};
 use super::rights::ClientContext;
 use super::scope::SessionScope;
-use super::stream::Stream;
+use super::stream::ClientStream;
 use meridian_auth::{Attempt, Credentials, LoginError};
 use meridian_base::runtime;
 use meridian_core::bridge_state;
 use meridian_core::broker::Broker;
-use meridian_core::session::PREDECESSOR_WAIT;
+use meridian_core::session::PREDECESSOR_TIMEOUT;
 
 /// A CONNECT that waited no longer than this for earlier ones of the same client is carried out
 /// without a check whether the client is still connected.
-const SERVED_AT_ONCE: Duration = Duration::from_millis(5);
+const UNCONTENDED_DELAY_MAX: Duration = Duration::from_millis(5);
 
 /// Accepts or refuses the client.
 pub(super) async fn connect(
     connect: Box<Connect>,
     conversation: &mut Conversation,
-    packets: &mut PacketStream<impl Stream>,
-    rates: &mut PublishRates,
+    packets: &mut PacketStream<impl ClientStream>,
+    rates: &mut ConnectionRates,
 ) {
     conversation.broker.counters.connect_received();
     packets.adopt_options(&connect);
@@ -57,15 +57,15 @@ pub(super) async fn connect(
 async fn admit(
     connect: &Connect,
     conversation: &mut Conversation,
-    packets: &mut PacketStream<impl Stream>,
-    rates: &mut PublishRates,
+    packets: &mut PacketStream<impl ClientStream>,
+    rates: &mut ConnectionRates,
 ) -> Result<(), ConnectRefusal> {
     let (broker, context) = (&conversation.broker, &mut conversation.context);
     if !context.has_valid_certificate(packets.stream.certificates()) {
         return Err(Refusal::Certificate.with(ReasonCode::NotAuthorized));
     }
     let (client_id, assigned) = log_in(connect, broker, context, rates).await?;
-    if broker.references.sends_clients_away() {
+    if broker.references.redirects_clients() {
         refer_to_another_server(conversation, &client_id);
         return Ok(());
     }
@@ -90,7 +90,7 @@ async fn log_in(
     connect: &Connect,
     broker: &Broker,
     context: &mut ClientContext,
-    rates: &mut PublishRates,
+    rates: &mut ConnectionRates,
 ) -> Result<(Text, bool), ConnectRefusal> {
     let credentials = Credentials {
         certificate: context.peer.user.as_ref(),
@@ -165,7 +165,7 @@ fn refer_to_another_server(conversation: &mut Conversation, client_id: &str) {
 async fn turn(
     broker: &Broker,
     client_id: &Text,
-    packets: &mut PacketStream<impl Stream>,
+    packets: &mut PacketStream<impl ClientStream>,
 ) -> Option<OwnedMutexGuard<()>> {
     let begun = runtime::now();
     let turn = broker.registry.turn(client_id).await;
@@ -173,11 +173,11 @@ async fn turn(
     // of them may be a DISCONNECT, which says when the session ends and deletes the will
     // [MQTT-3.14.4-3].
     if let Some(handle) = broker.registry.get(client_id) {
-        handle.drain_connection(PREDECESSOR_WAIT).await;
+        handle.drain_connection(PREDECESSOR_TIMEOUT).await;
     }
     // A client that did not have to wait may have closed only its writing half, to read the
     // answer.
-    let is_late = runtime::since(begun) > SERVED_AT_ONCE;
+    let is_late = runtime::since(begun) > UNCONTENDED_DELAY_MAX;
     (!is_late || !packets.has_hung_up()).then_some(turn)
 }
 

@@ -7,16 +7,16 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use meridian_mqtt::reason::ReasonCode;
-use meridian_mqtt::session::{Session, WillFate};
+use meridian_mqtt::session::{Session, WillAction};
 use rustls::pki_types::CertificateDer;
 
 use super::groups::SharedMessages;
-use super::link::Link;
+use super::link::AcceptedClient;
 use super::publish::ClientPublications;
 use super::queue::QueueProgress;
 use super::rights::ClientContext;
 use super::scope::SessionScope;
-use super::submission::Submission;
+use super::submission::ShardSubmission;
 use super::subscribe::ClientSubscriptions;
 use super::traced::ClientTracer;
 use super::unsubscribe;
@@ -28,8 +28,8 @@ pub(super) struct Conversation {
     pub(super) context: Box<ClientContext>,
     pub(super) session: Session,
     /// Set from the moment when the CONNECT is accepted.
-    pub(super) accepted: Option<Box<(Link, SessionParts)>>,
-    pub(super) ended: Option<Ended>,
+    pub(super) accepted: Option<Box<(AcceptedClient, SessionParts)>>,
+    pub(super) ended: Option<ConnectionEnd>,
 }
 
 /// The state of an accepted client.
@@ -42,8 +42,8 @@ pub(super) struct SessionParts {
 }
 
 /// How a connection ended.
-pub(super) struct Ended {
-    pub(super) will: WillFate,
+pub(super) struct ConnectionEnd {
+    pub(super) will: WillAction,
     pub(super) session_expiry_s: u32,
 }
 
@@ -60,7 +60,7 @@ impl Conversation {
         Some((scope, parts))
     }
 
-    pub(super) fn link(&self) -> Option<&Link> {
+    pub(super) fn link(&self) -> Option<&AcceptedClient> {
         self.accepted.as_deref().map(|(link, _)| link)
     }
 
@@ -69,7 +69,7 @@ impl Conversation {
     }
 
     /// Returns the client's last acknowledgements, for its home shard.
-    pub(super) fn settle(&mut self) -> Option<Submission> {
+    pub(super) fn settle(&mut self) -> Option<ShardSubmission> {
         let (link, parts) = self.accepted.as_deref_mut()?;
         parts.queue.settle(link)
     }
@@ -121,12 +121,12 @@ impl Conversation {
     /// The network connection has ended without a DISCONNECT, so the will is published
     /// [MQTT-3.1.2-8].
     pub(super) fn lost(&mut self) {
-        self.end(WillFate::Publish, self.session.session_expiry_s());
+        self.end(WillAction::Publish, self.session.session_expiry_s());
     }
 
     /// Records how the connection ends. The first cause counts.
-    pub(super) fn end(&mut self, will: WillFate, session_expiry_s: u32) {
-        self.ended.get_or_insert(Ended {
+    pub(super) fn end(&mut self, will: WillAction, session_expiry_s: u32) {
+        self.ended.get_or_insert(ConnectionEnd {
             will,
             session_expiry_s,
         });

@@ -5,12 +5,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::devices::Devices;
-use super::published::NEW_LEADER_MAX;
+use super::devices::ConnectionDevices;
+use super::published::NEW_LEADER_TIMEOUT;
 use meridian_base::runtime;
 use meridian_core::broker::Broker;
 use meridian_core::router::ShardIndex;
-use meridian_core::shards::{FixesPublish, Refused};
+use meridian_core::shards::{CommandRefusal, FixesPublish};
 
 /// Interval between two checks whether fixes of the device are still being redirected.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -27,7 +27,7 @@ pub(super) struct PublishedDevice {
 impl PublishedDevice {
     /// Looks up where the state of a device is, and notes that fixes of the device go to `shard`.
     pub(super) fn locate(
-        devices: &mut Devices,
+        devices: &mut ConnectionDevices,
         broker: &Broker,
         shard: ShardIndex,
         region: &str,
@@ -86,14 +86,16 @@ impl Crossing {
                 }
             }
         };
-        let arrived = runtime::timeout(NEW_LEADER_MAX, arrived).await;
-        let arrived = arrived.unwrap_or(Err(Refused::Unavailable));
+        let arrived = runtime::timeout(NEW_LEADER_TIMEOUT, arrived).await;
+        let arrived = arrived.unwrap_or(Err(CommandRefusal::Unavailable));
         if arrived.is_err() || self.fixes.is_refused() {
-            return self.fixes.send_result(Err(Refused::Unavailable));
+            return self.fixes.send_result(Err(CommandRefusal::Unavailable));
         }
         match broker.tracking.bring(&device, &self.region, shard).await {
             // A region that moves now returns the fixes, and they follow it.
-            Ok(()) | Err(Refused::Moved) => broker.tracking.send_fixes(shard, self.fixes).await,
+            Ok(()) | Err(CommandRefusal::Moved) => {
+                broker.tracking.send_fixes(shard, self.fixes).await
+            }
             refused => self.fixes.send_result(refused),
         }
     }

@@ -22,13 +22,13 @@ const DEVICES_MAX: usize = 1000;
 const NAME_BYTES_MAX: usize = 256;
 /// Delay before the end of a connection is reported. Its last fixes may still be on their way to
 /// the leader of their shard.
-const LEAVE_AFTER: Duration = Duration::from_secs(2);
+const OFFLINE_REPORT_DELAY: Duration = Duration::from_secs(2);
 /// Time for a device to arrive in another shard, before the end of its connection is reported.
-const MOVE_MAX: Duration = Duration::from_secs(10);
+const DEVICE_MOVE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The devices of one connection.
 #[derive(Debug, Default)]
-pub(super) struct Devices {
+pub(super) struct ConnectionDevices {
     /// Sorted, each once.
     known: Vec<(ShardIndex, Box<str>)>,
     /// The shard that got the last fixes, for each device that has been in several shards.
@@ -37,7 +37,7 @@ pub(super) struct Devices {
     stateless: BTreeMap<Box<str>, Box<str>>,
 }
 
-impl Devices {
+impl ConnectionDevices {
     /// The shards to which fixes of `device` have gone.
     pub(super) fn shards_of(&self, device: &str) -> BTreeSet<ShardIndex> {
         let of_it = self.known.iter().filter(|(_, known)| **known == *device);
@@ -136,16 +136,16 @@ pub(super) fn carrier(broker: &Broker, connection: ConnectionId) -> Option<log::
 async fn leave_later(
     broker: Weak<Broker>,
     (carrier, on_purpose): (log::Carrier, bool),
-    devices: Devices,
+    devices: ConnectionDevices,
 ) {
-    runtime::sleep(LEAVE_AFTER).await;
+    runtime::sleep(OFFLINE_REPORT_DELAY).await;
     // A node that has stopped meanwhile reports the end of all its connections when it is back.
     let Some(broker) = broker.upgrade() else {
         return;
     };
-    let deadline = runtime::now() + MOVE_MAX;
+    let deadline = runtime::now() + DEVICE_MOVE_TIMEOUT;
     while are_on_their_way(&broker, &devices.known) && runtime::now() < deadline {
-        runtime::sleep(LEAVE_AFTER).await;
+        runtime::sleep(OFFLINE_REPORT_DELAY).await;
     }
     for of_shard in with_present_shards(&broker, devices.known).chunk_by(|(a, _), (b, _)| a == b) {
         let left = log::DevicesLeft {
@@ -201,7 +201,7 @@ mod tests {
 
     #[test]
     fn each_device_is_remembered_once_and_not_without_end() {
-        let mut devices = Devices::default();
+        let mut devices = ConnectionDevices::default();
         for device in ["b", "a", "b", "a"] {
             devices.note(ShardIndex(1), device);
         }
@@ -221,7 +221,7 @@ mod tests {
 
     #[test]
     fn a_device_stays_only_in_the_region_of_its_last_message() {
-        let mut devices = Devices::default();
+        let mut devices = ConnectionDevices::default();
         let long = "x".repeat(NAME_BYTES_MAX + 1);
         for (region, device, stays) in [
             ("hel", "a", false),

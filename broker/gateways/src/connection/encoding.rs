@@ -102,7 +102,7 @@ fn convert(json: &[u8]) -> Option<Vec<u8>> {
 
 /// The fields of a fix in JSON.
 #[derive(Deserialize)]
-struct FixFields {
+struct JsonFix {
     ts: i64,
     lat: f64,
     lon: f64,
@@ -144,8 +144,8 @@ struct AlertFields {
     shard: String,
     offset: u64,
     fence: Option<FenceFields>,
-    position: Option<FixFields>,
-    previous: Option<FixFields>,
+    position: Option<JsonFix>,
+    previous: Option<JsonFix>,
     dwell_ms: Option<i64>,
     limit_mps: Option<f64>,
     value_mps: Option<f64>,
@@ -160,8 +160,8 @@ struct FenceFields {
     rev: u64,
 }
 
-impl From<FixFields> for Position {
-    fn from(fix: FixFields) -> Self {
+impl From<JsonFix> for Position {
+    fn from(fix: JsonFix) -> Self {
         Position {
             ts_ms: fix.ts,
             lat_deg: fix.lat,
@@ -181,7 +181,7 @@ impl From<FixFields> for Position {
 
 /// Reads both parts of the object separately: a raw value cannot be in a flattened structure.
 fn position(json: &[u8]) -> serde_json::Result<EnrichedPosition> {
-    let fix: FixFields = serde_json::from_slice(json)?;
+    let fix: JsonFix = serde_json::from_slice(json)?;
     let rest: PositionFields = serde_json::from_slice(json)?;
     Ok(EnrichedPosition {
         position: Some(fix.into()),
@@ -233,7 +233,7 @@ mod tests {
     use meridian_mqtt::topic::TopicName;
 
     use super::*;
-    use meridian_core::router::Outgoing;
+    use meridian_core::router::RoutedMessage;
 
     fn publish(payload: Bytes) -> Publish {
         Publish {
@@ -279,7 +279,7 @@ mod tests {
             late: true,
             ..Default::default()
         };
-        let json = Outgoing::from_position(&position).unwrap().payload;
+        let json = RoutedMessage::from_position(&position).unwrap().payload;
         let sent = in_protobuf(&publish(json.clone())).unwrap();
         assert!(2 * sent.payload.len() < json.len());
         assert_eq!(EnrichedPosition::decode(sent.payload).unwrap(), position);
@@ -304,7 +304,7 @@ mod tests {
             received_ts_ms: 6,
             ..Default::default()
         };
-        let json = Outgoing::from_alert(&alert).unwrap().payload;
+        let json = RoutedMessage::from_alert(&alert).unwrap().payload;
         let sent = in_protobuf(&publish(json)).unwrap();
         assert_eq!(Alert::decode(sent.payload).unwrap(), alert);
     }
@@ -319,7 +319,7 @@ mod tests {
                 offset,
                 ..Default::default()
             };
-            Outgoing::from_position(&position).unwrap().payload
+            RoutedMessage::from_position(&position).unwrap().payload
         };
         let sent = |offset| in_protobuf(&publish(json(offset))).unwrap().payload;
         let (first, again) = (sent(1), sent(1));

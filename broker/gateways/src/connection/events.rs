@@ -5,16 +5,16 @@ use std::io;
 use std::task::{Context, Poll};
 use std::time::Instant;
 
-use super::alarm::Alarm;
-use super::link::Link;
+use super::alarm::DeadlineTimer;
+use super::link::AcceptedClient;
 use super::packets::PacketStream;
 use super::read_limits::ReadLimits;
-use super::stream::Stream;
+use super::stream::ClientStream;
 use meridian_base::counters::Counters;
-use meridian_core::session::{Mail, Taken};
+use meridian_core::session::{Mail, TakenMail};
 
 /// Why the loop woke up.
-pub(super) enum Event {
+pub(super) enum ConnectionEvent {
     Read,
     Wrote,
     /// Nothing has happened, but there is work to go on with.
@@ -31,12 +31,12 @@ pub(super) enum Event {
 
 /// The state of a connection between two events.
 pub(super) struct Wakeups {
-    pub(super) alarm: Alarm,
-    /// The mail of the last [`Event::Mail`].
+    pub(super) alarm: DeadlineTimer,
+    /// The mail of the last [`ConnectionEvent::Mail`].
     pub(super) mail: VecDeque<Mail>,
     /// Whether the connection has mail, and lets other tasks run once before it takes it.
     gathering: bool,
-    /// Counts for [`Alarm::poll_in_turn`].
+    /// Counts for [`DeadlineTimer::poll_in_turn`].
     busy_polls: u8,
     /// Whether a scan for retained messages goes on that has found none yet. The client is served
     /// meanwhile.
@@ -46,7 +46,7 @@ pub(super) struct Wakeups {
 impl Wakeups {
     pub(super) fn new(deadline: Instant) -> Self {
         Wakeups {
-            alarm: Alarm::new(deadline),
+            alarm: DeadlineTimer::new(deadline),
             mail: VecDeque::new(),
             gathering: false,
             busy_polls: 0,
@@ -56,29 +56,31 @@ impl Wakeups {
 
     pub(super) fn poll_event(
         &mut self,
-        packets: &mut PacketStream<impl Stream>,
+        packets: &mut PacketStream<impl ClientStream>,
         limits: &ReadLimits,
-        link: Option<&Link>,
+        link: Option<&AcceptedClient>,
         counters: &Counters,
         context: &mut Context<'_>,
-    ) -> Poll<Event> {
+    ) -> Poll<ConnectionEvent> {
         if let Poll::Ready(written) = packets.poll_write(counters, context) {
-            return Poll::Ready(written.map_or_else(Event::Failed, |()| Event::Wrote));
+            return Poll::Ready(
+                written.map_or_else(ConnectionEvent::Failed, |()| ConnectionEvent::Wrote),
+            );
         }
         if !packets.is_full() {
             // Nothing is read from a client that publishes too fast: TCP tells it to wait.
             if !limits.is_pausing() {
                 match packets.poll_read(counters, context) {
-                    Poll::Ready(Ok(0)) => return Poll::Ready(Event::Eof),
-                    Poll::Ready(Ok(_)) => return Poll::Ready(Event::Read),
-                    Poll::Ready(Err(error)) => return Poll::Ready(Event::Failed(error)),
+                    Poll::Ready(Ok(0)) => return Poll::Ready(ConnectionEvent::Eof),
+                    Poll::Ready(Ok(_)) => return Poll::Ready(ConnectionEvent::Read),
+                    Poll::Ready(Err(error)) => return Poll::Ready(ConnectionEvent::Failed(error)),
                     Poll::Pending => {}
                 }
             }
             // Only after the client's data, which may show that it is alive.
             let in_turn = self.alarm.poll_in_turn(&mut self.busy_polls, context);
             if in_turn.is_ready() {
-                return Poll::Ready(Event::Timeout);
+                return Poll::Ready(ConnectionEvent::Timeout);
             }
             if let Some(link) = link {
                 // The task that publishes now may have more messages for this client. One write
@@ -93,23 +95,25 @@ impl Wakeups {
                     .handle
                     .poll_take(link.connection, &mut self.mail, context)
                 {
-                    Poll::Ready(Taken::Mail {
+                    Poll::Ready(TakenMail::Mail {
                         queue_grew,
                         oldest_ms,
                     }) => {
-                        return Poll::Ready(Event::Mail {
+                        return Poll::Ready(ConnectionEvent::Mail {
                             queue_grew,
                             oldest_ms,
                         });
                     }
-                    Poll::Ready(Taken::Overtaken) => return Poll::Ready(Event::Overtaken),
+                    Poll::Ready(TakenMail::Overtaken) => {
+                        return Poll::Ready(ConnectionEvent::Overtaken);
+                    }
                     Poll::Pending => {}
                 }
             }
         }
         if std::mem::take(&mut self.searching) {
-            return Poll::Ready(Event::Idle);
+            return Poll::Ready(ConnectionEvent::Idle);
         }
-        self.alarm.poll(context).map(|()| Event::Timeout)
+        self.alarm.poll(context).map(|()| ConnectionEvent::Timeout)
     }
 }

@@ -12,14 +12,14 @@ use tokio::sync::oneshot;
 
 use super::devices::carrier;
 use super::publish::Publishing;
-use super::submission::{Submission, submit};
+use super::submission::{ShardSubmission, submit};
 use meridian_base::runtime;
-use meridian_core::router::Outgoing;
+use meridian_core::router::RoutedMessage;
 use meridian_core::session::{ConnectionId, Mail, SessionHandle};
-use meridian_core::shards::{FixesItem, FixesWaiter, Refused};
+use meridian_core::shards::{CommandRefusal, FixesItem, FixesWaiter};
 
 /// The outcome of one device's positions.
-type Outcome = oneshot::Receiver<Result<(), Refused>>;
+type FeedOutcome = oneshot::Receiver<Result<(), CommandRefusal>>;
 
 /// Publishes a message to a feed, and the positions in it.
 pub(super) async fn publish(mut publishing: Publishing<'_>, publish: Publish) {
@@ -43,7 +43,7 @@ pub(super) async fn publish(mut publishing: Publishing<'_>, publish: Publish) {
 }
 
 /// The positions in a message, if the client may publish it.
-fn reports(publishing: &Publishing<'_>, publish: &Publish) -> Vec<Outgoing> {
+fn reports(publishing: &Publishing<'_>, publish: &Publish) -> Vec<RoutedMessage> {
     let (broker, rights) = (publishing.scope.broker, &publishing.scope.context.rights);
     let Some(topic) = publish
         .topic
@@ -60,10 +60,10 @@ fn reports(publishing: &Publishing<'_>, publish: &Publish) -> Vec<Outgoing> {
 /// waits for it.
 async fn report(
     publishing: &mut Publishing<'_>,
-    message: Outgoing,
+    message: RoutedMessage,
     is_awaited: bool,
     resend: bool,
-) -> Option<Outcome> {
+) -> Option<FeedOutcome> {
     let (broker, link) = (publishing.scope.broker, publishing.scope.link);
     let map = broker.shards.map_without_hold(&message.topic).await;
     let shard = map.of_topic(&message.topic);
@@ -88,7 +88,7 @@ async fn report(
         carrier: carrier(broker, link.connection),
         part: None,
     };
-    let submission = Submission::of_fixes(shard, device, item, waiter);
+    let submission = ShardSubmission::of_fixes(shard, device, item, waiter);
     // Parts of a large message are routed one by one.
     let map = (!submission.may_need_parts()).then_some(map);
     submit(broker, Some(submission)).await;
@@ -101,7 +101,7 @@ async fn report(
 async fn answer(
     (session, connection): (Arc<SessionHandle>, ConnectionId),
     id: PacketId,
-    outcomes: Vec<Outcome>,
+    outcomes: Vec<FeedOutcome>,
 ) {
     for outcome in outcomes {
         if !matches!(outcome.await, Ok(Ok(()))) {

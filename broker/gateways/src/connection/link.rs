@@ -10,7 +10,7 @@ use meridian_core::router::ShardIndex;
 use meridian_core::session::{ConnectionId, SessionHandle};
 
 /// The mailbox, the names and the home shard of a connection whose CONNECT was accepted.
-pub(super) struct Link {
+pub(super) struct AcceptedClient {
     pub(super) handle: Arc<SessionHandle>,
     /// Id of this connection, by which the handle recognises it.
     pub(super) connection: ConnectionId,
@@ -26,7 +26,7 @@ pub(super) struct Logged {
     pub(super) connection_epoch: ConnectionEpoch,
 }
 
-impl Link {
+impl AcceptedClient {
     /// Returns the name of this connection in the log, if the log knows it.
     pub(super) fn connection_in_log(&self) -> Option<log::Connection> {
         self.logged.map(|logged| log::Connection {

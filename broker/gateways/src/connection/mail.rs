@@ -8,7 +8,7 @@ use tokio::sync::oneshot;
 use super::conversation::SessionParts;
 use super::packets::PacketStream;
 use super::scope::SessionScope;
-use super::stream::Stream;
+use super::stream::ClientStream;
 use meridian_base::runtime;
 use meridian_core::session::Mail;
 
@@ -17,7 +17,7 @@ pub(super) fn take_mail(
     mail: VecDeque<Mail>,
     scope: &mut SessionScope<'_>,
     parts: &mut SessionParts,
-    packets: &mut PacketStream<impl Stream>,
+    packets: &mut PacketStream<impl ClientStream>,
 ) -> Vec<oneshot::Sender<()>> {
     let mut successors = Vec::new();
     let now = runtime::now();

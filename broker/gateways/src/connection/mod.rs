@@ -50,7 +50,7 @@ mod unsubscribe;
 
 pub(crate) use encoding::in_protobuf;
 pub(crate) use refusals::{NothingSent, explained, handshake_failed, log as log_refused};
-pub use stream::Stream;
+pub use stream::ClientStream;
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -66,8 +66,8 @@ use meridian_mqtt::session::{Output, Session};
 use meridian_mqtt::topic::TopicName;
 
 use conversation::Conversation;
-use events::{Event, Wakeups};
-use meridian_auth::peer::Peer;
+use events::{ConnectionEvent, Wakeups};
+use meridian_auth::peer::ClientOrigin;
 use meridian_base::limit_log::Limit;
 use meridian_base::runtime;
 use meridian_core::broker::Broker;
@@ -96,7 +96,7 @@ struct Connection<S> {
 }
 
 /// Serves one client from its first byte to its last.
-pub async fn serve<S: Stream>(stream: S, peer: Box<Peer>, broker: Arc<Broker>) {
+pub async fn serve<S: ClientStream>(stream: S, peer: Box<ClientOrigin>, broker: Arc<Broker>) {
     let now = runtime::now();
     let session = Session::new(Arc::clone(&broker.session_limits), peer.since);
     let deadline = session
@@ -127,7 +127,7 @@ pub async fn serve<S: Stream>(stream: S, peer: Box<Peer>, broker: Arc<Broker>) {
     conversation.broker.counters.disconnected();
 }
 
-impl<S: Stream> Connection<S> {
+impl<S: ClientStream> Connection<S> {
     /// Runs until the connection is over. Returns the reason.
     async fn run(&mut self) -> &'static str {
         loop {
@@ -151,19 +151,19 @@ impl<S: Stream> Connection<S> {
                 self.act().await;
             }
             match event {
-                Event::Read => {
+                ConnectionEvent::Read => {
                     let counts = self.decode().await;
                     let now = runtime::now();
                     self.limits.read(&self.packets, counts, now);
                     // A client that always has more to read never comes to its alarm.
                     self.conversation.end_if_expired(now);
                 }
-                Event::Wrote | Event::Idle => {}
-                Event::Eof => {
+                ConnectionEvent::Wrote | ConnectionEvent::Idle => {}
+                ConnectionEvent::Eof => {
                     self.conversation.lost();
                     return CLOSED_BY_CLIENT;
                 }
-                Event::Failed(error) => {
+                ConnectionEvent::Failed(error) => {
                     let context = &mut self.conversation.context;
                     tracing::debug!(peer = %context.peer.address, %error, "Connection failed");
                     context.fault = Some(format!("the connection failed: {error}").into());
@@ -171,7 +171,7 @@ impl<S: Stream> Connection<S> {
                     self.conversation.lost();
                     return "failed";
                 }
-                Event::Mail {
+                ConnectionEvent::Mail {
                     queue_grew,
                     oldest_ms,
                 } => {
@@ -179,11 +179,11 @@ impl<S: Stream> Connection<S> {
                         waiting.await;
                     }
                 }
-                Event::Overtaken => {
+                ConnectionEvent::Overtaken => {
                     let session = &mut self.conversation.session;
                     session.disconnect(ReasonCode::SessionTakenOver, None);
                 }
-                Event::Timeout => {
+                ConnectionEvent::Timeout => {
                     if self.timeout(runtime::now()) {
                         self.decode().await;
                     }
@@ -221,7 +221,7 @@ impl<S: Stream> Connection<S> {
         self.wakeups.alarm.set(first);
     }
 
-    fn poll_event(&mut self, context: &mut Context<'_>) -> Poll<Event> {
+    fn poll_event(&mut self, context: &mut Context<'_>) -> Poll<ConnectionEvent> {
         let (link, counters) = (self.conversation.link(), &self.conversation.broker.counters);
         self.wakeups
             .poll_event(&mut self.packets, &self.limits, link, counters, context)
@@ -476,21 +476,21 @@ mod tests {
     use meridian_core::session::SessionHandle;
 
     use super::conversation::SessionParts;
-    use super::link::Link;
+    use super::link::AcceptedClient;
     use super::*;
 
     /// The future that serves a connection lives as long as the connection does.
     #[test]
     fn an_idle_connection_is_small() {
         fn size_of_future<F>(
-            _serve: impl Fn(tokio::net::TcpStream, Box<Peer>, Arc<Broker>) -> F,
+            _serve: impl Fn(tokio::net::TcpStream, Box<ClientOrigin>, Arc<Broker>) -> F,
         ) -> usize {
             size_of::<F>()
         }
         let sizes = [
             ("future", size_of_future(serve)),
             ("session", size_of::<Session>()),
-            ("link", size_of::<(Link, SessionParts)>()),
+            ("link", size_of::<(AcceptedClient, SessionParts)>()),
             ("handle", size_of::<SessionHandle>()),
         ];
         let sum: usize = sizes.iter().map(|(_, size)| size).sum();

@@ -11,20 +11,20 @@ use meridian_mqtt::text::Text;
 use meridian_proto::NodeId;
 use meridian_shard::{ConnectionEpoch, MayTakeOver, OpenedSession, Reply, log};
 
-use super::link::{Link, Logged};
+use super::link::{AcceptedClient, Logged};
 use super::rights::ClientContext;
 use meridian_base::runtime;
 use meridian_core::broker::Broker;
-use meridian_core::router::{Outgoing, Owner, ShardIndex};
-use meridian_core::session::{ClientConnection, PREDECESSOR_WAIT, SessionHandle, SessionHome};
-use meridian_core::shards::Refused;
+use meridian_core::router::{Owner, RoutedMessage, ShardIndex};
+use meridian_core::session::{ClientConnection, PREDECESSOR_TIMEOUT, SessionHandle, SessionHome};
+use meridian_core::shards::CommandRefusal;
 
 /// How often a CONNECT asks another node to read the rest of the connection that it takes over.
 /// After that it takes the session over unconditionally, because several clients compete for it.
 const DRAIN_REQUESTS_MAX: usize = 3;
 
 /// How long a new session waits for its region's shard to open.
-const MOVED_MAX: Duration = Duration::from_secs(5);
+const NEW_SHARD_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval between two checks whether the shard is open.
 const MOVED_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -35,7 +35,7 @@ pub(super) async fn open(
     context: &ClientContext,
     connect: &Connect,
     client_id: &Text,
-) -> Result<(Link, Option<OpenedSession>), ReasonCode> {
+) -> Result<(AcceptedClient, Option<OpenedSession>), ReasonCode> {
     let user = context.identity.user.as_ref().map(Text::as_str);
     // Only the user that owns a session may open it. The home shard has the last word. This
     // check spares the log, and covers sessions that are in no log.
@@ -109,7 +109,7 @@ fn will_to_log(
 ) -> Option<log::Will> {
     let will = connect.will.as_ref()?;
     let identity = &context.identity;
-    let message = Outgoing {
+    let message = RoutedMessage {
         topic: will.topic.clone(),
         payload: will.payload.clone(),
         qos: will.qos,
@@ -144,7 +144,7 @@ fn take_mailbox(
     home: ShardIndex,
     opened: Option<&OpenedSession>,
     is_persistent: bool,
-) -> Link {
+) -> AcceptedClient {
     let logged = opened.map(|opened| Logged {
         epoch: opened.epoch,
         connection_epoch: opened.connection_epoch,
@@ -185,7 +185,7 @@ fn take_mailbox(
     if connection_epoch.is_some_and(|epoch| !is_newest(epoch)) {
         handle.evict();
     }
-    Link {
+    AcceptedClient {
         handle,
         connection,
         client_id: client_id.clone(),
@@ -212,7 +212,7 @@ async fn drain_remote_connection(
     broker
         .dispatch
         .peers
-        .drain_connection(NodeId(at), client_id, PREDECESSOR_WAIT)
+        .drain_connection(NodeId(at), client_id, PREDECESSOR_TIMEOUT)
         .await;
     Some(connection_epoch)
 }
@@ -250,7 +250,7 @@ async fn open_in_log(
             Ok(Reply::Opened(opened)) => return Ok((home, *opened)),
             Ok(Reply::NotOwner) => return Err(ReasonCode::NotAuthorized),
             // The region of the session is just getting a shard of its own.
-            Ok(Reply::Moved(_)) if runtime::since(begun) < MOVED_MAX => {
+            Ok(Reply::Moved(_)) if runtime::since(begun) < NEW_SHARD_TIMEOUT => {
                 runtime::sleep(MOVED_POLL_INTERVAL).await;
                 home = broker.shards.home_of(client_id);
             }
@@ -266,12 +266,12 @@ async fn open_in_log(
                     broker
                         .dispatch
                         .peers
-                        .drain_connection(at, client_id, PREDECESSOR_WAIT)
+                        .drain_connection(at, client_id, PREDECESSOR_TIMEOUT)
                         .await;
                     MayTakeOver::Drained(connection_epoch).to_log()
                 };
             }
-            Err(Refused::Unknown) => {
+            Err(CommandRefusal::Unknown) => {
                 broker.registry.unanswered(home, client_id);
                 return Err(ReasonCode::ServerUnavailable);
             }

@@ -13,16 +13,17 @@
 use std::time::{Duration, Instant};
 
 /// Consecutive reads before the client counts as one that does not pause. Each comes less than
-/// three times [`PAUSE`] after the last one, or after the pause of the broker that followed it.
+/// three times [`READ_DELAY`] after the last one, or after the pause of the broker that followed
+/// it.
 const STREAK: u8 = 32;
 /// Pause between two reads of such a client. The timer's resolution adds up to as much again.
-const PAUSE: Duration = Duration::from_millis(1);
+const READ_DELAY: Duration = Duration::from_millis(1);
 /// A read that brings more messages than this needs no pause: enough messages share its cost.
 const MANY: u16 = 16;
 /// More messages than a pause is meant to gather: the client is held up by it.
 const TOO_MANY: u16 = 512;
 /// Time for which the message rate without pauses is measured. Single bursts last less.
-const SAMPLE: Duration = Duration::from_millis(10);
+const SAMPLE_WINDOW: Duration = Duration::from_millis(10);
 /// Reads with pauses before the message rate is compared with the one without.
 const TRIAL: u32 = 32;
 /// Reads with pauses before the rate without them is measured again.
@@ -30,7 +31,7 @@ const TRUSTED: u32 = 16 * TRIAL;
 /// Share of the message rate without pauses that the client must reach with them.
 const KEPT: f64 = 0.85;
 /// How long a client is read from without pauses after they have cost it too much.
-const SPARED: Duration = Duration::from_secs(4);
+const UNPACED_WINDOW: Duration = Duration::from_secs(4);
 
 /// The packets of one read.
 #[derive(Debug, Clone, Copy, Default)]
@@ -57,7 +58,7 @@ impl PacketCounts {
 }
 
 #[derive(Debug)]
-pub(super) struct Pace {
+pub(super) struct ReadPace {
     /// The last read, or the end of the pause after it.
     last: Instant,
     streak: u8,
@@ -95,9 +96,9 @@ impl Measured {
     }
 }
 
-impl Pace {
+impl ReadPace {
     pub(super) fn new(now: Instant) -> Self {
-        Pace {
+        ReadPace {
             last: now,
             streak: 0,
             until: None,
@@ -113,7 +114,7 @@ impl Pace {
         let most = if self.streak < STREAK { MANY } else { TOO_MANY };
         let continues_streak = counts.others == 0 && (1..=most).contains(&counts.unanswered);
         self.last = now;
-        if !continues_streak || passed >= 3 * PAUSE || now < self.spared_until {
+        if !continues_streak || passed >= 3 * READ_DELAY || now < self.spared_until {
             self.streak = 0;
             return self.until.is_some();
         }
@@ -125,7 +126,7 @@ impl Pace {
         }
         self.streak = self.streak.saturating_add(1).min(STREAK);
         if self.streak == STREAK && self.compare(now) {
-            self.until = Some(now + PAUSE);
+            self.until = Some(now + READ_DELAY);
         }
         self.until.is_some()
     }
@@ -134,7 +135,7 @@ impl Pace {
     /// next read has to wait.
     fn compare(&mut self, now: Instant) -> bool {
         let Some(unpaused) = self.unpaused else {
-            if now.duration_since(self.measured.since) < SAMPLE {
+            if now.duration_since(self.measured.since) < SAMPLE_WINDOW {
                 return false;
             }
             self.unpaused = Some(self.measured.per_second(now));
@@ -143,7 +144,7 @@ impl Pace {
         };
         if self.measured.reads == TRIAL && self.measured.per_second(now) < KEPT * unpaused {
             self.streak = 0;
-            self.spared_until = now + SPARED;
+            self.spared_until = now + UNPACED_WINDOW;
             return false;
         }
         if self.measured.reads >= TRUSTED {
@@ -178,10 +179,10 @@ mod tests {
         others: 0,
     };
 
-    fn streak(counts: PacketCounts, between: Duration) -> Pace {
+    fn streak(counts: PacketCounts, between: Duration) -> ReadPace {
         let mut now = Instant::now();
-        let mut pace = Pace::new(now);
-        let reads = SAMPLE.as_micros() / between.as_micros();
+        let mut pace = ReadPace::new(now);
+        let reads = SAMPLE_WINDOW.as_micros() / between.as_micros();
         for _ in 0..=reads.max(STREAK.into()) {
             now += between;
             pace.release(now);
@@ -194,7 +195,7 @@ mod tests {
     /// flight. Each pause ends `late`. Returns how much of one second was spent in pauses.
     fn paused_of_a_second(rate: u32, window: u16, late: Duration) -> f64 {
         let mut now = Instant::now();
-        let (mut pace, end) = (Pace::new(now), now + Duration::from_secs(1));
+        let (mut pace, end) = (ReadPace::new(now), now + Duration::from_secs(1));
         let mut paused = Duration::ZERO;
         while now < end {
             let (step, unanswered) = match pace.until() {
@@ -228,15 +229,15 @@ mod tests {
         assert!(waiting < 0.1, "it waits for its own messages: {waiting}");
         let waiting = paused_of_a_second(100, 80, Duration::ZERO);
         assert!(waiting < 0.1, "it publishes a fifth less: {waiting}");
-        let waiting = paused_of_a_second(100, 16, 2 * PAUSE);
+        let waiting = paused_of_a_second(100, 16, 2 * READ_DELAY);
         assert!(waiting < 0.2, "the timer is late: {waiting}");
     }
 
     #[test]
     fn a_client_that_publishes_without_pause_is_read_from_at_intervals() {
-        let mut pace = streak(ONE, PAUSE / 20);
+        let mut pace = streak(ONE, READ_DELAY / 20);
         let until = pace.until().expect("it pauses");
-        pace.release(until - PAUSE / 2);
+        pace.release(until - READ_DELAY / 2);
         assert_eq!(pace.until(), Some(until));
         pace.release(until);
         assert_eq!(pace.until(), None);
@@ -245,27 +246,27 @@ mod tests {
             unanswered,
             others: 0,
         };
-        pace.read(gathered(5 * MANY), until + PAUSE);
+        pace.read(gathered(5 * MANY), until + READ_DELAY);
         assert!(pace.until().is_some());
-        pace.release(until + 3 * PAUSE);
-        pace.read(gathered(2 * TOO_MANY), until + 3 * PAUSE);
+        pace.release(until + 3 * READ_DELAY);
+        pace.read(gathered(2 * TOO_MANY), until + 3 * READ_DELAY);
         assert_eq!(pace.until(), None);
     }
 
     #[test]
     fn a_client_that_pauses_or_waits_for_an_answer_is_read_from_at_once() {
-        assert_eq!(streak(ONE, 4 * PAUSE).until(), None);
+        assert_eq!(streak(ONE, 4 * READ_DELAY).until(), None);
         let acknowledged = PacketCounts {
             unanswered: 5,
             others: 1,
         };
-        assert_eq!(streak(acknowledged, PAUSE / 20).until(), None);
+        assert_eq!(streak(acknowledged, READ_DELAY / 20).until(), None);
         let many = PacketCounts {
             unanswered: MANY + 1,
             others: 0,
         };
-        assert_eq!(streak(many, PAUSE / 20).until(), None);
+        assert_eq!(streak(many, READ_DELAY / 20).until(), None);
         let nothing_whole = PacketCounts::default();
-        assert_eq!(streak(nothing_whole, PAUSE / 20).until(), None);
+        assert_eq!(streak(nothing_whole, READ_DELAY / 20).until(), None);
     }
 }

@@ -13,7 +13,7 @@ use meridian_mqtt::session::Session;
 use tokio::io::ReadBuf;
 
 use super::encoding;
-use super::stream::{self, Stream};
+use super::stream::{self, ClientStream};
 use meridian_base::counters::{Counters, SentPackets};
 
 /// Bytes of one read.
@@ -41,7 +41,7 @@ pub(super) struct PacketStream<S> {
     sent: SentPackets,
 }
 
-impl<S: Stream> PacketStream<S> {
+impl<S: ClientStream> PacketStream<S> {
     /// `max_packet`: the largest packet that the client may send, bytes.
     pub(super) fn new(stream: S, address: SocketAddr, max_packet: u32) -> Self {
         PacketStream {

@@ -9,13 +9,13 @@ use meridian_mqtt::topic::TopicName;
 use meridian_shard::log;
 
 use super::crossing::PublishedDevice;
-use super::devices::{Devices, carrier};
-use super::link::Link;
-use super::published::Published;
-use super::read_limits::PublishRates;
+use super::devices::{ConnectionDevices, carrier};
+use super::link::AcceptedClient;
+use super::published::PendingShards;
+use super::read_limits::ConnectionRates;
 use super::releases::UnreleasedPublications;
 use super::scope::SessionScope;
-use super::submission::{Submission, submit};
+use super::submission::{ShardSubmission, submit};
 use super::traced::describe_publication;
 use meridian_base::limit_log::Limit;
 use meridian_core::bridge_state;
@@ -23,8 +23,8 @@ use meridian_core::broker::count_refused;
 use meridian_core::decision::{
     Decision, PublicationFacts, PublicationRefusal, PublicationTarget, decide,
 };
-use meridian_core::router::{Outgoing, Owner, ShardIndex, ShardMap};
-use meridian_core::shards::{FixesItem, FixesWaiter, Proposal, Refused, Reserved, Waiter};
+use meridian_core::router::{Owner, RoutedMessage, ShardIndex, ShardMap};
+use meridian_core::shards::{CommandRefusal, FixesItem, FixesWaiter, Proposal, Reserved, Waiter};
 use meridian_core::spans;
 use meridian_core::tracking::may_need_parts;
 
@@ -32,10 +32,10 @@ use meridian_core::tracking::may_need_parts;
 #[derive(Default)]
 pub(super) struct ClientPublications {
     /// Shards whose logs may still lack something that the client has published.
-    pub(super) published: Published,
+    pub(super) published: PendingShards,
     pub(super) unreleased: UnreleasedPublications,
     /// Devices whose fixes the client has published.
-    pub(super) devices: Option<Box<Devices>>,
+    pub(super) devices: Option<Box<ConnectionDevices>>,
     /// Messages to feeds of which either the message or the positions are not in the log yet.
     pub(super) awaited: Vec<PacketId>,
 }
@@ -57,7 +57,7 @@ impl ClientPublications {
     /// the publication must not be applied after commands of a newer one.
     fn note(
         &mut self,
-        link: &Link,
+        link: &AcceptedClient,
         shard: ShardIndex,
         publication: &Publication,
     ) -> Option<log::Connection> {
@@ -77,7 +77,7 @@ impl ClientPublications {
 
 /// A publication on its way to its shard.
 struct Publication {
-    message: Outgoing,
+    message: RoutedMessage,
     /// Its packet identifier, if the client expects an answer.
     id: Option<PacketId>,
     /// The client has sent it before, and the outcome of that is unknown.
@@ -90,7 +90,7 @@ struct Publication {
 
 /// Returns the exactly-once id of a QoS 2 publication of a persistent session. It contains the
 /// packet identifier, so that a resend is recognised. Other publications have none.
-fn once(link: &Link, id: Option<PacketId>, qos: QoS) -> Option<log::Once> {
+fn once(link: &AcceptedClient, id: Option<PacketId>, qos: QoS) -> Option<log::Once> {
     if qos != QoS::ExactlyOnce || !link.handle.is_persistent() {
         return None;
     }
@@ -108,14 +108,14 @@ pub(super) enum Later {
     Held(Publish),
     /// The shard has no room for it. The map by which it was routed is kept until it is on its way:
     /// see [`meridian_core::router::CurrentMap::replace`].
-    Full(Arc<ShardMap>, Submission),
+    Full(Arc<ShardMap>, ShardSubmission),
 }
 
 /// Takes the publications of one client.
 pub(super) struct Publishing<'a> {
     pub(super) scope: SessionScope<'a>,
     pub(super) publications: &'a mut ClientPublications,
-    pub(super) rates: &'a mut PublishRates,
+    pub(super) rates: &'a mut ConnectionRates,
 }
 
 impl Publishing<'_> {
@@ -144,14 +144,20 @@ impl Publishing<'_> {
                 (map, submission)
             }
         };
-        let is_routed_again = submission.as_ref().is_some_and(Submission::may_need_parts);
+        let is_routed_again = submission
+            .as_ref()
+            .is_some_and(ShardSubmission::may_need_parts);
         let map = (!is_routed_again).then_some(map);
         submit(self.scope.broker, submission).await;
         drop(map);
     }
 
     /// Handles a publication. Returns the submission for its shard, if it needs one.
-    pub(super) fn publish(&mut self, mut publish: Publish, map: &ShardMap) -> Option<Submission> {
+    pub(super) fn publish(
+        &mut self,
+        mut publish: Publish,
+        map: &ShardMap,
+    ) -> Option<ShardSubmission> {
         let begun = spans::begin();
         let (broker, link) = (self.scope.broker, self.scope.link);
         let topic = publish.topic.take()?;
@@ -240,8 +246,8 @@ impl Publishing<'_> {
         topic: TopicName,
         publish: Publish,
         is_for_sinks: bool,
-    ) -> Outgoing {
-        Outgoing {
+    ) -> RoutedMessage {
+        RoutedMessage {
             topic,
             payload: publish.payload,
             qos: publish.qos,
@@ -287,7 +293,7 @@ impl Publishing<'_> {
         index: ShardIndex,
         publication: Publication,
         device: Option<PublishedDevice>,
-    ) -> Option<Submission> {
+    ) -> Option<ShardSubmission> {
         let link = self.scope.link;
         let shard = self.scope.broker.shards.get(index);
         let connection = self.publications.note(link, index, &publication);
@@ -310,7 +316,7 @@ impl Publishing<'_> {
             let is_direct = shard.judges_here(&device.key) && !may_need_parts(&item.message);
             if device.crossing.is_some() || !is_direct {
                 let waiter = fixes_waiter(link, id);
-                return Some(Submission::of_fixes(index, device, item, waiter));
+                return Some(ShardSubmission::of_fixes(index, device, item, waiter));
             }
             let sender = id.map(|_| (&*link.handle, link.connection));
             let Some(to_log) = self.scope.broker.tracking.judge(index, item, sender) else {
@@ -334,7 +340,7 @@ impl Publishing<'_> {
         // For fixes, it is known only here that the log needs them.
         if !shard.gate.takes_publications() {
             count_refused(PublicationRefusal::DiskFull);
-            waiter.answer(Err(Refused::Unavailable), &shard.admission);
+            waiter.answer(Err(CommandRefusal::Unavailable), &shard.admission);
             return None;
         }
         let proposal = Proposal {
@@ -342,7 +348,7 @@ impl Publishing<'_> {
             connection,
             waiter,
         };
-        Some(Submission::Command(index, Box::new(proposal)))
+        Some(ShardSubmission::Command(index, Box::new(proposal)))
     }
 
     /// Drops a publication, and tells the client if it expects an answer.
@@ -391,7 +397,7 @@ impl Publishing<'_> {
 }
 
 /// Returns the receiver of the outcome of fixes: the connection, if its client expects an answer.
-fn fixes_waiter(link: &Link, id: Option<PacketId>) -> FixesWaiter {
+fn fixes_waiter(link: &AcceptedClient, id: Option<PacketId>) -> FixesWaiter {
     id.map_or(FixesWaiter::None, |id| FixesWaiter::Publisher {
         session: link.handle.clone(),
         connection: link.connection,

@@ -8,12 +8,12 @@ use meridian_core::broker::Broker;
 use meridian_core::router::ShardIndex;
 
 /// How long a client waits for a shard whose leader was lost: longer than an election takes.
-pub(super) const NEW_LEADER_MAX: Duration = Duration::from_secs(3);
+pub(super) const NEW_LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The shards that have publications of a connection whose effect may still be to come. The
 /// client's next request must find them in effect.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum Published {
+pub(super) enum PendingShards {
     #[default]
     Nowhere,
     To(ShardIndex),
@@ -21,21 +21,21 @@ pub(super) enum Published {
     ToSeveral,
 }
 
-impl Published {
+impl PendingShards {
     pub(super) fn add(&mut self, shard: ShardIndex) {
         *self = match *self {
-            Published::Nowhere => Published::To(shard),
-            Published::To(before) if before == shard => Published::To(shard),
-            Published::To(_) | Published::ToSeveral => Published::ToSeveral,
+            PendingShards::Nowhere => PendingShards::To(shard),
+            PendingShards::To(before) if before == shard => PendingShards::To(shard),
+            PendingShards::To(_) | PendingShards::ToSeveral => PendingShards::ToSeveral,
         };
     }
 
     /// Whether publications may still be on their way to `shard`.
     pub(super) fn may_include(self, shard: ShardIndex) -> bool {
         match self {
-            Published::Nowhere => false,
-            Published::To(one) => one == shard,
-            Published::ToSeveral => true,
+            PendingShards::Nowhere => false,
+            PendingShards::To(one) => one == shard,
+            PendingShards::ToSeveral => true,
         }
     }
 
@@ -47,17 +47,17 @@ impl Published {
     /// the entries that this replica lacks as events.
     pub(super) async fn catch_up(&mut self, broker: &Broker, shards: BTreeSet<ShardIndex>) {
         let published = *self;
-        if let Published::To(shard) = published
+        if let PendingShards::To(shard) = published
             && shards.contains(&shard)
         {
-            *self = Published::Nowhere;
+            *self = PendingShards::Nowhere;
         }
         let caught_up = shards.into_iter().map(|index| async move {
             let shard = broker.shards.get(index);
             if published.may_include(index) {
-                let _no_leader = runtime::timeout(NEW_LEADER_MAX, shard.drained()).await;
+                let _no_leader = runtime::timeout(NEW_LEADER_TIMEOUT, shard.drained()).await;
             } else if !broker.is_alone {
-                shard.catch_up(NEW_LEADER_MAX).await;
+                shard.catch_up(NEW_LEADER_TIMEOUT).await;
             }
         });
         futures::future::join_all(caught_up).await;

@@ -11,12 +11,12 @@ use meridian_shard::{
 };
 
 use super::groups::SharedMessages;
-use super::link::Link;
+use super::link::AcceptedClient;
 use super::scope::{SessionScope, count_dropped, count_withheld};
-use super::submission::Submission;
+use super::submission::ShardSubmission;
 use meridian_base::runtime;
 use meridian_core::broker::Broker;
-use meridian_core::router::{Outgoing, qos};
+use meridian_core::router::{RoutedMessage, qos};
 use meridian_core::session::{SessionHandle, SharedDelivery};
 use meridian_core::shards::{Proposal, Waiter};
 use meridian_core::spans;
@@ -49,12 +49,12 @@ pub(super) struct QueueProgress {
     /// Nothing more is taken until the log has some of the client's acknowledgements.
     held: bool,
     /// Acknowledgements of the client that are still to be reported to its home shard.
-    acknowledged: Option<Box<Acknowledged>>,
+    acknowledged: Option<Box<AcknowledgedEntries>>,
 }
 
 /// Entries of the replicated queue.
 #[derive(Debug, Default)]
-struct Acknowledged {
+struct AcknowledgedEntries {
     /// Entries that are finished and leave the queue.
     settled: Vec<u64>,
     /// QoS 2 entries that the client has received. Their flows go on once the log has recorded it.
@@ -79,7 +79,7 @@ impl QueueProgress {
             let queued = entry.queued.as_ref();
             let message = queued
                 .and_then(|queued| queued.message.as_ref())
-                .and_then(Outgoing::from_message);
+                .and_then(RoutedMessage::from_message);
             let withheld = message
                 .as_ref()
                 .is_some_and(|message| !scope.context.rights.may_receive(&message.topic));
@@ -118,7 +118,7 @@ impl QueueProgress {
     fn next_entries(
         &mut self,
         broker: &Broker,
-        link: &Link,
+        link: &AcceptedClient,
         room: usize,
     ) -> Option<Vec<(u64, log::QueuedMessage)>> {
         let connection = link.logged?.connection_epoch;
@@ -156,7 +156,10 @@ impl QueueProgress {
         for (seq, queued) in &entries {
             self.high = *seq;
             self.taken += 1;
-            let message = queued.message.as_ref().and_then(Outgoing::from_message);
+            let message = queued
+                .message
+                .as_ref()
+                .and_then(RoutedMessage::from_message);
             // The client may have lost the right to a message that an earlier subscription brought.
             // It may also have left the shared subscription that chose it.
             let is_withheld = message
@@ -234,9 +237,9 @@ impl QueueProgress {
     pub(super) fn owe_again(
         &mut self,
         broker: &Broker,
-        link: &Link,
+        link: &AcceptedClient,
         seq: u64,
-    ) -> Option<Submission> {
+    ) -> Option<ShardSubmission> {
         let queued = {
             let state = broker.shards.get(link.home).state.lock();
             let (session, limits) = (state.session(&link.client_id)?, state.settings());
@@ -261,7 +264,7 @@ impl QueueProgress {
             connection: None,
             waiter: Waiter::None,
         };
-        Some(Submission::Command(link.home, Box::new(proposal)))
+        Some(ShardSubmission::Command(link.home, Box::new(proposal)))
     }
 
     /// The client has received the QoS 2 entry `seq`.
@@ -272,10 +275,10 @@ impl QueueProgress {
 
     /// Returns the client's acknowledgements, for its home shard. PUBREL is sent when they are
     /// applied.
-    pub(super) fn settle(&mut self, link: &Link) -> Option<Submission> {
+    pub(super) fn settle(&mut self, link: &AcceptedClient) -> Option<ShardSubmission> {
         self.acknowledged.as_ref()?;
         let session_epoch = link.logged?.epoch.0;
-        let Acknowledged { settled, received } = *self.acknowledged.take()?;
+        let AcknowledgedEntries { settled, received } = *self.acknowledged.take()?;
         let (received, ids): (Vec<u64>, Vec<PacketId>) = received.into_iter().unzip();
         let command = log::command::Body::Settle(log::Settle {
             client_id: link.client_id.as_str().to_owned(),
@@ -292,7 +295,7 @@ impl QueueProgress {
                 ids,
             }
         };
-        Some(Submission::Command(
+        Some(ShardSubmission::Command(
             link.home,
             Box::new(Proposal {
                 command,

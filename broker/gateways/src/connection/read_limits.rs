@@ -7,10 +7,10 @@ use meridian_mqtt::reason::ReasonCode;
 use meridian_mqtt::session::Session;
 use tokio::sync::oneshot;
 
-use super::link::Link;
-use super::pace::{Pace, PacketCounts};
+use super::link::AcceptedClient;
+use super::pace::{PacketCounts, ReadPace};
 use super::packets::PacketStream;
-use super::stream::{self, Stream};
+use super::stream::{self, ClientStream};
 use super::stuck::Stuck;
 use meridian_base::device_rates::Uncounted;
 use meridian_base::memory::Memory;
@@ -25,13 +25,13 @@ const STUCK_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The shares of a client in the publish rates of its client id, its user and its devices.
 #[derive(Default)]
-pub(super) struct PublishRates {
+pub(super) struct ConnectionRates {
     pub(super) throttle: Throttle,
     /// The last publications about a device.
     uncounted: Uncounted,
 }
 
-impl PublishRates {
+impl ConnectionRates {
     /// Gets the rates that belong to a client id and a user.
     pub(super) fn join(&mut self, client_id: &str, user: Option<&str>, broker: &Broker) {
         let now = runtime::now();
@@ -57,8 +57,8 @@ impl PublishRates {
 
 /// Decides when the broker reads from one client.
 pub(super) struct ReadLimits {
-    pub(super) rates: PublishRates,
-    pace: Pace,
+    pub(super) rates: ConnectionRates,
+    pace: ReadPace,
     /// Set while the client does not take the data that it is sent.
     stuck: Option<Stuck>,
 }
@@ -66,8 +66,8 @@ pub(super) struct ReadLimits {
 impl ReadLimits {
     pub(super) fn new(now: Instant) -> Self {
         ReadLimits {
-            rates: PublishRates::default(),
-            pace: Pace::new(now),
+            rates: ConnectionRates::default(),
+            pace: ReadPace::new(now),
             stuck: None,
         }
     }
@@ -85,7 +85,7 @@ impl ReadLimits {
     /// Records a read whose packets were handled.
     pub(super) fn read(
         &mut self,
-        packets: &PacketStream<impl Stream>,
+        packets: &PacketStream<impl ClientStream>,
         counts: PacketCounts,
         now: Instant,
     ) {
@@ -95,7 +95,7 @@ impl ReadLimits {
     }
 
     /// Ends a pause of the pace if its time is over.
-    pub(super) fn end_pause(&mut self, packets: &PacketStream<impl Stream>, now: Instant) {
+    pub(super) fn end_pause(&mut self, packets: &PacketStream<impl ClientStream>, now: Instant) {
         if self.pace.release(now) {
             packets.set_receive_low_water(false);
         }
@@ -119,9 +119,9 @@ impl ReadLimits {
     /// be read from again.
     pub(super) fn timeout(
         &mut self,
-        stream: &mut impl Stream,
+        stream: &mut impl ClientStream,
         session: &mut Session,
-        link: Option<&Link>,
+        link: Option<&AcceptedClient>,
         memory: &Memory,
         now: Instant,
     ) -> bool {
@@ -142,12 +142,12 @@ impl ReadLimits {
         // The mail of a client that takes no data waits. Only a takeover and a request to end the
         // connection are looked for.
         let ends = link.and_then(|link| link.handle.ends(link.connection));
-        let (patience, reason) = match session.patience() {
+        let (timeout, reason) = match session.keep_alive_timeout() {
             // Other clients need the memory that holds this client's unsent data.
             None if memory.is_short() => (Some(Duration::ZERO), ReasonCode::QuotaExceeded),
-            patience => (patience, ReasonCode::KeepAliveTimeout),
+            timeout => (timeout, ReasonCode::KeepAliveTimeout),
         };
-        if let Some(reason) = ends.or(stuck.is_gone(patience, now).then_some(reason)) {
+        if let Some(reason) = ends.or(stuck.is_gone(timeout, now).then_some(reason)) {
             session.disconnect(reason, None);
         }
         false
@@ -157,7 +157,7 @@ impl ReadLimits {
     /// does not, so its keep-alive time begins anew when it does.
     pub(super) fn look_whether_stuck(
         &mut self,
-        packets: &PacketStream<impl Stream>,
+        packets: &PacketStream<impl ClientStream>,
         session: &mut Session,
         now: Instant,
     ) {
@@ -179,8 +179,8 @@ impl ReadLimits {
     pub(super) async fn put_off(
         &mut self,
         successors: Vec<oneshot::Sender<()>>,
-        packets: &mut PacketStream<impl Stream>,
-        link: &Link,
+        packets: &mut PacketStream<impl ClientStream>,
+        link: &AcceptedClient,
     ) {
         if self.is_held() {
             return;

@@ -13,8 +13,8 @@ use meridian_mqtt::text::Text;
 use rustls::AlertDescription;
 
 use meridian_auth::LoginError;
-use meridian_auth::peer::Peer;
-use meridian_base::client_trace::{Subject, short_name};
+use meridian_auth::peer::ClientOrigin;
+use meridian_base::client_trace::{TracedClient, short_name};
 use meridian_base::limit_log::Limit;
 use meridian_core::broker::Broker;
 
@@ -112,7 +112,7 @@ impl Refusal {
 
 impl ConnectRefusal {
     /// Counts the refusal. Also logs it, unless the client has hung up.
-    pub(super) fn report(&self, broker: &Broker, peer: &Peer, connect: &Connect) {
+    pub(super) fn report(&self, broker: &Broker, peer: &ClientOrigin, connect: &Connect) {
         if (self.refusal, self.reason) == (Refusal::Session, ReasonCode::QuotaExceeded) {
             Limit::Sessions.count();
         }
@@ -128,7 +128,7 @@ impl ConnectRefusal {
 }
 
 /// Tells the operator of a CONNECT in a version of MQTT that is not served.
-pub(super) fn log_refused_version(broker: &Broker, peer: &Peer, refused: &RefusedConnect) {
+pub(super) fn log_refused_version(broker: &Broker, peer: &ClientOrigin, refused: &RefusedConnect) {
     let connect = refused.connect.as_ref();
     let client_id = connect.map(|connect| &connect.client_id);
     let user = connect.and_then(|connect| connect.username.as_ref());
@@ -178,7 +178,7 @@ pub(super) fn never_connected(
     cause: &str,
     has_sent: bool,
 ) {
-    let subject = Subject {
+    let subject = TracedClient {
         address,
         client_id: "",
         user: "",
@@ -236,7 +236,7 @@ pub(crate) fn log(
     (client_id, user): (Option<&Text>, Option<&Text>),
     cause: &str,
 ) {
-    let subject = Subject {
+    let subject = TracedClient {
         address,
         client_id: client_id.map_or("", Text::as_str),
         user: user.map_or("", Text::as_str),

@@ -16,7 +16,7 @@ use meridian_shard::log;
 use parking_lot::Mutex;
 
 use super::scope::SessionScope;
-use super::submission::{Submission, submit};
+use super::submission::{ShardSubmission, submit};
 use meridian_base::runtime;
 use meridian_core::broker::Broker;
 use meridian_core::router::ShardIndex;
@@ -24,7 +24,7 @@ use meridian_core::session::{ConnectionId, Mail, SessionHandle};
 use meridian_core::shards::{Proposal, Shard, Waiter};
 
 /// How long a shard may be without a leader before the client is told to try elsewhere.
-const NEW_LEADER_MAX: Duration = Duration::from_secs(10);
+const NEW_LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The QoS 2 publications of a client that wait for their PUBREL.
 #[derive(Default)]
@@ -58,7 +58,7 @@ impl UnreleasedPublications {
         &mut self,
         scope: &mut SessionScope<'_>,
         id: PacketId,
-    ) -> Option<Submission> {
+    ) -> Option<ShardSubmission> {
         let link = scope.link;
         let (Some(in_log), true) = (link.connection_in_log(), link.handle.is_persistent()) else {
             scope.session.not_found(id);
@@ -123,7 +123,7 @@ impl Search {
     async fn run(self, wanted: Arc<Releases>) {
         while let Some(ids) = wanted.next() {
             let shards = self.broker.shards.iter();
-            let caught_up = shards.map(|shard| shard.catch_up(NEW_LEADER_MAX));
+            let caught_up = shards.map(|shard| shard.catch_up(NEW_LEADER_TIMEOUT));
             let caught_up = futures::future::join_all(caught_up).await;
             let is_everywhere = caught_up.into_iter().all(|shard| shard);
             for id in ids {
@@ -142,7 +142,7 @@ impl Search {
     }
 
     /// Returns the command that frees packet identifier `id` in `shard`, which has the publication.
-    fn release(&self, shard: ShardIndex, id: PacketId) -> Submission {
+    fn release(&self, shard: ShardIndex, id: PacketId) -> ShardSubmission {
         let once = log::Once {
             client_id: self.in_log.client_id.clone(),
             epoch: self.in_log.session_epoch,
@@ -157,7 +157,7 @@ impl Search {
                 id,
             },
         };
-        Submission::Command(shard, Box::new(proposal))
+        ShardSubmission::Command(shard, Box::new(proposal))
     }
 }
 

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use meridian_mqtt::packet::QoS;
 use meridian_mqtt::session::Delivery;
 use meridian_mqtt::topic::TopicFilter;
-use meridian_mqtt::topic_map::Cursor;
+use meridian_mqtt::topic_map::ScanCursor;
 use meridian_shard::{Offset, Reply, log};
 use prost::Message as _;
 
@@ -20,8 +20,8 @@ use super::queue::QueueProgress;
 use super::scope::SessionScope;
 use meridian_base::runtime;
 use meridian_core::broker::Broker;
-use meridian_core::router::{Outgoing, ShardIndex, ShardMap};
-use meridian_core::shards::Refused;
+use meridian_core::router::{RoutedMessage, ShardIndex, ShardMap};
+use meridian_core::shards::CommandRefusal;
 
 /// Messages of one page.
 const PAGE_MESSAGES_MAX: usize = 128;
@@ -42,7 +42,7 @@ pub(super) struct Scan {
     /// Shards that are still to be read, each with the first event that the subscription receives.
     pub(super) shards: VecDeque<(ShardIndex, Offset)>,
     /// Position in the first of these shards.
-    pub(super) cursor: Option<Cursor>,
+    pub(super) cursor: Option<ScanCursor>,
     /// The shard map at the time of the subscription, if regions had left shards by then. The
     /// messages that those regions left behind are not read.
     pub(super) map: Option<Arc<ShardMap>>,
@@ -80,8 +80,8 @@ impl Scans {
     }
 
     /// Returns the next page, with no more than `room` messages.
-    fn next_page(&mut self, broker: &Broker, room: usize, is_persistent: bool) -> Page {
-        let mut page = Page::default();
+    fn next_page(&mut self, broker: &Broker, room: usize, is_persistent: bool) -> RetainedPage {
+        let mut page = RetainedPage::default();
         let now_ms = broker.dispatch.clocks.message_ms();
         let mut steps = 0;
         while let Some(scan) = self.open.front_mut()
@@ -103,8 +103,8 @@ impl Scans {
                     return ControlFlow::Continue(());
                 }
                 let message = match plain {
-                    Some(_) => Outgoing::retained_in_protobuf(retained),
-                    None => Outgoing::from_retained(retained),
+                    Some(_) => RoutedMessage::retained_in_protobuf(retained),
+                    None => RoutedMessage::from_retained(retained),
                 };
                 if let Some(message) = message {
                     page.take(&message, scan, is_persistent, now_ms);
@@ -126,7 +126,7 @@ impl Scans {
 
 /// One page of retained messages.
 #[derive(Debug, Default)]
-pub(super) struct Page {
+pub(super) struct RetainedPage {
     /// Messages for the replicated queue.
     pub(super) queued: Vec<log::QueuedMessage>,
     /// Messages that are sent directly.
@@ -134,8 +134,8 @@ pub(super) struct Page {
     bytes: usize,
 }
 
-impl Page {
-    fn take(&mut self, retained: &Outgoing, scan: &Scan, is_persistent: bool, now_ms: i64) {
+impl RetainedPage {
+    fn take(&mut self, retained: &RoutedMessage, scan: &Scan, is_persistent: bool, now_ms: i64) {
         let qos = scan.qos.min(retained.qos);
         let ids = scan.subscription_ids.clone();
         if is_persistent && qos > QoS::AtMostOnce {
@@ -207,9 +207,9 @@ impl RetainedScans {
     }
 
     /// Returns the next page, with no more than `room` messages.
-    pub(super) fn next_page(&mut self, scope: &SessionScope<'_>, room: usize) -> Page {
+    pub(super) fn next_page(&mut self, scope: &SessionScope<'_>, room: usize) -> RetainedPage {
         let Some(scans) = self.0.as_mut().filter(|_| room > 0) else {
-            return Page::default();
+            return RetainedPage::default();
         };
         let page = scans.next_page(scope.broker, room, scope.link.handle.is_persistent());
         if scans.open.is_empty() {
@@ -241,7 +241,7 @@ impl RetainedScans {
                 Ok(Reply::Done) => {}
                 refused => {
                     // With an unknown outcome, the messages are still on their way to the queue.
-                    if !matches!(refused, Err(Refused::Unknown)) {
+                    if !matches!(refused, Err(CommandRefusal::Unknown)) {
                         self.0.get_or_insert_default().refused = page.queued;
                     }
                     scope.disconnect_unavailable();

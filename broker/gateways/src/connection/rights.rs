@@ -6,15 +6,15 @@ use std::sync::Arc;
 use rustls::pki_types::CertificateDer;
 
 use meridian_access::Rights;
-use meridian_auth::Identity;
-use meridian_auth::peer::Peer;
+use meridian_auth::ClientIdentity;
+use meridian_auth::peer::ClientOrigin;
 use meridian_core::broker::Broker;
 use meridian_core::router::Owner;
 
 /// Origin, identity and rights of one client.
 pub(super) struct ClientContext {
-    pub(super) peer: Peer,
-    pub(super) identity: Identity,
+    pub(super) peer: ClientOrigin,
+    pub(super) identity: ClientIdentity,
     pub(super) rights: Arc<Rights>,
     /// The generation of the rules that gave `rights`.
     generation: u64,
@@ -31,11 +31,11 @@ pub(super) struct ClientContext {
 
 impl ClientContext {
     /// Returns the state of a client that has sent nothing yet.
-    pub(super) fn new(peer: Peer, broker: &Broker) -> Self {
+    pub(super) fn new(peer: ClientOrigin, broker: &Broker) -> Self {
         let (rights, generation) = broker.rights("", None, None);
         ClientContext {
             peer,
-            identity: Identity::default(),
+            identity: ClientIdentity::default(),
             rights,
             generation,
             take_back: false,
@@ -46,7 +46,7 @@ impl ClientContext {
     }
 
     /// Records the identity of the client, and gets the rights that belong to it.
-    pub(super) fn identify(&mut self, client_id: &str, identity: Identity, broker: &Broker) {
+    pub(super) fn identify(&mut self, client_id: &str, identity: ClientIdentity, broker: &Broker) {
         self.identity = identity;
         self.renew(client_id, broker);
     }

@@ -7,7 +7,7 @@ use meridian_mqtt::packet::PacketId;
 use meridian_mqtt::reason::ReasonCode;
 use meridian_mqtt::session::{Delivery, Dropped, Session};
 
-use super::link::Link;
+use super::link::AcceptedClient;
 use super::rights::ClientContext;
 use super::traced::ClientTracer;
 use meridian_base::counters::Counters;
@@ -17,7 +17,7 @@ use meridian_core::broker::Broker;
 pub(super) struct SessionScope<'a> {
     pub(super) broker: &'a Arc<Broker>,
     pub(super) context: &'a ClientContext,
-    pub(super) link: &'a Link,
+    pub(super) link: &'a AcceptedClient,
     pub(super) session: &'a mut Session,
 }
 

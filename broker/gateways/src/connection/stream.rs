@@ -16,7 +16,7 @@ use tokio_rustls::{client, server};
 const LOW_WATER_BYTES: libc::c_int = 16 << 10;
 
 /// Any byte stream.
-pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send {
+pub trait ClientStream: AsyncRead + AsyncWrite + Unpin + Send {
     /// The socket below, if the broker needs to wait for nothing but its readability.
     fn socket(&self) -> Option<BorrowedFd<'_>> {
         None
@@ -39,13 +39,13 @@ pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send {
     }
 }
 
-impl Stream for TcpStream {
+impl ClientStream for TcpStream {
     fn socket(&self) -> Option<BorrowedFd<'_>> {
         Some(self.as_fd())
     }
 }
 
-impl Stream for server::TlsStream<TcpStream> {
+impl ClientStream for server::TlsStream<TcpStream> {
     fn socket(&self) -> Option<BorrowedFd<'_>> {
         Some(self.get_ref().0.as_fd())
     }
@@ -54,9 +54,9 @@ impl Stream for server::TlsStream<TcpStream> {
     }
 }
 
-impl Stream for client::TlsStream<TcpStream> {}
+impl ClientStream for client::TlsStream<TcpStream> {}
 
-impl<S: Stream> Stream for WebSocketBytes<S> {
+impl<S: ClientStream> ClientStream for WebSocketBytes<S> {
     fn outlet(&self) -> Option<BorrowedFd<'_>> {
         self.get_ref().outlet()
     }
@@ -68,7 +68,7 @@ impl<S: Stream> Stream for WebSocketBytes<S> {
     }
 }
 
-impl Stream for Box<dyn Stream> {
+impl ClientStream for Box<dyn ClientStream> {
     fn socket(&self) -> Option<BorrowedFd<'_>> {
         (**self).socket()
     }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 /// Shortest time without progress after which a client counts as gone. One that writes to its own
 /// disk, say, needs a while.
-const PATIENCE_MIN: Duration = Duration::from_secs(60);
+const STUCK_TIMEOUT_MIN: Duration = Duration::from_secs(60);
 
 /// A client with more data to take than may wait.
 #[derive(Debug, Clone, Copy)]
@@ -31,10 +31,10 @@ impl Stuck {
         self.left = left;
     }
 
-    /// Whether the client counts as gone. `patience` is the time for which it may be silent; `None`
+    /// Whether the client counts as gone. `timeout` is the time for which it may be silent; `None`
     /// means for ever.
-    pub(super) fn is_gone(&self, patience: Option<Duration>, now: Instant) -> bool {
-        let longest = patience.map(|patience| patience.max(PATIENCE_MIN));
+    pub(super) fn is_gone(&self, timeout: Option<Duration>, now: Instant) -> bool {
+        let longest = timeout.map(|timeout| timeout.max(STUCK_TIMEOUT_MIN));
         longest.is_some_and(|longest| now.saturating_duration_since(self.since) >= longest)
     }
 }
@@ -47,17 +47,17 @@ mod tests {
     fn a_slow_client_that_takes_some_data_stays_and_one_that_takes_none_is_gone() {
         let start = Instant::now();
         let after = |seconds| start + Duration::from_secs(seconds);
-        let patience = Some(Duration::from_secs(3));
+        let timeout = Some(Duration::from_secs(3));
         let mut stuck = Stuck::new(1_000_000, start);
         for minute in 1..100 {
             stuck.update(1_000_000 - minute, after(59 * minute as u64));
-            assert!(!stuck.is_gone(patience, after(59 * minute as u64 + 59)));
+            assert!(!stuck.is_gone(timeout, after(59 * minute as u64 + 59)));
         }
         let last = 59 * 99;
         // More waiting data are no sign of life.
         stuck.update(2_000_000, after(last + 30));
         stuck.update(2_000_000, after(last + 60));
-        assert!(stuck.is_gone(patience, after(last + 60)));
+        assert!(stuck.is_gone(timeout, after(last + 60)));
         assert!(!stuck.is_gone(Some(Duration::from_secs(90)), after(last + 60)));
         assert!(!stuck.is_gone(None, after(last + 60)));
     }

@@ -7,7 +7,7 @@ use meridian_core::shards::{FixesItem, FixesPublish, FixesWaiter, Proposal};
 use meridian_core::tracking::may_need_parts;
 
 /// Something to be written to a shard's log.
-pub(super) enum Submission {
+pub(super) enum ShardSubmission {
     Command(ShardIndex, Box<Proposal>),
     /// Fixes for the shard's leader to judge.
     Fixes(ShardIndex, Box<FixesPublish>),
@@ -15,7 +15,7 @@ pub(super) enum Submission {
     Crossing(ShardIndex, Box<Crossing>),
 }
 
-impl Submission {
+impl ShardSubmission {
     /// Fixes that the leader of `shard` is to judge.
     pub(super) fn of_fixes(
         shard: ShardIndex,
@@ -30,48 +30,48 @@ impl Submission {
             waiter,
         });
         let Some((region, before)) = device.crossing else {
-            return Submission::Fixes(shard, fixes);
+            return ShardSubmission::Fixes(shard, fixes);
         };
         let crossing = Crossing {
             region,
             before,
             fixes,
         };
-        Submission::Crossing(shard, Box::new(crossing))
+        ShardSubmission::Crossing(shard, Box::new(crossing))
     }
 
     /// Whether it may go to its shard in parts, which are routed one by one.
     pub(super) fn may_need_parts(&self) -> bool {
         match self {
-            Submission::Command(..) => false,
-            Submission::Fixes(_, fixes) => may_need_parts(&fixes.item.message),
-            Submission::Crossing(_, crossing) => may_need_parts(&crossing.fixes.item.message),
+            ShardSubmission::Command(..) => false,
+            ShardSubmission::Fixes(_, fixes) => may_need_parts(&fixes.item.message),
+            ShardSubmission::Crossing(_, crossing) => may_need_parts(&crossing.fixes.item.message),
         }
     }
 
     /// Submits a command if its shard has room. Returns a submission that has to wait.
     pub(super) fn try_submit(self, broker: &Broker) -> Option<Self> {
-        let Submission::Command(shard, proposal) = self else {
+        let ShardSubmission::Command(shard, proposal) = self else {
             return Some(self);
         };
         let proposal = broker.shards.get(shard).try_submit(proposal).err()?;
-        Some(Submission::Command(shard, proposal))
+        Some(ShardSubmission::Command(shard, proposal))
     }
 }
 
 /// Waits only if the shard has no room. Only then is memory allocated for the waiting.
-pub(super) async fn submit(broker: &Broker, submission: Option<Submission>) {
+pub(super) async fn submit(broker: &Broker, submission: Option<ShardSubmission>) {
     match submission {
-        Some(Submission::Command(shard, proposal)) => {
+        Some(ShardSubmission::Command(shard, proposal)) => {
             let shard = broker.shards.get(shard);
             if let Err(proposal) = shard.try_submit(proposal) {
                 Box::pin(shard.submit_with(proposal)).await;
             }
         }
-        Some(Submission::Fixes(shard, fixes)) => {
+        Some(ShardSubmission::Fixes(shard, fixes)) => {
             Box::pin(broker.tracking.send_fixes(shard, fixes)).await;
         }
-        Some(Submission::Crossing(shard, crossing)) => {
+        Some(ShardSubmission::Crossing(shard, crossing)) => {
             Box::pin(crossing.submit(broker, shard)).await;
         }
         None => {}

@@ -11,7 +11,7 @@ use meridian_mqtt::topic::TopicFilter;
 use meridian_shard::{Offset, Reply, log};
 
 use super::areas::{ClientAreas, may_subscribe};
-use super::published::Published;
+use super::published::PendingShards;
 use super::queue::QueueProgress;
 use super::retained::{RetainedScans, Scan, send_retained};
 use super::scope::SessionScope;
@@ -19,7 +19,7 @@ use meridian_base::clock::wall_ms;
 use meridian_base::limit_log::Limit;
 use meridian_core::areas::{AreaError, AreaFilter};
 use meridian_core::broker::Broker;
-use meridian_core::router::{Outgoing, Reach, ShardIndex, ShardMap, text};
+use meridian_core::router::{Reach, RoutedMessage, ShardIndex, ShardMap, text};
 use meridian_core::session::{Route, RouteOptions};
 use meridian_core::sys::SysTopics;
 
@@ -45,7 +45,7 @@ struct SubscribeResults {
 impl SubscribeResults {
     /// Adds the retained messages of the broker itself that `scan` looks for.
     fn take_own(&mut self, sys: &SysTopics, scan: &Scan) {
-        sys.for_each_match(&scan.filter, &mut |message: &Outgoing| {
+        sys.for_each_match(&scan.filter, &mut |message: &RoutedMessage| {
             let qos = scan.qos.min(message.qos);
             let ids = scan.subscription_ids.clone();
             let delivery = message.delivery(qos, true, ids, wall_ms(), None);
@@ -84,7 +84,7 @@ impl ClientSubscriptions {
         &mut self,
         mut scope: SessionScope<'_>,
         subscribe: Subscribe,
-        published: &mut Published,
+        published: &mut PendingShards,
         queue: &mut QueueProgress,
         may_send: bool,
     ) {

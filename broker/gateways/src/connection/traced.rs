@@ -7,16 +7,16 @@ use meridian_mqtt::reason::ReasonCode;
 use meridian_mqtt::session::{EndedBy, Session};
 use meridian_mqtt::text::Text;
 
-use super::link::Link;
+use super::link::AcceptedClient;
 use super::refusals::{self, NothingSent};
 use super::rights::ClientContext;
-use meridian_access::Wanted;
-use meridian_base::client_trace::Subject;
+use meridian_access::RequestedTopic;
+use meridian_base::client_trace::TracedClient;
 use meridian_base::limit_log::Limit;
 use meridian_base::runtime;
 use meridian_core::broker::Broker;
 use meridian_core::decision::PublicationRefusal;
-use meridian_core::router::Outgoing;
+use meridian_core::router::RoutedMessage;
 
 /// The session has ended the connection.
 pub(super) const CLOSED_BY_SESSION: &str = "closed by the session";
@@ -28,14 +28,14 @@ pub(super) struct ClientTracer<'a> {
     broker: &'a Broker,
     context: &'a ClientContext,
     /// `None` until the client is accepted.
-    link: Option<&'a Link>,
+    link: Option<&'a AcceptedClient>,
 }
 
 impl<'a> ClientTracer<'a> {
     pub(super) fn new(
         broker: &'a Broker,
         context: &'a ClientContext,
-        link: Option<&'a Link>,
+        link: Option<&'a AcceptedClient>,
     ) -> Self {
         ClientTracer {
             broker,
@@ -63,10 +63,10 @@ impl<'a> ClientTracer<'a> {
         }
     }
 
-    fn subject(&self) -> Subject<'_> {
+    fn subject(&self) -> TracedClient<'_> {
         let peer = &self.context.peer;
         let user = self.context.identity.user.as_ref().or(peer.user.as_ref());
-        Subject {
+        TracedClient {
             address: peer.address,
             client_id: self.client_id(),
             user: user.map_or("", Text::as_str),
@@ -77,7 +77,7 @@ impl<'a> ClientTracer<'a> {
     pub(super) fn trace_connect(&self, connect: &Connect) {
         let peer = &self.context.peer;
         let user = connect.username.as_ref().or(peer.user.as_ref());
-        let subject = Subject {
+        let subject = TracedClient {
             address: peer.address,
             client_id: &connect.client_id,
             user: user.map_or("", Text::as_str),
@@ -120,7 +120,7 @@ impl<'a> ClientTracer<'a> {
         {
             (Ok(filter), ReasonCode::Success) => format!("{filter}: granted QoS 0"),
             (Ok(filter), ReasonCode::NotAuthorized) => {
-                let cause = self.why_refused(Wanted::Subscribe(filter));
+                let cause = self.why_refused(RequestedTopic::Subscribe(filter));
                 format!("{filter}: {reason}: {cause}")
             }
             (Ok(filter), reason) => format!("{filter}: {reason}"),
@@ -131,11 +131,11 @@ impl<'a> ClientTracer<'a> {
     }
 
     /// Reports a publication that is not accepted, with the rule or the limit behind that.
-    pub(super) fn trace_refusal(&self, message: &Outgoing, refusal: PublicationRefusal) {
+    pub(super) fn trace_refusal(&self, message: &RoutedMessage, refusal: PublicationRefusal) {
         self.trace("refused", || {
             let cause = match refusal {
                 PublicationRefusal::NotAuthorized => {
-                    self.why_refused(Wanted::Publish(&message.topic))
+                    self.why_refused(RequestedTopic::Publish(&message.topic))
                 }
                 PublicationRefusal::OverQuota => {
                     "the user has as many retained messages as it may".to_owned()
@@ -148,7 +148,7 @@ impl<'a> ClientTracer<'a> {
         });
     }
 
-    fn why_refused(&self, wanted: Wanted<'_>) -> String {
+    fn why_refused(&self, wanted: RequestedTopic<'_>) -> String {
         let identity = &self.context.identity;
         self.broker.why_refused(
             self.client_id(),
@@ -214,7 +214,7 @@ fn version_name(version: Version) -> &'static str {
 }
 
 /// Describes a publication without its payload.
-pub(super) fn describe_publication(message: &Outgoing) -> String {
+pub(super) fn describe_publication(message: &RoutedMessage) -> String {
     let retain = if message.retain { ", retained" } else { "" };
     let (topic, bytes) = (message.topic.as_str(), message.payload.len());
     format!("{topic}, QoS {}, {bytes} bytes{retain}", message.qos as u8)

@@ -6,7 +6,7 @@
 
 use meridian_shard::{SessionEpoch, log, message_bytes};
 
-use super::link::Link;
+use super::link::AcceptedClient;
 use super::retained::RetainedScans;
 use meridian_core::broker::Broker;
 use meridian_core::shards::{Proposal, Waiter};
@@ -21,7 +21,7 @@ struct Room {
 impl Room {
     /// Returns the room in the session's queue; `None` if the session has ended. Half of the queue
     /// of an offline client is for messages that are published meanwhile.
-    fn of(link: &Link, epoch: SessionEpoch, broker: &Broker) -> Option<Room> {
+    fn of(link: &AcceptedClient, epoch: SessionEpoch, broker: &Broker) -> Option<Room> {
         let state = broker.shards.get(link.home).state.lock();
         let session = state.session(&link.client_id)?;
         if session.record.epoch != epoch.0 {
@@ -57,7 +57,7 @@ impl Room {
 ///
 /// Does not wait until the log has them. The commands of this node keep their order, so its next
 /// connection of the client finds them in the queue.
-pub(super) async fn keep(scans: RetainedScans, link: &Link, broker: &Broker) {
+pub(super) async fn keep(scans: RetainedScans, link: &AcceptedClient, broker: &Broker) {
     let Some(mut scans) = scans.0 else {
         return;
     };

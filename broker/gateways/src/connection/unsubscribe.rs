@@ -8,19 +8,19 @@ use meridian_shard::log;
 
 use super::areas::may_subscribe;
 use super::groups::{SharedMessages, give_unsent_to_others};
-use super::published::Published;
+use super::published::PendingShards;
 use super::scope::{SessionScope, count_withheld};
 use super::subscribe::{ClientSubscriptions, reached};
 use meridian_core::areas::too_many_devices;
 use meridian_core::router::text;
-use meridian_core::shards::Refused;
+use meridian_core::shards::CommandRefusal;
 
 /// Answers an UNSUBSCRIBE.
 pub(super) async fn unsubscribe(
     mut scope: SessionScope<'_>,
     unsubscribe: Unsubscribe,
     subscriptions: &mut ClientSubscriptions,
-    published: &mut Published,
+    published: &mut PendingShards,
     shared: &mut SharedMessages,
 ) {
     let handle = &scope.link.handle;
@@ -111,7 +111,7 @@ async fn forget(
     scope: &mut SessionScope<'_>,
     subscriptions: &mut ClientSubscriptions,
     gone: &[TopicFilter],
-) -> Result<(), Refused> {
+) -> Result<(), CommandRefusal> {
     let link = scope.link;
     subscriptions.scans.forget(gone);
     subscriptions.areas.forget(gone);

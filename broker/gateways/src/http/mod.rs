@@ -12,7 +12,7 @@ use bytes::BytesMut;
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
 use meridian_raft::long_copy;
 
-pub use problem::{Problem, ProblemDocument};
+pub use problem::{HttpProblem, ProblemDocument};
 
 /// Largest head of a request, bytes; a larger one is answered 431.
 pub const HEAD_BYTES_MAX: u32 = 64 << 10;
@@ -23,7 +23,7 @@ pub const UNREAD_TIMEOUT: Duration = Duration::from_secs(30);
 pub const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Time limit for the body of a request, or for the next part of one from a device.
-const BODY_TIME_MAX: Duration = Duration::from_secs(30);
+const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Size of a small body, bytes.
 const SMALL_BYTES: u64 = 16 << 10;
@@ -43,24 +43,28 @@ pub async fn read_small_body(request: Request, next: Next) -> Response {
     }
 }
 
-/// Reads a body of at most `bytes_max` that comes within `BODY_TIME_MAX`.
-pub async fn read_body(body: Body, bytes_max: usize) -> Result<Bytes, Problem> {
-    let whole = tokio::time::timeout(BODY_TIME_MAX, read_slow_body(body, bytes_max)).await;
+/// Reads a body of at most `bytes_max` that comes within `BODY_TIMEOUT`.
+pub async fn read_body(body: Body, bytes_max: usize) -> Result<Bytes, HttpProblem> {
+    let whole = tokio::time::timeout(BODY_TIMEOUT, read_slow_body(body, bytes_max)).await;
     whole.unwrap_or_else(|_| {
-        let waited_s = BODY_TIME_MAX.as_secs();
+        let waited_s = BODY_TIMEOUT.as_secs();
         let detail = format!("the body did not arrive within {waited_s} s");
-        Err(Problem::too_slow(detail))
+        Err(HttpProblem::too_slow(detail))
     })
 }
 
 /// Reads a body of at most `bytes_max` that may take longer, as long as more of it comes within
-/// each [`BODY_TIME_MAX`]. For devices, whose networks may need minutes for a large one.
-pub(crate) async fn read_slow_body(body: Body, bytes_max: usize) -> Result<Bytes, Problem> {
-    read_parts(body, bytes_max, BODY_TIME_MAX).await
+/// each [`BODY_TIMEOUT`]. For devices, whose networks may need minutes for a large one.
+pub(crate) async fn read_slow_body(body: Body, bytes_max: usize) -> Result<Bytes, HttpProblem> {
+    read_parts(body, bytes_max, BODY_TIMEOUT).await
 }
 
 /// Reads a body whose parts follow each other within `pause_max`.
-async fn read_parts(body: Body, bytes_max: usize, pause_max: Duration) -> Result<Bytes, Problem> {
+async fn read_parts(
+    body: Body,
+    bytes_max: usize,
+    pause_max: Duration,
+) -> Result<Bytes, HttpProblem> {
     let mut body = Limited::new(body, bytes_max);
     let mut parts: Vec<Bytes> = Vec::new();
     loop {
@@ -69,16 +73,16 @@ async fn read_parts(body: Body, bytes_max: usize, pause_max: Duration) -> Result
             Ok(Some(Ok(frame))) => parts.extend(frame.into_data().ok()),
             Ok(Some(Err(error))) if error.is::<LengthLimitError>() => {
                 let detail = format!("the body is larger than {bytes_max} bytes");
-                return Err(Problem::too_large("/", detail));
+                return Err(HttpProblem::too_large("/", detail));
             }
             Ok(Some(Err(error))) => {
                 let detail = format!("the body is incomplete: {error}");
-                return Err(Problem::malformed("/", detail));
+                return Err(HttpProblem::malformed("/", detail));
             }
             Ok(None) => break,
             Err(_) => {
                 let detail = format!("no more of the body came for {} s", pause_max.as_secs());
-                return Err(Problem::too_slow(detail));
+                return Err(HttpProblem::too_slow(detail));
             }
         }
     }

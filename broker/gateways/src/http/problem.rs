@@ -11,7 +11,7 @@ use utoipa::ToSchema;
 
 /// An answer that describes an error and its place.
 #[derive(Debug)]
-pub struct Problem {
+pub struct HttpProblem {
     status: StatusCode,
     title: &'static str,
     detail: String,
@@ -34,9 +34,9 @@ pub struct ProblemDocument {
     field: Option<String>,
 }
 
-impl Problem {
+impl HttpProblem {
     fn new(status: StatusCode, title: &'static str, detail: impl Into<String>) -> Self {
-        Problem {
+        HttpProblem {
             status,
             title,
             detail: detail.into(),
@@ -142,7 +142,7 @@ impl Problem {
     }
 }
 
-impl IntoResponse for Problem {
+impl IntoResponse for HttpProblem {
     fn into_response(self) -> Response {
         let mut response = (self.status, Json(self.to_json())).into_response();
         let kind = HeaderValue::from_static("application/problem+json");

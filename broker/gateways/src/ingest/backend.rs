@@ -1,6 +1,6 @@
 //! All that the listener uses of the broker: authentication, access rules, rates, publishing.
 //!
-//! The other files of this module reach the rest of the broker through [`Backend`] only.
+//! The other files of this module reach the rest of the broker through [`IngestBackend`] only.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -14,19 +14,19 @@ use meridian_mqtt::topic::TopicName;
 use ring::hmac;
 use ring::rand::SystemRandom;
 
-use super::sender::Sender;
+use super::sender::DevicePublisher;
 use crate::connection::{explained, log_refused};
 use meridian_access::Rights;
 use meridian_auth::peer::ListenerKind;
-use meridian_auth::{Attempt, Credentials, Identity, LoginError};
-use meridian_base::client_trace::Subject;
+use meridian_auth::{Attempt, ClientIdentity, Credentials, LoginError};
+use meridian_base::client_trace::TracedClient;
 use meridian_base::limit_log::Limit;
 use meridian_base::memory;
 use meridian_base::runtime;
 use meridian_core::broker::Broker;
-use meridian_core::geo::{Outcome, rejected};
-use meridian_core::router::{Outgoing, Owner};
-use meridian_core::shards::Refused;
+use meridian_core::geo::{FixOutcome, rejected};
+use meridian_core::router::{Owner, RoutedMessage};
+use meridian_core::shards::CommandRefusal;
 
 /// Makes the tags of credentials.
 pub(super) struct LoginKeys(pub(super) hmac::Key);
@@ -39,14 +39,14 @@ impl Default for LoginKeys {
 }
 
 /// See the module.
-pub(super) struct Backend {
+pub(super) struct IngestBackend {
     broker: Arc<Broker>,
     pub(super) login_keys: LoginKeys,
 }
 
-impl Backend {
+impl IngestBackend {
     pub(super) fn new(broker: Arc<Broker>) -> Self {
-        Backend {
+        IngestBackend {
             broker,
             login_keys: LoginKeys::default(),
         }
@@ -90,7 +90,7 @@ impl Backend {
         credentials: Credentials<'_>,
         client_id: &Text,
         (peer, listener): (SocketAddr, ListenerKind),
-    ) -> Result<Identity, LoginError> {
+    ) -> Result<ClientIdentity, LoginError> {
         let attempt = Attempt {
             client_id,
             version: Version::V5,
@@ -122,7 +122,7 @@ impl Backend {
 
     /// The client id that a client gets if it asks for `asked`, which may be empty; `None` if its
     /// user may not have that one.
-    pub(super) fn client_id(&self, asked: &Text, identity: &Identity) -> Option<Text> {
+    pub(super) fn client_id(&self, asked: &Text, identity: &ClientIdentity) -> Option<Text> {
         let client_id = match self.broker.auth.client_id(asked, identity).ok()? {
             Some(bound) => bound,
             None if asked.is_empty() => self.broker.assign_client_id(),
@@ -139,7 +139,7 @@ impl Backend {
         &self,
         from: (SocketAddr, ListenerKind),
         asked: &Text,
-        identity: &Identity,
+        identity: &ClientIdentity,
     ) {
         if let Err(error) = self.broker.auth.client_id(asked, identity) {
             self.log_refused(from, (asked, identity.user.as_ref()), &error);
@@ -147,25 +147,25 @@ impl Backend {
     }
 
     /// Whether a client id has a session of another user.
-    pub(super) fn belongs_to_another(&self, client_id: &Text, identity: &Identity) -> bool {
+    pub(super) fn belongs_to_another(&self, client_id: &Text, identity: &ClientIdentity) -> bool {
         let user = identity.user.as_deref();
         self.broker.belongs_to_another(client_id, user)
     }
 
     /// The rights of a client.
-    pub(super) fn rights(&self, client_id: &str, identity: &Identity) -> Arc<Rights> {
+    pub(super) fn rights(&self, client_id: &str, identity: &ClientIdentity) -> Arc<Rights> {
         let (user, own) = (identity.user.as_deref(), identity.rules.as_deref());
         self.broker.rights(client_id, user, own).0
     }
 
     /// Counts a publication of `bytes` bytes. If the device or its user publishes too fast, the
     /// publication is not counted, and the time until the next one is returned.
-    pub(super) fn take_rate(&self, sender: &Sender, bytes: usize) -> Result<(), Duration> {
+    pub(super) fn take_rate(&self, sender: &DevicePublisher, bytes: usize) -> Result<(), Duration> {
         let user = sender.user.as_deref();
         let taken = self.broker.take_rate(&sender.counted_as, user, bytes);
         if taken.is_err() {
             let (address, listener) = sender.from;
-            let subject = Subject {
+            let subject = TracedClient {
                 address,
                 client_id: &sender.client_id,
                 user: user.unwrap_or_default(),
@@ -195,11 +195,11 @@ impl Backend {
     /// A message of QoS 1.
     pub(super) fn message(
         &self,
-        sender: &Sender,
+        sender: &DevicePublisher,
         topic: TopicName,
         payload: Bytes,
         content_type: Option<Text>,
-    ) -> Outgoing {
+    ) -> RoutedMessage {
         let properties = content_type.map(|content_type| {
             Box::new(MessageProperties {
                 content_type: Some(content_type),
@@ -208,7 +208,7 @@ impl Backend {
         });
         // Only sinks need to know the user.
         let is_for_sinks = self.broker.tracking.sink_topics.wants(&topic);
-        Outgoing {
+        RoutedMessage {
             topic,
             payload,
             qos: QoS::AtLeastOnce,
@@ -226,7 +226,7 @@ impl Backend {
     /// Reads the fixes of a message to an input of positions.
     pub(super) fn fixes(
         &self,
-        message: &Outgoing,
+        message: &RoutedMessage,
     ) -> Result<Vec<Result<Fix, FixError>>, DecodeError> {
         self.broker.tracking.geo.decode(message)
     }
@@ -235,7 +235,7 @@ impl Backend {
     /// of MQTT clients.
     pub(super) fn report_unreadable(
         &self,
-        message: &Outgoing,
+        message: &RoutedMessage,
         (reason, detail): (&str, Option<&str>),
     ) {
         let Some((region, device)) = self.broker.tracking.geo.input(&message.topic) else {
@@ -248,7 +248,7 @@ impl Backend {
         }
         let key = self.broker.tracking.device_key(region, device);
         let explained = detail.map(|detail| format!("{reason}: {detail}"));
-        let outcome = Outcome::Unreadable(explained.as_deref().unwrap_or(reason).into());
+        let outcome = FixOutcome::Unreadable(explained.as_deref().unwrap_or(reason).into());
         dispatch
             .fix_history
             .note(&key, None, outcome, message.received_ms);
@@ -256,7 +256,7 @@ impl Backend {
 
     /// Publishes a message. Returns when it is replicated. These clients do not say whether they
     /// send a message again, so each may be a repetition.
-    pub(super) async fn publish(&self, message: Outgoing) -> Result<(), Refused> {
+    pub(super) async fn publish(&self, message: RoutedMessage) -> Result<(), CommandRefusal> {
         self.broker.publish_again(message, true).await
     }
 }

@@ -6,19 +6,19 @@ use axum::body::{Body, Bytes, HttpBody as _};
 use axum::http::{HeaderMap, header};
 use flate2::bufread::MultiGzDecoder;
 
-use super::AGAIN_AFTER;
-use super::backend::Backend;
-use crate::http::{Problem, read_slow_body};
+use super::RETRY_AFTER;
+use super::backend::IngestBackend;
+use crate::http::{HttpProblem, read_slow_body};
 
 /// Size of a body, bytes, above which it is not waited for while memory is short.
 const LARGE_BYTES: u64 = 256 << 10;
 
 /// Reads a body. Neither its size nor its decompressed size may exceed the size of an MQTT packet.
 pub(super) async fn read(
-    backend: &Backend,
+    backend: &IngestBackend,
     headers: &HeaderMap,
     body: Body,
-) -> Result<Bytes, Problem> {
+) -> Result<Bytes, HttpProblem> {
     let is_compressed = is_gzip(headers)?;
     let bytes_max = backend.payload_bytes_max();
     let size = body.size_hint();
@@ -30,7 +30,7 @@ pub(super) async fn read(
         biased;
         () = backend.memory_is_short(), if may_be_large => {
             let detail = "the broker is short of memory, and takes no large messages";
-            return Err(Problem::unavailable(detail).retry_after(AGAIN_AFTER));
+            return Err(HttpProblem::unavailable(detail).retry_after(RETRY_AFTER));
         }
         bytes = read_slow_body(body, bytes_max) => bytes?,
     };
@@ -40,19 +40,19 @@ pub(super) async fn read(
     match inflate(&bytes, bytes_max) {
         Ok(Some(inflated)) => Ok(inflated),
         Ok(None) => Err(too_large(bytes_max)),
-        Err(error) => Err(Problem::invalid(
+        Err(error) => Err(HttpProblem::invalid(
             "/",
             format!("the body is not valid gzip: {error}"),
         )),
     }
 }
 
-fn too_large(bytes_max: usize) -> Problem {
+fn too_large(bytes_max: usize) -> HttpProblem {
     let detail = format!("the body is larger than {bytes_max} bytes (limits.max_packet)");
-    Problem::too_large("/", detail)
+    HttpProblem::too_large("/", detail)
 }
 
-fn is_gzip(headers: &HeaderMap) -> Result<bool, Problem> {
+fn is_gzip(headers: &HeaderMap) -> Result<bool, HttpProblem> {
     let Some(coding) = headers.get(header::CONTENT_ENCODING) else {
         return Ok(false);
     };
@@ -60,7 +60,7 @@ fn is_gzip(headers: &HeaderMap) -> Result<bool, Problem> {
     match &coding[..] {
         b"gzip" | b"x-gzip" => Ok(true),
         b"identity" | b"" => Ok(false),
-        _ => Err(Problem::unsupported(
+        _ => Err(HttpProblem::unsupported(
             "Content-Encoding",
             "the body must be uncompressed, or compressed with gzip",
         )),

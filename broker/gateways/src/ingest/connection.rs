@@ -17,11 +17,11 @@ use tokio::sync::watch;
 
 use super::Ingest;
 use super::deadline::{Activity, Bounded};
-use super::login::Client;
+use super::login::IngestPeer;
 use super::routes::protocol;
-use crate::connection::Stream;
+use crate::connection::ClientStream;
 use crate::http::{HEAD_BYTES_MAX, SHUTDOWN_TIMEOUT, UNREAD_TIMEOUT};
-use meridian_auth::peer::Peer;
+use meridian_auth::peer::ClientOrigin;
 
 /// Simultaneous requests on one HTTP/2 connection.
 const STREAMS_MAX: u32 = 100;
@@ -51,8 +51,8 @@ pub(super) fn builder() -> auto::Builder<TokioExecutor> {
 /// Serves the requests of one connection. When `stop` changes, it answers the running ones and
 /// ends.
 pub(crate) async fn serve(
-    stream: Box<dyn Stream>,
-    peer: Peer,
+    stream: Box<dyn ClientStream>,
+    peer: ClientOrigin,
     ingest: Arc<Ingest>,
     mut stop: watch::Receiver<bool>,
 ) {
@@ -63,7 +63,7 @@ pub(crate) async fn serve(
         tracing::debug!(%address, %error, "Could not set TCP_USER_TIMEOUT");
     }
     let activity = Activity::new(ingest.deadlines, peer.since);
-    let client = Arc::new(Client::new(peer, stream.certificates().to_vec()));
+    let client = Arc::new(IngestPeer::new(peer, stream.certificates().to_vec()));
     let io = TokioIo::new(Bounded::new(stream, Arc::clone(&activity)));
     let router = TowerToHyperService::new(ingest.router.clone());
     let service = service_fn(move |mut request: Request<Incoming>| {

@@ -28,11 +28,11 @@ pub(super) struct Deadlines {
 #[derive(Debug)]
 pub(super) struct Activity {
     deadlines: Deadlines,
-    state: Mutex<State>,
+    state: Mutex<DeadlineState>,
 }
 
 #[derive(Debug)]
-struct State {
+struct DeadlineState {
     /// Requests that are not answered yet.
     running: usize,
     /// When the connection began, or the last request was answered.
@@ -47,7 +47,7 @@ impl Activity {
     pub(super) fn new(deadlines: Deadlines, now: Instant) -> Arc<Self> {
         Arc::new(Activity {
             deadlines,
-            state: Mutex::new(State {
+            state: Mutex::new(DeadlineState {
                 running: 0,
                 idle_since: now,
                 head_since: None,

@@ -7,7 +7,7 @@ const MPS_PER_KNOT: f64 = 1852.0 / 3600.0;
 
 /// One report of a device.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) struct Report {
+pub(super) struct IngestReport {
     pub(super) device: String,
     /// A fix in Meridian's JSON. Whether its values are possible is checked where all fixes are.
     pub(super) fix: Value,
@@ -15,12 +15,12 @@ pub(super) struct Report {
 
 /// A fix while its values are gathered.
 #[derive(Debug, Default)]
-pub(super) struct FixFields {
+pub(super) struct FixBuilder {
     fields: Map<String, Value>,
     attributes: Map<String, Value>,
 }
 
-impl FixFields {
+impl FixBuilder {
     /// Sets a field of the fix, unless the app has sent no value for it.
     pub(super) fn set(&mut self, name: &str, value: Option<Value>) {
         if let Some(value) = value.filter(|value| !value.is_null()) {

@@ -3,8 +3,8 @@
 
 use meridian_geo_engine::parse_json;
 
-use super::fix::{FixFields, Report};
-use crate::http::Problem;
+use super::fix::{FixBuilder, IngestReport};
+use crate::http::HttpProblem;
 
 /// Fields of a position. Those of a `device_tracker` in Home Assistant have the same names.
 const FIELDS: [(&str, &str); 6] = [
@@ -21,12 +21,13 @@ pub(super) fn from_json(
     body: &[u8],
     device: Option<&str>,
     now_ms: i64,
-) -> Result<Option<Report>, Problem> {
-    let body = parse_json(body)
-        .map_err(|error| Problem::invalid("/", format!("the body is not valid JSON: {error}")))?;
+) -> Result<Option<IngestReport>, HttpProblem> {
+    let body = parse_json(body).map_err(|error| {
+        HttpProblem::invalid("/", format!("the body is not valid JSON: {error}"))
+    })?;
     if body["encrypted"] == true {
         let detail = "the broker cannot read encrypted messages: let Home Assistant pass them on";
-        return Err(Problem::invalid("/encrypted", detail));
+        return Err(HttpProblem::invalid("/encrypted", detail));
     }
     let data = match body["type"].as_str() {
         Some("update_location") => &body["data"],
@@ -34,13 +35,13 @@ pub(super) fn from_json(
         None => &body,
     };
     let Some(fields) = data.as_object() else {
-        return Err(Problem::invalid("/data", "must be a JSON object"));
+        return Err(HttpProblem::invalid("/data", "must be a JSON object"));
     };
     let device = device.ok_or_else(|| {
         let detail = "is missing: add ?id=NAME to the address";
-        Problem::invalid("id", detail)
+        HttpProblem::invalid("id", detail)
     })?;
-    let mut fix = FixFields::default();
+    let mut fix = FixBuilder::default();
     fix.set("ts", Some(now_ms.into()));
     let gps = &data["gps"];
     let axis = |index: usize, name: &str| gps.get(index).or_else(|| data.get(name));
@@ -52,7 +53,7 @@ pub(super) fn from_json(
             None => fix.add(name, value),
         }
     }
-    Ok(Some(Report {
+    Ok(Some(IngestReport {
         device: device.to_owned(),
         fix: fix.into_value(),
     }))

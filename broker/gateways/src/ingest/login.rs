@@ -19,32 +19,32 @@ use parking_lot::Mutex;
 use ring::hmac;
 use rustls::pki_types::CertificateDer;
 
-use super::AGAIN_AFTER;
-use super::backend::{Backend, LoginKeys};
-use super::sender::Sender;
-use crate::http::Problem;
-use meridian_auth::peer::{ListenerKind, Peer};
+use super::RETRY_AFTER;
+use super::backend::{IngestBackend, LoginKeys};
+use super::sender::DevicePublisher;
+use crate::http::HttpProblem;
+use meridian_auth::peer::{ClientOrigin, ListenerKind};
 use meridian_auth::tls::CertificateCheck;
-use meridian_auth::{Credentials, Identity, LoginError};
+use meridian_auth::{ClientIdentity, Credentials, LoginError};
 use meridian_base::runtime;
 
 /// Logins that one connection remembers. A proxy may send the requests of many clients over it.
 const LOGINS_MAX: usize = 256;
 /// How long a login is remembered at most, so that the operator's service has a say again.
-const LOGIN_MAX: Duration = Duration::from_secs(300);
+const LOGIN_LIFETIME: Duration = Duration::from_secs(300);
 
 /// The other end of a connection.
-pub(super) struct Client {
+pub(super) struct IngestPeer {
     address: SocketAddr,
     listener: ListenerKind,
     /// The user that its certificate names.
     user: Option<Text>,
-    certificate: Option<Mutex<Certificate>>,
+    certificate: Option<Mutex<DeviceCertificate>>,
     logins: Mutex<HashMap<LoginKey, Arc<Login>>>,
 }
 
 /// A certificate that was accepted in the handshake.
-struct Certificate {
+struct DeviceCertificate {
     chain: Vec<CertificateDer<'static>>,
     certificate_check: CertificateCheck,
 }
@@ -55,7 +55,7 @@ type LoginKey = [u8; 32];
 /// Credentials of a request, and the client id that it asks for.
 #[derive(Clone, Default, PartialEq, Eq)]
 #[cfg_attr(test, derive(Debug))]
-pub(super) struct Claim {
+pub(super) struct LoginRequest {
     pub(super) username: Option<Text>,
     pub(super) password: Option<Bytes>,
     /// Empty if the request names none.
@@ -64,7 +64,7 @@ pub(super) struct Claim {
 
 /// An accepted login.
 pub(super) struct Login {
-    identity: Identity,
+    identity: ClientIdentity,
     /// Generation of users and access rules before the login.
     generation: u64,
     until: Instant,
@@ -72,17 +72,17 @@ pub(super) struct Login {
     client_id: Text,
     from: (SocketAddr, ListenerKind),
     /// For the device that the last message was about.
-    last: Mutex<Option<Arc<Sender>>>,
+    last: Mutex<Option<Arc<DevicePublisher>>>,
 }
 
-impl Claim {
+impl LoginRequest {
     /// Reads the Authorization header, or else the parameters `username` and `password` if `query`
     /// may have them: some apps can be given an address and nothing else.
     pub(super) fn read(
         headers: &HeaderMap,
         query: &[(String, String)],
         has_login_in_query: bool,
-    ) -> Result<Self, Problem> {
+    ) -> Result<Self, HttpProblem> {
         let parameter = |name: &str| {
             let mut pairs = query.iter();
             let found = pairs.find(|(known, _)| known == name);
@@ -91,17 +91,17 @@ impl Claim {
         let client_id = text("client_id", parameter("client_id").unwrap_or_default())?;
         let mut claim = match headers.get(header::AUTHORIZATION) {
             Some(value) => value.to_str().ok().and_then(authorization),
-            None if has_login_in_query => Some(Claim {
+            None if has_login_in_query => Some(LoginRequest {
                 username: parameter("username")
                     .map(|name| text("username", name))
                     .transpose()?,
                 password: parameter("password").map(|word| Bytes::copy_from_slice(word.as_bytes())),
-                ..Claim::default()
+                ..LoginRequest::default()
             }),
-            None => Some(Claim::default()),
+            None => Some(LoginRequest::default()),
         }
         .ok_or_else(|| {
-            Problem::not_authenticated(
+            HttpProblem::not_authenticated(
                 "the Authorization header must have Basic credentials or a Bearer token",
             )
             .at("Authorization")
@@ -135,13 +135,13 @@ impl Claim {
 
 /// Reads Basic credentials (RFC 7617), or a bearer token, which MQTT clients send as a password.
 /// Many programs encode the credentials in ISO 8859-1, the default of their HTTP libraries.
-fn authorization(value: &str) -> Option<Claim> {
+fn authorization(value: &str) -> Option<LoginRequest> {
     let (scheme, credentials) = value.trim().split_once(' ')?;
     let credentials = credentials.trim();
     if scheme.eq_ignore_ascii_case("bearer") {
-        return Some(Claim {
+        return Some(LoginRequest {
             password: Some(Bytes::copy_from_slice(credentials.as_bytes())),
-            ..Claim::default()
+            ..LoginRequest::default()
         });
     }
     let pair = scheme
@@ -153,27 +153,27 @@ fn authorization(value: &str) -> Option<Claim> {
         pair = text.into();
     }
     let colon = pair.iter().position(|byte| *byte == b':')?;
-    Some(Claim {
+    Some(LoginRequest {
         username: Some(Text::new(pair.slice(..colon)).ok()?),
         password: Some(pair.slice(colon + 1..)),
-        ..Claim::default()
+        ..LoginRequest::default()
     })
 }
 
-fn text(field: &str, value: &str) -> Result<Text, Problem> {
-    Text::try_from(value).map_err(|error| Problem::invalid(field, error.to_string()))
+fn text(field: &str, value: &str) -> Result<Text, HttpProblem> {
+    Text::try_from(value).map_err(|error| HttpProblem::invalid(field, error.to_string()))
 }
 
-impl Client {
+impl IngestPeer {
     /// `chain`: the certificates that the client has shown in the handshake.
-    pub(super) fn new(peer: Peer, chain: Vec<CertificateDer<'static>>) -> Self {
+    pub(super) fn new(peer: ClientOrigin, chain: Vec<CertificateDer<'static>>) -> Self {
         let certificate = |certificate_check| {
-            Mutex::new(Certificate {
+            Mutex::new(DeviceCertificate {
                 chain,
                 certificate_check,
             })
         };
-        Client {
+        IngestPeer {
             address: peer.address,
             listener: peer.listener,
             user: peer.user,
@@ -186,7 +186,7 @@ impl Client {
     fn has_valid_certificate(&self) -> bool {
         self.certificate.as_ref().is_none_or(|certificate| {
             let mut certificate = certificate.lock();
-            let Certificate {
+            let DeviceCertificate {
                 chain,
                 certificate_check,
             } = &mut *certificate;
@@ -197,17 +197,17 @@ impl Client {
     /// Proves the user of a request.
     pub(super) async fn login(
         &self,
-        backend: &Backend,
+        backend: &IngestBackend,
         headers: &HeaderMap,
-        claim: Claim,
-    ) -> Result<Arc<Login>, Problem> {
+        claim: LoginRequest,
+    ) -> Result<Arc<Login>, HttpProblem> {
         if is_from_web_page(headers) {
             let detail = "web pages cannot publish here: their browsers send requests for any page";
-            return Err(Problem::forbidden(detail).at("Origin"));
+            return Err(HttpProblem::forbidden(detail).at("Origin"));
         }
         if !self.has_valid_certificate() {
             let detail = "the client certificate is no longer trusted";
-            return Err(Problem::forbidden(detail));
+            return Err(HttpProblem::forbidden(detail));
         }
         let key = claim.key(&backend.login_keys);
         let known = self.logins.lock().get(&key).cloned();
@@ -227,7 +227,7 @@ impl Client {
         let login = Arc::new(Login {
             identity,
             generation,
-            until: runtime::now() + LOGIN_MAX,
+            until: runtime::now() + LOGIN_LIFETIME,
             client_id: claim.client_id,
             from: (self.address, self.listener),
             last: Mutex::default(),
@@ -240,24 +240,29 @@ impl Client {
         Ok(login)
     }
 
-    fn refuse(&self, backend: &Backend, claim: &Claim, error: &LoginError) -> Problem {
+    fn refuse(
+        &self,
+        backend: &IngestBackend,
+        claim: &LoginRequest,
+        error: &LoginError,
+    ) -> HttpProblem {
         let reason = error.reason();
         if matches!(
             reason,
             ReasonCode::ServerBusy | ReasonCode::ServerUnavailable
         ) {
             let detail = format!("the credentials could not be checked: {reason}");
-            return Problem::unavailable(detail).retry_after(AGAIN_AFTER);
+            return HttpProblem::unavailable(detail).retry_after(RETRY_AFTER);
         }
         if claim.is_empty() && self.user.is_none() {
-            return Problem::not_authenticated(
+            return HttpProblem::not_authenticated(
                 "credentials are required: those of an MQTT client, as Basic or Bearer",
             );
         }
         let user = claim.username.as_ref().or(self.user.as_ref());
         let from = (self.address, self.listener);
         backend.log_refused(from, (&claim.client_id, user), error);
-        Problem::not_authenticated(format!("the credentials were refused: {reason}"))
+        HttpProblem::not_authenticated(format!("the credentials were refused: {reason}"))
     }
 }
 
@@ -269,7 +274,7 @@ fn is_from_web_page(headers: &HeaderMap) -> bool {
 }
 
 impl Login {
-    fn is_current(&self, backend: &Backend) -> bool {
+    fn is_current(&self, backend: &IngestBackend) -> bool {
         let now = runtime::now();
         self.generation == backend.rules_generation()
             && now < self.until
@@ -280,10 +285,14 @@ impl Login {
     ///
     /// A request without a client id gets the first of these that its user may have: the id of the
     /// device, the name of the user, an id that the broker assigns.
-    pub(super) fn sender(&self, backend: &Backend, device: &str) -> Result<Arc<Sender>, Problem> {
+    pub(super) fn sender(
+        &self,
+        backend: &IngestBackend,
+        device: &str,
+    ) -> Result<Arc<DevicePublisher>, HttpProblem> {
         let last = self.last.lock().clone();
         // Another user may have opened a session with this client id since.
-        let is_usable = |last: &Arc<Sender>| {
+        let is_usable = |last: &Arc<DevicePublisher>| {
             *last.device == *device && !backend.belongs_to_another(&last.client_id, &self.identity)
         };
         if let Some(last) = last.filter(is_usable) {
@@ -302,7 +311,7 @@ impl Login {
             backend.log_binding(self.from, &wanted[0], &self.identity);
             let detail =
                 "the credentials belong to another client id: name it with the parameter client_id";
-            return Err(Problem::forbidden(detail).at("client_id"));
+            return Err(HttpProblem::forbidden(detail).at("client_id"));
         };
         let named = [device, self.client_id.as_str()];
         let named = named.into_iter().find(|name| !name.is_empty());
@@ -312,7 +321,7 @@ impl Login {
             format!("{user}@{}", self.from.0.ip())
         };
         let counted_as = named.map_or_else(unnamed, str::to_owned);
-        let sender = Arc::new(Sender {
+        let sender = Arc::new(DevicePublisher {
             device: device.into(),
             rights: backend.rights(&client_id, &self.identity),
             client_id,
@@ -329,21 +338,21 @@ impl Login {
 mod tests {
     use super::*;
 
-    fn claim(authorization: Option<&str>, query: &[(&str, &str)]) -> Option<Claim> {
+    fn claim(authorization: Option<&str>, query: &[(&str, &str)]) -> Option<LoginRequest> {
         let mut headers = HeaderMap::new();
         if let Some(value) = authorization {
             headers.insert(header::AUTHORIZATION, value.parse().expect("a header"));
         }
         let pair = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
         let query: Vec<_> = query.iter().map(pair).collect();
-        Claim::read(&headers, &query, true).ok()
+        LoginRequest::read(&headers, &query, true).ok()
     }
 
-    fn login(username: Option<&'static str>, password: &'static str) -> Claim {
-        Claim {
+    fn login(username: Option<&'static str>, password: &'static str) -> LoginRequest {
+        LoginRequest {
             username: username.map(Text::from_static),
             password: Some(Bytes::from_static(password.as_bytes())),
-            ..Claim::default()
+            ..LoginRequest::default()
         }
     }
 
@@ -358,12 +367,12 @@ mod tests {
         }
         assert_eq!(claim(Some("Bearer e.y.J"), &[]), Some(login(None, "e.y.J")));
         let query = [("username", "anna"), ("password", "a"), ("client_id", "c")];
-        let named = Claim {
+        let named = LoginRequest {
             client_id: Text::from_static("c"),
             ..login(Some("anna"), "a")
         };
         assert_eq!(claim(None, &query), Some(named));
-        assert_eq!(claim(None, &[]), Some(Claim::default()));
+        assert_eq!(claim(None, &[]), Some(LoginRequest::default()));
         for wrong in ["", "Bearer", "Basic ?", "Basic YW5uYQ==", "Digest x"] {
             assert_eq!(claim(Some(wrong), &query), None, "{wrong}");
         }
@@ -372,12 +381,12 @@ mod tests {
     #[test]
     fn different_claims_have_different_keys() {
         let keys = LoginKeys::default();
-        let named = Claim {
+        let named = LoginRequest {
             client_id: Text::from_static("b"),
             ..login(Some("anna"), "a")
         };
         let claims = [
-            Claim::default(),
+            LoginRequest::default(),
             login(None, ""),
             login(Some(""), ""),
             login(Some("anna"), "ab"),

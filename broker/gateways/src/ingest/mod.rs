@@ -30,17 +30,17 @@ use axum::Router;
 use hyper_util::rt::TokioExecutor;
 use hyper_util::server::conn::auto;
 
-use backend::Backend;
+use backend::IngestBackend;
 pub use coap::{Coap, Dtls, DtlsFiles};
 pub(crate) use coap::{Greeting, Wire, serve as serve_coap};
 pub(crate) use connection::serve;
 use deadline::Deadlines;
 use meridian_core::broker::Broker;
 use meridian_core::geo::DeviceRegions;
-use publisher::Publisher;
+use publisher::IngestPublisher;
 
 /// How soon a client should send a message again that the broker could not take.
-const AGAIN_AFTER: Duration = Duration::from_secs(2);
+const RETRY_AFTER: Duration = Duration::from_secs(2);
 
 /// Options of the listener.
 #[derive(Debug, Clone)]
@@ -60,14 +60,17 @@ impl Ingest {
     /// Publishes to `broker`.
     #[must_use]
     pub fn new(options: &IngestOptions, broker: Arc<Broker>) -> Self {
-        let backend = Backend::new(broker);
+        let backend = IngestBackend::new(broker);
         let deadlines = Deadlines {
             head: backend.connect_timeout(),
             // An MQTT client may be silent for one and a half times its keep alive [MQTT-3.1.2-22].
             idle: backend.keep_alive_max() + backend.keep_alive_max() / 2,
         };
         Ingest {
-            router: routes::router(Arc::new(Publisher::new(backend, options.regions.clone()))),
+            router: routes::router(Arc::new(IngestPublisher::new(
+                backend,
+                options.regions.clone(),
+            ))),
             http: connection::builder(),
             deadlines,
         }

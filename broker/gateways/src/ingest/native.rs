@@ -9,27 +9,27 @@ use meridian_mqtt::topic::TopicName;
 use serde_json::{Value, json};
 
 use super::login::Login;
-use super::publisher::{Publisher, content_type};
-use crate::http::Problem;
+use super::publisher::{IngestPublisher, content_type};
+use crate::http::HttpProblem;
 use meridian_core::geo::Encoding;
-use meridian_core::router::Outgoing;
+use meridian_core::router::RoutedMessage;
 
 /// Unreadable fixes of one message that the answer lists.
 const LISTED_MAX: usize = 10;
 
 /// The content type of fixes.
-pub(super) fn encoding_of_fixes(headers: &HeaderMap) -> Result<Option<Text>, Problem> {
+pub(super) fn encoding_of_fixes(headers: &HeaderMap) -> Result<Option<Text>, HttpProblem> {
     let content_type = content_type(headers)?;
     let is_unknown = |name: &Text| Encoding::of_content_type(name).is_none();
     if content_type.as_ref().is_some_and(is_unknown) {
         let detail =
             "fixes must be application/json, application/geo+json or application/x-protobuf";
-        return Err(Problem::unsupported("Content-Type", detail));
+        return Err(HttpProblem::unsupported("Content-Type", detail));
     }
     Ok(content_type)
 }
 
-impl Publisher {
+impl IngestPublisher {
     /// Publishes the fixes of a device. A message that says nothing readable is refused: its sender
     /// can be told, unlike an MQTT client.
     pub(super) async fn publish_fixes(
@@ -38,7 +38,7 @@ impl Publisher {
         device: &str,
         (topic, payload): (TopicName, Bytes),
         content_type: Option<Text>,
-    ) -> Result<Json<Value>, Problem> {
+    ) -> Result<Json<Value>, HttpProblem> {
         let sender = login.sender(&self.backend, device)?;
         sender.check(&topic)?;
         let message = self.backend.message(&sender, topic, payload, content_type);
@@ -52,11 +52,11 @@ impl Publisher {
     }
 
     /// The number of readable fixes, and what is wrong with the first others.
-    fn read_fixes(&self, message: &Outgoing) -> Result<(usize, Vec<String>), Problem> {
+    fn read_fixes(&self, message: &RoutedMessage) -> Result<(usize, Vec<String>), HttpProblem> {
         let fixes = self.backend.fixes(message).map_err(|error| {
             let report = (&*error.reason(), error.detail());
             self.backend.report_unreadable(message, report);
-            Problem::invalid("/", error.to_string())
+            HttpProblem::invalid("/", error.to_string())
         })?;
         let count = fixes.iter().filter(|fix| fix.is_ok()).count();
         let errors = fixes.iter().filter_map(|fix| fix.as_ref().err());
@@ -67,7 +67,7 @@ impl Publisher {
         {
             let report = (&*first.reason(), first.detail());
             self.backend.report_unreadable(message, report);
-            return Err(Problem::invalid(first.field, first.to_string()));
+            return Err(HttpProblem::invalid(first.field, first.to_string()));
         }
         let listed = errors.take(LISTED_MAX).map(ToString::to_string);
         Ok((count, listed.collect()))
@@ -79,7 +79,7 @@ impl Publisher {
         login: &Login,
         (topic, payload): (TopicName, Bytes),
         content_type: Option<Text>,
-    ) -> Result<Json<Value>, Problem> {
+    ) -> Result<Json<Value>, HttpProblem> {
         let device = self.backend.input(&topic).map(|(_, device)| device);
         let sender = login.sender(&self.backend, device.unwrap_or_default())?;
         let message = self.backend.message(&sender, topic, payload, content_type);

@@ -3,7 +3,7 @@
 
 use serde_json::{Map, Value};
 
-use super::fix::{FixFields, from_knots, number};
+use super::fix::{FixBuilder, from_knots, number};
 
 /// Parameters that only this protocol has: the sentence, the account, the device, and the code of
 /// an event.
@@ -17,7 +17,7 @@ pub(super) fn is_spoken(parameters: &Map<String, Value>) -> bool {
 }
 
 /// Reads the sentence and the code of an event into `fix`. A time that is missing stays as it was.
-pub(super) fn read(parameters: &Map<String, Value>, fix: &mut FixFields) {
+pub(super) fn read(parameters: &Map<String, Value>, fix: &mut FixBuilder) {
     let text = |name: &str| parameters.get(name).and_then(Value::as_str);
     let is_panic = text("code").is_some_and(|code| code.trim().eq_ignore_ascii_case(PANIC));
     fix.set("alarm", is_panic.then(|| "sos".into()));
@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     fn read_sentence(sentence: &str, code: &str) -> Value {
-        let mut fix = FixFields::default();
+        let mut fix = FixBuilder::default();
         let parameters = json!({ "gprmc": sentence, "code": code });
         read(parameters.as_object().expect("an object"), &mut fix);
         fix.into_value()

@@ -8,9 +8,9 @@
 use meridian_geo_engine::{parse_iso8601_ms, parse_json};
 use serde_json::{Map, Value};
 
-use super::fix::{FixFields, Report, from_knots, name, number, plain};
+use super::fix::{FixBuilder, IngestReport, from_knots, name, number, plain};
 use super::opengts;
-use crate::http::Problem;
+use crate::http::HttpProblem;
 
 /// Parameters that name the device.
 pub(super) const DEVICE: [&str; 3] = ["id", "deviceid", "device_id"];
@@ -21,7 +21,7 @@ const OF_REQUEST: [&str; 3] = ["client_id", "password", "username"];
 pub(super) fn from_parameters(
     parameters: impl IntoIterator<Item = (String, String)>,
     now_ms: i64,
-) -> Result<Report, Problem> {
+) -> Result<IngestReport, HttpProblem> {
     let values = parameters.into_iter();
     let values = values.map(|(name, value)| (name, Value::String(value)));
     report(&values.collect(), None, now_ms)
@@ -33,9 +33,10 @@ pub(super) fn from_json(
     body: &[u8],
     named: Option<&str>,
     now_ms: i64,
-) -> Result<Vec<Report>, Problem> {
-    let body = parse_json(body)
-        .map_err(|error| Problem::invalid("/", format!("the body is not valid JSON: {error}")))?;
+) -> Result<Vec<IngestReport>, HttpProblem> {
+    let body = parse_json(body).map_err(|error| {
+        HttpProblem::invalid("/", format!("the body is not valid JSON: {error}"))
+    })?;
     let items = match body {
         Value::Array(items) => items,
         one => vec![one],
@@ -43,7 +44,7 @@ pub(super) fn from_json(
     let mut reports = Vec::with_capacity(items.len());
     for item in items {
         let Value::Object(fields) = item else {
-            return Err(Problem::invalid("/", "a report must be a JSON object"));
+            return Err(HttpProblem::invalid("/", "a report must be a JSON object"));
         };
         match fields.get("location") {
             Some(Value::Object(location)) => reports.push(located(&fields, location, named)?),
@@ -53,7 +54,7 @@ pub(super) fn from_json(
                 }
             }
             // The broker reads the JSON of OwnTracks itself.
-            _ if fields.contains_key("_type") => reports.push(Report {
+            _ if fields.contains_key("_type") => reports.push(IngestReport {
                 device: device(&fields, named)?,
                 fix: Value::Object(fields),
             }),
@@ -67,8 +68,8 @@ fn report(
     values: &Map<String, Value>,
     named: Option<&str>,
     now_ms: i64,
-) -> Result<Report, Problem> {
-    let mut fix = FixFields::default();
+) -> Result<IngestReport, HttpProblem> {
+    let mut fix = FixBuilder::default();
     fix.set("ts", Some(now_ms.into()));
     let has_sentence = opengts::is_spoken(values);
     if has_sentence {
@@ -99,7 +100,7 @@ fn report(
             },
         }
     }
-    Ok(Report {
+    Ok(IngestReport {
         device: device(values, named)?,
         fix: fix.into_value(),
     })
@@ -142,8 +143,8 @@ fn located(
     fields: &Map<String, Value>,
     location: &Map<String, Value>,
     named: Option<&str>,
-) -> Result<Report, Problem> {
-    let mut fix = FixFields::default();
+) -> Result<IngestReport, HttpProblem> {
+    let mut fix = FixBuilder::default();
     fix.set("ts", location.get("timestamp").map(time));
     let coordinates = |name: &str| location.get("coords")?.get(name);
     fix.set_place(coordinates("latitude"), coordinates("longitude"));
@@ -180,21 +181,21 @@ fn located(
     if let Some(activity) = location.get("activity") {
         fix.add("activity", &activity["type"]);
     }
-    Ok(Report {
+    Ok(IngestReport {
         device: device(fields, named)?,
         fix: fix.into_value(),
     })
 }
 
 /// The device that a report names, or else `named`. OpenGTS has a parameter of its own for it.
-fn device(values: &Map<String, Value>, named: Option<&str>) -> Result<String, Problem> {
+fn device(values: &Map<String, Value>, named: Option<&str>) -> Result<String, HttpProblem> {
     let names = DEVICE
         .iter()
         .chain(opengts::is_spoken(values).then_some(&"dev"));
     let own = { names }.find_map(|key| name(values.get(*key)?));
     let detail = "is missing: enter the device identifier in the app";
     own.or_else(|| named.map(str::to_owned))
-        .ok_or_else(|| Problem::invalid("id", detail))
+        .ok_or_else(|| HttpProblem::invalid("id", detail))
 }
 
 #[cfg(test)]
@@ -205,12 +206,12 @@ mod tests {
 
     const NOW_MS: i64 = 1_764_000_000_999;
 
-    fn read(query: &str) -> Report {
+    fn read(query: &str) -> IngestReport {
         let parameters = form_urlencoded::parse(query.as_bytes()).into_owned();
         from_parameters(parameters, NOW_MS).expect("a report")
     }
 
-    fn read_json(body: &Value) -> Vec<Report> {
+    fn read_json(body: &Value) -> Vec<IngestReport> {
         from_json(body.to_string().as_bytes(), None, NOW_MS).expect("reports")
     }
 

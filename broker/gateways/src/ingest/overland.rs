@@ -5,8 +5,8 @@
 use meridian_geo_engine::parse_json;
 use serde_json::{Map, Value};
 
-use super::fix::{FixFields, Report, name};
-use crate::http::Problem;
+use super::fix::{FixBuilder, IngestReport, name};
+use crate::http::HttpProblem;
 
 /// The answer by which the app deletes the positions that it has sent.
 pub(super) const ANSWER: &str = r#"{"result":"ok"}"#;
@@ -23,12 +23,16 @@ const FIELDS: [(&str, &str); 5] = [
 ];
 
 /// Reads the body of a request. `device` is the one that the address names, if it names one.
-pub(super) fn from_json(body: &[u8], device: Option<&str>) -> Result<Vec<Report>, Problem> {
-    let body = parse_json(body)
-        .map_err(|error| Problem::invalid("/", format!("the body is not valid JSON: {error}")))?;
+pub(super) fn from_json(
+    body: &[u8],
+    device: Option<&str>,
+) -> Result<Vec<IngestReport>, HttpProblem> {
+    let body = parse_json(body).map_err(|error| {
+        HttpProblem::invalid("/", format!("the body is not valid JSON: {error}"))
+    })?;
     let Some(locations) = body["locations"].as_array() else {
         let detail = "is missing: set the logging mode of the app to All Data or Only Latest";
-        return Err(Problem::invalid("/locations", detail));
+        return Err(HttpProblem::invalid("/locations", detail));
     };
     let measured = locations.iter().filter(|location| is_measured(location));
     measured.map(|location| report(location, device)).collect()
@@ -41,15 +45,15 @@ fn is_measured(location: &Value) -> bool {
     properties["action"].is_null() && properties["type"].is_null()
 }
 
-fn report(location: &Value, device: Option<&str>) -> Result<Report, Problem> {
+fn report(location: &Value, device: Option<&str>) -> Result<IngestReport, HttpProblem> {
     let none = Map::new();
     let properties = location["properties"].as_object().unwrap_or(&none);
     let own = || DEVICE.iter().find_map(|key| name(properties.get(*key)?));
     let device = device.map(str::to_owned).or_else(own).ok_or_else(|| {
         let detail = "is missing: enter a device id in the settings of the app";
-        Problem::invalid("device_id", detail)
+        HttpProblem::invalid("device_id", detail)
     })?;
-    let mut fix = FixFields::default();
+    let mut fix = FixBuilder::default();
     let position = &location["geometry"]["coordinates"];
     fix.set_place(position.get(1), position.get(0));
     for (property, value) in properties {
@@ -60,7 +64,7 @@ fn report(location: &Value, device: Option<&str>) -> Result<Report, Problem> {
             None => fix.add(property, value),
         }
     }
-    Ok(Report {
+    Ok(IngestReport {
         device,
         fix: fix.into_value(),
     })

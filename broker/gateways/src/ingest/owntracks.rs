@@ -6,7 +6,7 @@ use meridian_geo_engine::parse_json;
 use serde_json::Value;
 
 use super::fix::name;
-use crate::http::Problem;
+use crate::http::HttpProblem;
 
 /// Reads the device of a message, if the message is a location. `None` for the other messages of
 /// the apps, and for the empty one that deletes a friend.
@@ -14,20 +14,21 @@ pub(super) fn device(
     headers: &HeaderMap,
     query: &[(String, String)],
     body: &[u8],
-) -> Result<Option<String>, Problem> {
+) -> Result<Option<String>, HttpProblem> {
     if body.is_empty() {
         return Ok(None);
     }
-    let message = parse_json(body)
-        .map_err(|error| Problem::invalid("/", format!("the body is not valid JSON: {error}")))?;
+    let message = parse_json(body).map_err(|error| {
+        HttpProblem::invalid("/", format!("the body is not valid JSON: {error}"))
+    })?;
     match message["_type"].as_str() {
         Some("location") => {}
         Some("encrypted") => {
             let detail = "the broker cannot read encrypted messages: remove the encryption key in the app, and use https";
-            return Err(Problem::invalid("/_type", detail));
+            return Err(HttpProblem::invalid("/_type", detail));
         }
         Some(_) => return Ok(None),
-        None => return Err(Problem::invalid("/_type", "is missing")),
+        None => return Err(HttpProblem::invalid("/_type", "is missing")),
     }
     let given = |header: &'static str, parameter: &str| {
         let mut parameters = query.iter();
@@ -46,17 +47,20 @@ pub(super) fn device(
     let detail = "is missing: enter a device id in the app, under Identification";
     device
         .map(Some)
-        .ok_or_else(|| Problem::invalid("X-Limit-D", detail))
+        .ok_or_else(|| HttpProblem::invalid("X-Limit-D", detail))
 }
 
 /// The text of a header. Without one that cannot be read, two devices could have the same name.
-fn in_header<'a>(headers: &'a HeaderMap, name: &'static str) -> Result<Option<&'a str>, Problem> {
+fn in_header<'a>(
+    headers: &'a HeaderMap,
+    name: &'static str,
+) -> Result<Option<&'a str>, HttpProblem> {
     let value = headers
         .get(name)
         .map(|value| std::str::from_utf8(value.as_bytes()));
     value.transpose().map_err(|_| {
         let detail = "is not in UTF-8: enter an id without accents in the app";
-        Problem::invalid(name, detail)
+        HttpProblem::invalid(name, detail)
     })
 }
 

@@ -9,28 +9,32 @@ use meridian_mqtt::text::Text;
 use meridian_mqtt::topic::TopicName;
 use serde_json::Value;
 
-use super::AGAIN_AFTER;
-use super::backend::Backend;
-use super::fix::Report;
+use super::RETRY_AFTER;
+use super::backend::IngestBackend;
+use super::fix::IngestReport;
 use super::login::Login;
-use super::sender::Sender;
-use crate::http::Problem;
+use super::sender::DevicePublisher;
+use crate::http::HttpProblem;
 use meridian_core::geo::DeviceRegions;
-use meridian_core::router::Outgoing;
+use meridian_core::router::RoutedMessage;
 
 /// The state that all requests share.
-pub(super) struct Publisher {
-    pub(super) backend: Backend,
+pub(super) struct IngestPublisher {
+    pub(super) backend: IngestBackend,
     regions: DeviceRegions,
 }
 
-impl Publisher {
-    pub(super) fn new(backend: Backend, regions: DeviceRegions) -> Self {
-        Publisher { backend, regions }
+impl IngestPublisher {
+    pub(super) fn new(backend: IngestBackend, regions: DeviceRegions) -> Self {
+        IngestPublisher { backend, regions }
     }
 
     /// Publishes a message of `sender`. Returns when it is replicated.
-    pub(super) async fn publish(&self, sender: &Sender, message: Outgoing) -> Result<(), Problem> {
+    pub(super) async fn publish(
+        &self,
+        sender: &DevicePublisher,
+        message: RoutedMessage,
+    ) -> Result<(), HttpProblem> {
         sender.check(&message.topic)?;
         let bytes = message.bytes();
         self.backend.take_rate(sender, bytes).map_err(|wait| {
@@ -38,12 +42,12 @@ impl Publisher {
                 "{} publishes too fast (limits.device_rate and the other rates in limits)",
                 sender.counted_as
             );
-            Problem::too_many(detail).retry_after(wait)
+            HttpProblem::too_many(detail).retry_after(wait)
         })?;
         let published = self.backend.publish(message).await;
         published.map_err(|refused| {
             let detail = format!("the message was not stored: {refused}; send it again");
-            Problem::unavailable(detail).retry_after(AGAIN_AFTER)
+            HttpProblem::unavailable(detail).retry_after(RETRY_AFTER)
         })
     }
 
@@ -56,7 +60,7 @@ impl Publisher {
         login: &Login,
         (region, device): (Option<&str>, &str),
         payload: Bytes,
-    ) -> Result<(), Problem> {
+    ) -> Result<(), HttpProblem> {
         let named = match region {
             Some(_) => None,
             None => self.backend.region_in(device),
@@ -70,7 +74,7 @@ impl Publisher {
                  topic for its payloads",
                 topic.as_str()
             );
-            return Err(Problem::not_found(detail));
+            return Err(HttpProblem::not_found(detail));
         }
         let sender = login.sender(&self.backend, device)?;
         // The input may be one for protobuf.
@@ -84,8 +88,8 @@ impl Publisher {
         &self,
         login: &Login,
         region: Option<&str>,
-        reports: Vec<Report>,
-    ) -> Result<(), Problem> {
+        reports: Vec<IngestReport>,
+    ) -> Result<(), HttpProblem> {
         let mut by_device: BTreeMap<String, Vec<Value>> = BTreeMap::new();
         for report in reports {
             by_device.entry(report.device).or_default().push(report.fix);
@@ -103,43 +107,47 @@ impl Publisher {
     }
 
     /// `gps/{region}/{device}/position`, if the broker reads positions there.
-    pub(super) fn position_topic(&self, region: &str, device: &str) -> Result<TopicName, Problem> {
+    pub(super) fn position_topic(
+        &self,
+        region: &str,
+        device: &str,
+    ) -> Result<TopicName, HttpProblem> {
         for (field, level) in [("region", region), ("device", device)] {
             if level.is_empty() || level.contains('/') {
                 let detail = format!("`{level}` must be one level of a topic, without `/`");
-                return Err(Problem::invalid(field, detail));
+                return Err(HttpProblem::invalid(field, detail));
             }
             // Letters in another encoding were lost, so another device could have the same name.
             if level.contains(char::REPLACEMENT_CHARACTER) {
                 let detail = format!("`{level}` is not in UTF-8");
-                return Err(Problem::invalid(field, detail));
+                return Err(HttpProblem::invalid(field, detail));
             }
         }
         let topic = topic(format!("gps/{region}/{device}/position"))?;
         if self.backend.input(&topic).is_none() {
             let detail =
                 "geo.input lacks gps/{region}/{device}/position, which positions over HTTP need";
-            return Err(Problem::not_found(detail));
+            return Err(HttpProblem::not_found(detail));
         }
         Ok(topic)
     }
 }
 
 /// A topic name from a request.
-pub(super) fn topic(name: String) -> Result<TopicName, Problem> {
+pub(super) fn topic(name: String) -> Result<TopicName, HttpProblem> {
     let name =
-        Text::try_from(name).map_err(|error| Problem::invalid("topic", error.to_string()))?;
-    TopicName::new(name).map_err(|error| Problem::invalid("topic", error.to_string()))
+        Text::try_from(name).map_err(|error| HttpProblem::invalid("topic", error.to_string()))?;
+    TopicName::new(name).map_err(|error| HttpProblem::invalid("topic", error.to_string()))
 }
 
 /// The content type of a body. `curl -d` names that of a form unless it is told otherwise, so that
 /// one counts as none.
-pub(super) fn content_type(headers: &HeaderMap) -> Result<Option<Text>, Problem> {
+pub(super) fn content_type(headers: &HeaderMap) -> Result<Option<Text>, HttpProblem> {
     let Some(value) = headers.get(header::CONTENT_TYPE) else {
         return Ok(None);
     };
     let name = Text::new(Bytes::copy_from_slice(value.as_bytes()))
-        .map_err(|error| Problem::unsupported("Content-Type", error.to_string()))?;
+        .map_err(|error| HttpProblem::unsupported("Content-Type", error.to_string()))?;
     Ok(Some(name).filter(|name| !is_type(name, "application/x-www-form-urlencoded")))
 }
 

@@ -13,20 +13,20 @@ use axum::{Extension, Json, Router};
 use bytes::Bytes;
 use serde_json::Value;
 
-use super::login::{Claim, Client, Login};
+use super::login::{IngestPeer, Login, LoginRequest};
 use super::native::encoding_of_fixes;
-use super::publisher::{Publisher, content_type, is_type, topic};
+use super::publisher::{IngestPublisher, content_type, is_type, topic};
 use super::{body, home_assistant, osmand, overland, owntracks, traccar};
-use crate::http::{Problem, read_small_body};
+use crate::http::{HttpProblem, read_small_body};
 
-type Shared = State<Arc<Publisher>>;
-type Connected = Extension<Arc<Client>>;
+type IngestState = State<Arc<IngestPublisher>>;
+type Connected = Extension<Arc<IngestPeer>>;
 /// The region in the path of an app, if there is one.
-type Region = Option<Path<String>>;
+type PathRegion = Option<Path<String>>;
 
 /// All paths. `/`, `/pub` and `/gprmc/Data` are those of Traccar, of the OwnTracks Recorder and of
 /// OpenGTS, so that a fleet that used them changes nothing but the host.
-pub(super) fn router(publisher: Arc<Publisher>) -> Router {
+pub(super) fn router(publisher: Arc<IngestPublisher>) -> Router {
     let mut router = Router::new()
         .route("/gps/{region}/{device}", post(fixes))
         .route("/gps/{region}/{device}/position", post(fixes))
@@ -50,9 +50,9 @@ pub(super) fn router(publisher: Arc<Publisher>) -> Router {
         .fallback(|| async {
             let detail = "no such path: devices send to /gps/REGION/DEVICE, /publish/TOPIC, /osmand, /owntracks, \
                           /overland, /traccar, /homeassistant or /gprmc/Data";
-            Problem::not_found(detail)
+            HttpProblem::not_found(detail)
         })
-        .method_not_allowed_fallback(|| async { Problem::method_not_allowed() })
+        .method_not_allowed_fallback(|| async { HttpProblem::method_not_allowed() })
         .layer(middleware::from_fn(read_small_body))
         .with_state(publisher)
 }
@@ -73,31 +73,31 @@ pub(super) fn protocol(path: &str) -> &'static str {
 }
 
 /// A request whose user is proved, and whose body is not read yet.
-struct Admitted {
+struct AuthenticatedRequest {
     parts: Parts,
     query: Vec<(String, String)>,
     login: Arc<Login>,
     body: Body,
 }
 
-impl Admitted {
+impl AuthenticatedRequest {
     /// `has_login_in_query`: the app of the device may be unable to send headers.
     async fn admit(
-        publisher: &Publisher,
-        client: &Client,
+        publisher: &IngestPublisher,
+        client: &IngestPeer,
         request: Request,
         has_login_in_query: bool,
-    ) -> Result<Self, Problem> {
+    ) -> Result<Self, HttpProblem> {
         let (parts, body) = request.into_parts();
         let query = parts.uri.query().unwrap_or_default();
         let query: Vec<_> = form_urlencoded::parse(query.as_bytes())
             .into_owned()
             .collect();
-        let claim = Claim::read(&parts.headers, &query, has_login_in_query)?;
+        let claim = LoginRequest::read(&parts.headers, &query, has_login_in_query)?;
         let login = client
             .login(&publisher.backend, &parts.headers, claim)
             .await?;
-        Ok(Admitted {
+        Ok(AuthenticatedRequest {
             login,
             parts,
             query,
@@ -105,7 +105,7 @@ impl Admitted {
         })
     }
 
-    async fn body(&mut self, publisher: &Publisher) -> Result<Bytes, Problem> {
+    async fn body(&mut self, publisher: &IngestPublisher) -> Result<Bytes, HttpProblem> {
         let body = std::mem::take(&mut self.body);
         body::read(&publisher.backend, &self.parts.headers, body).await
     }
@@ -128,12 +128,12 @@ fn is_json(kind: Option<&str>, body: &[u8]) -> bool {
 }
 
 async fn fixes(
-    State(publisher): Shared,
+    State(publisher): IngestState,
     Extension(client): Connected,
     Path((region, device)): Path<(String, String)>,
     request: Request,
-) -> Result<Json<Value>, Problem> {
-    let mut request = Admitted::admit(&publisher, &client, request, false).await?;
+) -> Result<Json<Value>, HttpProblem> {
+    let mut request = AuthenticatedRequest::admit(&publisher, &client, request, false).await?;
     let topic = publisher.position_topic(&region, &device)?;
     // Before the body is read, and maybe decompressed.
     request
@@ -148,12 +148,12 @@ async fn fixes(
 }
 
 async fn message(
-    State(publisher): Shared,
+    State(publisher): IngestState,
     Extension(client): Connected,
     Path(name): Path<String>,
     request: Request,
-) -> Result<Json<Value>, Problem> {
-    let mut request = Admitted::admit(&publisher, &client, request, false).await?;
+) -> Result<Json<Value>, HttpProblem> {
+    let mut request = AuthenticatedRequest::admit(&publisher, &client, request, false).await?;
     let topic = topic(name)?;
     let content_type = content_type(&request.parts.headers)?;
     let payload = request.body(&publisher).await?;
@@ -163,12 +163,12 @@ async fn message(
 }
 
 async fn from_osmand(
-    State(publisher): Shared,
+    State(publisher): IngestState,
     Extension(client): Connected,
-    region: Region,
+    region: PathRegion,
     request: Request,
-) -> Result<StatusCode, Problem> {
-    let mut request = Admitted::admit(&publisher, &client, request, true).await?;
+) -> Result<StatusCode, HttpProblem> {
+    let mut request = AuthenticatedRequest::admit(&publisher, &client, request, true).await?;
     let body = request.body(&publisher).await?;
     let now_ms = publisher.backend.now_ms();
     let kind = content_type(&request.parts.headers)?;
@@ -186,12 +186,12 @@ async fn from_osmand(
 }
 
 async fn from_owntracks(
-    State(publisher): Shared,
+    State(publisher): IngestState,
     Extension(client): Connected,
-    region: Region,
+    region: PathRegion,
     request: Request,
-) -> Result<Response, Problem> {
-    let mut request = Admitted::admit(&publisher, &client, request, false).await?;
+) -> Result<Response, HttpProblem> {
+    let mut request = AuthenticatedRequest::admit(&publisher, &client, request, false).await?;
     let body = request.body(&publisher).await?;
     let device = owntracks::device(&request.parts.headers, &request.query, &body)?;
     if let Some(device) = device {
@@ -204,12 +204,12 @@ async fn from_owntracks(
 }
 
 async fn from_traccar(
-    State(publisher): Shared,
+    State(publisher): IngestState,
     Extension(client): Connected,
-    region: Region,
+    region: PathRegion,
     request: Request,
-) -> Result<StatusCode, Problem> {
-    let mut request = Admitted::admit(&publisher, &client, request, false).await?;
+) -> Result<StatusCode, HttpProblem> {
+    let mut request = AuthenticatedRequest::admit(&publisher, &client, request, false).await?;
     let body = request.body(&publisher).await?;
     let reports = traccar::from_json(&body)?;
     publisher
@@ -219,12 +219,12 @@ async fn from_traccar(
 }
 
 async fn from_overland(
-    State(publisher): Shared,
+    State(publisher): IngestState,
     Extension(client): Connected,
-    region: Region,
+    region: PathRegion,
     request: Request,
-) -> Result<Response, Problem> {
-    let mut request = Admitted::admit(&publisher, &client, request, true).await?;
+) -> Result<Response, HttpProblem> {
+    let mut request = AuthenticatedRequest::admit(&publisher, &client, request, true).await?;
     let body = request.body(&publisher).await?;
     let reports = overland::from_json(&body, request.device())?;
     publisher
@@ -234,12 +234,12 @@ async fn from_overland(
 }
 
 async fn from_home_assistant(
-    State(publisher): Shared,
+    State(publisher): IngestState,
     Extension(client): Connected,
-    region: Region,
+    region: PathRegion,
     request: Request,
-) -> Result<Response, Problem> {
-    let mut request = Admitted::admit(&publisher, &client, request, true).await?;
+) -> Result<Response, HttpProblem> {
+    let mut request = AuthenticatedRequest::admit(&publisher, &client, request, true).await?;
     let body = request.body(&publisher).await?;
     let now_ms = publisher.backend.now_ms();
     let report = home_assistant::from_json(&body, request.device(), now_ms)?;
@@ -251,7 +251,7 @@ async fn from_home_assistant(
 }
 
 /// The region that the path names, if it does.
-fn name_of(region: &Region) -> Option<&str> {
+fn name_of(region: &PathRegion) -> Option<&str> {
     region.as_ref().map(|Path(region)| region.as_str())
 }
 

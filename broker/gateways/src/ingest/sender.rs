@@ -6,12 +6,12 @@ use std::sync::Arc;
 use meridian_mqtt::text::Text;
 use meridian_mqtt::topic::TopicName;
 
-use crate::http::Problem;
+use crate::http::HttpProblem;
 use meridian_access::Rights;
 use meridian_auth::peer::ListenerKind;
 
 /// The client as the publisher of messages about one device.
-pub(super) struct Sender {
+pub(super) struct DevicePublisher {
     /// The device; empty for messages that are about none.
     pub(super) device: Box<str>,
     pub(super) client_id: Text,
@@ -23,9 +23,9 @@ pub(super) struct Sender {
     pub(super) counted_as: Box<str>,
 }
 
-impl Sender {
+impl DevicePublisher {
     /// Whether the access rules let the client publish to `topic`.
-    pub(super) fn check(&self, topic: &TopicName) -> Result<(), Problem> {
+    pub(super) fn check(&self, topic: &TopicName) -> Result<(), HttpProblem> {
         if self.rights.may_publish(topic) {
             return Ok(());
         }
@@ -36,6 +36,6 @@ impl Sender {
             self.client_id,
             topic = topic.as_str()
         );
-        Err(Problem::forbidden(detail).at("topic"))
+        Err(HttpProblem::forbidden(detail).at("topic"))
     }
 }

@@ -8,8 +8,8 @@
 use meridian_geo_engine::{parse_iso8601_ms, parse_json};
 use serde_json::{Map, Value};
 
-use super::fix::{FixFields, Report, from_knots, name};
-use crate::http::Problem;
+use super::fix::{FixBuilder, IngestReport, from_knots, name};
+use crate::http::HttpProblem;
 
 /// Attributes of a position that a fix has fields for.
 const FIELDS: [(&str, &str); 4] = [
@@ -22,16 +22,17 @@ const FIELDS: [(&str, &str); 4] = [
 const TS_MS_MIN: i64 = 946_684_800_000;
 
 /// Reads the body of a request.
-pub(super) fn from_json(body: &[u8]) -> Result<Vec<Report>, Problem> {
-    let body = parse_json(body)
-        .map_err(|error| Problem::invalid("/", format!("the body is not valid JSON: {error}")))?;
+pub(super) fn from_json(body: &[u8]) -> Result<Vec<IngestReport>, HttpProblem> {
+    let body = parse_json(body).map_err(|error| {
+        HttpProblem::invalid("/", format!("the body is not valid JSON: {error}"))
+    })?;
     let Some(position) = body["position"].as_object() else {
         let detail = "is missing: set forward.type to json in the configuration of Traccar";
-        return Err(Problem::invalid("/position", detail));
+        return Err(HttpProblem::invalid("/position", detail));
     };
     let device = name(&body["device"]["uniqueId"]);
-    let device = device.ok_or_else(|| Problem::invalid("/device/uniqueId", "is missing"))?;
-    let report = |fix: FixFields| Report {
+    let device = device.ok_or_else(|| HttpProblem::invalid("/device/uniqueId", "is missing"))?;
+    let report = |fix: FixBuilder| IngestReport {
         device: device.clone(),
         fix: fix.into_value(),
     };
@@ -40,7 +41,7 @@ pub(super) fn from_json(body: &[u8]) -> Result<Vec<Report>, Problem> {
 
 /// The fix of a position. One with a repeated place becomes two messages: the old fix, which the
 /// broker may have missed, and the statements without a place.
-fn fixes(position: &Map<String, Value>) -> Vec<FixFields> {
+fn fixes(position: &Map<String, Value>) -> Vec<FixBuilder> {
     let is = |name: &str, value: bool| position.get(name) == Some(&Value::Bool(value));
     let time = |name: &&str| position.get(*name).filter(|time| is_plausible(time));
     let is_known = !is("valid", false) && time(&"fixTime").is_some();
@@ -49,7 +50,7 @@ fn fixes(position: &Map<String, Value>) -> Vec<FixFields> {
         describe(position, &mut fix);
         return vec![fix];
     }
-    let mut status = FixFields::default();
+    let mut status = FixBuilder::default();
     let own_time = ["deviceTime", "serverTime"].iter().find_map(time);
     status.set("ts", own_time.cloned());
     status.set_place(None, None);
@@ -64,8 +65,8 @@ fn is_plausible(time: &Value) -> bool {
     ms.is_some_and(|ms| ms >= TS_MS_MIN)
 }
 
-fn located(position: &Map<String, Value>) -> FixFields {
-    let mut fix = FixFields::default();
+fn located(position: &Map<String, Value>) -> FixBuilder {
+    let mut fix = FixBuilder::default();
     for (theirs, ours) in [
         ("fixTime", "ts"),
         ("latitude", "lat"),
@@ -81,7 +82,7 @@ fn located(position: &Map<String, Value>) -> FixFields {
 }
 
 /// Adds the attributes, which are about the vehicle and not about its place.
-fn describe(position: &Map<String, Value>, fix: &mut FixFields) {
+fn describe(position: &Map<String, Value>, fix: &mut FixBuilder) {
     let attributes = position.get("attributes").and_then(Value::as_object);
     for (attribute, value) in attributes.into_iter().flatten() {
         match FIELDS.iter().find(|(theirs, _)| theirs == attribute) {
@@ -114,7 +115,7 @@ mod tests {
         let device = json!({ "id": 3, "name": "Truck 7", "uniqueId": "352093081234567" });
         let body = json!({ "position": position, "device": device }).to_string();
         let reports = from_json(body.as_bytes()).expect("reports").into_iter();
-        let fix = |report: Report| {
+        let fix = |report: IngestReport| {
             assert_eq!(report.device, "352093081234567");
             report.fix
         };

@@ -75,11 +75,11 @@ impl LimitReached {
 #[derive(Debug)]
 pub struct ConnectionSlots {
     limits: ConnectionLimits,
-    taken: Mutex<Taken>,
+    taken: Mutex<UsedSlots>,
 }
 
 #[derive(Debug, Default)]
-struct Taken {
+struct UsedSlots {
     total: u64,
     /// Connections that found all slots taken.
     refused: u64,

@@ -17,18 +17,18 @@ use meridian_auth::peer::AddressGroup;
 /// Limit for the handshakes under way.
 const TURNS_MAX: usize = 512;
 /// How long a handshake may take when others of the same address wait.
-const PATIENCE: Duration = Duration::from_millis(500);
+const CONTENDED_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The turns of all listeners of a node.
 #[derive(Debug, Default)]
 pub(super) struct Handshakes {
-    turns: Mutex<Turns>,
+    turns: Mutex<HandshakeTurns>,
     freed: Notify,
 }
 
 /// One handshake's turn, until it is dropped.
 #[derive(Debug)]
-pub(super) struct Turn {
+pub(super) struct HandshakeTurn {
     handshakes: Arc<Handshakes>,
     number: u64,
     expelled: oneshot::Receiver<()>,
@@ -36,12 +36,12 @@ pub(super) struct Turn {
 
 impl Handshakes {
     /// Waits for a turn.
-    pub(super) async fn enter(self: &Arc<Self>, origin: AddressGroup) -> Turn {
+    pub(super) async fn enter(self: &Arc<Self>, origin: AddressGroup) -> HandshakeTurn {
         loop {
             let freed = self.freed.notified();
             let until = match self.turns.lock().enter(origin, Instant::now()) {
                 Ok((number, expelled)) => {
-                    return Turn {
+                    return HandshakeTurn {
                         handshakes: Arc::clone(self),
                         number,
                         expelled,
@@ -57,7 +57,7 @@ impl Handshakes {
     }
 }
 
-impl Turn {
+impl HandshakeTurn {
     /// Returns when another connection is given this turn.
     pub(super) async fn expelled(&mut self) {
         // The sender is dropped with the entry, and sends nothing.
@@ -65,7 +65,7 @@ impl Turn {
     }
 }
 
-impl Drop for Turn {
+impl Drop for HandshakeTurn {
     fn drop(&mut self) {
         self.handshakes.turns.lock().leave(self.number);
         self.handshakes.freed.notify_one();
@@ -73,22 +73,22 @@ impl Drop for Turn {
 }
 
 #[derive(Debug, Default)]
-struct Turns {
+struct HandshakeTurns {
     next: u64,
     /// In the order in which they began.
-    under_way: BTreeMap<u64, Entry>,
+    under_way: BTreeMap<u64, AddressHandshakes>,
     by_origin: HashMap<AddressGroup, usize>,
 }
 
 #[derive(Debug)]
-struct Entry {
+struct AddressHandshakes {
     origin: AddressGroup,
     since: Instant,
     /// Dropped to say that the turn is over.
     _expel: oneshot::Sender<()>,
 }
 
-impl Turns {
+impl HandshakeTurns {
     /// Returns a turn for `origin`, or the time at which to ask again.
     fn enter(
         &mut self,
@@ -98,20 +98,21 @@ impl Turns {
         if self.under_way.len() >= TURNS_MAX {
             let own = self.by_origin.get(&origin).copied().unwrap_or(0);
             let most = self.by_origin.values().copied().max().unwrap_or(0);
-            let is_heaviest = |entry: &Entry| self.by_origin.get(&entry.origin) == Some(&most);
+            let is_heaviest =
+                |entry: &AddressHandshakes| self.by_origin.get(&entry.origin) == Some(&most);
             let oldest = self.under_way.iter().find(|(_, entry)| is_heaviest(entry));
             let (number, since) = oldest
                 .map(|(number, entry)| (*number, entry.since))
                 .expect("all turns are taken, so one group has most of them");
-            if own + 1 >= most && now < since + PATIENCE {
-                return Err(since + PATIENCE);
+            if own + 1 >= most && now < since + CONTENDED_TIMEOUT {
+                return Err(since + CONTENDED_TIMEOUT);
             }
             self.leave(number);
         }
         let (expel, expelled) = oneshot::channel();
         let number = self.next;
         self.next += 1;
-        let entry = Entry {
+        let entry = AddressHandshakes {
             origin,
             since: now,
             _expel: expel,
@@ -143,7 +144,7 @@ mod tests {
         AddressGroup::of([192, 0, 2, last].into())
     }
     type Held = Vec<(u64, oneshot::Receiver<()>)>;
-    fn fill(turns: &mut Turns, last: u8, count: usize, now: Instant) -> Held {
+    fn fill(turns: &mut HandshakeTurns, last: u8, count: usize, now: Instant) -> Held {
         (0..count)
             .map(|_| turns.enter(origin(last), now).unwrap())
             .collect()
@@ -158,7 +159,7 @@ mod tests {
     /// Attacks S14 and S28.
     #[test]
     fn an_address_with_few_handshakes_takes_a_turn_from_the_address_with_the_most() {
-        let (mut turns, now) = (Turns::default(), Instant::now());
+        let (mut turns, now) = (HandshakeTurns::default(), Instant::now());
         let mut many = fill(&mut turns, 1, TURNS_MAX, now);
         let _newcomer = turns.enter(origin(2), now).unwrap();
         assert_eq!(expelled(&mut many), 1);
@@ -173,17 +174,20 @@ mod tests {
 
     #[test]
     fn one_address_alone_waits_until_a_handshake_has_had_its_time() {
-        let (mut turns, now) = (Turns::default(), Instant::now());
+        let (mut turns, now) = (HandshakeTurns::default(), Instant::now());
         let mut many = fill(&mut turns, 1, TURNS_MAX, now);
-        assert_eq!(turns.enter(origin(1), now).unwrap_err(), now + PATIENCE);
+        assert_eq!(
+            turns.enter(origin(1), now).unwrap_err(),
+            now + CONTENDED_TIMEOUT
+        );
         assert_eq!(expelled(&mut many), 0);
-        turns.enter(origin(1), now + PATIENCE).unwrap();
+        turns.enter(origin(1), now + CONTENDED_TIMEOUT).unwrap();
         assert_eq!(expelled(&mut many), 1);
     }
 
     #[test]
     fn a_turn_that_ends_is_free_and_ends_once() {
-        let (mut turns, now) = (Turns::default(), Instant::now());
+        let (mut turns, now) = (HandshakeTurns::default(), Instant::now());
         let held = fill(&mut turns, 1, TURNS_MAX, now);
         turns.leave(held[5].0);
         turns.leave(held[5].0);

@@ -36,21 +36,21 @@ use shortage::{SpareDescriptor, WithoutDescriptor};
 
 use crate::connection::{self, NothingSent};
 use crate::ingest::{self, Ingest};
-use meridian_auth::peer::{AddressGroup, ListenerKind, Peer};
-use meridian_auth::tls::{CertificateCheck, Tls};
-use meridian_base::client_trace::Subject;
+use meridian_auth::peer::{AddressGroup, ClientOrigin, ListenerKind};
+use meridian_auth::tls::{CertificateCheck, ListenerTls};
+use meridian_base::client_trace::TracedClient;
 use meridian_core::broker::Broker;
 
 /// Time limit from the accepted socket to the beginning of MQTT. See [`handshake_deadline`].
-const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Connections that the kernel queues until they are accepted.
 const BACKLOG: u32 = 4096;
 /// Pause after the kernel has refused to accept a connection, for example because no descriptor is
 /// free.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Silence after which the kernel probes the peer. Clients may have no keep alive, and a dead peer
 /// must not hold its connection all the same.
-const PROBE_AFTER: Duration = Duration::from_secs(60);
+const PROBE_DELAY: Duration = Duration::from_secs(60);
 /// Interval between two probes without an answer.
 const PROBE_INTERVAL: Duration = Duration::from_secs(15);
 /// Probes without an answer, after which the connection is over.
@@ -58,27 +58,27 @@ const PROBES_MAX: u32 = 4;
 
 /// The protocols below MQTT.
 #[derive(Clone)]
-pub enum Transport {
+pub enum ListenerTransport {
     /// Nothing: plain TCP.
     Tcp,
     /// TLS.
-    Tls(Arc<Tls>),
+    Tls(Arc<ListenerTls>),
     /// WebSocket, with the origins of allowed web pages.
     WebSocket(Arc<AllowedOrigins>),
     /// WebSocket over TLS.
-    SecureWebSocket(Arc<Tls>, Arc<AllowedOrigins>),
+    SecureWebSocket(Arc<ListenerTls>, Arc<AllowedOrigins>),
     /// HTTP for devices, with or without TLS.
-    HttpIngest(Option<Arc<Tls>>, Arc<Ingest>),
+    HttpIngest(Option<Arc<ListenerTls>>, Arc<Ingest>),
 }
 
-impl Transport {
+impl ListenerTransport {
     fn kind(&self) -> ListenerKind {
         match self {
-            Transport::Tcp => ListenerKind::Tcp,
-            Transport::Tls(_) => ListenerKind::Tls,
-            Transport::WebSocket(_) => ListenerKind::WebSocket,
-            Transport::SecureWebSocket(..) => ListenerKind::SecureWebSocket,
-            Transport::HttpIngest(..) => ListenerKind::HttpIngest,
+            ListenerTransport::Tcp => ListenerKind::Tcp,
+            ListenerTransport::Tls(_) => ListenerKind::Tls,
+            ListenerTransport::WebSocket(_) => ListenerKind::WebSocket,
+            ListenerTransport::SecureWebSocket(..) => ListenerKind::SecureWebSocket,
+            ListenerTransport::HttpIngest(..) => ListenerKind::HttpIngest,
         }
     }
 }
@@ -108,7 +108,7 @@ impl SharedLimits {
 /// One listener's transport, with all that is needed to serve its connections.
 #[derive(Clone)]
 struct Acceptor {
-    transport: Transport,
+    transport: ListenerTransport,
     /// Each connection begins with a PROXY header.
     proxy_protocol: bool,
     shared_limits: SharedLimits,
@@ -119,7 +119,7 @@ struct Acceptor {
 impl Acceptor {
     /// Sends a rejected client the reason, if the transport carries MQTT from the first byte on.
     fn reply_rejected(&self, stream: TcpStream, limit: LimitReached) {
-        if matches!(self.transport, Transport::Tcp) {
+        if matches!(self.transport, ListenerTransport::Tcp) {
             let references = &self.broker.references;
             // The limits of an address are the same on all nodes.
             let instead = || match limit {
@@ -146,7 +146,7 @@ impl Listener {
     /// The system's error, if the address cannot be bound.
     pub fn start(
         address: SocketAddr,
-        transport: Transport,
+        transport: ListenerTransport,
         proxy_protocol: bool,
         shared_limits: SharedLimits,
         broker: Arc<Broker>,
@@ -202,7 +202,7 @@ async fn accept(listener: TcpListener, acceptor: Acceptor) {
                     continue;
                 }
                 tokio::select! {
-                    () = tokio::time::sleep(ACCEPT_PAUSE) => continue,
+                    () = tokio::time::sleep(ACCEPT_RETRY_DELAY) => continue,
                     _ = stop.changed() => return,
                 }
             }
@@ -243,7 +243,7 @@ async fn accept(listener: TcpListener, acceptor: Acceptor) {
 fn prepare(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let probes = socket2::TcpKeepalive::new()
-        .with_time(PROBE_AFTER)
+        .with_time(PROBE_DELAY)
         .with_interval(PROBE_INTERVAL)
         .with_retries(PROBES_MAX);
     socket2::SockRef::from(stream).set_tcp_keepalive(&probes)
@@ -267,8 +267,8 @@ fn trace(acceptor: &Acceptor, address: SocketAddr, event: &'static str) {
 }
 
 /// A client that has not named itself yet.
-fn unnamed(address: SocketAddr) -> Subject<'static> {
-    Subject {
+fn unnamed(address: SocketAddr) -> TracedClient<'static> {
+    TracedClient {
         address,
         client_id: "",
         user: "",
@@ -283,7 +283,7 @@ struct AcceptedSocket {
     since: Instant,
 }
 
-type AnyStream = Box<dyn connection::Stream>;
+type AnyStream = Box<dyn connection::ClientStream>;
 
 /// The result of a handshake.
 struct Handshaken {
@@ -292,7 +292,7 @@ struct Handshaken {
     user: Option<Text>,
     /// The check that the client's certificate has passed.
     certificate_check: Option<CertificateCheck>,
-    /// See [`Peer::is_foreign_page`].
+    /// See [`ClientOrigin::is_foreign_page`].
     is_foreign_page: bool,
 }
 
@@ -323,7 +323,7 @@ async fn receive(mut accepted: AcceptedSocket, acceptor: Acceptor) {
             return acceptor.reply_rejected(accepted.stream, limit);
         }
     }
-    let mut peer = Box::new(Peer {
+    let mut peer = Box::new(ClientOrigin {
         address: accepted.address,
         since: accepted.since,
         listener: acceptor.transport.kind(),
@@ -332,7 +332,7 @@ async fn receive(mut accepted: AcceptedSocket, acceptor: Acceptor) {
         is_foreign_page: false,
     });
     trace(&acceptor, accepted.address, "accepted");
-    if matches!(acceptor.transport, Transport::Tcp) {
+    if matches!(acceptor.transport, ListenerTransport::Tcp) {
         connection::serve(accepted.stream, peer, acceptor.broker).await;
     } else {
         let handshake = Box::pin(take_turn(accepted.stream, accepted.address, &acceptor));
@@ -346,7 +346,7 @@ async fn receive(mut accepted: AcceptedSocket, acceptor: Acceptor) {
                 peer.user = handshaken.user;
                 peer.certificate_check = handshaken.certificate_check;
                 peer.is_foreign_page = handshaken.is_foreign_page;
-                if let Transport::HttpIngest(_, ingest) = acceptor.transport {
+                if let ListenerTransport::HttpIngest(_, ingest) = acceptor.transport {
                     // Boxed, because MQTT connections need no room for it.
                     Box::pin(ingest::serve(handshaken.stream, *peer, ingest, stop)).await;
                 } else {
@@ -365,7 +365,7 @@ async fn receive(mut accepted: AcceptedSocket, acceptor: Acceptor) {
 /// When the handshake of a socket is given up that was accepted at `since`. The time limit for the
 /// CONNECT includes the handshake: an operator raises it for clients on slow networks.
 fn handshake_deadline(broker: &Broker, since: Instant) -> tokio::time::Instant {
-    let longest = HANDSHAKE_MAX.max(broker.session_limits.connect_timeout);
+    let longest = HANDSHAKE_TIMEOUT.max(broker.session_limits.connect_timeout);
     (since + longest).into()
 }
 
@@ -401,15 +401,15 @@ async fn shake(stream: TcpStream, acceptor: &Acceptor) -> io::Result<Handshaken>
         is_foreign_page: false,
     };
     Ok(match &acceptor.transport {
-        Transport::Tcp | Transport::HttpIngest(None, _) => bare(Box::new(stream)),
-        Transport::WebSocket(origins) => {
+        ListenerTransport::Tcp | ListenerTransport::HttpIngest(None, _) => bare(Box::new(stream)),
+        ListenerTransport::WebSocket(origins) => {
             let (stream, page) = meridian_websocket::accept(stream, packet_bytes_max).await?;
             Handshaken {
                 is_foreign_page: page.is_some_and(|page| origins.is_foreign(&page, is_local)),
                 ..bare(Box::new(stream))
             }
         }
-        Transport::Tls(tls) | Transport::HttpIngest(Some(tls), _) => {
+        ListenerTransport::Tls(tls) | ListenerTransport::HttpIngest(Some(tls), _) => {
             let (stream, user, certificate_check) = secure(stream, tls).await?;
             Handshaken {
                 user,
@@ -417,7 +417,7 @@ async fn shake(stream: TcpStream, acceptor: &Acceptor) -> io::Result<Handshaken>
                 ..bare(Box::new(stream))
             }
         }
-        Transport::SecureWebSocket(tls, origins) => {
+        ListenerTransport::SecureWebSocket(tls, origins) => {
             let (stream, user, certificate_check) = secure(stream, tls).await?;
             let (stream, page) = meridian_websocket::accept(stream, packet_bytes_max).await?;
             Handshaken {
@@ -432,7 +432,7 @@ async fn shake(stream: TcpStream, acceptor: &Acceptor) -> io::Result<Handshaken>
 
 async fn secure(
     stream: TcpStream,
-    tls: &Arc<Tls>,
+    tls: &Arc<ListenerTls>,
 ) -> io::Result<(TlsStream<TcpStream>, Option<Text>, Option<CertificateCheck>)> {
     let (stream, generation) = tls.accept(stream).await?;
     let certificates = stream.get_ref().1.peer_certificates();

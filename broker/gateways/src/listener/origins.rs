@@ -8,7 +8,7 @@
 use std::net::IpAddr;
 
 use hyper::http::uri::Authority;
-use meridian_websocket::Page;
+use meridian_websocket::WebOrigin;
 
 /// Origins of pages that may do the same as any client, in addition to those of this machine.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -41,7 +41,7 @@ impl AllowedOrigins {
     /// Whether `page` has to prove a user. With `is_local`, it has connected to a loopback address.
     /// The host name that it used then proves nothing, because a page can have its own name point
     /// to this machine (DNS rebinding).
-    pub(super) fn is_foreign(&self, page: &Page, is_local: bool) -> bool {
+    pub(super) fn is_foreign(&self, page: &WebOrigin, is_local: bool) -> bool {
         let origin = page.origin.to_ascii_lowercase();
         if self.any || self.listed.contains(&origin) {
             return false;
@@ -79,8 +79,8 @@ pub fn is_loopback_name(authority: &Authority) -> bool {
 mod tests {
     use super::*;
 
-    fn page(origin: &str, host: &str) -> Page {
-        Page {
+    fn page(origin: &str, host: &str) -> WebOrigin {
+        WebOrigin {
             origin: origin.to_owned(),
             host: host.to_owned(),
         }

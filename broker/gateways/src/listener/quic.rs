@@ -20,11 +20,11 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::watch;
 
 use super::connection_slots::ConnectionSlot;
-use super::{AnyStream, Handshaken, Listener, PROBE_AFTER, SharedLimits};
+use super::{AnyStream, Handshaken, Listener, PROBE_DELAY, SharedLimits};
 use super::{failed, handshake_deadline, refused};
 use crate::connection;
-use meridian_auth::peer::{AddressGroup, ListenerKind, Peer};
-use meridian_auth::tls::{CertificateCheck, Tls};
+use meridian_auth::peer::{AddressGroup, ClientOrigin, ListenerKind};
+use meridian_auth::tls::{CertificateCheck, ListenerTls};
 use meridian_core::broker::Broker;
 
 /// Bytes that may be on their way in each direction. The client's system does not buffer them, so
@@ -33,12 +33,12 @@ const WINDOW_BYTES: u32 = 256 << 10;
 /// Silence, in milliseconds, after which a client that answers no probe is given up, as over TCP.
 const SILENCE_MAX_MS: u32 = 120_000;
 /// How long a client may take to confirm the last packet.
-const LINGER: Duration = Duration::from_secs(2);
+const LINGER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// All that is needed to serve the connections of one listener.
 #[derive(Clone)]
-struct Acceptor {
-    tls: Arc<Tls>,
+struct QuicAcceptor {
+    tls: Arc<ListenerTls>,
     shared_limits: SharedLimits,
     broker: Arc<Broker>,
     stop: watch::Receiver<bool>,
@@ -51,7 +51,7 @@ impl Listener {
     /// The system's error, if the address cannot be bound.
     pub fn start_quic(
         address: SocketAddr,
-        tls: Arc<Tls>,
+        tls: Arc<ListenerTls>,
         shared_limits: SharedLimits,
         broker: Arc<Broker>,
     ) -> io::Result<Listener> {
@@ -63,7 +63,7 @@ impl Listener {
         )?;
         let address = endpoint.local_addr()?;
         let (stop, stopped) = watch::channel(false);
-        let acceptor = Acceptor {
+        let acceptor = QuicAcceptor {
             tls,
             shared_limits,
             broker,
@@ -80,7 +80,7 @@ impl Listener {
 
 /// The settings for the next connection, by the current certificate files. If clients need a
 /// certificate, also returns the generation of the trust that checks it.
-fn server_config(tls: &Tls) -> io::Result<(ServerConfig, Option<u64>)> {
+fn server_config(tls: &ListenerTls) -> io::Result<(ServerConfig, Option<u64>)> {
     let (config, generation) = tls.current();
     let crypto = QuicServerConfig::try_from(config);
     let mut config = ServerConfig::with_crypto(Arc::new(crypto.map_err(io::Error::other)?));
@@ -92,13 +92,13 @@ fn server_config(tls: &Tls) -> io::Result<(ServerConfig, Option<u64>)> {
         .stream_receive_window(VarInt::from_u32(WINDOW_BYTES))
         .receive_window(VarInt::from_u32(WINDOW_BYTES))
         .send_window(WINDOW_BYTES.into())
-        .keep_alive_interval(Some(PROBE_AFTER))
+        .keep_alive_interval(Some(PROBE_DELAY))
         .max_idle_timeout(Some(VarInt::from_u32(SILENCE_MAX_MS).into()));
     config.transport_config(Arc::new(transport));
     Ok((config, generation))
 }
 
-async fn accept(endpoint: Endpoint, acceptor: Acceptor) {
+async fn accept(endpoint: Endpoint, acceptor: QuicAcceptor) {
     let mut stop = acceptor.stop.clone();
     loop {
         let incoming = tokio::select! {
@@ -131,7 +131,7 @@ async fn accept(endpoint: Endpoint, acceptor: Acceptor) {
 }
 
 /// Takes a connection through its handshake, and serves MQTT on its first stream.
-async fn receive(incoming: Incoming, slot: ConnectionSlot, since: Instant, acceptor: Acceptor) {
+async fn receive(incoming: Incoming, slot: ConnectionSlot, since: Instant, acceptor: QuicAcceptor) {
     let mut stop = acceptor.stop.clone();
     let address = incoming.remote_address();
     let deadline = handshake_deadline(&acceptor.broker, since);
@@ -149,7 +149,7 @@ async fn receive(incoming: Incoming, slot: ConnectionSlot, since: Instant, accep
             return failed(&acceptor.broker, from, &error);
         }
     };
-    let peer = Box::new(Peer {
+    let peer = Box::new(ClientOrigin {
         address,
         since,
         listener: ListenerKind::Quic,
@@ -159,12 +159,15 @@ async fn receive(incoming: Incoming, slot: ConnectionSlot, since: Instant, accep
     });
     connection::serve(handshaken.stream, peer, acceptor.broker).await;
     // The last packet may still be on its way, and would be lost with the connection.
-    let _closed = tokio::time::timeout(LINGER, connection.closed()).await;
+    let _closed = tokio::time::timeout(LINGER_TIMEOUT, connection.closed()).await;
     connection.close(VarInt::from_u32(0), b"");
     drop(slot);
 }
 
-async fn shake(incoming: Incoming, acceptor: &Acceptor) -> io::Result<(Connection, Handshaken)> {
+async fn shake(
+    incoming: Incoming,
+    acceptor: &QuicAcceptor,
+) -> io::Result<(Connection, Handshaken)> {
     let origin = AddressGroup::of(incoming.remote_address().ip());
     let mut turn = acceptor.shared_limits.handshakes.enter(origin).await;
     let (config, generation) = server_config(&acceptor.tls)?;
@@ -209,7 +212,7 @@ struct QuicStream {
     certificates: Vec<CertificateDer<'static>>,
 }
 
-impl connection::Stream for QuicStream {
+impl connection::ClientStream for QuicStream {
     fn certificates(&self) -> &[CertificateDer<'static>] {
         &self.certificates
     }

@@ -20,7 +20,7 @@ use meridian_base::problems::Problems;
 /// Interval of the checks.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A shortage is over when no connection was refused for so long, and there is room.
-const QUIET_FOR: Duration = Duration::from_secs(10);
+const RECOVERY_DELAY: Duration = Duration::from_secs(10);
 
 /// Counts the connections that could not be accepted for lack of a file descriptor.
 #[derive(Debug, Clone, Default)]
@@ -70,12 +70,12 @@ fn open_spare() -> Option<File> {
 
 /// Follows a count of refusals.
 #[derive(Debug, Default)]
-struct Refusals {
+struct RefusalCounter {
     count: u64,
     last: Option<Instant>,
 }
 
-impl Refusals {
+impl RefusalCounter {
     /// Whether there is a shortage: it begins with a refusal, and lasts while there is no room.
     fn is_short(&mut self, count: u64, has_room: bool, now: Instant) -> bool {
         if std::mem::replace(&mut self.count, count) != count {
@@ -83,7 +83,7 @@ impl Refusals {
         }
         self.last = self
             .last
-            .filter(|last| !has_room || now - *last < QUIET_FOR);
+            .filter(|last| !has_room || now - *last < RECOVERY_DELAY);
         self.last.is_some()
     }
 }
@@ -91,7 +91,7 @@ impl Refusals {
 impl SharedLimits {
     /// Keeps `problems` up to date about the room for connections, for ever.
     pub async fn report_shortages(self, problems: Problems) {
-        let (mut slots, mut files) = (Refusals::default(), Refusals::default());
+        let (mut slots, mut files) = (RefusalCounter::default(), RefusalCounter::default());
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
             let (usage, now) = (self.slots.usage(), Instant::now());
@@ -129,12 +129,12 @@ mod tests {
 
     #[test]
     fn a_shortage_begins_with_a_refusal_and_ends_when_it_is_quiet_and_there_is_room() {
-        let (mut refusals, start) = (Refusals::default(), Instant::now());
+        let (mut refusals, start) = (RefusalCounter::default(), Instant::now());
         assert!(!refusals.is_short(0, false, start), "full, and no refusal");
         assert!(refusals.is_short(1, true, start));
-        assert!(refusals.is_short(1, true, start + QUIET_FOR / 2));
-        assert!(refusals.is_short(1, false, start + 2 * QUIET_FOR));
-        assert!(!refusals.is_short(1, true, start + 2 * QUIET_FOR));
-        assert!(!refusals.is_short(1, false, start + 3 * QUIET_FOR));
+        assert!(refusals.is_short(1, true, start + RECOVERY_DELAY / 2));
+        assert!(refusals.is_short(1, false, start + 2 * RECOVERY_DELAY));
+        assert!(!refusals.is_short(1, true, start + 2 * RECOVERY_DELAY));
+        assert!(!refusals.is_short(1, false, start + 3 * RECOVERY_DELAY));
     }
 }

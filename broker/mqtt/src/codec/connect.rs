@@ -3,9 +3,9 @@
 use std::num::NonZeroU16;
 
 use super::error::CodecError;
-use super::property::{self, Carrier, Property, Value};
+use super::property::{self, Property, PropertyCarrier, PropertyValue};
 use super::protocol::Protocol;
-use super::reader::Reader;
+use super::reader::BodyReader;
 use super::tables::is_connack;
 use crate::packet::{
     ConnAck, ConnAckProperties, Connect, ConnectProperties, PublishProperties, QoS, Version, Will,
@@ -37,7 +37,7 @@ pub struct RefusedConnect {
 }
 
 impl RefusedConnect {
-    pub(super) fn read(mut body: Reader) -> Option<Self> {
+    pub(super) fn read(mut body: BodyReader) -> Option<Self> {
         let (protocol, level) = (body.text().ok()?, body.u8().ok()?);
         Some(RefusedConnect {
             protocol,
@@ -48,7 +48,7 @@ impl RefusedConnect {
 }
 
 /// CONNECT, and the protocol that it names.
-pub(super) fn read_connect(mut body: Reader) -> Result<(Connect, Protocol), CodecError> {
+pub(super) fn read_connect(mut body: BodyReader) -> Result<(Connect, Protocol), CodecError> {
     let name = body.text()?;
     let level = body.u8()?;
     let Some(protocol) = Protocol::named(name.as_bytes(), level) else {
@@ -63,7 +63,7 @@ pub(super) fn read_connect(mut body: Reader) -> Result<(Connect, Protocol), Code
     Ok((connect, protocol))
 }
 
-fn read_known(mut body: Reader, version: Version) -> Result<Connect, CodecError> {
+fn read_known(mut body: BodyReader, version: Version) -> Result<Connect, CodecError> {
     let flags = body.u8()?;
     check_flags(flags, version)?;
     let clean_start = flags & CLEAN_START != 0;
@@ -134,33 +134,35 @@ fn check_flags(flags: u8, version: Version) -> Result<(), CodecError> {
     Ok(())
 }
 
-fn read_properties(body: &mut Reader) -> Result<ConnectProperties, CodecError> {
+fn read_properties(body: &mut BodyReader) -> Result<ConnectProperties, CodecError> {
     let mut to = ConnectProperties::default();
-    property::read(body, Carrier::Connect, |property, value| {
+    property::read(body, PropertyCarrier::Connect, |property, value| {
         match (property, value) {
-            (Property::SessionExpiry, Value::Number(number)) => to.session_expiry_s = Some(number),
-            (Property::ReceiveMaximum, Value::Number(number)) => {
+            (Property::SessionExpiry, PropertyValue::Number(number)) => {
+                to.session_expiry_s = Some(number)
+            }
+            (Property::ReceiveMaximum, PropertyValue::Number(number)) => {
                 to.receive_maximum = NonZeroU16::new(number as u16)
             }
-            (Property::MaximumPacketSize, Value::Number(number)) => {
+            (Property::MaximumPacketSize, PropertyValue::Number(number)) => {
                 to.maximum_packet_size = Some(number)
             }
-            (Property::TopicAliasMaximum, Value::Number(number)) => {
+            (Property::TopicAliasMaximum, PropertyValue::Number(number)) => {
                 to.topic_alias_maximum = Some(number as u16)
             }
-            (Property::RequestResponseInformation, Value::Number(number)) => {
+            (Property::RequestResponseInformation, PropertyValue::Number(number)) => {
                 to.request_response_information = Some(number == 1);
             }
-            (Property::RequestProblemInformation, Value::Number(number)) => {
+            (Property::RequestProblemInformation, PropertyValue::Number(number)) => {
                 to.request_problem_information = Some(number == 1);
             }
-            (Property::AuthenticationMethod, Value::Text(text)) => {
+            (Property::AuthenticationMethod, PropertyValue::Text(text)) => {
                 to.authentication_method = Some(text)
             }
-            (Property::AuthenticationData, Value::Binary(bytes)) => {
+            (Property::AuthenticationData, PropertyValue::Binary(bytes)) => {
                 to.authentication_data = Some(bytes)
             }
-            (Property::User, Value::Pair(name, value)) => to.user.push((name, value)),
+            (Property::User, PropertyValue::Pair(name, value)) => to.user.push((name, value)),
             (property, value) => unreachable!("the table gives CONNECT no {property:?} {value:?}"),
         }
     })?;
@@ -170,13 +172,13 @@ fn read_properties(body: &mut Reader) -> Result<ConnectProperties, CodecError> {
     Ok(to)
 }
 
-fn read_will(body: &mut Reader, flags: u8, version: Version) -> Result<Will, CodecError> {
+fn read_will(body: &mut BodyReader, flags: u8, version: Version) -> Result<Will, CodecError> {
     let mut delay_s = 0;
     let mut properties = PublishProperties::default();
     if version == Version::V5 {
-        property::read(body, Carrier::Will, |property, value| {
+        property::read(body, PropertyCarrier::Will, |property, value| {
             match (property, value) {
-                (Property::WillDelay, Value::Number(number)) => delay_s = number,
+                (Property::WillDelay, PropertyValue::Number(number)) => delay_s = number,
                 (property, value) => set_message_property(&mut properties, property, value),
             }
         })?;
@@ -204,21 +206,31 @@ fn read_will(body: &mut Reader, flags: u8, version: Version) -> Result<Will, Cod
 }
 
 /// The properties that a will and a PUBLISH have in common.
-pub(super) fn set_message_property(to: &mut PublishProperties, property: Property, value: Value) {
+pub(super) fn set_message_property(
+    to: &mut PublishProperties,
+    property: Property,
+    value: PropertyValue,
+) {
     // Allocated with the first property: most messages have none.
     let to = to.0.get_or_insert_default();
     match (property, value) {
-        (Property::PayloadFormat, Value::Number(number)) => to.payload_is_utf8 = Some(number == 1),
-        (Property::MessageExpiry, Value::Number(number)) => to.message_expiry_s = Some(number),
-        (Property::ContentType, Value::Text(text)) => to.content_type = Some(text),
-        (Property::ResponseTopic, Value::Topic(topic)) => to.response_topic = Some(topic),
-        (Property::CorrelationData, Value::Binary(bytes)) => to.correlation_data = Some(bytes),
-        (Property::User, Value::Pair(name, value)) => to.user.push((name, value)),
+        (Property::PayloadFormat, PropertyValue::Number(number)) => {
+            to.payload_is_utf8 = Some(number == 1)
+        }
+        (Property::MessageExpiry, PropertyValue::Number(number)) => {
+            to.message_expiry_s = Some(number)
+        }
+        (Property::ContentType, PropertyValue::Text(text)) => to.content_type = Some(text),
+        (Property::ResponseTopic, PropertyValue::Topic(topic)) => to.response_topic = Some(topic),
+        (Property::CorrelationData, PropertyValue::Binary(bytes)) => {
+            to.correlation_data = Some(bytes)
+        }
+        (Property::User, PropertyValue::Pair(name, value)) => to.user.push((name, value)),
         (property, value) => unreachable!("the table gives messages no {property:?} {value:?}"),
     }
 }
 
-pub(super) fn read_connack(mut body: Reader, version: Version) -> Result<ConnAck, CodecError> {
+pub(super) fn read_connack(mut body: BodyReader, version: Version) -> Result<ConnAck, CodecError> {
     let flags = body.u8()?;
     if flags > 1 {
         return Err(CodecError::malformed(
@@ -253,50 +265,58 @@ pub(super) fn read_connack(mut body: Reader, version: Version) -> Result<ConnAck
     })
 }
 
-fn read_connack_properties(body: &mut Reader) -> Result<ConnAckProperties, CodecError> {
+fn read_connack_properties(body: &mut BodyReader) -> Result<ConnAckProperties, CodecError> {
     let mut to = ConnAckProperties::default();
-    property::read(body, Carrier::ConnAck, |property, value| {
+    property::read(body, PropertyCarrier::ConnAck, |property, value| {
         match (property, value) {
-            (Property::SessionExpiry, Value::Number(number)) => to.session_expiry_s = Some(number),
-            (Property::ReceiveMaximum, Value::Number(number)) => {
+            (Property::SessionExpiry, PropertyValue::Number(number)) => {
+                to.session_expiry_s = Some(number)
+            }
+            (Property::ReceiveMaximum, PropertyValue::Number(number)) => {
                 to.receive_maximum = NonZeroU16::new(number as u16)
             }
-            (Property::MaximumQoS, Value::Number(0)) => to.maximum_qos = Some(QoS::AtMostOnce),
-            (Property::MaximumQoS, Value::Number(_)) => to.maximum_qos = Some(QoS::AtLeastOnce),
-            (Property::RetainAvailable, Value::Number(number)) => {
+            (Property::MaximumQoS, PropertyValue::Number(0)) => {
+                to.maximum_qos = Some(QoS::AtMostOnce)
+            }
+            (Property::MaximumQoS, PropertyValue::Number(_)) => {
+                to.maximum_qos = Some(QoS::AtLeastOnce)
+            }
+            (Property::RetainAvailable, PropertyValue::Number(number)) => {
                 to.retain_available = Some(number == 1)
             }
-            (Property::MaximumPacketSize, Value::Number(number)) => {
+            (Property::MaximumPacketSize, PropertyValue::Number(number)) => {
                 to.maximum_packet_size = Some(number)
             }
-            (Property::AssignedClientIdentifier, Value::Text(text)) => {
+            (Property::AssignedClientIdentifier, PropertyValue::Text(text)) => {
                 to.assigned_client_id = Some(text)
             }
-            (Property::TopicAliasMaximum, Value::Number(number)) => {
+            (Property::TopicAliasMaximum, PropertyValue::Number(number)) => {
                 to.topic_alias_maximum = Some(number as u16)
             }
-            (Property::ReasonString, Value::Text(text)) => to.reason_string = Some(text),
-            (Property::User, Value::Pair(name, value)) => to.user.push((name, value)),
-            (Property::WildcardSubscriptionAvailable, Value::Number(number)) => {
+            (Property::ReasonString, PropertyValue::Text(text)) => to.reason_string = Some(text),
+            (Property::User, PropertyValue::Pair(name, value)) => to.user.push((name, value)),
+            (Property::WildcardSubscriptionAvailable, PropertyValue::Number(number)) => {
                 to.wildcard_subscription_available = Some(number == 1);
             }
-            (Property::SubscriptionIdentifiersAvailable, Value::Number(number)) => {
+            (Property::SubscriptionIdentifiersAvailable, PropertyValue::Number(number)) => {
                 to.subscription_identifiers_available = Some(number == 1);
             }
-            (Property::SharedSubscriptionAvailable, Value::Number(number)) => {
+            (Property::SharedSubscriptionAvailable, PropertyValue::Number(number)) => {
                 to.shared_subscription_available = Some(number == 1);
             }
-            (Property::ServerKeepAlive, Value::Number(number)) => {
+            (Property::ServerKeepAlive, PropertyValue::Number(number)) => {
                 to.server_keep_alive_s = Some(number as u16)
             }
-            (Property::ResponseInformation, Value::Text(text)) => {
+            (Property::ResponseInformation, PropertyValue::Text(text)) => {
                 to.response_information = Some(text)
             }
-            (Property::ServerReference, Value::Text(text)) => to.server_reference = Some(text),
-            (Property::AuthenticationMethod, Value::Text(text)) => {
+            (Property::ServerReference, PropertyValue::Text(text)) => {
+                to.server_reference = Some(text)
+            }
+            (Property::AuthenticationMethod, PropertyValue::Text(text)) => {
                 to.authentication_method = Some(text)
             }
-            (Property::AuthenticationData, Value::Binary(bytes)) => {
+            (Property::AuthenticationData, PropertyValue::Binary(bytes)) => {
                 to.authentication_data = Some(bytes)
             }
             (property, value) => unreachable!("the table gives CONNACK no {property:?} {value:?}"),

@@ -2,13 +2,13 @@
 
 use std::num::NonZeroU16;
 
-use super::Role;
+use super::CodecRole;
 use super::connect::{read_connack, set_message_property};
 use super::error::CodecError;
 use super::frame::PacketType;
-use super::property::{self, Carrier, Property, Value};
+use super::property::{self, Property, PropertyCarrier, PropertyValue};
 use super::protocol::Protocol;
-use super::reader::Reader;
+use super::reader::BodyReader;
 use super::tables::{
     is_from_client, is_from_server, is_granted, is_received, is_released, is_unsubscribed,
 };
@@ -30,9 +30,9 @@ const WRONG_REASON: CodecError = CodecError::protocol(
 pub(super) fn read_body(
     packet_type: PacketType,
     flags: u8,
-    body: Reader,
+    body: BodyReader,
     protocol: Protocol,
-    role: Role,
+    role: CodecRole,
 ) -> Result<Packet, CodecError> {
     let version = protocol.version;
     match packet_type {
@@ -59,9 +59,9 @@ pub(super) fn read_body(
 #[inline(always)]
 fn read_publish(
     flags: u8,
-    mut body: Reader,
+    mut body: BodyReader,
     version: Version,
-    role: Role,
+    role: CodecRole,
 ) -> Result<Publish, CodecError> {
     let qos = match (flags >> 1) & 0b11 {
         0 => QoS::AtMostOnce,
@@ -98,12 +98,12 @@ fn read_publish(
     if version == Version::V5 {
         property::read(
             &mut body,
-            Carrier::publish(role),
+            PropertyCarrier::publish(role),
             |property, value| match (property, value) {
-                (Property::TopicAlias, Value::Number(number)) => {
+                (Property::TopicAlias, PropertyValue::Number(number)) => {
                     topic_alias = NonZeroU16::new(number as u16)
                 }
-                (Property::SubscriptionIdentifier, Value::Number(number)) => {
+                (Property::SubscriptionIdentifier, PropertyValue::Number(number)) => {
                     subscription_ids.push(number)
                 }
                 (property, value) => set_message_property(&mut properties, property, value),
@@ -130,7 +130,7 @@ fn read_publish(
 
 /// Reads PUBACK, PUBREC, PUBREL or PUBCOMP. In 5.0 a missing reason code means success.
 fn read_ack(
-    mut body: Reader,
+    mut body: BodyReader,
     version: Version,
     allowed: fn(u8) -> bool,
 ) -> Result<Ack, CodecError> {
@@ -139,30 +139,32 @@ fn read_ack(
     if version == Version::V5 && body.remaining() > 0 {
         ack.reason = read_reason(&mut body, allowed)?;
         if body.remaining() > 0 {
-            (ack.reason_string, ack.user) = read_explanation(&mut body, Carrier::Ack)?;
+            (ack.reason_string, ack.user) = read_explanation(&mut body, PropertyCarrier::Ack)?;
         }
     }
     body.finish()?;
     Ok(ack)
 }
 
-fn read_subscribe(mut body: Reader, protocol: Protocol) -> Result<Subscribe, CodecError> {
+fn read_subscribe(mut body: BodyReader, protocol: Protocol) -> Result<Subscribe, CodecError> {
     let version = protocol.version;
     let packet_id = body.packet_id()?;
     let mut subscription_id = None;
     let mut user = Vec::new();
     if version == Version::V5 {
-        property::read(&mut body, Carrier::Subscribe, |property, value| {
-            match (property, value) {
-                (Property::SubscriptionIdentifier, Value::Number(number)) => {
+        property::read(
+            &mut body,
+            PropertyCarrier::Subscribe,
+            |property, value| match (property, value) {
+                (Property::SubscriptionIdentifier, PropertyValue::Number(number)) => {
                     subscription_id = Some(number)
                 }
-                (Property::User, Value::Pair(name, value)) => user.push((name, value)),
+                (Property::User, PropertyValue::Pair(name, value)) => user.push((name, value)),
                 (property, value) => {
                     unreachable!("the table gives SUBSCRIBE no {property:?} {value:?}")
                 }
-            }
-        })?;
+            },
+        )?;
     }
     let mut filters = Vec::new();
     while body.remaining() > 0 {
@@ -233,7 +235,7 @@ fn read_subscription(
     })
 }
 
-fn read_filter(body: &mut Reader) -> Result<Result<TopicFilter, Text>, CodecError> {
+fn read_filter(body: &mut BodyReader) -> Result<Result<TopicFilter, Text>, CodecError> {
     let text = body.text()?;
     if text.is_empty() {
         return Err(CodecError::malformed(
@@ -243,10 +245,10 @@ fn read_filter(body: &mut Reader) -> Result<Result<TopicFilter, Text>, CodecErro
     Ok(TopicFilter::new(text.clone()).map_err(|_| text))
 }
 
-fn read_unsubscribe(mut body: Reader, version: Version) -> Result<Unsubscribe, CodecError> {
+fn read_unsubscribe(mut body: BodyReader, version: Version) -> Result<Unsubscribe, CodecError> {
     let packet_id = body.packet_id()?;
     let user = match version {
-        Version::V5 => read_explanation(&mut body, Carrier::Unsubscribe)?.1,
+        Version::V5 => read_explanation(&mut body, PropertyCarrier::Unsubscribe)?.1,
         Version::V311 => Vec::new(),
     };
     let mut filters = Vec::new();
@@ -265,10 +267,10 @@ fn read_unsubscribe(mut body: Reader, version: Version) -> Result<Unsubscribe, C
     })
 }
 
-fn read_suback(mut body: Reader, version: Version) -> Result<SubAck, CodecError> {
+fn read_suback(mut body: BodyReader, version: Version) -> Result<SubAck, CodecError> {
     let packet_id = body.packet_id()?;
     let (reason_string, user) = match version {
-        Version::V5 => read_explanation(&mut body, Carrier::SubAck)?,
+        Version::V5 => read_explanation(&mut body, PropertyCarrier::SubAck)?,
         Version::V311 => (None, Vec::new()),
     };
     let allowed = match version {
@@ -284,7 +286,7 @@ fn read_suback(mut body: Reader, version: Version) -> Result<SubAck, CodecError>
     })
 }
 
-fn read_unsuback(mut body: Reader, version: Version) -> Result<UnsubAck, CodecError> {
+fn read_unsuback(mut body: BodyReader, version: Version) -> Result<UnsubAck, CodecError> {
     let packet_id = body.packet_id()?;
     if version == Version::V311 {
         body.finish()?;
@@ -295,7 +297,7 @@ fn read_unsuback(mut body: Reader, version: Version) -> Result<UnsubAck, CodecEr
             reasons: Vec::new(),
         });
     }
-    let (reason_string, user) = read_explanation(&mut body, Carrier::UnsubAck)?;
+    let (reason_string, user) = read_explanation(&mut body, PropertyCarrier::UnsubAck)?;
     let reasons = read_reasons(&mut body, is_unsubscribed)?;
     Ok(UnsubAck {
         packet_id,
@@ -306,30 +308,34 @@ fn read_unsuback(mut body: Reader, version: Version) -> Result<UnsubAck, CodecEr
 }
 
 fn read_disconnect(
-    mut body: Reader,
+    mut body: BodyReader,
     version: Version,
-    role: Role,
+    role: CodecRole,
 ) -> Result<Disconnect, CodecError> {
     let mut to = Disconnect::new(ReasonCode::Success);
     if version == Version::V5 && body.remaining() > 0 {
         let allowed = match role {
-            Role::Server => is_from_client,
-            Role::Client => is_from_server,
+            CodecRole::Server => is_from_client,
+            CodecRole::Client => is_from_server,
         };
         to.reason = read_reason(&mut body, allowed)?;
         if body.remaining() > 0 {
             property::read(
                 &mut body,
-                Carrier::disconnect(role),
+                PropertyCarrier::disconnect(role),
                 |property, value| match (property, value) {
-                    (Property::SessionExpiry, Value::Number(number)) => {
+                    (Property::SessionExpiry, PropertyValue::Number(number)) => {
                         to.session_expiry_s = Some(number)
                     }
-                    (Property::ReasonString, Value::Text(text)) => to.reason_string = Some(text),
-                    (Property::ServerReference, Value::Text(text)) => {
+                    (Property::ReasonString, PropertyValue::Text(text)) => {
+                        to.reason_string = Some(text)
+                    }
+                    (Property::ServerReference, PropertyValue::Text(text)) => {
                         to.server_reference = Some(text)
                     }
-                    (Property::User, Value::Pair(name, value)) => to.user.push((name, value)),
+                    (Property::User, PropertyValue::Pair(name, value)) => {
+                        to.user.push((name, value))
+                    }
                     (property, value) => {
                         unreachable!("the table gives DISCONNECT no {property:?} {value:?}")
                     }
@@ -341,7 +347,7 @@ fn read_disconnect(
     Ok(to)
 }
 
-fn read_auth(mut body: Reader) -> Result<Auth, CodecError> {
+fn read_auth(mut body: BodyReader) -> Result<Auth, CodecError> {
     let mut to = Auth {
         reason: ReasonCode::Success,
         authentication_method: None,
@@ -358,16 +364,16 @@ fn read_auth(mut body: Reader) -> Result<Auth, CodecError> {
             "an AUTH with a reason code and no property length [§3.15.2.1]",
         ));
     }
-    property::read(&mut body, Carrier::Auth, |property, value| {
+    property::read(&mut body, PropertyCarrier::Auth, |property, value| {
         match (property, value) {
-            (Property::AuthenticationMethod, Value::Text(text)) => {
+            (Property::AuthenticationMethod, PropertyValue::Text(text)) => {
                 to.authentication_method = Some(text)
             }
-            (Property::AuthenticationData, Value::Binary(bytes)) => {
+            (Property::AuthenticationData, PropertyValue::Binary(bytes)) => {
                 to.authentication_data = Some(bytes)
             }
-            (Property::ReasonString, Value::Text(text)) => to.reason_string = Some(text),
-            (Property::User, Value::Pair(name, value)) => to.user.push((name, value)),
+            (Property::ReasonString, PropertyValue::Text(text)) => to.reason_string = Some(text),
+            (Property::User, PropertyValue::Pair(name, value)) => to.user.push((name, value)),
             (property, value) => unreachable!("the table gives AUTH no {property:?} {value:?}"),
         }
     })?;
@@ -384,25 +390,31 @@ fn read_auth(mut body: Reader) -> Result<Auth, CodecError> {
 type Explanation = (Option<Text>, Vec<(Text, Text)>);
 
 /// Reads the properties of a packet that has only a reason string and user properties.
-fn read_explanation(body: &mut Reader, carrier: Carrier) -> Result<Explanation, CodecError> {
+fn read_explanation(
+    body: &mut BodyReader,
+    carrier: PropertyCarrier,
+) -> Result<Explanation, CodecError> {
     let mut reason_string = None;
     let mut user = Vec::new();
     property::read(body, carrier, |property, value| match (property, value) {
-        (Property::ReasonString, Value::Text(text)) => reason_string = Some(text),
-        (Property::User, Value::Pair(name, value)) => user.push((name, value)),
+        (Property::ReasonString, PropertyValue::Text(text)) => reason_string = Some(text),
+        (Property::User, PropertyValue::Pair(name, value)) => user.push((name, value)),
         (property, value) => unreachable!("the table gives {carrier:?} no {property:?} {value:?}"),
     })?;
     Ok((reason_string, user))
 }
 
-fn read_reason(body: &mut Reader, allowed: fn(u8) -> bool) -> Result<ReasonCode, CodecError> {
+fn read_reason(body: &mut BodyReader, allowed: fn(u8) -> bool) -> Result<ReasonCode, CodecError> {
     let code = body.u8()?;
     ReasonCode::from_u8(code)
         .filter(|_| allowed(code))
         .ok_or(WRONG_REASON)
 }
 
-fn read_reasons(body: &mut Reader, allowed: fn(u8) -> bool) -> Result<Vec<ReasonCode>, CodecError> {
+fn read_reasons(
+    body: &mut BodyReader,
+    allowed: fn(u8) -> bool,
+) -> Result<Vec<ReasonCode>, CodecError> {
     let mut reasons = Vec::with_capacity(body.remaining());
     while body.remaining() > 0 {
         reasons.push(read_reason(body, allowed)?);

@@ -12,7 +12,7 @@ use bytes::BytesMut;
 
 use super::frame::{PacketType, VARINT_MAX, varint_bytes};
 use super::property::Property;
-use super::writer::{Counter, Properties, Sink, properties};
+use super::writer::{ByteOutput, Counter, Properties, properties};
 use crate::packet::{
     Ack, Auth, ConnAck, Connect, Disconnect, MessageProperties, Packet, PacketId, Publish,
     PublishProperties, QoS, SubAck, Subscribe, Subscription, UnsubAck, Unsubscribe, Version, Will,
@@ -277,7 +277,7 @@ fn packet_type(packet: &Packet) -> PacketType {
     }
 }
 
-fn write_body(packet: &Packet, version: Version, detail: Detail, to: &mut dyn Sink) {
+fn write_body(packet: &Packet, version: Version, detail: Detail, to: &mut dyn ByteOutput) {
     match packet {
         Packet::Connect(connect) => write_connect(connect, to),
         Packet::ConnAck(connack) => write_connack(connack, version, detail, to),
@@ -295,7 +295,7 @@ fn write_body(packet: &Packet, version: Version, detail: Detail, to: &mut dyn Si
     }
 }
 
-fn write_connect(connect: &Connect, to: &mut dyn Sink) {
+fn write_connect(connect: &Connect, to: &mut dyn ByteOutput) {
     to.binary(b"MQTT");
     to.u8(match connect.version {
         Version::V311 => 4,
@@ -349,7 +349,7 @@ fn write_connect(connect: &Connect, to: &mut dyn Sink) {
     }
 }
 
-fn write_will(will: &Will, version: Version, to: &mut dyn Sink) {
+fn write_will(will: &Will, version: Version, to: &mut dyn ByteOutput) {
     if version == Version::V5 {
         properties(to, |to| {
             to.number(
@@ -366,7 +366,7 @@ fn write_will(will: &Will, version: Version, to: &mut dyn Sink) {
     to.binary(&will.payload);
 }
 
-fn write_connack(connack: &ConnAck, version: Version, detail: Detail, to: &mut dyn Sink) {
+fn write_connack(connack: &ConnAck, version: Version, detail: Detail, to: &mut dyn ByteOutput) {
     to.u8(u8::from(connack.session_present));
     if version == Version::V311 {
         to.u8(connack
@@ -442,7 +442,7 @@ fn explains_nothing(reason: Option<&Text>, user: &[(Text, Text)], detail: Detail
     no_reason && (user.is_empty() || detail != Detail::All)
 }
 
-fn write_ack(ack: &Ack, version: Version, detail: Detail, to: &mut dyn Sink) {
+fn write_ack(ack: &Ack, version: Version, detail: Detail, to: &mut dyn ByteOutput) {
     to.u16(ack.packet_id.get());
     let reason_string = ack.reason_string.as_ref();
     let short = explains_nothing(reason_string, &ack.user, detail);
@@ -457,7 +457,7 @@ fn write_ack(ack: &Ack, version: Version, detail: Detail, to: &mut dyn Sink) {
     }
 }
 
-fn write_subscribe(subscribe: &Subscribe, version: Version, to: &mut dyn Sink) {
+fn write_subscribe(subscribe: &Subscribe, version: Version, to: &mut dyn ByteOutput) {
     to.u16(subscribe.packet_id.get());
     if version == Version::V5 {
         properties(to, |to| {
@@ -491,7 +491,7 @@ fn filter_text(filter: &Result<TopicFilter, Text>) -> &str {
     }
 }
 
-fn write_unsubscribe(unsubscribe: &Unsubscribe, version: Version, to: &mut dyn Sink) {
+fn write_unsubscribe(unsubscribe: &Unsubscribe, version: Version, to: &mut dyn ByteOutput) {
     to.u16(unsubscribe.packet_id.get());
     if version == Version::V5 {
         properties(to, |to| to.user(&unsubscribe.user));
@@ -501,7 +501,7 @@ fn write_unsubscribe(unsubscribe: &Unsubscribe, version: Version, to: &mut dyn S
     }
 }
 
-fn write_suback(suback: &SubAck, version: Version, detail: Detail, to: &mut dyn Sink) {
+fn write_suback(suback: &SubAck, version: Version, detail: Detail, to: &mut dyn ByteOutput) {
     to.u16(suback.packet_id.get());
     if version == Version::V5 {
         properties(to, |to| {
@@ -516,7 +516,7 @@ fn write_suback(suback: &SubAck, version: Version, detail: Detail, to: &mut dyn 
     }
 }
 
-fn write_unsuback(unsuback: &UnsubAck, version: Version, detail: Detail, to: &mut dyn Sink) {
+fn write_unsuback(unsuback: &UnsubAck, version: Version, detail: Detail, to: &mut dyn ByteOutput) {
     to.u16(unsuback.packet_id.get());
     if version == Version::V5 {
         properties(to, |to| {
@@ -528,7 +528,12 @@ fn write_unsuback(unsuback: &UnsubAck, version: Version, detail: Detail, to: &mu
     }
 }
 
-fn write_disconnect(disconnect: &Disconnect, version: Version, detail: Detail, to: &mut dyn Sink) {
+fn write_disconnect(
+    disconnect: &Disconnect,
+    version: Version,
+    detail: Detail,
+    to: &mut dyn ByteOutput,
+) {
     let reason_string = disconnect.reason_string.as_ref();
     let short = explains_nothing(reason_string, &disconnect.user, detail)
         && disconnect.session_expiry_s.is_none()
@@ -549,7 +554,7 @@ fn write_disconnect(disconnect: &Disconnect, version: Version, detail: Detail, t
     }
 }
 
-fn write_auth(auth: &Auth, detail: Detail, to: &mut dyn Sink) {
+fn write_auth(auth: &Auth, detail: Detail, to: &mut dyn ByteOutput) {
     let reason_string = auth.reason_string.as_ref();
     let short = explains_nothing(reason_string, &auth.user, detail)
         && auth.authentication_method.is_none()

@@ -34,7 +34,7 @@ pub use protocol::Protocol;
 use crate::packet::{Packet, Version};
 use crate::reason::ReasonCode;
 use frame::{FixedHeader, PacketType};
-use reader::Reader;
+use reader::BodyReader;
 
 /// Largest CONNECT that is read, bytes. A client gets no more memory before it is accepted.
 pub const CONNECT_BYTES_MAX: u32 = 64 * 1024;
@@ -47,7 +47,7 @@ pub const PACKET_BYTES_MAX: u32 = 5 + frame::VARINT_MAX;
 
 /// Side that reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Role {
+pub enum CodecRole {
     /// Reads packets from a client.
     Server,
     /// Reads packets from a server.
@@ -60,7 +60,7 @@ pub enum Role {
 /// [MQTT-4.13.1-1].
 #[derive(Debug, Clone)]
 pub struct Decoder {
-    role: Role,
+    role: CodecRole,
     protocol: Option<Protocol>,
     packet_bytes_max: u32,
 }
@@ -71,7 +71,7 @@ impl Decoder {
     /// `packet_bytes_max` (whole packets, fixed header included).
     pub const fn server(packet_bytes_max: u32) -> Self {
         Self {
-            role: Role::Server,
+            role: CodecRole::Server,
             protocol: None,
             packet_bytes_max,
         }
@@ -80,7 +80,7 @@ impl Decoder {
     /// Decoder for packets from a server to a client that asked for `version`.
     pub const fn client(version: Version, packet_bytes_max: u32) -> Self {
         Self {
-            role: Role::Client,
+            role: CodecRole::Client,
             protocol: Some(Protocol::of(version)),
             packet_bytes_max,
         }
@@ -163,7 +163,7 @@ impl Decoder {
             return Ok(None);
         }
         let frame = buffer.split_to(header.packet_bytes() as usize).freeze();
-        let body = Reader::new(frame, header.header_bytes);
+        let body = BodyReader::new(frame, header.header_bytes);
         if packet_type == PacketType::Connect {
             let whole = body.clone();
             let (connect, protocol) = connect::read_connect(body).inspect_err(|error| {
@@ -195,21 +195,23 @@ impl Decoder {
     /// Checks that the other side may send this type of packet now.
     fn check_turn(&self, packet_type: PacketType) -> Result<(), CodecError> {
         match self.role {
-            Role::Server if packet_type.is_from_server_only() => Err(CodecError::protocol(
+            CodecRole::Server if packet_type.is_from_server_only() => Err(CodecError::protocol(
                 "a packet that only servers send came from a client [table 2.1]",
             )),
-            Role::Client if packet_type.is_from_client_only(self.version()) => {
+            CodecRole::Client if packet_type.is_from_client_only(self.version()) => {
                 Err(CodecError::protocol(
                     "a packet that only clients send came from a server [table 2.1]",
                 ))
             }
-            Role::Server if self.version().is_none() && packet_type != PacketType::Connect => Err(
-                CodecError::protocol("the first packet is not a CONNECT [MQTT-3.1.0-1]"),
-            ),
-            Role::Server if self.version().is_some() && packet_type == PacketType::Connect => {
+            CodecRole::Server if self.version().is_none() && packet_type != PacketType::Connect => {
+                Err(CodecError::protocol(
+                    "the first packet is not a CONNECT [MQTT-3.1.0-1]",
+                ))
+            }
+            CodecRole::Server if self.version().is_some() && packet_type == PacketType::Connect => {
                 Err(CodecError::protocol("a second CONNECT [MQTT-3.1.0-2]"))
             }
-            Role::Server | Role::Client => Ok(()),
+            CodecRole::Server | CodecRole::Client => Ok(()),
         }
     }
 }

@@ -7,9 +7,9 @@
 
 use bytes::Bytes;
 
-use super::Role;
+use super::CodecRole;
 use super::error::CodecError;
-use super::reader::Reader;
+use super::reader::BodyReader;
 use crate::reason::ReasonCode;
 use crate::text::Text;
 use crate::topic::TopicName;
@@ -18,7 +18,7 @@ use crate::topic::TopicName;
 /// differ.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u32)]
-pub(super) enum Carrier {
+pub(super) enum PropertyCarrier {
     Connect = 1,
     Will = 1 << 1,
     ConnAck = 1 << 2,
@@ -35,18 +35,18 @@ pub(super) enum Carrier {
     Auth = 1 << 12,
 }
 
-impl Carrier {
-    pub(super) const fn publish(reader: Role) -> Self {
+impl PropertyCarrier {
+    pub(super) const fn publish(reader: CodecRole) -> Self {
         match reader {
-            Role::Server => Self::PublishToServer,
-            Role::Client => Self::PublishToClient,
+            CodecRole::Server => Self::PublishToServer,
+            CodecRole::Client => Self::PublishToClient,
         }
     }
 
-    pub(super) const fn disconnect(reader: Role) -> Self {
+    pub(super) const fn disconnect(reader: CodecRole) -> Self {
         match reader {
-            Role::Server => Self::DisconnectToServer,
-            Role::Client => Self::DisconnectToClient,
+            CodecRole::Server => Self::DisconnectToServer,
+            CodecRole::Client => Self::DisconnectToClient,
         }
     }
 
@@ -64,7 +64,7 @@ impl Carrier {
 
 /// The data type of a value (5.0 table 2.4).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum PropertyType {
     Byte,
     TwoBytes,
     FourBytes,
@@ -78,14 +78,14 @@ pub(super) enum Kind {
 
 /// One row of the table.
 #[derive(Debug)]
-pub(super) struct Rule {
+pub(super) struct PropertyRule {
     pub(super) property: Property,
-    pub(super) kind: Kind,
-    /// Set of [`Carrier`]s that may have the property. In another packet it is malformed (0x81,
-    /// §2.2.2.2), or a protocol error (0x82) if only the direction is wrong.
+    pub(super) kind: PropertyType,
+    /// Set of [`PropertyCarrier`]s that may have the property. In another packet it is malformed
+    /// (0x81, §2.2.2.2), or a protocol error (0x82) if only the direction is wrong.
     carriers: u32,
-    /// Set of [`Carrier`]s in which it may be repeated. In others, a second one is a protocol error
-    /// (0x82).
+    /// Set of [`PropertyCarrier`]s in which it may be repeated. In others, a second one is a
+    /// protocol error (0x82).
     repeats: u32,
     /// Numbers: smallest and largest legal value.
     range: (u32, u32),
@@ -102,11 +102,11 @@ macro_rules! properties {
         pub(super) enum Property { $($name = $id,)+ }
 
         /// Every property, by ascending identifier.
-        pub(super) const TABLE: &[Rule] = &[$(Rule {
+        pub(super) const TABLE: &[PropertyRule] = &[$(PropertyRule {
             property: Property::$name,
-            kind: Kind::$kind,
-            carriers: 0 $(| Carrier::$carrier as u32)+,
-            repeats: 0 $(| Carrier::$repeat as u32)*,
+            kind: PropertyType::$kind,
+            carriers: 0 $(| PropertyCarrier::$carrier as u32)+,
+            repeats: 0 $(| PropertyCarrier::$repeat as u32)*,
             range: ($min, $max),
             out_of_range: ReasonCode::$error,
         },)+];
@@ -154,7 +154,7 @@ properties! {
 const ID_MAX: usize = 0x2A;
 
 /// Identifier to row of [`TABLE`].
-const ROWS: [Option<&Rule>; ID_MAX + 1] = {
+const ROWS: [Option<&PropertyRule>; ID_MAX + 1] = {
     let mut rows = [None; ID_MAX + 1];
     let mut row = 0;
     while row < TABLE.len() {
@@ -165,14 +165,14 @@ const ROWS: [Option<&Rule>; ID_MAX + 1] = {
 };
 
 impl Property {
-    pub(super) fn rule(self) -> &'static Rule {
+    pub(super) fn rule(self) -> &'static PropertyRule {
         ROWS[self as usize].expect("every property has a row")
     }
 }
 
 /// Value of a property, checked against its row.
 #[derive(Debug)]
-pub(super) enum Value {
+pub(super) enum PropertyValue {
     Number(u32),
     Text(Text),
     Topic(TopicName),
@@ -182,9 +182,9 @@ pub(super) enum Value {
 
 /// Reads the property length and the properties, and hands each to `accept`.
 pub(super) fn read(
-    reader: &mut Reader,
-    carrier: Carrier,
-    mut accept: impl FnMut(Property, Value),
+    reader: &mut BodyReader,
+    carrier: PropertyCarrier,
+    mut accept: impl FnMut(Property, PropertyValue),
 ) -> Result<(), CodecError> {
     let bytes = reader.varint()?;
     if bytes == 0 {
@@ -209,8 +209,8 @@ pub(super) fn read(
     Ok(())
 }
 
-impl Rule {
-    fn check_place(&self, carrier: Carrier, seen: bool) -> Result<(), CodecError> {
+impl PropertyRule {
+    fn check_place(&self, carrier: PropertyCarrier, seen: bool) -> Result<(), CodecError> {
         if self.carriers & carrier as u32 == 0 {
             return Err(match self.carriers & carrier.reversed() as u32 {
                 0 => CodecError::malformed("a property that its packet cannot have [§2.2.2.2]"),
@@ -227,18 +227,18 @@ impl Rule {
         Ok(())
     }
 
-    fn read_value(&self, reader: &mut Reader) -> Result<Value, CodecError> {
+    fn read_value(&self, reader: &mut BodyReader) -> Result<PropertyValue, CodecError> {
         let number = match self.kind {
-            Kind::Byte => reader.u8()?.into(),
-            Kind::TwoBytes => reader.u16()?.into(),
-            Kind::FourBytes => reader.u32()?,
-            Kind::VarInt => reader.varint()?,
-            Kind::Text => return Ok(Value::Text(reader.text()?)),
-            Kind::Binary => return Ok(Value::Binary(reader.binary()?)),
-            Kind::Pair => return Ok(Value::Pair(reader.text()?, reader.text()?)),
-            Kind::Topic => {
+            PropertyType::Byte => reader.u8()?.into(),
+            PropertyType::TwoBytes => reader.u16()?.into(),
+            PropertyType::FourBytes => reader.u32()?,
+            PropertyType::VarInt => reader.varint()?,
+            PropertyType::Text => return Ok(PropertyValue::Text(reader.text()?)),
+            PropertyType::Binary => return Ok(PropertyValue::Binary(reader.binary()?)),
+            PropertyType::Pair => return Ok(PropertyValue::Pair(reader.text()?, reader.text()?)),
+            PropertyType::Topic => {
                 let topic = TopicName::new(reader.text()?);
-                return topic.map(Value::Topic).map_err(|_| {
+                return topic.map(PropertyValue::Topic).map_err(|_| {
                     CodecError::new(
                         self.out_of_range,
                         "the response topic is not a valid topic name [MQTT-3.3.2-14]",
@@ -252,7 +252,7 @@ impl Rule {
                 "a property's value is not allowed [§2.2.2.2]",
             ));
         }
-        Ok(Value::Number(number))
+        Ok(PropertyValue::Number(number))
     }
 }
 

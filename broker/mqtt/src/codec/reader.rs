@@ -16,13 +16,13 @@ const SHORT: CodecError =
 
 /// A position in a body. Slices share its buffer.
 #[derive(Debug, Clone)]
-pub(super) struct Reader {
+pub(super) struct BodyReader {
     bytes: Bytes,
     at: usize,
     end: usize,
 }
 
-impl Reader {
+impl BodyReader {
     /// The bytes of `frame` behind its fixed header.
     pub(super) fn new(frame: Bytes, header_bytes: usize) -> Self {
         Self {

@@ -6,11 +6,11 @@
 use bytes::{BufMut, BytesMut};
 
 use super::frame::varint_bytes;
-use super::property::{Kind, Property};
+use super::property::{Property, PropertyType};
 use crate::text::{TEXT_BYTES_MAX, Text};
 
 /// Takes the bytes of a packet.
-pub(super) trait Sink {
+pub(super) trait ByteOutput {
     fn put(&mut self, bytes: &[u8]);
 
     fn u8(&mut self, value: u8) {
@@ -43,7 +43,7 @@ pub(super) struct Counter {
     pub(super) field_too_long: bool,
 }
 
-impl Sink for Counter {
+impl ByteOutput for Counter {
     fn put(&mut self, bytes: &[u8]) {
         self.bytes += bytes.len();
     }
@@ -54,14 +54,14 @@ impl Sink for Counter {
     }
 }
 
-impl Sink for BytesMut {
+impl ByteOutput for BytesMut {
     fn put(&mut self, bytes: &[u8]) {
         self.put_slice(bytes);
     }
 }
 
 /// Writes the properties that `write` produces, with their length in front.
-pub(super) fn properties(sink: &mut dyn Sink, write: impl Fn(&mut Properties<'_>)) {
+pub(super) fn properties(sink: &mut dyn ByteOutput, write: impl Fn(&mut Properties<'_>)) {
     let mut counter = Counter::default();
     write(&mut Properties(&mut counter));
     // No check for long values: the outer counter sees the same bytes and notes them.
@@ -70,7 +70,7 @@ pub(super) fn properties(sink: &mut dyn Sink, write: impl Fn(&mut Properties<'_>
 }
 
 /// Writes single properties; `None` writes nothing.
-pub(super) struct Properties<'a>(pub(super) &'a mut dyn Sink);
+pub(super) struct Properties<'a>(pub(super) &'a mut dyn ByteOutput);
 
 impl Properties<'_> {
     pub(super) fn number(&mut self, property: Property, value: Option<impl Into<u32>>) {
@@ -79,11 +79,14 @@ impl Properties<'_> {
         };
         self.0.u8(property as u8);
         match property.rule().kind {
-            Kind::Byte => self.0.u8(value as u8),
-            Kind::TwoBytes => self.0.u16(value as u16),
-            Kind::FourBytes => self.0.put(&value.to_be_bytes()),
-            Kind::VarInt => self.0.varint(value),
-            kind @ (Kind::Text | Kind::Topic | Kind::Binary | Kind::Pair) => {
+            PropertyType::Byte => self.0.u8(value as u8),
+            PropertyType::TwoBytes => self.0.u16(value as u16),
+            PropertyType::FourBytes => self.0.put(&value.to_be_bytes()),
+            PropertyType::VarInt => self.0.varint(value),
+            kind @ (PropertyType::Text
+            | PropertyType::Topic
+            | PropertyType::Binary
+            | PropertyType::Pair) => {
                 unreachable!("{property:?} is a {kind:?}, not a number")
             }
         }

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use super::inbound::Inbound;
 use super::outbound::Outbound;
-use super::{EndedBy, Output, Resume, Session, State, WillFate, codes};
+use super::{EndedBy, Output, Resume, Session, SessionPhase, WillAction, codes};
 use crate::codec::CodecError;
 use crate::packet::{ConnAck, ConnAckProperties, Connect, Packet, Version};
 use crate::reason::ReasonCode;
@@ -45,7 +45,7 @@ pub(super) fn refusal(reason: ReasonCode) -> Output {
 
 impl Session {
     pub(super) fn connect(&mut self, connect: Box<Connect>, now: Instant) {
-        self.state = State::Connecting;
+        self.state = SessionPhase::Connecting;
         self.version = connect.version;
         self.last_received = now;
         self.keep_alive_s = connect.keep_alive_s;
@@ -86,10 +86,10 @@ impl Session {
 
     /// Accepts the client. Ignored unless [`Output::Connect`] waits for the decision.
     pub fn accept(&mut self, accepted: Accepted, now: Instant) {
-        if self.state != State::Connecting {
+        if self.state != SessionPhase::Connecting {
             return;
         }
-        self.state = State::Connected;
+        self.state = SessionPhase::Connected;
         // The time that the decision took does not count as silence of the client.
         self.last_received = now;
         self.session_expiry_s = accepted.session_expiry_s;
@@ -100,7 +100,8 @@ impl Session {
             // even if CONNACK demands it. TCP probes detect a dead peer.
             Version::V5 => self.keep_alive_s.min(self.limits.server_keep_alive_max_s),
         };
-        self.patience = (granted > 0).then(|| Duration::from_millis(1500 * u64::from(granted)));
+        self.keep_alive_timeout =
+            (granted > 0).then(|| Duration::from_millis(1500 * u64::from(granted)));
         let mut properties = ConnAckProperties::default();
         if self.version == Version::V5 {
             properties.receive_maximum = Some(self.limits.receive_maximum);
@@ -129,7 +130,7 @@ impl Session {
 
     /// Refuses the client. Ignored unless [`Output::Connect`] waits for the decision.
     pub fn refuse(&mut self, reason: ReasonCode, server_reference: Option<Text>) {
-        if self.state != State::Connecting {
+        if self.state != SessionPhase::Connecting {
             return;
         }
         self.ended_by.get_or_insert(EndedBy::Server(reason));
@@ -148,22 +149,22 @@ impl Session {
                     properties,
                 }))));
         }
-        self.close(WillFate::Discard);
+        self.close(WillAction::Discard);
     }
 
     /// Ends the connection after an error of the codec. The client is told the reason if its
     /// version has a code for it [MQTT-4.13.1-1].
     pub fn malformed(&mut self, error: &CodecError) {
         match (self.state, error.version) {
-            (State::AwaitConnect, Some(version)) => {
+            (SessionPhase::AwaitConnect, Some(version)) => {
                 self.version = version;
-                self.state = State::Connecting;
+                self.state = SessionPhase::Connecting;
                 self.refuse(error.reason, None);
             }
-            (State::AwaitConnect, None) => self.close(WillFate::Discard),
-            (State::Connecting, _) => self.refuse(error.reason, None),
-            (State::Connected, _) => self.fail(error.reason),
-            (State::Closed, _) => {}
+            (SessionPhase::AwaitConnect, None) => self.close(WillAction::Discard),
+            (SessionPhase::Connecting, _) => self.refuse(error.reason, None),
+            (SessionPhase::Connected, _) => self.fail(error.reason),
+            (SessionPhase::Closed, _) => {}
         }
         self.check();
     }

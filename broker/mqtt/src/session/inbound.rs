@@ -13,7 +13,7 @@ const V311_FLOWS_MAX: usize = u16::MAX as usize;
 
 /// Stage of a QoS 2 flow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Stage {
+enum InboundStage {
     /// PUBREC was not sent yet.
     Publishing,
     /// PUBREC was sent, PUBREL has not arrived.
@@ -25,17 +25,17 @@ enum Stage {
     ReleasingInherited,
 }
 
-impl Stage {
+impl InboundStage {
     /// Whether the flow takes a place in the receive maximum besides its answer. A flow of an
     /// earlier connection does not: a new connection starts with the whole quota (5.0 §4.9).
     fn is_held(self) -> bool {
-        matches!(self, Stage::Received | Stage::Releasing)
+        matches!(self, InboundStage::Received | InboundStage::Releasing)
     }
 }
 
 /// PUBACK or PUBREC that was not sent yet.
 #[derive(Debug, Clone, Copy)]
-struct Answer {
+struct PendingAck {
     id: PacketId,
     qos: QoS,
     /// Reason code, once the result is known.
@@ -49,7 +49,7 @@ struct Answer {
 
 /// Result of a PUBLISH.
 #[derive(Debug)]
-pub(super) enum Taken {
+pub(super) enum PublishReceipt {
     /// New publication, to be passed on. Its topic is set.
     Publish(Publish),
     /// Repetition of a QoS 2 publication that the server already has: PUBREC is sent again
@@ -74,11 +74,11 @@ pub(super) struct Inbound {
     /// Maximum number of open publications.
     window: usize,
     /// QoS 2 flows.
-    flows: BTreeMap<PacketId, Stage>,
-    /// Flows in a stage that [`Stage::is_held`].
+    flows: BTreeMap<PacketId, InboundStage>,
+    /// Flows in a stage that [`InboundStage::is_held`].
     held: usize,
     /// Answers in the order of the PUBLISH packets.
-    answers: VecDeque<Answer>,
+    answers: VecDeque<PendingAck>,
     /// Number of `answers` that refuse a publication for now.
     refusals: usize,
     aliases: FromClient,
@@ -106,17 +106,17 @@ impl Inbound {
         &mut self,
         mut publish: Publish,
         is_requested: impl Fn(PacketId) -> bool,
-    ) -> Result<Taken, ReasonCode> {
+    ) -> Result<PublishReceipt, ReasonCode> {
         self.aliases.resolve(&mut publish)?;
         let Some(id) = publish.packet_id else {
-            return Ok(Taken::Publish(publish));
+            return Ok(PublishReceipt::Publish(publish));
         };
         let stage = self.flows.get(&id).copied();
         if publish.qos == QoS::ExactlyOnce {
             match stage {
-                Some(Stage::Publishing) => return Ok(Taken::Pending),
-                Some(Stage::Received) => return Ok(Taken::Repeated(id)),
-                Some(Stage::Releasing | Stage::ReleasingInherited) | None => {}
+                Some(InboundStage::Publishing) => return Ok(PublishReceipt::Pending),
+                Some(InboundStage::Received) => return Ok(PublishReceipt::Repeated(id)),
+                Some(InboundStage::Releasing | InboundStage::ReleasingInherited) | None => {}
             }
         }
         if self.under_way() >= self.window {
@@ -131,7 +131,7 @@ impl Inbound {
         if is_stray && self.version == Version::V311 {
             return Err(ReasonCode::ProtocolError); // [MQTT-2.3.1-2, v3.1.1]
         }
-        self.answers.push_back(Answer {
+        self.answers.push_back(PendingAck {
             id,
             qos: publish.qos,
             reason: is_stray.then_some(ReasonCode::PacketIdentifierInUse), // [MQTT-2.2.1-3]
@@ -139,12 +139,12 @@ impl Inbound {
             is_refusal: false,
         });
         if is_stray {
-            return Ok(Taken::Pending);
+            return Ok(PublishReceipt::Pending);
         }
         if publish.qos == QoS::ExactlyOnce {
-            self.flows.insert(id, Stage::Publishing);
+            self.flows.insert(id, InboundStage::Publishing);
         }
-        Ok(Taken::Publish(publish))
+        Ok(PublishReceipt::Publish(publish))
     }
 
     /// Whether an open publication uses this identifier.
@@ -183,7 +183,7 @@ impl Inbound {
 
     /// Removes and returns the next answer, once its result is known.
     pub(super) fn next_answer(&mut self) -> Option<(PacketId, QoS, ReasonCode)> {
-        let Answer {
+        let PendingAck {
             id,
             qos,
             reason,
@@ -201,7 +201,7 @@ impl Inbound {
                 // A refusing PUBREC ends the flow [MQTT-4.3.3-9].
                 self.flows.remove(&id);
             } else {
-                self.flows.insert(id, Stage::Received);
+                self.flows.insert(id, InboundStage::Received);
                 self.held += 1;
             }
         }
@@ -212,14 +212,16 @@ impl Inbound {
     pub(super) fn release(&mut self, id: PacketId) -> Result<Releasing, ReasonCode> {
         match self.flows.get_mut(&id) {
             // PUBREL answers a PUBREC [MQTT-4.3.3-4], which was not sent yet.
-            Some(Stage::Publishing) => Err(ReasonCode::ProtocolError),
-            Some(Stage::Releasing | Stage::ReleasingInherited) => Ok(Releasing::Pending),
-            Some(stage @ Stage::Received) => {
-                *stage = Stage::Releasing;
+            Some(InboundStage::Publishing) => Err(ReasonCode::ProtocolError),
+            Some(InboundStage::Releasing | InboundStage::ReleasingInherited) => {
+                Ok(Releasing::Pending)
+            }
+            Some(stage @ InboundStage::Received) => {
+                *stage = InboundStage::Releasing;
                 Ok(Releasing::Release)
             }
             None => {
-                self.flows.insert(id, Stage::ReleasingInherited);
+                self.flows.insert(id, InboundStage::ReleasingInherited);
                 Ok(Releasing::Release)
             }
         }
@@ -229,12 +231,12 @@ impl Inbound {
     /// or `None` if the identifier is not being freed.
     pub(super) fn completed(&mut self, id: PacketId) -> Option<bool> {
         match self.flows.get(&id)? {
-            Stage::Publishing | Stage::Received => None,
-            Stage::ReleasingInherited => {
+            InboundStage::Publishing | InboundStage::Received => None,
+            InboundStage::ReleasingInherited => {
                 self.flows.remove(&id);
                 Some(false)
             }
-            Stage::Releasing => {
+            InboundStage::Releasing => {
                 self.flows.remove(&id);
                 self.held -= 1;
                 Some(true)
@@ -256,7 +258,7 @@ impl Inbound {
         let held = self.flows.values().filter(|stage| stage.is_held());
         assert_eq!(held.count(), self.held, "each flow is counted once");
         let publishing = self.flows.values();
-        let publishing = publishing.filter(|stage| **stage == Stage::Publishing);
+        let publishing = publishing.filter(|stage| **stage == InboundStage::Publishing);
         let answers = self.answers.iter();
         let answers = answers.filter(|answer| answer.qos == QoS::ExactlyOnce && !answer.is_stray);
         assert_eq!(

@@ -31,19 +31,19 @@ use std::time::{Duration, Instant};
 
 pub use delivery::{Delivery, Dropped, LOOSE_HANDLES, Resume};
 pub use handshake::Accepted;
-pub use output::{EndedBy, Output, WillFate};
+pub use output::{EndedBy, Output, WillAction};
 
 use crate::packet::{
     Ack, ConnectProperties, Disconnect, Packet, PacketId, QoS, SubAck, UnsubAck, Version,
 };
 use crate::reason::ReasonCode;
 use crate::text::Text;
-use inbound::{Inbound, Releasing, Taken};
+use inbound::{Inbound, PublishReceipt, Releasing};
 use outbound::Outbound;
 
 /// Limits of the server for one client.
 #[derive(Debug, Clone)]
-pub struct Limits {
+pub struct SessionLimits {
     /// Time in which the whole CONNECT must arrive.
     pub connect_timeout: Duration,
     /// Maximum number of unfinished QoS 1 and 2 publications of the client.
@@ -64,11 +64,11 @@ pub struct Limits {
     pub outbox_messages_max: usize,
 }
 
-impl Limits {
+impl SessionLimits {
     /// Maximum number of open QoS 1 and 2 flows towards a client that asks for `receive_maximum`.
     ///
-    /// More than [`Limits::max_inflight`], so that the next messages are sent while flows with a
-    /// PUBREC wait until their receipts are committed.
+    /// More than [`SessionLimits::max_inflight`], so that the next messages are sent while flows
+    /// with a PUBREC wait until their receipts are committed.
     #[must_use]
     pub fn flows_max(&self, receive_maximum: Option<NonZeroU16>) -> usize {
         let requested = receive_maximum.map_or(u16::MAX, NonZeroU16::get);
@@ -86,7 +86,7 @@ pub enum Matched {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum State {
+enum SessionPhase {
     AwaitConnect,
     Connecting,
     Connected,
@@ -96,12 +96,12 @@ enum State {
 /// State of one connection, see the module.
 #[derive(Debug)]
 pub struct Session {
-    limits: Arc<Limits>,
-    state: State,
+    limits: Arc<SessionLimits>,
+    state: SessionPhase,
     version: Version,
     outputs: VecDeque<Output>,
     /// Longest silence of the client: one and a half keep alives [MQTT-3.1.2-22].
-    patience: Option<Duration>,
+    keep_alive_timeout: Option<Duration>,
     /// Keep alive in the client's CONNECT.
     keep_alive_s: u16,
     last_received: Instant,
@@ -119,12 +119,12 @@ pub struct Session {
 impl Session {
     /// Creates the session of a connection that has sent nothing yet.
     #[must_use]
-    pub fn new(limits: Arc<Limits>, now: Instant) -> Self {
+    pub fn new(limits: Arc<SessionLimits>, now: Instant) -> Self {
         Session {
-            state: State::AwaitConnect,
+            state: SessionPhase::AwaitConnect,
             version: Version::V5,
             outputs: VecDeque::new(),
-            patience: None,
+            keep_alive_timeout: None,
             keep_alive_s: 0,
             last_received: now,
             session_expiry_s: 0,
@@ -162,9 +162,11 @@ impl Session {
     #[must_use]
     pub fn poll_timeout(&self) -> Option<Instant> {
         match self.state {
-            State::AwaitConnect => Some(self.last_received + self.limits.connect_timeout),
-            State::Connected => self.patience.map(|patience| self.last_received + patience),
-            State::Connecting | State::Closed => None,
+            SessionPhase::AwaitConnect => Some(self.last_received + self.limits.connect_timeout),
+            SessionPhase::Connected => self
+                .keep_alive_timeout
+                .map(|keep_alive_timeout| self.last_received + keep_alive_timeout),
+            SessionPhase::Connecting | SessionPhase::Closed => None,
         }
     }
 
@@ -174,8 +176,8 @@ impl Session {
             return;
         }
         match self.state {
-            State::Connected => self.fail(ReasonCode::KeepAliveTimeout),
-            _ => self.close(WillFate::Discard),
+            SessionPhase::Connected => self.fail(ReasonCode::KeepAliveTimeout),
+            _ => self.close(WillAction::Discard),
         }
         self.check();
     }
@@ -183,15 +185,15 @@ impl Session {
     /// Restarts the keep alive, but not the time for the CONNECT. For the shell, when a part of a
     /// packet has come, and after a time in which it did not read from the client.
     pub fn listened(&mut self, now: Instant) {
-        if self.state == State::Connected {
+        if self.state == SessionPhase::Connected {
             self.last_received = now;
         }
     }
 
     /// Longest time that the client may be silent; `None` without a keep alive.
     #[must_use]
-    pub fn patience(&self) -> Option<Duration> {
-        self.patience
+    pub fn keep_alive_timeout(&self) -> Option<Duration> {
+        self.keep_alive_timeout
     }
 
     /// Current session expiry, seconds.
@@ -210,12 +212,12 @@ impl Session {
     /// Handles a packet from the client.
     pub fn receive(&mut self, packet: Packet, now: Instant) {
         match (self.state, packet) {
-            (State::AwaitConnect, Packet::Connect(connect)) => self.connect(connect, now),
+            (SessionPhase::AwaitConnect, Packet::Connect(connect)) => self.connect(connect, now),
             // The first packet is CONNECT, or the connection is closed [MQTT-3.1.0-1].
-            (State::AwaitConnect, _) => self.close(WillFate::Discard),
-            (State::Closed, _) => {}
-            (State::Connecting, packet) => self.early(packet),
-            (State::Connected, packet) => {
+            (SessionPhase::AwaitConnect, _) => self.close(WillAction::Discard),
+            (SessionPhase::Closed, _) => {}
+            (SessionPhase::Connecting, packet) => self.early(packet),
+            (SessionPhase::Connected, packet) => {
                 self.last_received = now;
                 self.connected(packet, now);
             }
@@ -231,13 +233,13 @@ impl Session {
             Packet::Publish(publish) => {
                 let requests = &self.requests;
                 match self.inbound.take(publish, |id| requests.contains(&id)) {
-                    Ok(Taken::Publish(publish)) => {
+                    Ok(PublishReceipt::Publish(publish)) => {
                         self.outputs.push_back(Output::Publish { publish });
                     }
-                    Ok(Taken::Repeated(id)) => {
+                    Ok(PublishReceipt::Repeated(id)) => {
                         self.send_ack(Packet::PubRec, id, ReasonCode::Success);
                     }
-                    Ok(Taken::Pending) => self.answer_publications(),
+                    Ok(PublishReceipt::Pending) => self.answer_publications(),
                     Err(reason) => self.fail(reason),
                 }
             }
@@ -276,7 +278,7 @@ impl Session {
                 self.fail(ReasonCode::ProtocolError);
             }
         }
-        if self.state == State::Connected {
+        if self.state == SessionPhase::Connected {
             // An acknowledgement may have made room.
             self.outbound.pump(now, &mut self.outputs);
         }
@@ -301,8 +303,8 @@ impl Session {
             .get_or_insert(EndedBy::Client(disconnect.reason));
         // Only a normal disconnection deletes the will [MQTT-3.1.2-10]. Any other reason keeps it.
         self.close(match disconnect.reason {
-            ReasonCode::Success => WillFate::Discard,
-            _ => WillFate::Publish,
+            ReasonCode::Success => WillAction::Discard,
+            _ => WillAction::Publish,
         });
     }
 
@@ -377,7 +379,7 @@ impl Session {
     /// Reports that the replicated queue has recorded the receipt of this flow's message. Sends
     /// PUBREL [MQTT-4.3.3-8].
     pub fn receipt_committed(&mut self, id: PacketId) {
-        if self.state == State::Connected {
+        if self.state == SessionPhase::Connected {
             self.outbound.receipt_committed(id, &mut self.outputs);
         }
         self.check();
@@ -420,7 +422,7 @@ impl Session {
     /// # Errors
     /// [`Dropped`], if the message will not be sent.
     pub fn deliver(&mut self, delivery: Delivery, now: Instant) -> Result<(), Dropped> {
-        if self.state != State::Connected {
+        if self.state != SessionPhase::Connected {
             return Err(Dropped::Closed);
         }
         let delivered = self.outbound.deliver(delivery, now, &mut self.outputs);
@@ -442,7 +444,7 @@ impl Session {
 
     /// Removes waiting messages that `keeps` rejects, and returns their number.
     pub fn withdraw(&mut self, keeps: impl Fn(&Delivery) -> bool) -> usize {
-        if self.state != State::Connected {
+        if self.state != SessionPhase::Connected {
             return 0;
         }
         let withdrawn = self.outbound.withdraw(keeps, &mut self.outputs);
@@ -453,9 +455,9 @@ impl Session {
     /// Ends the connection for the server.
     pub fn disconnect(&mut self, reason: ReasonCode, server_reference: Option<Text>) {
         match self.state {
-            State::Connecting => self.refuse(reason, server_reference),
-            State::AwaitConnect => self.close(WillFate::Discard),
-            State::Connected | State::Closed => self.leave(reason, server_reference),
+            SessionPhase::Connecting => self.refuse(reason, server_reference),
+            SessionPhase::AwaitConnect => self.close(WillAction::Discard),
+            SessionPhase::Connected | SessionPhase::Closed => self.leave(reason, server_reference),
         }
         self.check();
     }
@@ -484,7 +486,7 @@ impl Session {
                 self.outputs.retain(is_end);
                 self.outputs
                     .push_front(handshake::refusal(ReasonCode::PacketTooLarge));
-                self.close(WillFate::Discard);
+                self.close(WillAction::Discard);
             }
             Packet::ConnAck(_) => {}
             _ => self.leave(ReasonCode::PacketTooLarge, None),
@@ -504,7 +506,8 @@ impl Session {
     fn leave(&mut self, reason: ReasonCode, server_reference: Option<Text>) {
         self.ended_by.get_or_insert(EndedBy::Server(reason));
         let is_to_come_back = server_reference.is_none() && codes::is_passing_fault(reason);
-        if self.state == State::Connected && self.version == Version::V5 && !is_to_come_back {
+        if self.state == SessionPhase::Connected && self.version == Version::V5 && !is_to_come_back
+        {
             self.outputs
                 .push_back(Output::Send(Packet::Disconnect(Disconnect {
                     reason: codes::in_disconnect(reason),
@@ -514,12 +517,12 @@ impl Session {
                     server_reference,
                 })));
         }
-        self.close(WillFate::Publish);
+        self.close(WillAction::Publish);
     }
 
-    fn close(&mut self, will: WillFate) {
-        if self.state != State::Closed {
-            self.state = State::Closed;
+    fn close(&mut self, will: WillAction) {
+        if self.state != SessionPhase::Closed {
+            self.state = SessionPhase::Closed;
             self.early = Vec::new();
             self.outputs.push_back(Output::Close {
                 will,
@@ -529,7 +532,7 @@ impl Session {
     }
 
     fn send(&mut self, packet: Packet) {
-        if self.state == State::Connected {
+        if self.state == SessionPhase::Connected {
             self.outputs.push_back(Output::Send(packet));
         }
     }
@@ -567,12 +570,12 @@ impl Session {
             self.outbound.check();
             let last = self.outputs.back();
             assert!(
-                self.state != State::Closed
+                self.state != SessionPhase::Closed
                     || last.is_none_or(|last| matches!(last, Output::Close { .. })),
                 "nothing follows the end"
             );
             assert!(
-                self.early.is_empty() || self.state == State::Connecting,
+                self.early.is_empty() || self.state == SessionPhase::Connecting,
                 "what came early waits for the decision only"
             );
         }

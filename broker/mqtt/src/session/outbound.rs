@@ -8,7 +8,7 @@ use bytes::BytesMut;
 
 use super::delivery::is_kept;
 use super::topic_alias::ToClient;
-use super::{Delivery, Dropped, Limits, Output, Resume};
+use super::{Delivery, Dropped, Output, Resume, SessionLimits};
 use crate::codec::{PACKET_BYTES_MAX, PublishHeader, encode_publish_header};
 use crate::packet::{
     Ack, ConnectProperties, Packet, PacketId, Publish, PublishProperties, QoS, Version,
@@ -16,7 +16,7 @@ use crate::packet::{
 use crate::reason::ReasonCode;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Stage {
+enum OutboundStage {
     /// PUBLISH was sent.
     Sent,
     /// PUBREC has arrived. PUBREL waits until the replicated queue has recorded the receipt. The
@@ -34,12 +34,12 @@ enum Stage {
 #[derive(Debug, Clone, Copy)]
 struct Flow {
     qos: QoS,
-    stage: Stage,
+    stage: OutboundStage,
     handle: u64,
 }
 
 #[derive(Debug)]
-enum Waiting {
+enum WaitingPublish {
     New(Delivery),
     Again(Delivery),
     Release { packet_id: PacketId, handle: u64 },
@@ -67,7 +67,7 @@ pub(super) struct Outbound {
     waiting_max: usize,
     packet_bytes_max: u32,
     flows: BTreeMap<PacketId, Flow>,
-    waiting: VecDeque<Waiting>,
+    waiting: VecDeque<WaitingPublish>,
     /// Bytes of the messages in `waiting` that no replicated queue keeps.
     waiting_bytes: usize,
     /// Identifiers that entries of `waiting` already have.
@@ -78,7 +78,11 @@ pub(super) struct Outbound {
 
 impl Outbound {
     /// Creates the state for a client with these properties in its CONNECT.
-    pub(super) fn new(version: Version, properties: &ConnectProperties, limits: &Limits) -> Self {
+    pub(super) fn new(
+        version: Version,
+        properties: &ConnectProperties,
+        limits: &SessionLimits,
+    ) -> Self {
         Outbound {
             version,
             flows_max: limits.flows_max(properties.receive_maximum),
@@ -98,8 +102,10 @@ impl Outbound {
     pub(super) fn resume(&mut self, resume: Vec<Resume>) {
         for item in resume {
             self.wait(match item {
-                Resume::Publish(delivery) => Waiting::Again(delivery),
-                Resume::Released { packet_id, handle } => Waiting::Release { packet_id, handle },
+                Resume::Publish(delivery) => WaitingPublish::Again(delivery),
+                Resume::Released { packet_id, handle } => {
+                    WaitingPublish::Release { packet_id, handle }
+                }
             });
         }
     }
@@ -131,7 +137,7 @@ impl Outbound {
         if self.waiting.len() >= self.waiting_max || too_many_bytes {
             return Err(Dropped::Full);
         }
-        self.wait(Waiting::New(delivery));
+        self.wait(WaitingPublish::New(delivery));
         self.pump(now, outputs);
         Ok(())
     }
@@ -144,8 +150,8 @@ impl Outbound {
     /// Handles of waiting messages that no connection has sent.
     pub(super) fn unsent(&self) -> impl Iterator<Item = u64> {
         self.waiting.iter().filter_map(|waiting| match waiting {
-            Waiting::New(delivery) => Some(delivery.handle),
-            Waiting::Again(_) | Waiting::Release { .. } => None,
+            WaitingPublish::New(delivery) => Some(delivery.handle),
+            WaitingPublish::Again(_) | WaitingPublish::Release { .. } => None,
         })
     }
 
@@ -165,18 +171,18 @@ impl Outbound {
                 self.reserved.remove(&id);
             }
             let (delivery, again) = match waiting {
-                Waiting::New(delivery) => (delivery, false),
-                Waiting::Again(delivery) => (delivery, true),
-                release @ Waiting::Release { .. } => {
+                WaitingPublish::New(delivery) => (delivery, false),
+                WaitingPublish::Again(delivery) => (delivery, true),
+                release @ WaitingPublish::Release { .. } => {
                     self.wait(release);
                     continue;
                 }
             };
             if keeps(&delivery) {
                 self.wait(if again {
-                    Waiting::Again(delivery)
+                    WaitingPublish::Again(delivery)
                 } else {
-                    Waiting::New(delivery)
+                    WaitingPublish::New(delivery)
                 });
                 continue;
             }
@@ -184,7 +190,7 @@ impl Outbound {
             let handle = delivery.handle;
             match delivery.packet_id {
                 Some(packet_id) if again && delivery.qos == QoS::ExactlyOnce => {
-                    self.wait(Waiting::Release { packet_id, handle });
+                    self.wait(WaitingPublish::Release { packet_id, handle });
                 }
                 _ => outputs.push_back(Output::Acknowledged { handle }),
             }
@@ -192,7 +198,7 @@ impl Outbound {
         withdrawn
     }
 
-    fn wait(&mut self, waiting: Waiting) {
+    fn wait(&mut self, waiting: WaitingPublish) {
         if let Some(id) = waiting.packet_id() {
             self.reserved.insert(id);
         }
@@ -209,9 +215,9 @@ impl Outbound {
             && let Some(next) = self.waiting.pop_front_if(|next| {
                 let is_free = |id| {
                     let flow = self.flows.get(&id);
-                    flow.is_none_or(|flow| flow.stage == Stage::Overtaken)
+                    flow.is_none_or(|flow| flow.stage == OutboundStage::Overtaken)
                 };
-                let has_turn = matches!(next, Waiting::Release { .. })
+                let has_turn = matches!(next, WaitingPublish::Release { .. })
                     || self.unanswered < self.unanswered_max;
                 has_turn && next.packet_id().is_none_or(is_free)
             })
@@ -221,17 +227,17 @@ impl Outbound {
             }
             self.waiting_bytes -= next.own_bytes();
             let (delivery, again) = match next {
-                Waiting::New(delivery) => (delivery, false),
-                Waiting::Again(mut delivery) => {
+                WaitingPublish::New(delivery) => (delivery, false),
+                WaitingPublish::Again(mut delivery) => {
                     if self.version == Version::V311 {
                         strip(&mut delivery);
                     }
                     (delivery, true)
                 }
-                Waiting::Release { packet_id, handle } => {
+                WaitingPublish::Release { packet_id, handle } => {
                     let flow = Flow {
                         qos: QoS::ExactlyOnce,
-                        stage: Stage::Released,
+                        stage: OutboundStage::Released,
                         handle,
                     };
                     self.flows.insert(packet_id, flow);
@@ -258,13 +264,13 @@ impl Outbound {
             let id = delivery.packet_id.unwrap_or_else(|| self.free_id());
             let flow = Flow {
                 qos: delivery.qos,
-                stage: Stage::Sent,
+                stage: OutboundStage::Sent,
                 handle: delivery.handle,
             };
             let previous = self.flows.insert(id, flow);
             self.unanswered += 1;
             assert!(
-                previous.is_none_or(|previous| previous.stage == Stage::Overtaken),
+                previous.is_none_or(|previous| previous.stage == OutboundStage::Overtaken),
                 "no two messages under way share an identifier [MQTT-2.2.1-4]"
             );
             let publish = self.packet(delivery, Some(id), again, now);
@@ -383,20 +389,20 @@ impl Outbound {
             self.end(ack.packet_id, outputs);
             return;
         }
-        self.unanswered -= usize::from(flow.stage == Stage::Sent);
+        self.unanswered -= usize::from(flow.stage == OutboundStage::Sent);
         match flow.stage {
             // No queue keeps the message, so there is no receipt to record.
-            Stage::Sent if !is_kept(flow.handle) => flow.stage = Stage::Released,
-            Stage::Sent => {
-                flow.stage = Stage::Received;
+            OutboundStage::Sent if !is_kept(flow.handle) => flow.stage = OutboundStage::Released,
+            OutboundStage::Sent => {
+                flow.stage = OutboundStage::Received;
                 outputs.push_back(Output::Received {
                     handle: flow.handle,
                     packet_id: ack.packet_id,
                 });
                 return;
             }
-            Stage::Received => return,
-            Stage::Released | Stage::Overtaken => {}
+            OutboundStage::Received => return,
+            OutboundStage::Released | OutboundStage::Overtaken => {}
         }
         outputs.push_back(pubrel(ack.packet_id, ReasonCode::Success));
     }
@@ -404,16 +410,19 @@ impl Outbound {
     /// Sends PUBREL after the replicated queue has recorded the receipt of the message.
     pub(super) fn receipt_committed(&mut self, id: PacketId, outputs: &mut VecDeque<Output>) {
         if let Some(flow) = self.flows.get_mut(&id)
-            && flow.stage == Stage::Received
+            && flow.stage == OutboundStage::Received
         {
-            flow.stage = Stage::Released;
+            flow.stage = OutboundStage::Released;
             outputs.push_back(pubrel(id, ReasonCode::Success));
         }
     }
 
     pub(super) fn pubcomp(&mut self, ack: &Ack, outputs: &mut VecDeque<Output>) {
         if self.flows.get(&ack.packet_id).is_some_and(|flow| {
-            let may_end = matches!(flow.stage, Stage::Released | Stage::Overtaken);
+            let may_end = matches!(
+                flow.stage,
+                OutboundStage::Released | OutboundStage::Overtaken
+            );
             flow.qos == QoS::ExactlyOnce && may_end
         }) {
             self.end(ack.packet_id, outputs);
@@ -424,8 +433,8 @@ impl Outbound {
         let Some(flow) = self.flows.remove(&id) else {
             return;
         };
-        self.unanswered -= usize::from(flow.stage == Stage::Sent);
-        if flow.stage == Stage::Overtaken {
+        self.unanswered -= usize::from(flow.stage == OutboundStage::Sent);
+        if flow.stage == OutboundStage::Overtaken {
             return;
         }
         outputs.push_back(Output::Acknowledged {
@@ -446,22 +455,22 @@ impl Outbound {
             }
             let (handle, packet_id) = (flow.handle, *id);
             match (flow.qos, flow.stage) {
-                (_, Stage::Received | Stage::Overtaken) => {}
+                (_, OutboundStage::Received | OutboundStage::Overtaken) => {}
                 // The queue delivers the message again, like a new one.
                 (QoS::AtMostOnce | QoS::AtLeastOnce, _) => {
                     self.unanswered -= 1;
-                    flow.stage = Stage::Overtaken;
+                    flow.stage = OutboundStage::Overtaken;
                     outputs.push_back(Output::Overtaken { handle });
                 }
                 // Sent again, the message would arrive twice. The flow continues as if PUBREC had
                 // arrived, and later PUBCOMP.
-                (QoS::ExactlyOnce, Stage::Sent) => {
+                (QoS::ExactlyOnce, OutboundStage::Sent) => {
                     self.unanswered -= 1;
-                    flow.stage = Stage::Received;
+                    flow.stage = OutboundStage::Received;
                     outputs.push_back(Output::Received { handle, packet_id });
                 }
-                (QoS::ExactlyOnce, Stage::Released) => {
-                    flow.stage = Stage::Overtaken;
+                (QoS::ExactlyOnce, OutboundStage::Released) => {
+                    flow.stage = OutboundStage::Overtaken;
                     outputs.push_back(Output::Acknowledged { handle });
                 }
             }
@@ -488,19 +497,22 @@ impl Outbound {
         if self.waiting.len() > 64 && !self.waiting.len().is_power_of_two() {
             return;
         }
-        let bytes = self.waiting.iter().map(Waiting::own_bytes);
+        let bytes = self.waiting.iter().map(WaitingPublish::own_bytes);
         assert_eq!(
             bytes.sum::<usize>(),
             self.waiting_bytes,
             "what waits is counted once"
         );
-        let sent = self.flows.values().filter(|flow| flow.stage == Stage::Sent);
+        let sent = self
+            .flows
+            .values()
+            .filter(|flow| flow.stage == OutboundStage::Sent);
         assert_eq!(
             sent.count(),
             self.unanswered,
             "a flow without an answer is counted once"
         );
-        let ids = self.waiting.iter().filter_map(Waiting::packet_id);
+        let ids = self.waiting.iter().filter_map(WaitingPublish::packet_id);
         assert!(
             self.reserved.is_subset(&ids.collect()),
             "only what waits has an identifier reserved"
@@ -508,19 +520,19 @@ impl Outbound {
     }
 }
 
-impl Waiting {
+impl WaitingPublish {
     /// Identifier that the entry already has.
     fn packet_id(&self) -> Option<PacketId> {
         match self {
-            Waiting::New(delivery) | Waiting::Again(delivery) => delivery.packet_id,
-            Waiting::Release { packet_id, .. } => Some(*packet_id),
+            WaitingPublish::New(delivery) | WaitingPublish::Again(delivery) => delivery.packet_id,
+            WaitingPublish::Release { packet_id, .. } => Some(*packet_id),
         }
     }
 
     /// Bytes that exist only in this connection.
     fn own_bytes(&self) -> usize {
         match self {
-            Waiting::New(delivery) if !is_kept(delivery.handle) => delivery.bytes(),
+            WaitingPublish::New(delivery) if !is_kept(delivery.handle) => delivery.bytes(),
             _ => 0,
         }
     }

@@ -15,7 +15,7 @@ pub enum EndedBy {
 
 /// Decision about the will of a client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum WillFate {
+pub enum WillAction {
     /// The will is published, after its delay [MQTT-3.1.2-8].
     Publish,
     /// The will is deleted: the client disconnected normally [MQTT-3.14.4-3], or was never
@@ -70,7 +70,7 @@ pub enum Output {
     /// Send the remaining packets, and close the connection. Always the last output.
     Close {
         /// Decision about the will.
-        will: WillFate,
+        will: WillAction,
         /// Session expiry, which DISCONNECT may have changed.
         session_expiry_s: u32,
     },

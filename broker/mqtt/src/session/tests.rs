@@ -12,8 +12,8 @@ use super::*;
 use crate::packet::{Connect, Publish, PublishProperties, Subscribe, Subscription, Unsubscribe};
 use crate::topic::{TopicFilter, TopicName};
 
-fn limits() -> Arc<Limits> {
-    Arc::new(Limits {
+fn limits() -> Arc<SessionLimits> {
+    Arc::new(SessionLimits {
         connect_timeout: Duration::from_secs(10),
         receive_maximum: NonZeroU16::new(2).unwrap(),
         max_inflight: 2,

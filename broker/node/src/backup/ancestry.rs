@@ -7,14 +7,14 @@
 use std::collections::BTreeMap;
 
 use super::manifest::Manifest;
-use super::stream::{Ancestry, Origin};
+use super::stream::{Ancestry, BackupOrigin};
 
 /// A complete backup, with its name.
 pub(crate) type Backup = (String, Manifest);
 
 impl Ancestry {
     /// Adds a predecessor, with the clusters before it.
-    pub(super) fn continue_from(&mut self, earlier: &Origin) {
+    pub(super) fn continue_from(&mut self, earlier: &BackupOrigin) {
         self.predecessors.insert(earlier.cluster_id.clone());
         self.add(&earlier.ancestry);
     }
@@ -25,7 +25,7 @@ impl Ancestry {
     }
 }
 
-impl Origin {
+impl BackupOrigin {
     /// Whether this cluster is the cluster `id`, or continues its data.
     pub(super) fn continues(&self, id: &str) -> bool {
         self.cluster_id == id || self.ancestry.predecessors.contains(id)
@@ -53,7 +53,7 @@ impl Origin {
 
 /// The backups of one cluster in a folder.
 #[derive(Debug)]
-pub(super) struct Cluster<'a> {
+pub(super) struct ClusterBackups<'a> {
     pub(super) id: &'a str,
     pub(super) newest: &'a Backup,
     /// Time of its oldest backup, epoch seconds.
@@ -63,20 +63,22 @@ pub(super) struct Cluster<'a> {
     ancestry: Ancestry,
 }
 
-impl<'a> Cluster<'a> {
+impl<'a> ClusterBackups<'a> {
     /// The clusters that have made `backups`.
     pub(super) fn all(backups: &'a [Backup]) -> Vec<Self> {
-        let mut clusters: BTreeMap<&str, Cluster<'_>> = BTreeMap::new();
+        let mut clusters: BTreeMap<&str, ClusterBackups<'_>> = BTreeMap::new();
         for backup in backups {
             let origin = &backup.1.origin;
             let taken_s = backup.1.taken_s().unwrap_or_default();
-            let cluster = clusters.entry(&origin.cluster_id).or_insert(Cluster {
-                id: &origin.cluster_id,
-                newest: backup,
-                first_s: taken_s,
-                last_s: taken_s,
-                ancestry: Ancestry::default(),
-            });
+            let cluster = clusters
+                .entry(&origin.cluster_id)
+                .or_insert(ClusterBackups {
+                    id: &origin.cluster_id,
+                    newest: backup,
+                    first_s: taken_s,
+                    last_s: taken_s,
+                    ancestry: Ancestry::default(),
+                });
             cluster.ancestry.add(&origin.ancestry);
             cluster.first_s = cluster.first_s.min(taken_s);
             if taken_s >= cluster.last_s {
@@ -88,7 +90,7 @@ impl<'a> Cluster<'a> {
 
     /// Whether another one of `all` has taken the place of this cluster. A cluster that has written
     /// to the folder since then still runs, such as one of which a test cluster was restored.
-    pub(super) fn is_replaced(&self, all: &[Cluster<'_>]) -> bool {
+    pub(super) fn is_replaced(&self, all: &[ClusterBackups<'_>]) -> bool {
         all.iter().any(|later| {
             let Ancestry {
                 predecessors,
@@ -129,7 +131,7 @@ pub(super) mod tests {
 
     /// A backup of the cluster `id` on a day, whose data continue those of `predecessors`.
     pub(in crate::backup) fn backup(id: &str, day: u64, predecessors: &[&str]) -> Backup {
-        let origin = Origin {
+        let origin = BackupOrigin {
             node: NodeId(1),
             cluster_id: id.to_owned(),
             release: "0.1.0".to_owned(),
@@ -146,7 +148,7 @@ pub(super) mod tests {
     }
 
     fn current(backups: &[Backup]) -> Vec<&str> {
-        let all = Cluster::all(backups);
+        let all = ClusterBackups::all(backups);
         let current = all.iter().filter(|cluster| !cluster.is_replaced(&all));
         current.map(|cluster| cluster.id).collect()
     }

@@ -18,7 +18,7 @@ use meridian_sinks::objects::{BucketOptions, Folder, StoredObject};
 
 use super::cipher::Cipher;
 use super::manifest::{self, Chunk, Manifest, StoredFile};
-use super::stream::Content;
+use super::stream::FileContent;
 
 /// The folder of all chunks.
 pub const CHUNKS: &str = "chunks";
@@ -27,26 +27,26 @@ pub(super) const LOG: &str = "log";
 /// Chunks that are read at the same time.
 const READ_AHEAD: usize = 4;
 /// How long a request to a bucket is repeated while the server fails.
-const PATIENCE: Duration = Duration::from_secs(300);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(300);
 /// The same for the first request of a command, so that a wrong address is reported soon.
-const FIRST_PATIENCE: Duration = Duration::from_secs(5);
+const FIRST_RETRY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time between two attempts.
-const AGAIN: Duration = Duration::from_secs(2);
+const RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// Where backups are kept.
 #[derive(Debug, Clone)]
-pub enum Place {
+pub enum ArchiveLocation {
     /// A folder of this machine.
     Disk(PathBuf),
     /// A folder in S3-compatible object storage.
     Bucket(Box<BucketOptions>),
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for ArchiveLocation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Place::Disk(path) => path.display().fmt(f),
-            Place::Bucket(options) => f.write_str(&options.place()),
+            ArchiveLocation::Disk(path) => path.display().fmt(f),
+            ArchiveLocation::Bucket(options) => f.write_str(&options.place()),
         }
     }
 }
@@ -55,7 +55,7 @@ impl fmt::Display for Place {
 pub struct Archive {
     pub(super) folder: Folder,
     pub(super) cipher: Cipher,
-    patience: Duration,
+    retry_timeout: Duration,
     /// See [`Archive::bytes_read`].
     bytes_read: AtomicU64,
     /// See [`Archive::log_bytes_read`].
@@ -94,31 +94,31 @@ impl Archive {
     ///
     /// # Errors
     /// There is no such folder, or a secret cannot be read.
-    pub fn open(place: &Place, cipher: Cipher) -> Result<Self, String> {
-        let (folder, patience) = match place {
-            Place::Disk(path) if !path.is_dir() => {
+    pub fn open(place: &ArchiveLocation, cipher: Cipher) -> Result<Self, String> {
+        let (folder, retry_timeout) = match place {
+            ArchiveLocation::Disk(path) if !path.is_dir() => {
                 let path = path.display();
                 return Err(format!(
                     "there is no folder {path}: create or mount it, or correct its name"
                 ));
             }
             // A disk does not repair itself.
-            Place::Disk(path) => (Folder::on_disk(path), Duration::ZERO),
-            Place::Bucket(options) => (Folder::in_bucket(options), PATIENCE),
+            ArchiveLocation::Disk(path) => (Folder::on_disk(path), Duration::ZERO),
+            ArchiveLocation::Bucket(options) => (Folder::in_bucket(options), RETRY_TIMEOUT),
         };
         Ok(Archive {
             folder: folder.map_err(|error| error.to_string())?,
             cipher,
-            patience,
+            retry_timeout,
             bytes_read: AtomicU64::new(0),
             log_bytes_read: AtomicU64::new(0),
         })
     }
 
     /// The same archive for a caller that repeats failed requests itself.
-    pub(super) fn without_patience(self) -> Self {
+    pub(super) fn without_retries(self) -> Self {
         Archive {
-            patience: Duration::ZERO,
+            retry_timeout: Duration::ZERO,
             ..self
         }
     }
@@ -304,7 +304,7 @@ impl Archive {
     where
         F: Future<Output = Result<(), SinkError>>,
     {
-        match repeat(self.patience, request).await {
+        match repeat(self.retry_timeout, request).await {
             Ok(()) => Ok(Deletion::Done),
             Err(SinkError::Blocked(refusal)) => Ok(Deletion::Refused(refusal)),
             Err(error) => Err(error.to_string()),
@@ -316,7 +316,7 @@ impl Archive {
     where
         F: Future<Output = Result<T, SinkError>>,
     {
-        let answer = repeat(self.patience, request).await;
+        let answer = repeat(self.retry_timeout, request).await;
         answer.map_err(|error| error.to_string())
     }
 
@@ -325,7 +325,7 @@ impl Archive {
     where
         F: Future<Output = Result<T, SinkError>>,
     {
-        let answer = repeat(self.patience.min(FIRST_PATIENCE), request).await;
+        let answer = repeat(self.retry_timeout.min(FIRST_RETRY_TIMEOUT), request).await;
         answer.map_err(|error| error.to_string())
     }
 
@@ -419,16 +419,17 @@ impl Archive {
                 }
             }
         }
-        if damaged.is_empty() && matches!(file.content, Content::Group(_)) && !check.is_whole() {
+        if damaged.is_empty() && matches!(file.content, FileContent::Group(_)) && !check.is_whole()
+        {
             damaged.push(format!("the parts of {} do not fit together", file.content));
         }
         damaged
     }
 }
 
-/// Sends a request until it succeeds, needs an operator, or has failed for `patience`. A request
-/// that stalls may take longer than that, so the time counts from the first failure.
-async fn repeat<T, F>(patience: Duration, request: impl Fn() -> F) -> Result<T, SinkError>
+/// Sends a request until it succeeds, needs an operator, or has failed for `retry_timeout`. A
+/// request that stalls may take longer than that, so the time counts from the first failure.
+async fn repeat<T, F>(retry_timeout: Duration, request: impl Fn() -> F) -> Result<T, SinkError>
 where
     F: Future<Output = Result<T, SinkError>>,
 {
@@ -436,10 +437,10 @@ where
     loop {
         match request().await {
             Err(SinkError::Retry(error))
-                if failed_at.get_or_insert_with(Instant::now).elapsed() < patience =>
+                if failed_at.get_or_insert_with(Instant::now).elapsed() < retry_timeout =>
             {
                 tracing::debug!(error, "The storage of the backups fails; trying again");
-                tokio::time::sleep(AGAIN).await;
+                tokio::time::sleep(RETRY_DELAY).await;
             }
             answer => return answer,
         }
@@ -461,9 +462,9 @@ mod tests {
     #[tokio::test]
     async fn a_new_backup_waits_while_the_storage_fails_for_a_moment() {
         let folder = tempfile::tempdir().unwrap();
-        let place = Place::Disk(folder.path().to_owned());
+        let place = ArchiveLocation::Disk(folder.path().to_owned());
         let mut archive = Archive::open(&place, Cipher::new(None).unwrap()).unwrap();
-        archive.patience = PATIENCE;
+        archive.retry_timeout = RETRY_TIMEOUT;
         let backup = folder.path().join("one");
         std::fs::create_dir(&backup).unwrap();
         // A link to itself exists, and cannot be opened.

@@ -9,9 +9,11 @@ use std::time::{Duration, Instant};
 
 use meridian_shard::standby::standbys;
 
-use super::ancestry::Cluster;
+use super::ancestry::ClusterBackups;
 use super::records::LastBackup;
-use super::schedule_state::{Checked, Found, POLL_INTERVAL, Schedule, ScheduleOptions, now_s};
+use super::schedule_state::{
+    BackupCheck, BackupPresence, BackupSchedule, POLL_INTERVAL, ScheduleOptions, now_s,
+};
 use crate::node::Node;
 
 /// Interval between two checks of the same backup.
@@ -30,14 +32,14 @@ const OTHER_CLUSTER: &str = "backup_other_cluster";
 pub(super) async fn look_for(
     options: &ScheduleOptions,
     last: &LastBackup,
-) -> Result<Found, String> {
-    let archive = options.open()?.without_patience();
+) -> Result<BackupPresence, String> {
+    let archive = options.open()?.without_retries();
     if archive.cipher.key_id() != last.key.as_deref() {
-        return Ok(Found::OtherKey);
+        return Ok(BackupPresence::OtherKey);
     }
     Ok(match archive.has(&last.name).await? {
-        true => Found::Readable,
-        false => Found::Missing,
+        true => BackupPresence::Readable,
+        false => BackupPresence::Missing,
     })
 }
 
@@ -57,7 +59,7 @@ impl Next {
 }
 
 /// Runs the checks of a node.
-pub(super) async fn run(schedule: Arc<Schedule>, node: Arc<Node>) {
+pub(super) async fn run(schedule: Arc<BackupSchedule>, node: Arc<Node>) {
     let problems = &node.cluster.problems;
     let (mut check, mut search) = (Next::default(), Next::default());
     loop {
@@ -81,23 +83,23 @@ pub(super) async fn run(schedule: Arc<Schedule>, node: Arc<Node>) {
 }
 
 /// Reports whether this node could restore `last`. Returns the time until the next check.
-async fn check_last(schedule: &Schedule, node: &Node, last: &LastBackup) -> Duration {
+async fn check_last(schedule: &BackupSchedule, node: &Node, last: &LastBackup) -> Duration {
     let found = look_for(&schedule.options, last).await;
     if let Ok(found) = found {
         let backup = last.clone();
-        *schedule.checked.lock() = Some(Checked { backup, found });
+        *schedule.checked.lock() = Some(BackupCheck { backup, found });
     }
     let (name, place) = (&last.name, &schedule.options.place);
     let (reason, next_step) = match found {
-        Ok(Found::Readable) => {
+        Ok(BackupPresence::Readable) => {
             node.cluster.problems.resolve(UNREADABLE, "");
             return CHECK_INTERVAL;
         }
-        Ok(Found::Missing) => (
+        Ok(BackupPresence::Missing) => (
             format!("the last backup, {name}, is not in {place} of this node"),
             "let backup.path of all nodes name the same bucket, or a folder that they share",
         ),
-        Ok(Found::OtherKey) => (
+        Ok(BackupPresence::OtherKey) => (
             format!("the last backup, {name}, has another key than this node"),
             "give all nodes the same backup.key_file, and keep a copy of each key that was in use",
         ),
@@ -114,7 +116,7 @@ async fn check_last(schedule: &Schedule, node: &Node, last: &LastBackup) -> Dura
 /// Reports other clusters in the folder that this one has not replaced. One whose last backup is
 /// older than `keep` is no news any more. Returns the time until the next search.
 async fn search_others(options: &ScheduleOptions, node: &Node, last: &LastBackup) -> Duration {
-    let listed = async { options.open()?.without_patience().list().await };
+    let listed = async { options.open()?.without_retries().list().await };
     let backups = match listed.await {
         Ok(listed) => listed.backups,
         Err(error) => {
@@ -123,13 +125,13 @@ async fn search_others(options: &ScheduleOptions, node: &Node, last: &LastBackup
             return CHECK_INTERVAL;
         }
     };
-    let all = Cluster::all(&backups);
+    let all = ClusterBackups::all(&backups);
     let others = all.iter().filter(|cluster| {
         cluster.id != last.cluster_id
             && !cluster.is_replaced(&all)
             && now_s().saturating_sub(cluster.last_s) < options.keep.as_secs()
     });
-    let others: Vec<String> = others.map(Cluster::in_words).collect();
+    let others: Vec<String> = others.map(ClusterBackups::in_words).collect();
     let problems = &node.cluster.problems;
     if others.is_empty() {
         problems.resolve(OTHER_CLUSTER, "");

@@ -6,11 +6,11 @@
 use std::cmp::Reverse;
 
 use super::META;
-use super::ancestry::{Backup, Cluster};
+use super::ancestry::{Backup, ClusterBackups};
 use super::archive::{Archive, Listed};
 use super::manifest::{Manifest, StoredFile, time_text};
 use super::stream::Ancestry;
-use super::stream::Content;
+use super::stream::FileContent;
 
 /// The backup to restore.
 pub struct Chosen {
@@ -84,18 +84,18 @@ async fn newest_of<'a>(
     id: Option<&str>,
     until_ms: Option<i64>,
 ) -> Result<&'a str, String> {
-    let mut all = Cluster::all(backups);
+    let mut all = ClusterBackups::all(backups);
     if id.is_none() && all.len() > 1 {
         for cluster in &mut all {
             let copied_s = archive.log_end_s(cluster.id).await?;
             cluster.last_s = cluster.last_s.max(copied_s);
         }
     }
-    let is_candidate = |cluster: &&Cluster<'_>| match id {
+    let is_candidate = |cluster: &&ClusterBackups<'_>| match id {
         Some(id) => cluster.id == id,
         None => !cluster.is_replaced(&all),
     };
-    let candidates: Vec<&Cluster<'_>> = all.iter().filter(is_candidate).collect();
+    let candidates: Vec<&ClusterBackups<'_>> = all.iter().filter(is_candidate).collect();
     let [cluster] = candidates[..] else {
         let listed: Vec<String> = candidates.iter().map(|of| of.in_words()).collect();
         return Err(format!(
@@ -173,10 +173,10 @@ impl Chosen {
     async fn replacement(
         &self,
         archive: &Archive,
-        content: &Content,
+        content: &FileContent,
     ) -> Option<(&Backup, &StoredFile)> {
         // Shards refer to fences and regions that an older meta group lacks.
-        if matches!(content, Content::Group(group) if group == META) {
+        if matches!(content, FileContent::Group(group) if group == META) {
             return None;
         }
         let groups = self.manifest.groups();

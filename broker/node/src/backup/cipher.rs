@@ -14,10 +14,10 @@ const KEY_BYTES: usize = 32;
 const EXTRA_BYTES: usize = NONCE_LEN + 16;
 
 /// See the module. Without a key, chunks are stored as they are.
-pub struct Cipher(Option<Keys>);
+pub struct Cipher(Option<DerivedKeys>);
 
 /// All are derived from the key of the operator.
-struct Keys {
+struct DerivedKeys {
     /// Shown in manifests, to recognise the key.
     id: String,
     chunks: LessSafeKey,
@@ -36,7 +36,7 @@ impl Cipher {
         };
         let text = std::fs::read_to_string(file);
         let text = text.map_err(|error| format!("{}: {error}", file.display()))?;
-        let keys = read_key(text.trim()).and_then(|key| Keys::derive(&key));
+        let keys = read_key(text.trim()).and_then(|key| DerivedKeys::derive(&key));
         let keys = keys.ok_or_else(|| {
             format!(
                 "{} has no key of {} hexadecimal digits: create one with `openssl rand -hex {KEY_BYTES}`",
@@ -103,13 +103,13 @@ impl Cipher {
     }
 }
 
-impl Keys {
+impl DerivedKeys {
     fn derive(key: &[u8; KEY_BYTES]) -> Option<Self> {
         let key = hmac::Key::new(hmac::HMAC_SHA256, key);
         let derived = |purpose: &str| hmac::sign(&key, purpose.as_bytes());
         let signing = |purpose| hmac::Key::new(hmac::HMAC_SHA256, derived(purpose).as_ref());
         let chunks = UnboundKey::new(&AES_256_GCM, derived("chunks").as_ref()).ok()?;
-        Some(Keys {
+        Some(DerivedKeys {
             id: hex(&derived("id").as_ref()[..8]),
             chunks: LessSafeKey::new(chunks),
             names: signing("names"),

@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 use super::ancestry::Backup;
 use super::archive::{Archive, Listed, newest};
 use super::manifest::{Chunk, Manifest, StoredFile};
-use super::stream::{Content, Frame, Note};
+use super::stream::{FileContent, Frame, Note};
 use meridian_base::clock::wall_ms;
 
 /// Frames that may wait to be stored.
@@ -23,7 +23,7 @@ pub const FRAMES_MAX: usize = 4;
 /// Chunks that are written at the same time.
 const WRITES_MAX: usize = 4;
 /// Longest duration of a backup.
-pub(super) const TAKES_MAX: Duration = Duration::from_secs(86_400);
+pub(super) const BACKUP_TIMEOUT: Duration = Duration::from_secs(86_400);
 /// A backup uses the chunks that an interrupted one has written within this time, seconds. They are
 /// not deleted as long as the backup can take.
 const RESUMED_MAX_S: i64 = 43_200;
@@ -152,7 +152,7 @@ impl Creation {
         while !chunks.writes.is_empty() {
             chunks.finish_write().await?;
         }
-        if self.begun.elapsed() > TAKES_MAX {
+        if self.begun.elapsed() > BACKUP_TIMEOUT {
             return Err("the backup took longer than a day: is the storage too slow?".to_owned());
         }
         if let Some(base) = self.base
@@ -202,7 +202,7 @@ impl Chunks {
             };
             let is_whole = std::mem::take(&mut check).is_whole();
             if let Some(file) = manifest.files.last()
-                && matches!(file.content, Content::Group(_))
+                && matches!(file.content, FileContent::Group(_))
                 && !is_whole
             {
                 return Err(format!(
@@ -280,33 +280,33 @@ mod tests {
     use meridian_proto::NodeId;
 
     use super::*;
-    use crate::backup::Place;
+    use crate::backup::ArchiveLocation;
     use crate::backup::cipher::Cipher;
-    use crate::backup::retention::{Rules, prune};
-    use crate::backup::stream::Origin;
+    use crate::backup::retention::{RetentionRules, prune};
+    use crate::backup::stream::BackupOrigin;
 
     const DAY: Duration = Duration::from_secs(86_400);
-    const MONTH: Rules<'_> = Rules {
+    const MONTH: RetentionRules<'_> = RetentionRules {
         keep: Duration::from_secs(30 * 86_400),
         cluster: None,
     };
 
     fn open(folder: &Path, key_file: Option<&Path>) -> Arc<Archive> {
-        let place = Place::Disk(folder.to_owned());
+        let place = ArchiveLocation::Disk(folder.to_owned());
         let cipher = Cipher::new(key_file).ok().unwrap();
         Arc::new(Archive::open(&place, cipher).ok().unwrap())
     }
 
     /// The stream of a node with these parts of its file of users.
     fn sent(parts: &[&str]) -> Vec<Result<Frame, String>> {
-        let origin = Origin {
+        let origin = BackupOrigin {
             node: NodeId(1),
             cluster_id: String::new(),
             release: "0.1.0".to_owned(),
             ancestry: Default::default(),
             last_backup_s: None,
         };
-        let begin = [Note::Begin(origin), Note::File(Content::Users)].map(Frame::Note);
+        let begin = [Note::Begin(origin), Note::File(FileContent::Users)].map(Frame::Note);
         let data = parts.iter().map(|part| Frame::Data((*part).into()));
         let end = Frame::Note(Note::End {
             data_version: 3,
@@ -450,7 +450,7 @@ mod tests {
     #[test]
     fn a_missing_folder_is_named_with_the_next_step() {
         let folder = tempfile::tempdir().unwrap();
-        let place = Place::Disk(folder.path().join("mistyped"));
+        let place = ArchiveLocation::Disk(folder.path().join("mistyped"));
         let reason = Archive::open(&place, Cipher::new(None).ok().unwrap());
         let reason = reason.err().unwrap();
         assert!(

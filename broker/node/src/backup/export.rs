@@ -16,15 +16,15 @@ use tokio::sync::mpsc;
 
 use super::entry_id::last_entries;
 use super::records::{ancestry, identity, last_s};
-use super::stream::{Content, DATA_BYTES_MAX, Note, Origin, Summary, data_frame};
+use super::stream::{BackupOrigin, DATA_BYTES_MAX, FileContent, Note, Summary, data_frame};
 use crate::node::Node;
 use meridian_auth::{read_users, users_to_text};
-use meridian_core::shards::Stored;
+use meridian_core::shards::StateSource;
 
 /// Number of frames that wait for the receiver.
 const WAITING_MAX: usize = 4;
 /// How long the meta group may take to catch up with the shards.
-const CATCH_UP_MAX: Duration = Duration::from_secs(10);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 /// The files that no backup contains.
 const LEFT_OUT: &str = "the configuration file, certificates, keys, tokens and other secrets, and the files of sinks \
                         (dead letters, events that are not uploaded yet)";
@@ -115,7 +115,7 @@ impl Export {
     /// Sends everything but the last note, and returns that.
     fn send_all(&self) -> io::Result<Note> {
         let node = &self.node;
-        let origin = Origin {
+        let origin = BackupOrigin {
             node: node.id,
             cluster_id: identity(node),
             release: env!("CARGO_PKG_VERSION").to_owned(),
@@ -125,7 +125,7 @@ impl Export {
         self.send(Note::Begin(origin).to_frame())?;
         let groups = node.cluster.groups.names();
         let (meta, shards) = groups.split_at(1);
-        let begin = |group: &str| self.begin(Content::Group(group.to_owned()));
+        let begin = |group: &str| self.begin(FileContent::Group(group.to_owned()));
         let devices = node.shards.iter();
         let devices = devices.map(|shard| shard.state.lock().positions().len() as u64);
         let devices = devices.sum();
@@ -153,8 +153,8 @@ impl Export {
     fn wait_for_fences(&self) -> io::Result<()> {
         let newest = newest_fences(&self.node);
         let begun = Instant::now();
-        while fences_revision(&Stored(&self.storage.reader("meta"))) < newest {
-            if begun.elapsed() > CATCH_UP_MAX {
+        while fences_revision(&StateSource(&self.storage.reader("meta"))) < newest {
+            if begun.elapsed() > CATCH_UP_TIMEOUT {
                 return Err(io::Error::other(
                     "this node lacks entries of the meta group: try again, or ask another node with --api",
                 ));
@@ -172,27 +172,27 @@ impl Export {
             // Without comments: a comment could hold a password.
             let users = read(path).and_then(|text| read_users(&text));
             match users.and_then(|users| users_to_text(&users)) {
-                Ok(text) => self.send_file(Content::Users, &text)?,
+                Ok(text) => self.send_file(FileContent::Users, &text)?,
                 Err(error) => left_out.push(format!("{}: {error}", path.display())),
             }
         }
         if let Some(path) = &self.paths.acl {
             match read(path) {
-                Ok(text) => self.send_file(Content::Rules, &text)?,
+                Ok(text) => self.send_file(FileContent::Rules, &text)?,
                 Err(error) => left_out.push(format!("{}: {error}", path.display())),
             }
         }
         Ok(left_out)
     }
 
-    fn send_file(&self, content: Content, text: &str) -> io::Result<()> {
+    fn send_file(&self, content: FileContent, text: &str) -> io::Result<()> {
         let mut file = self.begin(content)?;
         file.write_all(text.as_bytes())?;
         file.flush()
     }
 
     /// Begins a file.
-    fn begin(&self, content: Content) -> io::Result<Data<'_>> {
+    fn begin(&self, content: FileContent) -> io::Result<Data<'_>> {
         self.send(Note::File(content).to_frame())?;
         Ok(Data {
             export: self,

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::cipher::{Cipher, sha256};
-use super::stream::{Content, Origin, Summary};
+use super::stream::{BackupOrigin, FileContent, Summary};
 
 /// The name of its file.
 pub(super) const NAME: &str = "manifest.json";
@@ -21,7 +21,7 @@ pub struct Manifest {
     pub(super) format: u32,
     /// Time of the data, RFC 3339.
     pub taken_at: String,
-    pub origin: Origin,
+    pub origin: BackupOrigin,
     /// See `super::stream::Note::End`.
     pub data_version: u32,
     pub left_out: Vec<String>,
@@ -35,7 +35,7 @@ pub struct Manifest {
 /// A file of a backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredFile {
-    pub content: Content,
+    pub content: FileContent,
     pub(super) chunks: Vec<Chunk>,
 }
 
@@ -51,7 +51,7 @@ pub(super) struct Chunk {
 
 /// The content of the manifest's file.
 #[derive(Serialize, Deserialize)]
-struct Checked {
+struct ManifestFile {
     sha256: String,
     /// See [`Cipher::signature`].
     signature: Option<String>,
@@ -60,7 +60,7 @@ struct Checked {
 
 impl Manifest {
     /// An empty one.
-    pub(super) fn new(taken_at: String, origin: Origin, cipher: &Cipher) -> Self {
+    pub(super) fn new(taken_at: String, origin: BackupOrigin, cipher: &Cipher) -> Self {
         Manifest {
             format: FORMAT,
             taken_at,
@@ -98,8 +98,8 @@ impl Manifest {
     /// The groups whose states it has.
     pub fn groups(&self) -> BTreeSet<&str> {
         let groups = self.files.iter().filter_map(|file| match &file.content {
-            Content::Group(group) => Some(group.as_str()),
-            Content::Users | Content::Rules => None,
+            FileContent::Group(group) => Some(group.as_str()),
+            FileContent::Users | FileContent::Rules => None,
         });
         groups.collect()
     }
@@ -118,12 +118,12 @@ impl Manifest {
     /// checked, too. The error continues the name of the file.
     pub(super) fn parse(text: &[u8], cipher: &Cipher) -> Result<Self, String> {
         let damaged = |error: serde_json::Error| format!("is damaged: {error}");
-        let checked: Checked = serde_json::from_slice(text).map_err(damaged)?;
+        let checked: ManifestFile = serde_json::from_slice(text).map_err(damaged)?;
         let text = checked.manifest.get();
         if sha256(text.as_bytes()) != checked.sha256 {
             return Err("is damaged: its checksum is wrong".to_owned());
         }
-        let Format { format, origin } = serde_json::from_str(text).map_err(damaged)?;
+        let ManifestFormat { format, origin } = serde_json::from_str(text).map_err(damaged)?;
         if format != FORMAT {
             return Err(format!(
                 "has the format {format}, but this release reads only {FORMAT}: use the release {}",
@@ -141,7 +141,7 @@ impl Manifest {
     /// The content of the manifest's file.
     pub(super) fn to_bytes(&self, cipher: &Cipher) -> Result<Bytes, String> {
         let text = serde_json::to_string(self).map_err(|error| error.to_string())?;
-        let checked = Checked {
+        let checked = ManifestFile {
             sha256: sha256(text.as_bytes()),
             signature: cipher.signature(text.as_bytes()),
             manifest: RawValue::from_string(text).map_err(|error| error.to_string())?,
@@ -168,9 +168,9 @@ impl Chunk {
 
 /// The keys that a manifest of any format has.
 #[derive(Deserialize)]
-struct Format {
+struct ManifestFormat {
     format: u32,
-    origin: Origin,
+    origin: BackupOrigin,
 }
 
 impl StoredFile {

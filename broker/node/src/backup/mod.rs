@@ -21,8 +21,8 @@ mod schedule;
 mod schedule_state;
 mod stream;
 
-pub use archive::Place;
-pub use schedule_state::{Schedule, ScheduleOptions};
+pub use archive::ArchiveLocation;
+pub use schedule_state::{BackupSchedule, ScheduleOptions};
 
 pub use archive::{Archive, CHUNKS, CopyError};
 pub use choice::{Chosen, choose};
@@ -33,8 +33,8 @@ pub use export::{AuthPaths, ExportError, export};
 pub use log::{Plan, UNCOPIED_BYTES_MAX, replay};
 pub use manifest::{Manifest, StoredFile, time_text};
 pub use records::{LastBackup, ancestry_entry, last_s, note};
-pub use retention::{KEEP_MIN, Rules, prune};
-pub use stream::{Content, Frame};
+pub use retention::{KEEP_AGE_MIN, RetentionRules, prune};
+pub use stream::{FileContent, Frame};
 
 /// The group with the members, the fences and the list of shards.
 pub const META: &str = "meta";

@@ -39,7 +39,7 @@ pub(super) struct Series {
 
 /// The copy of the log, as one node knows it.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(super) struct Progress {
+pub(super) struct LogCopyProgress {
     /// [`Series::first`]
     pub(super) series: String,
     pub(super) uncopied: Uncopied,
@@ -124,14 +124,16 @@ impl LastBackup {
 
 impl Series {
     /// The progress of all nodes together.
-    pub(super) fn progress(&self, node: &Node) -> Progress {
-        let mut all = Progress {
+    pub(super) fn progress(&self, node: &Node) -> LogCopyProgress {
+        let mut all = LogCopyProgress {
             series: self.first.clone(),
             uncopied: self.begins.clone(),
             has_gap: false,
         };
         let meta = node.cluster.meta.lock();
-        let noted = meta.facts().json_below::<Progress>(facts::COPIED_LOG);
+        let noted = meta
+            .facts()
+            .json_below::<LogCopyProgress>(facts::COPIED_LOG);
         for of_node in noted.iter().filter(|of_node| of_node.series == self.first) {
             all.has_gap |= of_node.has_gap;
             all.advance(&of_node.uncopied);
@@ -140,7 +142,7 @@ impl Series {
     }
 }
 
-impl Progress {
+impl LogCopyProgress {
     /// Adds the knowledge that the copy has all entries before `uncopied`.
     pub(super) fn advance(&mut self, uncopied: &Uncopied) {
         for (group, first) in uncopied {

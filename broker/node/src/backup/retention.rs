@@ -2,8 +2,8 @@
 //!
 //! A new backup may be in progress meanwhile, also on another machine. It uses the chunks of the
 //! backup that was the newest one when it began, and those that an interrupted backup wrote shortly
-//! before. So that backup stays for [`SETTLED`] after a newer one, and chunks stay for as long
-//! after they were written. No lock is needed then, which a killed process would leave behind.
+//! before. So that backup stays for [`UNUSED_AGE_MIN`] after a newer one, and chunks stay for as
+//! long after they were written. No lock is needed then, which a killed process would leave behind.
 
 use std::collections::HashSet;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -13,20 +13,20 @@ use futures::future::try_join_all;
 use super::ancestry::Backup;
 use super::archive::LOG;
 use super::archive::{Archive, Deletion, Listed};
-use super::creation::TAKES_MAX;
+use super::creation::BACKUP_TIMEOUT;
 use super::log::MARGIN_MS;
 use super::manifest::{Chunk, Manifest};
 
 /// See the module. Half of it is for clocks that differ.
-const SETTLED: Duration = Duration::from_secs(2 * TAKES_MAX.as_secs());
+const UNUSED_AGE_MIN: Duration = Duration::from_secs(2 * BACKUP_TIMEOUT.as_secs());
 /// The shortest time for which backups can be kept. The copy of the log stays for so long, too.
-pub const KEEP_MIN: Duration = Duration::from_secs(3 * 86_400);
+pub const KEEP_AGE_MIN: Duration = Duration::from_secs(3 * 86_400);
 /// Objects of the log that are deleted at the same time.
 const DELETIONS_MAX: usize = 8;
 
 /// The backups to delete.
 #[derive(Debug, Clone, Copy)]
-pub struct Rules<'a> {
+pub struct RetentionRules<'a> {
     /// Those that are older than this, and that their cluster has replaced.
     pub keep: Duration,
     /// Instead, all backups of the cluster with this identity.
@@ -70,13 +70,13 @@ fn is_expired(backup: &Manifest, all: &[Backup], now_s: u64, keep: Duration) -> 
     let replaces = |later: &Manifest| {
         later.origin.continues(&backup.origin.cluster_id)
             && later.taken_at > backup.taken_at
-            && is_older(later, SETTLED)
+            && is_older(later, UNUSED_AGE_MIN)
     };
-    is_older(backup, keep.max(KEEP_MIN)) && all.iter().any(|(_, later)| replaces(later))
+    is_older(backup, keep.max(KEEP_AGE_MIN)) && all.iter().any(|(_, later)| replaces(later))
 }
 
 /// The time from which the copy of a cluster's log is needed, epoch milliseconds: each moment
-/// within [`KEEP_MIN`] can be restored from one of the `staying` backups.
+/// within [`KEEP_AGE_MIN`] can be restored from one of the `staying` backups.
 fn log_needed_ms(cluster_id: &str, staying: &[&Manifest], now_s: u64) -> i64 {
     let ago_ms = |age: Duration| {
         let then_s = now_s.saturating_sub(age.as_secs());
@@ -86,9 +86,12 @@ fn log_needed_ms(cluster_id: &str, staying: &[&Manifest], now_s: u64) -> i64 {
         .iter()
         .filter(|of| of.origin.cluster_id == cluster_id);
     let begun_ms = own.map(|manifest| manifest.begun_ms());
-    let before = begun_ms.clone().filter(|ms| *ms <= ago_ms(KEEP_MIN)).max();
+    let before = begun_ms
+        .clone()
+        .filter(|ms| *ms <= ago_ms(KEEP_AGE_MIN))
+        .max();
     let first_ms = before.or(begun_ms.min());
-    first_ms.map_or(ago_ms(SETTLED), |first_ms| first_ms - MARGIN_MS)
+    first_ms.map_or(ago_ms(UNUSED_AGE_MIN), |first_ms| first_ms - MARGIN_MS)
 }
 
 /// Deletes backups by `rules`, then the chunks and the objects of the log that no backup needs.
@@ -96,7 +99,11 @@ fn log_needed_ms(cluster_id: &str, staying: &[&Manifest], now_s: u64) -> i64 {
 /// # Errors
 /// The storage fails, or a manifest cannot be read: its chunks are not known then, so nothing is
 /// deleted.
-pub async fn prune(archive: &Archive, now: SystemTime, rules: Rules<'_>) -> Result<Pruned, String> {
+pub async fn prune(
+    archive: &Archive,
+    now: SystemTime,
+    rules: RetentionRules<'_>,
+) -> Result<Pruned, String> {
     let Listed {
         backups,
         unreadable,
@@ -123,7 +130,8 @@ pub async fn prune(archive: &Archive, now: SystemTime, rules: Rules<'_>) -> Resu
             staying.push(manifest);
         }
     }
-    let settled_s = i64::try_from(now_s.saturating_sub(SETTLED.as_secs())).unwrap_or(i64::MAX);
+    let settled_s =
+        i64::try_from(now_s.saturating_sub(UNUSED_AGE_MIN.as_secs())).unwrap_or(i64::MAX);
     for chunk in archive.stored_chunks().await? {
         if chunk.written_s < settled_s && !needed.contains(&chunk.name) {
             pruned.count(archive.delete_chunk(&chunk).await?, chunk.bytes);

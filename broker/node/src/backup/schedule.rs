@@ -18,16 +18,16 @@ use super::creation::{Created, Creation, Frames};
 use super::export::export;
 use super::log;
 use super::records::{LastBackup, Series, identity, last_s, note};
-use super::retention::{Rules, prune};
-use super::schedule_state::{Found, POLL_INTERVAL, Schedule, now_s};
+use super::retention::{RetentionRules, prune};
+use super::schedule_state::{BackupPresence, BackupSchedule, POLL_INTERVAL, now_s};
 use super::stream::Frame;
 use crate::node::Node;
-use meridian_cluster::MAJORITY_MAX;
+use meridian_cluster::QUORUM_TIMEOUT;
 
 /// Longest time from a failed backup to the next attempt.
-const AGAIN: Duration = Duration::from_secs(600);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(600);
 /// The same after the first failure, which may have met a change of leaders.
-const SOON: Duration = Duration::from_secs(10);
+const FIRST_RETRY_DELAY: Duration = Duration::from_secs(10);
 /// One of so many backups is read again, to find damaged data.
 const BACKUPS_PER_VERIFICATION: u32 = 7;
 /// Longest time from one verification to the next one, if a backup is made then.
@@ -40,7 +40,7 @@ const NOT_PRUNED: &str = "backup_not_pruned";
 
 /// The reason for a backup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Cause {
+enum BackupCause {
     /// The cluster has none under its present identity.
     First,
     /// The last one is old enough.
@@ -56,7 +56,7 @@ enum Cause {
 /// The earliest times of the next backup.
 struct NotBefore {
     any: Instant,
-    /// For [`Cause::Time`], also if the wall clock jumps.
+    /// For [`BackupCause::Time`], also if the wall clock jumps.
     regular: Instant,
     /// For causes that a backup may not remove.
     repair: Instant,
@@ -68,7 +68,7 @@ fn is_due(last_s: Option<u64>, now_s: u64, every: Duration) -> bool {
     last_s.is_none_or(|last_s| now_s.abs_diff(last_s) >= every.as_secs())
 }
 
-impl Schedule {
+impl BackupSchedule {
     /// Starts the tasks of a node: the backups, their checks, and the copy of the log.
     pub fn start(self: &Arc<Self>, node: &Arc<Node>) {
         node.spawn(Arc::clone(self).run(Arc::clone(node)));
@@ -111,8 +111,8 @@ impl Schedule {
             match &failure {
                 None => {
                     not_before.regular = begun + every;
-                    if matches!(cause, Cause::Unreadable | Cause::Gap) {
-                        not_before.repair = Instant::now() + every.min(AGAIN);
+                    if matches!(cause, BackupCause::Unreadable | BackupCause::Gap) {
+                        not_before.repair = Instant::now() + every.min(RETRY_DELAY_MAX);
                     }
                     problems.resolve(FAILED, "");
                 }
@@ -121,7 +121,9 @@ impl Schedule {
                     continue;
                 }
                 Some(error) => {
-                    let pause = self.failure().map_or(SOON, |_| AGAIN);
+                    let pause = self
+                        .failure()
+                        .map_or(FIRST_RETRY_DELAY, |_| RETRY_DELAY_MAX);
                     not_before.any = Instant::now() + every.min(pause);
                     metrics::counter!("meridian_backups_failed_total").increment(1);
                     let reason = format!("the scheduled backup has failed: {error}");
@@ -133,43 +135,43 @@ impl Schedule {
         }
     }
 
-    async fn confirmed_cause(&self, node: &Node, not_before: &NotBefore) -> Option<Cause> {
+    async fn confirmed_cause(&self, node: &Node, not_before: &NotBefore) -> Option<BackupCause> {
         self.cause(node, not_before)?;
         // A new leader may not know yet that the last one has made the backup.
         let group = node.cluster.meta.group();
-        group.linearize(MAJORITY_MAX).await.ok()?;
+        group.linearize(QUORUM_TIMEOUT).await.ok()?;
         self.cause(node, not_before)
     }
 
     /// The reason to begin a backup now, if there is any.
-    fn cause(&self, node: &Node, not_before: &NotBefore) -> Option<Cause> {
+    fn cause(&self, node: &Node, not_before: &NotBefore) -> Option<BackupCause> {
         let now = Instant::now();
         // A new cluster agrees on its identity within moments.
         if now < not_before.any || identity(node).is_empty() {
             return None;
         }
         let Some(last) = LastBackup::read(node) else {
-            return Some(Cause::First);
+            return Some(BackupCause::First);
         };
         let is_unreadable = self.checked.lock().as_ref().is_some_and(|checked| {
-            checked.backup.name == last.name && checked.found != Found::Readable
+            checked.backup.name == last.name && checked.found != BackupPresence::Readable
         });
         let may_repair = now >= not_before.repair;
         if last.is_damaged {
-            Some(Cause::Damage)
+            Some(BackupCause::Damage)
         } else if may_repair && is_unreadable {
-            Some(Cause::Unreadable)
+            Some(BackupCause::Unreadable)
         } else if may_repair && last.series.progress(node).has_gap {
-            Some(Cause::Gap)
+            Some(BackupCause::Gap)
         } else {
             let is_time = is_due(last_s(node), now_s(), self.options.every);
-            (now >= not_before.regular && is_time).then_some(Cause::Time)
+            (now >= not_before.regular && is_time).then_some(BackupCause::Time)
         }
     }
 
-    async fn back_up(self: Arc<Self>, node: Arc<Node>, cause: Cause) -> Result<(), String> {
+    async fn back_up(self: Arc<Self>, node: Arc<Node>, cause: BackupCause) -> Result<(), String> {
         let archive = Arc::new(self.options.open()?);
-        let is_full = cause == Cause::Damage;
+        let is_full = cause == BackupCause::Damage;
         let creation = Creation::begin(Arc::clone(&archive), is_full).await?;
         let frames = export(&node, self.paths.clone()).await;
         let frames = frames.map_err(|error| error.to_string())?;
@@ -213,7 +215,7 @@ impl Schedule {
         let mut earlier = LastBackup::read(node);
         if let Some(last) = &earlier
             && (last.series.progress(node).has_gap
-                || look_for(&self.options, last).await != Ok(Found::Readable))
+                || look_for(&self.options, last).await != Ok(BackupPresence::Readable))
         {
             earlier = None;
         }
@@ -237,7 +239,7 @@ impl Schedule {
 
     /// A failure here is none of the backup, which is complete.
     async fn delete_old(&self, node: &Node, archive: &Archive) {
-        let rules = Rules {
+        let rules = RetentionRules {
             keep: self.options.keep,
             cluster: None,
         };

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use meridian_base::clock::wall_ms;
 use parking_lot::Mutex;
 
-use super::archive::{Archive, Place};
+use super::archive::{Archive, ArchiveLocation};
 use super::cipher::Cipher;
 use super::export::AuthPaths;
 use super::records::LastBackup;
@@ -19,7 +19,7 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone)]
 pub struct ScheduleOptions {
     /// Where the backups are kept.
-    pub place: Place,
+    pub place: ArchiveLocation,
     /// Time from one backup to the next one.
     pub every: Duration,
     /// How long a backup is kept.
@@ -38,18 +38,18 @@ impl ScheduleOptions {
 }
 
 /// The schedule of a running node.
-pub struct Schedule {
+pub struct BackupSchedule {
     pub options: ScheduleOptions,
     pub(super) paths: AuthPaths,
     /// The last error of this node, until a backup succeeds.
     pub(super) failure: Mutex<Option<String>>,
-    pub(super) checked: Mutex<Option<Checked>>,
+    pub(super) checked: Mutex<Option<BackupCheck>>,
     pub(super) sending: Mutex<Sending>,
 }
 
-impl Schedule {
+impl BackupSchedule {
     pub fn new(options: ScheduleOptions, paths: AuthPaths) -> Self {
-        Schedule {
+        BackupSchedule {
             options,
             paths,
             failure: Mutex::new(None),
@@ -71,9 +71,10 @@ impl Schedule {
     /// Opens the folder for objects of the log, which are of use only beside the backup `last`.
     pub(super) fn open_for(&self, last: &LastBackup) -> Result<Archive, String> {
         let is_there = self.checked.lock().as_ref().is_some_and(|checked| {
-            checked.found == Found::Readable && checked.backup.series.first == last.series.first
+            checked.found == BackupPresence::Readable
+                && checked.backup.series.first == last.series.first
         });
-        let archive = self.options.open()?.without_patience();
+        let archive = self.options.open()?.without_retries();
         if is_there && archive.cipher.key_id() == last.key.as_deref() {
             return Ok(archive);
         }
@@ -86,7 +87,7 @@ impl Schedule {
 
 /// The last backup of the cluster, as this node finds it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Found {
+pub(super) enum BackupPresence {
     Readable,
     /// It is not in this node's folder.
     Missing,
@@ -96,9 +97,9 @@ pub(super) enum Found {
 
 /// The last check of this node that had a result.
 #[derive(Debug, Clone)]
-pub(super) struct Checked {
+pub(super) struct BackupCheck {
     pub(super) backup: LastBackup,
-    pub(super) found: Found,
+    pub(super) found: BackupPresence,
 }
 
 /// The state of a node's sender, for operators.

@@ -23,7 +23,7 @@ const DATA: u8 = 2;
 /// The content of a file in a backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Content {
+pub enum FileContent {
     /// The state of a shard, or of the group `meta`.
     Group(String),
     /// The users, with the hashes of their passwords.
@@ -32,12 +32,12 @@ pub enum Content {
     Rules,
 }
 
-impl fmt::Display for Content {
+impl fmt::Display for FileContent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Content::Group(group) => write!(f, "the data of {group}"),
-            Content::Users => f.write_str("the users"),
-            Content::Rules => f.write_str("the access rules"),
+            FileContent::Group(group) => write!(f, "the data of {group}"),
+            FileContent::Users => f.write_str("the users"),
+            FileContent::Rules => f.write_str("the access rules"),
         }
     }
 }
@@ -54,7 +54,7 @@ pub struct Ancestry {
 
 /// The node that has sent a backup.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Origin {
+pub struct BackupOrigin {
     /// Its number.
     pub node: NodeId,
     /// The identity of its cluster; empty for a single node of an earlier release.
@@ -86,9 +86,9 @@ pub struct Summary {
 #[serde(rename_all = "snake_case")]
 pub enum Note {
     /// The first frame.
-    Begin(Origin),
+    Begin(BackupOrigin),
     /// The bytes of a file follow.
-    File(Content),
+    File(FileContent),
     /// The last frame of a complete backup.
     End {
         /// A release can restore the backup if it reads this version of the data.
@@ -162,7 +162,7 @@ mod tests {
 
     #[test]
     fn a_stream_is_read_as_it_was_written_and_its_end_is_noticed() {
-        let begin = Note::File(Content::Group("hel".to_owned()));
+        let begin = Note::File(FileContent::Group("hel".to_owned()));
         let end = Note::End {
             data_version: 3,
             left_out: vec!["certificates".to_owned()],

@@ -32,7 +32,7 @@ use meridian_core::replicas::Replicas;
 use meridian_core::router::CurrentMap;
 use meridian_core::session::{ConnectionIds, Registry, Subscriptions};
 use meridian_core::shards::{
-    GroupBackend, MetaMachine, Redirected, Redirects, RetainedQuota, Shards, Shared,
+    GroupBackend, MetaMachine, Redirected, Redirects, RetainedQuota, ShardContext, Shards,
 };
 use meridian_core::sys::SysTopics;
 use meridian_core::tracking::{Crossed, Freshness, LargeMessages, Tracking};
@@ -47,13 +47,13 @@ const HANDSHAKES_LOGGED_AT_ONCE: u32 = 20;
 /// The parts that exist before the node.
 pub(super) struct Parts {
     pub(super) base: Base,
-    pub(super) meta: Meta,
+    pub(super) meta: MetaGroup,
     /// Stops the tasks of the node.
     pub(super) stop: watch::Sender<bool>,
 }
 
 /// The group of the fences and the members.
-pub(super) struct Meta {
+pub(super) struct MetaGroup {
     state: Arc<Mutex<MetaState>>,
     group: Group<MetaMachine>,
     changed: watch::Sender<u64>,
@@ -61,7 +61,7 @@ pub(super) struct Meta {
 
 /// The parts that all shards use.
 pub(super) struct Base {
-    pub(super) shared: Shared,
+    pub(super) shared: ShardContext,
     registry: Arc<Registry>,
     pub(super) dispatch: Arc<Dispatch>,
     shards: Arc<Shards>,
@@ -99,7 +99,7 @@ pub(super) fn base(
         clocks: Arc::clone(&clocks),
         fix_history: FixHistory::default(),
     };
-    let shared = Shared {
+    let shared = ShardContext {
         clocks,
         run: NodeRun {
             node: options.id,
@@ -129,11 +129,11 @@ pub(super) fn base(
     (base, inboxes)
 }
 
-impl Meta {
+impl MetaGroup {
     /// Opens the group, and restores its state.
     pub(super) async fn open(
         backend: &GroupBackend,
-        shared: &Shared,
+        shared: &ShardContext,
     ) -> Result<Self, OpenGroupError> {
         let catalog = shared.catalog.clone();
         // Filled by the machine's `restore`.
@@ -144,7 +144,7 @@ impl Meta {
         let (group, _) = backend
             .open("meta", backend.group_init(), machine, &shared.transport)
             .await?;
-        Ok(Meta {
+        Ok(MetaGroup {
             state,
             group,
             changed,
@@ -153,7 +153,12 @@ impl Meta {
 }
 
 /// Connects the parts that accept fixes.
-fn tracking(options: &NodeOptions, base: &Base, meta: &Meta, backend: &GroupBackend) -> Tracking {
+fn tracking(
+    options: &NodeOptions,
+    base: &Base,
+    meta: &MetaGroup,
+    backend: &GroupBackend,
+) -> Tracking {
     let transport = base.shared.transport.clone();
     let log_format = LogFormat::new(
         backend.storage().cloned(),
@@ -183,7 +188,7 @@ fn tracking(options: &NodeOptions, base: &Base, meta: &Meta, backend: &GroupBack
 fn replicas(
     options: &NodeOptions,
     base: Base,
-    meta: &Meta,
+    meta: &MetaGroup,
     backend: &Arc<GroupBackend>,
     tracking: &Arc<Tracking>,
 ) -> Replicas {
@@ -204,7 +209,7 @@ fn replicas(
 
 /// Connects the parts with which the node takes part in the cluster. `incarnation` is the number of
 /// its data directory.
-fn member(options: &NodeOptions, incarnation: u64, replicas: Replicas, meta: Meta) -> Member {
+fn member(options: &NodeOptions, incarnation: u64, replicas: Replicas, meta: MetaGroup) -> Member {
     let options = MemberOptions {
         entry: options.member(incarnation),
         cluster: options.cluster.as_ref(),

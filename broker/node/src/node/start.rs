@@ -10,18 +10,18 @@ use meridian_raft::stand_in::NodeStandIn;
 use meridian_raft::{GroupInit, GroupOptions, SpaceLevel, Storage, StorageOptions, Transport};
 use tokio::sync::watch;
 
-use super::parts::{Inboxes, Meta, Parts, base};
+use super::parts::{Inboxes, MetaGroup, Parts, base};
 use super::right_to_serve::{lost_data, refuse_replaced};
 use super::transport::bind;
-use super::{Identity, Node, NodeOptions};
+use super::{Node, NodeOptions, RunIdentity};
 use meridian_base::runtime;
-use meridian_base::startup::{REACH_MAX, StartError, Startup};
+use meridian_base::startup::{REACH_TIMEOUT, StartError, Startup};
 use meridian_cluster::{
-    Calls, FirstStart, MAJORITY_MAX, Newcomer, absent_nodes, adopt_settings, adopt_sink_topics,
-    bootstrap_or_join, missing_section_in, role_on_disk, run_exports, run_kept_out, run_links,
-    run_lost_directory, run_members, run_new_regions, run_presence, run_readiness,
-    run_region_moves, run_regions, run_removal, run_seeds, run_standby, run_verify, run_vitals,
-    watch_lease,
+    Calls, FirstStart, JoiningNode, QUORUM_TIMEOUT, absent_nodes, adopt_settings,
+    adopt_sink_topics, bootstrap_or_join, missing_section_in, role_on_disk, run_exports,
+    run_kept_out, run_links, run_lost_directory, run_members, run_new_regions, run_presence,
+    run_readiness, run_region_moves, run_regions, run_removal, run_seeds, run_standby, run_verify,
+    run_vitals, watch_lease,
 };
 use meridian_core::areas;
 use meridian_core::delivery::{run_follow_ups, run_purge, run_redeliveries};
@@ -30,9 +30,9 @@ use meridian_core::sys::{self, Observed};
 use meridian_core::tracking::{run_crossings, run_redirects};
 
 /// How long a group of one may take to elect itself.
-const ELECTION_MAX: Duration = Duration::from_secs(30);
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
 /// After this time without a leader, a starting node of a cluster reports what it waits for.
-const ELECTION_USUAL: Duration = Duration::from_secs(3);
+const ELECTION_REPORT_DELAY: Duration = Duration::from_secs(3);
 
 impl Node {
     /// Opens the data directory, replays the log, and restores the sessions.
@@ -69,7 +69,7 @@ impl Node {
             if let Some(init) = role {
                 break (transport, calls, init);
             }
-            let newcomer = Newcomer {
+            let newcomer = JoiningNode {
                 storage: &storage,
                 data_dir: &options.data_dir,
                 lost_data: lost_data.as_deref(),
@@ -84,7 +84,7 @@ impl Node {
                 FirstStart::Renumbered => transport.shutdown().await,
             }
         };
-        let identity = Identity {
+        let identity = RunIdentity {
             boot: storage.boot(),
             incarnation,
         };
@@ -114,7 +114,7 @@ impl Node {
     /// [`StartError`].
     pub async fn start_simulated(
         options: NodeOptions,
-        identity: Identity,
+        identity: RunIdentity,
         groups: Arc<dyn NodeStandIn>,
         transport: Transport,
         calls: &Calls,
@@ -126,7 +126,7 @@ impl Node {
 
     async fn start_on(
         mut options: NodeOptions,
-        identity: Identity,
+        identity: RunIdentity,
         backend: GroupBackend,
         transport: Transport,
         calls: &Calls,
@@ -137,7 +137,7 @@ impl Node {
         let identity_file = options.identity_file.take();
         let (stop, stopped) = watch::channel(false);
         let (base, inboxes) = base(&options, identity.boot, transport, stopped.clone());
-        let meta = Meta::open(&backend, &base.shared).await?;
+        let meta = MetaGroup::open(&backend, &base.shared).await?;
         let parts = Parts { base, meta, stop };
         let node = Arc::new(Node::new(options, identity.incarnation, backend, parts));
         let cluster = &node.cluster;
@@ -196,20 +196,20 @@ impl Node {
                 });
             }
             if cluster.meta.group().is_leader()
-                && cluster.meta.group().linearize(MAJORITY_MAX).await.is_ok()
+                && cluster.meta.group().linearize(QUORUM_TIMEOUT).await.is_ok()
             {
                 if cluster.meta.lock().map().is_none()
                     && let Err(error) = cluster.regions.found_map().await
                 {
                     tracing::debug!(%error, "Could not create the shard map yet");
                 }
-            } else if cluster.member.is_none() && runtime::since(begun) > ELECTION_MAX {
+            } else if cluster.member.is_none() && runtime::since(begun) > ELECTION_TIMEOUT {
                 return Err(StartError::NoLeader {
                     group: "meta".to_owned(),
-                    waited_s: ELECTION_MAX.as_secs(),
+                    waited_s: ELECTION_TIMEOUT.as_secs(),
                 });
             }
-            if cluster.member.is_some() && runtime::since(begun) > ELECTION_USUAL {
+            if cluster.member.is_some() && runtime::since(begun) > ELECTION_REPORT_DELAY {
                 let effect = "the list of shards is not known without a majority of the nodes";
                 self.report_wait(startup, effect);
             }
@@ -233,7 +233,7 @@ impl Node {
             {
                 return Ok(());
             }
-            let is_late = cluster.member.is_some() && runtime::since(begun) > ELECTION_USUAL;
+            let is_late = cluster.member.is_some() && runtime::since(begun) > ELECTION_REPORT_DELAY;
             // Replicas on a full disk cannot catch up. The node refers its clients to the others.
             if is_late && cluster.vitals.space().level() == SpaceLevel::Exhausted {
                 return Ok(());
@@ -241,15 +241,15 @@ impl Node {
             if is_late && !waiting.is_empty() {
                 let effect = format!("no leader yet for {}", waiting.join(", "));
                 // An operator has to act, and needs the API and the metrics of this node.
-                if self.report_wait(startup, &effect) && runtime::since(begun) > REACH_MAX {
+                if self.report_wait(startup, &effect) && runtime::since(begun) > REACH_TIMEOUT {
                     return Ok(());
                 }
             }
-            if runtime::since(begun) > ELECTION_MAX {
+            if runtime::since(begun) > ELECTION_TIMEOUT {
                 if cluster.member.is_none() {
                     return Err(StartError::NoLeader {
                         group: waiting.join(", "),
-                        waited_s: ELECTION_MAX.as_secs(),
+                        waited_s: ELECTION_TIMEOUT.as_secs(),
                     });
                 }
                 tracing::warn!(

@@ -42,7 +42,7 @@ impl BrowserKeys {
 /// # Errors
 /// The keys are invalid.
 pub(super) fn encrypt(keys: &BrowserKeys, text: &[u8]) -> Result<Vec<u8>, Unspecified> {
-    let browser = Browser {
+    let browser = DecodedKeys {
         public: decode(&keys.p256dh)?,
         secret: decode(&keys.auth)?,
     };
@@ -61,7 +61,7 @@ pub(super) fn encrypt(keys: &BrowserKeys, text: &[u8]) -> Result<Vec<u8>, Unspec
 }
 
 /// The decoded keys of a browser.
-struct Browser {
+struct DecodedKeys {
     public: Vec<u8>,
     secret: Vec<u8>,
 }
@@ -69,7 +69,7 @@ struct Browser {
 /// Encrypts `text` with a key that follows from the secret that the browser and this node share.
 fn seal(
     shared: &[u8],
-    browser: &Browser,
+    browser: &DecodedKeys,
     own_public: &[u8],
     salt: &[u8; SALT_BYTES],
     text: &[u8],
@@ -117,7 +117,7 @@ mod tests {
     /// RFC 8291, appendix A.
     #[test]
     fn a_message_is_encrypted_as_in_the_example_of_the_standard() {
-        let browser = Browser {
+        let browser = DecodedKeys {
             public: decode(PUBLIC).unwrap(),
             secret: decode(SECRET).unwrap(),
         };

@@ -10,8 +10,8 @@ use meridian_proto::v1::Alert;
 use meridian_sinks::{Event, EventRecord, Filter};
 use serde_json::{Value, json};
 
-use super::subscription::Subscription;
-use meridian_auth::Regions;
+use super::subscription::PushSubscription;
+use meridian_auth::VisibleRegions;
 
 /// More alerts than this at once become one message with their number.
 const EACH_MAX: usize = 3;
@@ -54,21 +54,21 @@ impl Raised {
 }
 
 /// A message for one browser.
-pub(super) struct Message {
-    pub(super) browser: Arc<Subscription>,
+pub(super) struct PushMessage {
+    pub(super) browser: Arc<PushSubscription>,
     pub(super) text: String,
     /// After this time, the message is worth nothing.
     pub(super) until: Instant,
 }
 
 /// A subscription, ready to select alerts.
-pub(super) struct Browser {
-    pub(super) subscription: Arc<Subscription>,
+pub(super) struct BrowserFilter {
+    pub(super) subscription: Arc<PushSubscription>,
     filter: Filter,
 }
 
-impl Browser {
-    pub(super) fn new(subscription: Subscription) -> Self {
+impl BrowserFilter {
+    pub(super) fn new(subscription: PushSubscription) -> Self {
         let devices = subscription.devices.iter();
         let filter = Filter {
             events: subscription.types.clone(),
@@ -76,7 +76,7 @@ impl Browser {
             fences: subscription.fences.clone(),
             ..Filter::default()
         };
-        Browser {
+        BrowserFilter {
             subscription: Arc::new(subscription),
             filter,
         }
@@ -84,7 +84,7 @@ impl Browser {
 
     /// The messages for `alerts`, which were raised at about the same time. `regions` are those
     /// that the user sees now.
-    pub(super) fn messages(&self, alerts: &[Raised], regions: &Regions) -> Vec<Message> {
+    pub(super) fn messages(&self, alerts: &[Raised], regions: &VisibleRegions) -> Vec<PushMessage> {
         let is_wanted = |alert: &&Raised| {
             regions.has(alert.region())
                 && self.subscription.regions.has(alert.region())
@@ -104,10 +104,10 @@ impl Browser {
         }
     }
 
-    fn message(&self, mut content: Value, until: Instant) -> Message {
+    fn message(&self, mut content: Value, until: Instant) -> PushMessage {
         content["language"] = self.subscription.language.as_str().into();
         content["units"] = json!(self.subscription.units);
-        Message {
+        PushMessage {
             browser: Arc::clone(&self.subscription),
             text: content.to_string(),
             until,
@@ -162,7 +162,7 @@ mod tests {
         Raised::new(&record, Instant::now()).unwrap()
     }
 
-    fn texts(browser: &Browser, alerts: &[Raised], regions: &Regions) -> Vec<Value> {
+    fn texts(browser: &BrowserFilter, alerts: &[Raised], regions: &VisibleRegions) -> Vec<Value> {
         let messages = browser.messages(alerts, regions);
         let texts = messages.iter();
         texts
@@ -175,8 +175,8 @@ mod tests {
         let mut wanted = subscription("https://a.example/1", None);
         wanted.devices = vec!["truck*".to_owned()];
         wanted.fences = vec!["yard".to_owned()];
-        wanted.regions = Regions::only(["hel".to_owned(), "oulu".to_owned()]);
-        let browser = Browser::new(wanted);
+        wanted.regions = VisibleRegions::only(["hel".to_owned(), "oulu".to_owned()]);
+        let browser = BrowserFilter::new(wanted);
         let alerts = [
             raised("Truck 7", "hel", "yard"),
             raised("Truck 7", "hel", "port"),
@@ -184,18 +184,21 @@ mod tests {
             raised("Truck 8", "tku", "yard"),
             raised("Truck 9", "oulu", "yard"),
         ];
-        let devices = |regions: &Regions| -> Vec<Value> {
+        let devices = |regions: &VisibleRegions| -> Vec<Value> {
             let texts = texts(&browser, &alerts, regions).into_iter();
             texts.map(|text| text["alert"]["device"].clone()).collect()
         };
-        assert_eq!(devices(&Regions::default()), ["Truck 7", "Truck 9"]);
-        assert_eq!(devices(&Regions::only(["hel".to_owned()])), ["Truck 7"]);
+        assert_eq!(devices(&VisibleRegions::default()), ["Truck 7", "Truck 9"]);
+        assert_eq!(
+            devices(&VisibleRegions::only(["hel".to_owned()])),
+            ["Truck 7"]
+        );
     }
 
     #[test]
     fn many_alerts_and_long_ones_become_a_number() {
-        let browser = Browser::new(subscription("https://a.example/1", None));
-        let everywhere = Regions::default();
+        let browser = BrowserFilter::new(subscription("https://a.example/1", None));
+        let everywhere = VisibleRegions::default();
         let many: Vec<Raised> = (0..=EACH_MAX).map(|_| raised("a", "hel", "f")).collect();
         let count = json!({ "count": EACH_MAX + 1, "language": "en", "units": "metric" });
         assert_eq!(texts(&browser, &many, &everywhere), [count]);

@@ -24,7 +24,7 @@ pub use endpoint::PushHost;
 pub use key::PushKey;
 pub use sink::PushSink;
 pub use subscription::{
-    BrowserReport, SaveError, Subscription, Units, remove, save, subscriptions,
+    BrowserReport, PushSubscription, SaveError, Units, remove, save, subscriptions,
 };
 
 /// The settings of `[push]`.

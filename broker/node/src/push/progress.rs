@@ -11,7 +11,7 @@ use meridian_sinks::{CursorStore, Cursors};
 use parking_lot::Mutex;
 
 /// See the module.
-pub(super) struct Progress {
+pub(super) struct PushProgress {
     store: Arc<dyn CursorStore>,
     batches: Mutex<Batches>,
 }
@@ -20,19 +20,19 @@ pub(super) struct Progress {
 struct Batches {
     /// Number of the first batch in `under_way`.
     first: usize,
-    under_way: VecDeque<Batch>,
+    under_way: VecDeque<PushBatch>,
 }
 
-struct Batch {
+struct PushBatch {
     /// Messages that were not tried yet.
     untried: usize,
     /// The cursors after the batch.
     cursors: Cursors,
 }
 
-impl Progress {
+impl PushProgress {
     pub(super) fn new(store: Arc<dyn CursorStore>) -> Self {
-        Progress {
+        PushProgress {
             store,
             batches: Mutex::default(),
         }
@@ -41,7 +41,7 @@ impl Progress {
     /// Begins a batch with this number of messages, and returns its number.
     pub(super) fn begin(&self, messages: usize, cursors: &Cursors) -> usize {
         let mut batches = self.batches.lock();
-        batches.under_way.push_back(Batch {
+        batches.under_way.push_back(PushBatch {
             untried: messages,
             cursors: cursors.clone(),
         });
@@ -59,7 +59,7 @@ impl Progress {
     }
 
     fn confirm(&self, batches: &mut Batches) {
-        let is_done = |batch: &Batch| batch.untried == 0;
+        let is_done = |batch: &PushBatch| batch.untried == 0;
         while batches.under_way.front().is_some_and(is_done) {
             if let Some(batch) = batches.under_way.pop_front() {
                 batches.first += 1;
@@ -91,7 +91,7 @@ mod tests {
     #[test]
     fn a_cursor_waits_for_all_messages_before_it() {
         let store = Arc::new(Store::default());
-        let progress = Progress::new(store.clone());
+        let progress = PushProgress::new(store.clone());
         let begin = |messages, cursor| {
             progress.begin(messages, &Cursors::from([("hel".to_owned(), cursor)]))
         };

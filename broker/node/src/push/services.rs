@@ -13,11 +13,11 @@ use ureq::http::{StatusCode, header};
 use super::PushOptions;
 use super::encryption::encrypt;
 use super::endpoint::Endpoint;
-use super::subscription::Subscription;
+use super::subscription::PushSubscription;
 use meridian_base::clock::wall_ms;
 
 /// Time limit of one request.
-const ANSWER_MAX: Duration = Duration::from_secs(10);
+const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 /// Simultaneous requests to one service.
 const REQUESTS_MAX: usize = 16;
 /// Longest body of an answer that is read. After a longer one, the connection is closed.
@@ -25,7 +25,7 @@ const ANSWER_BYTES_MAX: u64 = 16 << 10;
 
 /// The answer to a message.
 #[derive(Debug)]
-pub(super) enum Answer {
+pub(super) enum PushResponse {
     /// The service delivers the message.
     Sent,
     /// The browser has unsubscribed.
@@ -41,13 +41,13 @@ pub(super) struct Services {
     options: Arc<PushOptions>,
     /// By place in the list of hosts.
     turns: Vec<Arc<Semaphore>>,
-    encrypted: Client,
+    encrypted: PushClient,
     /// For services on this machine.
-    cleartext: Client,
+    cleartext: PushClient,
 }
 
 /// An HTTP client, or why there is none. Made with the first request.
-type Client = OnceLock<Result<ureq::Agent, String>>;
+type PushClient = OnceLock<Result<ureq::Agent, String>>;
 
 impl Services {
     pub(super) fn new(options: Arc<PushOptions>) -> Self {
@@ -64,16 +64,18 @@ impl Services {
     /// Sends a message, which the service keeps for at most `left` if the browser is not connected.
     pub(super) async fn send(
         self: &Arc<Self>,
-        browser: &Subscription,
+        browser: &PushSubscription,
         text: &str,
         left: Duration,
-    ) -> Answer {
+    ) -> PushResponse {
         let endpoint = match Endpoint::read(&browser.endpoint, &self.options.hosts) {
             Ok(endpoint) => endpoint,
-            Err(reason) => return Answer::Refused(format!("the address of a browser {reason}")),
+            Err(reason) => {
+                return PushResponse::Refused(format!("the address of a browser {reason}"));
+            }
         };
         let Ok(body) = encrypt(&browser.keys, text.as_bytes()) else {
-            return Answer::Refused("the keys of a browser are invalid".to_owned());
+            return PushResponse::Refused("the keys of a browser are invalid".to_owned());
         };
         let turn = Arc::clone(&self.turns[endpoint.service]).acquire_owned();
         let turn = turn.await.expect("it is never closed");
@@ -85,19 +87,19 @@ impl Services {
             answer
         };
         let posted = tokio::task::spawn_blocking(post).await;
-        posted.unwrap_or_else(|error| Answer::Later(error.to_string(), Duration::ZERO))
+        posted.unwrap_or_else(|error| PushResponse::Later(error.to_string(), Duration::ZERO))
     }
 
-    fn post(&self, target: &HttpTarget, body: &[u8], left: Duration) -> Answer {
+    fn post(&self, target: &HttpTarget, body: &[u8], left: Duration) -> PushResponse {
         let url = target.url();
         let host = url.host().unwrap_or_default();
         let client = match url.scheme_str() {
             Some("http") => &self.cleartext,
             _ => &self.encrypted,
         };
-        let agent = match client.get_or_init(|| target.agent(ANSWER_MAX, REQUESTS_MAX)) {
+        let agent = match client.get_or_init(|| target.agent(SEND_TIMEOUT, REQUESTS_MAX)) {
             Ok(agent) => agent,
-            Err(error) => return Answer::Later(error.clone(), Duration::ZERO),
+            Err(error) => return PushResponse::Later(error.clone(), Duration::ZERO),
         };
         let now_s = u64::try_from(wall_ms() / 1000).unwrap_or_default();
         let PushOptions { key, contact, .. } = &*self.options;
@@ -115,7 +117,7 @@ impl Services {
             .send(body);
         let mut response = match sent {
             Ok(response) => response,
-            Err(error) => return Answer::Later(format!("{host}: {error}"), Duration::ZERO),
+            Err(error) => return PushResponse::Later(format!("{host}: {error}"), Duration::ZERO),
         };
         let status = response.status();
         let pause = retry_after(response.headers(), SystemTime::now());
@@ -124,13 +126,13 @@ impl Services {
         let text = text.read_to_string().unwrap_or_default();
         let error = format!("{host} answered {status}{}", reason(&text));
         match status {
-            status if status.is_success() => Answer::Sent,
-            StatusCode::NOT_FOUND | StatusCode::GONE => Answer::Gone,
+            status if status.is_success() => PushResponse::Sent,
+            StatusCode::NOT_FOUND | StatusCode::GONE => PushResponse::Gone,
             StatusCode::REQUEST_TIMEOUT | StatusCode::TOO_MANY_REQUESTS => {
-                Answer::Later(error, pause)
+                PushResponse::Later(error, pause)
             }
-            status if status.is_server_error() => Answer::Later(error, pause),
-            _ => Answer::Refused(error),
+            status if status.is_server_error() => PushResponse::Later(error, pause),
+            _ => PushResponse::Refused(error),
         }
     }
 }

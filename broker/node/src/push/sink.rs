@@ -10,26 +10,26 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 
 use super::PushOptions;
-use super::messages::{Browser, Message, Raised};
-use super::sender::{Sender, count};
+use super::messages::{BrowserFilter, PushMessage, Raised};
+use super::sender::{PushSender, count};
 use super::subscription::subscriptions;
 use crate::node::Node;
 use meridian_base::clock::wall_ms;
 
 /// How long an alert is worth a message.
-const FRESH: Duration = Duration::from_secs(60 * 60);
+const ALERT_LIFETIME: Duration = Duration::from_secs(60 * 60);
 /// Messages that are sent or wait for a push service. Further ones are dropped.
 const MESSAGES_MAX: usize = 10_000;
 
 /// See the module.
 pub struct PushSink {
     node: Arc<Node>,
-    sender: Arc<Sender>,
+    sender: Arc<PushSender>,
     cursors: Arc<dyn CursorStore>,
     /// By shard, the offset after the last alert that this node has taken. The stored cursors are
     /// behind it while messages are under way.
     taken: Cursors,
-    browsers: Vec<Browser>,
+    browsers: Vec<BrowserFilter>,
     /// Follows the meta group, which has the subscriptions.
     changed: watch::Receiver<u64>,
     /// The messages under way. They end with the sink.
@@ -44,7 +44,7 @@ impl PushSink {
         // So that the first batch reads the subscriptions.
         changed.mark_changed();
         PushSink {
-            sender: Arc::new(Sender::new(
+            sender: Arc::new(PushSender::new(
                 options,
                 Arc::clone(&node),
                 Arc::clone(&cursors),
@@ -65,18 +65,18 @@ impl PushSink {
         if self.changed.has_changed().unwrap_or(true) {
             self.changed.mark_unchanged();
             let known = subscriptions(&self.node.cluster.meta.lock());
-            self.browsers = known.into_iter().map(Browser::new).collect();
+            self.browsers = known.into_iter().map(BrowserFilter::new).collect();
         }
     }
 
     /// The messages for the alerts of a batch.
-    fn messages(&self, batch: &[EventRecord]) -> Vec<Message> {
+    fn messages(&self, batch: &[EventRecord]) -> Vec<PushMessage> {
         let now = Instant::now();
         let raised = |record: &EventRecord| {
             // The log's clock may differ from the one of this machine.
             let now_ms = self.node.shards.named(&record.shard)?.leader.log_ms();
             let age_ms = u64::try_from(now_ms - record.at_ms).unwrap_or_default();
-            let left = FRESH.checked_sub(Duration::from_millis(age_ms))?;
+            let left = ALERT_LIFETIME.checked_sub(Duration::from_millis(age_ms))?;
             Raised::new(record, now + left)
         };
         let alerts: Vec<Raised> = batch.iter().filter_map(raised).collect();

@@ -6,9 +6,9 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::encryption::BrowserKeys;
-use meridian_auth::{Auth, Regions};
+use meridian_auth::{Authenticator, VisibleRegions};
 use meridian_cluster::MetaLog;
-use meridian_core::shards::Refused;
+use meridian_core::shards::CommandRefusal;
 
 /// Number of browsers.
 const SUBSCRIPTIONS_MAX: usize = 1000;
@@ -20,7 +20,7 @@ const UNPROVED_S: u64 = 30 * 86_400;
 
 /// One browser, and the alerts that it gets. An empty list sets no condition.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
-pub struct Subscription {
+pub struct PushSubscription {
     /// Ends the key of its fact. Set by [`save`].
     #[serde(default)]
     pub place: u64,
@@ -41,7 +41,7 @@ pub struct Subscription {
     /// Whether the user was in the users file.
     pub is_listed: bool,
     /// The regions that the user saw.
-    pub regions: Regions,
+    pub regions: VisibleRegions,
     /// When the dashboard subscribed last, epoch seconds.
     pub renewed_s: u64,
 }
@@ -80,7 +80,7 @@ pub enum Units {
 #[derive(Debug, thiserror::Error)]
 pub enum SaveError {
     #[error("the cluster could not save it ({0}): try again")]
-    Refused(#[from] Refused),
+    Refused(#[from] CommandRefusal),
     #[error(
         "{} browsers get alerts already, which is the limit",
         SUBSCRIPTIONS_MAX
@@ -88,7 +88,7 @@ pub enum SaveError {
     Full,
 }
 
-impl Subscription {
+impl PushSubscription {
     /// Identifies the browser.
     pub fn id(&self) -> String {
         format!("{:016x}", self.number())
@@ -109,7 +109,11 @@ impl Subscription {
     }
 
     /// The regions that the user may see now; `None` if the user has no rights any more.
-    pub(super) fn current_regions(&self, auth: &Auth, now_s: u64) -> Option<Regions> {
+    pub(super) fn current_regions(
+        &self,
+        auth: &Authenticator,
+        now_s: u64,
+    ) -> Option<VisibleRegions> {
         match &self.user {
             Some(name) if self.is_listed => {
                 let (_, grant) = auth.api_user(name)?;
@@ -140,12 +144,12 @@ impl Subscription {
 }
 
 /// All subscriptions.
-pub fn subscriptions(meta: &MetaState) -> Vec<Subscription> {
+pub fn subscriptions(meta: &MetaState) -> Vec<PushSubscription> {
     meta.facts().json_below(facts::PUSH_SUBSCRIPTION)
 }
 
 /// Saves a subscription in place of an earlier one of the same browser.
-pub async fn save(meta: &MetaLog, mut new: Subscription) -> Result<(), SaveError> {
+pub async fn save(meta: &MetaLog, mut new: PushSubscription) -> Result<(), SaveError> {
     let known = subscriptions(&meta.lock());
     let same = known.iter().find(|known| known.endpoint == new.endpoint);
     new.place = same.map_or_else(|| new.number(), |same| same.place);
@@ -156,7 +160,7 @@ pub async fn save(meta: &MetaLog, mut new: Subscription) -> Result<(), SaveError
 }
 
 /// Ends a subscription.
-pub async fn remove(meta: &MetaLog, ended: &Subscription) -> Result<(), Refused> {
+pub async fn remove(meta: &MetaLog, ended: &PushSubscription) -> Result<(), CommandRefusal> {
     let known = subscriptions(&meta.lock());
     // A node of 56a3658 may have given its key to another browser by now.
     match known.iter().find(|known| known.endpoint == ended.endpoint) {
@@ -167,9 +171,9 @@ pub async fn remove(meta: &MetaLog, ended: &Subscription) -> Result<(), Refused>
 
 /// The subscription of another browser that `new` displaces, if any.
 fn displaced<'a>(
-    new: &Subscription,
-    known: &'a [Subscription],
-) -> Result<Option<&'a Subscription>, SaveError> {
+    new: &PushSubscription,
+    known: &'a [PushSubscription],
+) -> Result<Option<&'a PushSubscription>, SaveError> {
     if known.iter().any(|known| known.endpoint == new.endpoint) {
         return Ok(None);
     }
@@ -193,9 +197,9 @@ pub(super) mod tests {
     use super::*;
 
     /// A subscription to all alerts.
-    pub(in crate::push) fn subscription(endpoint: &str, user: Option<&str>) -> Subscription {
+    pub(in crate::push) fn subscription(endpoint: &str, user: Option<&str>) -> PushSubscription {
         let keys = json!({ "p256dh": "", "auth": "" });
-        Subscription {
+        PushSubscription {
             place: 0,
             endpoint: endpoint.to_owned(),
             keys: serde_json::from_value(keys).unwrap(),
@@ -206,7 +210,7 @@ pub(super) mod tests {
             units: Units::Metric,
             user: user.map(str::to_owned),
             is_listed: false,
-            regions: Regions::default(),
+            regions: VisibleRegions::default(),
             renewed_s: 1000,
         }
     }
@@ -233,13 +237,13 @@ pub(super) mod tests {
             browser
         };
         let known = (0..SUBSCRIPTIONS_MAX).map(|number| browser(number, number / PER_USER_MAX));
-        let known: Vec<Subscription> = known.collect();
+        let known: Vec<PushSubscription> = known.collect();
         let stranger = browser(5000, 99);
         assert!(matches!(displaced(&known[5], &known), Ok(None)));
         assert!(matches!(displaced(&stranger, &known[1..]), Ok(None)));
         assert!(matches!(displaced(&stranger, &known), Err(SaveError::Full)));
         assert!(displaced(&browser(5000, 1), &known).unwrap() == Some(&known[PER_USER_MAX]));
-        let later = Subscription {
+        let later = PushSubscription {
             renewed_s: 1001 + UNPROVED_S,
             ..stranger
         };
@@ -248,7 +252,7 @@ pub(super) mod tests {
 
     #[test]
     fn a_user_without_rights_gets_nothing() {
-        let auth = Auth::default();
+        let auth = Authenticator::default();
         let mut of_token = subscription("https://a.example/1", Some("ann"));
         assert!(of_token.current_regions(&auth, 1000).is_some());
         let later_s = 1001 + UNPROVED_S;

@@ -34,13 +34,13 @@ impl Front {
 
 /// Fixes that can follow each other.
 #[derive(Debug, Default)]
-pub(super) struct Part {
+pub(super) struct FixSequence {
     /// Assumed position of the device before these fixes, instead of its last fix.
     pub(super) begins_at: Option<Fix>,
     pub(super) fixes: Vec<Fix>,
 }
 
-impl Part {
+impl FixSequence {
     /// The suppressed state that goes into the log with this part's fixes: `suppressed`, with
     /// `begins_at` as the last position if that is set.
     pub(super) fn pending(&self, suppressed: Option<Suppressed>) -> Option<Suppressed> {
@@ -68,8 +68,8 @@ pub(super) fn part(
     front: &mut Option<Front>,
     fixes: Vec<Fix>,
     known: impl Fn() -> Vec<Fix>,
-) -> (Vec<Part>, Option<Vec<Fix>>) {
-    let mut parts = vec![Part::default()];
+) -> (Vec<FixSequence>, Option<Vec<Fix>>) {
+    let mut parts = vec![FixSequence::default()];
     let mut outliers: Option<Vec<Fix>> = None;
     for fix in fixes {
         let is_far = |from: Front| state.is_outlier(from.ts_ms, from.at, &fix);
@@ -118,7 +118,7 @@ fn add(outliers: &mut Vec<Fix>, fix: &Fix, is_far: impl Fn(Front) -> bool) {
 
 /// Trusts all of the agreeing fixes. The device is assumed to have arrived at the first one just
 /// before its time.
-fn believe(mut agreeing: Vec<Fix>, before: Front) -> Part {
+fn believe(mut agreeing: Vec<Fix>, before: Front) -> FixSequence {
     let first = &agreeing[0];
     let arrived_ms = first.ts_ms - 1;
     let begins_at = if arrived_ms > before.ts_ms {
@@ -126,7 +126,7 @@ fn believe(mut agreeing: Vec<Fix>, before: Front) -> Part {
     } else {
         agreeing.remove(0)
     };
-    Part {
+    FixSequence {
         begins_at: Some(begins_at),
         fixes: agreeing,
     }

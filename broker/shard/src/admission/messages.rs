@@ -6,7 +6,7 @@
 use meridian_geo_engine::{Fix, RejectReason, Status, alarm_id, position_id};
 
 use super::doubts::Front;
-use super::{Arrival, DAY_MS, Fate, Judged, corrected_ms};
+use super::{DAY_MS, FixVerdict, Judged, NewFixes, corrected_ms};
 use crate::convert::status_to_log;
 use crate::log;
 use crate::shard::ShardState;
@@ -42,7 +42,7 @@ impl Heard {
     }
 }
 
-impl Arrival<'_> {
+impl NewFixes<'_> {
     /// Corrects the times of the fixes, and removes those that are no positions. Returns their
     /// results. `before` is the last trusted fix of the device.
     pub(super) fn check(&mut self, state: &ShardState, before: Option<Front>) -> Vec<Judged> {
@@ -56,7 +56,7 @@ impl Arrival<'_> {
         self.fixes.retain_mut(|fix| {
             if let Some(ts_ms) = corrected_ms(fix.ts_ms, before, now_ms) {
                 fix.ts_ms = ts_ms;
-                judged.push(Judged::new(fix, Fate::Corrected));
+                judged.push(Judged::new(fix, FixVerdict::Corrected));
             }
             let reason = if fix.ts_ms > now_ms.saturating_add(max_future_ms) {
                 RejectReason::Future
@@ -65,7 +65,7 @@ impl Arrival<'_> {
             } else {
                 return true;
             };
-            judged.push(Judged::new(fix, Fate::Rejected(reason)));
+            judged.push(Judged::new(fix, FixVerdict::Rejected(reason)));
             statuses.push(Status::of(fix));
             false
         });
@@ -91,7 +91,7 @@ impl Arrival<'_> {
         };
         for fix in self.fixes.iter_mut().filter(|fix| is_impossible(fix)) {
             fix.ts_ms = now_ms - (newest_ms - fix.ts_ms);
-            judged.push(Judged::new(fix, Fate::Clocked));
+            judged.push(Judged::new(fix, FixVerdict::Clocked));
         }
         self.fixes.sort_by_key(|fix| fix.ts_ms);
     }
@@ -116,7 +116,7 @@ impl Arrival<'_> {
                 return true;
             }
             has_to_wait |= is_under_way;
-            judged.push(Judged::new(fix, Fate::Duplicate));
+            judged.push(Judged::new(fix, FixVerdict::Duplicate));
             statuses.push(Status::of(fix));
             false
         });

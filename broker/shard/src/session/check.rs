@@ -4,17 +4,17 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use super::subscriptions::OwnRecords;
-use super::{Session, Sessions, run_of};
-use crate::message::{Kept, expires_ms, message_bytes};
+use super::{StoredSession, StoredSessions, run_of};
+use crate::message::{MessageTotals, expires_ms, message_bytes};
 use crate::node_run::NodeRun;
 
-impl Sessions {
+impl StoredSessions {
     /// Panics if the sessions disagree with what is counted and indexed of them. `epoch`: the
     /// latest epoch of the shard.
     pub(crate) fn check(&self, epoch: u64) {
         let mut timers = BTreeSet::new();
         let mut connected: HashMap<NodeRun, usize> = HashMap::new();
-        let mut kept = Kept::default();
+        let mut kept = MessageTotals::default();
         for (client_id, session) in &self.by_client {
             assert_eq!(*client_id, session.record.client_id);
             session.check(epoch, self.revision);
@@ -39,7 +39,7 @@ impl Sessions {
     }
 }
 
-impl Session {
+impl StoredSession {
     fn check(&self, epoch: u64, revision: u64) {
         let record = &self.record;
         let client_id = &record.client_id;

@@ -9,12 +9,12 @@ use std::ops::Bound;
 
 use prost::Message as _;
 
-use super::{Session, Sessions};
+use super::{StoredSession, StoredSessions};
 use crate::effect::{DropReason, Effect, Reply};
 use crate::epoch::ConnectionEpoch;
 use crate::keys;
 use crate::log;
-use crate::message::{Kept, detach, expires_ms, message_bytes};
+use crate::message::{MessageTotals, detach, expires_ms, message_bytes};
 use crate::store::Writes;
 
 /// Queue limit of a session that ends with its connection: the number of packet identifiers. Only
@@ -53,8 +53,8 @@ pub struct QueueSearch {
     pub devices: BTreeSet<String>,
 }
 
-impl Sessions {
-    /// See [`Session::expired`].
+impl StoredSessions {
+    /// See [`StoredSession::expired`].
     pub(crate) fn expired_of(&mut self, client_id: &str, now_ms: i64) -> Vec<u64> {
         let session = self.by_client.get_mut(client_id);
         session.map_or_else(Vec::new, |session| session.expired(now_ms))
@@ -157,11 +157,11 @@ impl Sessions {
     }
 }
 
-impl Session {
+impl StoredSession {
     /// Number and bytes of the messages in the queue. A QoS 2 message that the client has received
     /// counts with 0 bytes.
-    pub(super) fn kept(&self) -> Kept {
-        Kept {
+    pub(super) fn kept(&self) -> MessageTotals {
+        MessageTotals {
             messages: self.queue.len() as u64,
             bytes: self.queue_bytes,
         }

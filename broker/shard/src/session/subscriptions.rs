@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use prost::Message as _;
 
-use super::{QueueLimits, Session, Sessions};
+use super::{QueueLimits, StoredSession, StoredSessions};
 use crate::effect::{Effect, Reply};
 use crate::keys;
 use crate::log;
@@ -60,7 +60,7 @@ impl OwnRecords {
     }
 }
 
-impl Session {
+impl StoredSession {
     /// All subscriptions, in no particular order.
     pub fn subscriptions(&self) -> impl Iterator<Item = &log::Subscription> {
         let own_records = self.own_records.iter();
@@ -171,7 +171,7 @@ impl Session {
     }
 }
 
-impl Sessions {
+impl StoredSessions {
     /// Whether a subscription that is newer than the state behind `enqueue` may match one of its
     /// events.
     pub(crate) fn newer_sees(&self, enqueue: &log::Enqueue) -> bool {

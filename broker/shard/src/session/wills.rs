@@ -2,13 +2,13 @@
 
 use prost::Message as _;
 
-use super::Sessions;
+use super::StoredSessions;
 use crate::effect::Effect;
 use crate::keys;
 use crate::log;
 use crate::store::Writes;
 
-impl Sessions {
+impl StoredSessions {
     /// The ids of the wills that have not been confirmed.
     pub(crate) fn leaving(&self) -> impl Iterator<Item = log::Once> {
         self.leaving

@@ -5,7 +5,7 @@
 //! out of date. Within one shard, only the device's region changes. The retained position moves
 //! with the device.
 
-use meridian_geo_engine::{Destination, Residence};
+use meridian_geo_engine::{HandoverTarget, Residence};
 use meridian_proto::v1;
 
 use super::fixes::delete_pages;
@@ -59,7 +59,7 @@ impl ShardState {
         writes: &mut dyn Writes,
     ) -> Reply {
         let log::ReleaseDevice { device, moves, .. } = release;
-        let to = Destination {
+        let to = HandoverTarget {
             shard: &release.to,
             region: &release.region,
             erasures: release.erasures,

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use meridian_geo_engine::{Fence, FenceChange, FenceName};
+use meridian_geo_engine::{Fence, FenceName, PendingFenceChange};
 use meridian_proto::v1;
 
 use super::ShardState;
@@ -17,7 +17,7 @@ use crate::store::Writes;
 /// Limit of deleted fences that keep their names for alerts. Beyond it, alerts carry only the id.
 const GONE_MAX: usize = 1000;
 
-pub(super) fn from_log(change: &log::FenceChange) -> FenceChange {
+pub(super) fn from_log(change: &log::FenceChange) -> PendingFenceChange {
     let name = |gone: &v1::FenceRef| {
         let id: Arc<str> = gone.id.as_str().into();
         let name = FenceName {
@@ -27,7 +27,7 @@ pub(super) fn from_log(change: &log::FenceChange) -> FenceChange {
         };
         (id, name)
     };
-    FenceChange {
+    PendingFenceChange {
         gone: change.gone.iter().map(name).collect(),
     }
 }

@@ -3,8 +3,8 @@
 //! `log ─► **fixes** ─► positions and alerts ─► event log`.
 
 use meridian_geo_engine::{
-    AlertFacts, Class, Coordinate, Fix, Observation, Remark, Report, Residence, Suppressed,
-    device_name,
+    AlertFacts, Class, Coordinate, Fix, ForwardedPosition, Observation, Remark, Residence,
+    Suppressed, device_name,
 };
 use meridian_proto::v1;
 
@@ -18,7 +18,7 @@ use crate::log::{self, command::Body, event};
 use crate::store::Writes;
 
 /// The message that fixes came with.
-struct Published<'a> {
+struct SourceMessage<'a> {
     /// The key of the device.
     key: &'a str,
     region: &'a str,
@@ -65,7 +65,7 @@ impl ShardState {
         // The device sends a large message again as a whole, though parts of it are here.
         let is_known = part.is_some_and(|part| self.engine.has_received(&key, part));
         if !is_known {
-            let publish = Published {
+            let publish = SourceMessage {
                 key: &key,
                 region: &fixes.region,
                 resend: fixes.resend,
@@ -110,7 +110,7 @@ impl ShardState {
     /// merged with the first fix.
     fn observe(
         &mut self,
-        publish: &Published<'_>,
+        publish: &SourceMessage<'_>,
         fixes: &[log::Fix],
         pending: &mut Option<Suppressed>,
         writes: &mut dyn Writes,
@@ -131,13 +131,13 @@ impl ShardState {
 
     fn observed(
         &mut self,
-        publish: &Published<'_>,
+        publish: &SourceMessage<'_>,
         fix: &Fix,
         observation: Observation,
         writes: &mut dyn Writes,
         effects: &mut Vec<Effect>,
     ) {
-        let Published {
+        let SourceMessage {
             key,
             region,
             received_ms,
@@ -175,9 +175,9 @@ impl ShardState {
 
     fn report(
         &mut self,
-        publish: &Published<'_>,
+        publish: &SourceMessage<'_>,
         fix: &Fix,
-        report: Report,
+        report: ForwardedPosition,
         writes: &mut dyn Writes,
         effects: &mut Vec<Effect>,
     ) {
@@ -198,12 +198,12 @@ impl ShardState {
     /// Applies what a message says beside positions.
     fn hear(
         &mut self,
-        publish: &Published<'_>,
+        publish: &SourceMessage<'_>,
         statuses: &[log::Status],
         writes: &mut dyn Writes,
         effects: &mut Vec<Effect>,
     ) {
-        let Published { key, region, .. } = *publish;
+        let SourceMessage { key, region, .. } = *publish;
         for status in statuses {
             let heard = status_from_log(status);
             let remark = self
@@ -216,7 +216,7 @@ impl ShardState {
     /// Appends the events about a message that is no new position.
     fn remarked(
         &mut self,
-        publish: &Published<'_>,
+        publish: &SourceMessage<'_>,
         remark: Option<Remark>,
         writes: &mut dyn Writes,
         effects: &mut Vec<Effect>,
@@ -254,7 +254,7 @@ impl ShardState {
         region: &str,
         fix: &Fix,
         received_ms: i64,
-        report: Report,
+        report: ForwardedPosition,
     ) -> v1::EnrichedPosition {
         v1::EnrichedPosition {
             position: Some(position_from_fix(fix)),

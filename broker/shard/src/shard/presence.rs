@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use meridian_geo_engine::{Absence, Carrier, Elapsed, PresenceRules, device_name};
+use meridian_geo_engine::{Absence, Elapsed, FixConnection, PresenceRules, device_name};
 use meridian_proto::{NodeId, v1};
 
 use super::ShardState;
@@ -39,7 +39,7 @@ impl ShardState {
         (after, max): (&str, usize),
         lost: impl Fn(NodeRun) -> bool,
     ) -> (Vec<log::DevicesLeft>, Option<String>) {
-        let is_lost = |carrier: &&Carrier| {
+        let is_lost = |carrier: &&FixConnection| {
             let (node, boot) = carrier.run();
             lost(NodeRun {
                 node: NodeId(node),
@@ -47,7 +47,7 @@ impl ShardState {
             })
         };
         let names = self.positions().names_after(after, max);
-        let mut devices: BTreeMap<Carrier, Vec<String>> = BTreeMap::new();
+        let mut devices: BTreeMap<FixConnection, Vec<String>> = BTreeMap::new();
         for name in &names {
             let carriers = self.engine.carriers(name).iter();
             for carrier in carriers.filter(is_lost) {
@@ -184,7 +184,7 @@ pub(super) fn rules(settings: &log::Settings) -> PresenceRules {
     }
 }
 
-fn to_log(carrier: Carrier) -> log::Carrier {
+fn to_log(carrier: FixConnection) -> log::Carrier {
     log::Carrier {
         node: carrier.node,
         boot: carrier.boot,
@@ -192,8 +192,8 @@ fn to_log(carrier: Carrier) -> log::Carrier {
     }
 }
 
-fn from_log(carrier: &log::Carrier) -> Carrier {
-    Carrier {
+fn from_log(carrier: &log::Carrier) -> FixConnection {
+    FixConnection {
         node: carrier.node,
         boot: carrier.boot,
         connection: carrier.connection,

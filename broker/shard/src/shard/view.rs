@@ -3,10 +3,10 @@
 use std::ops::ControlFlow;
 
 use meridian_geo_engine::{
-    Area, Coordinate, DeviceView, Fix, Page, PositionCache, Residence, Status, Verdict,
+    Area, AreaPage, Coordinate, DeviceView, Fix, PositionCache, Residence, Status, Verdict,
 };
 use meridian_mqtt::topic::{TopicFilter, TopicName};
-use meridian_mqtt::topic_map::Cursor;
+use meridian_mqtt::topic_map::ScanCursor;
 use meridian_proto::v1;
 
 use super::ShardState;
@@ -14,10 +14,10 @@ use crate::epoch::SessionEpoch;
 use crate::fences::FenceStore;
 use crate::keys;
 use crate::log;
-use crate::message::Kept;
+use crate::message::MessageTotals;
 use crate::node_run::NodeRun;
 use crate::offset::Offset;
-use crate::session::Session;
+use crate::session::StoredSession;
 use crate::store::Reads;
 
 impl ShardState {
@@ -227,7 +227,7 @@ impl ShardState {
     }
 
     /// The sessions with this home shard.
-    pub fn sessions(&self) -> impl Iterator<Item = &Session> {
+    pub fn sessions(&self) -> impl Iterator<Item = &StoredSession> {
         self.sessions.iter()
     }
 
@@ -238,7 +238,7 @@ impl ShardState {
 
     /// One session.
     #[must_use]
-    pub fn session(&self, client_id: &str) -> Option<&Session> {
+    pub fn session(&self, client_id: &str) -> Option<&StoredSession> {
         self.sessions.get(client_id)
     }
 
@@ -297,11 +297,11 @@ impl ShardState {
     pub fn scan_retained(
         &self,
         filter: &TopicFilter,
-        from: (Option<Cursor>, usize),
+        from: (Option<ScanCursor>, usize),
         below: Offset,
         now_ms: i64,
         visit: impl FnMut(&TopicName, &log::Retained) -> ControlFlow<()>,
-    ) -> Option<Cursor> {
+    ) -> Option<ScanCursor> {
         self.retained.scan(filter, from, below.0, now_ms, visit)
     }
 
@@ -333,7 +333,7 @@ impl ShardState {
 
     /// Number and bytes of the retained messages and of the messages in the sessions' queues.
     #[must_use]
-    pub fn kept(&self) -> Kept {
+    pub fn kept(&self) -> MessageTotals {
         self.retained.kept() + self.sessions.kept()
     }
 
@@ -352,9 +352,15 @@ impl ShardState {
     /// Devices inside fence `id` now, from the first name after `after`; see
     /// [`PositionCache::page`].
     #[must_use]
-    pub fn positions_in_fence(&self, id: &str, after: &str, limit: usize, visits: usize) -> Page {
+    pub fn positions_in_fence(
+        &self,
+        id: &str,
+        after: &str,
+        limit: usize,
+        visits: usize,
+    ) -> AreaPage {
         let Some((_, fence)) = self.fences.get(id) else {
-            return Page::default();
+            return AreaPage::default();
         };
         let area = Area::Fence(fence);
         self.engine.positions().page(area, after, limit, visits)

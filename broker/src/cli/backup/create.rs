@@ -13,14 +13,16 @@ use tokio::sync::mpsc;
 
 use super::CreateArgs;
 use super::owner::{give, other_owner};
-use crate::cli::Outcome;
+use crate::cli::CommandResult;
 use crate::cli::api::ApiArgs;
 use crate::cli::progress::with_progress;
 use crate::cli::serve::private_files;
 use crate::cli::terminal::{counted, printable};
-use meridian_node::backup::{Archive, CHUNKS, Created, Creation, FRAMES_MAX, Frame, Place};
+use meridian_node::backup::{
+    Archive, ArchiveLocation, CHUNKS, Created, Creation, FRAMES_MAX, Frame,
+};
 
-pub(super) fn run(args: &CreateArgs) -> Outcome {
+pub(super) fn run(args: &CreateArgs) -> CommandResult {
     private_files();
     let runtime = crate::cli::runtime()?;
     if args.temp.is_some() {
@@ -28,8 +30,8 @@ pub(super) fn run(args: &CreateArgs) -> Outcome {
     }
     let place = args.place.find()?;
     let folder = match &place.place {
-        Place::Disk(folder) => Some(folder.as_path()),
-        Place::Bucket(_) => None,
+        ArchiveLocation::Disk(folder) => Some(folder.as_path()),
+        ArchiveLocation::Bucket(_) => None,
     };
     if let Some(folder) = folder {
         make_private(folder)?;
@@ -132,7 +134,7 @@ fn receive(api: &ApiArgs, frames: &mpsc::Sender<Result<Frame, String>>, received
 }
 
 /// Creates a folder that other users cannot read.
-fn make_private(path: &Path) -> Outcome {
+fn make_private(path: &Path) -> CommandResult {
     let mut builder = DirBuilder::new();
     let created = builder.recursive(true).mode(0o700).create(path);
     created.map_err(|error| match error.kind() {

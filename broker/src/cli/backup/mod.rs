@@ -17,12 +17,14 @@ use serde_json::{Value, json};
 
 use self::place::{BackupArgs, PlaceArgs};
 use self::restore::RestoreArgs;
-use super::Outcome;
+use super::CommandResult;
 use super::api::{ApiArgs, table};
 use super::progress::with_progress;
 use super::terminal::{counted, printable};
 use meridian_config::units;
-use meridian_node::backup::{Archive, KEEP_MIN, Manifest, Plan, Rules, prune, time_text};
+use meridian_node::backup::{
+    Archive, KEEP_AGE_MIN, Manifest, Plan, RetentionRules, prune, time_text,
+};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum BackupCommand {
@@ -81,10 +83,10 @@ pub(super) struct CreateArgs {
 
 fn retention(text: &str) -> Result<Duration, String> {
     let longest = Duration::from_secs(3650 * 86_400);
-    units::DURATION.within(text, &(KEEP_MIN..=longest))
+    units::DURATION.within(text, &(KEEP_AGE_MIN..=longest))
 }
 
-pub(super) fn run(command: &BackupCommand) -> Outcome {
+pub(super) fn run(command: &BackupCommand) -> CommandResult {
     match command {
         BackupCommand::Create(args) => create::run(args),
         BackupCommand::List { place, json } => list(place, *json),
@@ -95,7 +97,7 @@ pub(super) fn run(command: &BackupCommand) -> Outcome {
             cluster,
         } => {
             let (keep, cluster) = (*keep, cluster.as_deref());
-            delete_old(place, Rules { keep, cluster })
+            delete_old(place, RetentionRules { keep, cluster })
         }
         BackupCommand::Schedule { api } => schedule::show(api),
         BackupCommand::Restore(args) => restore::run(args),
@@ -113,7 +115,7 @@ fn described(name: &str, manifest: &Manifest) -> Value {
     })
 }
 
-fn list(place: &PlaceArgs, json: bool) -> Outcome {
+fn list(place: &PlaceArgs, json: bool) -> CommandResult {
     let archive = place.open()?;
     let listed = super::runtime()?.block_on(archive.list())?;
     let rows = listed.backups.iter().map(|(name, manifest)| {
@@ -163,7 +165,7 @@ fn while_reading<T>(
     with_progress(state, act)
 }
 
-fn verify(args: &BackupArgs) -> Outcome {
+fn verify(args: &BackupArgs) -> CommandResult {
     let (archive, name) = args.open()?;
     let runtime = super::runtime()?;
     let (name, manifest) = runtime.block_on(archive.find(name))?;
@@ -204,7 +206,7 @@ fn verify(args: &BackupArgs) -> Outcome {
     }
 }
 
-fn delete_old(place: &PlaceArgs, rules: Rules<'_>) -> Outcome {
+fn delete_old(place: &PlaceArgs, rules: RetentionRules<'_>) -> CommandResult {
     let archive = place.open()?;
     let pruned = super::runtime()?.block_on(prune(&archive, SystemTime::now(), rules))?;
     if let Some(id) = rules.cluster

@@ -14,7 +14,7 @@ use rustix::io::Errno;
 use rustix::path::Arg;
 use rustix::process::geteuid;
 
-use crate::cli::Outcome;
+use crate::cli::CommandResult;
 
 /// The owner of `folder`, if root works for another user there.
 pub(super) fn other_owner(folder: &Path) -> Option<Metadata> {
@@ -23,7 +23,7 @@ pub(super) fn other_owner(folder: &Path) -> Option<Metadata> {
 }
 
 /// Gives `path` to `owner`, and so everything below it that belongs to root.
-pub(super) fn give(path: &Path, owner: &Metadata) -> Outcome {
+pub(super) fn give(path: &Path, owner: &Metadata) -> CommandResult {
     give_in(CWD, path, owner).map_err(|error| {
         format!(
             "{path}: could not give the files of root to user {uid}: {error}; run chown -R {uid} {path}",

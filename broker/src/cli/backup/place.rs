@@ -6,11 +6,11 @@
 use std::path::{Path, PathBuf};
 
 use clap::{ArgGroup, Args};
-use meridian_settings::Reader;
+use meridian_settings::SettingsReader;
 use meridian_sinks::objects::{BucketKeys, BucketOptions};
 
 use meridian_config::{environment, read_backup_path, read_bucket_keys};
-use meridian_node::backup::{Archive, Cipher, Place};
+use meridian_node::backup::{Archive, ArchiveLocation, Cipher};
 
 /// The folder of all backups.
 #[derive(Debug, Default, Args)]
@@ -64,7 +64,7 @@ pub(in crate::cli) struct BackupArgs {
 
 /// A folder with backups, and the file of their key.
 pub(super) struct BackupFolder {
-    pub(super) place: Place,
+    pub(super) place: ArchiveLocation,
     key_file: Option<PathBuf>,
 }
 
@@ -139,9 +139,9 @@ impl PlaceArgs {
         })
     }
 
-    fn place(&self, folder: PathBuf, configured: BucketKeys) -> Result<Place, String> {
+    fn place(&self, folder: PathBuf, configured: BucketKeys) -> Result<ArchiveLocation, String> {
         let Some(path) = folder.to_str().filter(|path| path.starts_with("s3://")) else {
-            return Ok(Place::Disk(folder));
+            return Ok(ArchiveLocation::Disk(folder));
         };
         let keys = self.with_credentials(configured);
         let options = BucketOptions::new(BucketKeys {
@@ -160,7 +160,7 @@ impl PlaceArgs {
             "session_token" => format!("the session token {what}"),
             _ => format!("--{} {what}", key.replace('_', "-")),
         })?;
-        Ok(Place::Bucket(Box::new(options)))
+        Ok(ArchiveLocation::Bucket(Box::new(options)))
     }
 
     /// Replaces the access key if the arguments have one: its id belongs to its secret and to its
@@ -234,13 +234,13 @@ fn without_links(path: &Path) -> PathBuf {
 
 /// Reads a configuration without checking it as a whole: the files that it names may be missing
 /// until a backup is restored.
-pub(super) fn read_config(file: Option<&Path>) -> Result<Reader, String> {
+pub(super) fn read_config(file: Option<&Path>) -> Result<SettingsReader, String> {
     let Some(file) = file else {
-        return Reader::parse("", environment()?).map_err(|mistake| mistake.to_string());
+        return SettingsReader::parse("", environment()?).map_err(|mistake| mistake.to_string());
     };
     let named = |error: &dyn std::fmt::Display| format!("{}: {error}", file.display());
     let text = std::fs::read_to_string(file).map_err(|error| named(&error))?;
-    let reader = Reader::parse(&text, environment()?).map_err(|mistake| named(&mistake))?;
+    let reader = SettingsReader::parse(&text, environment()?).map_err(|mistake| named(&mistake))?;
     Ok(reader.in_folder(file.parent().unwrap_or(Path::new(""))))
 }
 

@@ -21,17 +21,17 @@ use tokio::runtime::Runtime;
 use super::later::LaterArgs;
 use super::owner::{give, other_owner};
 use super::place::{BackupArgs, read_config};
-use crate::cli::Outcome;
-use crate::cli::new_cluster::{Force, Known};
+use crate::cli::CommandResult;
+use crate::cli::new_cluster::{Force, KnownNodes};
 use crate::cli::recovery::refuse_other_user;
 use crate::cli::serve::private_files;
 use crate::cli::terminal::printable;
 use meridian_base::clock::wall_ms;
 use meridian_cluster::{Beginning, adopt_identity};
 use meridian_config::{Config, environment};
-use meridian_core::shards::{Store, Stored};
+use meridian_core::shards::{StateSource, Store};
 use meridian_node::backup::{
-    Archive, Chosen, Content, CopyError, META, StoredFile, ancestry_entry, choose, time_text,
+    Archive, Chosen, CopyError, FileContent, META, StoredFile, ancestry_entry, choose, time_text,
 };
 
 #[derive(Debug, Args)]
@@ -67,7 +67,7 @@ impl RestoreArgs {
     }
 }
 
-pub(super) fn run(args: &RestoreArgs) -> Outcome {
+pub(super) fn run(args: &RestoreArgs) -> CommandResult {
     private_files();
     let config = args.backup.place.config.as_deref();
     let runtime = crate::cli::runtime()?;
@@ -79,7 +79,12 @@ pub(super) fn run(args: &RestoreArgs) -> Outcome {
     let config = Config::load(config, environment()?).map_err(|error| error.to_string())?;
     // The nodes are asked again at the end, but an operator should not wait so long for a refusal.
     if !args.force.force {
-        (args.force).ask_nodes(&runtime, &config, Known::default(), Beginning::WithoutLog)?;
+        (args.force).ask_nodes(
+            &runtime,
+            &config,
+            KnownNodes::default(),
+            Beginning::WithoutLog,
+        )?;
     }
     let (id, node, reached_ms) = super::while_reading("restoring", (&archive, manifest), || {
         fill(&runtime, (&archive, &chosen), args, &config)
@@ -149,7 +154,7 @@ fn fill(
     })?;
     let mut groups = BTreeSet::new();
     for file in &manifest.files {
-        let Content::Group(group) = &file.content else {
+        let FileContent::Group(group) = &file.content else {
             continue;
         };
         let path = data_dir.join("restored-file");
@@ -181,14 +186,14 @@ fn begin_cluster(
     force: &Force,
     config: &Config,
 ) -> Result<(ClusterId, NodeId), String> {
-    let meta = MetaState::restore(&Stored(&storage.reader(META)), FenceCatalog::default());
-    let known = Known {
+    let meta = MetaState::restore(&StateSource(&storage.reader(META)), FenceCatalog::default());
+    let known = KnownNodes {
         possible: meta
             .nodes()
             .values()
             .map(|node| node.address.clone())
             .collect(),
-        ..Known::default()
+        ..KnownNodes::default()
     };
     let replacement = force.ask_nodes(runtime, config, known, Beginning::WithoutLog)?;
     let configured = config.node.id;
@@ -219,7 +224,7 @@ fn copy(
     (archive, chosen): (&Archive, &Chosen),
     file: &StoredFile,
     out: &mut File,
-) -> Outcome {
+) -> CommandResult {
     let copied = runtime.block_on(archive.copy(file, out));
     copied.map_err(|error| match error {
         CopyError::Damaged(damage) => {
@@ -235,7 +240,7 @@ fn fit_together(restoration: &Restoration, groups: &BTreeSet<String>) -> std::io
     let mut ends = BTreeMap::new();
     for group in groups.iter().filter(|group| **group != META) {
         let reader = restoration.storage().reader(group);
-        for (source, taken) in taken_events(&Stored(&reader)) {
+        for (source, taken) in taken_events(&StateSource(&reader)) {
             let end = ends.entry(source).or_insert(taken);
             *end = taken.max(*end);
         }
@@ -244,7 +249,7 @@ fn fit_together(restoration: &Restoration, groups: &BTreeSet<String>) -> std::io
         // A removed shard has no further events.
         if groups.contains(&source) {
             restoration.amend(&source, |reader, writes| {
-                extend_events(&Stored(reader), end, &mut Store(writes));
+                extend_events(&StateSource(reader), end, &mut Store(writes));
             })?;
         }
     }
@@ -316,7 +321,7 @@ impl AuthFiles {
         runtime: &Runtime,
         (archive, chosen): (&Archive, &Chosen),
         config: Option<&Path>,
-    ) -> Outcome {
+    ) -> CommandResult {
         for (content, path) in auth_paths(config)? {
             let mut files = chosen.manifest.files.iter();
             let Some(file) = files.find(|file| file.content == content) else {
@@ -359,11 +364,11 @@ fn unfinished(path: &Path) -> PathBuf {
 }
 
 /// The files of users and access rules that a configuration names.
-fn auth_paths(config: Option<&Path>) -> Result<Vec<(Content, PathBuf)>, String> {
+fn auth_paths(config: Option<&Path>) -> Result<Vec<(FileContent, PathBuf)>, String> {
     let mut reader = read_config(config)?;
     let keys = [
-        (Content::Users, "auth.users_file"),
-        (Content::Rules, "auth.acl_file"),
+        (FileContent::Users, "auth.users_file"),
+        (FileContent::Rules, "auth.acl_file"),
     ];
     let paths = keys
         .into_iter()

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::cli::Outcome;
+use crate::cli::CommandResult;
 use crate::cli::api::{ApiArgs, display};
 
-pub(super) fn show(api: &ApiArgs) -> Outcome {
+pub(super) fn show(api: &ApiArgs) -> CommandResult {
     let answer = api.get("/api/v1/backup")?;
     if api.json {
         print_stdout!("{answer}");

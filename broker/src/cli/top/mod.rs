@@ -12,7 +12,7 @@ use clap::Args;
 use tokio::runtime::Runtime;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::Outcome;
+use super::CommandResult;
 use super::api::ApiArgs;
 use frame::frame;
 use reading::Reading;
@@ -36,7 +36,7 @@ pub(super) struct TopArgs {
     api: ApiArgs,
 }
 
-pub(super) fn run(args: &TopArgs) -> Outcome {
+pub(super) fn run(args: &TopArgs) -> CommandResult {
     let interval = Duration::from_secs(args.interval);
     let mut before = Reading::read(&args.api)?;
     if args.api.json {
@@ -93,7 +93,7 @@ impl Screen {
     }
 
     /// Shows the lines for `interval`, and again after a change of the terminal's size.
-    fn show(&self, lines: &[String], interval: Duration) -> Outcome {
+    fn show(&self, lines: &[String], interval: Duration) -> CommandResult {
         let until = Instant::now() + interval;
         let mut shown = None;
         while Instant::now() < until {
@@ -123,7 +123,7 @@ fn leave() {
     std::process::exit(0)
 }
 
-fn write(text: &str) -> Outcome {
+fn write(text: &str) -> CommandResult {
     let mut out = stdout().lock();
     out.write_all(text.as_bytes())
         .and_then(|()| out.flush())

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use meridian_geo_engine::{Coordinate, Fix, Residence, Status};
 use meridian_mqtt::topic::TopicName;
 use meridian_shard::log::{self, command::Body};
-use meridian_shard::{Admission, Arrival, ShardState, device_key};
+use meridian_shard::{Admission, NewFixes, ShardState, device_key};
 
 use super::START_MS;
 use crate::topic_text;
@@ -466,7 +466,7 @@ impl Leader<'_> {
         let resend = bool::arbitrary(input)?;
         let name = maybe(input, once)?;
         let key = device_key(&region, &device, self.state.settings().devices_by_region);
-        let arrival = Arrival {
+        let arrival = NewFixes {
             device: &key,
             region: &region,
             fixes,

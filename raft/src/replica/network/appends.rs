@@ -14,7 +14,7 @@ use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendRe
 
 use super::MemberClient;
 use crate::codec::{Id, Types};
-use crate::transport::{Answer, Link};
+use crate::transport::{Link, PendingAnswer};
 
 /// Maximum of unanswered append messages to one follower of one group.
 const APPENDS_INFLIGHT_MAX: usize = 32;
@@ -22,11 +22,11 @@ const APPENDS_INFLIGHT_MAX: usize = 32;
 const APPENDS_INFLIGHT_BYTES_MAX: usize = 16 << 20;
 /// Timeout of an append, after which it is sent again. The transport detects a dead follower
 /// earlier.
-const APPEND_MAX: Duration = Duration::from_secs(5);
+const APPEND_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// An append without an answer so far.
 struct Inflight {
-    answer: Answer,
+    answer: PendingAnswer,
     vote: VoteOf<Types>,
     previous: Option<Id>,
     last: Option<Id>,
@@ -68,7 +68,7 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Appends<'_, S> {
             let request = match (&mut self.input, self.inflight.front_mut()) {
                 (Some(input), None) => input.next().await,
                 (Some(input), Some(first)) if room => {
-                    let answered = self.member.appended(&mut first.answer, APPEND_MAX);
+                    let answered = self.member.appended(&mut first.answer, APPEND_TIMEOUT);
                     tokio::select! {
                         biased;
                         answered = answered => return Some(self.settle(answered)),
@@ -76,7 +76,10 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Appends<'_, S> {
                     }
                 }
                 (_, Some(first)) => {
-                    let answered = self.member.appended(&mut first.answer, APPEND_MAX).await;
+                    let answered = self
+                        .member
+                        .appended(&mut first.answer, APPEND_TIMEOUT)
+                        .await;
                     return Some(self.settle(answered));
                 }
                 (None, None) => return None,

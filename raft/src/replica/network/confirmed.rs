@@ -12,10 +12,10 @@ use crate::codec::{Id, Types};
 use crate::replica::machine::read_applied;
 
 /// By member. Shared by all clients of the group's members.
-pub(super) type AllConfirmed = Arc<Mutex<BTreeMap<u64, Confirmed>>>;
+pub(super) type AllConfirmed = Arc<Mutex<BTreeMap<u64, ConfirmedLogEnd>>>;
 
 /// The end of a member's log, as the member has confirmed it to one leader.
-pub(super) struct Confirmed {
+pub(super) struct ConfirmedLogEnd {
     to: VoteOf<Types>,
     last: u64,
     /// The member has since lacked a confirmed entry.
@@ -40,7 +40,8 @@ impl MemberClient {
             return false;
         }
         let last = confirmed.last;
-        let is_refuted = |confirmed: &Confirmed| confirmed.is_refuted && confirmed.to == *vote;
+        let is_refuted =
+            |confirmed: &ConfirmedLogEnd| confirmed.is_refuted && confirmed.to == *vote;
         let refuted = all.iter().filter(|(_, confirmed)| is_refuted(confirmed));
         let refuted: BTreeSet<u64> = refuted.map(|(node, _)| *node).collect();
         if self.has_majority_without(&refuted) {
@@ -83,7 +84,7 @@ impl MemberClient {
     pub(super) fn record_confirmed(&self, last: &Id, vote: &VoteOf<Types>) {
         let mut all = self.confirmed.lock();
         let before = all.get(&self.target).filter(|before| before.to == *vote);
-        let confirmed = Confirmed {
+        let confirmed = ConfirmedLogEnd {
             to: *vote,
             last: before.map_or(0, |before| before.last).max(last.index()),
             is_refuted: before.is_some_and(|before| before.is_refuted),

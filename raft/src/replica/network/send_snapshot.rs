@@ -15,14 +15,14 @@ use super::MemberClient;
 use crate::codec::{self, Types};
 use crate::random::random;
 use crate::replica::snapshot::{self, Piece};
-use crate::transport::{Answer, Lane};
+use crate::transport::{Lane, PendingAnswer};
 
 /// Maximum of unanswered snapshot chunks.
 const CHUNKS_INFLIGHT_MAX: usize = 4;
 /// Timeout of a follower that writes a chunk.
-const CHUNK_MAX: Duration = Duration::from_secs(60);
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout of a follower that installs a whole snapshot.
-const INSTALL_MAX: Duration = Duration::from_secs(30 * 60);
+const INSTALL_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 impl MemberClient {
     /// Sends the current state. At most [`CHUNKS_INFLIGHT_MAX`] chunks are unanswered at a time.
@@ -72,7 +72,7 @@ impl MemberClient {
             }
             inflight.push_back(self.request_in(Lane::Application, &link, body)?);
             if last && let Some(mut end) = inflight.pop_front() {
-                return match self.answer(&mut end, INSTALL_MAX).await? {
+                return match self.answer(&mut end, INSTALL_TIMEOUT).await? {
                     v1::group_response::Body::SnapshotInstalled(vote) => {
                         Ok(SnapshotResponse::new(codec::vote_from_disk(&vote)))
                     }
@@ -86,11 +86,14 @@ impl MemberClient {
         }
     }
 
-    async fn chunk_taken(&self, inflight: &mut VecDeque<Answer>) -> Result<(), RPCError<Types>> {
+    async fn chunk_taken(
+        &self,
+        inflight: &mut VecDeque<PendingAnswer>,
+    ) -> Result<(), RPCError<Types>> {
         let Some(mut first) = inflight.pop_front() else {
             return Ok(());
         };
-        match self.answer(&mut first, CHUNK_MAX).await? {
+        match self.answer(&mut first, CHUNK_TIMEOUT).await? {
             v1::group_response::Body::SnapshotReady(_) => Ok(()),
             _ => Err(self.unreachable("unexpected answer")),
         }

@@ -80,7 +80,7 @@ impl<W: Write> Encoder<W> {
 }
 
 /// A snapshot in transfer from another node.
-pub(crate) struct Incoming {
+pub(crate) struct IncomingSnapshot {
     /// The id that the sender gave to the snapshot.
     pub(crate) snapshot: u64,
     pub(crate) applied: v1::Applied,
@@ -92,7 +92,7 @@ pub(crate) struct Incoming {
     chunks: u64,
 }
 
-impl Incoming {
+impl IncomingSnapshot {
     pub(crate) fn create(store: &Path, group: &str, begin: v1::SnapshotBegin) -> io::Result<Self> {
         let invalid = || io::Error::new(io::ErrorKind::InvalidData, "the snapshot has no header");
         let applied = begin.applied.ok_or_else(invalid)?;
@@ -103,7 +103,7 @@ impl Incoming {
         let path = folder.join(name);
         let file = BufWriter::with_capacity(CHUNK_BYTES, File::create(&path)?);
         let received = Received { path, kept: false };
-        Ok(Incoming {
+        Ok(IncomingSnapshot {
             snapshot: begin.snapshot,
             file: Encoder::begin(file, &applied)?,
             applied,
@@ -177,15 +177,15 @@ impl ExportCheck {
 
 /// Reads a file: the header, then the rows of each chunk. Memory grows with the bytes read, never
 /// with an announced length.
-pub(super) struct Reader {
+pub(super) struct SnapshotReader {
     file: BufReader<File>,
     read: crc32fast::Hasher,
     path: PathBuf,
 }
 
-impl Reader {
+impl SnapshotReader {
     pub(super) fn open(path: &Path) -> io::Result<(Self, v1::Applied)> {
-        let mut reader = Reader {
+        let mut reader = SnapshotReader {
             file: BufReader::with_capacity(CHUNK_BYTES, File::open(path)?),
             read: crc32fast::Hasher::new(),
             path: path.to_owned(),
@@ -252,7 +252,7 @@ impl Reader {
 
 /// Reads a whole file to verify it before it is used.
 pub(crate) fn verify(path: &Path) -> io::Result<v1::Applied> {
-    let (mut reader, applied) = Reader::open(path)?;
+    let (mut reader, applied) = SnapshotReader::open(path)?;
     while reader.next()?.is_some() {}
     Ok(applied)
 }
@@ -271,7 +271,7 @@ mod tests {
                 ..v1::Applied::default()
             }),
         };
-        let mut incoming = Incoming::create(folder, "a/b", begin).expect("created");
+        let mut incoming = IncomingSnapshot::create(folder, "a/b", begin).expect("created");
         let mut checksum = crc32fast::Hasher::new();
         let mut count = 0;
         for (number, rows) in (0..).zip(chunks) {

@@ -16,12 +16,12 @@ use prost::Message as _;
 use rocksdb::{Snapshot, WriteBatch, WriteOptions};
 
 use super::Received;
-use super::file::{self, Reader, incoming_folder};
+use super::file::{self, SnapshotReader, incoming_folder};
 use crate::attachment::Attachment;
 use crate::database::keys::installation_mark;
 use crate::database::keys::{ATTACHED, applied_key, prefix, prefix_end};
-use crate::database::writer::Change;
-use crate::database::{Column, STATE_COLUMNS};
+use crate::database::writer::ColumnChange;
+use crate::database::{Family, STATE_COLUMNS};
 use crate::storage::Storage;
 
 /// Bytes of the new state that RocksDB may keep in memory before it writes tables.
@@ -34,7 +34,7 @@ pub(crate) fn is_installing(
     group: &str,
 ) -> io::Result<bool> {
     let marked = snapshot.get_cf(
-        &storage.inner.column(Column::Meta),
+        &storage.inner.column(Family::Meta),
         installation_mark(group),
     );
     Ok(marked.map_err(io::Error::other)?.is_some())
@@ -55,8 +55,8 @@ pub(crate) fn install(
         .as_bytes()
         .to_vec();
     received.kept = true;
-    storage.write_blocking(vec![Change::Put(
-        Column::Meta,
+    storage.write_blocking(vec![ColumnChange::Put(
+        Family::Meta,
         installation_mark(group),
         name,
     )])?;
@@ -70,7 +70,7 @@ pub(crate) fn finish_interrupted(storage: &Storage, group: &str) -> io::Result<(
         .inner
         .db
         .get_cf(
-            &storage.inner.column(Column::Meta),
+            &storage.inner.column(Family::Meta),
             installation_mark(group),
         )
         .map_err(io::Error::other)?;
@@ -119,7 +119,10 @@ pub(crate) fn remove_files(storage: &Storage, group: &str) -> io::Result<()> {
 /// Installs a file that was verified and that the store has recorded.
 fn replace(storage: &Storage, group: &str, path: &Path) -> io::Result<v1::Applied> {
     let applied = load(storage, group, path)?;
-    storage.write_blocking(vec![Change::Delete(Column::Meta, installation_mark(group))])?;
+    storage.write_blocking(vec![ColumnChange::Delete(
+        Family::Meta,
+        installation_mark(group),
+    )])?;
     // If the removal fails, the file is removed when the group is opened the next time.
     let _stays = std::fs::remove_file(path);
     Ok(applied)
@@ -139,7 +142,7 @@ pub(crate) fn load(storage: &Storage, group: &str, path: &Path) -> io::Result<v1
         .db
         .write_opt(batch, &unlogged)
         .map_err(io::Error::other)?;
-    let (mut reader, applied) = Reader::open(path)?;
+    let (mut reader, applied) = SnapshotReader::open(path)?;
     let mut unflushed = 0;
     while let Some(rows) = reader.next()? {
         let (mut batch, mut held) = (WriteBatch::default(), Vec::new());
@@ -147,7 +150,7 @@ pub(crate) fn load(storage: &Storage, group: &str, path: &Path) -> io::Result<v1
             unflushed += row.key.len() + row.value.len();
             let column = STATE_COLUMNS[row.column as usize];
             let key = [&own[..], &row.key].concat();
-            if column == Column::State && row.key.first() == Some(&ATTACHED) {
+            if column == Family::State && row.key.first() == Some(&ATTACHED) {
                 held.push((key.clone(), Arc::new(take_attachment(&mut row.value)?)));
             }
             batch.put_cf(&inner.column(column), key, &row.value);
@@ -162,7 +165,7 @@ pub(crate) fn load(storage: &Storage, group: &str, path: &Path) -> io::Result<v1
     }
     let mut batch = WriteBatch::default();
     batch.put_cf(
-        &inner.column(Column::State),
+        &inner.column(Family::State),
         applied_key(group),
         applied.encode_to_vec(),
     );
@@ -191,7 +194,7 @@ mod tests {
     use meridian_proto::NodeId;
     use openraft::entry::{EntryPayload, RaftEntry as _};
 
-    use super::super::file::Incoming;
+    use super::super::file::IncomingSnapshot;
     use super::super::{Piece, produce};
     use super::*;
     use crate::codec;
@@ -261,7 +264,7 @@ mod tests {
                         vote: Some(v1::Vote::default()),
                         applied: Some(applied),
                     };
-                    incoming = Some(Incoming::create(to, GROUP, begin).expect("created"));
+                    incoming = Some(IncomingSnapshot::create(to, GROUP, begin).expect("created"));
                 }
                 Piece::Chunk { number, rows } => {
                     let chunk = v1::SnapshotChunk {
@@ -302,8 +305,8 @@ mod tests {
             let file = received.path.clone();
             let name = file.file_name().expect("named").to_str().expect("ascii");
             received.kept = true;
-            let change = Change::Put(
-                Column::Meta,
+            let change = ColumnChange::Put(
+                Family::Meta,
                 installation_mark(GROUP),
                 name.as_bytes().to_vec(),
             );
@@ -318,7 +321,7 @@ mod tests {
                 }
             }
             storage.inner.db.write(batch).expect("written");
-            let (mut reader, applied) = Reader::open(&file).expect("whole");
+            let (mut reader, applied) = SnapshotReader::open(&file).expect("whole");
             let mut chunks = 0;
             while let Some(rows) = reader.next().expect("whole") {
                 chunks += 1;
@@ -363,7 +366,7 @@ mod tests {
         received.kept = true;
         let name = received.path.file_name().expect("named");
         let name = name.to_str().expect("ascii").as_bytes().to_vec();
-        let change = Change::Put(Column::Meta, installation_mark(GROUP), name);
+        let change = ColumnChange::Put(Family::Meta, installation_mark(GROUP), name);
         storage.write_blocking(vec![change]).expect("written");
         let runtime = tokio::runtime::Runtime::new().expect("a runtime");
         runtime.block_on(async {
@@ -385,12 +388,12 @@ mod tests {
         received.kept = true;
         let name = received.path.file_name().expect("named");
         let name = name.to_str().expect("ascii").as_bytes().to_vec();
-        let change = Change::Put(Column::Meta, installation_mark(GROUP), name);
+        let change = ColumnChange::Put(Family::Meta, installation_mark(GROUP), name);
         storage.write_blocking(vec![change]).expect("written");
         let blank = |index| {
             let (term, node) = (1, 1);
             let id = codec::id_from_disk(&v1::LogId { term, node, index });
-            codec::Entry::new(id, EntryPayload::Blank)
+            codec::ConsensusEntry::new(id, EntryPayload::Blank)
         };
         let vote = codec::vote_from_disk(&v1::Vote {
             term: 1,
@@ -431,8 +434,8 @@ mod tests {
             .expect("named")
             .to_str()
             .expect("ascii");
-        let change = Change::Put(
-            Column::Meta,
+        let change = ColumnChange::Put(
+            Family::Meta,
             installation_mark(GROUP),
             name.as_bytes().to_vec(),
         );
@@ -456,8 +459,8 @@ mod tests {
         let entry = [&own[..], &6_u64.to_be_bytes()].concat();
         let vote = [&own[..], b"vote"].concat();
         let written = storage.write_blocking(vec![
-            Change::Put(Column::Log, entry, b"x".to_vec()),
-            Change::Put(Column::Meta, vote, b"x".to_vec()),
+            ColumnChange::Put(Family::Log, entry, b"x".to_vec()),
+            ColumnChange::Put(Family::Meta, vote, b"x".to_vec()),
         ]);
         written.expect("written");
         let incoming = incoming_folder(&path);

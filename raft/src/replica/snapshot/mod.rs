@@ -12,7 +12,7 @@ mod send;
 use std::path::PathBuf;
 
 pub use file::ExportCheck;
-pub(crate) use file::{Encoder, Incoming, verify};
+pub(crate) use file::{Encoder, IncomingSnapshot, verify};
 pub(crate) use install::{finish_interrupted, install, is_installing, load, remove_files};
 pub(crate) use send::{Piece, produce, read_applied, read_chunks};
 

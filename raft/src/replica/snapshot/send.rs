@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 
 use super::CHUNK_BYTES;
 use crate::database::keys::{ATTACHED, applied_key, prefix};
-use crate::database::{Column, STATE_COLUMNS};
+use crate::database::{Family, STATE_COLUMNS};
 use crate::storage::Storage;
 
 /// A chunk is not closed below this size.
@@ -57,7 +57,7 @@ pub(crate) fn read_applied(
     group: &str,
 ) -> io::Result<v1::Applied> {
     let applied = snapshot
-        .get_cf(&storage.inner.column(Column::State), applied_key(group))
+        .get_cf(&storage.inner.column(Family::State), applied_key(group))
         .map_err(io::Error::other)?
         .ok_or_else(|| io::Error::other("the group has no state to send"))?;
     v1::Applied::decode(&applied[..]).map_err(io::Error::other)
@@ -90,11 +90,11 @@ pub(crate) fn read_chunks(
                 break;
             };
             // The applied index comes first, and the receiver writes it last.
-            if column == Column::State && *key == *applied_key(group) {
+            if column == Family::State && *key == *applied_key(group) {
                 continue;
             }
             let mut value = value.into_vec();
-            if column == Column::State && rest.first() == Some(&ATTACHED) {
+            if column == Family::State && rest.first() == Some(&ATTACHED) {
                 // The receiver may lack the attachment, so it follows its id and a NUL.
                 let attached = storage.inner.attached(snapshot, column, &value)?;
                 value = [&value, &[0][..], &attached].concat();

@@ -40,7 +40,7 @@ pub struct ClientCredentials {
 /// The answer of the endpoint: a token (RFC 6749 §5.1), or an error (§5.2).
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Answer {
+struct TokenResponse {
     access_token: Option<String>,
     /// A number. Some identity providers return it as text.
     expires_in: Value,
@@ -120,7 +120,7 @@ impl ClientCredentials {
         let read = answer.take(ANSWER_BYTES_MAX).read_to_end(&mut body);
         read.map_err(|error| SinkError::Retry(format!("{place}: {error}")))?;
         let status = response.status();
-        let answer: Answer = serde_json::from_slice(&body).unwrap_or_default();
+        let answer: TokenResponse = serde_json::from_slice(&body).unwrap_or_default();
         match answer.access_token {
             Some(token) if status.is_success() && is_sendable(&token) => {
                 let seconds = lifetime_s(&answer.expires_in).clamp(1, i64::MAX / 2000);
@@ -180,7 +180,7 @@ mod tests {
             (r#"{"expires_in":null}"#, LIFETIME_S),
             (r#"{"access_token":"a"}"#, LIFETIME_S),
         ] {
-            let answer: Answer = serde_json::from_str(answer).unwrap();
+            let answer: TokenResponse = serde_json::from_str(answer).unwrap();
             assert_eq!(lifetime_s(&answer.expires_in), seconds);
         }
     }

@@ -11,7 +11,7 @@ use rdkafka::bindings::rd_kafka_oauthbearer_set_token;
 use rdkafka::client::{Client, ClientContext, OAuthToken};
 use rdkafka::types::RDKafkaRespErr;
 
-use super::Tokens;
+use super::AccessTokens;
 use crate::clock::now_ms;
 use crate::sink::SinkError;
 
@@ -23,7 +23,7 @@ const AGAIN_MS: i64 = 5000;
 /// Gives the current token to `client`, and the following ones until `client` is dropped. `native`
 /// returns the client of librdkafka within it.
 pub(in crate::kafka) fn supply<T: Send + Sync + 'static, C: ClientContext + 'static>(
-    tokens: &Arc<Tokens>,
+    tokens: &Arc<AccessTokens>,
     client: &Arc<T>,
     native: fn(&T) -> &Client<C>,
 ) -> Result<(), SinkError> {
@@ -48,7 +48,10 @@ pub(in crate::kafka) fn supply<T: Send + Sync + 'static, C: ClientContext + 'sta
 }
 
 /// Gives the current token to `client`. Returns the time for the next one, epoch milliseconds.
-fn give<C: ClientContext>(tokens: &Arc<Tokens>, client: &Client<C>) -> Result<i64, SinkError> {
+fn give<C: ClientContext>(
+    tokens: &Arc<AccessTokens>,
+    client: &Client<C>,
+) -> Result<i64, SinkError> {
     let token = tokens.current();
     let token = token.map_err(|error| SinkError::Retry(error.to_string()))?;
     hand_over(client, &token, tokens.source().extensions()).map_err(SinkError::Blocked)?;

@@ -65,21 +65,21 @@ impl Token {
 }
 
 /// The current access token of a sink.
-pub(super) struct Tokens {
+pub(super) struct AccessTokens {
     source: TokenSource,
-    state: Mutex<State>,
+    state: Mutex<TokenState>,
 }
 
 #[derive(Default)]
-struct State {
+struct TokenState {
     token: Option<Token>,
     /// Whether a thread is fetching the next token.
     is_renewing: bool,
 }
 
-impl Tokens {
+impl AccessTokens {
     pub(super) fn new(source: TokenSource) -> Arc<Self> {
-        Arc::new(Tokens {
+        Arc::new(AccessTokens {
             source,
             state: Mutex::default(),
         })
@@ -151,7 +151,7 @@ impl Tokens {
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, TokenState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -173,13 +173,13 @@ fn percent_encoded(text: &str) -> String {
 mod tests {
     use super::*;
 
-    fn tokens(begins_ms: i64, ends_ms: i64) -> Arc<Tokens> {
+    fn tokens(begins_ms: i64, ends_ms: i64) -> Arc<AccessTokens> {
         let keys = AwsKeys::new(
             "eu-north-1",
             crate::ConfiguredSecret::Text("id".into()),
             crate::ConfiguredSecret::File("/nonexistent".into()),
         );
-        let tokens = Tokens::new(TokenSource::Aws(keys.unwrap()));
+        let tokens = AccessTokens::new(TokenSource::Aws(keys.unwrap()));
         tokens.state().token = Some(Token {
             value: "old".into(),
             principal: "p".into(),

@@ -11,9 +11,9 @@ use futures::future::try_join_all;
 use super::scripts::SCRIPTS;
 use super::slots::{SLOTS, slot};
 use crate::redis::RedisOptions;
-use crate::redis::connection::{Connection, connect};
+use crate::redis::connection::{RedisConnection, connect};
 use crate::sink::SinkError;
-use crate::stream::Server;
+use crate::stream::RemoteServer;
 
 /// Connections to all masters.
 ///
@@ -22,29 +22,29 @@ use crate::stream::Server;
 /// master, never got.
 pub(super) struct Masters {
     options: RedisOptions,
-    connections: Vec<Connection>,
+    connections: Vec<RedisConnection>,
     /// For each slot, the index of its connection.
     owners: Vec<Option<usize>>,
 }
 
 /// Slots with the host and port of their master. The host is empty if the cluster does not name it.
-type Range = (RangeInclusive<u16>, String, u16);
+type SlotRange = (RangeInclusive<u16>, String, u16);
 
 impl Masters {
     /// Asks `node` for all masters, and connects to them.
     pub(super) async fn connect(
         options: &RedisOptions,
-        node: &Connection,
+        node: &RedisConnection,
     ) -> Result<Self, SinkError> {
         let (mut client, mut command) = (node.client.clone(), ::redis::cmd("CLUSTER"));
         let answer: RedisResult<Value> = command.arg("SLOTS").query_async(&mut client).await;
         let answer = answer.map_err(|error| node.failed(&error))?;
         let unreadable = || SinkError::Retry(format!("{}: no list of slots", node.server));
-        let mut servers: Vec<Server> = Vec::new();
+        let mut servers: Vec<RemoteServer> = Vec::new();
         let mut owners = vec![None; usize::from(SLOTS)];
         for (slots, host, port) in parse(&answer).ok_or_else(unreadable)? {
             let server = node.server.at(&host, port);
-            let known = |known: &Server| known.to_string() == server.to_string();
+            let known = |known: &RemoteServer| known.to_string() == server.to_string();
             let index = servers.iter().position(known).unwrap_or(servers.len());
             if index == servers.len() {
                 servers.push(server);
@@ -62,7 +62,7 @@ impl Masters {
     }
 
     /// The addresses of the masters.
-    pub(super) fn servers(&self) -> Vec<Server> {
+    pub(super) fn servers(&self) -> Vec<RemoteServer> {
         let servers = self.connections.iter().map(|master| master.server.clone());
         servers.collect()
     }
@@ -124,7 +124,7 @@ impl Masters {
     /// no other slot yet, and then there is no connection to it.
     async fn ask<T: FromRedisValue>(
         &self,
-        importing: &Server,
+        importing: &RemoteServer,
         command: &Cmd,
     ) -> Result<T, SinkError> {
         let mut known = self.connections.iter();
@@ -145,7 +145,7 @@ impl Masters {
     }
 }
 
-async fn open(options: &RedisOptions, server: &Server) -> Result<Connection, SinkError> {
+async fn open(options: &RedisOptions, server: &RemoteServer) -> Result<RedisConnection, SinkError> {
     let master = connect(options, server).await?;
     let loaded = SCRIPTS.load(&mut master.client.clone()).await;
     loaded.map_err(|error| master.failed(&error))?;
@@ -157,7 +157,7 @@ fn is(error: &RedisError, kind: ServerErrorKind) -> bool {
 }
 
 /// Parses the answer to `CLUSTER SLOTS`.
-fn parse(answer: &Value) -> Option<Vec<Range>> {
+fn parse(answer: &Value) -> Option<Vec<SlotRange>> {
     let Value::Array(ranges) = answer else {
         return None;
     };

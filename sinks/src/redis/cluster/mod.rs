@@ -20,16 +20,16 @@ use self::masters::Masters;
 use self::scripts::SCRIPTS;
 use self::slots::{key_in_slot, slot};
 use super::RedisOptions;
-use super::connection::{Connection, parse_cursors};
+use super::connection::{RedisConnection, parse_cursors};
 use super::messages;
 use super::options::expiry;
-use super::positions::{Newest, Row};
+use super::positions::{NewestPosition, RedisRow};
 use super::trial;
 use crate::sink::{Cursors, SinkError};
-use crate::stream::Server;
+use crate::stream::RemoteServer;
 
 /// An open cluster.
-pub(super) struct Cluster {
+pub(super) struct RedisCluster {
     options: RedisOptions,
     masters: Masters,
     copies: Vec<CursorCopy>,
@@ -53,11 +53,14 @@ struct Written {
 }
 
 /// Arguments of `region.lua` by region.
-type Regions<'a> = BTreeMap<&'a str, Vec<String>>;
+type RegionArguments<'a> = BTreeMap<&'a str, Vec<String>>;
 
-impl Cluster {
+impl RedisCluster {
     /// Connects to all masters, which `node` knows, and reads the cursors.
-    pub(super) async fn open(options: &RedisOptions, node: &Connection) -> Result<Self, SinkError> {
+    pub(super) async fn open(
+        options: &RedisOptions,
+        node: &RedisConnection,
+    ) -> Result<Self, SinkError> {
         let masters = Masters::connect(options, node).await?;
         let slots = masters.representatives().into_iter();
         let name = format!("cursors:{}", options.sink);
@@ -72,7 +75,7 @@ impl Cluster {
             Ok::<_, SinkError>(CursorCopy { key, cursors })
         });
         let copies = try_join_all(copies).await?;
-        Ok(Cluster {
+        Ok(RedisCluster {
             options: options.clone(),
             masters,
             copies,
@@ -80,7 +83,7 @@ impl Cluster {
     }
 
     /// The addresses of the masters.
-    pub(super) fn servers(&self) -> Vec<Server> {
+    pub(super) fn servers(&self) -> Vec<RemoteServer> {
         self.masters.servers()
     }
 
@@ -100,14 +103,14 @@ impl Cluster {
     /// Writes the positions, and then the cursors.
     pub(super) async fn write(
         &mut self,
-        newest: &[Newest<'_>],
+        newest: &[NewestPosition<'_>],
         cursors: &Cursors,
         now_ms: i64,
     ) -> Result<(), SinkError> {
         let ttl = self.options.ttl;
-        let rows: Vec<Row<'_>> = newest.iter().map(|&of| Row::new(of, ttl)).collect();
+        let rows: Vec<RedisRow<'_>> = newest.iter().map(|&of| RedisRow::new(of, ttl)).collect();
         let now = now_ms.to_string();
-        let mut regions = Regions::new();
+        let mut regions = RegionArguments::new();
         for row in &rows {
             let [lon, lat] = &row.place;
             let device = [row.device, &row.time, &row.offset, &row.ends, lon, lat];
@@ -119,7 +122,7 @@ impl Cluster {
         let (written, ()) = written.await?;
 
         let ends = expiry(now_ms, ttl);
-        let mut left = Regions::new();
+        let mut left = RegionArguments::new();
         for device in &written {
             let regions = device.left.split('\0').chain([&*device.region]);
             for region in regions.filter(|region| !region.is_empty()) {
@@ -160,7 +163,7 @@ impl Cluster {
         self.masters.run(&messages::SCRIPT, &[key], arguments).await
     }
 
-    async fn write_device(&self, row: &Row<'_>, now: &str) -> Result<Written, SinkError> {
+    async fn write_device(&self, row: &RedisRow<'_>, now: &str) -> Result<Written, SinkError> {
         let head = [row.region, &row.time, &row.offset, &row.ends, now].map(str::as_bytes);
         let fields = row.fields.iter().map(|field| &**field);
         let arguments: Vec<&[u8]> = head.into_iter().chain(fields).collect();
@@ -175,7 +178,11 @@ impl Cluster {
         })
     }
 
-    async fn write_regions(&self, regions: &Regions<'_>, now: &str) -> Result<(), SinkError> {
+    async fn write_regions(
+        &self,
+        regions: &RegionArguments<'_>,
+        now: &str,
+    ) -> Result<(), SinkError> {
         let regions = regions.iter().map(|(region, devices)| async move {
             let map = self.options.positions_key(region);
             let beside = |name: &str| {

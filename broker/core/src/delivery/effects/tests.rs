@@ -14,7 +14,7 @@ use meridian_shard::{ConnectionEpoch, FenceCatalog, MemoryStore, NodeRun};
 use super::*;
 use crate::delivery::{OfflineQueueLimit, Peers, RedeliveryQueue};
 use crate::geo::FixHistory;
-use crate::router::{CurrentMap, Outgoing, Owner, Reach, ShardMap};
+use crate::router::{CurrentMap, Owner, Reach, RoutedMessage, ShardMap};
 use crate::session::{
     ConnectionId, Mail, MailboxLimits, Route, RouteOptions, SessionHandle, SessionHome,
     Subscriptions,
@@ -336,7 +336,7 @@ fn a_live_subscriber_is_disconnected_when_topics_return_before_the_older_message
         let effects = effects();
         let map = &effects.routes.current_map;
         if !is_behind {
-            map.replace(map.get().with_stage(ShardIndex(0), Stage::Closing));
+            map.replace(map.get().with_stage(ShardIndex(0), MoveStage::Closing));
         }
         let subscriber = subscriber(&effects, "concerned", "gps/hel/x");
         let shard = "hel".to_owned();
@@ -346,8 +346,8 @@ fn a_live_subscriber_is_disconnected_when_topics_return_before_the_older_message
 }
 
 /// A message that is in no log.
-fn direct(payload: Bytes) -> Outgoing {
-    Outgoing {
+fn direct(payload: Bytes) -> RoutedMessage {
+    RoutedMessage {
         topic: TopicName::from_static("t"),
         payload,
         qos: QoS::AtMostOnce,

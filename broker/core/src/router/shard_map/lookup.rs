@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use meridian_mqtt::topic::{PROTOBUF, TopicFilter, TopicName};
 use meridian_shard::{covers, hash_of};
 
-use super::{Region, ShardIndex, ShardMap, Stage, index};
+use super::{MappedRegion, MoveStage, ShardIndex, ShardMap, index};
 
 /// The shards that a filter can match.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,24 +32,27 @@ impl ShardMap {
     #[must_use]
     pub fn of_topic(&self, topic: &TopicName) -> ShardIndex {
         self.topic_shard(topic, |stage| {
-            matches!(stage, Stage::Routed | Stage::Closing)
+            matches!(stage, MoveStage::Routed | MoveStage::Closing)
         })
     }
 
     /// Returns the shard that a topic belongs to or, if its messages are held back, will belong to.
     #[must_use]
     pub fn next_of_topic(&self, topic: &TopicName) -> ShardIndex {
-        self.topic_shard(topic, |stage| matches!(stage, Stage::Held | Stage::Routed))
+        self.topic_shard(topic, |stage| {
+            matches!(stage, MoveStage::Held | MoveStage::Routed)
+        })
     }
 
     /// Whether publishes to `topic` must wait.
     #[must_use]
     pub fn holds(&self, topic: &TopicName) -> bool {
-        let is_held = |region: &Region| matches!(region.stage, Stage::Held | Stage::Closing);
+        let is_held =
+            |region: &MappedRegion| matches!(region.stage, MoveStage::Held | MoveStage::Closing);
         self.regions.iter().any(is_held) && self.next_of_topic(topic) != self.of_topic(topic)
     }
 
-    fn topic_shard(&self, topic: &TopicName, counts: impl Fn(Stage) -> bool) -> ShardIndex {
+    fn topic_shard(&self, topic: &TopicName, counts: impl Fn(MoveStage) -> bool) -> ShardIndex {
         let topic = without_protobuf(topic.as_str());
         let mut levels = topic.splitn(4, '/');
         let root = levels.next().unwrap_or_default();
@@ -97,7 +100,7 @@ impl ShardMap {
                     Some(region) if is_any => {
                         let parts = self.regions.iter();
                         let parts = parts.filter(|part| part.name == region.name);
-                        self.reach_of(parts.filter(|part| part.stage == Stage::Routed))
+                        self.reach_of(parts.filter(|part| part.stage == MoveStage::Routed))
                     }
                     Some(region) => self.reach_of(std::iter::once(region)),
                     None if is_any => Reach::Many(self.defaults().collect()),
@@ -127,7 +130,8 @@ impl ShardMap {
         };
         let mut region = self.routed(name, client_id);
         while let Some(later) = region.filter(|region| !region.sources.is_empty()) {
-            let is_earlier = |of: &Region| of.stage == Stage::Routed && of.shard < later.shard;
+            let is_earlier =
+                |of: &MappedRegion| of.stage == MoveStage::Routed && of.shard < later.shard;
             region = self.region(name, client_id, is_earlier);
             let home = region.map(|region| region.shard);
             homes.push(home.unwrap_or_else(|| self.by_hash(&[client_id])));
@@ -146,7 +150,8 @@ impl ShardMap {
     /// its own shard.
     #[must_use]
     pub fn has_left(&self, shard: ShardIndex, region: &str, device: &str) -> bool {
-        let is_elsewhere = |region: &Region| region.shard != shard && !region.sources.is_empty();
+        let is_elsewhere =
+            |region: &MappedRegion| region.shard != shard && !region.sources.is_empty();
         self.routed(region, device).is_some_and(is_elsewhere)
     }
 
@@ -160,8 +165,8 @@ impl ShardMap {
         region.is_some_and(|region| self.has_left(shard, region, device))
     }
 
-    fn routed(&self, region: &str, device: &str) -> Option<&Region> {
-        self.region(region, device, |region| region.stage == Stage::Routed)
+    fn routed(&self, region: &str, device: &str) -> Option<&MappedRegion> {
+        self.region(region, device, |region| region.stage == MoveStage::Routed)
     }
 
     /// The longest matching name wins, then the smallest part that has the device.
@@ -169,9 +174,9 @@ impl ShardMap {
         &self,
         name: &str,
         device: &str,
-        counts: impl Fn(&Region) -> bool,
-    ) -> Option<&Region> {
-        let has_device = |region: &Region| {
+        counts: impl Fn(&MappedRegion) -> bool,
+    ) -> Option<&MappedRegion> {
+        let has_device = |region: &MappedRegion| {
             let hashes = region.hashes.as_ref();
             hashes.is_none_or(|hashes| hashes.contains(&hash_of(device)))
         };
@@ -181,7 +186,7 @@ impl ShardMap {
 
     /// Returns the present and former shards of `regions`; messages may still be in flight in the
     /// former ones.
-    fn reach_of<'a>(&self, regions: impl Iterator<Item = &'a Region>) -> Reach {
+    fn reach_of<'a>(&self, regions: impl Iterator<Item = &'a MappedRegion>) -> Reach {
         let shards = regions.flat_map(|region| region.sources.iter().chain([&region.shard]));
         let shards = shards.filter(|shard| !self.removed.contains(shard));
         let shards: BTreeSet<ShardIndex> = shards.copied().collect();

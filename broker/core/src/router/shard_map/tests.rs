@@ -117,14 +117,14 @@ fn a_part_of_a_region_takes_the_topics_of_its_devices() {
     assert_eq!(whole.of_filter(&everything), Reach::One(eu));
     let opened = whole.with_region(&part(2, "eu", 1 << 31, u32::MAX));
     let second = opened.named("eu#2").unwrap();
-    assert_eq!(opened.stage("eu#2"), Some(Stage::Opened));
-    assert_eq!(opened.stage("eu"), Some(Stage::Routed));
-    let halved = opened.with_stage(second, Stage::Routed);
+    assert_eq!(opened.stage("eu#2"), Some(MoveStage::Opened));
+    assert_eq!(opened.stage("eu"), Some(MoveStage::Routed));
+    let halved = opened.with_stage(second, MoveStage::Routed);
     let both = Reach::Many(vec![eu, second]);
     assert_eq!(halved.of_filter(&everything), both);
     let quartered = halved.with_region(&part(3, "eu#2", 3 << 30, u32::MAX));
     let third = quartered.named("eu#3").unwrap();
-    let quartered = quartered.with_stage(third, Stage::Routed);
+    let quartered = quartered.with_stage(third, MoveStage::Routed);
     let mut counts = BTreeMap::new();
     for number in 0..400 {
         let hash = hash_of(&format!("d{number}"));
@@ -160,11 +160,11 @@ fn a_new_region_takes_its_topics_when_it_is_routed_and_not_before() {
     let mars = opened.named("mars").unwrap();
     assert_eq!(opened.of_topic(&rover), before.of_topic(&rover));
     assert!(!opened.holds(&rover) && opened.all().all(|shard| shard != mars));
-    let held = opened.with_stage(mars, Stage::Held);
+    let held = opened.with_stage(mars, MoveStage::Held);
     assert_eq!(held.of_topic(&rover), before.of_topic(&rover));
     assert!(held.holds(&rover) && held.next_of_topic(&rover) == mars);
     assert!(!held.holds(&TopicName::from_static("gps/venus/rover/position")));
-    let routed = held.with_stage(mars, Stage::Routed);
+    let routed = held.with_stage(mars, MoveStage::Routed);
     assert_eq!(routed.of_topic(&rover), mars);
     assert_eq!(topic(&routed, "gps/mars-1/rover/position"), "mars");
     assert_eq!(topic(&routed, "gps/eu-north/x"), "eu");
@@ -183,14 +183,14 @@ fn topics_of_a_removed_region_wait_and_then_belong_to_the_next_shorter_name() {
     let with = |map: &ShardMap, name: &str, sources: &[String]| {
         let map = map.with_region(&region(name, sources));
         let shard = map.named(name).unwrap();
-        map.with_stage(shard, Stage::Routed)
+        map.with_stage(shard, MoveStage::Routed)
     };
     let all = with(&before, "mars", &defaults);
     let all = with(&all, "eu-north", &["eu".to_owned()]);
     let all = with(&all, "eu-north-1", &["eu-north".to_owned()]);
     let (mars, north) = (all.named("mars").unwrap(), all.named("eu-north").unwrap());
     let rover = TopicName::from_static("gps/mars/rover/position");
-    let closing = all.with_stage(mars, Stage::Closing);
+    let closing = all.with_stage(mars, MoveStage::Closing);
     assert!(closing.holds(&rover) && closing.of_topic(&rover) == mars);
     assert_eq!(closing.next_of_topic(&rover), before.of_topic(&rover));
     let filter = TopicFilter::from_static("gps/mars/+/position");
@@ -222,12 +222,12 @@ fn a_session_may_live_where_its_region_was_before() {
     let defaults: Vec<String> = (0..4).map(|number| format!("default-{number}")).collect();
     let map = map().with_region(&region("mars", &defaults));
     let mars = map.named("mars").unwrap();
-    let map = map.with_stage(mars, Stage::Routed);
+    let map = map.with_stage(mars, MoveStage::Routed);
     let map = map.with_region(&region("mars-north", &["mars".to_owned()]));
     let north = map.named("mars-north").unwrap();
     assert_eq!(map.of_client("mars-north.rover"), mars);
     assert_eq!(map.former_homes("mars-north.rover"), [by_hash]);
-    let map = map.with_stage(north, Stage::Routed);
+    let map = map.with_stage(north, MoveStage::Routed);
     assert_eq!(map.of_client("mars-north.rover"), north);
     assert_eq!(map.former_homes("mars-north.rover"), [mars, by_hash]);
     assert!(map.former_homes("us-east.truck-7").is_empty());

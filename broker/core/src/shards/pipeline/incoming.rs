@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use super::POLL_INTERVAL;
-use crate::shards::proposal::{PUBLISHER_PATIENCE, Proposal, Refused, Waiter};
+use crate::shards::proposal::{CommandRefusal, PUBLISH_TIMEOUT, Proposal, Waiter};
 use crate::shards::queue::Queued;
 use crate::shards::unapplied::Unapplied;
 use meridian_base::runtime;
@@ -28,14 +28,14 @@ pub(crate) const QUEUE_MAX: usize = 4096;
 pub(crate) const QUEUE_BYTES_MAX: u32 = 64 << 20;
 
 /// Commands that are not in an entry yet, in order.
-pub(super) struct Incoming {
+pub(super) struct IncomingCommands {
     queue: mpsc::Receiver<Queued<Box<Proposal>>>,
     proposals: Vec<Queued<Box<Proposal>>>,
 }
 
-impl Incoming {
+impl IncomingCommands {
     pub(super) fn new(queue: mpsc::Receiver<Queued<Box<Proposal>>>) -> Self {
-        Incoming {
+        IncomingCommands {
             queue,
             proposals: Vec::with_capacity(COMMANDS_MAX),
         }
@@ -93,7 +93,7 @@ impl Incoming {
                 proposal.waiter,
                 Waiter::Publisher { .. } | Waiter::Fixes { .. }
             );
-            publishes && runtime::since(proposal.arrived) > PUBLISHER_PATIENCE
+            publishes && runtime::since(proposal.arrived) > PUBLISH_TIMEOUT
         };
         let mut devices = BTreeSet::new();
         for proposal in self.proposals.extract_if(.., is_late) {
@@ -103,14 +103,14 @@ impl Incoming {
             proposal
                 .element
                 .waiter
-                .answer(Err(Refused::Unavailable), admission);
+                .answer(Err(CommandRefusal::Unavailable), admission);
         }
         let follows = |proposal: &mut Queued<Box<Proposal>>| matches!(&proposal.waiter, Waiter::Fixes { device, .. } if devices.contains(device));
         for proposal in self.proposals.extract_if(.., follows) {
             proposal
                 .element
                 .waiter
-                .answer(Err(Refused::Unavailable), admission);
+                .answer(Err(CommandRefusal::Unavailable), admission);
         }
         self.refuse_followers(admission);
     }
@@ -126,7 +126,7 @@ impl Incoming {
             proposal
                 .element
                 .waiter
-                .answer(Err(Refused::Unavailable), admission);
+                .answer(Err(CommandRefusal::Unavailable), admission);
         }
     }
 }
@@ -162,9 +162,9 @@ mod tests {
     use crate::session::ConnectionId;
     use crate::shards::fake_publisher::{publication, refusals, session};
 
-    fn incoming(proposals: Vec<(Instant, Proposal)>) -> Incoming {
+    fn incoming(proposals: Vec<(Instant, Proposal)>) -> IncomingCommands {
         let boxed = |(arrived, proposal)| Queued::since(arrived, Box::new(proposal), 0);
-        Incoming {
+        IncomingCommands {
             queue: mpsc::channel(1).1,
             proposals: proposals.into_iter().map(boxed).collect(),
         }
@@ -176,7 +176,7 @@ mod tests {
     fn behind_a_refused_publication_of_a_connection_none_is_taken() {
         let (slow, other) = (session(1), session(2));
         let now = runtime::now();
-        let late = now.checked_sub(2 * PUBLISHER_PATIENCE).unwrap_or(now);
+        let late = now.checked_sub(2 * PUBLISH_TIMEOUT).unwrap_or(now);
         let mut incoming = incoming(vec![
             (late, publication(&slow, 1, 1, false)),
             (now, publication(&slow, 1, 2, false)),
@@ -255,7 +255,7 @@ mod tests {
     fn a_resent_publication_ends_the_connection_instead_of_being_refused() {
         let session = session(1);
         let now = runtime::now();
-        let late = now.checked_sub(2 * PUBLISHER_PATIENCE).unwrap_or(now);
+        let late = now.checked_sub(2 * PUBLISH_TIMEOUT).unwrap_or(now);
         let mut incoming = incoming(vec![(late, publication(&session, 1, 1, true))]);
         incoming.refuse_publishers(&Mutex::default());
         assert_eq!(refusals(&session, 1), (vec![], true));

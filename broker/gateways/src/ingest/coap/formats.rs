@@ -5,7 +5,7 @@ use meridian_mqtt::packet::Publish;
 use meridian_mqtt::topic::TopicName;
 
 use crate::connection::in_protobuf;
-use crate::http::Problem;
+use crate::http::HttpProblem;
 
 /// Content formats (RFC 7252 §12.3) with their content types.
 const FORMATS: [(u32, &str); 10] = [
@@ -29,12 +29,12 @@ const OCTETS: u32 = 42;
 pub(super) fn content_type(
     format: Option<u32>,
     is_fixes: bool,
-) -> Result<Option<&'static str>, Problem> {
+) -> Result<Option<&'static str>, HttpProblem> {
     match format {
         None => Ok(None),
         Some(OCTETS) if is_fixes => Ok(Some("application/x-protobuf")),
         Some(JSON) if is_fixes => Ok(Some("application/json")),
-        Some(_) if is_fixes => Err(Problem::unsupported(
+        Some(_) if is_fixes => Err(HttpProblem::unsupported(
             "Content-Format",
             "fixes must have the content format 50 (JSON) or 42 (protobuf)",
         )),
@@ -43,7 +43,7 @@ pub(super) fn content_type(
             let known = known.map(|(_, content_type)| Some(*content_type));
             known.ok_or_else(|| {
                 let detail = format!("the content format {format} is not known: send none, or 42");
-                Problem::unsupported("Content-Format", detail)
+                HttpProblem::unsupported("Content-Format", detail)
             })
         }
     }

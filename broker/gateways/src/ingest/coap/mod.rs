@@ -18,25 +18,27 @@ use std::time::{Duration, Instant};
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use meridian_coap::{Event, Exchange, Method, Options, Request, RequestId, Response, Status};
+use meridian_coap::{
+    CoapRequest, Exchange, ExchangeEvent, ExchangeOptions, Method, RequestId, Response, Status,
+};
 use meridian_mqtt::topic::TopicName;
 use ring::rand::{SecureRandom as _, SystemRandom};
 use tokio::sync::{oneshot, watch};
 
-use super::backend::Backend;
-use super::login::Client;
-use super::publisher::Publisher;
+use super::backend::IngestBackend;
+use super::login::IngestPeer;
+use super::publisher::IngestPublisher;
 use crate::connection::handshake_failed;
-use crate::http::Problem;
-use dtls::Ended;
+use crate::http::HttpProblem;
+use dtls::AssociationEnd;
 pub(crate) use dtls::Greeting;
 pub use dtls::{Dtls, DtlsFiles};
 use meridian_auth::peer::ListenerKind;
 use meridian_base::runtime;
 use meridian_core::broker::Broker;
 use meridian_core::geo::DeviceRegions;
-use observer::{Command, Notice, Observation, Observer, Subscriber};
-use origin::Origin;
+use observer::{Notice, ObservedTopic, Observer, ObserverClient, ObserverCommand};
+use origin::AddressValidator;
 pub(crate) use wire::Wire;
 
 /// Topics of commands: their third level is the device.
@@ -44,7 +46,7 @@ const COMMANDS: &str = "cmd";
 
 /// Serves the clients of the listeners for CoAP.
 pub struct Coap {
-    publisher: Publisher,
+    publisher: IngestPublisher,
     broker: Arc<Broker>,
     /// How long an association may be idle.
     idle_max: Duration,
@@ -54,13 +56,13 @@ impl Coap {
     /// Publishes to `broker`.
     #[must_use]
     pub fn new(broker: Arc<Broker>) -> Self {
-        let backend = Backend::new(Arc::clone(&broker));
+        let backend = IngestBackend::new(Arc::clone(&broker));
         // Every request names its region.
         let regions = DeviceRegions::new(Vec::new(), String::new());
         Coap {
             // An MQTT client may be silent for one and a half times its keep alive [MQTT-3.1.2-22].
             idle_max: backend.keep_alive_max() + backend.keep_alive_max() / 2,
-            publisher: Publisher::new(backend, regions),
+            publisher: IngestPublisher::new(backend, regions),
             broker,
         }
     }
@@ -77,13 +79,13 @@ impl Coap {
 }
 
 /// A request that was worked on.
-enum Done {
+enum HandledRequest {
     Answered(RequestId, Response),
     /// The client may observe a topic, as this subscriber.
-    MayObserve(RequestId, Observation, Subscriber),
+    MayObserve(RequestId, ObservedTopic, ObserverClient),
 }
 
-type Work = Pin<Box<dyn Future<Output = Done> + Send>>;
+type Work = Pin<Box<dyn Future<Output = HandledRequest> + Send>>;
 
 /// Serves one client until it is gone, or `stop` changes. `dtls` is that of its association.
 pub(crate) async fn serve(
@@ -95,18 +97,21 @@ pub(crate) async fn serve(
     let address = wire.address;
     let since = runtime::now();
     let served = async {
-        let early = wire.shake_hands().await.inspect_err(|Ended(cause)| {
-            let from = (address, ListenerKind::SecureCoap.name());
-            let error = io::Error::other(cause.clone());
-            handshake_failed(coap.broker(), from, &error);
-        })?;
+        let early = wire
+            .shake_hands()
+            .await
+            .inspect_err(|AssociationEnd(cause)| {
+                let from = (address, ListenerKind::SecureCoap.name());
+                let error = io::Error::other(cause.clone());
+                handshake_failed(coap.broker(), from, &error);
+            })?;
         let origin = match (dtls, &wire.association) {
             (Some(dtls), Some(association)) => {
-                Origin::secured((address, since), dtls, association)?
+                AddressValidator::secured((address, since), dtls, association)?
             }
-            _ => Origin::plain(address, since),
+            _ => AddressValidator::plain(address, since),
         };
-        let mut session = Session::new(origin, coap);
+        let mut session = CoapSession::new(origin, coap);
         session.receive(early);
         if !session.is_secured {
             // The datagram with which the client has begun. Without it, there would be nothing to
@@ -122,10 +127,10 @@ pub(crate) async fn serve(
 }
 
 /// One client with its requests.
-struct Session {
+struct CoapSession {
     coap: Arc<Coap>,
-    origin: Origin,
-    client: Arc<Client>,
+    origin: AddressValidator,
+    client: Arc<IngestPeer>,
     exchange: Exchange,
     work: FuturesUnordered<Work>,
     observer: Option<Observer>,
@@ -133,22 +138,22 @@ struct Session {
     last_received: Instant,
 }
 
-impl Session {
-    fn new(origin: Origin, coap: Arc<Coap>) -> Self {
+impl CoapSession {
+    fn new(origin: AddressValidator, coap: Arc<Coap>) -> Self {
         let mut random = [0; 10];
         let filled = SystemRandom::new().fill(&mut random);
         filled.expect("the system gives random bytes");
         let [high, low, echo @ ..] = random;
         let now = runtime::now();
         let is_secured = origin.is_secured();
-        let options = Options {
+        let options = ExchangeOptions {
             payload_bytes_max: coap.publisher.backend.payload_bytes_max(),
             is_proved: is_secured,
             first_id: u16::from_be_bytes([high, low]),
             echo,
         };
-        let client = Client::new(origin.peer(), origin.certificates().to_vec());
-        Session {
+        let client = IngestPeer::new(origin.peer(), origin.certificates().to_vec());
+        CoapSession {
             coap,
             client: Arc::new(client),
             origin,
@@ -160,7 +165,11 @@ impl Session {
         }
     }
 
-    async fn run(&mut self, wire: &mut Wire, mut stop: watch::Receiver<bool>) -> Result<(), Ended> {
+    async fn run(
+        &mut self,
+        wire: &mut Wire,
+        mut stop: watch::Receiver<bool>,
+    ) -> Result<(), AssociationEnd> {
         loop {
             wire.send(self.exchange.take_output()).await?;
             let Some(due) = self.due() else {
@@ -178,7 +187,9 @@ impl Session {
                 () = runtime::sleep_until(due) => self.timeout(),
             }
             if !self.origin.holds() {
-                return Err(Ended("the key of the client was withdrawn".to_owned()));
+                return Err(AssociationEnd(
+                    "the key of the client was withdrawn".to_owned(),
+                ));
             }
         }
     }
@@ -237,33 +248,35 @@ impl Session {
         }
     }
 
-    fn act(&mut self, event: Event) {
+    fn act(&mut self, event: ExchangeEvent) {
         match event {
-            Event::Request(id, request) => self.begin(id, request),
-            Event::Notified => {
+            ExchangeEvent::Request(id, request) => self.begin(id, request),
+            ExchangeEvent::Notified => {
                 if let Some(observer) = &self.observer {
                     // A session that has ended says so with a notice. `ask` leaves the room.
-                    let _told = observer.commands.try_send(Command::Notified);
+                    let _told = observer.commands.try_send(ObserverCommand::Notified);
                 }
             }
             // The session keeps the messages that the client has not acknowledged.
-            Event::NotObserved => self.observer = None,
+            ExchangeEvent::NotObserved => self.observer = None,
         }
     }
 
-    fn begin(&mut self, id: RequestId, request: Request) {
+    fn begin(&mut self, id: RequestId, request: CoapRequest) {
         let (coap, client) = (Arc::clone(&self.coap), Arc::clone(&self.client));
         match (request.method, request.observe) {
             (Method::Get, Some(true)) => self.work.push(Box::pin(async move {
                 let allowed = may_observe(&coap.publisher, &client, &request).await;
                 match allowed {
-                    Ok((observation, subscriber)) => Done::MayObserve(id, observation, subscriber),
-                    Err(problem) => Done::Answered(id, publish::refuse(&problem)),
+                    Ok((observation, subscriber)) => {
+                        HandledRequest::MayObserve(id, observation, subscriber)
+                    }
+                    Err(problem) => HandledRequest::Answered(id, publish::refuse(&problem)),
                 }
             })),
             (Method::Get, Some(false)) => self.forget(id, &request),
             _ => self.work.push(Box::pin(async move {
-                Done::Answered(
+                HandledRequest::Answered(
                     id,
                     publish::publish(&coap.publisher, &client, request).await,
                 )
@@ -271,27 +284,27 @@ impl Session {
         }
     }
 
-    fn done(&mut self, done: Done) {
+    fn done(&mut self, done: HandledRequest) {
         match done {
-            Done::Answered(id, response) => {
+            HandledRequest::Answered(id, response) => {
                 let status = response.status_text();
                 metrics::counter!("meridian_coap_requests_total", "status" => status).increment(1);
                 self.exchange.respond(id, &response, runtime::now());
             }
-            Done::MayObserve(id, observation, subscriber) => {
+            HandledRequest::MayObserve(id, observation, subscriber) => {
                 self.observe(id, observation, subscriber);
             }
         }
     }
 
-    fn observe(&mut self, id: RequestId, observation: Observation, subscriber: Subscriber) {
+    fn observe(&mut self, id: RequestId, observation: ObservedTopic, subscriber: ObserverClient) {
         if observation
             .accept
             .is_some_and(|accept| !formats::can_have(&observation.topic, accept))
         {
             let reason = "this topic has the formats 50 (JSON) and 42 (protobuf)";
             let refused = Response::new(Status::NotAcceptable).text(reason);
-            return self.done(Done::Answered(id, refused));
+            return self.done(HandledRequest::Answered(id, refused));
         }
         let ended = |observer: &Observer| observer.commands.is_closed();
         if self.observer.as_ref().is_none_or(ended) {
@@ -302,27 +315,31 @@ impl Session {
         {
             let reason = "another client id observes from this address";
             let refused = Response::new(Status::Forbidden).text(reason);
-            return self.done(Done::Answered(id, refused));
+            return self.done(HandledRequest::Answered(id, refused));
         }
-        self.ask(id, |reply| Command::Observe(observation, reply));
+        self.ask(id, |reply| ObserverCommand::Observe(observation, reply));
     }
 
-    fn forget(&mut self, id: RequestId, request: &Request) {
+    fn forget(&mut self, id: RequestId, request: &CoapRequest) {
         match publish::topic_of(request) {
             Ok(topic) if self.observer.is_some() => {
-                self.ask(id, |reply| Command::Forget(topic, reply));
+                self.ask(id, |reply| ObserverCommand::Forget(topic, reply));
             }
             // It is as the client wants it.
-            Ok(_) => self.done(Done::Answered(id, Response::new(Status::Content))),
-            Err(problem) => self.done(Done::Answered(id, publish::refuse(&problem))),
+            Ok(_) => self.done(HandledRequest::Answered(id, Response::new(Status::Content))),
+            Err(problem) => self.done(HandledRequest::Answered(id, publish::refuse(&problem))),
         }
     }
 
     /// Sends a command to the observer, whose reply answers the request.
-    fn ask(&mut self, id: RequestId, command: impl FnOnce(oneshot::Sender<Response>) -> Command) {
+    fn ask(
+        &mut self,
+        id: RequestId,
+        command: impl FnOnce(oneshot::Sender<Response>) -> ObserverCommand,
+    ) {
         let (reply, answer) = oneshot::channel();
-        // The last place is for `Command::Notified`. Without room, or if the session has just
-        // ended, the reply is dropped, which is an answer, too.
+        // The last place is for `ObserverCommand::Notified`. Without room, or if the session has
+        // just ended, the reply is dropped, which is an answer, too.
         if let Some(observer) = &self.observer
             && observer.commands.capacity() > 1
         {
@@ -330,7 +347,7 @@ impl Session {
         }
         self.work.push(Box::pin(async move {
             let ended = || Response::new(Status::ServiceUnavailable).text("send it again");
-            Done::Answered(id, answer.await.unwrap_or_else(|_| ended()))
+            HandledRequest::Answered(id, answer.await.unwrap_or_else(|_| ended()))
         }));
     }
 
@@ -357,21 +374,21 @@ async fn next_notice(observer: &mut Option<Observer>) -> Option<Notice> {
 /// Proves the user of a client that wants to observe a topic, and finds its client id. Whether it
 /// may read the topic is decided as for any subscription.
 async fn may_observe(
-    publisher: &Publisher,
-    client: &Client,
-    request: &Request,
-) -> Result<(Observation, Subscriber), Problem> {
+    publisher: &IngestPublisher,
+    client: &IngestPeer,
+    request: &CoapRequest,
+) -> Result<(ObservedTopic, ObserverClient), HttpProblem> {
     let topic = publish::topic_of(request)?;
     let claim = publish::claim_of(request)?;
     let (username, password) = (claim.username.clone(), claim.password.clone());
     let login = publish::login(publisher, client, claim).await?;
     let sender = login.sender(&publisher.backend, device_of(&topic))?;
-    let subscriber = Subscriber {
+    let subscriber = ObserverClient {
         client_id: sender.client_id.clone(),
         username,
         password,
     };
-    let observation = Observation {
+    let observation = ObservedTopic {
         topic,
         path: request.path.clone(),
         token: request.token.clone(),

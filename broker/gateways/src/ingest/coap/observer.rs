@@ -31,8 +31,8 @@ use tokio::io::{
 use tokio::sync::{mpsc, oneshot};
 
 use super::formats::payload_for;
-use super::origin::Origin;
-use crate::connection::{self, Stream};
+use super::origin::AddressValidator;
+use crate::connection::{self, ClientStream};
 use meridian_base::runtime;
 use meridian_core::broker::Broker;
 
@@ -48,7 +48,7 @@ const CHANNEL_MAX: usize = 64;
 const PIPE_BYTES: usize = 16 << 10;
 
 /// The client of the session.
-pub(super) struct Subscriber {
+pub(super) struct ObserverClient {
     pub(super) client_id: Text,
     pub(super) username: Option<Text>,
     pub(super) password: Option<Bytes>,
@@ -56,7 +56,7 @@ pub(super) struct Subscriber {
 
 /// A topic that the client observes.
 #[derive(Debug, Clone)]
-pub(super) struct Observation {
+pub(super) struct ObservedTopic {
     pub(super) topic: TopicName,
     /// The same topic as the client has written it.
     pub(super) path: Vec<String>,
@@ -66,8 +66,8 @@ pub(super) struct Observation {
 }
 
 /// A wish of the client.
-pub(super) enum Command {
-    Observe(Observation, oneshot::Sender<Response>),
+pub(super) enum ObserverCommand {
+    Observe(ObservedTopic, oneshot::Sender<Response>),
     Forget(TopicName, oneshot::Sender<Response>),
     /// It has the last notification.
     Notified,
@@ -83,13 +83,17 @@ pub(super) enum Notice {
 /// The caller's end. The session is left when it is dropped, and keeps its messages.
 pub(super) struct Observer {
     pub(super) client_id: Text,
-    pub(super) commands: mpsc::Sender<Command>,
+    pub(super) commands: mpsc::Sender<ObserverCommand>,
     pub(super) notices: mpsc::Receiver<Notice>,
 }
 
 impl Observer {
     /// Opens a session for `subscriber`.
-    pub(super) fn start(subscriber: Subscriber, origin: &Origin, broker: Arc<Broker>) -> Self {
+    pub(super) fn start(
+        subscriber: ObserverClient,
+        origin: &AddressValidator,
+        broker: Arc<Broker>,
+    ) -> Self {
         let (client_end, broker_end) = duplex(PIPE_BYTES);
         let stream = InProcess {
             stream: broker_end,
@@ -104,7 +108,7 @@ impl Observer {
         runtime::spawn(connection::serve(stream, peer, broker));
         let (commands, receiver) = mpsc::channel(CHANNEL_MAX);
         let (sender, notices) = mpsc::channel(CHANNEL_MAX);
-        let session = Session {
+        let session = ObserverSession {
             stream: client_end,
             mqtt: ClientSession::new(Version::V5),
             // Numbers go on rising after a restart of the broker (RFC 7641 §4.4).
@@ -137,40 +141,40 @@ impl From<io::Error> for Closed {
 /// A SUBSCRIBE or UNSUBSCRIBE without an answer.
 struct Asked {
     id: PacketId,
-    observation: Option<Observation>,
+    observation: Option<ObservedTopic>,
     reply: oneshot::Sender<Response>,
 }
 
 /// A message that the client is told.
 #[derive(Debug, Clone, Copy)]
-struct Sent {
+struct ObservedMessage {
     qos: QoS,
     /// `None` for QoS 0.
     packet_id: Option<PacketId>,
 }
 
 /// The client's end of the connection inside the process.
-struct Session {
+struct ObserverSession {
     stream: DuplexStream,
     mqtt: ClientSession,
     /// Number of the last notification.
     number: u32,
-    observed: Vec<Observation>,
+    observed: Vec<ObservedTopic>,
     asked: Vec<Asked>,
     /// Messages that were not sent yet. Those on topics that the client does not observe now wait
     /// until it does: they were queued while it was away.
     waiting: VecDeque<Publish>,
     /// The message that the client has not acknowledged yet.
-    sent: Option<Sent>,
+    sent: Option<ObservedMessage>,
     /// How long the client need not register again, seconds.
     max_age_s: u32,
 }
 
-impl Session {
+impl ObserverSession {
     async fn run(
         mut self,
-        subscriber: Subscriber,
-        mut commands: mpsc::Receiver<Command>,
+        subscriber: ObserverClient,
+        mut commands: mpsc::Receiver<ObserverCommand>,
         notices: mpsc::Sender<Notice>,
     ) {
         let ended = match self.connect(subscriber).await {
@@ -184,8 +188,10 @@ impl Session {
         let mut replies: Vec<_> = asked.collect();
         while let Ok(command) = commands.try_recv() {
             match command {
-                Command::Observe(_, reply) | Command::Forget(_, reply) => replies.push(reply),
-                Command::Notified => {}
+                ObserverCommand::Observe(_, reply) | ObserverCommand::Forget(_, reply) => {
+                    replies.push(reply)
+                }
+                ObserverCommand::Notified => {}
             }
         }
         for reply in replies {
@@ -198,7 +204,7 @@ impl Session {
         }
     }
 
-    async fn connect(&mut self, subscriber: Subscriber) -> Result<(), Closed> {
+    async fn connect(&mut self, subscriber: ObserverClient) -> Result<(), Closed> {
         let connect = Connect {
             clean_start: false,
             username: subscriber.username,
@@ -220,7 +226,7 @@ impl Session {
 
     async fn serve(
         &mut self,
-        commands: &mut mpsc::Receiver<Command>,
+        commands: &mut mpsc::Receiver<ObserverCommand>,
         notices: &mpsc::Sender<Notice>,
     ) -> Result<(), Closed> {
         let mut ping_at = self.next_ping();
@@ -230,7 +236,7 @@ impl Session {
                 let _told = notices.send(notice).await;
                 if is_dropped {
                     // In the queue, the message would end each further observation, too.
-                    self.command(Command::Notified).await?;
+                    self.command(ObserverCommand::Notified).await?;
                 }
             }
             tokio::select! {
@@ -257,9 +263,9 @@ impl Session {
         runtime::now() + wait.unwrap_or(Duration::from_secs(86_400))
     }
 
-    async fn command(&mut self, command: Command) -> Result<(), Closed> {
+    async fn command(&mut self, command: ObserverCommand) -> Result<(), Closed> {
         match command {
-            Command::Observe(observation, reply) => {
+            ObserverCommand::Observe(observation, reply) => {
                 let packet = self.mqtt.subscribe(vec![Subscription {
                     // A client observes again and again, to be sure (RFC 7641 §3.3.1).
                     retain_handling: RetainHandling::SendIfNew,
@@ -272,7 +278,7 @@ impl Session {
                 });
                 self.send(&Packet::Subscribe(packet)).await
             }
-            Command::Forget(topic, reply) => {
+            ObserverCommand::Forget(topic, reply) => {
                 let packet = self.mqtt.unsubscribe(&[filter(&topic)?]);
                 self.observed.retain(|known| known.topic != topic);
                 self.asked.push(Asked {
@@ -282,7 +288,7 @@ impl Session {
                 });
                 self.send(&Packet::Unsubscribe(packet)).await
             }
-            Command::Notified => {
+            ObserverCommand::Notified => {
                 let sent = self.sent.take();
                 let Some((qos, id)) = sent.and_then(|sent| Some((sent.qos, sent.packet_id?)))
                 else {
@@ -366,7 +372,7 @@ impl Session {
         let (at, observation) =
             waiting.find_map(|(at, publish)| Some((at, observed(publish)?.clone())))?;
         let publish = self.waiting.remove(at)?;
-        self.sent = Some(Sent {
+        self.sent = Some(ObservedMessage {
             qos: publish.qos,
             packet_id: publish.packet_id,
         });
@@ -435,7 +441,7 @@ struct InProcess {
     certificates: Vec<CertificateDer<'static>>,
 }
 
-impl Stream for InProcess {
+impl ClientStream for InProcess {
     fn certificates(&self) -> &[CertificateDer<'static>] {
         &self.certificates
     }

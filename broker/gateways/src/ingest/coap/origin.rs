@@ -8,35 +8,35 @@ use bytes::Bytes;
 use meridian_mqtt::text::Text;
 use rustls::pki_types::CertificateDer;
 
-use super::dtls::{Association, Dtls, Ended, Keys};
-use meridian_auth::peer::{ListenerKind, Peer};
-use meridian_auth::tls::{CertificateCheck, Tls};
+use super::dtls::{Association, AssociationEnd, Dtls, PreSharedKeys};
+use meridian_auth::peer::{ClientOrigin, ListenerKind};
+use meridian_auth::tls::{CertificateCheck, ListenerTls};
 
 /// See the module.
-pub(super) struct Origin {
+pub(super) struct AddressValidator {
     address: SocketAddr,
     since: Instant,
     /// `None` without DTLS.
     dtls: Option<Arc<Dtls>>,
-    proof: Proof,
+    proof: AddressProof,
 }
 
-enum Proof {
+enum AddressProof {
     None,
     /// The name of a key, and the keys that had it.
-    Key(Text, Arc<Keys>),
+    Key(Text, Arc<PreSharedKeys>),
     /// Certificates, the client's own first, and the generation of the trust that accepted them.
-    Certificate(Vec<CertificateDer<'static>>, Arc<Tls>, u64),
+    Certificate(Vec<CertificateDer<'static>>, Arc<ListenerTls>, u64),
 }
 
-impl Origin {
+impl AddressValidator {
     /// A client without DTLS.
     pub(super) fn plain(address: SocketAddr, since: Instant) -> Self {
-        Origin {
+        AddressValidator {
             address,
             since,
             dtls: None,
-            proof: Proof::None,
+            proof: AddressProof::None,
         }
     }
 
@@ -45,22 +45,22 @@ impl Origin {
         (address, since): (SocketAddr, Instant),
         dtls: Arc<Dtls>,
         association: &Association,
-    ) -> Result<Self, Ended> {
-        let refused = |reason: &str| Ended(reason.to_owned());
+    ) -> Result<Self, AssociationEnd> {
+        let refused = |reason: &str| AssociationEnd(reason.to_owned());
         let chain = association.certificates()?.into_iter();
         let chain: Vec<_> = chain.map(CertificateDer::from).collect();
         let proof = if let Some(name) = association.key_name() {
             let name = Text::new(Bytes::copy_from_slice(name));
             let name = name.map_err(|_| refused("the name of the key is not UTF-8"))?;
-            Proof::Key(name, dtls.keys())
+            AddressProof::Key(name, dtls.keys())
         } else if let (Some(tls), false) = (dtls.tls(), chain.is_empty()) {
             let generation = tls.admit(&chain);
             let generation = generation.ok_or_else(|| refused("the certificate is not trusted"))?;
-            Proof::Certificate(chain, Arc::clone(tls), generation)
+            AddressProof::Certificate(chain, Arc::clone(tls), generation)
         } else {
-            Proof::None
+            AddressProof::None
         };
-        Ok(Origin {
+        Ok(AddressValidator {
             address,
             since,
             dtls: Some(dtls),
@@ -76,7 +76,7 @@ impl Origin {
     /// Whether the client still has the key with which it came. Certificates are checked where
     /// those of other clients are.
     pub(super) fn holds(&self) -> bool {
-        let (Some(dtls), Proof::Key(name, keys)) = (&self.dtls, &self.proof) else {
+        let (Some(dtls), AddressProof::Key(name, keys)) = (&self.dtls, &self.proof) else {
             return true;
         };
         let current = dtls.keys();
@@ -84,16 +84,16 @@ impl Origin {
     }
 
     /// The client as the other end of a connection.
-    pub(super) fn peer(&self) -> Peer {
+    pub(super) fn peer(&self) -> ClientOrigin {
         let (user, certificate_check) = match &self.proof {
-            Proof::None => (None, None),
-            Proof::Key(name, _) => (Some(name.clone()), None),
-            Proof::Certificate(chain, tls, generation) => {
+            AddressProof::None => (None, None),
+            AddressProof::Key(name, _) => (Some(name.clone()), None),
+            AddressProof::Certificate(chain, tls, generation) => {
                 let certificate_check = CertificateCheck::new(Arc::clone(tls), *generation);
                 (tls.user_in(&chain[0]), Some(certificate_check))
             }
         };
-        Peer {
+        ClientOrigin {
             address: self.address,
             since: self.since,
             listener: match self.dtls {
@@ -109,8 +109,8 @@ impl Origin {
     /// The certificates that the client has shown, its own first.
     pub(super) fn certificates(&self) -> &[CertificateDer<'static>] {
         match &self.proof {
-            Proof::Certificate(chain, ..) => chain,
-            Proof::None | Proof::Key(..) => &[],
+            AddressProof::Certificate(chain, ..) => chain,
+            AddressProof::None | AddressProof::Key(..) => &[],
         }
     }
 }

@@ -8,44 +8,48 @@ use std::time::Duration;
 
 use axum::http::{HeaderMap, StatusCode};
 use bytes::Bytes;
-use meridian_coap::{Method, Request, Response, Status};
+use meridian_coap::{CoapRequest, Method, Response, Status};
 use meridian_mqtt::text::Text;
 use meridian_mqtt::topic::TopicName;
 use serde_json::Value;
 
 use super::formats::content_type;
-use crate::http::Problem;
-use crate::ingest::login::{Claim, Client, Login};
-use crate::ingest::publisher::{Publisher, topic};
+use crate::http::HttpProblem;
+use crate::ingest::login::{IngestPeer, Login, LoginRequest};
+use crate::ingest::publisher::{IngestPublisher, topic};
 
 /// Bytes of a text in an answer: with the rest of the message, it fits one datagram.
 const TEXT_BYTES_MAX: usize = 1024;
 
 /// The topic that the path of a request names.
-pub(super) fn topic_of(request: &Request) -> Result<TopicName, Problem> {
+pub(super) fn topic_of(request: &CoapRequest) -> Result<TopicName, HttpProblem> {
     if request.path.iter().any(|level| level.contains('/')) {
         let detail = "a segment of the path is one level of the topic, without `/`";
-        return Err(Problem::malformed("path", detail));
+        return Err(HttpProblem::malformed("path", detail));
     }
     if request.path.is_empty() {
         let detail = "the path is the topic, such as /gps/REGION/DEVICE/position";
-        return Err(Problem::not_found(detail));
+        return Err(HttpProblem::not_found(detail));
     }
     topic(request.path.join("/"))
 }
 
 /// Credentials and client id, from the query.
-pub(super) fn claim_of(request: &Request) -> Result<Claim, Problem> {
+pub(super) fn claim_of(request: &CoapRequest) -> Result<LoginRequest, HttpProblem> {
     let pairs = request.query.iter().map(|pair| {
         let (name, value) = pair.split_once('=').unwrap_or((pair.as_str(), ""));
         (name.to_owned(), value.to_owned())
     });
     let pairs: Vec<_> = pairs.collect();
-    Claim::read(&HeaderMap::new(), &pairs, true)
+    LoginRequest::read(&HeaderMap::new(), &pairs, true)
 }
 
 /// Serves a request to publish.
-pub(super) async fn publish(publisher: &Publisher, client: &Client, request: Request) -> Response {
+pub(super) async fn publish(
+    publisher: &IngestPublisher,
+    client: &IngestPeer,
+    request: CoapRequest,
+) -> Response {
     // An answer without a payload fits each format.
     let takes_text = request.accept.is_none_or(|format| format == 0);
     match published(publisher, client, request).await {
@@ -60,12 +64,12 @@ pub(super) async fn publish(publisher: &Publisher, client: &Client, request: Req
 }
 
 async fn published(
-    publisher: &Publisher,
-    client: &Client,
-    request: Request,
-) -> Result<Value, Problem> {
+    publisher: &IngestPublisher,
+    client: &IngestPeer,
+    request: CoapRequest,
+) -> Result<Value, HttpProblem> {
     if !matches!(request.method, Method::Post | Method::Put) {
-        return Err(Problem::method_not_allowed());
+        return Err(HttpProblem::method_not_allowed());
     }
     let topic = topic_of(&request)?;
     let login = login(publisher, client, claim_of(&request)?).await?;
@@ -88,17 +92,17 @@ async fn published(
 
 /// Proves the user of a request.
 pub(super) async fn login(
-    publisher: &Publisher,
-    client: &Client,
-    claim: Claim,
-) -> Result<Arc<Login>, Problem> {
+    publisher: &IngestPublisher,
+    client: &IngestPeer,
+    claim: LoginRequest,
+) -> Result<Arc<Login>, HttpProblem> {
     client
         .login(&publisher.backend, &HeaderMap::new(), claim)
         .await
 }
 
 /// Answers with the reason of a refusal. CoAP has most statuses of HTTP, under similar numbers.
-pub(super) fn refuse(problem: &Problem) -> Response {
+pub(super) fn refuse(problem: &HttpProblem) -> Response {
     let (status, detail, again_after) = problem.parts();
     let (status, detail) = match status {
         StatusCode::BAD_REQUEST => (Status::BadRequest, detail),

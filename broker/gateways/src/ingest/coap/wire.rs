@@ -7,11 +7,11 @@ use std::time::Duration;
 use tokio::net::UdpSocket;
 use tokio::sync::mpsc;
 
-use super::dtls::{Association, Ended};
+use super::dtls::{Association, AssociationEnd};
 use meridian_base::runtime;
 
 /// Time limit of a DTLS handshake. A round trip over a satellite or a busy cell takes seconds.
-const HANDSHAKE_MAX: Duration = Duration::from_secs(60);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Interval at which lost parts of a handshake are looked for.
 const HANDSHAKE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -26,8 +26,8 @@ pub(crate) struct Wire {
 
 impl Wire {
     /// Does the handshake, if there is one. Returns the messages that came with its end.
-    pub(super) async fn shake_hands(&mut self) -> Result<Vec<Vec<u8>>, Ended> {
-        let until = runtime::now() + HANDSHAKE_MAX;
+    pub(super) async fn shake_hands(&mut self) -> Result<Vec<Vec<u8>>, AssociationEnd> {
+        let until = runtime::now() + HANDSHAKE_TIMEOUT;
         let mut early = Vec::new();
         loop {
             let Some(association) = &mut self.association else {
@@ -44,13 +44,13 @@ impl Wire {
             self.flush().await;
             early.extend(messages?);
             if runtime::now() > until {
-                return Err(Ended("the handshake took too long".to_owned()));
+                return Err(AssociationEnd("the handshake took too long".to_owned()));
             }
         }
     }
 
     /// The next messages of the client.
-    pub(super) async fn receive(&mut self) -> Result<Vec<Vec<u8>>, Ended> {
+    pub(super) async fn receive(&mut self) -> Result<Vec<Vec<u8>>, AssociationEnd> {
         let datagram = self.received.recv().await.ok_or_else(gone)?;
         match &mut self.association {
             None => Ok(vec![datagram]),
@@ -59,7 +59,7 @@ impl Wire {
     }
 
     /// Sends messages to the client.
-    pub(super) async fn send(&mut self, messages: Vec<Vec<u8>>) -> Result<(), Ended> {
+    pub(super) async fn send(&mut self, messages: Vec<Vec<u8>>) -> Result<(), AssociationEnd> {
         match &mut self.association {
             None => {
                 for message in messages {
@@ -100,6 +100,6 @@ async fn send(socket: &UdpSocket, address: SocketAddr, datagram: &[u8]) {
     }
 }
 
-fn gone() -> Ended {
-    Ended("the listener has ended".to_owned())
+fn gone() -> AssociationEnd {
+    AssociationEnd("the listener has ended".to_owned())
 }

@@ -107,7 +107,7 @@ fn a_connect_that_the_server_refuses_does_not_end_the_session() {
         peer.session.disconnect(ReasonCode::ServerUnavailable, None);
         let outputs = peer.drain();
         assert!(
-            matches!(outputs.last(), Some(Output::Close { will: WillFate::Discard, session_expiry_s })
+            matches!(outputs.last(), Some(Output::Close { will: WillAction::Discard, session_expiry_s })
             if *session_expiry_s == expiry_s),
             "{outputs:?}"
         );

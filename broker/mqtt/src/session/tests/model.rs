@@ -174,7 +174,7 @@ impl World {
                     }
                 }
             }
-            let is_up = self.is_connected && self.session.state == State::Connected;
+            let is_up = self.is_connected && self.session.state == SessionPhase::Connected;
             if !is_up || !self.log.hand_over(&mut self.session, self.now) {
                 return;
             }
@@ -193,7 +193,7 @@ impl World {
             }
             return true;
         }
-        let is_up = self.session.state == State::Connected;
+        let is_up = self.session.state == SessionPhase::Connected;
         let first = self.random.below(6);
         for turn in 0..6 {
             let happened = match (first + turn) % 6 {

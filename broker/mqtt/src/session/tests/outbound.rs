@@ -300,7 +300,7 @@ fn a_waiting_message_that_expires_is_dropped_but_a_resent_one_is_not_mqtt_3_3_2_
 
 #[test]
 fn the_bytes_that_wait_are_bounded_unless_a_queue_keeps_them() {
-    let mut limits = Limits::clone(&limits());
+    let mut limits = SessionLimits::clone(&limits());
     limits.outbox_messages_max = usize::MAX;
     let now = Instant::now();
     let mut session = Session::new(Arc::new(limits), now);

@@ -4,7 +4,7 @@
 //! indexes that the copy has already. As in Raft (§5.3), a part counts only if it follows a known
 //! entry, and its entries replace those of another leader.
 
-use super::object::Part;
+use super::object::EntryRange;
 use crate::backup::entry_id::EntryId;
 
 /// See the module.
@@ -51,7 +51,7 @@ impl History {
             || id.index < self.next && leader_at(&self.leaders, id.index) == Some(id.leader)
     }
 
-    pub(super) fn add(&mut self, part: &Part) -> Added {
+    pub(super) fn add(&mut self, part: &EntryRange) -> Added {
         let from = part.first.max(self.first);
         if part.last < from {
             return Added::Yes;
@@ -89,9 +89,9 @@ pub(super) mod tests {
         group: &str,
         (first, last): (u64, u64),
         leaders: &[(u64, u64)],
-    ) -> Part {
+    ) -> EntryRange {
         let leaders = leaders.iter().map(|(term, index)| id(*term, *index));
-        Part {
+        EntryRange {
             group: group.to_owned(),
             first,
             last,

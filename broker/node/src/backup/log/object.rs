@@ -32,7 +32,7 @@ const SMALL_BYTES: u64 = 16 << 20;
 
 /// The states of all groups on one node at one moment. They fit together as those of a backup do.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Moment {
+pub(super) struct ConsistentPoint {
     /// None of the entries was applied later, epoch milliseconds.
     pub(super) at_ms: i64,
     pub(super) last_entries: LastEntries,
@@ -40,7 +40,7 @@ pub(super) struct Moment {
 
 /// Describes consecutive entries of one group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Part {
+pub(super) struct EntryRange {
     pub(super) group: String,
     pub(super) first: u64,
     pub(super) last: u64,
@@ -55,12 +55,12 @@ pub(super) struct Head {
     /// A release can apply the entries if it reads this version of the data.
     pub(super) data_version: u32,
     /// Those since the last object of the node.
-    pub(super) moments: Vec<Moment>,
-    pub(super) parts: Vec<Part>,
+    pub(super) moments: Vec<ConsistentPoint>,
+    pub(super) parts: Vec<EntryRange>,
 }
 
 /// The content of an object.
-pub(super) struct Object {
+pub(super) struct LogSegment {
     pub(super) head: Head,
     entries: Bytes,
 }
@@ -80,13 +80,13 @@ pub(super) fn id_of(entry: &v1::Entry) -> EntryId {
     entry.log_id.unwrap_or_default().into()
 }
 
-impl Part {
+impl EntryRange {
     pub(super) fn of(group: &str, part: &LogPart) -> Self {
         let ids = || part.entries.iter().map(id_of);
         let previous = part.previous.map(EntryId::from);
         let mut leaders: Vec<EntryId> = previous.into_iter().chain(ids()).collect();
         leaders.dedup_by_key(|id| id.leader);
-        Part {
+        EntryRange {
             group: group.to_owned(),
             first: ids().next().map_or(0, |id| id.index),
             last: ids().next_back().map_or(0, |id| id.index),
@@ -95,7 +95,7 @@ impl Part {
     }
 }
 
-impl Object {
+impl LogSegment {
     /// Converts an object for the storage. `entries` are those of all parts, in their order.
     /// Blocks.
     pub(super) fn seal(head: &Head, entries: &[v1::Entry], cipher: &Cipher) -> io::Result<Bytes> {
@@ -120,7 +120,7 @@ impl Object {
         let mut content = Bytes::from(content);
         let length = usize::try_from(content.try_get_u64().ok()?).ok()?;
         let head = serde_json::from_slice(content.get(..length)?).ok()?;
-        Some(Object {
+        Some(LogSegment {
             head,
             entries: content.split_off(length),
         })
@@ -150,7 +150,7 @@ impl Archive {
         format!("-{}", self.cipher.key_id().unwrap_or("plain"))
     }
 
-    /// Stores the result of [`Object::seal`].
+    /// Stores the result of [`LogSegment::seal`].
     pub(super) async fn put_log(
         &self,
         (cluster_id, node): (&str, NodeId),
@@ -200,7 +200,7 @@ impl Archive {
     pub(super) async fn read_log(
         &self,
         object: &LogObject,
-    ) -> Result<Result<Object, String>, String> {
+    ) -> Result<Result<LogSegment, String>, String> {
         let (folder, name) = (&self.log_folder(&object.cluster_id), &object.stored.name);
         let read = || async move {
             if object.stored.bytes <= SMALL_BYTES {
@@ -215,7 +215,7 @@ impl Archive {
             return Ok(Err(format!("{place} is missing")));
         };
         (self.log_bytes_read).fetch_add(object.stored.bytes, Ordering::Relaxed);
-        let opened = Object::open(stored, &self.cipher);
+        let opened = LogSegment::open(stored, &self.cipher);
         let own = opened.filter(|opened| opened.head.cluster_id == object.cluster_id);
         Ok(own.ok_or_else(|| format!("{place} is damaged")))
     }
@@ -240,7 +240,7 @@ mod tests {
             previous: Some(id(1, 4)),
             entries: vec![entry(1, 5), entry(2, 6), entry(2, 7)],
         };
-        let described = Part::of("hel", &part);
+        let described = EntryRange::of("hel", &part);
         assert_eq!((described.first, described.last), (5, 7));
         assert_eq!(described.leaders, [id(1, 4), id(2, 6)].map(EntryId::from));
         let head = Head {
@@ -250,13 +250,13 @@ mod tests {
             parts: vec![described],
         };
         let cipher = Cipher::new(None).ok().unwrap();
-        let sealed = Object::seal(&head, &part.entries, &cipher).unwrap();
-        let opened = Object::open(sealed.to_vec(), &cipher).unwrap();
+        let sealed = LogSegment::seal(&head, &part.entries, &cipher).unwrap();
+        let opened = LogSegment::open(sealed.to_vec(), &cipher).unwrap();
         assert_eq!(opened.head, head);
         let parts = opened.into_parts().unwrap();
         assert_eq!(parts, [("hel".to_owned(), part.entries)]);
         for length in 0..sealed.len() {
-            assert!(Object::open(sealed[..length].to_vec(), &cipher).is_none());
+            assert!(LogSegment::open(sealed[..length].to_vec(), &cipher).is_none());
         }
     }
 }

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use futures::{StreamExt as _, stream};
 
 use super::history::{Added, History};
-use super::object::{Head, LogObject, MARGIN_MS, Moment, Part};
+use super::object::{ConsistentPoint, EntryRange, Head, LogObject, MARGIN_MS};
 use crate::backup::archive::Archive;
 use crate::backup::entry_id::LastEntries;
 
@@ -32,9 +32,9 @@ pub struct Plan {
     pub damaged: Vec<String>,
     until_ms: Option<i64>,
     /// The parts that follow no known entry.
-    waiting_parts: Vec<Part>,
+    waiting_parts: Vec<EntryRange>,
     /// The moments of which entries are missing.
-    waiting_moments: VecDeque<Moment>,
+    waiting_moments: VecDeque<ConsistentPoint>,
 }
 
 impl Plan {
@@ -120,7 +120,7 @@ impl Plan {
         self.waiting_moments.drain(..surplus);
     }
 
-    fn add_part(&mut self, part: Part) {
+    fn add_part(&mut self, part: EntryRange) {
         let group = part.group.clone();
         let history = self.histories.entry(group.clone()).or_default();
         let mut added = history.add(&part);
@@ -149,7 +149,7 @@ impl Plan {
     }
 
     /// The groups of which the copy lacks entries for `moment`.
-    fn missing<'a>(&'a self, moment: &'a Moment) -> impl Iterator<Item = &'a str> {
+    fn missing<'a>(&'a self, moment: &'a ConsistentPoint) -> impl Iterator<Item = &'a str> {
         let lacking = moment.last_entries.iter().filter(|(group, last)| {
             let history = self.histories.get(*group);
             !history.is_some_and(|history| history.has(**last))
@@ -159,7 +159,7 @@ impl Plan {
 
     /// Adds a moment of which all entries are there. The later entry of two moments in each group
     /// fits, too: each entry that it depends on is in one of them.
-    fn reach(&mut self, moment: Moment) {
+    fn reach(&mut self, moment: ConsistentPoint) {
         for (group, last) in moment.last_entries {
             let first = self.histories.get(&group).map_or(0, |of| of.first);
             let end = self.ends.get(&group).copied();
@@ -187,7 +187,7 @@ mod tests {
         Head {
             cluster_id: "a".to_owned(),
             data_version: 6,
-            moments: vec![Moment {
+            moments: vec![ConsistentPoint {
                 at_ms: at_s * 1000,
                 last_entries: entries(last),
             }],

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use futures::{StreamExt as _, stream};
 use meridian_proto::raft::v1;
-use meridian_raft::{Committed, Replay, Restoration, StateMachine, StateReader, StateWrites};
+use meridian_raft::{Committed, LogReplay, Restoration, StateMachine, StateReader, StateWrites};
 use meridian_shard::{FenceCatalog, MemoryStore, ShardState};
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
@@ -16,7 +16,7 @@ use super::object::id_of;
 use super::plan::{Plan, READ_AHEAD};
 use crate::backup::META;
 use crate::backup::archive::Archive;
-use meridian_core::shards::{MetaMachine, Store, Stored, decode_entry};
+use meridian_core::shards::{MetaMachine, StateSource, Store, decode_entry};
 
 /// Maximum of entries whose changes are written together.
 const BATCH_MAX: usize = 256;
@@ -38,7 +38,7 @@ pub fn replay(
     for (name, history) in &plan.histories {
         if let Some(end) = plan.ends.get(name) {
             let replay = begin(restoration, name, &catalog);
-            let group = Group {
+            let group = ReplayedGroup {
                 replay: replay.map_err(|error| format!("{name}: {error}"))?,
                 history,
                 next: history.first,
@@ -71,7 +71,7 @@ fn begin<'a>(
     restoration: &'a Restoration,
     group: &str,
     catalog: &FenceCatalog,
-) -> io::Result<Replay<'a>> {
+) -> io::Result<LogReplay<'a>> {
     let catalog = catalog.clone();
     if group == META {
         let machine = MetaMachine::new(Arc::default(), catalog, watch::Sender::new(0));
@@ -82,8 +82,8 @@ fn begin<'a>(
 }
 
 /// A group that gets entries.
-struct Group<'a> {
-    replay: Replay<'a>,
+struct ReplayedGroup<'a> {
+    replay: LogReplay<'a>,
     history: &'a History,
     next: u64,
     /// The last entry to apply.
@@ -92,7 +92,7 @@ struct Group<'a> {
     early: BTreeMap<u64, v1::Entry>,
 }
 
-impl Group<'_> {
+impl ReplayedGroup<'_> {
     fn add(&mut self, entries: Vec<v1::Entry>) -> io::Result<()> {
         for entry in entries {
             let id = id_of(&entry);
@@ -136,6 +136,6 @@ impl StateMachine for OfflineShard {
 
     fn restore(&mut self, reader: &StateReader) {
         let shard = self.state.shard().to_owned();
-        self.state = ShardState::restore(&shard, self.catalog.clone(), &Stored(reader));
+        self.state = ShardState::restore(&shard, self.catalog.clone(), &StateSource(reader));
     }
 }

@@ -13,16 +13,16 @@ use meridian_raft::{AnyGroup, Storage, last_applied};
 use meridian_shard::fences_revision;
 use prost::Message as _;
 
-use super::object::{Head, Moment, Object, Part};
+use super::object::{ConsistentPoint, EntryRange, Head, LogSegment};
 use super::watch::Watch;
 use crate::backup::META;
 use crate::backup::archive::Archive;
 use crate::backup::entry_id::last_entries;
 use crate::backup::export::newest_fences;
-use crate::backup::records::{LastBackup, Progress, Uncopied};
-use crate::backup::schedule_state::{POLL_INTERVAL, Schedule};
+use crate::backup::records::{LastBackup, LogCopyProgress, Uncopied};
+use crate::backup::schedule_state::{BackupSchedule, POLL_INTERVAL};
 use crate::node::Node;
-use meridian_core::shards::Stored;
+use meridian_core::shards::StateSource;
 
 /// Bytes of entries in one object, unless a single entry is larger.
 const OBJECT_BYTES_MAX: usize = 8 << 20;
@@ -43,18 +43,18 @@ const FAILS: &str = "backup_log_failed";
 /// Code of the problem that entries were purged before they were sent.
 const GAP: &str = "backup_log_gap";
 
-struct Sender {
-    schedule: Arc<Schedule>,
+struct LogSender {
+    schedule: Arc<BackupSchedule>,
     node: Arc<Node>,
     storage: Storage,
     /// Time from one round to the next one.
     every: Duration,
     /// The notes of all nodes, and the entries that this one has sent since.
-    progress: Progress,
+    progress: LogCopyProgress,
     /// The groups that this node has led since its last complete round.
     led: BTreeSet<String>,
     /// The moments that no object has yet, and at least the last one.
-    moments: Vec<Moment>,
+    moments: Vec<ConsistentPoint>,
     /// Since when the log of a led group lacks entries that the copy needs.
     lacking_since: Option<Instant>,
     round_at: Instant,
@@ -75,19 +75,23 @@ struct Packed {
 }
 
 /// Sends entries, once in each `every` if there are any.
-pub(in crate::backup) async fn run(schedule: Arc<Schedule>, node: Arc<Node>, every: Duration) {
+pub(in crate::backup) async fn run(
+    schedule: Arc<BackupSchedule>,
+    node: Arc<Node>,
+    every: Duration,
+) {
     let Some(storage) = node.cluster.groups.backend.storage().cloned() else {
         return;
     };
     metrics::counter!("meridian_backup_log_bytes_total").increment(0);
     metrics::counter!("meridian_backup_log_gaps_total").increment(0);
     let mut watch = Watch::new(every);
-    let mut sender = Sender {
+    let mut sender = LogSender {
         schedule,
         node,
         storage,
         every,
-        progress: Progress::default(),
+        progress: LogCopyProgress::default(),
         led: BTreeSet::new(),
         moments: Vec::new(),
         lacking_since: None,
@@ -123,13 +127,13 @@ fn groups(node: &Node) -> impl Iterator<Item = (&str, &AnyGroup)> {
 
 /// The present moment; `None` while the states on this node do not fit together. As in a backup,
 /// the meta group comes last and has all fences of the shards. Blocks.
-fn moment(node: &Node, storage: &Storage) -> io::Result<Option<Moment>> {
+fn moment(node: &Node, storage: &Storage) -> io::Result<Option<ConsistentPoint>> {
     let names = node.cluster.groups.names();
     let (meta, shards) = names.split_at(1);
     let Some(mut entries) = last_applied(storage, shards)? else {
         return Ok(None);
     };
-    let has_fences = newest_fences(node) <= fences_revision(&Stored(&storage.reader(META)));
+    let has_fences = newest_fences(node) <= fences_revision(&StateSource(&storage.reader(META)));
     let Some(of_meta) = last_applied(storage, meta)? else {
         return Ok(None);
     };
@@ -137,7 +141,7 @@ fn moment(node: &Node, storage: &Storage) -> io::Result<Option<Moment>> {
     let meta = node.cluster.meta.lock();
     let has_shards = (meta.regions()).all(|region| entries.contains_key(&region.name));
     drop(meta);
-    Ok((has_fences && has_shards).then(|| Moment {
+    Ok((has_fences && has_shards).then(|| ConsistentPoint {
         at_ms: node.cluster.tracking.dispatch.clocks.now_ms(),
         last_entries: last_entries(entries),
     }))
@@ -164,25 +168,25 @@ fn pack(
             packed.lacking.push(name.clone());
             continue;
         };
-        let described = Part::of(name, &part);
+        let described = EntryRange::of(name, &part);
         packed.uncopied.insert(name.clone(), described.last + 1);
         head.parts.push(described);
         room = room.saturating_sub(part.entries.iter().map(|entry| entry.encoded_len()).sum());
         entries.extend(part.entries);
     }
     if !entries.is_empty() {
-        packed.sealed = Some(Object::seal(&head, &entries, &archive.cipher)?);
+        packed.sealed = Some(LogSegment::seal(&head, &entries, &archive.cipher)?);
     }
     Ok(packed)
 }
 
-impl Sender {
+impl LogSender {
     /// Takes over the notes of all nodes.
-    fn follow(&mut self, noted: &Progress) {
+    fn follow(&mut self, noted: &LogCopyProgress) {
         if self.progress.series != noted.series {
-            self.progress = Progress {
+            self.progress = LogCopyProgress {
                 series: noted.series.clone(),
-                ..Progress::default()
+                ..LogCopyProgress::default()
             };
             self.lacking_since = None;
             self.node.cluster.problems.resolve(GAP, "");
@@ -335,7 +339,7 @@ impl Sender {
     }
 
     /// Tells the other nodes the progress, if they need it.
-    async fn note(&mut self, noted: &Progress) {
+    async fn note(&mut self, noted: &LogCopyProgress) {
         let ahead = |name: &str| self.progress.first_uncopied(name) - noted.first_uncopied(name);
         let mut shards = self.node.shards.iter();
         let has_news = shards.any(|shard| ahead(&shard.name) > 0)

@@ -3,16 +3,16 @@
 
 use std::time::{Duration, Instant};
 
-use super::object::Moment;
+use super::object::ConsistentPoint;
 use crate::backup::META;
 use crate::backup::entry_id::LastEntries;
-use crate::backup::records::Progress;
+use crate::backup::records::LogCopyProgress;
 use crate::node::Node;
 
 /// Rounds of the senders after which an entry must be noted as sent.
 const ROUNDS_MAX: u32 = 24;
 /// The same time at least.
-const WAIT_MIN: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT_MIN: Duration = Duration::from_secs(60);
 /// Code of the problem.
 const STALLED: &str = "backup_log_stalled";
 
@@ -27,13 +27,18 @@ impl Watch {
     /// `every` is the time from one round of a sender to the next one.
     pub(super) fn new(every: Duration) -> Self {
         Watch {
-            wait: WAIT_MIN.max(every * ROUNDS_MAX),
+            wait: WAIT_TIMEOUT_MIN.max(every * ROUNDS_MAX),
             awaited: None,
         }
     }
 
     /// Reports the shards that are late. `now` is the last moment of this node.
-    pub(super) fn check(&mut self, node: &Node, noted: &Progress, now: Option<&Moment>) {
+    pub(super) fn check(
+        &mut self,
+        node: &Node,
+        noted: &LogCopyProgress,
+        now: Option<&ConsistentPoint>,
+    ) {
         let now = now.filter(|_| node.cluster.meta.group().is_leader());
         let late = self.late(noted, now, Instant::now());
         if late.is_empty() {
@@ -50,7 +55,12 @@ impl Watch {
         (node.cluster.problems).report(STALLED, "", reason, next_step.to_owned());
     }
 
-    fn late(&mut self, noted: &Progress, now: Option<&Moment>, at: Instant) -> Vec<String> {
+    fn late(
+        &mut self,
+        noted: &LogCopyProgress,
+        now: Option<&ConsistentPoint>,
+        at: Instant,
+    ) -> Vec<String> {
         let Some(now) = now else {
             self.awaited = None;
             return Vec::new();
@@ -76,13 +86,13 @@ mod tests {
     #[test]
     fn a_shard_is_late_until_its_entries_are_noted_as_sent() {
         let groups = [META, "hel", "osl"].map(|group| (group.to_owned(), id(1, 9)));
-        let now = Moment {
+        let now = ConsistentPoint {
             at_ms: 0,
             last_entries: groups.into(),
         };
         let (mut watch, begun) = (Watch::new(Duration::from_secs(5)), Instant::now());
-        let mut noted = Progress::default();
-        let mut late = |noted: &Progress, seconds| {
+        let mut noted = LogCopyProgress::default();
+        let mut late = |noted: &LogCopyProgress, seconds| {
             watch.late(noted, Some(&now), begun + Duration::from_secs(seconds))
         };
         assert!(late(&noted, 0).is_empty() && late(&noted, 100).is_empty());

@@ -57,11 +57,11 @@ pub(crate) struct Association(SslStream<Datagrams>);
 /// The association has ended: by the client, or by an error.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub(crate) struct Ended(pub(crate) String);
+pub(crate) struct AssociationEnd(pub(crate) String);
 
-impl From<ErrorStack> for Ended {
+impl From<ErrorStack> for AssociationEnd {
     fn from(error: ErrorStack) -> Self {
-        Ended(error.to_string())
+        AssociationEnd(error.to_string())
     }
 }
 
@@ -81,7 +81,7 @@ impl Association {
     }
 
     /// Reads a datagram, which may go on with the handshake or have messages for CoAP.
-    pub(crate) fn receive(&mut self, datagram: Vec<u8>) -> Result<Vec<Vec<u8>>, Ended> {
+    pub(crate) fn receive(&mut self, datagram: Vec<u8>) -> Result<Vec<Vec<u8>>, AssociationEnd> {
         if has_possible_records(&datagram, self.overhead_bytes()) {
             self.0.get_mut().received.push_back(datagram);
         }
@@ -90,14 +90,14 @@ impl Association {
 
     /// Sends the last datagrams of an unfinished handshake again, if it is time. To be called each
     /// second while [`Association::is_established`] is false.
-    pub(crate) fn advance(&mut self) -> Result<Vec<Vec<u8>>, Ended> {
+    pub(crate) fn advance(&mut self) -> Result<Vec<Vec<u8>>, AssociationEnd> {
         forget_errors();
         let mut messages = Vec::new();
         if !self.is_established() {
             match self.0.do_handshake() {
                 Ok(()) => {}
                 Err(error) if is_waiting(&error) => return Ok(messages),
-                Err(error) => return Err(Ended(error.to_string())),
+                Err(error) => return Err(AssociationEnd(error.to_string())),
             }
         }
         BUFFER.with_borrow_mut(|buffer| {
@@ -106,9 +106,9 @@ impl Association {
                     Ok(bytes) => messages.push(buffer[..bytes].to_vec()),
                     Err(error) if is_waiting(&error) => return Ok(messages),
                     Err(error) if error.code() == ErrorCode::ZERO_RETURN => {
-                        return Err(Ended("closed by the client".to_owned()));
+                        return Err(AssociationEnd("closed by the client".to_owned()));
                     }
-                    Err(error) => return Err(Ended(error.to_string())),
+                    Err(error) => return Err(AssociationEnd(error.to_string())),
                 }
             }
         })
@@ -126,10 +126,10 @@ impl Association {
     }
 
     /// Encrypts one message.
-    pub(crate) fn send(&mut self, message: &[u8]) -> Result<(), Ended> {
+    pub(crate) fn send(&mut self, message: &[u8]) -> Result<(), AssociationEnd> {
         forget_errors();
         let written = self.0.ssl_write(message);
-        written.map_or_else(|error| Err(Ended(error.to_string())), |_| Ok(()))
+        written.map_or_else(|error| Err(AssociationEnd(error.to_string())), |_| Ok(()))
     }
 
     /// Tells the client that the association ends.

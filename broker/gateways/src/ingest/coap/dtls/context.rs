@@ -9,7 +9,7 @@ use openssl::ssl::{
 };
 use openssl::x509::X509Name;
 
-use super::keys::Keys;
+use super::keys::PreSharedKeys;
 
 /// The suites, best first. Those with CCM_8 are the ones that every CoAP device has (RFC 7252
 /// §9.1).
@@ -31,7 +31,7 @@ pub(crate) struct CertificateFiles<'a> {
 /// Builds the settings. Without `files`, clients need a key; without `keys`, none has one.
 pub(crate) fn context(
     files: Option<&CertificateFiles<'_>>,
-    keys: Arc<Keys>,
+    keys: Arc<PreSharedKeys>,
 ) -> Result<SslContext, ErrorStack> {
     let mut builder = SslContext::builder(SslMethod::dtls_server())?;
     builder.set_min_proto_version(Some(SslVersion::DTLS1_2))?;

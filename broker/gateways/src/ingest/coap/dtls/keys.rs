@@ -8,9 +8,9 @@ const KEY_BYTES: std::ops::RangeInclusive<usize> = 16..=64;
 
 /// Keys by the name that a device sends, which is its user.
 #[derive(Default)]
-pub(crate) struct Keys(HashMap<Box<[u8]>, Box<[u8]>>);
+pub(crate) struct PreSharedKeys(HashMap<Box<[u8]>, Box<[u8]>>);
 
-impl Keys {
+impl PreSharedKeys {
     /// Reads a file.
     ///
     /// # Errors
@@ -45,7 +45,7 @@ impl Keys {
                 return Err(format!("line {number}: {name} has a key already"));
             }
         }
-        Ok(Keys(keys))
+        Ok(PreSharedKeys(keys))
     }
 
     pub(crate) fn get(&self, name: &[u8]) -> Option<&[u8]> {
@@ -72,12 +72,12 @@ mod tests {
     fn keys_are_read_and_a_wrong_line_is_named_without_its_key() {
         let key = "00112233445566778899aAbBcCdDeEfF";
         let text = format!("# devices\n\ntruck-7:{key}\nurn:dev:1:{key}\n");
-        let keys = Keys::parse(&text).expect("valid");
+        let keys = PreSharedKeys::parse(&text).expect("valid");
         assert_eq!(keys.get(b"truck-7").map(<[u8]>::len), Some(16));
         assert_eq!(keys.get(b"urn:dev:1"), keys.get(b"truck-7"));
         assert_eq!(keys.get(b"truck"), None);
         for wrong in ["x", ":00", "a:zz", "a:0011", &format!("a:{key}\na:{key}")] {
-            let mistake = Keys::parse(wrong).err().expect("refused");
+            let mistake = PreSharedKeys::parse(wrong).err().expect("refused");
             assert!(
                 mistake.starts_with("line ") && !mistake.contains(key),
                 "{mistake}"

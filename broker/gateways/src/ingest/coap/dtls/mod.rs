@@ -14,26 +14,26 @@ use std::sync::Arc;
 use openssl::ssl::SslContext;
 use parking_lot::RwLock;
 
-pub(crate) use association::{Association, Ended};
+pub(crate) use association::{Association, AssociationEnd};
 use context::{CertificateFiles, context};
 use hello::Cookies;
 pub(crate) use hello::Greeting;
-pub(super) use keys::Keys;
-use meridian_auth::tls::{Tls, TlsError, TlsFiles};
+pub(super) use keys::PreSharedKeys;
+use meridian_auth::tls::{ListenerTls, ListenerTlsError, ListenerTlsFiles};
 use meridian_base::reload::{self, FileStates};
 
 /// The files of the listener.
 #[derive(Debug, Clone)]
 pub struct DtlsFiles {
     /// The certificate; without one, all clients need a key.
-    pub certificate: Option<TlsFiles>,
+    pub certificate: Option<ListenerTlsFiles>,
     /// The keys of devices.
     pub keys: Option<PathBuf>,
 }
 
 impl DtlsFiles {
     fn all(&self) -> Vec<PathBuf> {
-        let certificate = self.certificate.iter().flat_map(TlsFiles::all);
+        let certificate = self.certificate.iter().flat_map(ListenerTlsFiles::all);
         certificate.chain(self.keys.clone()).collect()
     }
 }
@@ -42,20 +42,20 @@ impl DtlsFiles {
 pub struct Dtls {
     files: DtlsFiles,
     /// The check of client certificates, if the listener has a certificate.
-    tls: Option<Arc<Tls>>,
+    tls: Option<Arc<ListenerTls>>,
     file_states: FileStates,
-    current: RwLock<Current>,
+    current: RwLock<LoadedDtls>,
     pub(crate) cookies: Cookies,
 }
 
 #[derive(Clone)]
-struct Current {
+struct LoadedDtls {
     context: SslContext,
-    keys: Arc<Keys>,
+    keys: Arc<PreSharedKeys>,
 }
 
-impl Current {
-    fn read(files: &DtlsFiles) -> Result<Self, TlsError> {
+impl LoadedDtls {
+    fn read(files: &DtlsFiles) -> Result<Self, ListenerTlsError> {
         let keys = files.keys.as_deref().map(read_keys).transpose()?;
         let keys = Arc::new(keys.unwrap_or_default());
         let certificate = files.certificate.as_ref().map(|files| CertificateFiles {
@@ -66,17 +66,17 @@ impl Current {
         let context = context(certificate.as_ref(), Arc::clone(&keys)).map_err(|error| {
             let certificate = files.certificate.as_ref().map(|files| &files.cert);
             let path = certificate.or(files.keys.as_ref());
-            TlsError::File {
+            ListenerTlsError::File {
                 path: path.cloned().unwrap_or_default(),
                 message: error.to_string(),
             }
         })?;
-        Ok(Current { context, keys })
+        Ok(LoadedDtls { context, keys })
     }
 }
 
-fn read_keys(path: &Path) -> Result<Keys, TlsError> {
-    Keys::load(path).map_err(|message| TlsError::File {
+fn read_keys(path: &Path) -> Result<PreSharedKeys, ListenerTlsError> {
+    PreSharedKeys::load(path).map_err(|message| ListenerTlsError::File {
         path: path.to_owned(),
         message,
     })
@@ -86,11 +86,11 @@ impl Dtls {
     /// Reads `files`. `tls` has the same certificate, and checks those of clients.
     ///
     /// # Errors
-    /// [`TlsError`] names the file.
-    pub fn load(files: DtlsFiles, tls: Option<Arc<Tls>>) -> Result<Self, TlsError> {
+    /// [`ListenerTlsError`] names the file.
+    pub fn load(files: DtlsFiles, tls: Option<Arc<ListenerTls>>) -> Result<Self, ListenerTlsError> {
         let file_states = reload::file_states(&files.all());
         Ok(Dtls {
-            current: RwLock::new(Current::read(&files)?),
+            current: RwLock::new(LoadedDtls::read(&files)?),
             files,
             tls,
             file_states,
@@ -101,17 +101,17 @@ impl Dtls {
     /// Checks a file with the keys of devices.
     ///
     /// # Errors
-    /// [`TlsError`] names the file.
-    pub fn check_keys(path: &Path) -> Result<(), TlsError> {
+    /// [`ListenerTlsError`] names the file.
+    pub fn check_keys(path: &Path) -> Result<(), ListenerTlsError> {
         read_keys(path).map(|_| ())
     }
 
     /// Reads the files anew, for associations to come.
     ///
     /// # Errors
-    /// [`TlsError`]; then everything stays as it was.
-    pub fn reload(&self) -> Result<(), TlsError> {
-        let new = Current::read(&self.files)?;
+    /// [`ListenerTlsError`]; then everything stays as it was.
+    pub fn reload(&self) -> Result<(), ListenerTlsError> {
+        let new = LoadedDtls::read(&self.files)?;
         *self.current.write() = new;
         Ok(())
     }
@@ -129,16 +129,16 @@ impl Dtls {
     }
 
     /// Begins an association with a client that has returned its cookie.
-    pub(crate) fn accept(&self, first: Vec<u8>) -> Result<Association, Ended> {
+    pub(crate) fn accept(&self, first: Vec<u8>) -> Result<Association, AssociationEnd> {
         let context = self.current.read().context.clone();
-        Association::accept(&context, first).map_err(Ended::from)
+        Association::accept(&context, first).map_err(AssociationEnd::from)
     }
 
-    pub(super) fn tls(&self) -> Option<&Arc<Tls>> {
+    pub(super) fn tls(&self) -> Option<&Arc<ListenerTls>> {
         self.tls.as_ref()
     }
 
-    pub(super) fn keys(&self) -> Arc<Keys> {
+    pub(super) fn keys(&self) -> Arc<PreSharedKeys> {
         Arc::clone(&self.current.read().keys)
     }
 }
