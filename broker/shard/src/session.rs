@@ -19,11 +19,10 @@ use subscriptions::OwnRecords;
 
 use crate::effect::{Effect, OpenedSession, Reply};
 use crate::epoch::{ConnectionEpoch, MayTakeOver, SessionEpoch};
-use crate::keys;
-use crate::log;
 use crate::message::{MessageTotals, detach};
 use crate::node_run::NodeRun;
 use crate::store::{Reads, Writes};
+use crate::{keys, log};
 
 /// Session Expiry Interval of a session that never expires [MQTT-3.1.2.11.2].
 const NEVER: u32 = u32::MAX;
@@ -58,7 +57,7 @@ pub(crate) struct StoredSessions {
     leaving: BTreeMap<(String, u64), log::Message>,
     /// Raised by each SUBSCRIBE, so that a handover based on an older state is detected.
     revision: u64,
-    /// Clients that subscribed after revision `recent_from`, oldest first.
+    /// Clients whose subscriptions changed after revision `recent_from`, oldest first.
     recent: VecDeque<(u64, String)>,
     recent_from: u64,
     /// Number of connected sessions by the run of the node that serves them.

@@ -32,7 +32,8 @@ use crate::fence_journal::FenceJournal;
 use crate::fences::{FenceCatalog, FenceStore};
 use crate::keys;
 use crate::leader_terms::LeaderTerms;
-use crate::log::{self, command::Body};
+use crate::log::command::Body;
+use crate::log::{self};
 use crate::prepared_fences::{FenceCommand, PreparedFences};
 use crate::regions::RegionMetadata;
 use crate::retained::RetainedMessages;
@@ -348,7 +349,8 @@ impl ShardState {
         self.handed.insert(enqueue.source, enqueue.upto);
         let limits = self.queue_limits();
         for item in enqueue.items {
-            self.sessions.enqueue(item, limits, writes, effects);
+            self.sessions
+                .enqueue(item, enqueue.revision, limits, writes, effects);
         }
         Reply::Done
     }

@@ -1,6 +1,9 @@
 //! Ends subscriptions: on UNSUBSCRIBE, when the rules no longer allow them, or when the areas of a
 //! client have too many devices.
 
+use meridian_core::areas::too_many_devices;
+use meridian_core::router::text;
+use meridian_core::shards::CommandRefusal;
 use meridian_mqtt::packet::Unsubscribe;
 use meridian_mqtt::reason::ReasonCode;
 use meridian_mqtt::topic::TopicFilter;
@@ -11,9 +14,6 @@ use super::groups::{SharedMessages, give_unsent_to_others};
 use super::published::PendingShards;
 use super::scope::{SessionScope, count_withheld};
 use super::subscribe::{ClientSubscriptions, reached};
-use meridian_core::areas::too_many_devices;
-use meridian_core::router::text;
-use meridian_core::shards::CommandRefusal;
 
 /// Answers an UNSUBSCRIBE.
 pub(super) async fn unsubscribe(
@@ -133,6 +133,7 @@ async fn forget(
             .iter()
             .map(|filter| filter.as_str().to_owned())
             .collect(),
+        revises: scope.broker.tracking.log_format.has_newest_begun().await,
     });
     let connection = link.connection_in_log();
     let home = scope.broker.shards.get(home);

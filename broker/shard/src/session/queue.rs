@@ -12,10 +12,9 @@ use prost::Message as _;
 use super::{StoredSession, StoredSessions};
 use crate::effect::{DropReason, Effect, Reply};
 use crate::epoch::ConnectionEpoch;
-use crate::keys;
-use crate::log;
 use crate::message::{MessageTotals, detach, expires_ms, message_bytes};
 use crate::store::Writes;
+use crate::{keys, log};
 
 /// Queue limit of a session that ends with its connection: the number of packet identifiers. Only
 /// shared subscriptions put messages into such a queue. Messages beyond the limit are dropped.
@@ -68,12 +67,16 @@ impl StoredSessions {
     pub(crate) fn enqueue(
         &mut self,
         item: log::EnqueueItem,
+        revision: u64,
         limits: QueueLimits,
         writes: &mut dyn Writes,
         effects: &mut Vec<Effect>,
     ) {
         let Some(queued) = item.queued else { return };
         if let Some(session) = self.current(&item.client_id, item.session_epoch) {
+            if session.has_unsubscribed(&queued, revision) {
+                return;
+            }
             let before = session.kept();
             session.enqueue(queued, limits, writes, effects);
             let after = session.kept();

@@ -9,15 +9,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use meridian_mqtt::topic::TopicFilter;
 use prost::Message as _;
 
 use super::{QueueLimits, StoredSession, StoredSessions};
 use crate::effect::{Effect, Reply};
-use crate::keys;
-use crate::log;
 use crate::store::Writes;
+use crate::{keys, log};
 
-/// Number of recent SUBSCRIBEs that are found by revision. For older revisions, all sessions are
+/// Number of recent changes that are found by revision. For older revisions, all sessions are
 /// searched.
 const RECENT_MAX: usize = 4096;
 /// Number of subscriptions that one SUBSCRIBE moves from the record of the session to records of
@@ -95,6 +95,22 @@ impl StoredSession {
         in_record
             .filter(move |subscription| revisions.contains(&subscription.revision))
             .chain(in_own_records)
+    }
+
+    /// Whether `queued` was collected at `revision` for a subscription that has ended since. No
+    /// message is added for it after its UNSUBACK [MQTT-3.10.4-2], although the leader of another
+    /// shard learns of the end later. The connection returns messages of shared subscriptions.
+    pub(super) fn has_unsubscribed(&self, queued: &log::QueuedMessage, revision: u64) -> bool {
+        if revision >= self.record.unsubscribed_revision || !queued.groups.is_empty() {
+            return false;
+        }
+        let topic = queued.message.as_ref().map(|message| message.topic.parse());
+        let Some(Ok(topic)) = topic else {
+            return false;
+        };
+        let mut filters = (self.subscriptions())
+            .filter_map(|subscription| subscription.filter.parse::<TopicFilter>().ok());
+        !filters.any(|filter| filter.share().is_none() && filter.matches(&topic))
     }
 
     fn has_own_record(&self, filter: &str) -> bool {
@@ -223,6 +239,17 @@ impl StoredSessions {
             .min()
     }
 
+    /// Begins the next revision, in which the subscriptions of `client_id` have changed.
+    fn revise(&mut self, client_id: &str) {
+        self.revision += 1;
+        self.recent.push_back((self.revision, client_id.to_owned()));
+        if self.recent.len() > RECENT_MAX
+            && let Some((forgotten, _)) = self.recent.pop_front()
+        {
+            self.recent_from = forgotten;
+        }
+    }
+
     pub(crate) fn subscribe(
         &mut self,
         subscribe: &log::Subscribe,
@@ -254,14 +281,7 @@ impl StoredSessions {
         }
         let after = session.kept();
         self.kept.change(before, after);
-        self.revision = revision;
-        self.recent
-            .push_back((revision, subscribe.client_id.clone()));
-        if self.recent.len() > RECENT_MAX
-            && let Some((forgotten, _)) = self.recent.pop_front()
-        {
-            self.recent_from = forgotten;
-        }
+        self.revise(&subscribe.client_id);
         effects.push(Effect::SessionChanged {
             client_id: subscribe.client_id.clone(),
             ended: Vec::new(),
@@ -275,15 +295,22 @@ impl StoredSessions {
         writes: &mut dyn Writes,
         effects: &mut Vec<Effect>,
     ) -> Reply {
+        let revision = self.revision + 1;
         let Some(session) = self.current(&unsubscribe.client_id, unsubscribe.session_epoch) else {
             return Reply::Stale;
         };
-        let mut is_changed = false;
+        let mut is_changed = unsubscribe.revises;
+        if unsubscribe.revises {
+            session.record.unsubscribed_revision = revision;
+        }
         for filter in &unsubscribe.filters {
             is_changed |= session.unsubscribe(filter, writes);
         }
         if is_changed {
             session.save(writes);
+        }
+        if unsubscribe.revises {
+            self.revise(&unsubscribe.client_id);
         }
         effects.push(Effect::SessionChanged {
             client_id: unsubscribe.client_id.clone(),

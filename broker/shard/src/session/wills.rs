@@ -4,9 +4,8 @@ use prost::Message as _;
 
 use super::StoredSessions;
 use crate::effect::Effect;
-use crate::keys;
-use crate::log;
 use crate::store::Writes;
+use crate::{keys, log};
 
 impl StoredSessions {
     /// The ids of the wills that have not been confirmed.

@@ -12,13 +12,12 @@ use meridian_proto::v1;
 use super::ShardState;
 use crate::epoch::SessionEpoch;
 use crate::fences::FenceStore;
-use crate::keys;
-use crate::log;
 use crate::message::MessageTotals;
 use crate::node_run::NodeRun;
 use crate::offset::Offset;
 use crate::session::StoredSession;
 use crate::store::Reads;
+use crate::{keys, log};
 
 impl ShardState {
     /// Tells on the leader whether this fix would change anything; see [`crate::Admission`].
@@ -164,7 +163,8 @@ impl ShardState {
         SessionEpoch(self.next_epoch)
     }
 
-    /// Number of SUBSCRIBEs by the sessions with this home shard; see [`log::Enqueue`].
+    /// Number of changes of subscriptions by the sessions with this home shard; see
+    /// [`log::Enqueue`].
     #[must_use]
     pub fn subscriptions_revision(&self) -> u64 {
         self.sessions.revision()

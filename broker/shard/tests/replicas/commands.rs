@@ -1,7 +1,8 @@
 //! Generates log entries with all commands, also such as no node sends.
 
 use bytes::Bytes;
-use meridian_shard::log::{self, command::Body};
+use meridian_shard::log::command::Body;
+use meridian_shard::log::{self};
 use proptest::prelude::*;
 use prost::Message as _;
 
@@ -301,8 +302,10 @@ fn subscribe() -> impl Strategy<Value = Body> {
 }
 
 fn unsubscribe() -> impl Strategy<Value = Body> {
-    (client(), epoch(), filter()).prop_map(|(client_id, session_epoch, filter)| {
+    let parts = (client(), epoch(), filter(), any::<bool>());
+    parts.prop_map(|(client_id, session_epoch, filter, revises)| {
         Body::Unsubscribe(log::Unsubscribe {
+            revises,
             client_id,
             session_epoch,
             filters: vec![filter],

@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use meridian_proto::NodeId;
-use meridian_shard::log::{self, command::Body};
+use meridian_shard::log::command::Body;
+use meridian_shard::log::{self};
 use meridian_shard::{Effect, FenceCatalog, NodeRun, OpenedSession, Reply, ShardState};
 
 use super::{Shard, enqueue, session, with_will};

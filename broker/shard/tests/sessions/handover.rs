@@ -1,7 +1,8 @@
 //! Cursors of the handover from other shards, and handovers that are rejected because they are out
 //! of date.
 
-use meridian_shard::log::{self, command::Body};
+use meridian_shard::log::command::Body;
+use meridian_shard::log::{self};
 use meridian_shard::{FenceCatalog, Reply, ShardState};
 
 use super::{Shard, session};

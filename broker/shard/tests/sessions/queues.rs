@@ -1,6 +1,7 @@
 //! The queue of a session: its messages, their expiry, and their packet identifiers.
 
-use meridian_shard::log::{self, command::Body};
+use meridian_shard::log::command::Body;
+use meridian_shard::log::{self};
 use meridian_shard::{DropReason, Effect, FenceCatalog, Reply, ShardState, packet_id_of};
 
 use super::{Shard, enqueue, session};

@@ -3,7 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use meridian_shard::log::{self, command::Body};
+use meridian_shard::log::command::Body;
+use meridian_shard::log::{self};
 use meridian_shard::{FenceCatalog, MemoryStore, Reply, ShardState, Writes};
 use prost::Message as _;
 
@@ -56,6 +57,7 @@ fn unsubscribe(epoch: u64, filter: &str) -> Body {
         client_id: "c".into(),
         session_epoch: epoch,
         filters: vec![filter.to_owned()],
+        revises: true,
     })
 }
 
@@ -76,6 +78,42 @@ fn in_record(store: &MemoryStore) -> usize {
 fn own_records(store: &MemoryStore) -> usize {
     let keys = store.state.keys();
     keys.filter(|key| key.starts_with(b"u/")).count()
+}
+
+/// The leader of another shard may collect a message after the UNSUBACK, by an older state.
+#[test]
+fn a_handover_that_missed_an_unsubscribe_adds_only_messages_of_other_subscriptions() {
+    let mut shard = Shard::new();
+    let epoch = shard.open(session(60)).epoch.0;
+    let both = ["a/#", "a/kept", "$share/g/a/#"].map(|filter| subscription(filter, false));
+    shard.apply(subscribe(epoch, both.into()));
+    let revision = shard.state.subscriptions_revision();
+    shard.apply(unsubscribe(epoch, "a/#"));
+    shard.state = ShardState::restore("s", FenceCatalog::default(), &shard.store);
+    let item = |topic: &str| log::EnqueueItem {
+        client_id: "c".into(),
+        session_epoch: epoch,
+        queued: Some(log::QueuedMessage {
+            message: Some(log::Message {
+                topic: topic.into(),
+                ..Default::default()
+            }),
+            qos: 1,
+            ..Default::default()
+        }),
+    };
+    let handover = Body::Enqueue(log::Enqueue {
+        source: "other".into(),
+        upto: 9,
+        items: vec![item("a/gone"), item("a/kept")],
+        revision,
+        ..Default::default()
+    });
+    assert_eq!(shard.apply(handover), Reply::Done);
+    shard.state.check();
+    let queue = shard.open(session(60)).queue.into_iter();
+    let topics = queue.map(|(_, entry)| entry.queued.unwrap().message.unwrap().topic);
+    assert_eq!(topics.collect::<Vec<_>>(), ["a/kept"]);
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Wills: the cases in which they are published, and those in which they are not.
 
-use meridian_shard::log::{self, command::Body};
+use meridian_shard::log::command::Body;
+use meridian_shard::log::{self};
 use meridian_shard::{Effect, FenceCatalog, Reply, ShardState};
 
 use super::{Shard, session, with_will};

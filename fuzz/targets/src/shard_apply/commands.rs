@@ -4,7 +4,8 @@ use arbitrary::{Arbitrary, Result, Unstructured};
 use bytes::Bytes;
 use meridian_geo_engine::{Coordinate, Fix, Residence, Status};
 use meridian_mqtt::topic::TopicName;
-use meridian_shard::log::{self, command::Body};
+use meridian_shard::log::command::Body;
+use meridian_shard::log::{self};
 use meridian_shard::{Admission, NewFixes, ShardState, device_key};
 
 use super::START_MS;
@@ -183,6 +184,7 @@ pub(super) fn command(
             client_id: client(input)?,
             session_epoch: few(input, 16)?,
             filters: several(input, |input| Ok(subscription(input)?.filter))?,
+            revises: input.arbitrary()?,
         }),
         10 => Body::Enqueue(enqueue(input, leader.state, now_ms)?),
         11 => Body::Settle(log::Settle {
