@@ -4,11 +4,12 @@
 use std::path::Path;
 use std::time::Duration;
 
-use crate::support::client::{Client, Login};
-use crate::support::{Broker, Cluster};
 use meridian_mqtt::packet::{QoS, Version};
 use meridian_mqtt::reason::ReasonCode;
 use serde_json::Value;
+
+use crate::support::client::{Client, Login};
+use crate::support::{Broker, Cluster};
 
 const CONFIG: &str = "[sharding]\nregions = [\"hel\"]\ndefault_shards = 2\n";
 
@@ -99,11 +100,9 @@ fn a_node_whose_copy_differs_from_the_others_stops_and_does_not_start_with_it_ag
     assert_eq!(alter(&data, b"the right word", b"the wrong word"), 1);
     cluster.nodes[2].restart();
     cluster.wait_for_all_replicas();
-    // A comparison is refused while the leadership returns to the restarted node, and is
-    // incomplete while a connection to that node is missing.
-    cluster.until("a comparison of all replicas", |cluster| {
-        let found = "A replica differs from the majority";
-        cluster.nodes[0].post("shards/hel/verify") == 200 && cluster.nodes[0].log().contains(found)
+    // A comparison is refused while the leadership returns to the restarted node.
+    cluster.until("a comparison", |cluster| {
+        cluster.nodes[0].post("shards/hel/verify") == 200
     });
     for _ in 0..2 {
         let ended = cluster.nodes[2].wait_for_end(Duration::from_secs(60));

@@ -18,6 +18,9 @@ use super::groups::LocalGroups;
 const FINGERPRINT_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long one question to another node may take.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a node may be without a connection. One that has just started is dialled again within
+/// a second.
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Pause between two questions.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
@@ -164,9 +167,9 @@ async fn fingerprint_of(
     group: &str,
     index: u64,
 ) -> Result<Fingerprint, String> {
-    let deadline = Instant::now() + FINGERPRINT_TIMEOUT;
+    let started = Instant::now();
     let mut last = "the replica has not reached that entry".to_owned();
-    while Instant::now() < deadline {
+    while started.elapsed() < FINGERPRINT_TIMEOUT {
         let at = v1::FingerprintAt {
             group: group.to_owned(),
             index,
@@ -192,7 +195,7 @@ async fn fingerprint_of(
             Ok(_) => {}
             Err(error) => {
                 last = format!("the node does not answer: {error}");
-                if node != groups.id && !is_connected_to(groups, node) {
+                if started.elapsed() > RECONNECT_TIMEOUT && !is_connected_to(groups, node) {
                     return Err(last);
                 }
             }
