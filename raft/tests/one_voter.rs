@@ -389,6 +389,18 @@ async fn a_damaged_table_is_refused_by_its_name_if_the_store_cannot_be_opened_wi
     assert!(refusals > 10, "{refusals}");
 }
 
+/// Leaves the tables of the events in their final form. Otherwise RocksDB rewrites them in the
+/// background when the store is used again, and finds a damage first.
+fn compact_events(folder: &Path) {
+    let options = rocksdb::Options::default();
+    let columns = rocksdb::DB::list_cf(&options, folder).expect("listed");
+    let store = rocksdb::DB::open_cf(&options, folder, columns).expect("opens");
+    let events = store.cf_handle("events").expect("a column");
+    let mut whole = rocksdb::CompactOptions::default();
+    whole.set_bottommost_level_compaction(rocksdb::BottommostLevelCompaction::Force);
+    store.compact_range_cf_opt(&events, None::<&[u8]>, None::<&[u8]>, &whole);
+}
+
 /// A replica that cannot read all of its data must not count as a replica.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn damage_that_only_a_fingerprint_comes_to_read_is_a_failure() {
@@ -405,6 +417,7 @@ async fn damage_that_only_a_fingerprint_comes_to_read_is_a_failure() {
     group.shutdown().await;
     drop(group);
     let damaged = copied(folder.path());
+    compact_events(damaged.path());
     let tables = fs::read_dir(damaged.path()).expect("listed").flatten();
     let (table, mut bytes) = tables
         .filter(|file| file.path().extension().is_some_and(|end| end == "sst"))
