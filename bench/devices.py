@@ -12,7 +12,7 @@ import mqtt
 
 REGION = "bench"
 # An answer that takes longer counts as lost.
-ANSWER_MAX_S = 15
+ANSWER_TIMEOUT_S = 15
 RECEIVE_BYTES = 65536
 CONTENT_LENGTH = re.compile(rb"\r\ncontent-length: (\d+)\r\n", re.IGNORECASE)
 
@@ -71,7 +71,8 @@ class Device:
 def connect(port: int, kind: int = socket.SOCK_STREAM) -> socket.socket:
     connection = socket.socket(socket.AF_INET, kind)
     # Not `settimeout`, which would make the file descriptor non-blocking for OpenSSL.
-    connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, struct.pack("ll", ANSWER_MAX_S, 0))
+    timeout = struct.pack("ll", ANSWER_TIMEOUT_S, 0)
+    connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, timeout)
     if kind == socket.SOCK_STREAM:
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     connection.connect(("127.0.0.1", port))

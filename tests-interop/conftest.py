@@ -13,7 +13,7 @@ import pytest
 from playwright.sync_api import expect, sync_playwright
 
 # A busy machine draws the map slowly, because the tests have no graphics card.
-PATIENCE_MS = 120_000
+WAIT_TIMEOUT_MS = 120_000
 
 
 def free_ports():
@@ -192,12 +192,12 @@ def open_page(browser):
         context = browser.new_context(locale="en-IE", **options)
         contexts.append(context)
         page = context.new_page()
-        page.set_default_timeout(PATIENCE_MS)
+        page.set_default_timeout(WAIT_TIMEOUT_MS)
         page.on("pageerror", lambda error: errors.append(str(error)))
         page.goto(url)
         return page
 
-    expect.set_options(timeout=PATIENCE_MS)
+    expect.set_options(timeout=WAIT_TIMEOUT_MS)
     yield open_page
     for context in contexts:
         context.close()

@@ -19,10 +19,9 @@ use std::io::{self, Write};
 use std::process::ExitCode;
 
 use clap::Parser;
+use options::{Load, Options, Scenario};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::Value;
-
-use options::{Load, Options, Scenario};
 use traffic::Shape;
 
 fn main() -> ExitCode {

@@ -1,7 +1,6 @@
 //! CPU time and memory of the broker's processes, from `/proc`.
 
-use std::fs;
-use std::io;
+use std::{fs, io};
 
 /// The processes of the broker under test, together.
 #[derive(Debug, Clone)]

@@ -12,13 +12,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use meridian_proto::NodeId;
-use meridian_raft::wait_until_free;
-use metrics_exporter_prometheus::PrometheusHandle;
-use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::watch;
-use tokio::task::JoinHandle;
-
 use listeners::{ListenError, ListenerKeys, shared_limits, start_for_clients, start_http};
 use meridian_api::running_sinks::Sinks;
 use meridian_api::{self as admin, Api, ApiSessions, HttpServer, PageServers};
@@ -26,16 +19,21 @@ use meridian_auth::certificates::ExpiryLog;
 use meridian_auth::peer::ListenerKind;
 use meridian_auth::tls::ListenerTlsError;
 use meridian_base::clock::wall_ms;
-use meridian_base::descriptors;
 use meridian_base::memory::{self, Memory};
 use meridian_base::reload::{self, Reloads};
 use meridian_base::startup::{StartError, Startup};
-use meridian_base::telemetry;
+use meridian_base::{descriptors, telemetry};
 use meridian_config::Config;
 use meridian_core::spans;
 use meridian_gateways::listener::Listener;
 use meridian_node::backup::{AuthPaths, BackupSchedule};
 use meridian_node::node::Node;
+use meridian_proto::NodeId;
+use meridian_raft::wait_until_free;
+use metrics_exporter_prometheus::PrometheusHandle;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
 use watched::{refresh_token_keys, watched};
 pub use witness::serve_as_witness;
 

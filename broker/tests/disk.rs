@@ -2,10 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use crate::support::client::{Client, Login, Received, WAIT};
-use crate::support::{Broker, Cluster};
 use meridian_mqtt::packet::{Packet, QoS, Version};
 use meridian_mqtt::reason::ReasonCode;
+
+use crate::support::client::{Client, Login, Received, WAIT};
+use crate::support::{Broker, Cluster};
 
 /// A configuration that requires `tenths` tenths of the currently free space.
 fn wanting(tenths: u64) -> String {

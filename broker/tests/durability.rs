@@ -1,9 +1,10 @@
 //! Guarantees that must survive `kill -9`, on the real binary.
 
-use crate::support::Broker;
-use crate::wire::{Receiver, Wire};
 use rumqttc::QoS;
 use rumqttc::mqttbytes::v4::Packet;
+
+use crate::support::Broker;
+use crate::wire::{Receiver, Wire};
 
 /// The step in the flow of one QoS 2 message at which the broker dies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -6,7 +6,8 @@ use bytes::Bytes;
 use meridian::server::Server;
 use meridian_config::Config;
 use meridian_core::shards::Shards;
-use meridian_shard::log::{self, command::Body};
+use meridian_shard::log::command::Body;
+use meridian_shard::log::{self};
 use meridian_shard::{OpenedSession, Reply};
 
 /// More than the queue of the follow-up work holds.

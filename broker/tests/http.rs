@@ -18,8 +18,9 @@ use std::net::TcpStream;
 use std::process::Command;
 use std::time::Duration;
 
-use crate::support::Broker;
 use serde_json::{Value, json};
+
+use crate::support::Broker;
 
 /// Sends a request, and returns the answer. A status that reports an error is an answer, too.
 fn run(request: ureq::http::Request<String>) -> ureq::http::Response<ureq::Body> {

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use crate::support::client::{Client, Login};
-use crate::support::{Broker, Cluster};
 use meridian_mqtt::packet::{Disconnect, Packet, QoS, Version};
 use meridian_mqtt::reason::ReasonCode;
+
+use crate::support::client::{Client, Login};
+use crate::support::{Broker, Cluster};
 
 /// Ends the session, and deletes its will.
 fn disconnect() -> Packet {

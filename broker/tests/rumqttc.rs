@@ -3,9 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::support::{Broker, free_port};
 use rumqttc::{TlsConfiguration, Transport};
 use rustls::pki_types::CertificateDer;
+
+use crate::support::{Broker, free_port};
 
 struct Places {
     broker: Broker,

@@ -43,11 +43,6 @@ pub(crate) fn regions_of(serving: usize, standby: usize, keys: &str) -> Cluster 
             .push(Broker::join_standby(at + 1, &seeds, &config));
         stands_by(&cluster, at);
     }
-    // A replica stores how far its log is committed only with the next entry. Without one, a node
-    // that is killed now would not know that it stands by until it reaches the leader again.
-    cluster.until("a further entry in the meta log", |cluster| {
-        cluster.nodes[0].post("shards/meta/verify") == 200
-    });
     let seeds: Vec<String> = addresses(&cluster);
     for node in &cluster.nodes {
         configure(node, |line| match line.starts_with("seeds = ") {
@@ -81,7 +76,7 @@ fn a_standby_region_has_all_data_and_continues_when_the_other_region_is_lost() {
     let fix = r#"{"ts":1764000000123,"lat":60.17,"lon":24.94}"#;
     let answer = device.publish("gps/hel/bus-1/position", fix, QoS::AtLeastOnce);
     assert_eq!(answer, ReasonCode::Success);
-    cluster.until("the position in the other region", |cluster| {
+    cluster.until("the position in the other site", |cluster| {
         has_position(&cluster.nodes[STANDBY])
     });
     cluster.nodes[..STANDBY].iter_mut().for_each(Broker::kill);

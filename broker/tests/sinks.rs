@@ -18,15 +18,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::support::{
-    Broker, Cluster, Events, add_alert, differences, process, publish_through, publish_trace,
-    read_trace,
-};
 use kafka::Kafka;
 use mosquitto::{Mosquitto, Subscriber};
 use postgres::Postgres;
 use redis::Redis;
 use serde_json::Value;
+
+use crate::support::{
+    Broker, Cluster, Events, add_alert, differences, process, publish_through, publish_trace,
+    read_trace,
+};
 
 fn config(url: &str) -> String {
     format!(

@@ -1,4 +1,4 @@
-//! With a witness, the region that stands by takes over by itself, and never beside the other one.
+//! With a witness, the site that stands by takes over by itself, and never beside the other one.
 
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
@@ -78,7 +78,7 @@ fn the_first_region_serves_with_the_witness_or_the_other_region_and_stops_withou
     retain(&cluster.nodes[0], "cmd/hel/a");
 
     cluster.nodes[1].kill();
-    waits_for(&cluster, 0, "the other region may have taken over");
+    waits_for(&cluster, 0, "the other site may have taken over");
     assert!(TcpStream::connect(("127.0.0.1", cluster.nodes[0].mqtt)).is_err());
 
     witness.restart();
@@ -102,7 +102,7 @@ fn a_region_that_only_the_witness_still_hears_is_not_replaced_without_force() {
     cluster.nodes[0].wait_until_ready();
     lists(
         &cluster.nodes[1],
-        "the witness refuses: the other region still answers",
+        "the witness refuses: the other site still answers",
     );
     let refused = promote(&cluster.nodes[1], &["--accept-loss"], "").unwrap_err();
     assert!(

@@ -4,8 +4,6 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use crate::support::client::{Client, Login, Received, WAIT, publication};
-use crate::support::{Broker, Cluster};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -14,6 +12,9 @@ use meridian_mqtt::reason::ReasonCode;
 use meridian_proto::v1::{EnrichedPosition, Position, PositionBatch};
 use prost::Message as _;
 use serde_json::{Value, json};
+
+use crate::support::client::{Client, Login, Received, WAIT, publication};
+use crate::support::{Broker, Cluster};
 
 fn connected(port: u16, version: Version, id: &str) -> Client {
     let mut client = Client::tcp(port, version);

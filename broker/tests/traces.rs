@@ -11,14 +11,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use rumqttc::{AsyncClient, Event, Packet, QoS};
+use serde_json::Value;
+
 use crate::areas::expected::Reports;
 use crate::areas::replay::wait_for_positions;
 use crate::support::{
     Broker, Cluster, Events, add_alert, differences, input_topic, mqtt_options, publish_all,
     publish_through, publish_trace, read_trace,
 };
-use rumqttc::{AsyncClient, Event, Packet, QoS};
-use serde_json::Value;
 
 /// Trace to its region and its fences.
 pub(crate) fn fences_of(trace: &str) -> (&'static str, Vec<&'static str>) {

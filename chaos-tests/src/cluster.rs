@@ -11,13 +11,12 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use rustix::process::Signal;
-use serde_json::Value;
-
 pub use api::ApiClient;
 use plan::Plan;
 pub use process::Process;
 use process::Start;
+use rustix::process::Signal;
+use serde_json::Value;
 
 use crate::destinations::free_port;
 use crate::fixes::{FENCE, fence};

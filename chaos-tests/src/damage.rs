@@ -1,9 +1,8 @@
 //! Damages files of a stopped node: flips a bit, or cuts off the end.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use crate::random::Random;
 use crate::unsynced::lengths;

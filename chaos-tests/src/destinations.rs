@@ -12,13 +12,13 @@ pub(crate) mod s3;
 
 use std::net::{Ipv4Addr, SocketAddr};
 
+use kafka::{Consumed, Kafka};
+use postgres::Postgres;
+pub(crate) use process::free_port;
 use serde_json::{Value, json};
 
 use crate::events::Kind;
 use crate::relay::Relay;
-use kafka::{Consumed, Kafka};
-use postgres::Postgres;
-pub(crate) use process::free_port;
 
 /// Name of the sink to PostgreSQL in the nodes' configuration.
 pub(crate) const HISTORY: &str = "history";

@@ -22,7 +22,7 @@ const WINDOW: u16 = 1000;
 /// Pause between two attempts to connect.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// The publisher closes a connection on which no packet has come for so long.
-const ANSWER_MAX: Duration = Duration::from_secs(20);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
 /// Interval between PINGREQs.
 const PING: Duration = Duration::from_secs(5);
 /// Longest wait for a packet before the publisher sends what is due.
@@ -296,8 +296,8 @@ impl Work {
                     self.take(packet)?;
                 }
             }
-            if answered.elapsed() > ANSWER_MAX {
-                return Err(format!("no answer within {ANSWER_MAX:?}"));
+            if answered.elapsed() > ANSWER_TIMEOUT {
+                return Err(format!("no answer within {ANSWER_TIMEOUT:?}"));
             }
         }
     }

@@ -17,20 +17,20 @@ mod text;
 
 use std::ops::RangeInclusive;
 
-use serde_json::value::RawValue;
-use serde_json::{Map, Value};
-
-use crate::coordinate::Coordinate;
-use crate::fix::Fix;
-use crate::status::Status;
 pub(crate) use error::shown;
 pub use error::{DecodeError, FixError, FixFault};
 pub use field_map::{FieldMap, MappedFix};
 pub(crate) use fields::switch_of;
 use fields::{Fields, number_of};
 pub use place::check_place;
+use serde_json::value::RawValue;
+use serde_json::{Map, Value};
 pub(crate) use text::{from_utf16, is_long_integer};
 use text::{quote_numbers, text_of};
+
+use crate::coordinate::Coordinate;
+use crate::fix::Fix;
+use crate::status::Status;
 
 /// Limit of fixes in one payload: more than a device measures in a day at one per second.
 pub const FIXES_MAX: usize = 100_000;

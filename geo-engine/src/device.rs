@@ -7,6 +7,8 @@ mod told;
 
 use std::sync::Arc;
 
+use told::Told;
+
 use crate::alert::{AlertFacts, AlertKind};
 use crate::bytes::{ByteReader, ByteWriter};
 use crate::distance::distance_m;
@@ -19,7 +21,6 @@ use crate::received_parts::ReceivedParts;
 use crate::remembered::{self, IDS_MAX, RecentIds};
 use crate::suppressed::Suppressed;
 use crate::visit::Visit;
-use told::Told;
 
 /// Limit of remembered fixes while only new positions count.
 const RECENT_MAX: usize = 32;

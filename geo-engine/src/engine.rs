@@ -21,11 +21,10 @@ mod view;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ahash::HashMap;
-
 pub use absence::Absence;
 use absence::{Noted, Runs, Silences};
 pub use admit::Verdict;
+use ahash::HashMap;
 use handover::Released;
 pub use handover::{HandoverTarget, Residence};
 use horizon::Horizon;
@@ -175,7 +174,7 @@ impl GeoEngine {
     }
 
     /// Whether the next fixes end each visit with an alert. Otherwise a visit ends without one if
-    /// the fence does not apply in the new region of the device, as in the previous release.
+    /// the fence does not apply in the new region of the device, as in release 4864ffe.
     pub fn report_every_exit(&mut self, every: bool) {
         self.reports_every_exit = every;
     }

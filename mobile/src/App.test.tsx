@@ -28,9 +28,9 @@ jest.mock('expo-asset', () => ({
 }));
 
 // The machine may be busy with other checks.
-const PATIENCE_MS = 60_000;
-jest.setTimeout(3 * PATIENCE_MS);
-configure({ asyncUtilTimeout: PATIENCE_MS });
+const WAIT_TIMEOUT_MS = 60_000;
+jest.setTimeout(3 * WAIT_TIMEOUT_MS);
+configure({ asyncUtilTimeout: WAIT_TIMEOUT_MS });
 
 /** Starts the app as `index.ts` does. */
 function start(): void {

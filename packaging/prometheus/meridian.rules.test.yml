@@ -232,7 +232,7 @@ tests:
           - exp_labels: { instance: node-4, job: meridian, severity: critical }
             exp_annotations:
               description: "A promotion would lose that time. Sinks wait if no node that stands by answers. Check the network between the regions."
-              summary: "node-4 stands by, and is 1m 30s behind the other region"
+              summary: "node-4 stands by, and is 1m 30s behind the other site"
       - alertname: MeridianBackupOld
         eval_time: 400m
         exp_alerts:
@@ -272,7 +272,7 @@ tests:
       # A shard that was removed.
       - { series: 'meridian_raft_leader{job="meridian",instance="node-1",shard="olu"}', values: '_x396 NaN NaN NaN NaN NaN' }
       - { series: 'meridian_raft_applied_index{job="meridian",instance="node-1",shard="olu"}', values: '_x396 NaN NaN NaN NaN NaN' }
-      # A Prometheus in a region that stands by.
+      # A Prometheus in a site that stands by.
       - { series: 'meridian_not_ready{job="meridian-west",instance="node-7",reason="standby"}', values: '1x400' }
       - { series: 'meridian_raft_leader{job="meridian-west",instance="node-7",shard="hel"}', values: '0x400' }
       # A removed node that was not stopped yet, with the state of its last moment in the cluster.

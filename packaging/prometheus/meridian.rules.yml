@@ -101,7 +101,7 @@ groups:
   - name: meridian-shards
     rules:
       - alert: MeridianShardWithoutLeader
-        # A Prometheus in a region that stands by may not see the leaders in the other one.
+        # A Prometheus in a site that stands by may not see the leaders in the other one.
         expr: >-
           max by (job, shard) (
           meridian_raft_leader
@@ -150,7 +150,7 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} stands by, and is {{ $value | humanizeDuration }} behind the other region"
+          summary: "{{ $labels.instance }} stands by, and is {{ $value | humanizeDuration }} behind the other site"
           description: "A promotion would lose that time. Sinks wait if no node that stands by answers. Check the network between the regions."
 
   - name: meridian-messages

@@ -4,9 +4,8 @@
 pub(crate) mod messages;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
-use std::io;
 use std::sync::{Arc, Mutex};
+use std::{fmt, io};
 
 use bytes::Bytes;
 use meridian_proto::raft::v1;

@@ -21,10 +21,10 @@ use openraft::error::{ClientWriteError, InitializeError, LinearizableReadError, 
 use openraft::impls::BasicNode;
 use openraft::raft::ClientWriteResponse;
 use openraft::{Raft, ReadPolicy};
-use tokio::sync::watch;
-
 pub use options::GroupOptions;
 pub use start::OpenGroupError;
+use tasks::GroupTasks;
+use tokio::sync::watch;
 
 use crate::attachment::Attachment;
 use crate::codec::{ProposedPayload, Types};
@@ -41,7 +41,6 @@ use crate::replica::term_starts::Fork;
 use crate::state_machine::{AnyReply, StateMachine};
 use crate::storage::{GroupInit, Storage};
 use crate::transport::Transport;
-use tasks::GroupTasks;
 
 /// A Raft group on this node. Cheap to clone.
 pub struct Group<S> {

@@ -16,10 +16,9 @@ mod state;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
-use rocksdb::{Direction, FlushOptions, IteratorMode, WriteOptions};
-
 pub use open::StorageOptions;
 pub use ownership::GroupInit;
+use rocksdb::{Direction, FlushOptions, IteratorMode, WriteOptions};
 pub use state::{StateReader, StateWrites};
 
 use crate::database::flush_times::FlushTimes;

@@ -3,9 +3,10 @@
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
-use crate::support::Cluster;
 use bytes::Bytes;
 use meridian_proto::NodeId;
+
+use crate::support::Cluster;
 
 fn strings(commands: &[Bytes]) -> Vec<String> {
     commands

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use crate::support::Cluster;
 use meridian_proto::NodeId;
 use meridian_raft::{GroupInit, MembersProgress, ProposeError};
+
+use crate::support::Cluster;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_group_grows_from_one_shrinks_and_replaces_a_node() {

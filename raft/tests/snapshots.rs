@@ -2,9 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use crate::support::Cluster;
 use meridian_proto::NodeId;
 use meridian_raft::{GroupInit, GroupOptions};
+
+use crate::support::Cluster;
 
 fn short_log() -> GroupOptions {
     GroupOptions {

@@ -3,15 +3,16 @@
 
 use std::time::{Duration, Instant};
 
-use crate::support::{Cluster, MIN_FREE};
 use meridian_proto::NodeId;
 use meridian_raft::{OpenError, ProposeError, SpaceLevel, Storage, StorageOptions, Volume};
 
-const PATIENCE: Duration = Duration::from_secs(20);
+use crate::support::{Cluster, MIN_FREE};
+
+const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
 async fn level(cluster: &Cluster, node: u64, level: SpaceLevel) {
     let mut watch = cluster.nodes[&node].storage.space().watch();
-    let reached = tokio::time::timeout(PATIENCE, watch.wait_for(|now| *now == level));
+    let reached = tokio::time::timeout(WAIT_TIMEOUT, watch.wait_for(|now| *now == level));
     reached.await.expect("in time").expect("open");
 }
 
@@ -52,7 +53,7 @@ async fn a_leader_without_disk_space_refuses_commands_until_there_is_some() {
     let refused = group.propose("too much".into()).await;
     assert!(matches!(refused, Err(ProposeError::NoSpace)), "{refused:?}");
     assert!(
-        group.linearize(PATIENCE).await.is_ok(),
+        group.linearize(WAIT_TIMEOUT).await.is_ok(),
         "it can be read from"
     );
     let other = leader % 3 + 1;
@@ -61,7 +62,7 @@ async fn a_leader_without_disk_space_refuses_commands_until_there_is_some() {
     assert!(matches!(seen, Err(ProposeError::Unknown)), "{seen:?}");
     let mut watch = cluster.nodes[&other].group.leader_watch();
     let led = tokio::time::timeout(
-        PATIENCE,
+        WAIT_TIMEOUT,
         watch.wait_for(|leads| *leads == Some(NodeId(other))),
     );
     led.await.expect("in time").expect("open");
@@ -96,7 +97,7 @@ async fn commands_accepted_before_the_disk_was_full_are_written_when_there_is_sp
     }
     let started = Instant::now();
     while cluster.nodes[&1].storage.space().level() != SpaceLevel::Ample {
-        assert!(started.elapsed() < PATIENCE, "there is room");
+        assert!(started.elapsed() < WAIT_TIMEOUT, "there is room");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     cluster.propose("after").await;
@@ -111,7 +112,7 @@ async fn a_node_with_a_full_disk_can_be_stopped() {
     cluster.set_free(1, 0);
     level(&cluster, 1, SpaceLevel::Exhausted).await;
     cluster.nodes[&1].storage.stop_waiting();
-    let stopped = tokio::time::timeout(PATIENCE, cluster.kill(1)).await;
+    let stopped = tokio::time::timeout(WAIT_TIMEOUT, cluster.kill(1)).await;
     stopped.expect("nothing waits for room for ever");
     cluster.set_free(1, 1 << 40);
     cluster.open(1, meridian_raft::GroupInit::Bootstrap).await;

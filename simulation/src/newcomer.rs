@@ -21,7 +21,7 @@ use crate::sim::Nanos;
 /// Interval between two rounds of questions.
 const ASK_AGAIN: Duration = Duration::from_millis(500);
 /// Time that a seed has to answer.
-const ANSWER_MAX: Duration = Duration::from_secs(2);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The reason why a node without data founds a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -65,7 +65,7 @@ async fn ask(node: u64, seed: u64, network: &Arc<Network>) -> (String, SeedAnswe
     let request = v1::Request {
         body: Some(request::Body::Status(v1::Status {})),
     };
-    let asked = transport.request(NodeId(seed), request.encode_to_vec().into(), ANSWER_MAX);
+    let asked = transport.request(NodeId(seed), request.encode_to_vec().into(), ANSWER_TIMEOUT);
     let reply = asked.await.map_err(|error| error.to_string());
     let address = format!("node-{seed}");
     let answer = SeedAnswer::read(&address, reply.and_then(body));

@@ -1,8 +1,9 @@
 //! Proves that the simulation finds defects: each planted defect is found within some hundred
 //! seeds.
 
-use crate::support::{range, search};
 use meridian_simulation::defect::{ALL, Defect};
+
+use crate::support::{range, search};
 
 /// The seeds for each defect.
 const SEEDS: std::ops::Range<u64> = 0..400;

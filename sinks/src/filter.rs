@@ -93,8 +93,9 @@ fn matches(pattern: &str, text: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use meridian_proto::v1::{Alert, EnrichedPosition, FenceRef};
+
+    use super::*;
 
     fn alert(r#type: &str, fence: Option<&str>) -> EventRecord {
         let fence = fence.map(|id| FenceRef {

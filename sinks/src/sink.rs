@@ -261,7 +261,7 @@ pub enum ReadError {
     },
     /// The next events must not leave yet.
     #[error(
-        "the next events of {shard} wait for the region that stands by, which does not answer: repair the network to its \
+        "the next events of {shard} wait for the site that stands by, which does not answer: repair the network to its \
          nodes or start them; only if they are lost permanently, remove them with `meridian cluster evict`"
     )]
     Held {

@@ -3,13 +3,12 @@
 //! `options ─► **stream** ─► mqtt, redis, grpc`. Certificates are always verified. The certificate
 //! files are read at each connect, so renewed files take effect without a restart.
 
-use std::fmt;
-use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::{fmt, io};
 
 use rustls::pki_types::pem::{self, PemObject as _};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};

@@ -148,8 +148,9 @@ impl TemplateField {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use meridian_proto::v1::{Alert, EnrichedPosition, FenceRef};
+
+    use super::*;
 
     #[test]
     fn a_template_is_filled_in_with_fields_of_the_event() {

@@ -9,9 +9,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::certificates::Authority;
-use crate::receiver::{Behaviour, Receiver};
-use crate::support::{CursorsInFile, Growing, Logs, quick, record, records, until};
 use meridian_sinks::grpc::{GrpcOptions, GrpcSink};
 use meridian_sinks::{
     Cursors, DeadLetters, Event, EventRecord, Pipeline, PipelineOptions, ReplayBound,
@@ -20,6 +17,10 @@ use meridian_sinks::{
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tonic::Code;
+
+use crate::certificates::Authority;
+use crate::receiver::{Behaviour, Receiver};
+use crate::support::{CursorsInFile, Growing, Logs, quick, record, records, until};
 
 fn options(url: &str) -> GrpcOptions {
     let mut options = GrpcOptions::new("own", url, TlsFiles::default()).unwrap();

@@ -16,7 +16,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::support::{Growing, Logs, TS_MS, process, quick, record, records, until};
 use meridian_proto::v1::EnrichedPosition;
 use meridian_sinks::kafka::{KafkaOptions, KafkaSink, ValueFormat};
 use meridian_sinks::{
@@ -26,6 +25,8 @@ use prost::Message as _;
 use serde_json::Value;
 use server::{Consumed, Kafka};
 use shared::shared;
+
+use crate::support::{Growing, Logs, TS_MS, process, quick, record, records, until};
 
 fn options(kafka: &Kafka, prefix: &str) -> KafkaOptions {
     let mut options = KafkaOptions::new("lake", &kafka.servers());

@@ -11,8 +11,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::certificates::Authority;
-use crate::support::{CursorsInFile, Logs, process, quick, record, records, until};
 use limited_broker::LimitedBroker;
 use meridian_proto::v1::EnrichedPosition;
 use meridian_sinks::mqtt::{MqttOptions, MqttSink};
@@ -22,6 +20,9 @@ use meridian_sinks::{
 };
 use mosquitto::{Mosquitto, Received, Subscriber};
 use serde_json::Value;
+
+use crate::certificates::Authority;
+use crate::support::{CursorsInFile, Logs, process, quick, record, records, until};
 
 const TOPIC: &str = "fleet/{region}/{device}/{kind}/{type}";
 

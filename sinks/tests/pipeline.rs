@@ -5,13 +5,14 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use crate::support::{Logs, taken_at_ms, until};
 use meridian_sinks::file::{FileOptions, FileSink};
 use meridian_sinks::{
     Confirmed, Cursors, DestinationScope, EventRecord, Filter, Pipeline, PipelineOptions, Sink,
     SinkError, SinkState, TopicSelector,
 };
 use serde_json::Value;
+
+use crate::support::{Logs, taken_at_ms, until};
 
 enum Fault {
     Refuse,
@@ -160,7 +161,7 @@ async fn a_sink_whose_events_wait_for_the_second_region_names_it_and_then_contin
         let error = status.last_error.unwrap_or_default();
         status.waits_for_standby
             && status.state == SinkState::Retrying
-            && error.contains("region that stands by")
+            && error.contains("site that stands by")
     })
     .await;
     assert_eq!(destination.received.lock().unwrap().len(), 5);

@@ -11,14 +11,15 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use crate::certificates::Authority;
-use crate::support::{Logs, TS_MS, process, quick, records, until};
 use meridian_proto::v1::{EnrichedPosition, Position};
 use meridian_sinks::redis::{RedisOptions, RedisSink};
 use meridian_sinks::{
     Confirmed, Cursors, Event, EventRecord, Pipeline, Sink, SinkError, SinkState, TlsFiles,
 };
 use server::Redis;
+
+use crate::certificates::Authority;
+use crate::support::{Logs, TS_MS, process, quick, records, until};
 
 /// The rights that the documentation lists.
 const RIGHTS: &str = "~meridian:* +@connection +select +eval +evalsha +script|load +hget +hmget +hgetall +hlen +hset \

@@ -5,11 +5,12 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::support::{Logs, quick, taken_at_ms, until};
 use meridian_sinks::{
     Confirmed, Cursors, DestinationScope, Event, EventRecord, Filter, Pipeline, PipelineOptions,
     ReplayBound, ReplayError, ReplayRequest, ReplayState, ReplayStatus, Sink, SinkError, SinkState,
 };
+
+use crate::support::{Logs, quick, taken_at_ms, until};
 
 /// Records its events in order, and fails as instructed.
 #[derive(Clone, Default)]

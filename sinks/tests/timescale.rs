@@ -9,8 +9,6 @@ mod trial;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::support::postgres::Postgres;
-use crate::support::{Growing, Logs, quick, record, records, until};
 use meridian_proto::v1::Alert;
 use meridian_sinks::timescale::{TimescaleOptions, TimescaleSink};
 use meridian_sinks::{
@@ -18,6 +16,9 @@ use meridian_sinks::{
     Sink, SinkError, SinkState,
 };
 use serde_json::{Value, json};
+
+use crate::support::postgres::Postgres;
+use crate::support::{Growing, Logs, quick, record, records, until};
 
 fn options(postgres: &Postgres) -> TimescaleOptions {
     let mut options = TimescaleOptions::new("history", &postgres.url(), None).unwrap();

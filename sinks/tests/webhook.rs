@@ -12,10 +12,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use crate::support::{CursorsInFile, Logs, quick, records, until};
 use meridian_sinks::webhook::{WebhookOptions, WebhookSink};
 use meridian_sinks::{Cursors, DeadLetters, Pipeline, PipelineOptions, Sink, SinkError, SinkState};
 use serde_json::Value;
+
+use crate::support::{CursorsInFile, Logs, quick, records, until};
 
 /// One received request.
 #[derive(Debug, Clone)]

@@ -21,11 +21,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use meridian_mqtt::topic::TopicName;
-use parking_lot::RwLock;
-
 pub use explain::RequestedTopic;
 pub use file::{AccessRules, AclError, OwnRules};
+use meridian_mqtt::topic::TopicName;
+use parking_lot::RwLock;
 pub use responses::ResponseTopics;
 use rights::GrantedFilter;
 pub use rights::Rights;

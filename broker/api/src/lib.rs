@@ -24,19 +24,12 @@ mod server;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use axum::Router;
+pub use access::sessions::ApiSessions;
 use axum::extract::State;
 use axum::http::{HeaderValue, header};
-use axum::middleware;
 use axum::response::Response;
 use axum::routing::get;
-use metrics_exporter_prometheus::PrometheusHandle;
-use tokio::sync::watch;
-
-use crate::access::guard;
-use crate::operate::health;
-use crate::running_sinks::Sinks;
-pub use access::sessions::ApiSessions;
+use axum::{Router, middleware};
 pub use dashboard::PageServers;
 pub use graphql::schema_text as graphql_schema;
 use meridian_base::reload::Reloads;
@@ -46,9 +39,15 @@ use meridian_gateways::http::{HttpProblem, read_small_body};
 use meridian_node::backup::BackupSchedule;
 use meridian_node::node::Node;
 use meridian_node::push::PushOptions;
+use metrics_exporter_prometheus::PrometheusHandle;
 pub use operate::problems::{ClusterProblem, find_problems};
 pub use routes::openapi_text;
 pub use server::HttpServer;
+use tokio::sync::watch;
+
+use crate::access::guard;
+use crate::operate::health;
+use crate::running_sinks::Sinks;
 
 /// State of the API's handlers.
 pub struct Api {

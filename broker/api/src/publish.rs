@@ -7,6 +7,9 @@ use axum::http::StatusCode;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use meridian_base::clock::wall_ms;
+use meridian_core::router::{Owner, RoutedMessage};
+use meridian_gateways::http::{HttpProblem, read_body};
 use meridian_mqtt::packet::{MessageProperties, PublishProperties, QoS};
 use meridian_mqtt::text::Text;
 use meridian_mqtt::topic::TopicName;
@@ -17,9 +20,6 @@ use crate::ApiState;
 use crate::access::caller::Caller;
 use crate::access::recording::AuditedObject;
 use crate::http::request;
-use meridian_base::clock::wall_ms;
-use meridian_core::router::{Owner, RoutedMessage};
-use meridian_gateways::http::{HttpProblem, read_body};
 
 /// Room for the JSON around a payload, bytes: more than the longest topic needs.
 const FRAME_BYTES_MAX: usize = 512 << 10;

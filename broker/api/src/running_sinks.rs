@@ -15,6 +15,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use cursors::SinkCursors;
+pub(crate) use event_log::ShardEvents;
+use meridian_base::{small_file, telemetry};
+use meridian_config::{Config, SinkConfig, SinkKind};
+use meridian_core::dead_letters::{DEAD_LETTERS, SINKS_FOLDER};
+use meridian_core::shards::Shards;
+use meridian_node::node::Node;
+use meridian_node::push::PushSink;
 use meridian_shard::Offset;
 use meridian_sinks::file::{BucketSink, FileSink};
 use meridian_sinks::grpc::GrpcSink;
@@ -27,18 +35,7 @@ use meridian_sinks::{
     AnySink, Cursors, DeadLetters, DestinationScope, Pipeline, PipelineOptions, ReplayError,
     ReplayRequest, ReplayStatus, SinkError, SinkState, SinkStatus,
 };
-
 use tokio::task::JoinHandle;
-
-use cursors::SinkCursors;
-pub(crate) use event_log::ShardEvents;
-use meridian_base::small_file;
-use meridian_base::telemetry;
-use meridian_config::{Config, SinkConfig, SinkKind};
-use meridian_core::dead_letters::{DEAD_LETTERS, SINKS_FOLDER};
-use meridian_core::shards::Shards;
-use meridian_node::node::Node;
-use meridian_node::push::PushSink;
 
 /// End of the names of folders with files that are not uploaded yet.
 const SPOOL: &str = ".spool";

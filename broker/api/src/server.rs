@@ -18,6 +18,11 @@ use hyper::server::conn::http1;
 use hyper::service::{Service as _, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
+use meridian_auth::tls::ListenerTls;
+use meridian_base::descriptors;
+use meridian_base::log_pace::LogPace;
+use meridian_base::startup::Startup;
+use meridian_gateways::http::{HEAD_BYTES_MAX, SHUTDOWN_TIMEOUT, UNREAD_TIMEOUT};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
@@ -26,11 +31,6 @@ use tokio::task::JoinHandle;
 use tokio_rustls::server::TlsStream;
 
 use crate::access::client::ApiPeer;
-use meridian_auth::tls::ListenerTls;
-use meridian_base::descriptors;
-use meridian_base::log_pace::LogPace;
-use meridian_base::startup::Startup;
-use meridian_gateways::http::{HEAD_BYTES_MAX, SHUTDOWN_TIMEOUT, UNREAD_TIMEOUT};
 
 /// Silence after which the kernel probes the client. An answer that lasts, such as a trace, may
 /// have nothing to send for long, and a vanished client must not keep its place meanwhile.

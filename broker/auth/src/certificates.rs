@@ -7,6 +7,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use meridian_base::clock::wall_ms;
+use meridian_base::reload::{self, FileStates};
+use meridian_base::telemetry;
 use meridian_raft::pem_mistake;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
@@ -15,9 +18,6 @@ use utoipa::ToSchema;
 use x509_parser::certificate::X509Certificate;
 
 use crate::tls::{ListenerTls, ListenerTlsError, Validity};
-use meridian_base::clock::wall_ms;
-use meridian_base::reload::{self, FileStates};
-use meridian_base::telemetry;
 
 const DAY_S: i64 = 86_400;
 /// A certificate that expires within this time is warned of. One that lives for less than four

@@ -24,22 +24,21 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
-use meridian_mqtt::packet::Version;
-use meridian_mqtt::text::Text;
-use parking_lot::RwLock;
-
-use crate::peer::AddressGroup;
 pub use error::LoginError;
 use http::{AuthDecision, Question, ServiceGrant};
 pub use http::{HttpAuth, HttpOptions};
 use meridian_access::OwnRules;
+use meridian_mqtt::packet::Version;
+use meridian_mqtt::text::Text;
+use parking_lot::RwLock;
 pub use roles::{Grant, Role, VisibleRegions};
 pub use sign_in::{ApiProof, ApiUser, SignInError};
 pub use tokens::{Demands, GrantClaims, KeyAddress, KeyProvider, KeyRefresh, TokenValidator};
 use tokens::{Fetches, TokenError, ValidToken};
 use turns::HashTurns;
-pub use users::Users;
-pub use users::{UserRecord, read_users, users_to_text};
+pub use users::{UserRecord, Users, read_users, users_to_text};
+
+use crate::peer::AddressGroup;
 
 /// Longest time that a connection lasts on one credential.
 const CREDENTIAL_LIFETIME: Duration = Duration::from_secs(365 * 86_400);

@@ -1,14 +1,14 @@
 //! Counters of the message path. Each count costs one relaxed addition; the packets to a client are
 //! counted in batches.
 
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicI64, AtomicU64};
 use std::time::Duration;
 
 use meridian_mqtt::packet::{Packet, QoS};
 use metrics::{Counter, Histogram};
 
-use crate::clock;
-use crate::telemetry;
+use crate::{clock, telemetry};
 
 /// Counts since the start. The metrics are made from these when they are asked for.
 #[derive(Debug)]

@@ -10,11 +10,11 @@ mod incomplete;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
+pub use incomplete::LastText;
 use tokio::signal::unix::Signal;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::problems::Problems;
-pub use incomplete::LastText;
 
 /// Interval of the checks. A change is in force after at most three of them.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -196,9 +196,10 @@ pub fn watch(
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::sync::Arc;
     use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use super::*;
 
     #[test]
     fn a_changed_file_is_read_once_and_only_when_it_stands_still() {

@@ -104,7 +104,7 @@ const METRICS: &[(&str, MetricKind, &str)] = &[
     ("meridian_sink_state", MetricKind::Gauge, "1 for the current state of a sink: running, retrying, blocked or paused."),
     ("meridian_sink_written_total", MetricKind::Counter, "Events that the destination of a sink has confirmed."),
     ("meridian_spans_dropped_total", MetricKind::Counter, "Spans for OpenTelemetry that were dropped, because their receiver did not take them."),
-    ("meridian_standby_lag_seconds", MetricKind::Gauge, "Time since the last moment whose acknowledged messages are all on this node, while it stands by for another region; 0 on nodes that serve clients."),
+    ("meridian_standby_lag_seconds", MetricKind::Gauge, "Time since the last moment whose acknowledged messages are all on this node, while it stands by for another site; 0 on nodes that serve clients."),
     ("meridian_subscriptions", MetricKind::Gauge, "Subscriptions of the sessions on this node."),
     ("meridian_subscriptions_refused_total", MetricKind::Counter, "Refused subscriptions, by reason."),
     ("meridian_token_key_fetches_total", MetricKind::Counter, "Attempts to fetch the keys of the identity provider, by result: done or failed."),

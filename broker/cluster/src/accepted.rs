@@ -7,12 +7,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 
+use meridian_core::shards::CommandRefusal;
 use meridian_proto::NodeId;
 use meridian_shard::log::{ClusterNode, MetaEntry};
 use meridian_shard::{MetaState, facts, replacing, standby};
 
 use super::meta_log::MetaLog;
-use meridian_core::shards::CommandRefusal;
 
 /// Number of nodes that are accepted without an operator, however few copies there are, because
 /// shards are spread over them.
@@ -60,7 +60,7 @@ fn entry_of(accepted: impl IntoIterator<Item = NodeId>) -> MetaEntry {
     facts::put_numbers(facts::ACCEPTED, &numbers)
 }
 
-/// Returns the noted nodes; none after a promotion, if they all belong to the region that stands by
+/// Returns the noted nodes; none after a promotion, if they all belong to the site that stands by
 /// now: an operator has accepted the nodes of the other one with it.
 fn noted(meta: &MetaState) -> Vec<NodeId> {
     let noted = meta.facts().numbers(facts::ACCEPTED).into_iter();

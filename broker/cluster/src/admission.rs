@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use meridian_base::secret::{Secret, same};
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1;
 use meridian_shard::{MetaReply, MetaState, log};
@@ -9,7 +10,6 @@ use meridian_shard::{MetaReply, MetaState, log};
 use super::groups::LocalGroups;
 use super::meta_log::entry_of;
 use super::questions::{ask_status, is_new};
-use meridian_base::secret::{Secret, same};
 
 /// How long the node that asks may take to say that it has no data.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);

@@ -10,10 +10,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use futures::future::join_all;
+use meridian_base::startup::{StartError, Startup};
+use meridian_base::{runtime, small_file};
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1::{self, reply, request};
 use meridian_raft::{ClusterId, DIALLED_ITSELF, GroupInit, OpenError, Storage, Transport};
-use meridian_shard::log;
+use meridian_shard::{META_GROUP, log};
 use serde_json::json;
 
 use super::founding::{FOUNDS, Founding, LOST_DATA, SeedAnswer};
@@ -21,9 +23,6 @@ use super::questions::ask;
 use super::replacement::Replacement;
 use super::unreachable::{is_unreachable, step_for_refusal};
 use super::{Calls, ClusterOptions};
-use meridian_base::runtime;
-use meridian_base::small_file;
-use meridian_base::startup::{StartError, Startup};
 
 /// How long a seed may take to admit a node.
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(15);
@@ -78,16 +77,18 @@ pub fn role_on_disk(
     storage: &Storage,
     options: &ClusterOptions,
 ) -> Result<Option<GroupInit>, OpenError> {
-    Ok(match (storage.group_init()?, storage.has_group("meta")?) {
-        (Some(GroupInit::Bootstrap), _) => Some(GroupInit::Bootstrap),
-        (Some(GroupInit::Join), true) => Some(GroupInit::Join),
-        // Data of 4864ffe, which did not record the role.
-        (None, true) if options.bootstrap => Some(GroupInit::Bootstrap),
-        (None, true) => Some(GroupInit::Join),
-        // The node was admitted, and has no data of the cluster. The cluster may no longer know it,
-        // so it asks again.
-        (Some(GroupInit::Join), false) | (None, false) => None,
-    })
+    Ok(
+        match (storage.group_init()?, storage.has_group(META_GROUP)?) {
+            (Some(GroupInit::Bootstrap), _) => Some(GroupInit::Bootstrap),
+            (Some(GroupInit::Join), true) => Some(GroupInit::Join),
+            // Data of 4864ffe, which did not record the role.
+            (None, true) if options.bootstrap => Some(GroupInit::Bootstrap),
+            (None, true) => Some(GroupInit::Join),
+            // The node was admitted, and has no data of the cluster. The cluster may no longer know
+            // it, so it asks again.
+            (Some(GroupInit::Join), false) | (None, false) => None,
+        },
+    )
 }
 
 /// Looks for the cluster of a node without data. Returns when the node is a member, or has founded

@@ -6,6 +6,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use meridian_base::runtime;
+use meridian_core::router::{RoutedMessage, qos};
+use meridian_core::session::{
+    MessageSource, PREDECESSOR_TIMEOUT, Recipient, Registry, SharedDelivery,
+};
+use meridian_core::shards::{CommandRefusal, FixesItem};
+use meridian_core::tracking::Tracking;
 use meridian_mqtt::packet::QoS;
 use meridian_mqtt::reason::ReasonCode;
 use meridian_proto::NodeId;
@@ -23,13 +30,6 @@ use super::questions::{STARTING, WAITS, refuse};
 use super::reads::answer_position;
 use super::status::own_status;
 use super::verify::{answer_fingerprint, stop_if_diverged, take_fingerprints};
-use meridian_base::runtime;
-use meridian_core::router::{RoutedMessage, qos};
-use meridian_core::session::{
-    MessageSource, PREDECESSOR_TIMEOUT, Recipient, Registry, SharedDelivery,
-};
-use meridian_core::shards::{CommandRefusal, FixesItem};
-use meridian_core::tracking::Tracking;
 
 /// How long a leader may take to apply its committed entries, before fixes are returned to the node
 /// that sent them.

@@ -6,17 +6,16 @@ use std::collections::{BTreeMap, HashSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use meridian_base::client_trace::{
+    ClientTraces, PastConnectionReport, PastConnections, TooManyTraces, TraceFilter, format_time,
+};
+use meridian_core::session::{BacklogSnapshot, Registry};
 use meridian_mqtt::packet::Version;
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use utoipa::ToSchema;
-
-use meridian_base::client_trace::{
-    ClientTraces, PastConnectionReport, PastConnections, TooManyTraces, TraceFilter, format_time,
-};
-use meridian_core::session::{BacklogSnapshot, Registry};
 
 /// The connections of some clients to one node.
 #[derive(Debug, Serialize, Deserialize)]

@@ -6,11 +6,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_proto::NodeId;
-use meridian_proto::cluster::v1::{self, reply, request};
-
 use meridian_core::dead_letters::erase_dead_letters;
 use meridian_core::tracking::Tracking;
+use meridian_proto::NodeId;
+use meridian_proto::cluster::v1::{self, reply, request};
 
 /// Time limit for the answer of one node.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);

@@ -1,28 +1,28 @@
-//! Gives events to the sinks as soon as the region that stands by has them, too.
+//! Gives events to the sinks as soon as the site that stands by has them, too.
 //!
-//! `copies of the standby nodes ─► **exports** ─► sinks with a shared destination`. A region that
+//! `copies of the standby nodes ─► **exports** ─► sinks with a shared destination`. A site that
 //! takes over without the last entries can then not write events again, or under the identities of
-//! others: no destination has more than its log. And a region that is cut off writes nothing more,
+//! others: no destination has more than its log. And a site that is cut off writes nothing more,
 //! though it does not know whether the other one has taken over.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use meridian_base::runtime;
+use meridian_core::delivery::received_within;
+use meridian_core::router::ShardIndex;
+use meridian_core::shards::{Exports, Shard};
 use meridian_proto::NodeId;
 use meridian_raft::GroupStatus;
 use meridian_shard::Offset;
 use tokio::sync::watch;
 
 use super::groups::LocalGroups;
-use meridian_base::runtime;
-use meridian_core::delivery::received_within;
-use meridian_core::router::ShardIndex;
-use meridian_core::shards::{Exports, Shard};
 
 /// Interval between two checks of the copies. It is the longest delay of an event.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// The same while no region stands by.
+/// The same while no site stands by.
 const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A standby node was cut off if no message of it arrived for so long. That is less than an
 /// election takes, so a new leader does not mistake a copy that is cut off for one that has just
@@ -35,7 +35,7 @@ const NEW_COPY_LAG: u64 = 20_000;
 /// A node that has not reported its progress for so long since this leader began has no copy yet.
 const FIRST_ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The part of a shard's log that the region that stands by has.
+/// The part of a shard's log that the site that stands by has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Copied {
     /// The entries up to this index, on each node that answers.
@@ -71,7 +71,7 @@ impl Copied {
 struct Release {
     /// An entry of the log, and the end of the events up to it.
     awaited: Option<(u64, Offset)>,
-    /// The region that stands by has all events below this offset.
+    /// The site that stands by has all events below this offset.
     below: Offset,
     silent_since: Option<Instant>,
     /// When this node began to lead the shard.

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_proto::NodeId;
-use meridian_raft::{AnyGroup, Transport};
-use meridian_shard::{MetaReply, log};
-
-use super::meta_log::MetaLog;
 use meridian_base::runtime;
 use meridian_core::delivery::{Peers, received_within};
 use meridian_core::shards::{CommandRefusal, GroupBackend, Shard, Shards};
+use meridian_proto::NodeId;
+use meridian_raft::{AnyGroup, Transport};
+use meridian_shard::{META_GROUP, MetaReply, log};
+
+use super::meta_log::MetaLog;
 
 /// The replicas of the meta group and of the shards on this node.
 pub struct LocalGroups {
@@ -36,7 +36,9 @@ impl LocalGroups {
     #[must_use]
     pub fn names(&self) -> Vec<String> {
         let shards = self.shards.iter().map(|shard| shard.name.clone());
-        std::iter::once("meta".to_owned()).chain(shards).collect()
+        std::iter::once(META_GROUP.to_owned())
+            .chain(shards)
+            .collect()
     }
 
     /// Returns the status of a group on this node.
@@ -44,7 +46,7 @@ impl LocalGroups {
     pub fn status(&self, group: &str) -> Option<meridian_raft::GroupStatus> {
         match self.shards.named(group) {
             Some(shard) => Some(shard.group.status()),
-            None => (group == "meta").then(|| self.meta.group().status()),
+            None => (group == META_GROUP).then(|| self.meta.group().status()),
         }
     }
 
@@ -58,7 +60,7 @@ impl LocalGroups {
         if to != self.id && !self.transport.peers().iter().any(answers) {
             return Err(format!("node {to} does not answer"));
         }
-        let transferred = if group == "meta" {
+        let transferred = if group == META_GROUP {
             self.meta.group().transfer_leader(to).await
         } else {
             let shard = self.shards.named(group).ok_or("unknown group")?;

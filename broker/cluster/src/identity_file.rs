@@ -7,10 +7,9 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use meridian_base::small_file;
 use meridian_raft::ClusterId;
 use serde_json::{Value, json};
-
-use meridian_base::small_file;
 
 /// `node.identity_file`
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,7 +1,7 @@
-//! Keeps the right of this node to serve while another region could take over by itself.
+//! Keeps the right of this node to serve while another site could take over by itself.
 //!
 //! `witness, nodes that stand by ─► **lease** ─► leaders, restart`. Either of them can grant it, so
-//! the region serves on when only the witness is lost, or only the other region. Without a lease,
+//! the site serves on when only the witness is lost, or only the other site. Without a lease,
 //! the node starts again and waits for one: that ends its clients, requests and sinks at once.
 
 use std::sync::Arc;
@@ -9,8 +9,13 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use meridian_base::problems::Problems;
+use meridian_base::runtime;
+use meridian_base::startup::Startup;
+use meridian_core::shards::ServingLease;
 use meridian_proto::cluster::v1::{self, reply, request};
 use meridian_raft::{OpenError, Successor};
+use meridian_shard::META_GROUP;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -19,10 +24,6 @@ use super::options::WitnessOptions;
 use super::questions::ask;
 use super::readiness::Readiness;
 use super::standby::{Restart, Standby};
-use meridian_base::problems::Problems;
-use meridian_base::runtime;
-use meridian_base::startup::Startup;
-use meridian_core::shards::ServingLease;
 
 /// Interval between two checks of the lease, and between two requests while there is none.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -44,7 +45,7 @@ impl LeaseKeeper {
         &self.readiness.regions.replicas.shared.lease
     }
 
-    /// Whether this node may serve now. It needs no lease while no other region could take over.
+    /// Whether this node may serve now. It needs no lease while no other site could take over.
     fn check_lease(&self) -> bool {
         let standbys = self.groups.meta.standbys();
         let lease = self.serving_lease();
@@ -62,11 +63,11 @@ impl LeaseKeeper {
             if runtime::since(begun) > LEASE_REPORT_DELAY {
                 let error = self.witness_error.lock().clone();
                 let reason = format!(
-                    "the other region may have taken over: neither its nodes nor the witness answer ({})",
+                    "the other site may have taken over: neither its nodes nor the witness answer ({})",
                     error.as_ref().unwrap_or(&witness.address)
                 );
                 let next_step = "start one of them, or repair the network; only if both are lost for good, remove \
-                                 cluster.witness from the files of this region";
+                                 cluster.witness from the files of this site";
                 startup.wait(reason, next_step, true);
             }
             runtime::sleep(POLL_INTERVAL).await;
@@ -93,7 +94,7 @@ impl LeaseKeeper {
         };
         *self.witness_error.lock() = Some(reason.clone());
         let reason = format!("the witness does not answer ({reason})");
-        let next_step = "start it, or repair the network; until then, no region takes over by itself, and the region \
+        let next_step = "start it, or repair the network; until then, no site takes over by itself, and the site \
                          that serves stops if it loses the other one";
         self.problems
             .report("witness", "", reason, next_step.to_owned());
@@ -123,7 +124,7 @@ impl LeaseKeeper {
                 .iter()
                 .map(ToString::to_string)
                 .collect(),
-            serves: !self.readiness.waiting_for().contains(&"meta"),
+            serves: !self.readiness.waiting_for().contains(&META_GROUP),
         }))
     }
 
@@ -201,7 +202,7 @@ impl LeaseKeeper {
             if standbys.is_empty() || standbys.contains(&self.groups.id) {
                 last_unneeded = Some(runtime::now());
             }
-            // A node whose region has just been promoted gets its first lease in a moment.
+            // A node whose site has just been promoted gets its first lease in a moment.
             let is_first = last_unneeded.is_some_and(|at| runtime::since(at) < witness.lease());
             if !self.check_lease() && !is_first && !self.readiness.membership.is_removed() {
                 return;
@@ -235,8 +236,6 @@ pub async fn watch_lease(keeper: Arc<LeaseKeeper>) {
         return;
     };
     keeper.lease_ended(witness).await;
-    tracing::warn!(
-        "Neither the witness nor the other region answers, so that region may take over"
-    );
+    tracing::warn!("Neither the witness nor the other site answers, so that site may take over");
     keeper.standby.request_restart(Restart::AtOnce);
 }

@@ -9,12 +9,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::join_all;
+use meridian_core::shards::Shard;
 use meridian_proto::NodeId;
 use meridian_raft::GroupStatus;
 use meridian_shard::log::{ClusterNode, MetaEntry};
 
 use super::groups::LocalGroups;
-use meridian_core::shards::Shard;
 
 /// Removes leaving nodes that have neither replicas nor clients any more. Called on the leader of
 /// the meta group.

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
+use meridian_base::runtime;
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1::{self, reply, request};
 use meridian_raft::{GroupStatus, PeerStatus};
@@ -22,7 +23,6 @@ use super::other_nodes::CONNECTED_PEERS;
 use super::removal::Membership;
 use super::unreachable::{ONE_WAY_STEP, is_unreachable};
 use super::vitals::Vitals;
-use meridian_base::runtime;
 
 /// Interval between two checks.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

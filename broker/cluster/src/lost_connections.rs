@@ -4,15 +4,15 @@ use std::collections::{BTreeMap, BTreeSet, btree_map};
 use std::time::Duration;
 
 use futures::future::join_all;
+use meridian_base::runtime;
+use meridian_core::router::ShardIndex;
+use meridian_core::session::Registry;
+use meridian_core::shards::CommandRefusal;
 use meridian_proto::NodeId;
 use meridian_shard::{ConnectionEpoch, NodeRun, log};
 
 use super::groups::LocalGroups;
 use super::other_nodes::{LIVE_PEERS, OtherNodes};
-use meridian_base::runtime;
-use meridian_core::router::ShardIndex;
-use meridian_core::session::Registry;
-use meridian_core::shards::CommandRefusal;
 
 /// How long to wait for a shard that did not answer, before it is asked another time.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);

@@ -1,4 +1,4 @@
-//! Decides the fate of a node whose data directory was deleted or replaced while it runs.
+//! Decides how a node goes on if its data directory was deleted or replaced while it runs.
 //!
 //! `space, vitals ─► **lost directory** ─► end of the process`. Such a node serves no clients. If
 //! the other nodes have all data, it ends, and joins them as a new node at its next start.
@@ -8,13 +8,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use meridian_base::runtime;
 use meridian_proto::NodeId;
 use meridian_raft::GroupStatus;
 use tokio::sync::watch;
 
 use super::groups::LocalGroups;
 use super::vitals::Vitals;
-use meridian_base::runtime;
 
 /// Interval between two checks of the other nodes.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);

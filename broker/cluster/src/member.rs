@@ -8,6 +8,18 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use meridian_auth::certificates::Certificates;
+use meridian_base::audit::AuditLog;
+use meridian_base::device_rates::DeviceRates;
+use meridian_base::problems::Problems;
+use meridian_base::runtime::{self, Tasks};
+use meridian_base::secret::Secret;
+use meridian_core::agreed::Agreed;
+use meridian_core::references::References;
+use meridian_core::replicas::Replicas;
+use meridian_core::router::Sharding;
+use meridian_core::shards::{GroupBackend, MetaMachine};
+use meridian_core::tracking::Tracking;
 use meridian_proto::NodeId;
 use meridian_raft::{FlushTimes, Group, Space};
 use meridian_shard::log;
@@ -28,18 +40,6 @@ use super::removal::Membership;
 use super::standby::Standby;
 use super::takeover::TakeoverVoter;
 use super::vitals::Vitals;
-use meridian_auth::certificates::Certificates;
-use meridian_base::audit::AuditLog;
-use meridian_base::device_rates::DeviceRates;
-use meridian_base::problems::Problems;
-use meridian_base::runtime::{self, Tasks};
-use meridian_base::secret::Secret;
-use meridian_core::agreed::Agreed;
-use meridian_core::references::References;
-use meridian_core::replicas::Replicas;
-use meridian_core::router::Sharding;
-use meridian_core::shards::{GroupBackend, MetaMachine};
-use meridian_core::tracking::Tracking;
 
 /// The configuration of a [`Member`].
 pub struct MemberOptions<'a> {

@@ -11,10 +11,13 @@ use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use meridian_core::agreed::Agreed;
+use meridian_core::delivery::received_within;
+use meridian_core::router::fnv1a;
 use meridian_proto::NodeId;
 use meridian_raft::{AnyGroup, MembersProgress};
 use meridian_shard::log::{ClusterNode, Placement};
-use meridian_shard::{MetaState, standby};
+use meridian_shard::{META_GROUP, MetaState, standby};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -24,9 +27,6 @@ use super::groups::LocalGroups;
 use super::leaving::{keep_last, remove_left};
 use super::links::Links;
 use super::vitals::Vitals;
-use meridian_core::agreed::Agreed;
-use meridian_core::delivery::received_within;
-use meridian_core::router::fnv1a;
 
 /// Interval between two checks of a group.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -44,7 +44,7 @@ pub struct Voting {
     pub replication: usize,
     /// The nodes that the cluster has accepted.
     pub accepted: BTreeSet<NodeId>,
-    /// The nodes of the region that stands by, which never vote.
+    /// The nodes of the site that stands by, which never vote.
     pub standbys: BTreeSet<NodeId>,
 }
 
@@ -239,7 +239,7 @@ pub async fn run(placer: Arc<GroupPlacer>, mut stop: watch::Receiver<bool>) {
                 give_up_leads(&placer, &wanted).await;
             }
             if placer.groups.meta.group().is_leader() {
-                let meta = wanted(0, "meta");
+                let meta = wanted(0, META_GROUP);
                 let transferred = transfers.entry(0).or_default();
                 step(
                     &placer,
@@ -276,7 +276,7 @@ pub async fn run(placer: Arc<GroupPlacer>, mut stop: watch::Receiver<bool>) {
 
 /// Hands over all groups of a node that should lead none: all at once, to the nodes that are ready.
 async fn give_up_leads(placer: &GroupPlacer, wanted: &impl Fn(usize, &str) -> TargetPlacement) {
-    let meta = give_up(placer, placer.groups.meta.group(), wanted(0, "meta"));
+    let meta = give_up(placer, placer.groups.meta.group(), wanted(0, META_GROUP));
     let shards = placer.groups.shards.iter().filter_map(|shard| {
         let wanted = wanted(shard.index.at() + 1, &shard.name);
         give_up(placer, &shard.group, wanted)

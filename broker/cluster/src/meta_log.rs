@@ -10,21 +10,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use meridian_proto::NodeId;
-use meridian_proto::cluster::v1;
-use meridian_raft::{Group, ProposeError, long_copy};
-use meridian_shard::{MetaReply, MetaState, log, replacing, standby, still_replaces};
-use parking_lot::Mutex;
-use prost::Message as _;
-use serde_json::Value;
-use tokio::sync::{MutexGuard, watch};
-
 use meridian_base::clock::LeaderClock;
 use meridian_base::runtime;
 use meridian_core::agreed::LogFormat;
 use meridian_core::delivery::Peers;
 use meridian_core::replicas::Replicas;
 use meridian_core::shards::{CommandRefusal, MetaMachine};
+use meridian_proto::NodeId;
+use meridian_proto::cluster::v1;
+use meridian_raft::{Group, ProposeError, long_copy};
+use meridian_shard::{META_GROUP, MetaReply, MetaState, log, replacing, standby, still_replaces};
+use parking_lot::Mutex;
+use prost::Message as _;
+use serde_json::Value;
+use tokio::sync::{MutexGuard, watch};
 
 /// How long a change may take.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -140,7 +139,7 @@ impl MetaLog {
         let status: Value = serde_json::from_slice(&status).unwrap_or_default();
         let mut groups = status["groups"].as_array().into_iter().flatten();
         // A node that no longer leads may lack the latest entries.
-        let end = groups.find(|group| group["group"] == "meta" && group["leader"] == leader.0);
+        let end = groups.find(|group| group["group"] == META_GROUP && group["leader"] == leader.0);
         let Some(end) = end.and_then(|meta| meta["last_index"].as_u64()) else {
             return false;
         };

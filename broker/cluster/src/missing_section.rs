@@ -8,6 +8,7 @@ use std::path::Path;
 use meridian_proto::NodeId;
 use meridian_raft::StoredStates;
 use meridian_settings::Mistake;
+use meridian_shard::META_GROUP;
 
 use super::groups::LocalGroups;
 
@@ -34,7 +35,7 @@ pub fn missing_section(data_dir: &Path) -> io::Result<Option<Mistake>> {
     }
     let states = StoredStates::open(data_dir)?;
     let mut voters = BTreeSet::new();
-    for group in states.groups()?.into_iter().chain(["meta".to_owned()]) {
+    for group in states.groups()?.into_iter().chain([META_GROUP.to_owned()]) {
         voters.extend(states.voters(&group)?);
     }
     Ok(mistake(data_dir, &voters))

@@ -8,14 +8,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use meridian_base::runtime;
+use meridian_core::shards::CommandRefusal;
 use meridian_raft::OpenError;
 use meridian_shard::region_of;
 use tokio::sync::watch;
 
 use super::regions::{ConfiguredRegions, RegionShards};
 use super::removal::Membership;
-use meridian_base::runtime;
-use meridian_core::shards::CommandRefusal;
 
 /// Pause between two attempts to add a region.
 const RETRY_DELAY: Duration = Duration::from_millis(250);

@@ -110,10 +110,10 @@ impl NotReady {
             NotReady::Draining => "draining".to_owned(),
             NotReady::DiskFull { free, min_free } => disk_full(*free, *min_free),
             NotReady::Standby { lag: None } => {
-                "standby: has not caught up with the region that serves clients".to_owned()
+                "standby: has not caught up with the site that serves clients".to_owned()
             }
             NotReady::Standby { lag: Some(lag) } => format!(
-                "standby: {:.1} s behind the region that serves clients",
+                "standby: {:.1} s behind the site that serves clients",
                 lag.as_secs_f64()
             ),
             NotReady::Refused { reasons, .. } => format!("refused: {}", reasons.join("; ")),
@@ -220,7 +220,7 @@ mod tests {
                 "leaving",
                 "draining",
                 "disk full: 90 MB are free, 512 MB are required",
-                "standby: 0.4 s behind the region that serves clients",
+                "standby: 0.4 s behind the site that serves clients",
                 "refused: a; b",
                 "node 1 cannot connect to node 2",
                 "no leader: meta hel",

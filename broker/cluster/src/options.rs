@@ -27,7 +27,7 @@ pub struct ClusterOptions {
     pub verify_every: Option<Duration>,
     /// Certificate, key and authority, PEM.
     pub tls: Option<(PathBuf, PathBuf, PathBuf)>,
-    /// The witness with whose consent the region that stands by takes over, if there is one.
+    /// The witness with whose consent the site that stands by takes over, if there is one.
     pub witness: Option<WitnessOptions>,
 }
 
@@ -59,7 +59,7 @@ impl ClusterOptions {
 pub struct WitnessOptions {
     /// The address of the witness, `host:port`.
     pub address: String,
-    /// The silence of the region that serves after which the other one takes over.
+    /// The silence of the site that serves after which the other one takes over.
     pub takeover_after: Duration,
 }
 

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use meridian_core::delivery::received_within;
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1;
 use parking_lot::Mutex;
 use serde_json::Value;
 
 use super::groups::LocalGroups;
-use meridian_core::delivery::received_within;
 
 /// A node that was silent for this long has lost its clients: their sessions count as disconnected.
 pub(super) const NODE_LOST_TIMEOUT: Duration = Duration::from_secs(6);

@@ -5,6 +5,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use meridian_base::runtime;
 use meridian_mqtt::reason::ReasonCode;
 use meridian_proto::cluster::v1;
 use meridian_raft::ClusterId;
@@ -22,7 +23,6 @@ use super::other_nodes::NODE_LOST_TIMEOUT;
 use super::readiness::Readiness;
 use super::settings::{adopt_settings, agree_on_settings};
 use super::sink_topics::{adopt_sink_topics, note_sink_topics};
-use meridian_base::runtime;
 
 /// How often lost nodes are looked for.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

@@ -3,9 +3,16 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use meridian_base::runtime;
+use meridian_base::startup::REACH_TIMEOUT;
+use meridian_core::delivery::received_within;
+use meridian_core::router::MoveStage;
+use meridian_core::session::Registry;
+use meridian_core::shards::Shard;
 use meridian_mqtt::reason::ReasonCode;
 use meridian_proto::NodeId;
 use meridian_raft::{GroupStatus, SpaceLevel};
+use meridian_shard::META_GROUP;
 use tokio::sync::watch;
 
 use super::forks::{ForkedGroup, forked_groups};
@@ -16,12 +23,6 @@ use super::not_ready::NotReady;
 use super::regions::RegionShards;
 use super::removal::Membership;
 use super::standby::Standby;
-use meridian_base::runtime;
-use meridian_base::startup::REACH_TIMEOUT;
-use meridian_core::delivery::received_within;
-use meridian_core::router::MoveStage;
-use meridian_core::session::Registry;
-use meridian_core::shards::Shard;
 
 /// How long a leader may be without a majority before the node reports that it waits for one.
 pub const QUORUM_TIMEOUT: Duration = Duration::from_secs(3);
@@ -61,7 +62,7 @@ impl Readiness {
             }
             None => false,
         };
-        let meta = (!is_led(&self.groups.meta.group().status())).then_some("meta");
+        let meta = (!is_led(&self.groups.meta.group().status())).then_some(META_GROUP);
         let waits = |shard: &&Shard| {
             // It is being removed.
             if shard.state.lock().is_closed() {
@@ -205,7 +206,7 @@ pub async fn run(readiness: Arc<Readiness>, mut stop: watch::Receiver<bool>) {
         if now.as_ref().map(kind) != logged.as_ref().map(kind) {
             match &now {
                 Some(NotReady::Standby { .. }) => {
-                    tracing::info!("This node stands by: another region serves the clients");
+                    tracing::info!("This node stands by: another site serves the clients");
                 }
                 Some(not_ready) => tracing::warn!(
                     reason = not_ready.reason(),

@@ -6,14 +6,14 @@
 
 use std::time::Duration;
 
+use meridian_base::runtime;
+use meridian_core::shards::Shard;
 use meridian_geo_engine::{Located, Residence};
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1::{self, reply, request};
 use meridian_shard::{fix_from_log, fix_to_log};
 
 use super::groups::LocalGroups;
-use meridian_base::runtime;
-use meridian_core::shards::Shard;
 
 /// How long a read may take in all.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);

@@ -9,15 +9,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use meridian_base::runtime;
+use meridian_core::shards::Shard;
 use meridian_proto::cluster::v1;
-use meridian_shard::log::{self, command::Body};
+use meridian_shard::log::command::Body;
+use meridian_shard::log::{self};
 use tokio::sync::watch;
 
 use super::region_removal::Removals;
 use super::region_steps::{import, proposed, standings};
 use super::regions::RegionShards;
-use meridian_base::runtime;
-use meridian_core::shards::Shard;
 
 /// Interval between two rounds while a region is moving.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

@@ -11,16 +11,16 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use meridian_base::runtime;
+use meridian_core::delivery::end_subscribers;
+use meridian_core::router::MoveStage;
+use meridian_core::shards::{CommandRefusal, Shard};
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1;
 use meridian_shard::{Contents, MetaState, Offset, Reply, Unremovable, log, region_of};
 
 use super::region_steps::{import, standings};
 use super::regions::{POLL_INTERVAL, RegionShards, is_drained};
-use meridian_base::runtime;
-use meridian_core::delivery::end_subscribers;
-use meridian_core::router::MoveStage;
-use meridian_core::shards::{CommandRefusal, Shard};
 
 /// A shard that was asked to close and has not done so within this time stays.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(60);

@@ -10,13 +10,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use meridian_base::runtime;
+use meridian_core::router::MoveStage;
 use meridian_shard::log;
 use tokio::sync::watch;
 
 use super::region_removal::follow_removals;
 use super::regions::{POLL_INTERVAL, RegionShards, is_drained};
-use meridian_base::runtime;
-use meridian_core::router::MoveStage;
 
 /// Interval between two checks while no region is moving, in addition to the changes of the map.
 const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(2);

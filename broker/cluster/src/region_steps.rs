@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use meridian_proto::NodeId;
-use meridian_proto::cluster::v1::{self, reply, request};
-use meridian_shard::log::{self, command::Body};
-
-use super::regions::RegionShards;
 use meridian_core::delivery::received_within;
 use meridian_core::shards::{CommandRefusal, Shard};
+use meridian_proto::NodeId;
+use meridian_proto::cluster::v1::{self, reply, request};
+use meridian_shard::log::command::Body;
+use meridian_shard::log::{self};
+
+use super::regions::RegionShards;
 
 /// A node is waited for if a message of it arrived within this time.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(2);

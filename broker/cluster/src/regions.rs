@@ -6,6 +6,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use meridian_base::runtime::{self, Tasks};
+use meridian_core::delivery::received_within;
+use meridian_core::references::References;
+use meridian_core::replicas::{IdleShard, Replicas};
+use meridian_core::router::{MoveStage, SHARDS_MAX, ShardIndex, ShardMap, Sharding};
+use meridian_core::shards::{CommandRefusal, Shard};
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1;
 use meridian_raft::OpenGroupError;
@@ -14,12 +20,6 @@ use parking_lot::Mutex;
 
 use super::groups::LocalGroups;
 use super::members::{GroupPlacer, voters, wanted};
-use meridian_base::runtime::{self, Tasks};
-use meridian_core::delivery::received_within;
-use meridian_core::references::References;
-use meridian_core::replicas::{IdleShard, Replicas};
-use meridian_core::router::{MoveStage, SHARDS_MAX, ShardIndex, ShardMap, Sharding};
-use meridian_core::shards::{CommandRefusal, Shard};
 
 /// Interval between two checks while a region is moving.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -299,11 +299,7 @@ impl RegionShards {
     /// Whether the log of `shard` has the settings of the cluster, as far as it may have them.
     pub(super) fn has_settings(&self, shard: &Shard) -> bool {
         let logged = *shard.state.lock().settings();
-        let is_mixed = self
-            .replicas
-            .tracking
-            .log_format
-            .may_have_previous_release();
+        let is_mixed = self.replicas.tracking.log_format.may_have_older_release();
         self.placer.agreed.settings().are_logged(&logged, is_mixed)
     }
 

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use meridian_base::runtime;
+use meridian_core::delivery::received_within;
 use meridian_proto::cluster::v1::{reply, request};
 use tokio::sync::watch;
 
 use super::groups::LocalGroups;
-use meridian_base::runtime;
-use meridian_core::delivery::received_within;
 
 /// Interval between two questions, once a node has answered.
 const ASK_INTERVAL: Duration = Duration::from_secs(5);

@@ -10,6 +10,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use futures::future::join_all;
+use meridian_base::startup::{StartError, Startup};
+use meridian_base::{runtime, small_file};
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1::{self, request};
 use meridian_raft::{Storage, Successor, Transport};
@@ -17,9 +19,6 @@ use serde_json::json;
 
 use super::questions::{REPLACED_BY, ask};
 use super::{Calls, ClusterOptions};
-use meridian_base::runtime;
-use meridian_base::small_file;
-use meridian_base::startup::{StartError, Startup};
 
 /// The beginning of the name of a folder with data that were moved aside.
 const ASIDE: &str = "replaced-";

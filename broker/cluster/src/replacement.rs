@@ -8,9 +8,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use meridian_raft::{ClusterId, Storage};
-
 use meridian_base::small_file;
+use meridian_raft::{ClusterId, Storage};
 
 /// For so long, the first node of a new cluster looks for nodes of the replaced ones. Their
 /// addresses go to other machines in the end.

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use meridian_proto::cluster::v1;
-use tokio::sync::watch;
-
-use super::links::Links;
 use meridian_base::device_rates::DeviceRates;
 use meridian_base::runtime;
 use meridian_core::agreed::Agreed;
 use meridian_core::references::References;
+use meridian_proto::cluster::v1;
+use tokio::sync::watch;
+
+use super::links::Links;
 
 /// Interval between two reports.
 const REPORT_INTERVAL: Duration = Duration::from_millis(500);

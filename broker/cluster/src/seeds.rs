@@ -6,12 +6,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use meridian_base::runtime;
 use meridian_proto::NodeId;
 use tokio::sync::watch;
 
 use super::other_nodes::OtherNodes;
 use super::questions::ask_status;
-use meridian_base::runtime;
 
 /// Interval between two rounds.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);

@@ -6,13 +6,13 @@
 
 use std::collections::BTreeSet;
 
+use meridian_core::agreed::{Agreed, SharedSettings};
+use meridian_core::tracking::Tracking;
 use meridian_proto::NodeId;
 
 use super::accepted::accepted;
 use super::meta_log::MetaLog;
 use super::vitals::Vitals;
-use meridian_core::agreed::{Agreed, SharedSettings};
-use meridian_core::tracking::Tracking;
 
 /// Puts the cluster's settings in force on this node, if there are any. The file of an only
 /// member is the cluster's.

@@ -11,7 +11,7 @@ use meridian_proto::cluster::v1;
 /// A node takes over by itself only if it had all data until so shortly before the last lease.
 const TAKEOVER_LAG_MAX: Duration = Duration::from_secs(10);
 
-/// The time since the region that serves has asked for a lease.
+/// The time since the site that serves has asked for a lease.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct LeaseSilence {
     since: Instant,
@@ -42,12 +42,12 @@ impl LeaseSilence {
         let silent = self.length(now);
         let wanted = Duration::from_millis(takeover.takeover_after_ms);
         if silent < wanted.max(self.promised) {
-            return Some("the other region still answers".to_owned());
+            return Some("the other site still answers".to_owned());
         }
         match takeover.lag_ms.map(Duration::from_millis) {
             None => Some("the node has not caught up since its start".to_owned()),
             Some(lag) if lag > silent + TAKEOVER_LAG_MAX => {
-                Some("the node lacks more than the last seconds of the other region".to_owned())
+                Some("the node lacks more than the last seconds of the other site".to_owned())
             }
             Some(_) => None,
         }

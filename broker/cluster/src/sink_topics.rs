@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use meridian_core::agreed::SinkTopics;
 use meridian_proto::NodeId;
 use meridian_shard::{MetaState, facts};
 
 use super::meta_log::MetaLog;
-use meridian_core::agreed::SinkTopics;
 
 /// The topics that `node` has noted.
 fn noted(meta: &MetaState, node: NodeId) -> Vec<String> {

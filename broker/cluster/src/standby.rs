@@ -1,4 +1,4 @@
-//! The region that stands by: how far this node is behind, and how its region takes over.
+//! The site that stands by: how far this node is behind, and how its site takes over.
 //!
 //! `leaders ─► lag ─► /readyz, metrics`; `operator ─► **promotion** ─► meta group`. If a majority
 //! answers, the promotion is an entry in the meta group. The leaders then move the votes
@@ -10,6 +10,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
+use meridian_base::runtime;
+use meridian_core::delivery::received_within;
+use meridian_core::shards::{CommandRefusal, Shard};
 use meridian_proto::cluster::v1::{reply, request};
 use meridian_shard::{MetaReply, standby};
 use parking_lot::Mutex;
@@ -20,9 +23,6 @@ use super::options::WitnessOptions;
 use super::other_nodes::OtherNodes;
 use super::replacement::Replacement;
 use super::survey::{Beginning, Survey};
-use meridian_base::runtime;
-use meridian_core::delivery::received_within;
-use meridian_core::shards::{CommandRefusal, Shard};
 
 /// Interval between two measurements.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -32,12 +32,12 @@ const SHARD_POLL_INTERVAL: Duration = Duration::from_millis(50);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Limit for the wait until a shard has these entries. A longer lag is reported as too long.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
-/// Largest lag of a node whose region can take over without a loss.
+/// Largest lag of a node whose site can take over without a loss.
 const PROMOTION_LAG_MAX: Duration = Duration::from_secs(10);
-/// A node of the other region does not answer if no message of it arrived for so long.
+/// A node of the other site does not answer if no message of it arrived for so long.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The state of this node in the region that stands by.
+/// The state of this node in the site that stands by.
 pub struct Standby {
     /// The last moment whose acknowledged messages are all on this node.
     complete: Mutex<Option<Instant>>,
@@ -58,11 +58,11 @@ pub enum Restart {
     AtOnce,
 }
 
-/// The reason why a region does not take over.
+/// The reason why a site does not take over.
 #[derive(Debug, thiserror::Error)]
 pub enum NotPromoted {
-    /// The region serves clients already.
-    #[error("this node does not stand by: run this command on a node of the other region")]
+    /// The site serves clients already.
+    #[error("this node does not stand by: run this command on a node of the other site")]
     Serves,
     /// Other nodes answer, for which these objections name a way without a loss.
     #[error(
@@ -72,7 +72,7 @@ pub enum NotPromoted {
     Answers(Vec<String>),
     /// This node lacks data.
     #[error(
-        "the region that serves clients does not answer, or this node is too far behind it to take over without a loss"
+        "the site that serves clients does not answer, or this node is too far behind it to take over without a loss"
     )]
     Behind,
     /// The change was not recorded.
@@ -113,7 +113,7 @@ impl Standby {
         complete.map(runtime::since)
     }
 
-    /// Lets the region of this node serve clients, and the other one stand by. The leaders change
+    /// Lets the site of this node serve clients, and the other one stand by. The leaders change
     /// afterwards.
     ///
     /// # Errors
@@ -156,7 +156,7 @@ impl Standby {
         if let Some(heard) = heard.filter(|_| objections.is_empty()) {
             let node = heard.node;
             objections.push(format!(
-                "node {node} of the region that serves clients still reaches this one: repair the network to it"
+                "node {node} of the site that serves clients still reaches this one: repair the network to it"
             ));
         }
         if !objections.is_empty() && !replaces_running {

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use meridian_base::runtime;
 use meridian_proto::NodeId;
-use meridian_shard::label_of;
+use meridian_shard::{META_GROUP, label_of};
 use serde_json::{Value, json};
 
 use super::accepted::accepted;
@@ -12,7 +13,6 @@ use super::member::Member;
 use super::node_report::{DiskReport, GroupReport, NodeReport};
 use super::questions::ask_status;
 use super::unreachable::{ONE_WAY_STEP, UnreachableCause, without_data};
-use meridian_base::runtime;
 
 /// Returns the status of this node and its groups, as it sees them.
 #[must_use]
@@ -21,7 +21,7 @@ pub fn own_status(node: &Member) -> Value {
         group: name.to_owned(),
         raft: status.into(),
     };
-    let mut groups = vec![group("meta", node.meta.group().status())];
+    let mut groups = vec![group(META_GROUP, node.meta.group().status())];
     groups.extend(
         node.groups
             .shards

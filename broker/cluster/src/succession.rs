@@ -12,6 +12,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use meridian_base::problems::Problems;
+use meridian_base::{runtime, small_file};
 use meridian_proto::cluster::v1::{self, request};
 use tokio::sync::{oneshot, watch};
 
@@ -25,9 +27,6 @@ use super::replaced::{folders_aside, standby_marker};
 use super::replacement::former_nodes;
 use super::survey::SurveyAnswer;
 use super::unreachable::{UnreachableCause, is_unreachable};
-use meridian_base::problems::Problems;
-use meridian_base::runtime;
-use meridian_base::small_file;
 
 /// Interval between two rounds.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);

@@ -3,11 +3,11 @@
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
+use meridian_base::runtime;
+use meridian_core::delivery::received_within;
 use meridian_proto::NodeId;
 
 use super::members::GroupPlacer;
-use meridian_base::runtime;
-use meridian_core::delivery::received_within;
 
 /// Hands over all groups that this node leads, so that none has to wait for an election.
 /// Returns when that is done, when no other node can take over, or at `deadline`.

@@ -102,7 +102,7 @@ pub enum Beginning<'a> {
     Promotion {
         /// Its cluster.
         cluster: Option<ClusterId>,
-        /// The nodes of its region.
+        /// The nodes of its site.
         standbys: &'a BTreeSet<NodeId>,
     },
 }
@@ -233,7 +233,7 @@ fn objection(address: &str, answer: &SurveyAnswer, beginning: Beginning<'_>) -> 
         ),
         SurveyAnswer::Member { node, .. } => match beginning {
             Beginning::Promotion { standbys, .. } if !standbys.contains(node) => format!(
-                "node {node} of the other region still answers at {address}: start the other nodes of that region, or \
+                "node {node} of the other site still answers at {address}: start the other nodes of that site, or \
                  stop this one"
             ),
             _ => return None,

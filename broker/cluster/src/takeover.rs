@@ -1,4 +1,4 @@
-//! A node that stands by grants leases, and takes over when the other region asks for none.
+//! A node that stands by grants leases, and takes over when the other site asks for none.
 //!
 //! `silence ─► nodes that stand by ─► witness ─► **takeover** ─► promotion`. The nodes first
 //! promise to grant no more leases. The record of the witness then decides, so only one node takes
@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
+use meridian_base::{runtime, small_file};
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1::{self, reply, request};
 use meridian_raft::Successor;
@@ -21,8 +22,6 @@ use super::lease::LeaseKeeper;
 use super::options::WitnessOptions;
 use super::replacement::Replacement;
 use super::silence::{LeaseSilence, verdict};
-use meridian_base::runtime;
-use meridian_base::small_file;
 
 /// Interval between two questions to the witness.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -81,7 +80,7 @@ impl TakeoverVoter {
         }
     }
 
-    /// Answers a node of the region that serves.
+    /// Answers a node of the site that serves.
     pub(super) fn answer_lease(&self, lease: &v1::Lease) -> v1::Verdict {
         let mut consent = self.consent.lock();
         if consent.promised.is_some() {
@@ -159,7 +158,7 @@ impl TakeoverVoter {
         Ok(())
     }
 
-    /// Fails if a node of the other region would serve on without a lease.
+    /// Fails if a node of the other site would serve on without a lease.
     fn check_same_witness(&self, witness: &WitnessOptions) -> Result<(), String> {
         let standbys = self.groups.meta.standbys();
         let meta = self.groups.meta.lock();
@@ -218,7 +217,7 @@ impl TakeoverVoter {
     }
 }
 
-/// Takes over when the other region is lost, unless `stop` is set before.
+/// Takes over when the other site is lost, unless `stop` is set before.
 pub async fn run(voter: Arc<TakeoverVoter>, mut stop: watch::Receiver<bool>) {
     while !*stop.borrow() {
         let stands_by = voter.groups.meta.is_standby();
@@ -228,7 +227,7 @@ pub async fn run(voter: Arc<TakeoverVoter>, mut stop: watch::Receiver<bool>) {
         };
         let promoted = tried.and_then(|takes_over| {
             if takes_over {
-                tracing::warn!("The other region is lost, and the witness agrees: taking over");
+                tracing::warn!("The other site is lost, and the witness agrees: taking over");
                 let begun = voter
                     .keeper
                     .standby
@@ -242,7 +241,7 @@ pub async fn run(voter: Arc<TakeoverVoter>, mut stop: watch::Receiver<bool>) {
             Ok(false) => voter.keeper.problems.resolve("no_takeover", ""),
             Err(reason) => {
                 let reason = format!("this node does not take over by itself: {reason}");
-                let next_step = "if the other region is lost and no node takes over, run `meridian cluster promote`";
+                let next_step = "if the other site is lost and no node takes over, run `meridian cluster promote`";
                 voter
                     .keeper
                     .problems

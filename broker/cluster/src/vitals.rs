@@ -10,6 +10,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use meridian_base::clock::{Clocks, wall_ms};
+use meridian_base::runtime;
+use meridian_core::references::References;
+use meridian_core::shards::Intake;
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1;
 use meridian_raft::{FlushTimes, Space, SpaceLevel};
@@ -17,10 +21,6 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::groups::LocalGroups;
-use meridian_base::clock::{Clocks, wall_ms};
-use meridian_base::runtime;
-use meridian_core::references::References;
-use meridian_core::shards::Intake;
 
 /// Reports that are older than this do not count.
 const REPORT_LIFETIME: Duration = Duration::from_secs(3);

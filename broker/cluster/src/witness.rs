@@ -11,6 +11,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use meridian_base::small_file;
+use meridian_base::startup::StartError;
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1::{self, reply, request};
 use meridian_raft::{Handler, Transport, TransportOptions, Versions};
@@ -21,8 +23,6 @@ use serde_json::json;
 use super::ClusterOptions;
 use super::questions::{SERVING, refuse};
 use super::silence::{LeaseSilence, verdict};
-use meridian_base::small_file;
-use meridian_base::startup::StartError;
 
 /// The number of a witness in handshakes. It ignores `node.id`, which a member may have, too.
 const WITNESS: NodeId = NodeId(u64::MAX - 1);

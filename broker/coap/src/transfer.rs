@@ -5,8 +5,7 @@ use std::time::{Duration, Instant};
 use coap_lite::CoapOption;
 
 use crate::block::Block;
-use crate::message::RequestId;
-use crate::message::{Response, Status, TransferKey};
+use crate::message::{RequestId, Response, Status, TransferKey};
 
 /// Requests that one client may send in blocks at the same time.
 const TRANSFERS_MAX: usize = 4;

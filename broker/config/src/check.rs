@@ -10,17 +10,17 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use meridian_geo_engine::AlertKind;
-use meridian_mqtt::topic::TopicName;
-use meridian_raft::{NodeTlsError as ClusterTlsError, TransportTls};
-use meridian_settings::{Mistake, SettingsReader, unusual_character};
-
-use crate::{AuthConfig, Config, ListenerConfig, SinkKind};
 use meridian_auth::peer::ListenerKind;
 use meridian_auth::tls::{IdentityField, ListenerTls, ListenerTlsError, ListenerTlsFiles};
 use meridian_core::limits::LimitsConfig;
 use meridian_gateways::ingest::Dtls;
+use meridian_geo_engine::AlertKind;
+use meridian_mqtt::topic::TopicName;
 use meridian_node::backup::Cipher;
+use meridian_raft::{NodeTlsError as ClusterTlsError, TransportTls};
+use meridian_settings::{Mistake, SettingsReader, unusual_character};
+
+use crate::{AuthConfig, Config, ListenerConfig, SinkKind};
 
 /// An API token with fewer bytes can be guessed.
 const TOKEN_BYTES_MIN: usize = 16;
@@ -187,17 +187,17 @@ impl Findings<'_> {
         }
     }
 
-    /// A node that stands by needs the other region, and cannot begin the cluster.
+    /// A node that stands by needs the other site, and cannot begin the cluster.
     fn standby(&mut self, config: &Config) {
         if !config.node.standby || self.reader.has_mistake("cluster.bind") {
             return;
         }
         let detail = match &config.cluster.options {
             None => {
-                "needs a cluster: set cluster.bind, and name nodes of the other region in cluster.seeds"
+                "needs a cluster: set cluster.bind, and name nodes of the other site in cluster.seeds"
             }
             Some(cluster) if cluster.bootstrap => {
-                "cannot be set on the node that creates the cluster: name a node of the other region first in \
+                "cannot be set on the node that creates the cluster: name a node of the other site first in \
                  cluster.bootstrap, and in cluster.seeds"
             }
             Some(_) => return,

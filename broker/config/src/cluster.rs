@@ -45,10 +45,10 @@ keys! {
         key: Option<PathBuf> = Key::path(),
         /// PEM; the authority of all nodes.
         ca: Option<PathBuf> = Key::path(),
-        /// The node with `node.witness`; the same on all nodes of both regions. With its consent,
-        /// the region that stands by takes over by itself.
+        /// The node with `node.witness`; the same on all nodes of both sites. With its consent,
+        /// the site that stands by takes over by itself.
         witness: Option<String> = Key::new("`host:port`", SettingsReader::text),
-        /// The silence of the region that serves before such a takeover. That region stops after
+        /// The silence of the site that serves before such a takeover. That site stops after
         /// half of it if it reaches neither the witness nor the other one.
         takeover_after: Duration = Key::measured(&DURATION, 6 * SECOND..=3600 * SECOND).or("20s"),
     }

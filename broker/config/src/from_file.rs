@@ -3,9 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use meridian_settings::{Key, SettingsReader};
-
 use meridian_base::reload::{self, FileStates};
+use meridian_settings::{Key, SettingsReader};
 
 /// The content of a file at the start, and the path for reading it again.
 #[derive(Debug)]

@@ -33,7 +33,7 @@ keys! {
         )),
         /// Free text, such as a data centre. Replicas are spread over the zones.
         zone: Option<String> = Key::text(),
-        /// This node belongs to the region that stands by: it has all data, but neither votes nor
+        /// This node belongs to the site that stands by: it has all data, but neither votes nor
         /// serves clients before `meridian cluster promote`.
         standby: bool = Key::boolean().or(false),
         /// This node has no data and serves no clients. It decides whether the region that stands

@@ -10,12 +10,12 @@ mod service_user;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
+use meridian_cluster::ClusterOptions;
+use meridian_node::backup::ArchiveLocation;
 use meridian_settings::{Mistake, parse_table};
 use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
 
 use super::Config;
-use meridian_cluster::ClusterOptions;
-use meridian_node::backup::ArchiveLocation;
 
 /// The findings about a configuration, by key.
 #[derive(Debug, Default)]

@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use meridian_node::push::PushOptions;
 use meridian_proto::NodeId;
 use meridian_settings::SettingsReader;
 use meridian_settings::units::{self, DAY, SECOND};
@@ -23,7 +24,6 @@ use meridian_sinks::webhook::WebhookOptions;
 use meridian_sinks::{DeadLetters, Filter, TlsFiles, TopicSelector};
 
 use crate::bucket::read_bucket_keys;
-use meridian_node::push::PushOptions;
 
 /// Default of `timeout`.
 const BATCH_TIMEOUT: Duration = Duration::from_secs(30);

@@ -12,17 +12,16 @@ use std::path::Path;
 use meridian_auth::peer::ListenerKind;
 use meridian_raft::{StoredStates, is_of_4864ffe};
 use meridian_settings::{Mistake, SettingsReader, unusual_character};
-use meridian_shard::log::{self, command::Body};
+use meridian_shard::log::command::Body;
+use meridian_shard::log::{self};
 use meridian_shard::{
-    FenceCatalog, MemoryStore, MetaState, Reads, for_each_stored_device, label_of,
+    FenceCatalog, META_GROUP, MemoryStore, MetaState, Reads, for_each_stored_device, label_of,
 };
 use meridian_sinks::DeadLetters;
 use prost::Message as _;
 
 use crate::{Config, SinkKind};
 
-/// The group with the fences and the regions.
-const META: &str = "meta";
 /// Messages of one client each second above which a rate counts as raised.
 const USUAL_RATE: u64 = 100;
 
@@ -211,7 +210,7 @@ impl StoredFacts {
         let mut devices: BTreeMap<String, String> = BTreeMap::new();
         for name in states.groups()? {
             let group = StoredGroup::new(&states, &name);
-            if name == META {
+            if name == META_GROUP {
                 let mut meta = MetaState::restore(&group, FenceCatalog::default());
                 states.commands(&name, &mut |command| {
                     if let Ok(entry) = log::MetaEntry::decode(command) {

@@ -4,9 +4,8 @@
 //! retained. NAME is their client id. Without this topic they do not connect. It is the only one
 //! below `$` that clients may publish to.
 
-use meridian_mqtt::topic::TopicName;
-
 use meridian_access::Rights;
+use meridian_mqtt::topic::TopicName;
 
 const PREFIX: &str = "$SYS/broker/connection/";
 const SUFFIX: &str = "/state";
@@ -32,9 +31,10 @@ fn is_state(payload: &[u8]) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use meridian_access::Access;
+
     use super::*;
     use crate::router::topic;
-    use meridian_access::Access;
 
     #[test]
     fn a_client_may_report_its_own_state_and_nothing_else_below_sys() {

@@ -5,6 +5,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use meridian_access::{Access, OwnRules, RequestedTopic, Rights, RuleClient};
+use meridian_auth::Authenticator;
+use meridian_base::client_trace::ClientTraces;
+use meridian_base::clock::wall_ms;
+use meridian_base::counters::Counters;
+use meridian_base::device_rates::DeviceRates;
+use meridian_base::limit_log::LimitLog;
+use meridian_base::log_pace::LogPace;
+use meridian_base::memory::Memory;
+use meridian_base::runtime;
+use meridian_base::throttle::{SharedRates, try_take};
 use meridian_mqtt::session::SessionLimits;
 use meridian_mqtt::text::Text;
 use meridian_mqtt::topic::TopicName;
@@ -21,17 +32,6 @@ use crate::session::{ConnectionId, ConnectionIds, Registry};
 use crate::shards::{CommandRefusal, FixesItem, RetainedQuota, Shards};
 use crate::sys::SysTopics;
 use crate::tracking::Tracking;
-use meridian_access::{Access, OwnRules, RequestedTopic, Rights, RuleClient};
-use meridian_auth::Authenticator;
-use meridian_base::client_trace::ClientTraces;
-use meridian_base::clock::wall_ms;
-use meridian_base::counters::Counters;
-use meridian_base::device_rates::DeviceRates;
-use meridian_base::limit_log::LimitLog;
-use meridian_base::log_pace::LogPace;
-use meridian_base::memory::Memory;
-use meridian_base::runtime;
-use meridian_base::throttle::{SharedRates, try_take};
 
 /// How long a publish waits for the new shard of its region.
 const NEW_SHARD_TIMEOUT: Duration = Duration::from_secs(5);

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use meridian_auth::peer::ListenerKind;
 use meridian_mqtt::text::Text;
 use meridian_proto::NodeId;
 use meridian_raft::{Space, SpaceLevel, Transport};
@@ -18,7 +19,6 @@ use parking_lot::Mutex;
 use crate::delivery::received_within;
 use crate::router::{ShardIndex, text};
 use crate::shards::Shards;
-use meridian_auth::peer::ListenerKind;
 
 /// A node can be recommended if a message of it arrived within this time.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(2);

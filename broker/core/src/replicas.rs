@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use meridian_base::runtime::{self, Task};
 use meridian_raft::{GroupInit, OpenGroupError};
 use meridian_shard::{MetaState, ShardState};
 use parking_lot::Mutex;
@@ -20,7 +21,6 @@ use crate::shards::{
     run_upkeep,
 };
 use crate::tracking::{Tracking, run_fixes, run_settings};
-use meridian_base::runtime::{self, Task};
 
 /// Opens and deletes the shards of a node; see the module.
 pub struct Replicas {

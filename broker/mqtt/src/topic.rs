@@ -11,8 +11,9 @@ mod protobuf;
 use std::fmt;
 use std::str::FromStr;
 
-use crate::text::{Text, TextError};
 pub use protobuf::PROTOBUF;
+
+use crate::text::{Text, TextError};
 
 /// Maximum number of levels of a name or filter. Deep topics can crash a broker (CVE-2019-11779).
 pub const TOPIC_LEVELS_MAX: usize = 128;

@@ -11,9 +11,9 @@ mod entries;
 use std::ops::ControlFlow;
 
 use ahash::RandomState;
+use entries::Entries;
 
 use crate::topic::{TopicFilter, TopicName};
-use entries::Entries;
 
 const ROOT: u32 = 0;
 const NONE: u32 = u32::MAX;

@@ -1,7 +1,6 @@
 //! Written packets, byte by byte as in the specification, and the fields that are left out for a
 //! client with a small maximum packet size.
 
-use crate::frame::bytes;
 use bytes::{Bytes, BytesMut};
 use meridian_mqtt::codec::{EncodeError, PACKET_BYTES_MAX, encode};
 use meridian_mqtt::packet::Version::{V5, V311};
@@ -12,6 +11,8 @@ use meridian_mqtt::packet::{
 use meridian_mqtt::reason::ReasonCode;
 use meridian_mqtt::text::Text;
 use meridian_mqtt::topic::TopicName;
+
+use crate::frame::bytes;
 
 fn written(packet: &Packet, version: Version, bytes_max: u32) -> Result<BytesMut, EncodeError> {
     let mut out = BytesMut::new();

@@ -2,14 +2,15 @@
 //! right code, however the stream is cut. The name of an entry is its rule; the comment above it
 //! lists the numbered statements that it proves.
 
-use crate::frame::Reader::{Client, Fresh, Server};
-use crate::frame::{Reader, bytes, decode, decode_byte_by_byte};
 use bytes::BytesMut;
 use meridian_mqtt::codec::{Decoder, PACKET_BYTES_MAX, encode};
 use meridian_mqtt::packet::Version::{V5, V311};
 use meridian_mqtt::packet::{Packet, QoS};
 use meridian_mqtt::reason::ReasonCode::{self, *};
 use meridian_mqtt::topic::{TopicFilter, TopicName};
+
+use crate::frame::Reader::{Client, Fresh, Server};
+use crate::frame::{Reader, bytes, decode, decode_byte_by_byte};
 
 fn legal(reader: Reader, text: &str) -> Packet {
     let frame = bytes(text);

@@ -11,11 +11,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use meridian_mqtt::reason::ReasonCode;
-use meridian_proto::NodeId;
-use meridian_shard::log;
-use tokio::sync::watch;
-
 use meridian_access::Access;
 use meridian_auth::Authenticator;
 use meridian_base::runtime::{self, Tasks};
@@ -27,6 +22,10 @@ use meridian_core::limits::LimitsConfig;
 use meridian_core::router::Sharding;
 use meridian_core::session::SharedStrategy;
 use meridian_core::shards::{Shard, Shards};
+use meridian_mqtt::reason::ReasonCode;
+use meridian_proto::NodeId;
+use meridian_shard::log;
+use tokio::sync::watch;
 
 /// Options of a node; the configuration file documents them.
 pub struct NodeOptions {

@@ -5,7 +5,8 @@ use std::hint::black_box;
 
 use bytes::Bytes;
 use criterion::{BatchSize, Criterion, criterion_group, criterion_main};
-use meridian_shard::log::{self, command::Body};
+use meridian_shard::log::command::Body;
+use meridian_shard::log::{self};
 use meridian_shard::{FenceCatalog, ShardState, Writes};
 
 /// Discards all writes, so that only `apply` is measured.

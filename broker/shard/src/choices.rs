@@ -9,9 +9,8 @@ use std::collections::BTreeMap;
 
 use prost::Message as _;
 
-use crate::keys;
-use crate::log;
 use crate::store::{Reads, Writes};
+use crate::{keys, log};
 
 /// Choices by event. See the module.
 #[derive(Debug, Default)]

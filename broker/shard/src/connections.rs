@@ -10,9 +10,8 @@ use std::collections::BTreeMap;
 
 use prost::Message as _;
 
-use crate::keys;
-use crate::log;
 use crate::store::{Reads, Writes};
+use crate::{keys, log};
 
 /// Connections by client id. See the module.
 #[derive(Debug, Default)]

@@ -9,9 +9,8 @@ use std::ops::Bound;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::keys;
-use crate::log;
 use crate::store::{Reads, Writes};
+use crate::{keys, log};
 
 /// The identity of the cluster, as two numbers.
 pub const CLUSTER_ID: &str = "cluster-id";

@@ -11,9 +11,8 @@ use std::sync::Arc;
 use prost::Message as _;
 
 use crate::fences::{FenceCatalog, FenceStore};
-use crate::keys;
-use crate::log;
 use crate::store::{Reads, Writes};
+use crate::{keys, log};
 
 /// An attached change is stored in parts of this size, each of which fits into a chunk of a
 /// snapshot.

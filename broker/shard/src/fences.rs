@@ -16,9 +16,8 @@ use meridian_geo_engine::{Fence, FenceIndex};
 use meridian_proto::v1;
 use prost::Message as _;
 
-use crate::keys;
-use crate::log;
 use crate::store::Reads;
+use crate::{keys, log};
 
 /// Limits of the newest sets that are kept for shards that are a few changes behind, and of the
 /// fences in them. The newest set is always kept.

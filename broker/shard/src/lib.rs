@@ -47,19 +47,19 @@ pub use convert::{
     fix_from_log, fix_to_log, position_from_fix, properties_from_message, status_from_log,
     status_to_log,
 };
-pub use device_topics::DeviceTopics;
-pub use device_topics::device_key;
+pub use device_topics::{DeviceTopics, device_key};
 pub use effect::{Applied, Contents, DropReason, Effect, FixResult, OpenedSession, Reply};
 pub use epoch::{ConnectionEpoch, MayTakeOver, SessionEpoch};
 pub use event::event_id;
 pub use fences::{FenceCatalog, FenceStore};
+/// The commands, events and state records, as written to disk.
+pub use meridian_proto::log::v1 as log;
 pub use message::{MessageTotals, detach, message_bytes, only_clears};
-pub use meta::{MetaReply, MetaState, Unremovable};
+pub use meta::{META_GROUP, MetaReply, MetaState, Unremovable};
 pub use node_run::NodeRun;
 pub use offset::Offset;
 pub use old_facts::fact_in;
-pub use part::covers;
-pub use part::{hash_of, is_whole, label_of, region_of};
+pub use part::{covers, hash_of, is_whole, label_of, region_of};
 pub use prepared_fences::{FenceCommand, PreparedFences, take_only_fences};
 pub use replaced::{replacing, still_replaces};
 pub use restored::{extend_events, fences_revision, taken_events};
@@ -67,6 +67,3 @@ pub use session::{QueueSearch, StoredSession, packet_id_of};
 pub use shard::{ShardState, for_each_stored_device};
 pub use store::{MemoryStore, Reads, Writes};
 pub use topic_pattern::{PatternError, TopicNames, TopicPattern};
-
-/// The commands, events and state records, as written to disk.
-pub use meridian_proto::log::v1 as log;

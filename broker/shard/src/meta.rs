@@ -13,13 +13,14 @@ use prost::Message as _;
 
 use crate::facts::ClusterFacts;
 use crate::fences::{FenceCatalog, FenceStore};
-use crate::keys;
-use crate::log;
 use crate::old_facts::{self, OldFacts, fact_in};
-use crate::part::covers;
-use crate::part::{is_whole, left_of, region_of, upper_half, whole};
+use crate::part::{covers, is_whole, left_of, region_of, upper_half, whole};
 use crate::prepared_fences::PreparedFences;
 use crate::store::{Reads, Writes};
+use crate::{keys, log};
+
+/// The name of the group with the members, the fences and the list of shards.
+pub const META_GROUP: &str = "meta";
 
 /// Limits of the recent fence changes that are kept, and of the fences in them.
 const RECENT_MAX: usize = 1000;

@@ -9,9 +9,8 @@ use std::collections::BTreeMap;
 use prost::Message as _;
 
 use crate::facts::{self, from_numbers, to_numbers};
-use crate::keys;
-use crate::log;
 use crate::store::{Reads, Writes};
+use crate::{keys, log};
 
 /// Begins the key of a placement that has a record of its own in the store.
 const RECORD: &[u8] = b"p/";

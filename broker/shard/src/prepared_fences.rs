@@ -11,7 +11,8 @@ use prost::Message as _;
 use crate::fence_journal::{self, FenceJournal};
 use crate::fences::FenceStore;
 use crate::keys;
-use crate::log::{self, command::Body};
+use crate::log::command::Body;
+use crate::log::{self};
 use crate::store::Writes;
 
 /// A command that changes the fences of a shard.

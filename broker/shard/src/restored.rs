@@ -9,9 +9,8 @@ use std::collections::BTreeMap;
 
 use prost::Message;
 
-use crate::keys;
-use crate::log;
 use crate::store::{Reads, Writes};
+use crate::{keys, log};
 
 /// For each shard, the first offset of its events of which the sessions in `store` have nothing and
 /// which no subscription excludes.

@@ -10,10 +10,9 @@ use meridian_mqtt::topic_map::{ScanCursor, TopicMap};
 use prost::Message as _;
 
 use crate::device_topics::DeviceTopics;
-use crate::keys;
-use crate::log;
 use crate::message::{MessageTotals, expires_ms, message_bytes};
 use crate::store::{Reads, Writes};
+use crate::{keys, log};
 
 /// The retained messages of the shard's topics.
 #[derive(Debug, Default)]

@@ -1,16 +1,15 @@
-//! The two regions of a cluster: one serves clients, and the other stands by.
+//! The two sites of a cluster: one serves clients, and the other stands by.
 //!
 //! `configuration, promotions ─► meta group ─► **standby** ─► voters, clients, sinks`. The nodes
-//! that stand by hold all data, and neither vote nor lead. A promotion exchanges the regions, so no
+//! that stand by hold all data, and neither vote nor lead. A promotion exchanges the sites, so no
 //! configuration has to change.
 
 use std::collections::BTreeSet;
 
 use meridian_proto::NodeId;
 
-use crate::facts;
-use crate::log;
 use crate::meta::MetaState;
+use crate::{facts, log};
 
 /// Marks a node of the second region, among its addresses for clients. Members of release
 /// 56a3658 read it there.
@@ -25,7 +24,7 @@ pub fn mark() -> (String, String) {
 }
 
 /// The entry among the addresses of a node that serves only with a lease of the witness at
-/// `address`, or of the other region.
+/// `address`, or of the other site.
 #[must_use]
 pub fn witness_mark(address: &str) -> (String, String) {
     (WITNESS.to_owned(), address.to_owned())

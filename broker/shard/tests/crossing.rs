@@ -2,7 +2,8 @@
 //! a device in one region.
 
 use meridian_geo_engine::Residence;
-use meridian_shard::log::{self, command::Body, event};
+use meridian_shard::log::command::Body;
+use meridian_shard::log::{self, event};
 use meridian_shard::{
     Admission, Effect, FenceCatalog, MemoryStore, NewFixes, Reply, ShardState, fix_from_log,
 };

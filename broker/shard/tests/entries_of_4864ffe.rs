@@ -1,7 +1,8 @@
 //! Entries that 4864ffe has left in a log. A replay must give the events that its sinks have got.
 
 use meridian_geo_engine::Fence;
-use meridian_shard::log::{self, command::Body};
+use meridian_shard::log::command::Body;
+use meridian_shard::log::{self};
 use meridian_shard::{FenceCatalog, MemoryStore, ShardState};
 
 use crate::support::{START_MS, alerts_of};

@@ -1,7 +1,8 @@
 //! Forgotten devices leave no retained message, and no message in the queue of a session.
 
 use bytes::Bytes;
-use meridian_shard::log::{self, command::Body};
+use meridian_shard::log::command::Body;
+use meridian_shard::log::{self};
 use meridian_shard::{DeviceTopics, Effect, FenceCatalog, MemoryStore, Offset, Reply, ShardState};
 
 use crate::support::entry;

@@ -1,7 +1,8 @@
 //! Messages on their way through the leader and the log, as trackers really send them.
 
 use meridian_geo_engine::{Coordinate, Fix, Status, StopRules};
-use meridian_shard::log::{self, command::Body, event};
+use meridian_shard::log::command::Body;
+use meridian_shard::log::{self, event};
 use meridian_shard::{Admission, FenceCatalog, FixVerdict, MemoryStore, NewFixes, ShardState};
 
 use crate::support::{START_MS, events_of};

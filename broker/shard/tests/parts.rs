@@ -1,7 +1,8 @@
 //! A message with thousands of fixes comes in parts. If the device sends it again, because the
 //! connection or a node was lost in between, no part takes effect twice.
 
-use meridian_shard::log::{self, command::Body, event};
+use meridian_shard::log::command::Body;
+use meridian_shard::log::{self, event};
 use meridian_shard::{Effect, FenceCatalog, MemoryStore, Reply, ShardState};
 
 use crate::support::entry;

@@ -1,7 +1,8 @@
 //! Devices that go offline and come back: the alerts in the event log, and their times.
 
 use meridian_proto::{NodeId, v1};
-use meridian_shard::log::{self, command::Body};
+use meridian_shard::log::command::Body;
+use meridian_shard::log::{self};
 use meridian_shard::{
     Admission, FenceCatalog, MemoryStore, NewFixes, NodeRun, ShardState, fix_from_log,
 };

@@ -1,7 +1,8 @@
 //! A region gets its own shard: the commands that the old shard rejects, and the state in the new
 //! one.
 
-use meridian_shard::log::{self, command::Body, event};
+use meridian_shard::log::command::Body;
+use meridian_shard::log::{self, event};
 use meridian_shard::{
     Contents, Effect, FenceCatalog, MemoryStore, OpenedSession, Reply, ShardState, hash_of,
 };

@@ -3,13 +3,13 @@
 
 mod commands;
 
-use meridian_shard::log::{self, command::Body};
+use commands::{FENCE, entries, fence_changes, fences_command};
+use meridian_shard::log::command::Body;
+use meridian_shard::log::{self};
 use meridian_shard::{
     Effect, FenceCatalog, MemoryStore, PreparedFences, Reply, ShardState, take_only_fences,
 };
 use proptest::prelude::*;
-
-use commands::{FENCE, entries, fence_changes, fences_command};
 
 /// A replica: its state, and the store with its durable data.
 struct Replica {

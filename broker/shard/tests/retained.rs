@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use meridian_mqtt::topic::TopicName;
-use meridian_shard::log::{self, command::Body};
+use meridian_shard::log::command::Body;
+use meridian_shard::log::{self};
 use meridian_shard::{Effect, FenceCatalog, MemoryStore, Offset, ShardState};
 use prost::Message as _;
 

@@ -7,7 +7,8 @@ mod subscriptions;
 mod wills;
 
 use bytes::Bytes;
-use meridian_shard::log::{self, command::Body};
+use meridian_shard::log::command::Body;
+use meridian_shard::log::{self};
 use meridian_shard::{Effect, FenceCatalog, MemoryStore, OpenedSession, Reply, ShardState};
 
 use crate::support::entry;

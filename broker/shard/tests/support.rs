@@ -1,7 +1,8 @@
 //! Helpers for tests that apply single commands to a shard in memory.
 
 use meridian_proto::v1;
-use meridian_shard::log::{self, command::Body, event};
+use meridian_shard::log::command::Body;
+use meridian_shard::log::{self, event};
 use meridian_shard::{Effect, MemoryStore, ShardState};
 
 /// The start of the tests that count in seconds.

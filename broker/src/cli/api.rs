@@ -7,6 +7,7 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
+use meridian_gateways::listener::is_loopback_name;
 use serde_json::Value;
 use ureq::http::Response;
 use ureq::{Body, BodyReader};
@@ -14,7 +15,6 @@ use ureq::{Body, BodyReader};
 use super::CommandResult;
 use super::terminal::{printable, printable_json};
 use super::tls::api_tls;
-use meridian_gateways::listener::is_loopback_name;
 
 /// Time limit for an answer. The longest one is that of `shard verify`, which reads all data of the
 /// nodes.

@@ -6,6 +6,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use meridian_gateways::connection::ClientStream;
 use meridian_mqtt::client::ClientSession;
 use meridian_mqtt::packet::{
     Ack, Connect, ConnectProperties, Disconnect, Packet, Publish, PublishProperties, QoS,
@@ -23,7 +24,6 @@ use super::packets;
 use super::terminal::printable;
 pub(super) use super::tls::TlsArguments;
 use super::tls::handshake_error;
-use meridian_gateways::connection::ClientStream;
 
 /// Address of a broker, and the credentials for it.
 #[derive(Debug, Clone)]

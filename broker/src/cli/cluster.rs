@@ -72,8 +72,8 @@ pub(super) enum ClusterCommand {
     /// Continue with the data of one node after the majority of the cluster is lost permanently.
     /// Run this on the machine of that node, while it is stopped
     Recover(LocalNode),
-    /// Let the region of the called node serve the clients, and the other region stand by. If the
-    /// other region does not answer, show the possible loss, and ask first
+    /// Let the site of the called node serve the clients, and the other site stand by. If the
+    /// other site does not answer, show the possible loss, and ask first
     Promote(PromoteArgs),
     /// Place all replicas and leaders automatically again; this undoes `shard move` and `shard
     /// transfer`. Returns when all are in place

@@ -1,6 +1,7 @@
 //! `meridian cluster status`: the nodes and the shards on one screen, with the problems first.
 
 use meridian_api::find_problems;
+use meridian_shard::META_GROUP;
 use serde_json::{Value, json};
 
 use super::CommandResult;
@@ -71,10 +72,11 @@ fn shard_table(nodes: &[Value], shards: &[Value]) -> Vec<Vec<String>> {
         "shard", "leader", "voters", "learners", "applied", "devices", "sessions", "retained",
         "events", "placed",
     ])];
-    let meta = groups(nodes).find(|group| group["group"] == "meta" && !group["leader"].is_null());
+    let meta =
+        groups(nodes).find(|group| group["group"] == META_GROUP && !group["leader"].is_null());
     table.extend(meta.map(|meta| {
         let mut row = vec![
-            "meta".to_owned(),
+            META_GROUP.to_owned(),
             display(&meta["leader"]),
             replicas(&meta["voters"]),
             replicas(&meta["learners"]),

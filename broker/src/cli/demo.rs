@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Args;
+use meridian_base::clock::wall_ms;
 use meridian_mqtt::packet::{QoS, Version};
 
 use super::CommandResult;
@@ -17,7 +18,6 @@ use super::api::ApiArgs;
 use super::client::{ConnectOptions, MqttClient};
 use super::demo_nodes::{DemoNodes, Ports};
 use super::terminal::{counted, write_output};
-use meridian_base::clock::wall_ms;
 
 const TRACE: &[u8] = include_bytes!("../../../testdata/geo/traces/helsinki_quick.csv.gz");
 const FENCES: &str = include_str!("../../../testdata/geo/fences/helsinki.geojson");

@@ -8,10 +8,9 @@ use meridian_geo_engine::{FenceError, read_fence_file, with_ids_from};
 use serde_json::{Value, json};
 
 use super::api::{ApiArgs, display, escaped, rows};
-use super::clients;
 use super::progress::with_progress;
 use super::terminal::{counted, printable, printable_json};
-use super::{CommandResult, wrong_usage};
+use super::{CommandResult, clients, wrong_usage};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum FenceSubcommand {

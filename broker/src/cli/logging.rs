@@ -8,12 +8,12 @@ use std::io::{self, Write};
 use std::panic::PanicHookInfo;
 use std::time::Duration;
 
+use meridian_base::log_queue::{self, LogQueue};
 use tracing::{Level, Metadata};
 use tracing_subscriber::fmt::MakeWriter;
 
 use super::terminal::{printable, printable_json, printable_lines};
 use super::{CommandResult, journal};
-use meridian_base::log_queue::{self, LogQueue};
 
 /// How long the end of the process waits for lines that standard error has not taken yet.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);

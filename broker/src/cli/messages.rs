@@ -19,9 +19,8 @@ use tokio::time::Instant;
 use super::address::AddressParts;
 use super::client::{ConnectOptions, MqttClient, TlsArguments};
 use super::format::OutputFormat;
-use super::properties;
 use super::terminal::{printable, write_output};
-use super::{CommandResult, wrong_usage};
+use super::{CommandResult, properties, wrong_usage};
 
 #[derive(Debug, Args)]
 #[command(disable_help_flag = true)]

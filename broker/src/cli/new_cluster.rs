@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
+use meridian_cluster::{Beginning, Replacement, Survey};
+use meridian_config::Config;
 use meridian_raft::Transport;
 use tokio::runtime::Runtime;
 
 use super::terminal::printable;
-use meridian_cluster::{Beginning, Replacement, Survey};
-use meridian_config::Config;
 
 /// The loss by `--force`.
 pub(super) const FORCED_LOSS: &str = "Everything that the other nodes have acknowledged and this node lacks is lost for the \

@@ -1,6 +1,6 @@
-//! `meridian cluster promote`: lets the region that stands by serve the clients.
+//! `meridian cluster promote`: lets the site that stands by serve the clients.
 //!
-//! If the other region answers, nothing is lost. Otherwise the command says first what may be lost,
+//! If the other site answers, nothing is lost. Otherwise the command says first what may be lost,
 //! and one node begins a new cluster with its data.
 
 use std::time::{Duration, Instant, SystemTime};
@@ -16,7 +16,7 @@ use super::wait::Wait;
 
 /// A node with a larger lag cannot take over without a loss. The node itself has the same limit.
 const LAG_MAX_S: f64 = 10.0;
-/// How long a promotion without a loss is tried. If the other region was lost a moment ago, the lag
+/// How long a promotion without a loss is tried. If the other site was lost a moment ago, the lag
 /// exceeds its limit before that.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a node that has just started may take to measure its lag.
@@ -24,7 +24,7 @@ const FIRST_LAG_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, clap::Args)]
 pub(super) struct PromoteArgs {
-    /// If the other region does not answer, go on without asking. Acknowledged messages may be lost
+    /// If the other site does not answer, go on without asking. Acknowledged messages may be lost
     #[arg(long)]
     accept_loss: bool,
     #[command(flatten)]
@@ -69,7 +69,7 @@ fn nodes(api: &ApiArgs) -> Result<Vec<Value>, String> {
 }
 
 fn wait_for_leaders(args: &PromoteArgs, id: u64) -> CommandResult {
-    let done = format!("the region of node {id} serves the clients, and leads all shards");
+    let done = format!("the site of node {id} serves the clients, and leads all shards");
     args.wait
         .until(&args.api, &done, |api| Ok(led_elsewhere(id, &nodes(api)?)))
 }
@@ -82,8 +82,8 @@ fn promote_alone(args: &PromoteArgs, id: u64) -> CommandResult {
     let replaces = args.force.force;
     if let Some(answering) = nodes.iter().find(|node| serves(node) && !replaces) {
         return Err(format!(
-            "node {} of the other region still answers, but node {id} is too far behind to take over without a loss: \
-             wait until it has caught up; only if the other region is lost, stop all its nodes, or use --force",
+            "node {} of the other site still answers, but node {id} is too far behind to take over without a loss: \
+             wait until it has caught up; only if the other site is lost, stop all its nodes, or use --force",
             answering["id"]
         ));
     }
@@ -105,7 +105,7 @@ fn promote_alone(args: &PromoteArgs, id: u64) -> CommandResult {
         Ok((!api.is_ready()).then(waits))
     })?;
     print_stdout!(
-        "The other nodes of its region join it by themselves. The nodes of the lost region stop serving\n\
+        "The other nodes of its site join it by themselves. The nodes of the lost site stop serving\n\
          when they reach it: empty their data directories then, and start them."
     );
     Ok(())
@@ -121,7 +121,7 @@ fn stands_by(id: u64, nodes: &[Value]) -> bool {
     find(id, nodes)["standby"] == true
 }
 
-/// Whether a node answers, and belongs to the region that serves.
+/// Whether a node answers, and belongs to the site that serves.
 fn serves(node: &Value) -> bool {
     node["up"] == true && node["standby"] == false
 }
@@ -145,10 +145,10 @@ fn led_elsewhere(id: u64, nodes: &[Value]) -> Option<String> {
     let left: Vec<String> = (groups.iter().filter(is_left))
         .map(|group| display(&group["group"]))
         .collect();
-    (!left.is_empty()).then(|| format!("the other region still votes in {}", left.join(", ")))
+    (!left.is_empty()).then(|| format!("the other site still votes in {}", left.join(", ")))
 }
 
-/// Says what an operator has to know before node `id` goes on without the other region.
+/// Says what an operator has to know before node `id` goes on without the other site.
 fn possible_loss(id: u64, nodes: &[Value], now: SystemTime) -> String {
     let lag = lag_s(id, nodes).and_then(|lag_s| Duration::try_from_secs_f64(lag_s).ok());
     let complete = lag.and_then(|lag| now.checked_sub(lag));
@@ -159,11 +159,11 @@ fn possible_loss(id: u64, nodes: &[Value], now: SystemTime) -> String {
             humantime::format_rfc3339_seconds(complete)
         ),
         None => format!(
-            "Node {id} has not caught up with the other region since its start, so the age of its data is\n\
+            "Node {id} has not caught up with the other site since its start, so the age of its data is\n\
              not known. Everything that it lacks is lost."
         ),
     };
-    let mut text = format!("The region that serves clients does not answer.\n\n{known}\n");
+    let mut text = format!("The site that serves clients does not answer.\n\n{known}\n");
     let own = entries(find(id, nodes));
     let others = nodes.iter().filter(|node| node["id"] != id);
     let others = others.filter(|node| node["standby"] == true);
@@ -177,7 +177,7 @@ fn possible_loss(id: u64, nodes: &[Value], now: SystemTime) -> String {
         }
     }
     text.push_str(
-        "Messages that the other region accepts until it reaches this one will be lost, too: stop its\n\
+        "Messages that the other site accepts until it reaches this one will be lost, too: stop its\n\
          nodes if you can, or keep clients away from them.\n",
     );
     text

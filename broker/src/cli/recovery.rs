@@ -10,13 +10,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Args;
+use meridian_base::clock::wall_ms;
+use meridian_cluster::{Beginning, ClusterOptions, Replacement, founding_marker, promotion_marker};
+use meridian_config::{Config, environment};
 use meridian_proto::NodeId;
 use meridian_raft::{
     ClusterId, NEWEST_VERSION, StoppedGroup, Storage, StorageOptions, all_closed,
     recover_as_only_member, stopped_groups, wait_until_free,
 };
 use meridian_shard::log::MetaEntry;
-use meridian_shard::{facts, standby};
+use meridian_shard::{META_GROUP, facts, standby};
 use prost::Message as _;
 use rustix::fs::Mode;
 use tokio::runtime::Runtime;
@@ -24,9 +27,6 @@ use tokio::runtime::Runtime;
 use super::CommandResult;
 use super::new_cluster::{Force, KnownNodes};
 use super::terminal::printable;
-use meridian_base::clock::wall_ms;
-use meridian_cluster::{Beginning, ClusterOptions, Replacement, founding_marker, promotion_marker};
-use meridian_config::{Config, environment};
 
 /// How long the store of this process or of the previous one may take to close.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -247,7 +247,7 @@ impl Survivor {
             Bytes::from(entry.encode_to_vec())
         };
         let commands = removed.chain(facts).map(encode).collect();
-        let commands = BTreeMap::from([("meta".to_owned(), commands)]);
+        let commands = BTreeMap::from([(META_GROUP.to_owned(), commands)]);
         let own = (self.own, cluster.advertise.as_str());
         let alone = recover_as_only_member(&self.storage, own, &commands);
         let id = runtime.block_on(alone).map_err(|error| error.to_string())?;

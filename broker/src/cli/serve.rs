@@ -7,6 +7,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use meridian_base::startup::StartError;
+use meridian_cluster::{Restart, missing_section, move_data_aside};
+use meridian_config::{Config, ConfigError, Review, SinkKind, environment};
 use meridian_settings::Mistake;
 use rustix::fs::Mode;
 use tokio::signal::unix::{SignalKind, signal};
@@ -16,9 +19,6 @@ use super::recovery::finish_promotion;
 use super::terminal::{counted, printable};
 use super::{CommandResult, core_dumps};
 use crate::server::{STOP_TIMEOUT, ServeError, Server, serve_as_witness};
-use meridian_base::startup::StartError;
-use meridian_cluster::{Restart, missing_section, move_data_aside};
-use meridian_config::{Config, ConfigError, Review, SinkKind, environment};
 
 /// How long the store may take to close, beyond the time that the server has to stop.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);

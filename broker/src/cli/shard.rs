@@ -1,6 +1,7 @@
 //! `meridian shard`: lists the shards, compares their replicas, and moves or splits them.
 
 use clap::Subcommand;
+use meridian_shard::META_GROUP;
 use serde_json::Value;
 
 use super::CommandResult;
@@ -116,7 +117,7 @@ fn verify(api: &ApiArgs, shard: Option<String>) -> CommandResult {
         None => {
             let shards = list(&api.list("/api/v1/shards")?);
             let names = shards.iter().filter_map(|shard| shard["shard"].as_str());
-            std::iter::once("meta")
+            std::iter::once(META_GROUP)
                 .chain(names)
                 .map(str::to_owned)
                 .collect()

@@ -9,11 +9,11 @@ use std::path::{Path, PathBuf};
 use argon2::Argon2;
 use argon2::password_hash::PasswordHasher as _;
 use clap::Subcommand;
+use meridian_auth::{Grant, UserRecord, VisibleRegions, read_users, users_to_text};
 use meridian_settings::SettingsReader;
 
 use super::terminal::printable;
 use super::{CommandResult, wrong_usage};
-use meridian_auth::{Grant, UserRecord, VisibleRegions, read_users, users_to_text};
 
 /// The file without `--file`, in the working directory.
 const DEFAULT_FILE: &str = "users.toml";

@@ -2,10 +2,11 @@
 
 use std::time::{Duration, Instant};
 
+use meridian_config::units;
+
 use super::CommandResult;
 use super::api::ApiArgs;
 use super::terminal::printable;
-use meridian_config::units;
 
 /// How long to wait for a change that the cluster makes step by step.
 #[derive(Debug, clap::Args)]

@@ -3,7 +3,6 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use super::listeners::ListenerKeys;
 use meridian_access::AccessRules;
 use meridian_auth::peer::ListenerKind;
 use meridian_auth::tls::ListenerTls;
@@ -14,6 +13,8 @@ use meridian_base::reload::{self, LastText};
 use meridian_config::{Config, ConfigFile, FromFile, TokenKeys, environment};
 use meridian_gateways::ingest::Dtls;
 use meridian_node::node::Node;
+
+use super::listeners::ListenerKeys;
 
 /// Parts of `config` that may change while the node runs.
 pub(super) fn watched(

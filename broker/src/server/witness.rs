@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::routing::get;
-use tokio::signal::unix::{SignalKind, signal};
-
-use super::ServeError;
-use super::listeners::{ListenerKeys, start_http};
 use meridian_base::startup::Startup;
 use meridian_cluster::{ClusterOptions, start_witness};
 use meridian_config::Config;
 use meridian_gateways::http::HttpProblem;
+use tokio::signal::unix::{SignalKind, signal};
+
+use super::ServeError;
+use super::listeners::{ListenerKeys, start_http};
 
 /// Serves as the witness of `cluster` until `stopped` returns.
 ///

@@ -37,7 +37,7 @@ use std::time::{Duration, Instant};
 use crate::support::Broker;
 
 /// Time limit for packets that must arrive.
-const ANSWER_MAX: Duration = Duration::from_secs(20);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long the test waits for packets that must not arrive.
 const QUIET: Duration = Duration::from_millis(300);
 
@@ -320,7 +320,7 @@ impl Peer {
     }
 
     fn next(&mut self) -> Result<Vec<u8>, String> {
-        self.packet(ANSWER_MAX)?
+        self.packet(ANSWER_TIMEOUT)?
             .ok_or_else(|| "nothing came".to_owned())
     }
 
@@ -350,7 +350,7 @@ impl Peer {
     }
 
     fn is_closed(&mut self, place: &str) {
-        match self.packet(ANSWER_MAX) {
+        match self.packet(ANSWER_TIMEOUT) {
             Err(_) if self.input.is_empty() => {}
             other => panic!("{place}: {other:02x?}"),
         }

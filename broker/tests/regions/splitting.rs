@@ -17,7 +17,7 @@ use crate::wire::Wire;
 const DEVICES: usize = 8;
 
 /// How long a client waits for an answer.
-const ANSWER_MAX: Duration = Duration::from_secs(20);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A publisher that reconnects as often as necessary.
 struct Steady {
@@ -32,7 +32,7 @@ impl Steady {
         client
             .send_packet(&Login::new(&self.id).packet(Version::V5))
             .ok()?;
-        match client.receive(ANSWER_MAX) {
+        match client.receive(ANSWER_TIMEOUT) {
             Received::Packet(packet) => {
                 let is_in = matches!(&*packet, mqtt::Packet::ConnAck(ack) if ack.reason == ReasonCode::Success);
                 is_in.then_some(client)
@@ -48,7 +48,7 @@ impl Steady {
         if client.send_packet(publication).is_err() {
             return false;
         }
-        match client.receive(ANSWER_MAX) {
+        match client.receive(ANSWER_TIMEOUT) {
             Received::Packet(packet) => {
                 matches!(&*packet, mqtt::Packet::PubAck(ack) if ack.reason == ReasonCode::Success)
             }

@@ -304,8 +304,9 @@ fn a_real_client_is_held_to_the_same_rules() {
         .build()
         .unwrap();
     let answers = runtime.block_on(async {
+        use rumqttc::v5::mqttbytes::QoS;
         use rumqttc::v5::mqttbytes::v5::{Packet, PubAckReason, SubscribeReasonCode};
-        use rumqttc::v5::{AsyncClient, Event, MqttOptions, mqttbytes::QoS};
+        use rumqttc::v5::{AsyncClient, Event, MqttOptions};
         let mut options = MqttOptions::new("real", "127.0.0.1", broker.mqtt);
         options.set_credentials("anna", "pa");
         let (client, mut events) = AsyncClient::new(options, 10);

@@ -84,7 +84,7 @@ impl Broker {
         Broker::start_at(&format!("127.0.0.1:{}", free_port()), id, "", seeds, more)
     }
 
-    /// The same for a node of the region that stands by.
+    /// The same for a node of the site that stands by.
     pub fn join_standby(id: usize, seeds: &[String], more: &str) -> Broker {
         let own = format!("127.0.0.1:{}", free_port());
         Broker::start_at(&own, id, "standby = true\n", seeds, more)

@@ -23,7 +23,7 @@ const PACKET_BYTES_MAX: usize = 1 << 20;
 /// Publications that may be unacknowledged at a time.
 const WINDOW: u16 = 16;
 /// How long a packet that must come may take.
-const ANSWER_MAX: Duration = Duration::from_secs(20);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// One connection, of MQTT 3.1.1.
 pub struct Wire {
@@ -48,7 +48,7 @@ impl Wire {
     fn open(port: u16, client_id: &str, clean_session: bool, will: Option<LastWill>) -> Wire {
         let stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
         stream.set_nodelay(true).unwrap();
-        stream.set_read_timeout(Some(ANSWER_MAX)).unwrap();
+        stream.set_read_timeout(Some(ANSWER_TIMEOUT)).unwrap();
         let mut wire = Wire {
             stream,
             input: BytesMut::new(),
@@ -89,7 +89,7 @@ impl Wire {
                 Ok(0) => panic!("the server closed the connection"),
                 Ok(read) => self.input.extend_from_slice(&buffer[..read]),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                    panic!("nothing came within {ANSWER_MAX:?}")
+                    panic!("nothing came within {ANSWER_TIMEOUT:?}")
                 }
                 Err(error) => panic!("{error}"),
             }

@@ -21,7 +21,6 @@ use tokio_tungstenite::tungstenite::http::header::{HOST, ORIGIN, SEC_WEBSOCKET_P
 use tokio_tungstenite::tungstenite::http::{HeaderName, HeaderValue, StatusCode};
 use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
 use tokio_tungstenite::tungstenite::{self, Message};
-
 use watched::WatchedStream;
 
 /// Largest frame that is sent, bytes. Received frames may be larger only if packets may be.

@@ -83,7 +83,7 @@ pub enum Campaign {
     /// Devices cross a fence, and their last positions are read at all nodes, while the leader is
     /// killed or paused, or transfers leadership (P10, P12)
     Positions,
-    /// The region that serves is lost, the other one is promoted, and the first one runs again
+    /// The site that serves is lost, the other one is promoted, and the first one runs again
     /// (P34, P35)
     Region,
     /// The same without a command: a witness agrees. The region is killed or paused (P34, P35)

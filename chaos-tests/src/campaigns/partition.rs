@@ -24,7 +24,7 @@ const CUT_FOR: Duration = Duration::from_secs(12);
 const LEASE: Duration = Duration::from_secs(1);
 /// Time limit for a publisher on the minority's side to learn that it is not served, and for the
 /// cluster to recover.
-const ANSWER_MAX: Duration = Duration::from_secs(5);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The links that are cut. In the order of the rounds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -188,7 +188,7 @@ async fn lost(clients: Vec<Client>) -> u64 {
             client.send(&Packet::PingReq(PingReq)).await?;
             client.receive().await
         };
-        let answer = tokio::time::timeout(ANSWER_MAX, answered).await;
+        let answer = tokio::time::timeout(ANSWER_TIMEOUT, answered).await;
         lost += u64::from(!matches!(answer, Ok(Ok(Packet::PingResp(_)))));
     }
     lost
@@ -272,7 +272,7 @@ impl Found {
             if alone.contains(&at) {
                 late += within(cut + LEASE);
                 // Later publications may be answered after the links are restored.
-                waits.extend(published.waits(cut, healed - ANSWER_MAX, Instant::now()));
+                waits.extend(published.waits(cut, healed - ANSWER_TIMEOUT, Instant::now()));
             } else if !cuts.is_empty() {
                 majority += within(cut + LEASE);
             }
@@ -304,13 +304,17 @@ impl Found {
         report.within(
             "longest wait for an answer on the minority side",
             percentile(&self.waits, 100),
-            ANSWER_MAX,
+            ANSWER_TIMEOUT,
         );
         report.times(
             "from the repair of the links to acknowledgements on all nodes",
             &self.heals,
         );
-        report.within("longest recovery", percentile(&self.heals, 100), ANSWER_MAX);
+        report.within(
+            "longest recovery",
+            percentile(&self.heals, 100),
+            ANSWER_TIMEOUT,
+        );
     }
 }
 

@@ -1,5 +1,5 @@
-//! The region that serves is lost under load, and the one that stands by is promoted (P34). Then
-//! the lost region runs again with its data, and must acknowledge nothing, and not disturb the
+//! The site that serves is lost under load, and the one that stands by is promoted (P34). Then
+//! the lost site runs again with its data, and must acknowledge nothing, and not disturb the
 //! sinks of the other one (P35).
 
 use std::collections::BTreeSet;
@@ -15,12 +15,12 @@ use crate::random::Random;
 use crate::report::Report;
 use crate::scene::blocking;
 
-/// The nodes of the region that serves at first.
+/// The nodes of the site that serves at first.
 const FIRST: [usize; 3] = [0, 1, 2];
 const DEVICES: u64 = 20;
 /// The shortest load before the region is lost.
 const LOAD_MIN: Duration = Duration::from_secs(3);
-/// How long the lost region runs beside the other one. Its sinks would write in this time.
+/// How long the lost site runs beside the other one. Its sinks would write in this time.
 const BESIDE: Duration = Duration::from_secs(5);
 /// The publisher may still read answers of killed nodes for so long.
 const ANSWERS_UNDER_WAY: Duration = Duration::from_secs(1);
@@ -59,7 +59,7 @@ pub(super) async fn run(
             missing.after_loss + after_return.count,
         );
         report.none(
-            "nodes of the lost region that were ready again",
+            "nodes of the lost site that were ready again",
             round.ready_again,
         );
         let acknowledged = round.after_return.acknowledgements().len() as u64;
@@ -106,10 +106,10 @@ struct Lost {
     number: usize,
     lost_at: Instant,
     published: Published,
-    /// The publications of the publisher with the next number, which tries the lost region first
+    /// The publications of the publisher with the next number, which tries the lost site first
     /// when that returns.
     after_return: Published,
-    /// Nodes of the lost region that were ready after a restart.
+    /// Nodes of the lost site that were ready after a restart.
     ready_again: u64,
 }
 
@@ -248,12 +248,12 @@ async fn lose_region(
     })
 }
 
-/// Waits until each node of the lost region says that it was replaced. Returns how many of them
+/// Waits until each node of the lost site says that it was replaced. Returns how many of them
 /// were ready before.
 fn wait_until_replaced(cluster: &Cluster) -> Result<u64, String> {
     let mut ready = BTreeSet::new();
     cluster.wait_until(
-        "the lost region does not learn that it was replaced",
+        "the lost site does not learn that it was replaced",
         |cluster| {
             let answers = FIRST.map(|at| cluster.node(at).readiness().unwrap_or_default());
             ready.extend(FIRST.into_iter().filter(|at| answers[*at].0 == 200));

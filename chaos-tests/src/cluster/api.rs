@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::{Node, TOKEN};
 
 /// How long a node may take to answer over HTTP.
-const ANSWER_MAX: Duration = Duration::from_secs(3);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a comparison of all copies may take.
 const VERIFY_MAX: Duration = Duration::from_secs(30);
 
@@ -16,7 +16,7 @@ impl Node {
     #[must_use]
     pub fn api_client(&self) -> ApiClient {
         let config = ureq::Agent::config_builder()
-            .timeout_global(Some(ANSWER_MAX))
+            .timeout_global(Some(ANSWER_TIMEOUT))
             .http_status_as_error(false);
         ApiClient {
             agent: config.build().into(),
@@ -54,7 +54,7 @@ impl Node {
     pub fn post(&self, what: &str) -> Option<u16> {
         let request = ureq::post(self.route(what))
             .config()
-            .timeout_global(Some(ANSWER_MAX))
+            .timeout_global(Some(ANSWER_TIMEOUT))
             .http_status_as_error(false)
             .build();
         let request = request.header("Authorization", format!("Bearer {TOKEN}"));
@@ -87,7 +87,7 @@ impl Node {
     ) -> Option<u16> {
         let request = request
             .config()
-            .timeout_global(Some(ANSWER_MAX))
+            .timeout_global(Some(ANSWER_TIMEOUT))
             .http_status_as_error(false)
             .build();
         let request = request

@@ -6,7 +6,7 @@ import { token } from './token';
 import type { Page } from './types';
 
 /** Time limit of one call. The node itself gives up after a minute. */
-const ANSWER_MAX_MS = 15_000;
+const ANSWER_TIMEOUT_MS = 15_000;
 /** Entries that one call may return. */
 const LIMIT = 10_000;
 
@@ -62,7 +62,7 @@ export async function metrics(): Promise<string> {
 }
 
 async function send(url: string, options: Options): Promise<Response> {
-  const { method = 'GET', body, signal, timeoutMs = ANSWER_MAX_MS } = options;
+  const { method = 'GET', body, signal, timeoutMs = ANSWER_TIMEOUT_MS } = options;
   const limit = AbortSignal.timeout(timeoutMs);
   const session = token.get();
   const init: RequestInit = {

@@ -12,7 +12,8 @@ mod commands;
 use std::collections::BTreeMap;
 
 use arbitrary::{Arbitrary, Result, Unstructured};
-use meridian_shard::log::{self, command::Body};
+use meridian_shard::log::command::Body;
+use meridian_shard::log::{self};
 use meridian_shard::{Admission, Applied, Effect, FenceCatalog, MemoryStore, ShardState};
 
 use self::commands::{Leader, command, few};

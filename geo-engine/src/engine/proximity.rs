@@ -50,8 +50,8 @@ impl GeoEngine {
         });
     }
 
-    /// Whether the next reports are compared with all neighbours, or only with the nearest, as the
-    /// previous release does. In a crowd, that release reports devices that stay where they are.
+    /// Whether the next reports are compared with all neighbours, or only with the nearest, as
+    /// release 4864ffe does. In a crowd, that release reports devices that stay where they are.
     pub fn compare_all_neighbours(&mut self, all: bool) {
         if let Some(proximity) = &mut self.proximity {
             proximity.compares_all = all;
@@ -110,7 +110,7 @@ impl Proximity {
     }
 
     /// The devices that are near to `to` and not to `from`, and the reverse. Of the devices near to
-    /// each place, only the nearest count, as in the previous release.
+    /// each place, only the nearest count, as in release 4864ffe.
     fn compare_nearest(
         &self,
         device: &str,
@@ -210,7 +210,7 @@ mod tests {
 
     /// Replicas of both releases apply the same entries.
     #[test]
-    fn without_a_request_the_nearest_neighbours_count_as_in_the_previous_release() {
+    fn without_a_request_the_nearest_neighbours_count_as_in_4864ffe() {
         let mut engine = engine();
         engine.set_proximity(Some(100.0));
         for number in 0..=ALERTS_MAX {

@@ -19,7 +19,7 @@ clusterName: meridian
 # The domain of the names by which the nodes reach each other: meridian-1.DOMAIN and so on, at port
 # 7883. Default: that of the headless service, which only this Kubernetes cluster knows.
 domain: ""
-# The addresses of all nodes of the other region, such as meridian-1.eu.example.com:7883.
+# The addresses of all nodes of the other site, such as meridian-1.eu.example.com:7883.
 otherRegion: []
 # This region stands by for the other one.
 standby: false
@@ -115,7 +115,7 @@ networkPolicy:
   #   - namespaceSelector: { matchLabels: { kubernetes.io/metadata.name: monitoring } }
   clients: []
   api: []
-  # More peers that may connect as nodes: those of the other region.
+  # More peers that may connect as nodes: those of the other site.
   nodes: []
 
 # Has the Prometheus operator scrape the nodes, if networkPolicy.api admits its Prometheus.

@@ -1,4 +1,4 @@
-# A region that stands by for one in another Kubernetes cluster.
+# A site that stands by for one in another Kubernetes cluster.
 image: { repository: registry.example/meridian }
 secrets: { api: meridian-api, cluster: meridian-cluster, server: meridian-server }
 domain: us.example.com

@@ -21,20 +21,19 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use rocksdb::{ColumnFamilyRef, DB, WriteBatch, WriteOptions};
-
+use attachments::Attachments;
 pub(crate) use column_families::{
     COLUMNS, Family, STATE_COLUMNS, column_of, columns, database_options,
 };
+use directory_lock::DirectoryLock;
 pub use error::OpenError;
+use open_count::OpenStore;
 pub use open_count::all_closed;
+use reclaim::Reclaiming;
+use rocksdb::{ColumnFamilyRef, DB, WriteBatch, WriteOptions};
+use succession::Successor;
 
 use crate::long_work::in_place;
-use attachments::Attachments;
-use directory_lock::DirectoryLock;
-use open_count::OpenStore;
-use reclaim::Reclaiming;
-use succession::Successor;
 
 /// The reason why these data must not be used any more.
 pub(crate) const DIVERGED_KEY: &[u8] = b"\0distrusted";

@@ -17,6 +17,9 @@ pub struct GroupOptions {
     /// Set if the log is copied elsewhere: entries stay until the copy has them, or until they need
     /// more disk space than this. See [`crate::LogCopy`].
     pub uncopied_bytes_max: Option<u64>,
+    /// Whether the commit mark is written as soon as it moves, and not with the next entry. A
+    /// restart then applies all committed entries without a leader, for one more flush each.
+    pub stores_each_commit: bool,
 }
 
 impl GroupOptions {
@@ -29,6 +32,7 @@ impl GroupOptions {
             flush_after_bytes: 256 << 20,
             keep_entries: 1000,
             uncopied_bytes_max: None,
+            stores_each_commit: false,
         }
     }
 }

@@ -13,9 +13,8 @@ use openraft::raft::VoteRequest;
 use openraft::{Config, Raft, SnapshotPolicy, Vote};
 use tokio::task::spawn_blocking;
 
-use super::GroupOptions;
 use super::tasks::GroupTasks;
-use super::{AnyGroup, GroupImplementation, RaftGroup};
+use super::{AnyGroup, GroupImplementation, GroupOptions, RaftGroup};
 use crate::codec::Types;
 use crate::replica::fingerprint::Fingerprints;
 use crate::replica::first_election::FirstElection;
@@ -26,8 +25,7 @@ use crate::replica::network::Network;
 use crate::replica::rpc_handler::{GroupRpcHandler, LeaderChecks};
 use crate::replica::snapshot;
 use crate::state_machine::AnyMachine;
-use crate::storage::GroupInit;
-use crate::storage::Storage;
+use crate::storage::{GroupInit, Storage};
 use crate::transport::Transport;
 
 /// Timeout of a heartbeat. openraft checks its clocks five times as often.
@@ -81,6 +79,9 @@ impl AnyGroup {
                 group: name.to_owned(),
                 source,
             })?;
+            if options.stores_each_commit {
+                log.store_each_commit();
+            }
             let name: Arc<str> = name.into();
             let forks = Forks::new(Arc::clone(&name), machine.term_starts());
             let network = || Network::new(&name, storage, transport, &forks);

@@ -23,8 +23,7 @@ use crate::database::cluster_id::ClusterId;
 use crate::replica::log_store::LogStore;
 use crate::replica::machine::read_applied;
 use crate::replica::snapshot;
-use crate::storage::GroupInit;
-use crate::storage::Storage;
+use crate::storage::{GroupInit, Storage};
 
 /// The end of the key of each group's vote.
 const VOTE: &[u8] = b"\0vote";

@@ -14,9 +14,8 @@ use prost::Message as _;
 use rocksdb::{DB, Direction, InfoLogger, IteratorMode, LogLevel};
 
 use crate::codec::{ConsensusEntry, ProposedPayload, applied_from_disk, entry_from_disk};
-use crate::database::directory_lock;
 use crate::database::keys::{applied_key, numbered, prefix, prefix_end, user_prefix};
-use crate::database::{Family, column_of, columns, database_options};
+use crate::database::{Family, column_of, columns, database_options, directory_lock};
 
 /// The states of all groups in a data directory.
 pub struct StoredStates(DB);

@@ -10,7 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use openraft::network::{RPCOption, v2::RaftNetworkV2 as _};
+use openraft::network::RPCOption;
+use openraft::network::v2::RaftNetworkV2 as _;
 use openraft::raft::VoteRequest;
 use parking_lot::Mutex;
 
@@ -159,9 +160,10 @@ impl FirstElection {
 
 #[cfg(test)]
 mod tests {
+    use meridian_proto::raft::v1;
+
     use super::*;
     use crate::codec;
-    use meridian_proto::raft::v1;
 
     fn entry(index: u64) -> Option<Id> {
         let (term, node) = (1, 1);

@@ -55,6 +55,8 @@ struct LogStoreState {
     vote: Option<VoteOf<Types>>,
     /// Not yet written to disk.
     committed: Option<Id>,
+    /// See [`crate::GroupOptions::stores_each_commit`].
+    stores_each_commit: bool,
     purged: Option<Id>,
     /// Bytes appended since the last snapshot. [`crate::group`] decides by them when to purge.
     bytes_since_snapshot: u64,
@@ -91,6 +93,17 @@ impl LogStore {
             shared.purged = purged;
         }
         Ok(store)
+    }
+
+    /// Writes the commit mark from now on as soon as it moves.
+    pub(crate) fn store_each_commit(&self) {
+        self.shared().stores_each_commit = true;
+    }
+
+    /// The change that stores the commit mark, if the mark has moved since the last such change.
+    fn take_commit_mark(&self) -> Option<ColumnChange> {
+        let committed = self.shared().committed.take()?;
+        Some(self.put_meta(COMMITTED, codec::id_to_disk(&committed).encode_to_vec()))
     }
 
     /// The last entry.
@@ -338,11 +351,17 @@ impl RaftLogStorage<Types> for LogStore {
         .await
     }
 
-    /// Keeps the commit mark for the next append. The mark is a hint for the next start, and not
-    /// worth a write of its own.
+    /// Keeps the commit mark for the next append. For most groups, it is a hint for the next start,
+    /// and not worth a write of its own.
     async fn save_committed(&mut self, committed: Option<Id>) -> Result<(), io::Error> {
         self.shared().committed = committed;
-        Ok(())
+        if !self.shared().stores_each_commit {
+            return Ok(());
+        }
+        // Without waiting for the flush, so that a slow disk does not delay the heartbeats.
+        let (done, _unawaited) = oneshot::channel();
+        let changes = self.take_commit_mark().into_iter().collect();
+        self.submit(changes, WriteCallback::Notify(done)).await
     }
 
     async fn read_committed(&mut self) -> Result<Option<Id>, io::Error> {
@@ -366,7 +385,7 @@ impl RaftLogStorage<Types> for LogStore {
         let bytes: usize = entries.iter().map(payload_bytes).sum();
         let values: Vec<Vec<u8>> = long_copy(bytes, || entries.iter().map(encode).collect());
         let mut changes = Vec::new();
-        let committed = {
+        {
             let mut shared = self.shared();
             for (mut entry, value) in entries.into_iter().zip(values) {
                 let id = entry.log_id();
@@ -382,12 +401,8 @@ impl RaftLogStorage<Types> for LogStore {
                 shared.cache.insert(id.index(), entry);
                 shared.last = Some(id);
             }
-            shared.committed.take()
-        };
-        if let Some(committed) = committed {
-            let mark = codec::id_to_disk(&committed).encode_to_vec();
-            changes.push(self.put_meta(COMMITTED, mark));
         }
+        changes.extend(self.take_commit_mark());
         let done = WriteCallback::Flushed(callback);
         self.submit(changes, done).await
     }

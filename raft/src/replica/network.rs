@@ -8,6 +8,8 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
+use appends::Appends;
+use confirmed::AllConfirmed;
 use futures::Stream;
 use meridian_proto::raft::v1;
 use openraft::OptionalSend;
@@ -15,7 +17,8 @@ use openraft::alias::{SnapshotOf, VoteOf};
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::error::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::impls::BasicNode;
-use openraft::network::{RPCOption, RaftNetworkFactory, v2::RaftNetworkV2};
+use openraft::network::v2::RaftNetworkV2;
+use openraft::network::{RPCOption, RaftNetworkFactory};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
@@ -26,8 +29,6 @@ use crate::replica::forks::Forks;
 use crate::replica::snapshot::SnapshotData;
 use crate::storage::Storage;
 use crate::transport::{Lane, Link, PendingAnswer, Transport};
-use appends::Appends;
-use confirmed::AllConfirmed;
 
 /// Creates the connections from this group to its members.
 pub(crate) struct Network {

@@ -3,6 +3,7 @@
 use std::io;
 
 use futures::Stream;
+use meridian_proto::raft::v1;
 use openraft::alias::{SnapshotMetaOf, SnapshotOf, StoredMembershipOf};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::testing::log::{StoreBuilder, Suite};
@@ -16,7 +17,6 @@ use crate::replica::machine::{Flusher, Machine};
 use crate::replica::snapshot::{IncomingSnapshot, Piece, Received, SnapshotData, produce};
 use crate::state_machine::{Committed, StateMachine};
 use crate::storage::{StateReader, StateWrites, Storage, StorageOptions};
-use meridian_proto::raft::v1;
 
 const GROUP: &str = "g";
 

@@ -6,8 +6,7 @@ use meridian_proto::raft::v1;
 use prost::Message as _;
 use rocksdb::{DB, DBRecoveryMode, Direction, ErrorKind, IteratorMode};
 
-use crate::database::keys::installation_mark;
-use crate::database::keys::{applied_key, numbered, prefix, prefix_end};
+use crate::database::keys::{applied_key, installation_mark, numbered, prefix, prefix_end};
 use crate::database::{Family, column_of, columns, database_options};
 
 /// Opens the store in `path` read-only, up to the first gap in its write-ahead log. Returns `None`

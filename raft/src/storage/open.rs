@@ -11,8 +11,7 @@ use super::{Storage, WriterThread};
 use crate::database::directory_lock::DirectoryLock;
 use crate::database::flush_times::FlushTimes;
 use crate::database::space::{Measure, Space, Volume};
-use crate::database::writer;
-use crate::database::{Database, OpenError, columns, database_options};
+use crate::database::{Database, OpenError, columns, database_options, writer};
 use crate::storage::open_checks::{self, engine_error};
 use crate::versions::{self, Versions};
 

@@ -7,8 +7,7 @@ use std::path::Path;
 
 use rocksdb::{DB, IteratorMode, Options, WriteOptions};
 
-use crate::database::watermark;
-use crate::database::{COLUMNS, DIVERGED_KEY, Database, FORMAT_NAME, Family, OpenError};
+use crate::database::{COLUMNS, DIVERGED_KEY, Database, FORMAT_NAME, Family, OpenError, watermark};
 use crate::storage::damage;
 use crate::versions::{self, Versions};
 

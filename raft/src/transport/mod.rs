@@ -27,18 +27,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures::future::BoxFuture;
-use meridian_proto::NodeId;
-use parking_lot::{Mutex, RwLock};
-use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
-
-use crate::random::random;
-use crate::transport::stand_in::TransportStandIn;
-use crate::versions::Versions;
 pub use bind::{BindError, TransportOptions};
 #[cfg(test)]
 pub(crate) use frame::FrameReader;
+use futures::future::BoxFuture;
 pub use handler::Handler;
 use handler::NoopHandler;
 pub(crate) use handler::RpcHandler;
@@ -46,14 +38,22 @@ pub use hello::DIALLED_ITSELF;
 pub(crate) use hello::NodeIdentity;
 pub use known_peers::PeerStatus;
 pub(crate) use link::{Lane, Link, PendingAnswer};
+use meridian_proto::NodeId;
 pub use newcomer::ExpectedBy;
 use newcomer::JoinState;
+use parking_lot::{Mutex, RwLock};
 use peer::Peer;
 use refusals::RefusedPeers;
 pub use request::RequestError;
 use serve::InboundPeer;
 use tls::NodeTls;
 pub use tls::{CertificateFault, NodeTlsError, TransportTls, pem_mistake};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use crate::random::random;
+use crate::transport::stand_in::TransportStandIn;
+use crate::versions::Versions;
 
 /// Time that [`Transport::shutdown`] waits for running tasks.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);

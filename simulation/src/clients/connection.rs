@@ -20,7 +20,7 @@ use crate::sim::{Nanos, SECOND};
 use crate::stream::Stream;
 
 /// Time that a client waits for CONNACK or SUBACK.
-const ANSWER_MAX: Nanos = 12 * SECOND;
+const ANSWER_TIMEOUT: Nanos = 12 * SECOND;
 
 /// Result of waiting for a packet.
 #[derive(Debug)]
@@ -82,7 +82,7 @@ impl Client {
         };
         let name = connect.client_id.clone();
         client.send(&Packet::Connect(Box::new(connect)));
-        let opened = client.receive(environment.now() + ANSWER_MAX).await;
+        let opened = client.receive(environment.now() + ANSWER_TIMEOUT).await;
         environment
             .sim()
             .record(|| format!("{name} at node {node}: {opened:?}"));
@@ -160,7 +160,7 @@ impl Client {
         // Not one of the identifiers that the callers choose for their publications.
         subscribe.packet_id = PacketId::new(60_000).expect("not 0");
         self.send(&Packet::Subscribe(subscribe));
-        let until = self.environment.now() + ANSWER_MAX;
+        let until = self.environment.now() + ANSWER_TIMEOUT;
         loop {
             match self.receive(until).await {
                 Received::Packet(Packet::SubAck(suback)) => {

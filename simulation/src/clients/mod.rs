@@ -9,10 +9,9 @@ mod will_client;
 
 use std::sync::Arc;
 
-use fastrand::Rng;
-
 pub use claimant::Claimant;
 pub use connection::{Client, Received, connect_packet};
+use fastrand::Rng;
 pub use publisher::{Publisher, Traffic};
 pub use reader::read_retained;
 pub use subscriber::Subscriber;

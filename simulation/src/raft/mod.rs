@@ -23,19 +23,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+pub use disk::Disks;
 use fastrand::Rng;
+pub use log::{Entry, Log};
+use lossy_store::LossyStore;
 use meridian_base::runtime;
 use meridian_raft::stand_in::AnyMachine;
 use meridian_raft::{Committed, StateReader, StateWrites};
 use meridian_shard::{fact_in, facts, log as records};
-use parking_lot::Mutex;
-use prost::Message as _;
-
-pub use disk::Disks;
-pub use log::{Entry, Log};
-use lossy_store::LossyStore;
 use message::Message;
 use out::Out;
+use parking_lot::Mutex;
+use prost::Message as _;
 use replica::Replica;
 pub use replica::Role;
 pub use stand_in::Member;

@@ -147,10 +147,11 @@ fn serialize(out: &mut Vec<u8>, value: &(impl Serialize + ?Sized)) {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use bytes::Bytes;
     use meridian_proto::sink::v1::UserProperty;
     use meridian_proto::v1::{FenceRef, Position};
+
+    use super::*;
 
     #[test]
     fn a_position_reads_back_as_the_contract_names_it() {

@@ -67,9 +67,10 @@ fn damaged(reason: impl std::fmt::Display) -> io::Error {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use meridian_proto::sink::v1::Message;
     use meridian_proto::v1::{Alert, EnrichedPosition};
+
+    use super::*;
 
     #[test]
     fn written_events_are_read_back_and_a_torn_event_is_an_error() {

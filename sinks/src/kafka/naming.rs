@@ -64,9 +64,10 @@ fn push_plain(name: &mut String, value: &str) {
 
 #[cfg(test)]
 mod tests {
+    use meridian_proto::v1::EnrichedPosition;
+
     use super::*;
     use crate::sink::{Content, Event};
-    use meridian_proto::v1::EnrichedPosition;
 
     fn topic(template: &str, device: &str) -> Option<String> {
         let position = EnrichedPosition {

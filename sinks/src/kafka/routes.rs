@@ -2,9 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::KafkaOptions;
-use super::cluster;
 use super::topics::{TopicLimits, limits, prepare};
+use super::{KafkaOptions, cluster};
 use crate::sink::{Content, Event, Record, SinkError};
 
 /// The topics that are ready for writes.

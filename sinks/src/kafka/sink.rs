@@ -6,9 +6,7 @@ use rdkafka::error::RDKafkaErrorCode;
 use rdkafka::producer::{DeliveryFuture, Producer as _};
 use tokio::task::JoinSet;
 
-use super::KafkaOptions;
 use super::client::{end, lacks_right, producer, prompt_producer, sink_error};
-use super::cursors;
 use super::delivery::{
     DeliveryFailures, KafkaProducer, commit, confirmed, send_events, send_texts,
 };
@@ -16,6 +14,7 @@ use super::encode::KafkaRecord;
 use super::refusal::unless_refused;
 use super::routes::TopicRoutes;
 use super::trial::check_writes;
+use super::{KafkaOptions, cursors};
 use crate::clock::now_ms;
 use crate::dead_letters::DeadLetters;
 use crate::sink::{

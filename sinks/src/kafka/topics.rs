@@ -9,9 +9,8 @@ use rdkafka::admin::{
 };
 use rdkafka::error::RDKafkaErrorCode;
 
-use super::KafkaOptions;
 use super::client::{Quiet, admin, lacks_right, sink_error};
-use super::cluster;
+use super::{KafkaOptions, cluster};
 use crate::sink::SinkError;
 
 /// Means the cluster's default in the protocol.
@@ -244,8 +243,9 @@ async fn describe(
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use rdkafka::admin::{ConfigEntry, ConfigSource};
+
+    use super::*;
 
     fn limits(settings: &[(&str, &str)]) -> TopicLimits {
         let entry = |(name, value): &(&str, &str)| ConfigEntry {

@@ -224,8 +224,9 @@ fn publish(message: BridgeMessage, id: PacketId, version: Version) -> Packet {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use meridian_mqtt::codec::{Decoder, PACKET_BYTES_MAX};
+
+    use super::*;
 
     fn messages(count: usize) -> Vec<BridgeMessage> {
         let message = |index: usize| BridgeMessage {

@@ -61,9 +61,10 @@ fn unwelcome(c: char) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use meridian_proto::v1::EnrichedPosition;
+
     use super::*;
     use crate::sink::{Content, Event};
-    use meridian_proto::v1::EnrichedPosition;
 
     fn position(region: &str, device: &str) -> Record {
         let position = EnrichedPosition {

@@ -4,12 +4,10 @@ use ::redis::{AsyncCommands as _, RedisResult, Script};
 use futures::future::try_join_all;
 use meridian_proto::sink::v1::Message;
 
-use super::RedisOptions;
 use super::cluster::RedisCluster;
 use super::connection::{RedisConnection, connect_any};
-use super::messages;
 use super::positions::{NewestPosition, RedisRow, newest};
-use super::trial;
+use super::{RedisOptions, messages, trial};
 use crate::clock::now_ms;
 use crate::sink::{
     Confirmed, Content, Cursors, DestinationScope, Record, Sink, SinkError, moved_cursors,

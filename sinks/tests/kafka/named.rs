@@ -1,9 +1,10 @@
 //! Topics with names made from a template.
 
+use meridian_sinks::{Event, Sink as _};
+
 use super::reader::topics;
 use super::{consume, cursors, expected, ids, opened, options, shared, sink};
 use crate::support::{record, records};
-use meridian_sinks::{Event, Sink as _};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn topics_are_made_as_events_name_them_up_to_a_limit_and_nothing_is_lost() {

@@ -10,22 +10,22 @@ use rdkafka::{ClientConfig, Offset, TopicPartitionList};
 use super::server::{Consumed, Kafka};
 
 /// Time limit for open transactions to end, and for all records to arrive.
-const PATIENCE: Duration = Duration::from_secs(120);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 /// Time limit for the answer to one request.
-const ANSWER_MAX: Duration = Duration::from_secs(30);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Returns all committed records of the topics, sorted by partition, and in order within each. No
 /// producer may be writing to them.
 pub(super) fn read(kafka: &Kafka, topics: &[String]) -> Vec<Consumed> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     let all = consumer(kafka, "read_uncommitted");
     let committed = consumer(kafka, "read_committed");
     let mut partitions = TopicPartitionList::new();
     for topic in topics {
-        let metadata = all.fetch_metadata(Some(topic), ANSWER_MAX).unwrap();
+        let metadata = all.fetch_metadata(Some(topic), ANSWER_TIMEOUT).unwrap();
         for partition in metadata.topics()[0].partitions() {
             let id = partition.id();
-            let end = |of: &BaseConsumer| of.fetch_watermarks(topic, id, ANSWER_MAX).unwrap().1;
+            let end = |of: &BaseConsumer| of.fetch_watermarks(topic, id, ANSWER_TIMEOUT).unwrap().1;
             let last = end(&all);
             // The brokers mark a transaction as committed a moment after the producer's request.
             while end(&committed) < last {
@@ -56,7 +56,7 @@ pub(super) fn read(kafka: &Kafka, topics: &[String]) -> Vec<Consumed> {
 /// Returns the names of all topics with this prefix, in order.
 pub(super) fn topics(kafka: &Kafka, prefix: &str) -> Vec<String> {
     let client = consumer(kafka, "read_committed");
-    let metadata = client.fetch_metadata(None, ANSWER_MAX).unwrap();
+    let metadata = client.fetch_metadata(None, ANSWER_TIMEOUT).unwrap();
     let names = metadata.topics().iter().map(|topic| topic.name());
     let mut names: Vec<String> = names
         .filter(|name| name.starts_with(prefix))

@@ -8,6 +8,8 @@ mod gateway;
 use std::sync::Arc;
 use std::time::Duration;
 
+use endpoint::{CLIENT_ID, CLIENT_SECRET, TokenEndpoint};
+use gateway::{EXTENSIONS, Gateway};
 use meridian_sinks::kafka::{ClientCredentials, KafkaOptions, TokenSource};
 use meridian_sinks::{ConfiguredSecret, Pipeline, PipelineOptions, SinkState};
 
@@ -16,8 +18,6 @@ use super::{consume, expected, ids, sink};
 use crate::certificates::Authority;
 use crate::support::process::free_port;
 use crate::support::{Growing, Logs, quick, until};
-use endpoint::{CLIENT_ID, CLIENT_SECRET, TokenEndpoint};
-use gateway::{EXTENSIONS, Gateway};
 
 /// Life of an access token. It is renewed several times in the test.
 const LIFETIME_S: u64 = 8;

@@ -13,12 +13,12 @@ use meridian_sinks::{
     Cursors, Filter, Pipeline, PipelineOptions, Sink as _, SinkError, SinkState, TlsFiles,
     TopicSelector,
 };
+use servers::Cluster;
 
 use super::server::{Redis, redis, valkey};
 use super::{RIGHTS, blocked, cursors, hash, offsets, offsets_at, write, write_in_any_order};
 use crate::support::process::free_port;
 use crate::support::{Logs, logged, message, quick, records, until};
-use servers::Cluster;
 
 fn options(cluster: &Cluster) -> RedisOptions {
     RedisOptions::new("live", &cluster.url(), TlsFiles::default()).unwrap()

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 pub(super) const CLASS: &str = "org.apache.kafka.tools.consumer.ConsoleConsumer";
 /// Time limit for the consumer. On a busy machine, it takes long to start and to join its group.
-const PATIENCE: Duration = Duration::from_secs(120);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 /// Silence after which the output counts as complete. The records of a topic arrive without longer
 /// pauses.
 const QUIET: Duration = Duration::from_secs(2);
@@ -57,7 +57,7 @@ pub(super) fn read(mut consumer: Command, deserializer: &str, at_least: usize) -
             .map_while(Result::ok)
             .try_for_each(|line| sender.send(line))
     });
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     let mut records = Vec::new();
     loop {
         let timeout = match records.len() {

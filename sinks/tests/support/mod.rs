@@ -163,7 +163,7 @@ pub struct Logs {
     heads: watch::Sender<BTreeMap<&'static str, u64>>,
     /// The first offset in the log of every shard.
     first: AtomicU64,
-    /// Events from this offset on wait for the region that stands by.
+    /// Events from this offset on wait for the site that stands by.
     held_from: AtomicU64,
     /// The clock of the logs, epoch milliseconds.
     pub now_ms: AtomicI64,
@@ -184,7 +184,7 @@ impl Logs {
         self.first.store(first, Ordering::Relaxed);
     }
 
-    /// Lets events leave only below `end`, because the region that stands by does not answer.
+    /// Lets events leave only below `end`, because the site that stands by does not answer.
     pub fn hold_from(&self, end: u64) {
         self.held_from.store(end, Ordering::Relaxed);
     }

@@ -12,13 +12,13 @@ use axum::http::request::Parts;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use meridian_auth::{ApiProof, ApiUser, Grant, Role, SignInError, VisibleRegions};
+use meridian_base::secret::same;
+use meridian_gateways::http::HttpProblem;
 
 use crate::Api;
 use crate::access::client::ApiPeer;
 use crate::access::sessions::{self, Holder, SessionClaims};
-use meridian_auth::{ApiProof, ApiUser, Grant, Role, SignInError, VisibleRegions};
-use meridian_base::secret::same;
-use meridian_gateways::http::HttpProblem;
 
 /// How long a password may wait for its turn to be verified.
 const TURN_TIMEOUT: Duration = Duration::from_secs(10);

@@ -3,12 +3,11 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use meridian_auth::tls::{CertificateCheck, ListenerTls};
 use parking_lot::Mutex;
 use rustls::pki_types::CertificateDer;
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
-
-use meridian_auth::tls::{CertificateCheck, ListenerTls};
 
 /// See the module. Each request has it as an extension.
 pub(crate) struct ApiPeer {

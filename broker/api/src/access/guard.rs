@@ -12,15 +12,15 @@ use axum::http::uri::Authority;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, Uri, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
+use meridian_auth::Role;
+use meridian_gateways::http::HttpProblem;
+use meridian_gateways::listener::is_loopback_name;
 
 use crate::Api;
 use crate::access::caller::{Caller, CallerProof, RequestCredentials, wrong_host};
 use crate::access::client::ApiPeer;
 use crate::access::permissions::permission;
 use crate::access::recording::Recording;
-use meridian_auth::Role;
-use meridian_gateways::http::HttpProblem;
-use meridian_gateways::listener::is_loopback_name;
 
 /// Time limit of one request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);

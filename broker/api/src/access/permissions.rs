@@ -3,7 +3,6 @@
 //! The only place for both. A call that is missing here needs an admin; a test finds it.
 
 use axum::http::Method;
-
 use meridian_auth::Role;
 use meridian_base::audit::PUBLISH;
 

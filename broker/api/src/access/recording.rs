@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use axum::http::StatusCode;
-
-use crate::access::caller::Caller;
-use crate::access::client::ApiPeer;
 use meridian_base::audit::{AuditLog, Entry, Outcome};
 use meridian_base::clock::wall_ms;
 use meridian_node::node::Node;
+
+use crate::access::caller::Caller;
+use crate::access::client::ApiPeer;
 
 /// A response may have this extension: the object of the change, if the path does not name it.
 #[derive(Debug, Clone)]

@@ -11,16 +11,15 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use meridian_auth::Grant;
+use meridian_cluster::Member;
+use meridian_core::shards::CommandRefusal;
 use meridian_proto::NodeId;
 use meridian_shard::{MetaState, facts};
 use ring::hmac;
 use ring::rand::SystemRandom;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
-
-use meridian_auth::Grant;
-use meridian_cluster::Member;
-use meridian_core::shards::CommandRefusal;
 
 /// How long a session lasts at most.
 pub(crate) const SESSION_S: u64 = 12 * 3600;
@@ -42,8 +41,8 @@ pub(crate) struct SessionClaims {
     /// Epoch seconds.
     pub(crate) expires_s: u64,
     pub(crate) holder: Holder,
-    /// Fingerprint of the key that signed the holder's JSON Web Token. Sessions that a node of the
-    /// previous release has begun have none.
+    /// Fingerprint of the key that signed the holder's JSON Web Token. Sessions that a node of
+    /// release 4864ffe has begun have none.
     #[serde(skip_serializing_if = "Option::is_none")]
     token_key: Option<String>,
 }

@@ -7,6 +7,7 @@ use axum::extract::{Request, State};
 use axum::http::{StatusCode, header};
 use bytes::Bytes;
 use meridian_auth::{Role, VisibleRegions};
+use meridian_gateways::http::{HttpProblem, read_body};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -15,7 +16,6 @@ use crate::access::caller::{self, AuthenticatedUser, Caller, RequestCredentials,
 use crate::access::client::ApiPeer;
 use crate::access::sessions::{SESSION_S, SessionError, now_s};
 use crate::http::request;
-use meridian_gateways::http::{HttpProblem, read_body};
 
 /// Largest body, bytes: a token, with room for the JSON around it.
 const BODY_MAX: usize = 128 << 10;

@@ -11,6 +11,9 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
+use meridian_base::clock::wall_ms;
+use meridian_gateways::http::HttpProblem;
+use meridian_node::node::Node;
 use meridian_proto::v1;
 use meridian_shard::{MetaState, Offset, facts, log};
 use serde::{Deserialize, Serialize};
@@ -24,9 +27,6 @@ use crate::http::answer::{Long, Paged};
 use crate::http::request::{self, LIMIT_MAX, Name, Parameters};
 use crate::http::shared_parameters::Paging;
 use crate::{Api, ApiState};
-use meridian_base::clock::wall_ms;
-use meridian_gateways::http::HttpProblem;
-use meridian_node::node::Node;
 
 /// Number of acknowledgements.
 const ACKNOWLEDGEMENTS_MAX: usize = 4000;

@@ -6,6 +6,8 @@ pub(crate) mod push;
 use async_graphql::InputObject;
 use axum::Json;
 use axum::extract::State;
+use meridian_auth::VisibleRegions;
+use meridian_gateways::http::HttpProblem;
 use meridian_geo_engine::AlertKind;
 use meridian_proto::v1;
 use meridian_shard::log;
@@ -19,8 +21,6 @@ use crate::http::answer::Paged;
 use crate::http::request::{LIMIT_MAX, Parameters};
 use crate::http::shared_parameters::{OrderParameter, Paging};
 use crate::{Api, ApiState, history};
-use meridian_auth::VisibleRegions;
-use meridian_gateways::http::HttpProblem;
 
 /// The alerts that a request asks for.
 #[derive(Serialize, IntoParams, InputObject)]

@@ -4,7 +4,12 @@ use axum::body::Body;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::{Extension, Json};
+use meridian_gateways::http::{HttpProblem, read_body};
 use meridian_geo_engine::AlertKind;
+use meridian_node::push::{
+    self, BrowserKeys, BrowserReport, Endpoint, PushOptions, PushSubscription, SaveError, Units,
+    subscriptions,
+};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -15,11 +20,6 @@ use crate::access::sessions::now_s;
 use crate::http::answer::Paged;
 use crate::http::request::{self, LIMIT_MAX, Name, Parameters};
 use crate::http::shared_parameters::Paging;
-use meridian_gateways::http::{HttpProblem, read_body};
-use meridian_node::push::{
-    self, BrowserKeys, BrowserReport, Endpoint, PushOptions, PushSubscription, SaveError, Units,
-    subscriptions,
-};
 
 /// Largest subscription, bytes. The address of a browser needs up to 700 of them.
 const BODY_BYTES_MAX: usize = 4 << 10;

@@ -19,10 +19,10 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
 use flate2::read::GzDecoder;
-
-use crate::{Api, ApiState};
 use meridian_gateways::http::HttpProblem;
 pub use policy::PageServers;
+
+use crate::{Api, ApiState};
 
 /// A file of the page.
 struct PageFile {

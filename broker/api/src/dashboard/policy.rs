@@ -2,7 +2,6 @@
 
 use axum::http::uri::Authority;
 use axum::http::{HeaderMap, HeaderValue, header};
-
 use meridian_config::{DashboardConfig, is_plain_host, origin_of};
 
 /// The page runs its own scripts only, and no other page can contain it. `connect-src` follows.

@@ -12,23 +12,22 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::extract::State;
-use meridian_geo_engine::{DeviceView, Residence};
-use meridian_shard::{DeviceTopics, QueueSearch, log};
-use serde::Serialize;
-use utoipa::ToSchema;
-
-use crate::devices::forget_feeds;
-use crate::devices::{DeviceSelection, key, matching, unknown};
-use crate::history::events;
-use crate::http::request::{Name, Parameters};
-use crate::http::shared_parameters::{DeviceInPath, RegionOfDevice};
-use crate::{Api, ApiState};
 use meridian_auth::VisibleRegions;
 use meridian_base::clock::wall_ms;
 use meridian_base::runtime;
 use meridian_core::shards::Shard;
 use meridian_gateways::http::HttpProblem;
+use meridian_geo_engine::{DeviceView, Residence};
 use meridian_node::node::Node;
+use meridian_shard::{DeviceTopics, QueueSearch, log};
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use crate::devices::{DeviceSelection, forget_feeds, key, matching, unknown};
+use crate::history::events;
+use crate::http::request::{Name, Parameters};
+use crate::http::shared_parameters::{DeviceInPath, RegionOfDevice};
+use crate::{Api, ApiState};
 
 /// Devices that one command forgets.
 const DEVICES_MAX: usize = 500;

@@ -8,16 +8,15 @@ use std::collections::HashSet;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use meridian_mqtt::packet::{PublishProperties, QoS};
-use meridian_mqtt::text::Text;
-use meridian_mqtt::topic::{TopicFilter, TopicName};
-use meridian_shard::{Offset, log};
-
 use meridian_base::clock::wall_ms;
 use meridian_core::router::{Owner, RoutedMessage};
 use meridian_core::shards::{CommandRefusal, Shard};
 use meridian_core::tracking::Tracking;
+use meridian_mqtt::packet::{PublishProperties, QoS};
+use meridian_mqtt::text::Text;
+use meridian_mqtt::topic::{TopicFilter, TopicName};
 use meridian_node::node::Node;
+use meridian_shard::{Offset, log};
 
 /// Retained messages that are looked at while the shard is locked.
 const VISITS_MAX: usize = 1000;

@@ -13,7 +13,14 @@ use std::time::Duration;
 use async_graphql::{InputObject, SimpleObject};
 use axum::Json;
 use axum::extract::State;
+use meridian_auth::VisibleRegions;
+use meridian_base::clock::wall_ms;
+use meridian_base::runtime;
+use meridian_core::geo::ExplainedFix;
+use meridian_core::shards::Shard;
+use meridian_gateways::http::HttpProblem;
 use meridian_geo_engine::{DeviceView, device_name};
+use meridian_node::node::Node;
 use meridian_proto::cluster::v1::{reply, request};
 use meridian_shard::{device_key, log};
 use serde::Serialize;
@@ -27,13 +34,6 @@ use crate::http::answer::{Long, Paged, one_of};
 use crate::http::request::{Name, Parameters};
 use crate::http::shared_parameters::{DeviceInPath, OrderParameter, Paging, RegionOfDevice};
 use crate::{Api, ApiState, history};
-use meridian_auth::VisibleRegions;
-use meridian_base::clock::wall_ms;
-use meridian_base::runtime;
-use meridian_core::geo::ExplainedFix;
-use meridian_core::shards::Shard;
-use meridian_gateways::http::HttpProblem;
-use meridian_node::node::Node;
 
 /// Default number of results in one answer.
 const LIMIT: usize = 100;

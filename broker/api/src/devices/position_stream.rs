@@ -14,13 +14,6 @@ use axum::extract::State;
 use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse as _, Response};
 use futures::StreamExt as _;
-use serde_json::json;
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
-
-use crate::access::caller::{Caller, CallerProof};
-use crate::http::accept;
-use crate::http::request::Parameters;
-use crate::{Api, ApiState, fences};
 use meridian_auth::VisibleRegions;
 use meridian_base::descriptors;
 use meridian_core::areas::{
@@ -28,6 +21,13 @@ use meridian_core::areas::{
     position_topics, too_many_devices,
 };
 use meridian_gateways::http::HttpProblem;
+use serde_json::json;
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
+
+use crate::access::caller::{Caller, CallerProof};
+use crate::http::accept;
+use crate::http::request::Parameters;
+use crate::{Api, ApiState, fences};
 
 const EVENT_STREAM: &str = "text/event-stream";
 /// Interval of comments without news, which keep proxies from closing the connection.

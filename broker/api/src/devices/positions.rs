@@ -5,6 +5,9 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::HeaderValue;
 use axum::response::{IntoResponse as _, Response};
+use meridian_auth::VisibleRegions;
+use meridian_core::shards::Shard;
+use meridian_gateways::http::HttpProblem;
 use meridian_geo_engine::{Area, AreaPage, Coordinate, Located, device_name};
 use meridian_shard::ShardState;
 use serde::Serialize;
@@ -19,9 +22,6 @@ use crate::http::request::{LIMIT_MAX, Name, Parameters, wrong_cursor};
 use crate::http::shared_parameters::{DeviceInPath, Paging, RegionOfDevice};
 use crate::located::{by_distance, each, nearest, present, sort_by_distance};
 use crate::{Api, ApiState, fences};
-use meridian_auth::VisibleRegions;
-use meridian_core::shards::Shard;
-use meridian_gateways::http::HttpProblem;
 
 /// Default number of results in one answer.
 const LIMIT: usize = 100;
@@ -293,7 +293,7 @@ fn within(
     let last = cursor.strip_prefix(FARTHER).map(read_farther).transpose()?;
     let skipped = match last {
         Some(_) => 0,
-        // The previous release counts the results that were returned.
+        // Release 4864ffe counts the results that were returned.
         None => skip(parameters)?,
     };
     let mut wanted = skipped + limit + 1;
@@ -341,7 +341,7 @@ async fn page(
     let cursor = parameters.get("cursor").unwrap_or(AFTER);
     let (begin, skipped) = match cursor.strip_prefix(AFTER) {
         Some(name) => (name, 0),
-        // The previous release counts the results that were returned.
+        // Release 4864ffe counts the results that were returned.
         None => ("", skip(parameters)?),
     };
     let limit = skipped + limit;

@@ -5,6 +5,8 @@
 
 use axum::Json;
 use axum::extract::State;
+use meridian_base::clock::wall_ms;
+use meridian_gateways::http::HttpProblem;
 use meridian_geo_engine::{AlertKind, Coordinate, STOP_AFTER_MS, STOP_RADIUS_M, distance_m};
 use meridian_proto::v1;
 use meridian_shard::log;
@@ -17,8 +19,6 @@ use crate::history::events;
 use crate::http::answer::Paged;
 use crate::http::request::{LIMIT_MAX, Name, Parameters, wrong_cursor};
 use crate::http::shared_parameters::{DeviceInPath, Paging, RegionOfDevice};
-use meridian_base::clock::wall_ms;
-use meridian_gateways::http::HttpProblem;
 
 /// Without `since`, trips of the last day are returned.
 const DAY_MS: i64 = 24 * 3_600_000;

@@ -15,15 +15,20 @@ use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use jiff::Timestamp;
+use meridian_auth::VisibleRegions;
+use meridian_gateways::http::{HttpProblem, read_body};
 use meridian_geo_engine::{
     Fence, FenceError, JsonMembers, fence_warnings, read_fence_file, split_collection,
     with_ids_from, with_offsets,
 };
 use meridian_raft::{long_copy, long_work};
 use meridian_shard::{FenceStore, log};
+use own_properties::{as_given, set_aside};
 use prost::Message as _;
+use schemas::{FenceCollection, FenceFeature};
 use serde::Serialize;
 use serde_json::{Map, Value, json};
+use trial::FenceTrial;
 use utoipa::ToSchema;
 
 use crate::access::caller::Caller;
@@ -32,11 +37,6 @@ use crate::http::condition::{Condition, ObjectVersion, tagged, unchanged};
 use crate::http::request::{self, Lenient, Name, Parameters};
 use crate::http::shared_parameters::{FenceFileParameters, IfChanged, IfMatch, Paging};
 use crate::{Api, ApiState, located};
-use meridian_auth::VisibleRegions;
-use meridian_gateways::http::{HttpProblem, read_body};
-use own_properties::{as_given, set_aside};
-use schemas::{FenceCollection, FenceFeature};
-use trial::FenceTrial;
 
 /// Largest body, bytes: a collection of fences.
 const BODY_MAX: usize = 64 << 20;

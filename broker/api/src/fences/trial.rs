@@ -4,14 +4,13 @@
 
 use std::sync::Arc;
 
+use meridian_auth::VisibleRegions;
+use meridian_core::shards::Shard;
 use meridian_geo_engine::{Fence, FenceIndex, device_name};
+use meridian_node::node::Node;
 use meridian_shard::log;
 use serde::Serialize;
 use utoipa::ToSchema;
-
-use meridian_auth::VisibleRegions;
-use meridian_core::shards::Shard;
-use meridian_node::node::Node;
 
 /// Devices that an answer lists.
 const DEVICES_MAX: usize = 1_000;

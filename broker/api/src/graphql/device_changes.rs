@@ -11,7 +11,12 @@ use std::time::Duration;
 use async_graphql::Result;
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
+use meridian_base::clock::wall_ms;
+use meridian_base::runtime;
+use meridian_core::areas::{LocalPositions, NextLocation, PositionLog as _};
+use meridian_core::router::{position_topic, topic};
 use meridian_geo_engine::{AlertKind, DeviceView, Residence};
+use meridian_node::node::Node;
 use meridian_shard::log::event::Body;
 use meridian_shard::{ShardState, device_key, only_clears};
 use parking_lot::Mutex;
@@ -20,11 +25,6 @@ use tokio::sync::SemaphorePermit;
 use super::live;
 use crate::devices::DeviceAnswer;
 use crate::{Api, devices};
-use meridian_base::clock::wall_ms;
-use meridian_base::runtime;
-use meridian_core::areas::{LocalPositions, NextLocation, PositionLog as _};
-use meridian_core::router::{position_topic, topic};
-use meridian_node::node::Node;
 
 /// Number of present devices that are read at a time.
 const PAGE: usize = 1000;

@@ -10,7 +10,9 @@ use std::sync::Arc;
 use async_graphql::Result;
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
+use meridian_auth::VisibleRegions;
 use meridian_geo_engine::Fence;
+use meridian_node::node::Node;
 use meridian_raft::long_copy;
 use meridian_shard::FenceStore;
 use tokio::sync::{SemaphorePermit, watch};
@@ -19,8 +21,6 @@ use super::live::BATCH_DELAY;
 use super::query::fence;
 use super::types::FenceChange;
 use crate::fences;
-use meridian_auth::VisibleRegions;
-use meridian_node::node::Node;
 
 /// A subscription with the changes that its client has not taken yet.
 struct FenceSubscriber {

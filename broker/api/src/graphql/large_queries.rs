@@ -9,11 +9,11 @@ use std::task::{Context, Poll, Waker};
 
 use async_graphql::{Data, Executor, Pos, Request, Response};
 use futures::stream::{self, BoxStream, StreamExt as _};
+use meridian_gateways::http::HttpProblem;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 use super::refused;
-use meridian_gateways::http::HttpProblem;
 
 /// Size of a query, in bytes, whose checks cost about as much as a change of the thread.
 const SMALL_BYTES_MAX: usize = 1 << 10;

@@ -12,6 +12,8 @@ use std::time::Duration;
 use async_graphql::Result;
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
+use meridian_core::shards::Shards;
+use meridian_gateways::http::HttpProblem;
 use meridian_shard::log::event::Body;
 use meridian_sinks::{DestinationScope, EventSource, Growth as _};
 use tokio::sync::SemaphorePermit;
@@ -19,8 +21,6 @@ use tokio::sync::SemaphorePermit;
 use super::refused;
 use crate::Api;
 use crate::running_sinks::ShardEvents;
-use meridian_core::shards::Shards;
-use meridian_gateways::http::HttpProblem;
 
 /// How long the first of several new events waits for the others. A thousand subscriptions would
 /// otherwise read each log entry alone.

@@ -34,21 +34,21 @@ use axum::body::Body;
 use axum::extract::State;
 use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse as _, Response};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
-
-use crate::access::caller::Caller;
-use crate::access::client::ApiPeer;
-use crate::http::request::{self, LIMIT_MAX, Parameters};
-use crate::{Api, ApiState};
 use large_queries::LargeQueries;
 use limits::QueryLimits;
 use meridian_gateways::http::{HttpProblem, read_body};
 use messages::{GraphqlRequest, GraphqlResult};
 use mutation::Mutation;
 use query::Query;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
 use subscription::SubscriptionRoot;
+
+use crate::access::caller::Caller;
+use crate::access::client::ApiPeer;
+use crate::http::request::{self, LIMIT_MAX, Parameters};
+use crate::{Api, ApiState};
 
 /// Largest request, bytes. Larger files of fences go to `PUT fences`.
 const BODY_MAX: usize = 4 << 20;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use async_graphql::{Context, Object, Result};
 use axum::body::Bytes;
 use axum::http::Method;
+use meridian_gateways::http::HttpProblem;
 use serde_json::Value;
 
 use super::types::StoredRevision;
@@ -15,7 +16,6 @@ use crate::fences;
 use crate::fences::StoredFences;
 use crate::http::answer::Long;
 use crate::http::condition::Condition;
-use meridian_gateways::http::HttpProblem;
 
 /// The REST routes with the same changes.
 const FENCES: &str = "/api/v1/fences";

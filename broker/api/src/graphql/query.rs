@@ -12,8 +12,9 @@ use super::{
 };
 use crate::alerts::{AlertFilter, AlertPage};
 use crate::devices::positions::{PositionFilter, PositionPage};
-use crate::devices::{self, positions};
-use crate::devices::{DeviceAnswer, DeviceFilter, DevicePage, TrackFilter, TrackPage};
+use crate::devices::{
+    self, DeviceAnswer, DeviceFilter, DevicePage, TrackFilter, TrackPage, positions,
+};
 use crate::fences::own_properties::as_given;
 use crate::http::answer::Paged;
 use crate::{alerts, fences};

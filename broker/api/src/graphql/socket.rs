@@ -19,6 +19,8 @@ use bytes::Bytes;
 use futures::{SinkExt as _, StreamExt as _};
 use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper_util::rt::TokioIo;
+use meridian_auth::Grant;
+use meridian_gateways::http::HttpProblem;
 use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
@@ -32,8 +34,6 @@ use super::{BODY_MAX, SCHEMA, refused};
 use crate::Api;
 use crate::access::caller::{Caller, CallerProof, RequestCredentials};
 use crate::access::guard;
-use meridian_auth::Grant;
-use meridian_gateways::http::HttpProblem;
 
 /// The subprotocol.
 const PROTOCOL: &str = "graphql-transport-ws";

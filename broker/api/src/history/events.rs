@@ -8,15 +8,15 @@ use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 
+use meridian_base::clock::wall_ms;
+use meridian_core::shards::Shard;
+use meridian_gateways::http::HttpProblem;
+use meridian_node::node::Node;
 use meridian_shard::{Offset, log};
 
 use crate::Api;
 use crate::http::answer::Paged;
 use crate::http::request::{Parameters, time_ms};
-use meridian_base::clock::wall_ms;
-use meridian_core::shards::Shard;
-use meridian_gateways::http::HttpProblem;
-use meridian_node::node::Node;
 
 /// Events that one answer reads. An answer that reaches this limit has a cursor, and may have few
 /// results or none.

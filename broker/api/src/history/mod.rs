@@ -8,6 +8,7 @@ use std::io;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use events::{TimeRange, from_disk, read_page, since, time};
 use meridian_gateways::http::HttpProblem;
 use meridian_node::node::Node;
 use meridian_shard::{Offset, log};
@@ -15,7 +16,6 @@ use meridian_shard::{Offset, log};
 use crate::Api;
 use crate::http::answer::{Long, Paged};
 use crate::http::request::{Parameters, wrong_cursor};
-use events::{TimeRange, from_disk, read_page, since, time};
 
 /// One page of the results of `pick`, by the parameters `since`, `until`, `order` and `cursor`.
 pub(crate) async fn page<T: Send + 'static>(

@@ -6,12 +6,12 @@
 use std::io;
 use std::sync::Arc;
 
+use meridian_core::shards::Shard;
+use meridian_node::node::Node;
 use meridian_shard::{Offset, log};
 
 use crate::history::events::{CHUNK, Pick, SCAN_MAX, TimeRange, first_since};
 use crate::http::answer::Paged;
-use meridian_core::shards::Shard;
-use meridian_node::node::Node;
 
 /// Beginning of the cursors of this order.
 pub(crate) const CURSOR: &str = "newest.";

@@ -7,12 +7,12 @@ use std::sync::Arc;
 use axum::extract::{FromRequestParts, Path, Query};
 use axum::http::Uri;
 use axum::http::request::Parts;
+use meridian_gateways::http::HttpProblem;
 use meridian_geo_engine::parse_iso8601_ms;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::http::answer::Paged;
-use meridian_gateways::http::HttpProblem;
 
 /// Largest number of results in one answer.
 pub(crate) const LIMIT_MAX: usize = 10_000;

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::extract::State;
+use meridian_base::audit::Entry;
+use meridian_gateways::http::HttpProblem;
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1::{reply, request};
 use serde::Serialize;
@@ -14,8 +16,6 @@ use crate::ApiState;
 use crate::history::events;
 use crate::http::request::Parameters;
 use crate::http::shared_parameters::LimitParameter;
-use meridian_base::audit::Entry;
-use meridian_gateways::http::HttpProblem;
 
 /// Default number of changes in one answer.
 const LIMIT: usize = 100;

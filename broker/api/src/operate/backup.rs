@@ -10,16 +10,16 @@ use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use futures::{StreamExt as _, stream};
+use meridian_base::clock::wall_ms;
+use meridian_gateways::http::{HttpProblem, read_body};
+use meridian_node::backup::{self, AuthPaths, ExportError, LastBackup, time_text};
+use meridian_node::node::Node;
 use meridian_proto::NodeId;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::ApiState;
 use crate::http::request;
-use meridian_base::clock::wall_ms;
-use meridian_gateways::http::{HttpProblem, read_body};
-use meridian_node::backup::{self, AuthPaths, ExportError, LastBackup, time_text};
-use meridian_node::node::Node;
 
 /// How far the clock of the client may be ahead.
 const CLOCK_DIFFERENCE_MAX_MS: i64 = 60_000;

@@ -6,7 +6,13 @@ use std::collections::{BTreeSet, HashMap};
 
 use axum::Json;
 use axum::extract::State;
+use meridian_base::client_trace::PastConnectionReport;
+use meridian_base::runtime;
+use meridian_cluster::{BacklogReport, NodeClients};
+use meridian_core::session::{BacklogSnapshot, SessionHandle};
+use meridian_gateways::http::HttpProblem;
 use meridian_mqtt::topic::TopicFilter;
+use meridian_node::node::Node;
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1::{self, reply, request};
 use meridian_shard::StoredSession;
@@ -18,12 +24,6 @@ use crate::http::answer::Paged;
 use crate::http::request::{LIMIT_MAX, Name, Parameters};
 use crate::http::shared_parameters::Paging;
 use crate::operate::ANSWER_TIMEOUT;
-use meridian_base::client_trace::PastConnectionReport;
-use meridian_base::runtime;
-use meridian_cluster::{BacklogReport, NodeClients};
-use meridian_core::session::{BacklogSnapshot, SessionHandle};
-use meridian_gateways::http::HttpProblem;
-use meridian_node::node::Node;
 
 /// Ended connections of one client in an answer.
 const ENDED_SHOWN: usize = 10;

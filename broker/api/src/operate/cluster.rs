@@ -3,6 +3,9 @@
 use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
+use meridian_cluster::NotPromoted;
+use meridian_gateways::http::HttpProblem;
+use meridian_node::node::Node;
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1::{self, reply, request};
 use meridian_raft::Fingerprint;
@@ -16,9 +19,6 @@ use crate::http::answer::one_of;
 use crate::http::request::Parameters;
 use crate::operate::ANSWER_TIMEOUT;
 use crate::operate::unknown_node::unknown_node;
-use meridian_cluster::NotPromoted;
-use meridian_gateways::http::HttpProblem;
-use meridian_node::node::Node;
 
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Path)]
@@ -248,7 +248,7 @@ fn objection_to_move(
         None => Some(format!("there is no node {to}")),
         Some(member) if member.leaving => Some(format!("node {to} is leaving the cluster")),
         Some(_) if standby::standbys(meta).contains(&to) => Some(format!(
-            "node {to} stands by for another region, and cannot vote"
+            "node {to} stands by for another site, and cannot vote"
         )),
         Some(_) => None,
     }
@@ -276,13 +276,13 @@ pub(crate) async fn rebalance(State(api): ApiState) -> Result<StatusCode, HttpPr
     Ok(StatusCode::ACCEPTED)
 }
 
-/// Let the region of the called node serve clients, and the other region stand by.
+/// Let the site of the called node serve clients, and the other site stand by.
 #[utoipa::path(
     post, path = "/api/v1/cluster/promote", operation_id = "promote",
     params(
         ("forced" = Option<bool>, Query,
             description = "Begin a new cluster with the data of the called node, although the \
-            other region does not answer. Acknowledged messages may be lost. The node starts \
+            other site does not answer. Acknowledged messages may be lost. The node starts \
             again"),
         ("replace" = Option<bool>, Query,
             description = "With `forced`: begin the new cluster although other nodes answer. Their \

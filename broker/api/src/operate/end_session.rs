@@ -3,12 +3,11 @@
 //! A session with an owner keeps all other users out for as long as it lasts. So if another user
 //! took a device's client id, the device can connect again only when the session has ended.
 
-use meridian_mqtt::reason::ReasonCode;
-use meridian_shard::{MayTakeOver, Reply, log};
-
 use meridian_base::runtime;
 use meridian_core::shards::CommandRefusal;
+use meridian_mqtt::reason::ReasonCode;
 use meridian_node::node::Node;
+use meridian_shard::{MayTakeOver, Reply, log};
 
 /// The session may change its owner or its shard between the lookup and the command.
 const ATTEMPTS_MAX: usize = 10;

@@ -5,15 +5,16 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
-use meridian_raft::SpaceLevel;
-
-use crate::ApiState;
-use crate::operate::backup;
 use meridian_base::clock::wall_ms;
 use meridian_base::log_queue::{self, LogQueue};
 use meridian_base::startup::{REACH_TIMEOUT, Startup};
 use meridian_cluster::{NotReady, disk_full};
 use meridian_node::node::Node;
+use meridian_raft::SpaceLevel;
+use meridian_shard::META_GROUP;
+
+use crate::ApiState;
+use crate::operate::backup;
 
 /// Liveness of the process.
 #[utoipa::path(
@@ -180,7 +181,7 @@ fn measure_groups(node: &Node) {
         let joint = f64::from(u8::from(status.joint));
         metrics::gauge!("meridian_raft_joint", "shard" => group.to_owned()).set(joint);
     };
-    joint("meta", &node.cluster.meta.group().status());
+    joint(META_GROUP, &node.cluster.meta.group().status());
     for shard in node.shards.iter() {
         let status = shard.group.status();
         joint(&shard.name, &status);

@@ -17,7 +17,14 @@ use std::collections::BTreeSet;
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
+use end_session::end_session;
+use meridian_auth::Role;
+use meridian_base::problems::Remedy;
+use meridian_base::reload::ReloadOutcome;
+use meridian_cluster::{NodeReport, RaftReport};
+use meridian_gateways::http::HttpProblem;
 use meridian_mqtt::reason::ReasonCode;
+use meridian_node::node::Node;
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1::{self, reply, request};
 use serde::Serialize;
@@ -29,13 +36,6 @@ use crate::http::answer::Paged;
 use crate::http::request::{LIMIT_MAX, Lenient, Name, Parameters, page};
 use crate::http::shared_parameters::Paging;
 use crate::{Api, ApiState};
-use end_session::end_session;
-use meridian_auth::Role;
-use meridian_base::problems::Remedy;
-use meridian_base::reload::ReloadOutcome;
-use meridian_cluster::{NodeReport, RaftReport};
-use meridian_gateways::http::HttpProblem;
-use meridian_node::node::Node;
 
 /// How long another node may take to report its status.
 pub(crate) const ANSWER_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);
@@ -61,7 +61,7 @@ pub(crate) struct NodeAnswer {
     zone: String,
     draining: bool,
     leaving: bool,
-    /// Whether the node stands by for another region.
+    /// Whether the node stands by for another site.
     standby: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]

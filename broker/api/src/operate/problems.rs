@@ -9,17 +9,16 @@ mod nodes;
 #[cfg(test)]
 mod tests;
 
+pub use answer::ClusterProblem;
+use answer::ClusterProblems;
 use axum::Json;
 use axum::extract::State;
+pub use find::find_problems;
 use meridian_auth::Role;
 use serde_json::{Value, json};
 
-use crate::ApiState;
 use crate::access::caller::Caller;
-use crate::operate;
-pub use answer::ClusterProblem;
-use answer::ClusterProblems;
-pub use find::find_problems;
+use crate::{ApiState, operate};
 
 /// The problems of the cluster, the worst first
 ///

@@ -3,6 +3,11 @@
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
+use meridian_cluster::NotRemoved;
+use meridian_config::{region_mistake, unusual_character};
+use meridian_core::router::MoveStage;
+use meridian_gateways::http::HttpProblem;
+use meridian_node::node::Node;
 use meridian_shard::{Unremovable, is_whole, label_of, log};
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -11,11 +16,6 @@ use crate::ApiState;
 use crate::http::answer::Paged;
 use crate::http::request::{self, LIMIT_MAX, Lenient, Name};
 use crate::http::shared_parameters::Paging;
-use meridian_cluster::NotRemoved;
-use meridian_config::{region_mistake, unusual_character};
-use meridian_core::router::MoveStage;
-use meridian_gateways::http::HttpProblem;
-use meridian_node::node::Node;
 
 /// A region with its own shard, as this node sees it.
 #[derive(Serialize, ToSchema)]

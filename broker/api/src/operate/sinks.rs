@@ -4,6 +4,7 @@ use axum::Json;
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::StatusCode;
+use meridian_gateways::http::{HttpProblem, read_body};
 use meridian_sinks::{
     ReplayBound, ReplayError, ReplayRequest, ReplayStatus, SinkError, SinkStatus,
 };
@@ -16,7 +17,6 @@ use crate::http::answer::Paged;
 use crate::http::request::{self, LIMIT_MAX, Lenient, Name};
 use crate::http::shared_parameters::Paging;
 use crate::{Api, ApiState};
-use meridian_gateways::http::{HttpProblem, read_body};
 
 /// Largest body of a request for a replay, bytes.
 const BODY_BYTES_MAX: usize = 64 << 10;

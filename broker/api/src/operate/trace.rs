@@ -15,6 +15,9 @@ use axum::extract::State;
 use axum::http::header;
 use axum::response::{IntoResponse as _, Response};
 use futures::{StreamExt as _, stream};
+use meridian_base::client_trace::format_time;
+use meridian_base::runtime;
+use meridian_gateways::http::HttpProblem;
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1::{self, reply, request};
 use ring::rand::{self, SystemRandom};
@@ -27,9 +30,6 @@ use crate::http::request::Parameters;
 use crate::operate::ANSWER_TIMEOUT;
 use crate::operate::clients::{addresses_of, ask_nodes};
 use crate::{Api, ApiState};
-use meridian_base::client_trace::format_time;
-use meridian_base::runtime;
-use meridian_gateways::http::HttpProblem;
 
 /// Interval at which the nodes are asked for new lines.
 const READ_INTERVAL: Duration = Duration::from_millis(250);

@@ -1,10 +1,10 @@
 //! The answer to a request about a node that is not a member.
 
+use meridian_gateways::http::HttpProblem;
+use meridian_node::node::Node;
 use meridian_proto::NodeId;
 
 use crate::operate::statuses;
-use meridian_gateways::http::HttpProblem;
-use meridian_node::node::Node;
 
 /// Names the node that the caller may mean: one that has replaced a lost disk has a new number, but
 /// still the old one in its file.

@@ -12,14 +12,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use meridian_core::router::ShardIndex;
+use meridian_core::shards::{Shard, Shards};
 use meridian_shard::log;
 use meridian_sinks::{CursorStore, Cursors, SinkError};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
-
-use meridian_core::router::ShardIndex;
-use meridian_core::shards::{Shard, Shards};
 
 /// Interval between two entries that move cursors of one shard.
 const INTERVAL: Duration = Duration::from_millis(300);

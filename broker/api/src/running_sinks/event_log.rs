@@ -9,6 +9,10 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use futures::future::select_all;
+use meridian_base::clock::wall_ms;
+use meridian_core::router::topic;
+use meridian_core::shards::{Exports, Shard, Shards};
+use meridian_core::spans;
 use meridian_proto::sink::v1::{Message, UserProperty};
 use meridian_shard::{Offset, event_id, log, only_clears};
 use meridian_sinks::{
@@ -16,11 +20,6 @@ use meridian_sinks::{
     TopicSelector,
 };
 use tokio::sync::watch;
-
-use meridian_base::clock::wall_ms;
-use meridian_core::router::topic;
-use meridian_core::shards::{Exports, Shard, Shards};
-use meridian_core::spans;
 
 /// Number of log records that are in memory at a time while messages are selected.
 const READ_MAX: usize = 256;
@@ -341,7 +340,7 @@ mod tests {
         assert_eq!(count(Exports::Held(Offset(8))), 3);
         let reason = released("hel", Exports::Held(Offset(5)), 5).unwrap_err();
         let reason = reason.to_string();
-        for part in ["hel", "region that stands by", "meridian cluster evict"] {
+        for part in ["hel", "site that stands by", "meridian cluster evict"] {
             assert!(reason.contains(part), "{part} in {reason}");
         }
     }

@@ -10,10 +10,9 @@
 
 use std::time::{Duration, SystemTime};
 
+use meridian_access::OwnRules;
 use meridian_mqtt::text::Text;
 use serde_json::Value;
-
-use meridian_access::OwnRules;
 
 /// Decision of the service.
 #[derive(Debug)]

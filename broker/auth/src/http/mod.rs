@@ -12,16 +12,15 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use meridian_http_client::HttpTarget;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use ureq::http::{StatusCode, header};
-
 pub(super) use answer::{AuthDecision, ServiceGrant};
 use meridian_base::log_pace::LogPace;
 use meridian_base::request_headers::RequestHeader;
 use meridian_base::secret::Secret;
 use meridian_base::telemetry;
+use meridian_http_client::HttpTarget;
 pub(super) use question::Question;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use ureq::http::{StatusCode, header};
 
 /// Maximum size of an answer, bytes.
 const ANSWER_BYTES_MAX: u64 = 64 << 10;

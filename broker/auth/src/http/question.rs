@@ -4,11 +4,11 @@ use std::net::SocketAddr;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use meridian_base::secret::Secret;
 use meridian_mqtt::packet::Version;
 use serde::Serialize;
 
 use crate::{Attempt, Credentials};
-use meridian_base::secret::Secret;
 
 /// The body of a call.
 #[derive(Serialize)]

@@ -140,8 +140,9 @@ impl ClientCertVerifier for NamedClients {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use rcgen::{CertificateParams, DnType, DnValue, KeyPair, SanType};
+
+    use super::*;
 
     fn certificate(change: impl FnOnce(&mut CertificateParams)) -> CertificateDer<'static> {
         let mut params = CertificateParams::new(Vec::<String>::new()).unwrap();

@@ -14,6 +14,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+pub use identity::IdentityField;
+use identity::NamedClients;
+use meridian_base::reload::{self, FileStates};
 use meridian_mqtt::text::Text;
 use meridian_raft::pem_mistake;
 use parking_lot::RwLock;
@@ -23,14 +26,11 @@ use rustls::server::WebPkiClientVerifier;
 use rustls::{RootCertStore, ServerConfig};
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
+pub use trust::CertificateCheck;
+use trust::{Narrowed, Trust};
 use x509_parser::certificate::X509Certificate;
 
 use crate::listener_kind::ListenerKind;
-pub use identity::IdentityField;
-use identity::NamedClients;
-use meridian_base::reload::{self, FileStates};
-pub use trust::CertificateCheck;
-use trust::{Narrowed, Trust};
 
 /// The files of one listener, PEM.
 #[derive(Debug, Clone)]

@@ -15,19 +15,19 @@ use std::time::{Duration, SystemTime};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+pub use grants::GrantClaims;
 use jsonwebtoken::jwk::{
     AlgorithmParameters, EllipticCurve, Jwk, KeyAlgorithm, KeyOperations, PublicKeyUse,
 };
 use jsonwebtoken::{Algorithm, DecodingKey, Validation, decode, decode_header};
 use meridian_mqtt::text::Text;
+pub use provider::{KeyAddress, KeyProvider};
+pub(super) use refresh::Fetches;
+pub use refresh::KeyRefresh;
 use ring::digest;
 use serde_json::{Map, Value};
 
 use super::Grant;
-pub use grants::GrantClaims;
-pub use provider::{KeyAddress, KeyProvider};
-pub(super) use refresh::Fetches;
-pub use refresh::KeyRefresh;
 
 /// Maximum size of a token, bytes: that of a password.
 const TOKEN_BYTES_MAX: usize = u16::MAX as usize;

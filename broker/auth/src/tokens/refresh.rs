@@ -9,11 +9,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use meridian_base::problems::Problems;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use super::{KeyProvider, TokenValidator};
-use meridian_base::problems::Problems;
 
 /// Shortest time between two fetches that clients cause. Any client can send an unknown key id.
 const FETCH_INTERVAL_MIN: Duration = Duration::from_secs(10);

@@ -12,10 +12,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
-use serde_json::Value;
-
 use past::Past;
 pub use past::{PastConnectionReport, PastConnections};
+use serde_json::Value;
 use trace::{ClientAction, LiveTrace};
 pub use trace::{TooManyTraces, TraceFilter};
 

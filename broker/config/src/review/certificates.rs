@@ -5,6 +5,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
+use meridian_auth::tls::Validity;
+use meridian_base::clock::wall_ms;
+use meridian_cluster::ClusterOptions;
+use meridian_gateways::listener::is_loopback_name;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier as _;
 use rustls::pki_types::pem::PemObject as _;
@@ -16,10 +20,6 @@ use x509_parser::extensions::GeneralName;
 
 use super::Review;
 use crate::Config;
-use meridian_auth::tls::Validity;
-use meridian_base::clock::wall_ms;
-use meridian_cluster::ClusterOptions;
-use meridian_gateways::listener::is_loopback_name;
 
 impl Review {
     /// All nodes have the same authority, so they refuse a certificate that this node would refuse.

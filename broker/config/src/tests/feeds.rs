@@ -8,7 +8,6 @@ use meridian_core::router::{Owner, RoutedMessage};
 use meridian_mqtt::packet::{PublishProperties, QoS};
 use meridian_mqtt::text::Text;
 use meridian_mqtt::topic::TopicName;
-
 use serde_json::{Value, json};
 
 use crate::Config;

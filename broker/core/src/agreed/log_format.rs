@@ -52,7 +52,7 @@ impl LogFormat {
     }
 
     /// Makes sure that the log may hold entries that only this release can read. Returns false
-    /// while a member of the previous release is there, or cannot be asked.
+    /// while a member of release 56a3658 is there, or cannot be asked.
     pub(crate) async fn may_write_newest(&self) -> bool {
         // The nodes of a simulation are of one release.
         let Some(storage) = &self.storage else {
@@ -63,8 +63,8 @@ impl LogFormat {
         }
         let versions = storage.versions();
         let others = self.others();
-        if self.may_have_previous_release() {
-            tracing::debug!("A node may run the previous release: keeping the old log format");
+        if self.may_have_older_release() {
+            tracing::debug!("A node may run release 56a3658: keeping the old log format");
             return false;
         }
         if let Err(error) = versions.raise(NEWEST_VERSION) {
@@ -79,7 +79,7 @@ impl LogFormat {
         if !self.are_ready.swap(true, Ordering::AcqRel) {
             tracing::info!(
                 version = NEWEST_VERSION,
-                "Switched to the new log format: nodes of the previous release can no longer join"
+                "Switched to the new log format: nodes of release 56a3658 can no longer join"
             );
         }
         true
@@ -96,8 +96,8 @@ impl LogFormat {
         members.filter(|member| *member != self.id).collect()
     }
 
-    /// Whether a member runs the previous release, or has not connected since the start.
-    pub fn may_have_previous_release(&self) -> bool {
+    /// Whether a member runs release 56a3658, or has not connected since the start.
+    pub fn may_have_older_release(&self) -> bool {
         // Once this node writes the new format, all members have been asked, or learn it when they
         // connect.
         let Some(storage) = self.storage.as_ref().filter(|_| !self.writes_newest()) else {

@@ -6,6 +6,5 @@ mod settings;
 mod sink_topics;
 
 pub use log_format::LogFormat;
-pub use settings::Agreed;
-pub use settings::SharedSettings;
+pub use settings::{Agreed, SharedSettings};
 pub use sink_topics::SinkTopics;

@@ -4,12 +4,12 @@
 
 use std::sync::Arc;
 
+use meridian_auth::VisibleRegions;
 use meridian_geo_engine::{Area, Circle, Coordinate, Fence};
 use meridian_mqtt::reason::ReasonCode;
 use meridian_mqtt::topic::TopicFilter;
 
 use crate::router::fence_id;
-use meridian_auth::VisibleRegions;
 
 /// Beginning of the filters.
 const PREFIX: &str = "$geo/";

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use meridian_base::runtime;
 use meridian_mqtt::topic::TopicFilter;
 use meridian_shard::{MetaState, Offset, log};
 use parking_lot::Mutex;
@@ -17,7 +18,6 @@ use super::position_log::{Events, NextLocation, PositionLog, place_of};
 use super::remembered::AreaDeviceCount;
 use super::subscription::{AreaSubscription, News, Start};
 use crate::router::{ShardIndex, position_topic, topic};
-use meridian_base::runtime;
 
 /// How often the fences, the shard map and the members of groups are checked without events.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -308,6 +308,7 @@ impl<'a> AreaFollower<'a> {
 mod tests {
     use std::collections::BTreeSet;
 
+    use meridian_auth::VisibleRegions;
     use meridian_mqtt::topic::TopicName;
     use meridian_proto::v1;
 
@@ -315,7 +316,6 @@ mod tests {
     use super::super::filter::GroupMember;
     use super::super::members::AreaChange;
     use super::*;
-    use meridian_auth::VisibleRegions;
 
     fn alone(log: Arc<FakePositions>) -> Areas {
         Areas::new(log, Arc::default(), Box::new(|_| Vec::new()))

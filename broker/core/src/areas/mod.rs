@@ -24,8 +24,7 @@ mod subscription;
 pub use filter::{
     AreaError, AreaFilter, GroupMember, SubscribedArea, all_positions, position_topics,
 };
-pub use follower::Areas;
-pub use follower::run;
+pub use follower::{Areas, run};
 pub use members::AreaChange;
 pub use position_log::{
     AreaDevices, Events, LastPosition, LocalPositions, NextLocation, PositionLog,

@@ -9,6 +9,7 @@ use std::io::Write as _;
 use std::str::FromStr;
 use std::sync::Arc;
 
+use meridian_auth::VisibleRegions;
 use meridian_events::json::{POSITION_SCHEMA, write_position};
 use meridian_geo_engine::{Coordinate, Fence};
 use meridian_mqtt::topic::{TopicFilter, TopicName};
@@ -23,7 +24,6 @@ use super::position_log::{LastPosition, PositionLog, device_of, place_of, time_o
 use super::remembered::AreaDeviceCount;
 use crate::router::ShardIndex;
 use crate::session::has_device;
-use meridian_auth::VisibleRegions;
 
 /// Selects the devices that a client is told of first.
 #[derive(Debug, Clone, PartialEq, Eq)]

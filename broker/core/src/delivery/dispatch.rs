@@ -4,6 +4,9 @@
 
 use std::sync::Arc;
 
+use meridian_base::clock::{Clocks, wall_ms};
+use meridian_base::counters::Counters;
+use meridian_base::memory::Memory;
 use meridian_mqtt::packet::QoS;
 use meridian_proto::cluster::v1;
 
@@ -17,9 +20,6 @@ use crate::session::{
     Subscriptions,
 };
 use crate::spans;
-use meridian_base::clock::{Clocks, wall_ms};
-use meridian_base::counters::Counters;
-use meridian_base::memory::Memory;
 
 /// Delivers to the live subscribers of this node.
 pub struct Dispatch {

@@ -13,6 +13,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
+use meridian_access::{Access, OwnRules, RuleClient};
+use meridian_base::clock::Clocks;
+use meridian_base::limit_log::Limit;
+use meridian_base::runtime;
 use meridian_mqtt::topic::TopicName;
 use meridian_shard::{Reply, SessionEpoch, ShardState, log};
 use tokio::sync::{mpsc, watch};
@@ -21,10 +25,6 @@ use super::lanes::Lanes;
 use crate::bridge_state;
 use crate::router::{RoutedMessage, ShardIndex};
 use crate::shards::{OverQuota, RetainedQuota, Shard, Shards};
-use meridian_access::{Access, OwnRules, RuleClient};
-use meridian_base::clock::Clocks;
-use meridian_base::limit_log::Limit;
-use meridian_base::runtime;
 
 /// Maximum number of waiting follow-ups. The next scan finds any further work.
 const FOLLOW_UPS_MAX: usize = 4096;

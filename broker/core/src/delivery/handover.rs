@@ -24,6 +24,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
+use meridian_base::runtime;
 use meridian_shard::{Offset, log};
 use tokio::sync::watch;
 
@@ -34,7 +35,6 @@ use super::parts::{Items, parts, place_of, unshared_place};
 use crate::router::ShardIndex;
 use crate::session::{Audience, MessageSource};
 use crate::shards::{Shard, Shards};
-use meridian_base::runtime;
 
 /// Maximum number of events in one round.
 const EVENTS_MAX: usize = 512;

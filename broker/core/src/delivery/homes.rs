@@ -5,13 +5,13 @@
 
 use std::time::Duration;
 
+use meridian_base::runtime;
 use meridian_shard::{Offset, Reply, log};
 use tokio::sync::watch;
 
 use super::offline_queue::QueueAdmission;
 use super::parts::EnqueuePart;
 use crate::shards::Shard;
-use meridian_base::runtime;
 
 /// Delay between two attempts while a home shard cannot take commands.
 pub(super) const RETRY_DELAY: Duration = Duration::from_millis(200);

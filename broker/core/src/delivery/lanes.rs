@@ -7,9 +7,9 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
+use meridian_base::runtime;
 
 use crate::router::ShardIndex;
-use meridian_base::runtime;
 
 /// Maximum number of items waiting for one shard.
 const WAITING_MAX: usize = 4096;

@@ -23,10 +23,8 @@ mod redelivery;
 mod routes;
 
 pub use dispatch::Dispatch;
-pub use effects::ShardEffects;
-pub use effects::end_subscribers;
-pub use follow_ups::run as run_follow_ups;
-pub use follow_ups::{FollowUp, FollowUps};
+pub use effects::{ShardEffects, end_subscribers};
+pub use follow_ups::{FollowUp, FollowUps, run as run_follow_ups};
 pub use handover::run as run_handover;
 pub use offline_queue::OfflineQueueLimit;
 pub use peers::{Peers, received_within};

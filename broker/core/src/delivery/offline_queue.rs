@@ -12,12 +12,12 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use meridian_base::memory::Memory;
 use meridian_shard::{Offset, ShardState, StoredSession, log};
 use parking_lot::Mutex;
 
 use crate::router::ShardIndex;
 use crate::shards::Shard;
-use meridian_base::memory::Memory;
 
 /// Maximum queue length of a connected client that keeps up, in messages.
 const KEEPS_UP: usize = 1000;

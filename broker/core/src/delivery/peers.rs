@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use meridian_base::runtime;
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1::{self, notice, reply, request};
 use meridian_raft::{PeerStatus, RequestError, Transport, long_copy};
@@ -14,7 +15,6 @@ use prost::Message as _;
 
 use crate::router::RoutedMessage;
 use crate::shards::CommandRefusal;
-use meridian_base::runtime;
 
 /// Interval between two checks whether a node that does not answer is there at all, and the silence
 /// after which it counts as away.

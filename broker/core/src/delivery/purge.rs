@@ -11,6 +11,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use meridian_access::{Access, Rights, RuleClient};
 use meridian_mqtt::topic::TopicName;
 use meridian_shard::log;
 use tokio::sync::watch;
@@ -18,7 +19,6 @@ use tokio::sync::watch;
 use crate::bridge_state;
 use crate::router::ShardIndex;
 use crate::shards::{Shard, Shards};
-use meridian_access::{Access, Rights, RuleClient};
 
 /// Interval between two checks for changed rules or new leaders.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
 use futures::future::join_all;
+use meridian_base::runtime;
 use meridian_shard::{Reply, log};
 use tokio::sync::{mpsc, watch};
 
@@ -22,7 +23,6 @@ use super::lanes::Lanes;
 use crate::router::ShardIndex;
 use crate::session::SharedDelivery;
 use crate::shards::Shards;
-use meridian_base::runtime;
 
 /// Maximum number of returned messages in one batch.
 const BATCH_MAX: usize = 30;

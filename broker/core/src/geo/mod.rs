@@ -8,15 +8,14 @@ mod payload;
 mod regions;
 
 use bytes::Bytes;
+pub use feed::DeviceReport;
+pub use history::{ExplainedFix, FixHistory, FixOutcome, Spot};
+pub use input::{InputError, InputPattern};
 use meridian_geo_engine::{DecodeError, Fix, FixError};
 use meridian_mqtt::packet::{PublishProperties, QoS};
 use meridian_mqtt::text::Text;
 use meridian_mqtt::topic::{TopicFilter, TopicName};
 use parking_lot::RwLock;
-
-pub use feed::DeviceReport;
-pub use history::{ExplainedFix, FixHistory, FixOutcome, Spot};
-pub use input::{InputError, InputPattern};
 pub use payload::Encoding;
 pub use regions::DeviceRegions;
 

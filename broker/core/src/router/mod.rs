@@ -7,8 +7,6 @@ mod shard_map;
 mod sharding;
 
 pub use current_map::CurrentMap;
-pub use outgoing::{Owner, RoutedMessage, alert_topic, position_topic};
-pub use outgoing::{fence_id, qos, text, topic};
-pub use shard_map::fnv1a;
-pub use shard_map::{MoveStage, Reach, SHARDS_MAX, ShardIndex, ShardMap};
+pub use outgoing::{Owner, RoutedMessage, alert_topic, fence_id, position_topic, qos, text, topic};
+pub use shard_map::{MoveStage, Reach, SHARDS_MAX, ShardIndex, ShardMap, fnv1a};
 pub use sharding::Sharding;

@@ -1,17 +1,17 @@
 //! A message for subscribers, made from a publish, a position or an alert.
 
+use std::borrow::Cow;
+use std::num::NonZeroU64;
+use std::time::Duration;
+
 use bytes::Bytes;
+use meridian_base::runtime;
 use meridian_mqtt::packet::{PublishProperties, QoS};
 use meridian_mqtt::session::Delivery;
 use meridian_mqtt::text::Text;
 use meridian_mqtt::topic::TopicName;
 use meridian_proto::v1;
 use meridian_shard::{log, properties_from_message};
-use std::borrow::Cow;
-use std::num::NonZeroU64;
-use std::time::Duration;
-
-use meridian_base::runtime;
 
 /// A message that is matched with subscriptions. It is created once and shared by all recipients.
 #[derive(Debug, Clone)]

@@ -11,10 +11,8 @@ mod lookup;
 use std::collections::BTreeSet;
 use std::ops::{Range, RangeInclusive};
 
+pub use lookup::{Reach, fnv1a};
 use meridian_shard::{log, region_of};
-
-pub use lookup::Reach;
-pub use lookup::fnv1a;
 
 /// Maximum number of shards in a cluster.
 pub const SHARDS_MAX: usize = 4096;

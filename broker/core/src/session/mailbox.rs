@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use meridian_base::runtime;
 use meridian_mqtt::packet::{PacketId, QoS};
 use meridian_mqtt::reason::ReasonCode;
 use meridian_mqtt::session::Delivery;
@@ -27,7 +28,6 @@ use super::client_connection::ClientConnection;
 use super::connection_id::{ConnectionId, RefusedConnections};
 use super::shared_delivery::SharedDelivery;
 use crate::router::ShardIndex;
-use meridian_base::runtime;
 
 /// Maximum wait for a connection that has stopped reading because its client accepts no data.
 const STUCK_TIMEOUT: Duration = Duration::from_millis(100);

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
+use meridian_base::runtime;
 use meridian_raft::stand_in::NodeStandIn;
 use meridian_raft::{
     ClusterId, Group, GroupInit, GroupOptions, OpenError, OpenGroupError, StateMachine,
     StateReader, Storage, Transport,
 };
-
-use meridian_base::runtime;
+use meridian_shard::META_GROUP;
 
 /// Backend of the Raft groups of a node.
 pub enum GroupBackend {
@@ -71,7 +71,12 @@ impl GroupBackend {
             GroupBackend::Disk {
                 storage, options, ..
             } => {
-                let group = Group::open(storage, name, options, machine, transport, init).await?;
+                let options = GroupOptions {
+                    // A node must know its role after a restart, even if it reaches no leader.
+                    stores_each_commit: name == META_GROUP,
+                    ..options.clone()
+                };
+                let group = Group::open(storage, name, &options, machine, transport, init).await?;
                 Ok((group, storage.reader(name)))
             }
             GroupBackend::StandIn(node) => {

@@ -11,7 +11,7 @@ pub enum Exports {
     All,
     /// The events below this offset, and soon the next ones.
     Below(Offset),
-    /// The events below this offset: the region that stands by does not answer.
+    /// The events below this offset: the site that stands by does not answer.
     Held(Offset),
 }
 

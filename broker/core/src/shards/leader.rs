@@ -11,6 +11,8 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
+use meridian_base::clock::LeaderClock;
+use meridian_base::runtime;
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1;
 use meridian_raft::{AnyGroup, Attachment, Group, ProposeError, Transport, long_copy};
@@ -21,8 +23,6 @@ use tokio::sync::watch;
 
 use super::machine::ShardMachine;
 use super::serving_lease::ServingLease;
-use meridian_base::clock::LeaderClock;
-use meridian_base::runtime;
 
 /// Maximum time for appending an entry. After it, the outcome counts as unknown.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(2);

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use meridian_base::clock::LeaderClock;
 use meridian_raft::{Committed, StateMachine, StateReader, StateWrites, long_work};
 use meridian_shard::{
     Applied, Effect, FenceCatalog, MetaReply, MetaState, NodeRun, PreparedFences, Reads,
@@ -15,7 +16,6 @@ use tokio::sync::watch;
 use super::proposal::CommandRefusal;
 use super::unapplied::Unapplied;
 use crate::spans;
-use meridian_base::clock::LeaderClock;
 
 /// Receives the effects of each applied batch, in log order, before any waiter is answered.
 pub trait EffectSink: Send + Sync + 'static {
@@ -251,13 +251,13 @@ impl Reads for StateSource<'_> {
 
 #[cfg(test)]
 mod tests {
+    use meridian_base::clock::Clocks;
     use meridian_proto::NodeId;
     use meridian_raft::stand_in::StateStandIn;
     use meridian_shard::MemoryStore;
 
     use super::*;
     use crate::shards::Redirects;
-    use meridian_base::clock::Clocks;
 
     struct NoEffects;
 

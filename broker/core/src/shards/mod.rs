@@ -32,41 +32,35 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+pub use backend::GroupBackend;
 use bytes::Bytes;
+use device_counts::DeviceCounts;
+pub use exports::Exports;
+pub use fixes_queue::{FixesItem, FixesPublish, FixesQueue, FixesWaiter};
+pub use intake::{Gate, Intake};
+pub(crate) use leader::{Leader, Leading};
+pub use machine::{EffectSink, MetaMachine, ShardMachine, StateSource, Store, decode_entry};
+use meridian_base::runtime;
 use meridian_mqtt::topic::TopicName;
 use meridian_raft::{Attachment, Group, StateReader};
 use meridian_shard::{Admission, Offset, Reply, ShardState, log};
-use parking_lot::Mutex;
-use prost::Message as _;
-use tokio::sync::{oneshot, watch};
-
-pub use backend::GroupBackend;
-use device_counts::DeviceCounts;
-pub use exports::Exports;
-pub use fixes_queue::FixesItem;
-pub use fixes_queue::{FixesPublish, FixesQueue, FixesWaiter};
-pub use intake::Gate;
-pub use intake::Intake;
-pub(crate) use leader::{Leader, Leading};
-pub use machine::{EffectSink, MetaMachine, ShardMachine};
-pub use machine::{StateSource, Store, decode_entry};
 pub use open::{Core, ShardContext};
+use parking_lot::Mutex;
 pub(crate) use pipeline::ENTRY_FIXES_MAX;
-pub use proposal::CommandRefusal;
-pub use proposal::{Proposal, Publisher, Waiter};
+pub use proposal::{CommandRefusal, Proposal, Publisher, Waiter};
+use prost::Message as _;
 use queue::CommandQueue;
 pub(crate) use queue::Queued;
 pub use redirect::{Redirected, Redirects};
-pub use retained_quota::RetainedQuota;
-pub use retained_quota::{OverQuota, Reserved};
+pub use retained_quota::{OverQuota, Reserved, RetainedQuota};
 pub use retention::EventLimits;
 pub use serving_lease::ServingLease;
 pub use tail::EventTail;
+use tokio::sync::{oneshot, watch};
 pub(crate) use upkeep::run as run_upkeep;
 
 use crate::offset::SharedOffset;
 use crate::router::{CurrentMap, SHARDS_MAX, ShardIndex, ShardMap};
-use meridian_base::runtime;
 
 /// Maximum wait for an answer. After it, the outcome of the command counts as unknown.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
+use meridian_base::clock::{Clocks, LeaderClock};
+use meridian_base::runtime::{self, Task};
 use meridian_raft::{GroupInit, OpenGroupError, Transport};
 use meridian_shard::{Admission, FenceCatalog, NodeRun, Offset, ShardState};
 use parking_lot::Mutex;
@@ -20,8 +22,6 @@ use super::unapplied::Unapplied;
 use super::{EventTail, Exports, Proposal, Shard};
 use crate::offset::SharedOffset;
 use crate::router::ShardIndex;
-use meridian_base::clock::{Clocks, LeaderClock};
-use meridian_base::runtime::{self, Task};
 
 /// The values that the shards of a node share while they are opened.
 pub struct ShardContext {

@@ -17,22 +17,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+pub(crate) use incoming::ENTRY_FIXES_MAX;
+use incoming::IncomingCommands;
+pub(super) use incoming::{QUEUE_BYTES_MAX, QUEUE_MAX};
+use meridian_base::{runtime, telemetry};
 use meridian_raft::long_copy;
 use meridian_shard::{NodeRun, log};
 use prost::Message as _;
 use tokio::sync::{mpsc, watch};
-
-pub(crate) use incoming::ENTRY_FIXES_MAX;
-use incoming::IncomingCommands;
-pub(super) use incoming::{QUEUE_BYTES_MAX, QUEUE_MAX};
 
 use super::leader::{AppendError, Leader};
 use super::proposal::Proposal;
 use super::queue::Queued;
 use super::unapplied::Unapplied;
 use crate::spans;
-use meridian_base::runtime;
-use meridian_base::telemetry;
 
 /// Maximum number of commands that are in the log, or on their way there, but not yet applied on
 /// this node.

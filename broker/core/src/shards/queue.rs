@@ -9,9 +9,8 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Instant;
 
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
-
 use meridian_base::runtime;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 /// The sending side of the queue.
 pub(crate) struct CommandQueue<T> {

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
+use meridian_base::runtime;
 use meridian_mqtt::topic::TopicName;
 use meridian_shard::{Admission, Reply, log};
 use parking_lot::Mutex;
@@ -19,7 +20,6 @@ use tokio::sync::mpsc;
 use super::device_counts::DeviceCounts;
 use super::fixes_queue::FixesPublish;
 use super::proposal::{CommandRefusal, Waiter};
-use meridian_base::runtime;
 
 /// Maximum number of waiting publishes.
 const REDIRECTED_MAX: usize = 4096;

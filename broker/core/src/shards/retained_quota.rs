@@ -11,13 +11,13 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use meridian_base::memory::Memory;
 use meridian_mqtt::text::Text;
 use parking_lot::Mutex;
 
 use super::Shards;
 use crate::router::RoutedMessage;
 use crate::session::PerUser;
-use meridian_base::memory::Memory;
 
 /// Limits the retained messages of each user.
 #[derive(Debug)]

@@ -11,11 +11,11 @@ use std::io;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use meridian_base::runtime;
 use meridian_shard::Offset;
 use prost::Message as _;
 
 use super::Shard;
-use meridian_base::runtime;
 
 /// Interval between two checks of the quota, each of which reads some events.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

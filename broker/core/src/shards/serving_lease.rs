@@ -5,9 +5,8 @@
 
 use std::time::Instant;
 
-use parking_lot::Mutex;
-
 use meridian_base::runtime;
+use parking_lot::Mutex;
 
 /// See the module. It is not required at first.
 #[derive(Debug, Default)]
@@ -31,7 +30,7 @@ impl ServingLease {
         self.0.lock().is_required = is_required;
     }
 
-    /// Records that no region takes over before `until`.
+    /// Records that no site takes over before `until`.
     pub fn extend(&self, until: Instant) {
         let mut state = self.0.lock();
         state.until = state.until.max(Some(until));

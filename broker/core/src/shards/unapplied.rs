@@ -5,13 +5,13 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use meridian_base::runtime;
 use meridian_shard::{Admission, Applied, Reply};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::proposal::{CommandRefusal, PUBLISH_TIMEOUT, Waiter};
 use super::redirect::Redirects;
-use meridian_base::runtime;
 
 /// A log that has applied nothing for this long counts as stalled.
 const STALL_TIMEOUT: Duration = Duration::from_secs(1);

@@ -9,13 +9,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use meridian_base::runtime;
 use meridian_shard::log;
 use tokio::sync::watch;
 
 use super::retention::{EventLimits, Retention};
 use super::{Proposal, Shard, Shards, Waiter};
 use crate::router::ShardIndex;
-use meridian_base::runtime;
 
 /// Interval between two ticks in a shard where something waits for a time.
 const TICK_INTERVAL: Duration = Duration::from_millis(250);

@@ -6,6 +6,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
+use meridian_base::log_pace::LogPace;
+use meridian_base::request_headers::RequestHeader;
 use meridian_http_client::{HttpTarget, reason, retry_after};
 use meridian_proto::NodeId;
 use opentelemetry_proto::tonic::collector::trace::v1::{
@@ -20,8 +22,6 @@ use tokio::sync::mpsc;
 use ureq::http::header;
 
 use super::attribute;
-use meridian_base::log_pace::LogPace;
-use meridian_base::request_headers::RequestHeader;
 
 /// Maximum number of spans in one request.
 const BATCH_MAX: usize = 1024;

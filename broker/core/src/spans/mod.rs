@@ -14,6 +14,9 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use events::TracedEvents;
+use meridian_base::request_headers::RequestHeader;
+use meridian_base::runtime;
 use meridian_http_client::HttpTarget;
 use meridian_proto::NodeId;
 use meridian_shard::{Effect, event_id, log};
@@ -22,12 +25,9 @@ use opentelemetry_proto::tonic::trace::v1::Span;
 use opentelemetry_proto::tonic::trace::v1::span::SpanKind;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
+use trace::{PublicationTrace, TracedPublication};
 
 use crate::router::RoutedMessage;
-use events::TracedEvents;
-use meridian_base::request_headers::RequestHeader;
-use meridian_base::runtime;
-use trace::{PublicationTrace, TracedPublication};
 
 /// Receipt of a publication from its client: the span to which all others of the broker belong.
 pub const RECEIVE: &str = "receive";

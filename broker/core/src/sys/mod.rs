@@ -13,6 +13,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use load::{Load, SPANS_MIN};
+use meridian_base::clock::wall_ms;
+use meridian_base::counters::Counters;
+use meridian_base::runtime;
 use meridian_mqtt::packet::{PublishProperties, QoS};
 use meridian_mqtt::text::Text;
 use meridian_mqtt::topic::TopicFilter;
@@ -24,10 +28,6 @@ use crate::delivery::Dispatch;
 use crate::router::{Owner, RoutedMessage, topic};
 use crate::session::{Registry, SessionHandle};
 use crate::shards::Shards;
-use load::{Load, SPANS_MIN};
-use meridian_base::clock::wall_ms;
-use meridian_base::counters::Counters;
-use meridian_base::runtime;
 
 const INTERVAL: Duration = Duration::from_secs(10);
 

@@ -13,19 +13,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use meridian_base::runtime;
 use meridian_geo_engine::{Residence, device_name};
 use meridian_mqtt::topic::TopicName;
 use meridian_proto::cluster::v1::{self, reply, request};
 use meridian_proto::v1 as events;
 use meridian_shard::{Reply, log};
 use parking_lot::Mutex;
-use tokio::sync::oneshot;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 
 use super::Tracking;
 use crate::router::ShardIndex;
 use crate::shards::{CommandRefusal, Proposal, Shard, Waiter};
-use meridian_base::runtime;
 
 /// Maximum time for which a publish waits for the state of its device.
 const DEVICE_MOVE_TIMEOUT: Duration = Duration::from_secs(4);

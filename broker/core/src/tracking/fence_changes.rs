@@ -10,7 +10,8 @@ use std::sync::{Arc, Weak};
 
 use meridian_geo_engine::Fence;
 use meridian_raft::{Attachment, long_copy, long_work};
-use meridian_shard::log::{self, command::Body};
+use meridian_shard::log::command::Body;
+use meridian_shard::log::{self};
 use meridian_shard::{FenceStore, MetaState, ShardState};
 use parking_lot::Mutex;
 use prost::Message as _;

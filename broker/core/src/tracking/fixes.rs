@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use meridian_base::runtime;
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1::{self, reply, request};
 use meridian_raft::{RequestError, Transport};
@@ -26,7 +27,6 @@ use crate::shards::{
     CommandRefusal, FixesItem, FixesPublish, FixesQueue, Proposal, Publisher, Queued, Redirected,
     Shard, Waiter,
 };
-use meridian_base::runtime;
 
 /// Maximum number of publishes in one batch.
 const BATCH_MAX: usize = 512;

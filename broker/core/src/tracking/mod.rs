@@ -25,12 +25,11 @@ mod settings;
 
 use std::sync::Arc;
 
-use meridian_proto::NodeId;
-use meridian_raft::Transport;
-
 pub use crossing::{Crossed, Freshness, run as run_crossings};
 pub use fence_changes::FenceAttachments;
 pub use fixes::run as run_fixes;
+use meridian_proto::NodeId;
+use meridian_raft::Transport;
 pub use parts::{LargeMessages, may_need_parts};
 pub use redirect::run as run_redirects;
 pub use settings::run as run_settings;

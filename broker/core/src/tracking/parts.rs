@@ -13,6 +13,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use meridian_base::runtime;
 use meridian_geo_engine::Fix;
 use meridian_proto::cluster::v1::FixesPart;
 use meridian_shard::{fix_to_log, log, status_to_log};
@@ -24,7 +25,6 @@ use crate::router::{RoutedMessage, ShardIndex};
 use crate::shards::{
     CommandRefusal, ENTRY_FIXES_MAX, FixesItem, FixesPublish, FixesWaiter, Redirected,
 };
-use meridian_base::runtime;
 
 /// Number of fixes in one part.
 const FIXES_MAX: usize = ENTRY_FIXES_MAX;

@@ -6,13 +6,13 @@
 
 use std::sync::Arc;
 
+use meridian_base::runtime;
 use tokio::sync::oneshot;
 
 use super::fixes::{outcome, waiter};
 use super::{Tracking, may_need_parts};
 use crate::router::ShardIndex;
 use crate::shards::{CommandRefusal, FixesItem, FixesPublish, FixesWaiter, Proposal, Redirected};
-use meridian_base::runtime;
 
 impl Tracking {
     /// Publishes fixes to the shard `index`. `device` is the key of their device. Returns when they

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use meridian_base::runtime;
 use meridian_shard::log;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
@@ -14,7 +15,6 @@ use super::Tracking;
 use crate::router::{RoutedMessage, ShardIndex};
 use crate::session::Mail;
 use crate::shards::{FixesItem, FixesPublish, FixesWaiter, Proposal, Redirected, Waiter};
-use meridian_base::runtime;
 
 /// Maximum wait for the shard of the region to open. After it, the publisher is told that nothing
 /// was done.

@@ -8,13 +8,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use meridian_base::runtime;
 use meridian_shard::{MetaState, log};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::{Tracking, fence_changes};
 use crate::router::ShardIndex;
-use meridian_base::runtime;
 
 /// Interval between two checks of a shard, in addition to the checks after changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

@@ -6,12 +6,6 @@
 
 use std::sync::Arc;
 
-use meridian_mqtt::packet::{MessageProperties, PublishProperties, QoS};
-use meridian_mqtt::session::Delivery;
-use meridian_mqtt::text::Text;
-use meridian_mqtt::topic::TopicFilter;
-
-use super::scope::{SessionScope, count_withheld};
 use meridian_access::Rights;
 use meridian_base::runtime;
 use meridian_core::areas::{
@@ -20,6 +14,12 @@ use meridian_core::areas::{
 };
 use meridian_core::broker::Broker;
 use meridian_core::session::Mail;
+use meridian_mqtt::packet::{MessageProperties, PublishProperties, QoS};
+use meridian_mqtt::session::Delivery;
+use meridian_mqtt::text::Text;
+use meridian_mqtt::topic::TopicFilter;
+
+use super::scope::{SessionScope, count_withheld};
 
 /// Maximum number of areas that a client follows at a time. Each costs memory for the devices in
 /// it, and time for each position.

@@ -3,6 +3,11 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use meridian_base::runtime;
+use meridian_core::broker::Broker;
+use meridian_core::router::ShardIndex;
+use meridian_core::session::Mail;
+use meridian_core::shards::CommandRefusal;
 use meridian_mqtt::session::WillAction;
 use meridian_shard::log;
 
@@ -12,11 +17,6 @@ use super::packets::PacketStream;
 use super::read_limits::ConnectionRates;
 use super::stream::ClientStream;
 use super::{groups, unsent_retained};
-use meridian_base::runtime;
-use meridian_core::broker::Broker;
-use meridian_core::router::ShardIndex;
-use meridian_core::session::Mail;
-use meridian_core::shards::CommandRefusal;
 
 /// Interval at which the end of a session is reported again to a shard that takes no commands.
 const CLOSE_RETRY_DELAY: Duration = Duration::from_secs(1);

@@ -4,6 +4,11 @@
 
 use std::time::Duration;
 
+use meridian_auth::{Attempt, Credentials, LoginError};
+use meridian_base::runtime;
+use meridian_core::bridge_state;
+use meridian_core::broker::Broker;
+use meridian_core::session::PREDECESSOR_TIMEOUT;
 use meridian_mqtt::packet::{Connect, Will};
 use meridian_mqtt::reason::ReasonCode;
 use meridian_mqtt::session::Accepted;
@@ -19,11 +24,6 @@ use super::refusals::{ConnectRefusal, Refusal};
 use super::rights::ClientContext;
 use super::scope::SessionScope;
 use super::stream::ClientStream;
-use meridian_auth::{Attempt, Credentials, LoginError};
-use meridian_base::runtime;
-use meridian_core::bridge_state;
-use meridian_core::broker::Broker;
-use meridian_core::session::PREDECESSOR_TIMEOUT;
 
 /// A CONNECT that waited no longer than this for earlier ones of the same client is carried out
 /// without a check whether the client is still connected.

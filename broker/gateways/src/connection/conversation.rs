@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use meridian_core::broker::Broker;
 use meridian_mqtt::reason::ReasonCode;
 use meridian_mqtt::session::{Session, WillAction};
 use rustls::pki_types::CertificateDer;
@@ -20,7 +21,6 @@ use super::submission::ShardSubmission;
 use super::subscribe::ClientSubscriptions;
 use super::traced::ClientTracer;
 use super::unsubscribe;
-use meridian_core::broker::Broker;
 
 /// All of a connection that does not depend on its stream.
 pub(super) struct Conversation {

@@ -5,12 +5,13 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::devices::ConnectionDevices;
-use super::published::NEW_LEADER_TIMEOUT;
 use meridian_base::runtime;
 use meridian_core::broker::Broker;
 use meridian_core::router::ShardIndex;
 use meridian_core::shards::{CommandRefusal, FixesPublish};
+
+use super::devices::ConnectionDevices;
+use super::published::NEW_LEADER_TIMEOUT;
 
 /// Interval between two checks whether fixes of the device are still being redirected.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);

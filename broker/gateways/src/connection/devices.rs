@@ -7,13 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use meridian_geo_engine::Residence;
-use meridian_shard::log;
-
 use meridian_base::runtime;
 use meridian_core::broker::Broker;
 use meridian_core::router::ShardIndex;
 use meridian_core::session::ConnectionId;
+use meridian_geo_engine::Residence;
+use meridian_shard::log;
 
 /// Number of devices that are remembered. A gateway may publish fixes of more: the others go
 /// offline only through their silence.

@@ -9,6 +9,7 @@ use std::cell::RefCell;
 
 use ahash::HashMap;
 use bytes::Bytes;
+use meridian_core::geo::Encoding;
 use meridian_events::json::{ALERT_SCHEMA, POSITION_SCHEMA};
 use meridian_mqtt::packet::{Connect, Publish, PublishProperties};
 use meridian_mqtt::text::Text;
@@ -16,8 +17,6 @@ use meridian_proto::v1::{Alert, EnrichedPosition, FenceRef, Position};
 use prost::Message as _;
 use serde::Deserialize;
 use serde_json::value::RawValue;
-
-use meridian_core::geo::Encoding;
 
 /// The user property of a CONNECT that names the content type, as the header of HTTP does.
 const ACCEPT: &str = "accept";
@@ -229,11 +228,11 @@ impl From<AlertFields> for Alert {
 
 #[cfg(test)]
 mod tests {
+    use meridian_core::router::RoutedMessage;
     use meridian_mqtt::packet::QoS;
     use meridian_mqtt::topic::TopicName;
 
     use super::*;
-    use meridian_core::router::RoutedMessage;
 
     fn publish(payload: Bytes) -> Publish {
         Publish {

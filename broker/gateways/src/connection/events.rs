@@ -5,13 +5,14 @@ use std::io;
 use std::task::{Context, Poll};
 use std::time::Instant;
 
+use meridian_base::counters::Counters;
+use meridian_core::session::{Mail, TakenMail};
+
 use super::alarm::DeadlineTimer;
 use super::link::AcceptedClient;
 use super::packets::PacketStream;
 use super::read_limits::ReadLimits;
 use super::stream::ClientStream;
-use meridian_base::counters::Counters;
-use meridian_core::session::{Mail, TakenMail};
 
 /// Why the loop woke up.
 pub(super) enum ConnectionEvent {

@@ -6,6 +6,10 @@
 
 use std::sync::Arc;
 
+use meridian_base::runtime;
+use meridian_core::router::RoutedMessage;
+use meridian_core::session::{ConnectionId, Mail, SessionHandle};
+use meridian_core::shards::{CommandRefusal, FixesItem, FixesWaiter};
 use meridian_mqtt::packet::{PacketId, Publish};
 use meridian_mqtt::reason::ReasonCode;
 use tokio::sync::oneshot;
@@ -13,10 +17,6 @@ use tokio::sync::oneshot;
 use super::devices::carrier;
 use super::publish::Publishing;
 use super::submission::{ShardSubmission, submit};
-use meridian_base::runtime;
-use meridian_core::router::RoutedMessage;
-use meridian_core::session::{ConnectionId, Mail, SessionHandle};
-use meridian_core::shards::{CommandRefusal, FixesItem, FixesWaiter};
 
 /// The outcome of one device's positions.
 type FeedOutcome = oneshot::Receiver<Result<(), CommandRefusal>>;

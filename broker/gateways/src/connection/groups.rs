@@ -11,15 +11,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
+use meridian_core::delivery::Dispatch;
+use meridian_core::session::SharedDelivery;
+use meridian_core::shards::{Proposal, Waiter};
 use meridian_mqtt::packet::QoS;
 use meridian_mqtt::session::{Delivery, Dropped, LOOSE_HANDLES, Session};
 use meridian_mqtt::topic::TopicFilter;
 use meridian_shard::log;
 
 use super::scope::{SessionScope, count_dropped, count_withheld};
-use meridian_core::delivery::Dispatch;
-use meridian_core::session::SharedDelivery;
-use meridian_core::shards::{Proposal, Waiter};
 
 /// Messages that shared subscriptions have chosen a client for. Most connections have none.
 #[derive(Default)]

@@ -2,12 +2,11 @@
 
 use std::sync::Arc;
 
+use meridian_core::router::ShardIndex;
+use meridian_core::session::{ConnectionId, SessionHandle};
 use meridian_mqtt::text::Text;
 use meridian_mqtt::topic::TopicFilter;
 use meridian_shard::{ConnectionEpoch, SessionEpoch, log};
-
-use meridian_core::router::ShardIndex;
-use meridian_core::session::{ConnectionId, SessionHandle};
 
 /// The mailbox, the names and the home shard of a connection whose CONNECT was accepted.
 pub(super) struct AcceptedClient {

@@ -2,6 +2,8 @@
 
 use std::collections::VecDeque;
 
+use meridian_base::runtime;
+use meridian_core::session::Mail;
 use meridian_mqtt::reason::ReasonCode;
 use tokio::sync::oneshot;
 
@@ -9,8 +11,6 @@ use super::conversation::SessionParts;
 use super::packets::PacketStream;
 use super::scope::SessionScope;
 use super::stream::ClientStream;
-use meridian_base::runtime;
-use meridian_core::session::Mail;
 
 /// Hands each piece of mail to its part. Returns newer connections that wait for this one.
 pub(super) fn take_mail(

@@ -48,35 +48,33 @@ mod traced;
 mod unsent_retained;
 mod unsubscribe;
 
-pub(crate) use encoding::in_protobuf;
-pub(crate) use refusals::{NothingSent, explained, handshake_failed, log as log_refused};
-pub use stream::ClientStream;
-
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
+use conversation::Conversation;
+pub(crate) use encoding::in_protobuf;
+use events::{ConnectionEvent, Wakeups};
 use futures::future::BoxFuture;
+use meridian_auth::peer::ClientOrigin;
+use meridian_base::limit_log::Limit;
+use meridian_base::runtime;
+use meridian_core::broker::Broker;
 use meridian_mqtt::codec::CodecError;
 use meridian_mqtt::packet::{Packet, Publish, QoS};
 use meridian_mqtt::reason::ReasonCode;
 use meridian_mqtt::session::{Output, Session};
 use meridian_mqtt::topic::TopicName;
-
-use conversation::Conversation;
-use events::{ConnectionEvent, Wakeups};
-use meridian_auth::peer::ClientOrigin;
-use meridian_base::limit_log::Limit;
-use meridian_base::runtime;
-use meridian_core::broker::Broker;
 use pace::PacketCounts;
 use packets::PacketStream;
 use publish::Publishing;
 use read_limits::ReadLimits;
+pub(crate) use refusals::{NothingSent, explained, handshake_failed, log as log_refused};
 use rights::ClientContext;
 use scope::count_dropped;
+pub use stream::ClientStream;
 use submission::submit;
 use traced::{CLOSED_BY_CLIENT, CLOSED_BY_SESSION};
 

@@ -5,6 +5,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use meridian_base::runtime;
+use meridian_core::broker::Broker;
+use meridian_core::router::{Owner, RoutedMessage, ShardIndex};
+use meridian_core::session::{ClientConnection, PREDECESSOR_TIMEOUT, SessionHandle, SessionHome};
+use meridian_core::shards::CommandRefusal;
 use meridian_mqtt::packet::Connect;
 use meridian_mqtt::reason::ReasonCode;
 use meridian_mqtt::text::Text;
@@ -13,11 +18,6 @@ use meridian_shard::{ConnectionEpoch, MayTakeOver, OpenedSession, Reply, log};
 
 use super::link::{AcceptedClient, Logged};
 use super::rights::ClientContext;
-use meridian_base::runtime;
-use meridian_core::broker::Broker;
-use meridian_core::router::{Owner, RoutedMessage, ShardIndex};
-use meridian_core::session::{ClientConnection, PREDECESSOR_TIMEOUT, SessionHandle, SessionHome};
-use meridian_core::shards::CommandRefusal;
 
 /// How often a CONNECT asks another node to read the rest of the connection that it takes over.
 /// After that it takes the session over unconditionally, because several clients compete for it.

@@ -7,6 +7,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::BytesMut;
+use meridian_base::counters::{Counters, SentPackets};
 use meridian_mqtt::codec::{self, CodecError, Decoder, EncodeError, RefusedConnect};
 use meridian_mqtt::packet::{Connect, Packet, Version};
 use meridian_mqtt::session::Session;
@@ -14,7 +15,6 @@ use tokio::io::ReadBuf;
 
 use super::encoding;
 use super::stream::{self, ClientStream};
-use meridian_base::counters::{Counters, SentPackets};
 
 /// Bytes of one read.
 const READ_BYTES: usize = 64 << 10;

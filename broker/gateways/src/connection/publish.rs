@@ -2,6 +2,15 @@
 
 use std::sync::Arc;
 
+use meridian_base::limit_log::Limit;
+use meridian_core::broker::count_refused;
+use meridian_core::decision::{
+    Decision, PublicationFacts, PublicationRefusal, PublicationTarget, decide,
+};
+use meridian_core::router::{Owner, RoutedMessage, ShardIndex, ShardMap};
+use meridian_core::shards::{CommandRefusal, FixesItem, FixesWaiter, Proposal, Reserved, Waiter};
+use meridian_core::tracking::may_need_parts;
+use meridian_core::{bridge_state, spans};
 use meridian_mqtt::packet::{PacketId, Publish, QoS};
 use meridian_mqtt::reason::ReasonCode;
 use meridian_mqtt::session::{Matched, Session};
@@ -17,16 +26,6 @@ use super::releases::UnreleasedPublications;
 use super::scope::SessionScope;
 use super::submission::{ShardSubmission, submit};
 use super::traced::describe_publication;
-use meridian_base::limit_log::Limit;
-use meridian_core::bridge_state;
-use meridian_core::broker::count_refused;
-use meridian_core::decision::{
-    Decision, PublicationFacts, PublicationRefusal, PublicationTarget, decide,
-};
-use meridian_core::router::{Owner, RoutedMessage, ShardIndex, ShardMap};
-use meridian_core::shards::{CommandRefusal, FixesItem, FixesWaiter, Proposal, Reserved, Waiter};
-use meridian_core::spans;
-use meridian_core::tracking::may_need_parts;
 
 /// All that a connection remembers of the publications of its client.
 #[derive(Default)]

@@ -3,6 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use meridian_base::runtime;
+use meridian_core::broker::Broker;
+use meridian_core::router::{RoutedMessage, qos};
+use meridian_core::session::{SessionHandle, SharedDelivery};
+use meridian_core::shards::{Proposal, Waiter};
+use meridian_core::spans;
 use meridian_mqtt::packet::{PacketId, QoS};
 use meridian_mqtt::session::{Dropped, LOOSE_HANDLES, Resume, Session};
 use meridian_mqtt::topic::TopicFilter;
@@ -14,12 +20,6 @@ use super::groups::SharedMessages;
 use super::link::AcceptedClient;
 use super::scope::{SessionScope, count_dropped, count_withheld};
 use super::submission::ShardSubmission;
-use meridian_base::runtime;
-use meridian_core::broker::Broker;
-use meridian_core::router::{RoutedMessage, qos};
-use meridian_core::session::{SessionHandle, SharedDelivery};
-use meridian_core::shards::{Proposal, Waiter};
-use meridian_core::spans;
 
 /// Entries that the session holds at a time; the rest stays in the queue.
 const TAKEN_MAX: usize = 128;

@@ -3,6 +3,12 @@
 
 use std::time::{Duration, Instant};
 
+use meridian_base::device_rates::Uncounted;
+use meridian_base::memory::Memory;
+use meridian_base::runtime;
+use meridian_base::throttle::Throttle;
+use meridian_core::broker::Broker;
+use meridian_core::session::Mail;
 use meridian_mqtt::reason::ReasonCode;
 use meridian_mqtt::session::Session;
 use tokio::sync::oneshot;
@@ -12,12 +18,6 @@ use super::pace::{PacketCounts, ReadPace};
 use super::packets::PacketStream;
 use super::stream::{self, ClientStream};
 use super::stuck::Stuck;
-use meridian_base::device_rates::Uncounted;
-use meridian_base::memory::Memory;
-use meridian_base::runtime;
-use meridian_base::throttle::Throttle;
-use meridian_core::broker::Broker;
-use meridian_core::session::Mail;
 
 /// How often a connection checks whether it may stay while its client takes no data. A request to
 /// end it waits in the mailbox meanwhile.

@@ -6,17 +6,16 @@ use std::borrow::Cow;
 use std::io;
 use std::net::SocketAddr;
 
-use meridian_mqtt::codec::RefusedConnect;
-use meridian_mqtt::packet::Connect;
-use meridian_mqtt::reason::ReasonCode;
-use meridian_mqtt::text::Text;
-use rustls::AlertDescription;
-
 use meridian_auth::LoginError;
 use meridian_auth::peer::ClientOrigin;
 use meridian_base::client_trace::{TracedClient, short_name};
 use meridian_base::limit_log::Limit;
 use meridian_core::broker::Broker;
+use meridian_mqtt::codec::RefusedConnect;
+use meridian_mqtt::packet::Connect;
+use meridian_mqtt::reason::ReasonCode;
+use meridian_mqtt::text::Text;
+use rustls::AlertDescription;
 
 /// The client has closed its connection before it sent a byte. Load balancers do that to check
 /// whether a port is open.

@@ -10,6 +10,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use meridian_base::runtime;
+use meridian_core::broker::Broker;
+use meridian_core::router::ShardIndex;
+use meridian_core::session::{ConnectionId, Mail, SessionHandle};
+use meridian_core::shards::{Proposal, Shard, Waiter};
 use meridian_mqtt::packet::PacketId;
 use meridian_mqtt::reason::ReasonCode;
 use meridian_shard::log;
@@ -17,11 +22,6 @@ use parking_lot::Mutex;
 
 use super::scope::SessionScope;
 use super::submission::{ShardSubmission, submit};
-use meridian_base::runtime;
-use meridian_core::broker::Broker;
-use meridian_core::router::ShardIndex;
-use meridian_core::session::{ConnectionId, Mail, SessionHandle};
-use meridian_core::shards::{Proposal, Shard, Waiter};
 
 /// How long a shard may be without a leader before the client is told to try elsewhere.
 const NEW_LEADER_TIMEOUT: Duration = Duration::from_secs(10);

@@ -9,6 +9,10 @@ use std::collections::VecDeque;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
+use meridian_base::runtime;
+use meridian_core::broker::Broker;
+use meridian_core::router::{RoutedMessage, ShardIndex, ShardMap};
+use meridian_core::shards::CommandRefusal;
 use meridian_mqtt::packet::QoS;
 use meridian_mqtt::session::Delivery;
 use meridian_mqtt::topic::TopicFilter;
@@ -18,10 +22,6 @@ use prost::Message as _;
 
 use super::queue::QueueProgress;
 use super::scope::SessionScope;
-use meridian_base::runtime;
-use meridian_core::broker::Broker;
-use meridian_core::router::{RoutedMessage, ShardIndex, ShardMap};
-use meridian_core::shards::CommandRefusal;
 
 /// Messages of one page.
 const PAGE_MESSAGES_MAX: usize = 128;

@@ -3,13 +3,12 @@
 
 use std::sync::Arc;
 
-use rustls::pki_types::CertificateDer;
-
 use meridian_access::Rights;
 use meridian_auth::ClientIdentity;
 use meridian_auth::peer::ClientOrigin;
 use meridian_core::broker::Broker;
 use meridian_core::router::Owner;
+use rustls::pki_types::CertificateDer;
 
 /// Origin, identity and rights of one client.
 pub(super) struct ClientContext {

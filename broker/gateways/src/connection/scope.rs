@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use meridian_base::counters::Counters;
+use meridian_core::broker::Broker;
 use meridian_mqtt::packet::PacketId;
 use meridian_mqtt::reason::ReasonCode;
 use meridian_mqtt::session::{Delivery, Dropped, Session};
@@ -10,8 +12,6 @@ use meridian_mqtt::session::{Delivery, Dropped, Session};
 use super::link::AcceptedClient;
 use super::rights::ClientContext;
 use super::traced::ClientTracer;
-use meridian_base::counters::Counters;
-use meridian_core::broker::Broker;
 
 /// All that a part may use beside its own state. It may change only the session.
 pub(super) struct SessionScope<'a> {

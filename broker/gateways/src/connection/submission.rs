@@ -1,10 +1,11 @@
 //! Commands and fixes of a connection on their way to a shard.
 
-use super::crossing::{Crossing, PublishedDevice};
 use meridian_core::broker::Broker;
 use meridian_core::router::ShardIndex;
 use meridian_core::shards::{FixesItem, FixesPublish, FixesWaiter, Proposal};
 use meridian_core::tracking::may_need_parts;
+
+use super::crossing::{Crossing, PublishedDevice};
 
 /// Something to be written to a shard's log.
 pub(super) enum ShardSubmission {

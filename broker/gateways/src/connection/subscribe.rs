@@ -3,6 +3,13 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use meridian_base::clock::wall_ms;
+use meridian_base::limit_log::Limit;
+use meridian_core::areas::{AreaError, AreaFilter};
+use meridian_core::broker::Broker;
+use meridian_core::router::{Reach, RoutedMessage, ShardIndex, ShardMap, text};
+use meridian_core::session::{Route, RouteOptions};
+use meridian_core::sys::SysTopics;
 use meridian_mqtt::packet::{QoS, RetainHandling, Subscribe, Subscription};
 use meridian_mqtt::reason::ReasonCode;
 use meridian_mqtt::session::Delivery;
@@ -15,13 +22,6 @@ use super::published::PendingShards;
 use super::queue::QueueProgress;
 use super::retained::{RetainedScans, Scan, send_retained};
 use super::scope::SessionScope;
-use meridian_base::clock::wall_ms;
-use meridian_base::limit_log::Limit;
-use meridian_core::areas::{AreaError, AreaFilter};
-use meridian_core::broker::Broker;
-use meridian_core::router::{Reach, RoutedMessage, ShardIndex, ShardMap, text};
-use meridian_core::session::{Route, RouteOptions};
-use meridian_core::sys::SysTopics;
 
 /// Number of subscriptions that a session has before further ones get records of their own in the
 /// home shard.

@@ -2,6 +2,13 @@
 
 use std::fmt::Write as _;
 
+use meridian_access::RequestedTopic;
+use meridian_base::client_trace::TracedClient;
+use meridian_base::limit_log::Limit;
+use meridian_base::runtime;
+use meridian_core::broker::Broker;
+use meridian_core::decision::PublicationRefusal;
+use meridian_core::router::RoutedMessage;
 use meridian_mqtt::packet::{Connect, Subscription, Version};
 use meridian_mqtt::reason::ReasonCode;
 use meridian_mqtt::session::{EndedBy, Session};
@@ -10,13 +17,6 @@ use meridian_mqtt::text::Text;
 use super::link::AcceptedClient;
 use super::refusals::{self, NothingSent};
 use super::rights::ClientContext;
-use meridian_access::RequestedTopic;
-use meridian_base::client_trace::TracedClient;
-use meridian_base::limit_log::Limit;
-use meridian_base::runtime;
-use meridian_core::broker::Broker;
-use meridian_core::decision::PublicationRefusal;
-use meridian_core::router::RoutedMessage;
 
 /// The session has ended the connection.
 pub(super) const CLOSED_BY_SESSION: &str = "closed by the session";

@@ -4,12 +4,12 @@
 //! they had still to find go into the session's queue, and the next connection sends them, on any
 //! node.
 
+use meridian_core::broker::Broker;
+use meridian_core::shards::{Proposal, Waiter};
 use meridian_shard::{SessionEpoch, log, message_bytes};
 
 use super::link::AcceptedClient;
 use super::retained::RetainedScans;
-use meridian_core::broker::Broker;
-use meridian_core::shards::{Proposal, Waiter};
 
 /// Room for retained messages in the queue of one session.
 #[derive(Default)]

@@ -11,7 +11,6 @@ use axum::response::{IntoResponse as _, Response};
 use bytes::BytesMut;
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
 use meridian_raft::long_copy;
-
 pub use problem::{HttpProblem, ProblemDocument};
 
 /// Largest head of a request, bytes; a larger one is answered 431.

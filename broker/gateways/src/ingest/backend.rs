@@ -7,6 +7,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use meridian_access::Rights;
+use meridian_auth::peer::ListenerKind;
+use meridian_auth::{Attempt, ClientIdentity, Credentials, LoginError};
+use meridian_base::client_trace::TracedClient;
+use meridian_base::limit_log::Limit;
+use meridian_base::{memory, runtime};
+use meridian_core::broker::Broker;
+use meridian_core::geo::{FixOutcome, rejected};
+use meridian_core::router::{Owner, RoutedMessage};
+use meridian_core::shards::CommandRefusal;
 use meridian_geo_engine::{DecodeError, Fix, FixError};
 use meridian_mqtt::packet::{MessageProperties, PublishProperties, QoS, Version};
 use meridian_mqtt::text::Text;
@@ -16,17 +26,6 @@ use ring::rand::SystemRandom;
 
 use super::sender::DevicePublisher;
 use crate::connection::{explained, log_refused};
-use meridian_access::Rights;
-use meridian_auth::peer::ListenerKind;
-use meridian_auth::{Attempt, ClientIdentity, Credentials, LoginError};
-use meridian_base::client_trace::TracedClient;
-use meridian_base::limit_log::Limit;
-use meridian_base::memory;
-use meridian_base::runtime;
-use meridian_core::broker::Broker;
-use meridian_core::geo::{FixOutcome, rejected};
-use meridian_core::router::{Owner, RoutedMessage};
-use meridian_core::shards::CommandRefusal;
 
 /// Makes the tags of credentials.
 pub(super) struct LoginKeys(pub(super) hmac::Key);

@@ -12,6 +12,7 @@ use hyper::service::{Service as _, service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use hyper_util::service::TowerToHyperService;
+use meridian_auth::peer::ClientOrigin;
 use socket2::SockRef;
 use tokio::sync::watch;
 
@@ -21,7 +22,6 @@ use super::login::IngestPeer;
 use super::routes::protocol;
 use crate::connection::ClientStream;
 use crate::http::{HEAD_BYTES_MAX, SHUTDOWN_TIMEOUT, UNREAD_TIMEOUT};
-use meridian_auth::peer::ClientOrigin;
 
 /// Simultaneous requests on one HTTP/2 connection.
 const STREAMS_MAX: u32 = 100;

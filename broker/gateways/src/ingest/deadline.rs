@@ -10,10 +10,9 @@ use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
 use axum::http::Version;
+use meridian_base::runtime::{self, Timer};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-
-use meridian_base::runtime::{self, Timer};
 
 /// Time limits between requests.
 #[derive(Debug, Clone, Copy)]

@@ -13,6 +13,10 @@ use axum::http::{HeaderMap, header};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use meridian_auth::peer::{ClientOrigin, ListenerKind};
+use meridian_auth::tls::CertificateCheck;
+use meridian_auth::{ClientIdentity, Credentials, LoginError};
+use meridian_base::runtime;
 use meridian_mqtt::reason::ReasonCode;
 use meridian_mqtt::text::Text;
 use parking_lot::Mutex;
@@ -23,10 +27,6 @@ use super::RETRY_AFTER;
 use super::backend::{IngestBackend, LoginKeys};
 use super::sender::DevicePublisher;
 use crate::http::HttpProblem;
-use meridian_auth::peer::{ClientOrigin, ListenerKind};
-use meridian_auth::tls::CertificateCheck;
-use meridian_auth::{ClientIdentity, Credentials, LoginError};
-use meridian_base::runtime;
 
 /// Logins that one connection remembers. A proxy may send the requests of many clients over it.
 const LOGINS_MAX: usize = 256;

@@ -27,14 +27,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use hyper_util::rt::TokioExecutor;
-use hyper_util::server::conn::auto;
-
 use backend::IngestBackend;
 pub use coap::{Coap, Dtls, DtlsFiles};
 pub(crate) use coap::{Greeting, Wire, serve as serve_coap};
 pub(crate) use connection::serve;
 use deadline::Deadlines;
+use hyper_util::rt::TokioExecutor;
+use hyper_util::server::conn::auto;
 use meridian_core::broker::Broker;
 use meridian_core::geo::DeviceRegions;
 use publisher::IngestPublisher;

@@ -3,6 +3,8 @@
 use axum::Json;
 use axum::http::HeaderMap;
 use bytes::Bytes;
+use meridian_core::geo::Encoding;
+use meridian_core::router::RoutedMessage;
 use meridian_geo_engine::{FixError, FixFault};
 use meridian_mqtt::text::Text;
 use meridian_mqtt::topic::TopicName;
@@ -11,8 +13,6 @@ use serde_json::{Value, json};
 use super::login::Login;
 use super::publisher::{IngestPublisher, content_type};
 use crate::http::HttpProblem;
-use meridian_core::geo::Encoding;
-use meridian_core::router::RoutedMessage;
 
 /// Unreadable fixes of one message that the answer lists.
 const LISTED_MAX: usize = 10;

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use axum::http::HeaderMap;
-use axum::http::header;
+use axum::http::{HeaderMap, header};
 use bytes::Bytes;
+use meridian_core::geo::DeviceRegions;
+use meridian_core::router::RoutedMessage;
 use meridian_mqtt::text::Text;
 use meridian_mqtt::topic::TopicName;
 use serde_json::Value;
@@ -15,8 +16,6 @@ use super::fix::IngestReport;
 use super::login::Login;
 use super::sender::DevicePublisher;
 use crate::http::HttpProblem;
-use meridian_core::geo::DeviceRegions;
-use meridian_core::router::RoutedMessage;
 
 /// The state that all requests share.
 pub(super) struct IngestPublisher {

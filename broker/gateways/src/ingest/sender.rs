@@ -3,12 +3,12 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use meridian_access::Rights;
+use meridian_auth::peer::ListenerKind;
 use meridian_mqtt::text::Text;
 use meridian_mqtt::topic::TopicName;
 
 use crate::http::HttpProblem;
-use meridian_access::Rights;
-use meridian_auth::peer::ListenerKind;
 
 /// The client as the publisher of messages about one device.
 pub(super) struct DevicePublisher {

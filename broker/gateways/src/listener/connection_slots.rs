@@ -8,11 +8,10 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
-use parking_lot::Mutex;
-
 use meridian_auth::peer::AddressGroup;
 use meridian_base::bucket::Bucket;
 use meridian_base::limit_log::Limit;
+use parking_lot::Mutex;
 
 /// Addresses whose rate is remembered beside those that are connected.
 const REMEMBERED_MAX: usize = 4096;
@@ -211,8 +210,9 @@ impl Drop for ConnectionSlot {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::time::Duration;
+
+    use super::*;
 
     fn limits() -> ConnectionLimits {
         ConnectionLimits {

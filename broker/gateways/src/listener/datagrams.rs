@@ -11,15 +11,15 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
 use futures::FutureExt as _;
+use meridian_auth::peer::ListenerKind;
+use meridian_base::limit_log::Limit;
+use meridian_base::runtime;
 use tokio::net::UdpSocket;
 use tokio::sync::{mpsc, watch};
 
 use super::connection_slots::ConnectionSlot;
 use super::{Listener, SharedLimits, refused, unnamed};
 use crate::ingest::{Coap, Dtls, Greeting, Wire, serve_coap};
-use meridian_auth::peer::ListenerKind;
-use meridian_base::limit_log::Limit;
-use meridian_base::runtime;
 
 /// Clients without DTLS that are served at the same time.
 const PLAIN_CLIENTS_MAX: usize = 65_536;

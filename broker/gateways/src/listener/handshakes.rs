@@ -9,10 +9,9 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use meridian_auth::peer::AddressGroup;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
-
-use meridian_auth::peer::AddressGroup;
 
 /// Limit for the handshakes under way.
 const TURNS_MAX: usize = 512;

@@ -20,26 +20,24 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use connection_slots::ConnectionSlot;
+pub use connection_slots::{AddressLimits, ConnectionLimits, ConnectionSlots, LimitReached};
+use handshakes::Handshakes;
+use meridian_auth::peer::{AddressGroup, ClientOrigin, ListenerKind};
+use meridian_auth::tls::{CertificateCheck, ListenerTls};
+use meridian_base::client_trace::TracedClient;
+use meridian_core::broker::Broker;
 use meridian_mqtt::text::Text;
+pub use origins::{AllowedOrigins, is_loopback_name};
+use rejected::RejectedClients;
+use shortage::{SpareDescriptor, WithoutDescriptor};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_rustls::server::TlsStream;
 
-use connection_slots::ConnectionSlot;
-pub use connection_slots::{AddressLimits, ConnectionLimits, ConnectionSlots, LimitReached};
-use handshakes::Handshakes;
-pub use origins::AllowedOrigins;
-pub use origins::is_loopback_name;
-use rejected::RejectedClients;
-use shortage::{SpareDescriptor, WithoutDescriptor};
-
 use crate::connection::{self, NothingSent};
 use crate::ingest::{self, Ingest};
-use meridian_auth::peer::{AddressGroup, ClientOrigin, ListenerKind};
-use meridian_auth::tls::{CertificateCheck, ListenerTls};
-use meridian_base::client_trace::TracedClient;
-use meridian_core::broker::Broker;
 
 /// Time limit from the accepted socket to the beginning of MQTT. See [`handshake_deadline`].
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -10,6 +10,9 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
+use meridian_auth::peer::{AddressGroup, ClientOrigin, ListenerKind};
+use meridian_auth::tls::{CertificateCheck, ListenerTls};
+use meridian_core::broker::Broker;
 use quinn::crypto::rustls::QuicServerConfig;
 use quinn::{
     Connection, Endpoint, EndpointConfig, Incoming, RecvStream, SendStream, ServerConfig,
@@ -20,12 +23,10 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::watch;
 
 use super::connection_slots::ConnectionSlot;
-use super::{AnyStream, Handshaken, Listener, PROBE_DELAY, SharedLimits};
-use super::{failed, handshake_deadline, refused};
+use super::{
+    AnyStream, Handshaken, Listener, PROBE_DELAY, SharedLimits, failed, handshake_deadline, refused,
+};
 use crate::connection;
-use meridian_auth::peer::{AddressGroup, ClientOrigin, ListenerKind};
-use meridian_auth::tls::{CertificateCheck, ListenerTls};
-use meridian_core::broker::Broker;
 
 /// Bytes that may be on their way in each direction. The client's system does not buffer them, so
 /// they are in the memory of this process.

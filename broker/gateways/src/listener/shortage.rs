@@ -10,12 +10,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
+use meridian_base::descriptors;
+use meridian_base::problems::Problems;
 use rustix::io::Errno;
 use tokio::net::TcpListener;
 
 use super::SharedLimits;
-use meridian_base::descriptors;
-use meridian_base::problems::Problems;
 
 /// Interval of the checks.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

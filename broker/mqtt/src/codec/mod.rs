@@ -25,16 +25,15 @@ pub(crate) mod tables;
 mod writer;
 
 use bytes::BytesMut;
-
 pub use connect::RefusedConnect;
 pub use encode::{EncodeError, PublishHeader, encode, encode_publish_header};
 pub use error::CodecError;
+use frame::{FixedHeader, PacketType};
 pub use protocol::Protocol;
+use reader::BodyReader;
 
 use crate::packet::{Packet, Version};
 use crate::reason::ReasonCode;
-use frame::{FixedHeader, PacketType};
-use reader::BodyReader;
 
 /// Largest CONNECT that is read, bytes. A client gets no more memory before it is accepted.
 pub const CONNECT_BYTES_MAX: u32 = 64 * 1024;

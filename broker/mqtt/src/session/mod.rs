@@ -31,6 +31,8 @@ use std::time::{Duration, Instant};
 
 pub use delivery::{Delivery, Dropped, LOOSE_HANDLES, Resume};
 pub use handshake::Accepted;
+use inbound::{Inbound, PublishReceipt, Releasing};
+use outbound::Outbound;
 pub use output::{EndedBy, Output, WillAction};
 
 use crate::packet::{
@@ -38,8 +40,6 @@ use crate::packet::{
 };
 use crate::reason::ReasonCode;
 use crate::text::Text;
-use inbound::{Inbound, PublishReceipt, Releasing};
-use outbound::Outbound;
 
 /// Limits of the server for one client.
 #[derive(Debug, Clone)]

@@ -120,11 +120,10 @@ impl<'a> ClusterBackups<'a> {
 
 #[cfg(test)]
 pub(super) mod tests {
+    use std::collections::BTreeSet;
     use std::time::{Duration, UNIX_EPOCH};
 
     use meridian_proto::NodeId;
-
-    use std::collections::BTreeSet;
 
     use super::*;
     use crate::backup::Cipher;

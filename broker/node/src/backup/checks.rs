@@ -67,7 +67,7 @@ pub(super) async fn run(schedule: Arc<BackupSchedule>, node: Arc<Node>) {
         let Some(last) = LastBackup::read(&node) else {
             continue;
         };
-        // A region that stands by may have a bucket of its own, for the time after a promotion.
+        // A site that stands by may have a bucket of its own, for the time after a promotion.
         if standbys(&node.cluster.meta.lock()).contains(&node.id) {
             problems.resolve(UNREADABLE, "");
         } else if check.is_due(&last) {

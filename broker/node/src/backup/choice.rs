@@ -5,12 +5,12 @@
 
 use std::cmp::Reverse;
 
-use super::META;
+use meridian_shard::META_GROUP;
+
 use super::ancestry::{Backup, ClusterBackups};
 use super::archive::{Archive, Listed};
 use super::manifest::{Manifest, StoredFile, time_text};
-use super::stream::Ancestry;
-use super::stream::FileContent;
+use super::stream::{Ancestry, FileContent};
 
 /// The backup to restore.
 pub struct Chosen {
@@ -176,7 +176,7 @@ impl Chosen {
         content: &FileContent,
     ) -> Option<(&Backup, &StoredFile)> {
         // Shards refer to fences and regions that an older meta group lacks.
-        if matches!(content, FileContent::Group(group) if group == META) {
+        if matches!(content, FileContent::Group(group) if group == META_GROUP) {
             return None;
         }
         let groups = self.manifest.groups();

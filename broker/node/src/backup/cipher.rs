@@ -2,11 +2,10 @@
 
 use std::path::Path;
 
+use meridian_base::secret::read_key;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::rand::{SecureRandom as _, SystemRandom};
 use ring::{digest, hmac};
-
-use meridian_base::secret::read_key;
 
 /// Bytes of a key.
 const KEY_BYTES: usize = 32;

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
+use meridian_base::clock::wall_ms;
 use meridian_raft::ExportCheck;
 use tokio::task::JoinSet;
 
@@ -16,7 +17,6 @@ use super::ancestry::Backup;
 use super::archive::{Archive, Listed, newest};
 use super::manifest::{Chunk, Manifest, StoredFile};
 use super::stream::{FileContent, Frame, Note};
-use meridian_base::clock::wall_ms;
 
 /// Frames that may wait to be stored.
 pub const FRAMES_MAX: usize = 4;

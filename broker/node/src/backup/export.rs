@@ -10,16 +10,16 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use meridian_auth::{read_users, users_to_text};
+use meridian_core::shards::StateSource;
 use meridian_raft::Storage;
-use meridian_shard::{fences_revision, label_of};
+use meridian_shard::{META_GROUP, fences_revision, label_of};
 use tokio::sync::mpsc;
 
 use super::entry_id::last_entries;
 use super::records::{ancestry, identity, last_s};
 use super::stream::{BackupOrigin, DATA_BYTES_MAX, FileContent, Note, Summary, data_frame};
 use crate::node::Node;
-use meridian_auth::{read_users, users_to_text};
-use meridian_core::shards::StateSource;
 
 /// Number of frames that wait for the receiver.
 const WAITING_MAX: usize = 4;
@@ -153,7 +153,7 @@ impl Export {
     fn wait_for_fences(&self) -> io::Result<()> {
         let newest = newest_fences(&self.node);
         let begun = Instant::now();
-        while fences_revision(&StateSource(&self.storage.reader("meta"))) < newest {
+        while fences_revision(&StateSource(&self.storage.reader(META_GROUP))) < newest {
             if begun.elapsed() > CATCH_UP_TIMEOUT {
                 return Err(io::Error::other(
                     "this node lacks entries of the meta group: try again, or ask another node with --api",

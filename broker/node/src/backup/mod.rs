@@ -21,10 +21,7 @@ mod schedule;
 mod schedule_state;
 mod stream;
 
-pub use archive::ArchiveLocation;
-pub use schedule_state::{BackupSchedule, ScheduleOptions};
-
-pub use archive::{Archive, CHUNKS, CopyError};
+pub use archive::{Archive, ArchiveLocation, CHUNKS, CopyError};
 pub use choice::{Chosen, choose};
 pub use cipher::Cipher;
 pub use creation::{Created, Creation, FRAMES_MAX};
@@ -34,7 +31,5 @@ pub use log::{Plan, UNCOPIED_BYTES_MAX, replay};
 pub use manifest::{Manifest, StoredFile, time_text};
 pub use records::{LastBackup, ancestry_entry, last_s, note};
 pub use retention::{KEEP_AGE_MIN, RetentionRules, prune};
+pub use schedule_state::{BackupSchedule, ScheduleOptions};
 pub use stream::{FileContent, Frame};
-
-/// The group with the members, the fences and the list of shards.
-pub const META: &str = "meta";

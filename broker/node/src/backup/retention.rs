@@ -11,8 +11,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use futures::future::try_join_all;
 
 use super::ancestry::Backup;
-use super::archive::LOG;
-use super::archive::{Archive, Deletion, Listed};
+use super::archive::{Archive, Deletion, LOG, Listed};
 use super::creation::BACKUP_TIMEOUT;
 use super::log::MARGIN_MS;
 use super::manifest::{Chunk, Manifest};

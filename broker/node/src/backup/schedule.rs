@@ -9,6 +9,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
+use meridian_cluster::QUORUM_TIMEOUT;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
@@ -22,7 +23,6 @@ use super::retention::{RetentionRules, prune};
 use super::schedule_state::{BackupPresence, BackupSchedule, POLL_INTERVAL, now_s};
 use super::stream::Frame;
 use crate::node::Node;
-use meridian_cluster::QUORUM_TIMEOUT;
 
 /// Longest time from a failed backup to the next attempt.
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(600);

@@ -4,6 +4,7 @@
 //! a kind, a length, and either a note in JSON or the next bytes of a file. The bytes of one frame
 //! become one chunk of the backup.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::io::{self, Read};
 
@@ -12,7 +13,6 @@ use meridian_proto::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::entry_id::LastEntries;
-use std::collections::BTreeSet;
 
 /// Largest number of bytes of a file in one frame. More than a part of a state mostly has.
 pub(crate) const DATA_BYTES_MAX: usize = 4 << 20;

@@ -6,13 +6,6 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use meridian_mqtt::topic::TopicFilter;
-use meridian_raft::{Group, OpenGroupError, Transport};
-use meridian_shard::{FenceCatalog, MemoryStore, MetaState, NodeRun, Offset};
-use parking_lot::Mutex;
-use tokio::sync::{mpsc, watch};
-
-use super::{Node, NodeOptions};
 use meridian_base::clock::Clocks;
 use meridian_base::device_rates::DeviceRates;
 use meridian_base::limit_log::LimitLog;
@@ -36,6 +29,13 @@ use meridian_core::shards::{
 };
 use meridian_core::sys::SysTopics;
 use meridian_core::tracking::{Crossed, Freshness, LargeMessages, Tracking};
+use meridian_mqtt::topic::TopicFilter;
+use meridian_raft::{Group, OpenGroupError, Transport};
+use meridian_shard::{FenceCatalog, META_GROUP, MemoryStore, MetaState, NodeRun, Offset};
+use parking_lot::Mutex;
+use tokio::sync::{mpsc, watch};
+
+use super::{Node, NodeOptions};
 
 /// Refused clients that are logged each second, at most.
 const REFUSALS_LOGGED_PER_S: u32 = 2;
@@ -142,7 +142,7 @@ impl MetaGroup {
         let changed = watch::channel(0).0;
         let machine = MetaMachine::new(Arc::clone(&state), catalog, changed.clone());
         let (group, _) = backend
-            .open("meta", backend.group_init(), machine, &shared.transport)
+            .open(META_GROUP, backend.group_init(), machine, &shared.transport)
             .await?;
         Ok(MetaGroup {
             state,

@@ -5,16 +5,16 @@
 
 use std::sync::Arc;
 
-use meridian_raft::Storage;
-use tokio::sync::oneshot;
-
-use super::transport::bind;
-use super::{Node, NodeOptions};
 use meridian_base::small_file;
 use meridian_base::startup::{StartError, Startup};
 use meridian_cluster::{
     Calls, IdentityFile, Replaced, Succession, founding_marker, run_lease, run_takeover,
 };
+use meridian_raft::Storage;
+use tokio::sync::oneshot;
+
+use super::transport::bind;
+use super::{Node, NodeOptions};
 
 /// The evidence that a node of a cluster had data, in case it has none now.
 ///

@@ -6,14 +6,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_raft::stand_in::NodeStandIn;
-use meridian_raft::{GroupInit, GroupOptions, SpaceLevel, Storage, StorageOptions, Transport};
-use tokio::sync::watch;
-
-use super::parts::{Inboxes, MetaGroup, Parts, base};
-use super::right_to_serve::{lost_data, refuse_replaced};
-use super::transport::bind;
-use super::{Node, NodeOptions, RunIdentity};
 use meridian_base::runtime;
 use meridian_base::startup::{REACH_TIMEOUT, StartError, Startup};
 use meridian_cluster::{
@@ -28,6 +20,15 @@ use meridian_core::delivery::{run_follow_ups, run_purge, run_redeliveries};
 use meridian_core::shards::GroupBackend;
 use meridian_core::sys::{self, Observed};
 use meridian_core::tracking::{run_crossings, run_redirects};
+use meridian_raft::stand_in::NodeStandIn;
+use meridian_raft::{GroupInit, GroupOptions, SpaceLevel, Storage, StorageOptions, Transport};
+use meridian_shard::META_GROUP;
+use tokio::sync::watch;
+
+use super::parts::{Inboxes, MetaGroup, Parts, base};
+use super::right_to_serve::{lost_data, refuse_replaced};
+use super::transport::bind;
+use super::{Node, NodeOptions, RunIdentity};
 
 /// How long a group of one may take to elect itself.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
@@ -205,7 +206,7 @@ impl Node {
                 }
             } else if cluster.member.is_none() && runtime::since(begun) > ELECTION_TIMEOUT {
                 return Err(StartError::NoLeader {
-                    group: "meta".to_owned(),
+                    group: META_GROUP.to_owned(),
                     waited_s: ELECTION_TIMEOUT.as_secs(),
                 });
             }

@@ -6,12 +6,12 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use meridian_auth::VisibleRegions;
 use meridian_proto::v1::Alert;
 use meridian_sinks::{Event, EventRecord, Filter};
 use serde_json::{Value, json};
 
 use super::subscription::PushSubscription;
-use meridian_auth::VisibleRegions;
 
 /// More alerts than this at once become one message with their number.
 const EACH_MAX: usize = 3;

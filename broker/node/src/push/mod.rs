@@ -19,8 +19,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 pub use encryption::BrowserKeys;
-pub use endpoint::Endpoint;
-pub use endpoint::PushHost;
+pub use endpoint::{Endpoint, PushHost};
 pub use key::PushKey;
 pub use sink::PushSink;
 pub use subscription::{

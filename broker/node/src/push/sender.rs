@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use meridian_base::log_pace::LogPace;
 use meridian_sinks::CursorStore;
 use parking_lot::Mutex;
 
@@ -12,7 +13,6 @@ use super::progress::PushProgress;
 use super::services::{PushResponse, Services};
 use super::subscription::{remove, subscriptions};
 use crate::node::Node;
-use meridian_base::log_pace::LogPace;
 
 /// First pause before a message is sent again, if the service asks for none. It doubles each time.
 const RETRY_DELAY_MIN: Duration = Duration::from_secs(1);

@@ -6,6 +6,7 @@
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
+use meridian_base::clock::wall_ms;
 use meridian_sinks::http::{HttpTarget, reason, retry_after};
 use tokio::sync::Semaphore;
 use ureq::http::{StatusCode, header};
@@ -14,7 +15,6 @@ use super::PushOptions;
 use super::encryption::encrypt;
 use super::endpoint::Endpoint;
 use super::subscription::PushSubscription;
-use meridian_base::clock::wall_ms;
 
 /// Time limit of one request.
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);

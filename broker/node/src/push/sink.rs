@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use meridian_base::clock::wall_ms;
 use meridian_sinks::{
     Confirmed, CursorStore, Cursors, DestinationScope, EventRecord, Sink, SinkError,
 };
@@ -14,7 +15,6 @@ use super::messages::{BrowserFilter, PushMessage, Raised};
 use super::sender::{PushSender, count};
 use super::subscription::subscriptions;
 use crate::node::Node;
-use meridian_base::clock::wall_ms;
 
 /// How long an alert is worth a message.
 const ALERT_LIFETIME: Duration = Duration::from_secs(60 * 60);

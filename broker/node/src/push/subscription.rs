@@ -1,14 +1,14 @@
 //! The browsers that get alerts, as facts in the meta group.
 
+use meridian_auth::{Authenticator, VisibleRegions};
+use meridian_cluster::MetaLog;
+use meridian_core::shards::CommandRefusal;
 use meridian_shard::{MetaState, facts};
 use ring::digest;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::encryption::BrowserKeys;
-use meridian_auth::{Authenticator, VisibleRegions};
-use meridian_cluster::MetaLog;
-use meridian_core::shards::CommandRefusal;
 
 /// Number of browsers.
 const SUBSCRIPTIONS_MAX: usize = 1000;
@@ -191,7 +191,6 @@ fn displaced<'a>(
 #[cfg(test)]
 pub(super) mod tests {
     use meridian_shard::MemoryStore;
-
     use serde_json::json;
 
     use super::*;

@@ -14,7 +14,8 @@ use crate::convert::suppressed_from_log;
 use crate::device_topics::{device_key, position_topic};
 use crate::effect::{Effect, Reply};
 use crate::keys;
-use crate::log::{self, command::Body, retained};
+use crate::log::command::Body;
+use crate::log::{self, retained};
 use crate::store::Writes;
 
 impl ShardState {

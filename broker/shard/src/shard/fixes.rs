@@ -14,7 +14,8 @@ use crate::device_topics::position_topic;
 use crate::effect::{Effect, FixResult, Reply};
 use crate::event::event_id;
 use crate::keys;
-use crate::log::{self, command::Body, event};
+use crate::log::command::Body;
+use crate::log::{self, event};
 use crate::store::Writes;
 
 /// The message that fixes came with.

@@ -2,7 +2,8 @@
 
 use super::{ShardState, moved};
 use crate::effect::{Effect, Reply};
-use crate::log::{self, command::Body, event};
+use crate::log::command::Body;
+use crate::log::{self, event};
 use crate::message::detach;
 use crate::store::Writes;
 

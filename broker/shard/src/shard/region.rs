@@ -14,10 +14,9 @@ use prost::Message as _;
 use super::ShardState;
 use super::fixes::delete_pages;
 use crate::effect::{Contents, Effect, Reply};
-use crate::keys;
-use crate::log;
 use crate::offset::Offset;
 use crate::store::Writes;
+use crate::{keys, log};
 
 impl ShardState {
     pub(super) fn seal_region(&mut self, seal: log::SealRegion) -> Reply {

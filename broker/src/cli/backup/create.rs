@@ -8,6 +8,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures::{StreamExt as _, stream};
+use meridian_node::backup::{
+    Archive, ArchiveLocation, CHUNKS, Created, Creation, FRAMES_MAX, Frame,
+};
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
 
@@ -18,9 +21,6 @@ use crate::cli::api::ApiArgs;
 use crate::cli::progress::with_progress;
 use crate::cli::serve::private_files;
 use crate::cli::terminal::{counted, printable};
-use meridian_node::backup::{
-    Archive, ArchiveLocation, CHUNKS, Created, Creation, FRAMES_MAX, Frame,
-};
 
 pub(super) fn run(args: &CreateArgs) -> CommandResult {
     private_files();

@@ -3,11 +3,11 @@
 
 use clap::Args;
 use meridian_geo_engine::parse_iso8601_ms;
+use meridian_node::backup::{Archive, Chosen, Plan, last_entries, replay};
 use meridian_raft::{Restoration, last_applied};
 use tokio::runtime::Runtime;
 
 use crate::cli::terminal::printable;
-use meridian_node::backup::{Archive, Chosen, Plan, last_entries, replay};
 
 #[derive(Debug, Args)]
 pub(super) struct LaterArgs {

@@ -13,6 +13,10 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use clap::{Args, Subcommand};
+use meridian_config::units;
+use meridian_node::backup::{
+    Archive, KEEP_AGE_MIN, Manifest, Plan, RetentionRules, prune, time_text,
+};
 use serde_json::{Value, json};
 
 use self::place::{BackupArgs, PlaceArgs};
@@ -21,10 +25,6 @@ use super::CommandResult;
 use super::api::{ApiArgs, table};
 use super::progress::with_progress;
 use super::terminal::{counted, printable};
-use meridian_config::units;
-use meridian_node::backup::{
-    Archive, KEEP_AGE_MIN, Manifest, Plan, RetentionRules, prune, time_text,
-};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum BackupCommand {

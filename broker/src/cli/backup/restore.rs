@@ -10,10 +10,19 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use clap::Args;
+use meridian_base::clock::wall_ms;
+use meridian_cluster::{Beginning, adopt_identity};
+use meridian_config::{Config, environment};
+use meridian_core::shards::{StateSource, Store};
+use meridian_node::backup::{
+    Archive, Chosen, CopyError, FileContent, StoredFile, ancestry_entry, choose, time_text,
+};
 use meridian_proto::NodeId;
 use meridian_raft::{ClusterId, Restoration, Storage, recover_as_only_member};
 use meridian_shard::log::{ClusterNode, MetaEntry, PutNode};
-use meridian_shard::{FenceCatalog, MetaState, extend_events, facts, standby, taken_events};
+use meridian_shard::{
+    FenceCatalog, META_GROUP, MetaState, extend_events, facts, standby, taken_events,
+};
 use prost::Message as _;
 use rustix::process::geteuid;
 use tokio::runtime::Runtime;
@@ -26,13 +35,6 @@ use crate::cli::new_cluster::{Force, KnownNodes};
 use crate::cli::recovery::refuse_other_user;
 use crate::cli::serve::private_files;
 use crate::cli::terminal::printable;
-use meridian_base::clock::wall_ms;
-use meridian_cluster::{Beginning, adopt_identity};
-use meridian_config::{Config, environment};
-use meridian_core::shards::{StateSource, Store};
-use meridian_node::backup::{
-    Archive, Chosen, CopyError, FileContent, META, StoredFile, ancestry_entry, choose, time_text,
-};
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct RestoreArgs {
@@ -166,8 +168,8 @@ fn fill(
         std::fs::remove_file(&path).map_err(failed)?;
         groups.insert(group.clone());
     }
-    if !groups.contains(META) {
-        return Err(format!("the backup lacks the group {META}"));
+    if !groups.contains(META_GROUP) {
+        return Err(format!("the backup lacks the group {META_GROUP}"));
     }
     let changed = args.later.apply(runtime, (archive, chosen), &restoration)?;
     let (reached_ms, changed) = changed.unzip();
@@ -186,7 +188,10 @@ fn begin_cluster(
     force: &Force,
     config: &Config,
 ) -> Result<(ClusterId, NodeId), String> {
-    let meta = MetaState::restore(&StateSource(&storage.reader(META)), FenceCatalog::default());
+    let meta = MetaState::restore(
+        &StateSource(&storage.reader(META_GROUP)),
+        FenceCatalog::default(),
+    );
     let known = KnownNodes {
         possible: meta
             .nodes()
@@ -206,7 +211,7 @@ fn begin_cluster(
     }
     adopt_identity(storage, &meta).map_err(|error| error.to_string())?;
     let commands = first_commands(&meta, (own, config.node.standby), chosen)?;
-    let commands = BTreeMap::from([(META.to_owned(), commands)]);
+    let commands = BTreeMap::from([(META_GROUP.to_owned(), commands)]);
     let cluster = config.cluster.options.as_ref();
     let address = cluster.map_or("", |cluster| cluster.advertise.as_str());
     let id = runtime.block_on(recover_as_only_member(storage, (own, address), &commands));
@@ -238,7 +243,7 @@ fn copy(
 /// Lets each shard continue behind the events that sessions of other shards have already.
 fn fit_together(restoration: &Restoration, groups: &BTreeSet<String>) -> std::io::Result<()> {
     let mut ends = BTreeMap::new();
-    for group in groups.iter().filter(|group| **group != META) {
+    for group in groups.iter().filter(|group| **group != META_GROUP) {
         let reader = restoration.storage().reader(group);
         for (source, taken) in taken_events(&StateSource(&reader)) {
             let end = ends.entry(source).or_insert(taken);

@@ -9,13 +9,13 @@ use std::io::{IsTerminal as _, Write as _, stdout};
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use frame::frame;
+use reading::Reading;
 use tokio::runtime::Runtime;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::CommandResult;
 use super::api::ApiArgs;
-use frame::frame;
-use reading::Reading;
 
 /// Switches to a screen of its own, without a cursor.
 const ENTER: &str = "\x1b[?1049h\x1b[?25l";

@@ -20,7 +20,7 @@ pub(super) const FORGOTTEN: &str = "lost persistent sessions";
 /// Pause between two attempts.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// A connection on which an answer has been missing for so long is closed.
-const ANSWER_MAX: Duration = Duration::from_secs(15);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 /// The campaign fails if a client is not served for so long.
 const SERVED_MAX: Duration = Duration::from_secs(60);
 
@@ -156,7 +156,7 @@ impl RoamingClient {
     /// Waits for the answer to the last packet. Without one, the next packet needs a new
     /// connection.
     async fn answer<T>(&mut self, wanted: impl FnMut(&Packet) -> Option<T>) -> Option<T> {
-        match self.wait_for(ANSWER_MAX, wanted).await {
+        match self.wait_for(ANSWER_TIMEOUT, wanted).await {
             WaitResult::Answer(answer) => return Some(answer),
             WaitResult::Nothing => self.ended(),
             WaitResult::Ended => {}

@@ -61,7 +61,7 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | quote }}
 {{- range $index := untilStep (int .Values.firstNumber) (int (add .Values.firstNumber .Values.replicas)) 1 -}}
 {{- $seeds = append $seeds (printf "%s-%d.%s:7883" (include "meridian.name" $) $index $domain) -}}
 {{- end -}}
-{{/* A region that stands by joins the cluster of the other one. */}}
+{{/* A site that stands by joins the cluster of the other one. */}}
 {{- $founders := ternary .Values.otherRegion $seeds .Values.standby -}}
 {{- $seeds = concat $seeds .Values.otherRegion -}}
 {{- $listeners := dict "http" (dict "bind" "0.0.0.0:18083") -}}

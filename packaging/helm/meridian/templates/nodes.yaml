@@ -14,16 +14,16 @@
 {{- fail "config.backup.path is missing: the folder of the backups that secrets.backup encrypts" }}
 {{- end }}
 {{- if and .Values.standby (not .Values.otherRegion) }}
-{{- fail "otherRegion is missing: the addresses of the nodes in the region that serves clients" }}
+{{- fail "otherRegion is missing: the addresses of the nodes in the site that serves clients" }}
 {{- end }}
 {{- if and .Values.standby (eq (int .Values.firstNumber) 1) }}
-{{- fail "firstNumber is 1, as in the other region: choose another one, such as 101, because each node of a cluster has its own number" }}
+{{- fail "firstNumber is 1, as in the other site: choose another one, such as 101, because each node of a cluster has its own number" }}
 {{- end }}
 {{- if and .Values.otherRegion (not .Values.domain) }}
-{{- fail "domain is missing: the other region does not know the names inside this Kubernetes cluster" }}
+{{- fail "domain is missing: the other site does not know the names inside this Kubernetes cluster" }}
 {{- end }}
 {{- if and .Values.otherRegion .Values.networkPolicy.enabled (not .Values.networkPolicy.nodes) }}
-{{- fail "networkPolicy.nodes is missing: the peers from which the nodes of the other region connect" }}
+{{- fail "networkPolicy.nodes is missing: the peers from which the nodes of the other site connect" }}
 {{- end }}
 {{- if dig "listeners" "http" "cert" "" .Values.config }}
 {{- fail "config.listeners.http.cert: the probes and commands of the pods use HTTP; encrypt with an ingress" }}

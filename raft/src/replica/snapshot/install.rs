@@ -18,8 +18,7 @@ use rocksdb::{Snapshot, WriteBatch, WriteOptions};
 use super::Received;
 use super::file::{self, SnapshotReader, incoming_folder};
 use crate::attachment::Attachment;
-use crate::database::keys::installation_mark;
-use crate::database::keys::{ATTACHED, applied_key, prefix, prefix_end};
+use crate::database::keys::{ATTACHED, applied_key, installation_mark, prefix, prefix_end};
 use crate::database::writer::ColumnChange;
 use crate::database::{Family, STATE_COLUMNS};
 use crate::storage::Storage;
@@ -197,10 +196,9 @@ mod tests {
     use super::super::file::IncomingSnapshot;
     use super::super::{Piece, produce};
     use super::*;
-    use crate::codec;
     use crate::replica::log_store::LogStore;
     use crate::storage::{StateReader, StateWrites, StorageOptions};
-    use crate::{Committed, Group, GroupInit, GroupOptions, StateMachine, Transport};
+    use crate::{Committed, Group, GroupInit, GroupOptions, StateMachine, Transport, codec};
 
     const GROUP: &str = "g";
 

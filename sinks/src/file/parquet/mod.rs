@@ -12,12 +12,13 @@ use std::fs::File;
 use std::io::{self, BufReader, Read as _};
 use std::path::{Path, PathBuf};
 
-use super::spool;
-use crate::sink::{Content, Event};
 use meridian_events::tables::{ALERT_ROWS, MESSAGE_ROWS, POSITION_ROWS};
 use meridian_files::durable::sync_directory;
 pub(super) use object_name::object_name;
 use table::TableFile;
+
+use super::spool;
+use crate::sink::{Content, Event};
 
 /// The names of the tables, used as the first part of the file names.
 pub(super) const TABLES: [&str; 3] = ["positions", "alerts", "messages"];

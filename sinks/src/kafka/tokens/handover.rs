@@ -97,10 +97,11 @@ fn hand_over<C: ClientContext>(
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use rdkafka::ClientConfig;
     use rdkafka::admin::AdminClient;
     use rdkafka::client::DefaultClientContext;
+
+    use super::*;
 
     fn given(mechanism: &str, token: &str) -> Result<(), String> {
         let mut config = ClientConfig::new();

@@ -12,11 +12,10 @@ use std::error::Error;
 use std::fmt::Write as _;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use rdkafka::client::OAuthToken;
-
 pub use endpoint::ClientCredentials;
 pub(super) use handover::supply;
 pub use msk::AwsKeys;
+use rdkafka::client::OAuthToken;
 
 use crate::clock::now_ms;
 use crate::sink::SinkError;

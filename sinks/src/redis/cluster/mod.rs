@@ -19,12 +19,10 @@ use futures::future::{try_join, try_join_all};
 use self::masters::Masters;
 use self::scripts::SCRIPTS;
 use self::slots::{key_in_slot, slot};
-use super::RedisOptions;
 use super::connection::{RedisConnection, parse_cursors};
-use super::messages;
 use super::options::expiry;
 use super::positions::{NewestPosition, RedisRow};
-use super::trial;
+use super::{RedisOptions, messages, trial};
 use crate::sink::{Cursors, SinkError};
 use crate::stream::RemoteServer;
 

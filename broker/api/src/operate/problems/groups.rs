@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use meridian_shard::META_GROUP;
 use serde_json::{Map, Value};
 
 use super::answer::ProblemSeverity::{Notice, Risk, Stopped};
@@ -21,8 +22,8 @@ fn without_majority<'a>(nodes: &[Value], shards: &'a [Value]) -> Vec<&'a str> {
         down > 0 && 2 * down >= are_down.len()
     };
     let mut groups = nodes.iter().flat_map(|node| items(&node["groups"]));
-    let meta = groups.find(|group| group["group"] == "meta");
-    let meta = meta.filter(lacks_majority).map(|_| "meta");
+    let meta = groups.find(|group| group["group"] == META_GROUP);
+    let meta = meta.filter(lacks_majority).map(|_| META_GROUP);
     let shards = shards.iter().filter(lacks_majority);
     let shards = shards.map(|shard| text(&shard["shard"]));
     meta.into_iter().chain(shards).collect()

@@ -84,8 +84,8 @@ pub(super) fn of_node(node: &Value) -> impl Iterator<Item = ClusterProblem> {
 fn standby_lag(node: &Value) -> Option<ClusterProblem> {
     let line = |behind: &str| {
         format!(
-            "node {} stands by, but {behind} the other region: repair the network between the \
-             regions; if the other region is lost, run `meridian cluster promote` on this one",
+            "node {} stands by, but {behind} the other site: repair the network between the \
+             sites; if the other site is lost, run `meridian cluster promote` on this one",
             node["id"]
         )
     };

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Instant;
 
+use meridian_base::runtime;
 use meridian_shard::{Admission, log};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
@@ -12,7 +13,6 @@ use super::POLL_INTERVAL;
 use crate::shards::proposal::{CommandRefusal, PUBLISH_TIMEOUT, Proposal, Waiter};
 use crate::shards::queue::Queued;
 use crate::shards::unapplied::Unapplied;
-use meridian_base::runtime;
 
 /// Maximum number of commands in one entry.
 const COMMANDS_MAX: usize = 1024;

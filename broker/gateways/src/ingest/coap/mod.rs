@@ -16,30 +16,30 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use dtls::AssociationEnd;
+pub(crate) use dtls::Greeting;
+pub use dtls::{Dtls, DtlsFiles};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use meridian_auth::peer::ListenerKind;
+use meridian_base::runtime;
 use meridian_coap::{
     CoapRequest, Exchange, ExchangeEvent, ExchangeOptions, Method, RequestId, Response, Status,
 };
+use meridian_core::broker::Broker;
+use meridian_core::geo::DeviceRegions;
 use meridian_mqtt::topic::TopicName;
+use observer::{Notice, ObservedTopic, Observer, ObserverClient, ObserverCommand};
+use origin::AddressValidator;
 use ring::rand::{SecureRandom as _, SystemRandom};
 use tokio::sync::{oneshot, watch};
+pub(crate) use wire::Wire;
 
 use super::backend::IngestBackend;
 use super::login::IngestPeer;
 use super::publisher::IngestPublisher;
 use crate::connection::handshake_failed;
 use crate::http::HttpProblem;
-use dtls::AssociationEnd;
-pub(crate) use dtls::Greeting;
-pub use dtls::{Dtls, DtlsFiles};
-use meridian_auth::peer::ListenerKind;
-use meridian_base::runtime;
-use meridian_core::broker::Broker;
-use meridian_core::geo::DeviceRegions;
-use observer::{Notice, ObservedTopic, Observer, ObserverClient, ObserverCommand};
-use origin::AddressValidator;
-pub(crate) use wire::Wire;
 
 /// Topics of commands: their third level is the device.
 const COMMANDS: &str = "cmd";

@@ -15,7 +15,9 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use meridian_base::runtime;
 use meridian_coap::{Notification, Response, Status};
+use meridian_core::broker::Broker;
 use meridian_mqtt::client::ClientSession;
 use meridian_mqtt::packet::{
     Ack, Connect, ConnectProperties, Packet, PacketId, Publish, QoS, RetainHandling, Subscription,
@@ -33,8 +35,6 @@ use tokio::sync::{mpsc, oneshot};
 use super::formats::payload_for;
 use super::origin::AddressValidator;
 use crate::connection::{self, ClientStream};
-use meridian_base::runtime;
-use meridian_core::broker::Broker;
 
 /// How long messages are kept for a client that does not acknowledge them, seconds.
 const SESSION_EXPIRY_S: u32 = 86_400;

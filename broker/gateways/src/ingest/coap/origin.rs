@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
+use meridian_auth::peer::{ClientOrigin, ListenerKind};
+use meridian_auth::tls::{CertificateCheck, ListenerTls};
 use meridian_mqtt::text::Text;
 use rustls::pki_types::CertificateDer;
 
 use super::dtls::{Association, AssociationEnd, Dtls, PreSharedKeys};
-use meridian_auth::peer::{ClientOrigin, ListenerKind};
-use meridian_auth::tls::{CertificateCheck, ListenerTls};
 
 /// See the module.
 pub(super) struct AddressValidator {

@@ -4,11 +4,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use meridian_base::runtime;
 use tokio::net::UdpSocket;
 use tokio::sync::mpsc;
 
 use super::dtls::{Association, AssociationEnd};
-use meridian_base::runtime;
 
 /// Time limit of a DTLS handshake. A round trip over a satellite or a busy cell takes seconds.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(60);

@@ -12,11 +12,11 @@ mod log;
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::BytesMut;
+use client::Client;
+use log::Log;
 
 use super::*;
 use crate::codec::{Decoder, PACKET_BYTES_MAX, encode};
-use client::Client;
-use log::Log;
 
 /// Message of either side: its number, topic and QoS.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -16,10 +16,9 @@ mod replay;
 mod sender;
 mod watch;
 
+pub(super) use object::MARGIN_MS;
 pub use plan::Plan;
 pub use replay::replay;
-
-pub(super) use object::MARGIN_MS;
 pub(super) use sender::run;
 
 /// The disk space that the entries of one group may take while they wait for the copy. Above it

@@ -18,8 +18,7 @@ use meridian_sinks::objects::{Folder, StoredObject};
 use prost::Message as _;
 use serde::{Deserialize, Serialize};
 
-use crate::backup::archive::Archive;
-use crate::backup::archive::LOG;
+use crate::backup::archive::{Archive, LOG};
 use crate::backup::cipher::Cipher;
 use crate::backup::entry_id::{EntryId, LastEntries};
 

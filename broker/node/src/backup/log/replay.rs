@@ -5,18 +5,17 @@ use std::io;
 use std::sync::Arc;
 
 use futures::{StreamExt as _, stream};
+use meridian_core::shards::{MetaMachine, StateSource, Store, decode_entry};
 use meridian_proto::raft::v1;
 use meridian_raft::{Committed, LogReplay, Restoration, StateMachine, StateReader, StateWrites};
-use meridian_shard::{FenceCatalog, MemoryStore, ShardState};
+use meridian_shard::{FenceCatalog, META_GROUP, MemoryStore, ShardState};
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 
 use super::history::History;
 use super::object::id_of;
 use super::plan::{Plan, READ_AHEAD};
-use crate::backup::META;
 use crate::backup::archive::Archive;
-use meridian_core::shards::{MetaMachine, StateSource, Store, decode_entry};
 
 /// Maximum of entries whose changes are written together.
 const BATCH_MAX: usize = 256;
@@ -73,7 +72,7 @@ fn begin<'a>(
     catalog: &FenceCatalog,
 ) -> io::Result<LogReplay<'a>> {
     let catalog = catalog.clone();
-    if group == META {
+    if group == META_GROUP {
         let machine = MetaMachine::new(Arc::default(), catalog, watch::Sender::new(0));
         return restoration.replay(group, machine);
     }

@@ -9,20 +9,19 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use meridian_core::shards::StateSource;
 use meridian_raft::{AnyGroup, Storage, last_applied};
-use meridian_shard::fences_revision;
+use meridian_shard::{META_GROUP, fences_revision};
 use prost::Message as _;
 
 use super::object::{ConsistentPoint, EntryRange, Head, LogSegment};
 use super::watch::Watch;
-use crate::backup::META;
 use crate::backup::archive::Archive;
 use crate::backup::entry_id::last_entries;
 use crate::backup::export::newest_fences;
 use crate::backup::records::{LastBackup, LogCopyProgress, Uncopied};
 use crate::backup::schedule_state::{BackupSchedule, POLL_INTERVAL};
 use crate::node::Node;
-use meridian_core::shards::StateSource;
 
 /// Bytes of entries in one object, unless a single entry is larger.
 const OBJECT_BYTES_MAX: usize = 8 << 20;
@@ -122,7 +121,7 @@ pub(in crate::backup) async fn run(
 fn groups(node: &Node) -> impl Iterator<Item = (&str, &AnyGroup)> {
     let shards = node.shards.iter();
     let shards = shards.map(|shard| (shard.name.as_str(), &*shard.group));
-    std::iter::once((META, &**node.cluster.meta.group())).chain(shards)
+    std::iter::once((META_GROUP, &**node.cluster.meta.group())).chain(shards)
 }
 
 /// The present moment; `None` while the states on this node do not fit together. As in a backup,
@@ -133,7 +132,8 @@ fn moment(node: &Node, storage: &Storage) -> io::Result<Option<ConsistentPoint>>
     let Some(mut entries) = last_applied(storage, shards)? else {
         return Ok(None);
     };
-    let has_fences = newest_fences(node) <= fences_revision(&StateSource(&storage.reader(META)));
+    let has_fences =
+        newest_fences(node) <= fences_revision(&StateSource(&storage.reader(META_GROUP)));
     let Some(of_meta) = last_applied(storage, meta)? else {
         return Ok(None);
     };
@@ -343,7 +343,7 @@ impl LogSender {
         let ahead = |name: &str| self.progress.first_uncopied(name) - noted.first_uncopied(name);
         let mut shards = self.node.shards.iter();
         let has_news = shards.any(|shard| ahead(&shard.name) > 0)
-            || ahead(META)
+            || ahead(META_GROUP)
                 > if self.has_lost_lead {
                     0
                 } else {

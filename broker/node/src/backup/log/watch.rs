@@ -3,8 +3,9 @@
 
 use std::time::{Duration, Instant};
 
+use meridian_shard::META_GROUP;
+
 use super::object::ConsistentPoint;
-use crate::backup::META;
 use crate::backup::entry_id::LastEntries;
 use crate::backup::records::LogCopyProgress;
 use crate::node::Node;
@@ -68,7 +69,7 @@ impl Watch {
         let begin = || (at, now.last_entries.clone());
         let (since, mut entries) = self.awaited.take().unwrap_or_else(begin);
         entries.retain(|group, last| {
-            let is_shard = group != META && now.last_entries.contains_key(group);
+            let is_shard = group != META_GROUP && now.last_entries.contains_key(group);
             is_shard && noted.first_uncopied(group) <= last.index
         });
         let is_late = at - since > self.wait;
@@ -85,7 +86,7 @@ mod tests {
 
     #[test]
     fn a_shard_is_late_until_its_entries_are_noted_as_sent() {
-        let groups = [META, "hel", "osl"].map(|group| (group.to_owned(), id(1, 9)));
+        let groups = [META_GROUP, "hel", "osl"].map(|group| (group.to_owned(), id(1, 9)));
         let now = ConsistentPoint {
             at_ms: 0,
             last_entries: groups.into(),

@@ -11,9 +11,6 @@ mod keys;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use openssl::ssl::SslContext;
-use parking_lot::RwLock;
-
 pub(crate) use association::{Association, AssociationEnd};
 use context::{CertificateFiles, context};
 use hello::Cookies;
@@ -21,6 +18,8 @@ pub(crate) use hello::Greeting;
 pub(super) use keys::PreSharedKeys;
 use meridian_auth::tls::{ListenerTls, ListenerTlsError, ListenerTlsFiles};
 use meridian_base::reload::{self, FileStates};
+use openssl::ssl::SslContext;
+use parking_lot::RwLock;
 
 /// The files of the listener.
 #[derive(Debug, Clone)]
