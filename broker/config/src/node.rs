@@ -36,7 +36,7 @@ keys! {
         /// This node belongs to the site that stands by: it has all data, but neither votes nor
         /// serves clients before `meridian cluster promote`.
         standby: bool = Key::boolean().or(false),
-        /// This node has no data and serves no clients. It decides whether the region that stands
+        /// This node has no data and serves no clients. It decides whether the site that stands
         /// by may take over, for the nodes that name it in `cluster.witness`.
         witness: bool = Key::boolean().or(false),
     }
