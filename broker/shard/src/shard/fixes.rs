@@ -302,6 +302,7 @@ impl ShardState {
             value_mps: facts.value_mps,
             reason: facts.reason,
             received_ts_ms: received_ms,
+            ..Default::default()
         }
     }
 
