@@ -81,6 +81,6 @@ pub(crate) fn collect<E: EventSource>(
 fn message_bytes(record: &Record) -> usize {
     match &record.content {
         Content::Message(message) => message.encoded_len(),
-        Content::Event(_) => 0,
+        Content::Event(_) | Content::Correction(_) | Content::Figures(_) => 0,
     }
 }

@@ -36,6 +36,7 @@ impl Filter {
         match &record.content {
             Content::Event(event) => self.passes_event(event),
             Content::Message(Message { region, device, .. }) => self.is_about(region, device),
+            Content::Correction(_) | Content::Figures(_) => false,
         }
     }
 

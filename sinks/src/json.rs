@@ -17,5 +17,7 @@ pub fn write_content(out: &mut Vec<u8>, content: &Content) {
     match content {
         Content::Event(event) => write_event(out, event),
         Content::Message(message) => write_message(out, message),
+        Content::Correction(correction) => write_correction(out, correction),
+        Content::Figures(figures) => write_figures(out, figures),
     }
 }

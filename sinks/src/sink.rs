@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use meridian_events::TopicSelector;
 use meridian_proto::sink::v1::Message;
-use meridian_proto::v1::{Alert, EnrichedPosition};
+use meridian_proto::v1::{Alert, Correction, EnrichedPosition, Figures};
 
 /// For each shard, the first offset that the destination does not have.
 pub type Cursors = BTreeMap<String, u64>;
@@ -49,6 +49,16 @@ pub enum Content {
     Event(Event),
     /// A message that a client has published.
     Message(Message),
+    /// Late positions have shown that an alert was wrong, or that one was missed.
+    Correction(Correction),
+    /// The sums of one period, for a device or for a fence.
+    Figures(Figures),
+}
+
+/// Returns the alert that gives a correction its type and its fence: the right one, or else the
+/// withdrawn one.
+pub(crate) fn corrected_alert(correction: &Correction) -> Option<&Alert> {
+    correction.alert.as_ref().or(correction.before.as_ref())
 }
 
 /// An event or a message, with its position in the event log. For sinks that take messages.
@@ -65,7 +75,7 @@ pub struct Record {
 }
 
 impl Record {
-    /// Returns the event; `None` for a message.
+    /// Returns the position or the alert; `None` for other content.
     #[must_use]
     pub fn into_event(self) -> Option<EventRecord> {
         let Record {
@@ -81,7 +91,7 @@ impl Record {
                 at_ms,
                 event,
             }),
-            Content::Message(_) => None,
+            Content::Message(_) | Content::Correction(_) | Content::Figures(_) => None,
         }
     }
 }
@@ -187,26 +197,33 @@ pub trait Sink: Send + 'static {
     /// Writes a batch together with `cursors`. `Ok` means that the destination has confirmed both,
     /// except for the records reported as unsent. An empty batch moves the cursors past records
     /// that this sink does not need. Between the events, there may be messages that
-    /// [`Filter::topics`](crate::Filter::topics) selects.
+    /// [`Filter::topics`](crate::Filter::topics) selects, and corrections and figures if
+    /// [`Filter::events`](crate::Filter::events) names them.
     ///
     /// The pipeline calls only this function. The default is for a sink that implements
-    /// [`Sink::write`] instead, and stops at the first message.
+    /// [`Sink::write`] instead, and stops at the first message, correction or figures.
     fn write_records(
         &mut self,
         batch: &[Record],
         cursors: &Cursors,
     ) -> impl Future<Output = Result<Confirmed, SinkError>> + Send {
         let events: Option<Vec<_>> = batch.iter().cloned().map(Record::into_event).collect();
+        let is_message = |record: &Record| matches!(record.content, Content::Message(_));
         async move {
             let Some(events) = events else {
-                let message = "sinks of this type take no messages: remove topics from the configuration of the sink";
+                let message = if batch.iter().any(is_message) {
+                    "sinks of this type take no messages: remove topics from the configuration of the sink"
+                } else {
+                    "sinks of this type take no corrections and no figures: remove them from \
+                     events in the configuration of the sink"
+                };
                 return Err(SinkError::Blocked(message.into()));
             };
             self.write(&events, cursors).await
         }
     }
 
-    /// Writes a batch without messages, as [`Sink::write_records`] does.
+    /// Writes a batch of positions and alerts, as [`Sink::write_records`] does.
     ///
     /// A sink implements one of the two functions. With neither, each future would contain the
     /// other, and the compiler reports the cycle; so do not box them here.

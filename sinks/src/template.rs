@@ -4,7 +4,7 @@
 //! sink escapes the values by the rules of its protocol, so that a value cannot change the
 //! structure of the name.
 
-use crate::sink::{Content, Event, Record};
+use crate::sink::{Content, Event, Record, corrected_alert};
 
 /// A parsed template.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -106,7 +106,16 @@ impl Template {
         for part in &self.0 {
             match part {
                 TemplateSegment::Text(text) => name.push_str(text),
-                TemplateSegment::Place(place) => push(&mut name, place.of(record)),
+                TemplateSegment::Place(place) => match (place, place.of(record), &record.content) {
+                    // The figures of a fence, as in the topics of the broker. Only MQTT fills a
+                    // template with figures.
+                    (TemplateField::Device, None, Content::Figures(figures)) => {
+                        push(&mut name, "$fence");
+                        name.push('/');
+                        push(&mut name, figures.fence_id.as_deref().unwrap_or(NONE));
+                    }
+                    (_, value, _) => push(&mut name, value.unwrap_or(NONE)),
+                },
             }
         }
         name
@@ -114,35 +123,34 @@ impl Template {
 }
 
 impl TemplateField {
-    fn of(self, record: &Record) -> &str {
-        let event = match &record.content {
-            Content::Event(event) => event,
-            Content::Message(message) => {
-                let value: &str = match self {
-                    TemplateField::Shard => &record.shard,
-                    TemplateField::Region => &message.region,
-                    TemplateField::Device => &message.device,
-                    TemplateField::Client => &message.client_id,
-                    TemplateField::Kind | TemplateField::Type | TemplateField::Fence => "",
-                };
-                return if value.is_empty() { NONE } else { value };
-            }
+    /// Returns the value of this placeholder, if the record has one.
+    fn of(self, record: &Record) -> Option<&str> {
+        let content = &record.content;
+        let alert = match content {
+            Content::Event(Event::Alert(alert)) => Some(alert),
+            Content::Correction(correction) => corrected_alert(correction),
+            _ => None,
         };
-        match (self, event) {
-            (TemplateField::Shard, _) => &record.shard,
-            (TemplateField::Region, Event::Position(position)) => &position.region,
-            (TemplateField::Region, Event::Alert(alert)) => &alert.region,
-            (TemplateField::Device, Event::Position(position)) => &position.device,
-            (TemplateField::Device, Event::Alert(alert)) => &alert.device,
-            (TemplateField::Kind | TemplateField::Type, Event::Position(_)) => "position",
-            (TemplateField::Kind, Event::Alert(_)) => "alert",
-            (TemplateField::Type, Event::Alert(alert)) => &alert.r#type,
-            (TemplateField::Fence, Event::Position(_)) | (TemplateField::Client, _) => NONE,
-            (TemplateField::Fence, Event::Alert(alert)) => {
-                let fence = alert.fence.as_ref();
-                fence.map_or(NONE, |fence| &fence.id)
-            }
-        }
+        let (kind, region, device) = match content {
+            Content::Event(Event::Position(of)) => ("position", &of.region, Some(&of.device)),
+            Content::Event(Event::Alert(of)) => ("alert", &of.region, Some(&of.device)),
+            Content::Correction(of) => ("correction", &of.region, Some(&of.device)),
+            Content::Figures(of) => ("figures", &of.region, of.device.as_ref()),
+            Content::Message(of) => ("", &of.region, Some(&of.device)),
+        };
+        let value: Option<&str> = match (self, content) {
+            (TemplateField::Shard, _) => Some(&record.shard),
+            (TemplateField::Region, _) => Some(region),
+            (TemplateField::Device, _) => device.map(String::as_str),
+            (TemplateField::Kind, _) => Some(kind),
+            (TemplateField::Type, _) => Some(alert.map_or(kind, |alert| &alert.r#type)),
+            (TemplateField::Fence, Content::Figures(figures)) => figures.fence_id.as_deref(),
+            (TemplateField::Fence, _) => Some(&alert?.fence.as_ref()?.id),
+            (TemplateField::Client, Content::Message(message)) => Some(&message.client_id),
+            (TemplateField::Client, _) => None,
+        };
+        // A message has an empty text for a value that is unknown.
+        value.filter(|value| !value.is_empty() || !matches!(content, Content::Message(_)))
     }
 }
 

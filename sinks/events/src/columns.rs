@@ -5,12 +5,16 @@
 
 use bytes::Bytes;
 use meridian_proto::sink::v1::{Message, UserProperty};
-use meridian_proto::v1::{Alert, EnrichedPosition, FenceRef, Position};
+use meridian_proto::v1::{Alert, Correction, EnrichedPosition, FenceRef, Figures, Position};
 
 /// The column `schema` of an enriched position.
 pub const POSITION_SCHEMA: &str = "meridian.position.v1";
 /// The column `schema` of an alert.
 pub const ALERT_SCHEMA: &str = "meridian.alert.v1";
+/// The column `schema` of a correction.
+pub const CORRECTION_SCHEMA: &str = "meridian.correction.v1";
+/// The column `schema` of figures.
+pub const FIGURES_SCHEMA: &str = "meridian.figures.v1";
 /// The column `schema` of a message.
 pub const MESSAGE_SCHEMA: &str = "meridian.message.v1";
 
@@ -43,6 +47,8 @@ pub enum ColumnPresence {
     Required,
     /// The JSON omits the column if it has no value, and a table has null.
     Optional,
+    /// The JSON and a table have null if the column has no value.
+    Nullable,
     /// The value is an object whose [members](ColumnType::members) take the place of the column.
     Inline,
 }
@@ -92,10 +98,12 @@ column_types! {
     Fix(&'a Position),
     /// An object with the columns of [`FenceRef`].
     Fence(&'a FenceRef),
+    /// An object with the columns of [`Alert`]. A table has it as one JSON value.
+    Alert(&'a Alert),
 }
 
 impl ColumnType {
-    /// Returns the columns of an object; none for other types.
+    /// Returns the columns of an object that a table takes apart; none for other types.
     #[must_use]
     pub fn members(self) -> &'static [Column] {
         match self {
@@ -235,6 +243,72 @@ columns! { Alert as alert:
     "reason": Optional Text = alert.reason.as_deref();
     /// Time at which the broker received the cause of the alert, epoch milliseconds
     "received_ts": Required Time = alert.received_ts_ms;
+    /// In `deviceStopped`: beginning of the trip that has ended, epoch milliseconds
+    "trip_started_ts": Optional Time = alert.trip_started_ts_ms;
+    /// In `deviceStopped`: length of that trip, metres
+    "trip_m": Optional Number = alert.trip_m;
+}
+
+columns! { Correction as correction:
+    /// Always `meridian.correction.v1`
+    "schema": Required Text = CORRECTION_SCHEMA;
+    /// Identifies the event on every node, and never changes
+    "event_id": Required Text = &correction.event_id;
+    /// Name of the device
+    "device": Required Text = &correction.device;
+    /// Region to which the device has published
+    "region": Required Text = &correction.region;
+    /// Shard whose event log contains the event
+    "shard": Required Text = &correction.shard;
+    /// Offset in that event log
+    "offset": Required Count = correction.offset;
+    /// Time at which the broker made the correction, epoch milliseconds
+    "received_ts": Required Time = correction.received_ts_ms;
+    /// The `event_id` of the alert that was wrong; null if an alert was missed
+    "corrects": Nullable Text = correction.corrects.as_deref();
+    /// The right alert; null if there should have been none
+    "alert": Nullable Alert = &correction.alert;
+    /// The wrong alert, as it was known until now
+    "before": Optional Alert = &correction.before;
+}
+
+columns! { Figures as figures:
+    /// Always `meridian.figures.v1`
+    "schema": Required Text = FIGURES_SCHEMA;
+    /// Identifies the event on every node, and never changes
+    "event_id": Required Text = &figures.event_id;
+    /// Name of the device; absent in the figures of a fence
+    "device": Optional Text = figures.device.as_deref();
+    /// Id of the fence; absent in the figures of a device
+    "fence_id": Optional Text = figures.fence_id.as_deref();
+    /// Region of the device or of the fence
+    "region": Required Text = &figures.region;
+    /// For a fence, the shard whose devices are counted; for a device, the shard of revision 0
+    "shard": Required Text = &figures.shard;
+    /// Beginning of the period, epoch milliseconds
+    "starts": Required Time = figures.starts_ms;
+    /// End of the period, exclusive, epoch milliseconds
+    "ends": Required Time = figures.ends_ms;
+    /// Distance that the device has covered, metres
+    "distance_m": Optional Number = figures.distance_m;
+    /// Time in which the device moved, seconds
+    "moving_s": Optional Integer = figures.moving_s;
+    /// Time in which the device stood, seconds
+    "stopped_s": Optional Integer = figures.stopped_s;
+    /// Highest speed of the device, metres per second
+    "speed_max_mps": Optional Number = figures.speed_max_mps;
+    /// Number of entries into the fence
+    "entries": Optional Integer = figures.entries;
+    /// Number of exits from the fence
+    "exits": Optional Integer = figures.exits;
+    /// Sum of the stays in the fence, seconds
+    "stay_s": Optional Integer = figures.stay_s;
+    /// Number of the devices that were in the fence
+    "devices": Optional Integer = figures.devices;
+    /// Time of the last position of the device before the end of the period, epoch milliseconds
+    "heard_until": Optional Time = figures.heard_until_ms;
+    /// Begins with 0. A higher revision replaces the figures of the same period
+    "revision": Required Count = figures.revision;
 }
 
 columns! { Message as message:

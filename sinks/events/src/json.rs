@@ -1,16 +1,20 @@
-//! The JSON form of enriched positions, alerts and messages, for MQTT subscribers, files and Kafka.
+//! The JSON form of events and messages, for MQTT subscribers, files and Kafka.
 //!
-//! It is written directly into a buffer, in one pass. Unknown fields are absent, never null.
+//! It is written directly into a buffer, in one pass. Unknown fields are absent. Only the columns
+//! that are [`ColumnPresence::Nullable`] can be null.
 
 use std::io::Write as _;
+use std::ops::Range;
 
 use base64::engine::general_purpose::STANDARD;
 use base64::write::EncoderWriter;
 use meridian_proto::sink::v1::Message;
-use meridian_proto::v1::{Alert, EnrichedPosition};
+use meridian_proto::v1::{Alert, Correction, EnrichedPosition, Figures};
 use serde::Serialize;
 
-pub use crate::columns::{ALERT_SCHEMA, MESSAGE_SCHEMA, POSITION_SCHEMA};
+pub use crate::columns::{
+    ALERT_SCHEMA, CORRECTION_SCHEMA, FIGURES_SCHEMA, MESSAGE_SCHEMA, POSITION_SCHEMA,
+};
 use crate::columns::{Column, ColumnPresence, ColumnValue, Columns};
 use crate::payload::Payload;
 
@@ -22,6 +26,16 @@ pub fn write_position(out: &mut Vec<u8>, position: &EnrichedPosition) {
 /// Appends an alert as one JSON object, without a line break.
 pub fn write_alert(out: &mut Vec<u8>, alert: &Alert) {
     write_object(out, alert);
+}
+
+/// Appends a correction as one JSON object, without a line break.
+pub fn write_correction(out: &mut Vec<u8>, correction: &Correction) {
+    write_object(out, correction);
+}
+
+/// Appends figures as one JSON object, without a line break.
+pub fn write_figures(out: &mut Vec<u8>, figures: &Figures) {
+    write_object(out, figures);
 }
 
 /// Appends a message as one JSON object, without a line break.
@@ -45,12 +59,40 @@ fn write_object(out: &mut Vec<u8>, object: &impl Columns) {
     out.push(b'}');
 }
 
-/// Appends each column that has a value, after a comma.
+/// Appends each column that has a value or is nullable, after a comma.
 fn write_members<T: Columns>(out: &mut Vec<u8>, object: &T) {
+    let mut next = 0;
     object.visit(
         #[inline(always)]
-        |index, value| write_member(out, &T::COLUMNS[index], value),
+        |index, value| {
+            write_nulls::<T>(out, next..index);
+            next = index + 1;
+            write_member(out, &T::COLUMNS[index], value);
+        },
     );
+    write_nulls::<T>(out, next..T::COLUMNS.len());
+}
+
+/// Appends the nullable ones of the `absent` columns. Compiles to nothing if `T` has none.
+#[inline(always)]
+fn write_nulls<T: Columns>(out: &mut Vec<u8>, absent: Range<usize>) {
+    if const { has_nullable(T::COLUMNS) } {
+        for column in &T::COLUMNS[absent] {
+            if column.presence == ColumnPresence::Nullable {
+                write_key(out, column.name, "");
+                out.extend_from_slice(b"null");
+            }
+        }
+    }
+}
+
+const fn has_nullable(columns: &[Column]) -> bool {
+    match columns {
+        [] => false,
+        [first, rest @ ..] => {
+            matches!(first.presence, ColumnPresence::Nullable) || has_nullable(rest)
+        }
+    }
 }
 
 /// Inlined for each column, so that only the code for its type remains.
@@ -90,6 +132,7 @@ fn write_value(out: &mut Vec<u8>, value: ColumnValue<'_>) {
         ColumnValue::Bytes(bytes) | ColumnValue::Payload(bytes) => write_base64(out, bytes),
         ColumnValue::Fix(fix) => write_object(out, fix),
         ColumnValue::Fence(fence) => write_object(out, fence),
+        ColumnValue::Alert(alert) => write_alert(out, alert),
         ColumnValue::Properties(properties) => {
             out.push(b'[');
             for (at, property) in properties.iter().enumerate() {
@@ -244,6 +287,62 @@ mod tests {
         );
         assert_eq!(read["previous"]["lon"].as_f64(), Some(2.0));
         assert!(read.get("dwell_ms").is_none(), "absent, not null");
+    }
+
+    #[test]
+    fn a_correction_has_null_for_the_side_that_is_absent() {
+        let alert = Alert {
+            trip_started_ts_ms: Some(3),
+            trip_m: Some(1.5),
+            ..Default::default()
+        };
+        let text = |corrects: Option<&str>, alert: Option<&Alert>, before: Option<&Alert>| {
+            let correction = Correction {
+                corrects: corrects.map(str::to_owned),
+                alert: alert.cloned(),
+                before: before.cloned(),
+                ..Default::default()
+            };
+            let mut out = Vec::new();
+            write_correction(&mut out, &correction);
+            String::from_utf8(out).unwrap()
+        };
+        let head = concat!(
+            r#"{"schema":"meridian.correction.v1","event_id":"","device":"","region":"","#,
+            r#""shard":"","offset":0,"received_ts":0"#,
+        );
+        let whole = String::from_utf8(of_value(ColumnValue::Alert(&alert))).unwrap();
+        assert!(whole.starts_with(r#"{"schema":"meridian.alert.v1","#));
+        assert!(whole.ends_with(r#""trip_started_ts":3,"trip_m":1.5}"#));
+        assert_eq!(
+            text(None, Some(&alert), None),
+            format!(r#"{head},"corrects":null,"alert":{whole}}}"#)
+        );
+        assert_eq!(
+            text(Some("x-1"), None, Some(&alert)),
+            format!(r#"{head},"corrects":"x-1","alert":null,"before":{whole}}}"#)
+        );
+    }
+
+    #[test]
+    fn figures_of_a_fence_omit_the_columns_of_a_device() {
+        let figures = Figures {
+            event_id: "hel-9".into(),
+            fence_id: Some("depot".into()),
+            region: "hel".into(),
+            shard: "hel".into(),
+            starts_ms: 1,
+            ends_ms: 2,
+            entries: Some(0),
+            ..Default::default()
+        };
+        let mut out = Vec::new();
+        write_figures(&mut out, &figures);
+        let expected = concat!(
+            r#"{"schema":"meridian.figures.v1","event_id":"hel-9","fence_id":"depot","#,
+            r#""region":"hel","shard":"hel","starts":1,"ends":2,"entries":0,"revision":0}"#,
+        );
+        assert_eq!(String::from_utf8(out).unwrap(), expected);
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! The forms in which positions, alerts and messages leave the broker. Pure code.
+//! The forms in which events and messages leave the broker. Pure code.
 //!
 //! `event ─► columns ─► json, tables ─► subscribers, sinks`. [`columns`] describes each event once,
 //! and the other forms follow from that description.

@@ -9,7 +9,7 @@ use std::marker::PhantomData;
 use std::sync::LazyLock;
 
 use meridian_proto::sink::v1::Message;
-use meridian_proto::v1::{Alert, EnrichedPosition};
+use meridian_proto::v1::{Alert, Correction, EnrichedPosition, Figures};
 
 use crate::columns::{Column, ColumnPresence, ColumnType, ColumnValue, Columns};
 use crate::json;
@@ -29,7 +29,22 @@ pub static ALERT_ROWS: LazyLock<EventTable<Alert>> = LazyLock::new(|| {
     EventTable::new(
         "time=ts device region type fence_id fence_name fence_rev lat=position_lat lon=position_lon
          previous_time=previous_ts previous_lat previous_lon dwell_ms limit_mps value_mps reason
-         received=received_ts event_id shard offset",
+         received=received_ts event_id shard offset trip_started_ts trip_m",
+    )
+});
+
+/// Corrections in PostgreSQL and Parquet.
+pub static CORRECTION_ROWS: LazyLock<EventTable<Correction>> = LazyLock::new(|| {
+    EventTable::new(
+        "received=received_ts device region corrects alert before event_id shard offset",
+    )
+});
+
+/// Figures in PostgreSQL and Parquet.
+pub static FIGURES_ROWS: LazyLock<EventTable<Figures>> = LazyLock::new(|| {
+    EventTable::new(
+        "starts ends region shard device fence_id distance_m moving_s stopped_s speed_max_mps
+         entries exits stay_s devices heard_until revision",
     )
 });
 
@@ -75,7 +90,7 @@ const PAYLOAD_FORMS: [(&str, ColumnType); 3] = [
     ("_text", ColumnType::Text),
 ];
 
-/// A choice of the columns of `T`. No column of a table is an object or a payload.
+/// A choice of the columns of `T`. No column of a table is a fix, a fence or a payload.
 pub struct EventTable<T> {
     columns: Vec<Column>,
     /// For each column of `T` and each of its parts, the index in `columns`, if it was chosen.
@@ -197,6 +212,8 @@ mod tests {
     fn no_table_omits_a_column_by_mistake() {
         assert_eq!(omitted(&POSITION_ROWS), ["schema"]);
         assert_eq!(omitted(&ALERT_ROWS), ["schema"]);
+        assert_eq!(omitted(&CORRECTION_ROWS), ["schema"]);
+        assert_eq!(omitted(&FIGURES_ROWS), ["schema", "event_id"]);
         assert_eq!(omitted(&MESSAGE_ROWS), ["schema"]);
         assert_eq!(omitted(&POSITION_HASH), ["schema", "suppressed", "late"]);
         assert_eq!(omitted(&MESSAGE_HASH), ["schema"]);

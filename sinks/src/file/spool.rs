@@ -3,30 +3,30 @@
 
 use std::io::{self, Read};
 
-use prost::Message as _;
-
 use crate::sink::{Content, Event};
 
 const POSITION: u8 = b'p';
 const ALERT: u8 = b'a';
 const MESSAGE: u8 = b'm';
+const CORRECTION: u8 = b'c';
+const FIGURES: u8 = b'f';
 
 /// Appends one event or message.
 pub(super) fn write(out: &mut Vec<u8>, content: &Content) {
-    let (kind, length) = match content {
-        Content::Event(Event::Position(position)) => (POSITION, position.encoded_len()),
-        Content::Event(Event::Alert(alert)) => (ALERT, alert.encoded_len()),
-        Content::Message(message) => (MESSAGE, message.encoded_len()),
-    };
-    let length = u32::try_from(length).expect("an event is smaller than 4 GiB");
+    match content {
+        Content::Event(Event::Position(position)) => write_as(out, POSITION, position),
+        Content::Event(Event::Alert(alert)) => write_as(out, ALERT, alert),
+        Content::Message(message) => write_as(out, MESSAGE, message),
+        Content::Correction(correction) => write_as(out, CORRECTION, correction),
+        Content::Figures(figures) => write_as(out, FIGURES, figures),
+    }
+}
+
+fn write_as(out: &mut Vec<u8>, kind: u8, event: &impl prost::Message) {
+    let length = u32::try_from(event.encoded_len()).expect("an event is smaller than 4 GiB");
     out.push(kind);
     out.extend_from_slice(&length.to_le_bytes());
-    let encoded = match content {
-        Content::Event(Event::Position(position)) => position.encode(out),
-        Content::Event(Event::Alert(alert)) => alert.encode(out),
-        Content::Message(message) => message.encode(out),
-    };
-    encoded.expect("a Vec takes all");
+    event.encode(out).expect("a Vec takes all");
 }
 
 /// Reads the next event or message; `None` at the end.
@@ -55,6 +55,8 @@ pub(super) fn read(from: &mut impl Read) -> io::Result<Option<Content>> {
             .map(Event::Alert)
             .map(Content::Event),
         MESSAGE => prost::Message::decode(&*bytes).map(Content::Message),
+        CORRECTION => prost::Message::decode(&*bytes).map(Content::Correction),
+        FIGURES => prost::Message::decode(&*bytes).map(Content::Figures),
         other => return Err(damaged(format!("unknown kind of event {other}"))),
     };
     decoded.map(Some).map_err(damaged)

@@ -116,6 +116,14 @@ fn put_event(record: &Record, buffer: &mut Vec<u8>, request: &mut Vec<u8>) {
             message::encode(7, published, buffer);
             &published.event_id
         }
+        Content::Correction(correction) => {
+            message::encode(8, correction, buffer);
+            &correction.event_id
+        }
+        Content::Figures(figures) => {
+            message::encode(9, figures, buffer);
+            &figures.event_id
+        }
     };
     string::encode(1, &record.shard, buffer);
     uint64::encode(2, &record.offset, buffer);

@@ -5,12 +5,11 @@ use std::borrow::Cow;
 use meridian_events::columns::ColumnType;
 use meridian_events::tables::MESSAGE_HEADERS;
 use meridian_proto::sink::v1::Message;
-use meridian_proto::v1::{Alert, EnrichedPosition};
 use prost::Message as _;
 use rdkafka::message::{Header, OwnedHeaders};
 
 use super::ValueFormat;
-use crate::json;
+use crate::json::{self, ALERT_SCHEMA, CORRECTION_SCHEMA, FIGURES_SCHEMA, POSITION_SCHEMA};
 use crate::sink::{Content, Event, Record};
 
 /// Upper bound for the frame of a record, without key, value and headers, in bytes.
@@ -30,64 +29,61 @@ pub(super) struct KafkaRecord<'a> {
     pub(super) topic: String,
     pub(super) shard: &'a str,
     /// The device name. All records of a device go to one partition, which keeps their order. The
-    /// client takes its place if the device of a message is unknown.
+    /// client takes its place if the device of a message is unknown, and the fence in its figures.
     pub(super) key: &'a str,
     pub(super) value: Cow<'a, [u8]>,
-    /// Time of the fix, or of the receipt of a message, epoch milliseconds.
+    /// Time of the fix, or else the time at which the log accepted the record, epoch milliseconds.
     pub(super) ts_ms: i64,
     headers: Vec<Pair<'a>>,
 }
 
 impl<'a> KafkaRecord<'a> {
     pub(super) fn new(record: &'a Record, topic: String, format: ValueFormat) -> Self {
-        match &record.content {
-            Content::Event(event) => Self::event(record, event, topic, format),
-            Content::Message(message) => Self::message(record, message, topic),
-        }
-    }
-
-    fn event(record: &'a Record, event: &'a Event, topic: String, format: ValueFormat) -> Self {
-        let (event_id, device, region, ts_ms, schema) = match event {
-            Event::Position(EnrichedPosition {
-                event_id,
-                device,
-                region,
-                position,
-                ..
-            }) => {
-                let ts_ms = position.as_ref().map_or(0, |fix| fix.ts_ms);
-                let schema = json::POSITION_SCHEMA;
-                (event_id, device, region, ts_ms, schema)
+        let (event_id, key, region, ts_ms, schema) = match &record.content {
+            Content::Event(Event::Position(of)) => {
+                let ts_ms = of.position.as_ref().map_or(0, |fix| fix.ts_ms);
+                (
+                    &of.event_id,
+                    &*of.device,
+                    &of.region,
+                    ts_ms,
+                    POSITION_SCHEMA,
+                )
             }
-            Event::Alert(Alert {
-                event_id,
-                device,
-                region,
-                ts_ms,
-                ..
-            }) => {
-                let schema = json::ALERT_SCHEMA;
-                (event_id, device, region, *ts_ms, schema)
+            Content::Event(Event::Alert(of)) => (
+                &of.event_id,
+                &*of.device,
+                &of.region,
+                of.ts_ms,
+                ALERT_SCHEMA,
+            ),
+            // Both tell of the past. With that time, Kafka would delete the record too early.
+            Content::Correction(of) => (
+                &of.event_id,
+                &*of.device,
+                &of.region,
+                record.at_ms,
+                CORRECTION_SCHEMA,
+            ),
+            Content::Figures(of) => {
+                let key = of.device.as_deref().or(of.fence_id.as_deref());
+                let key = key.unwrap_or_default();
+                (&of.event_id, key, &of.region, record.at_ms, FIGURES_SCHEMA)
             }
+            Content::Message(message) => return Self::message(record, message, topic),
         };
         let (value, content_type) = match format {
             ValueFormat::Json => {
                 let mut value = Vec::with_capacity(JSON_BYTES);
-                json::write_event(&mut value, event);
+                json::write_content(&mut value, &record.content);
                 (value, "application/json")
             }
-            ValueFormat::Protobuf => {
-                let value = match event {
-                    Event::Position(position) => position.encode_to_vec(),
-                    Event::Alert(alert) => alert.encode_to_vec(),
-                };
-                (value, "application/x-protobuf")
-            }
+            ValueFormat::Protobuf => (protobuf(&record.content), "application/x-protobuf"),
         };
         KafkaRecord {
             topic,
             shard: &record.shard,
-            key: device,
+            key,
             value: Cow::Owned(value),
             ts_ms,
             headers: vec![
@@ -142,6 +138,16 @@ impl<'a> KafkaRecord<'a> {
             .map(|(key, value)| key.len() + value.len() + 8)
             .sum();
         FRAME_BYTES + headers + self.key.len() + self.value.len()
+    }
+}
+
+fn protobuf(content: &Content) -> Vec<u8> {
+    match content {
+        Content::Event(Event::Position(position)) => position.encode_to_vec(),
+        Content::Event(Event::Alert(alert)) => alert.encode_to_vec(),
+        Content::Correction(correction) => correction.encode_to_vec(),
+        Content::Figures(figures) => figures.encode_to_vec(),
+        Content::Message(message) => message.encode_to_vec(),
     }
 }
 

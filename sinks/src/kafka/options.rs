@@ -17,7 +17,7 @@ pub enum ValueFormat {
     /// The same JSON that MQTT subscribers get.
     #[default]
     Json,
-    /// `meridian.v1.EnrichedPosition` and `meridian.v1.Alert`.
+    /// `EnrichedPosition`, `Alert`, `Correction` and `Figures` of `meridian.v1`.
     Protobuf,
 }
 
@@ -44,6 +44,11 @@ pub struct KafkaOptions {
     pub transactional: bool,
     /// Time limit for one request, and for the acknowledgement of a record. Default 30s.
     pub timeout: Duration,
+    /// Whether the filter selects corrections. Their topic is then created when the sink opens, and
+    /// is tested; otherwise it is created with the first correction. Default false.
+    pub takes_corrections: bool,
+    /// The same for figures.
+    pub takes_figures: bool,
     naming: Option<Naming>,
     message_naming: Option<Naming>,
     /// Access tokens, if the brokers require them.
@@ -70,6 +75,16 @@ const OURS: [&str; 12] = [
     "transactional.id",
 ];
 
+/// The names after the prefix that no template can give.
+const FIXED_TOPICS: [&str; 6] = [
+    "positions",
+    "alerts",
+    "corrections",
+    "figures",
+    "messages",
+    "cursors",
+];
+
 impl KafkaOptions {
     /// Properties whose values may be in files. librdkafka takes any text for them, so that no
     /// error of it quotes one.
@@ -94,6 +109,8 @@ impl KafkaOptions {
             format: ValueFormat::default(),
             transactional: false,
             timeout: Duration::from_secs(30),
+            takes_corrections: false,
+            takes_figures: false,
             naming: None,
             message_naming: None,
             tokens: None,
@@ -204,10 +221,11 @@ impl KafkaOptions {
         let naming = match record.content {
             Content::Event(_) => &self.naming,
             Content::Message(_) => &self.message_naming,
+            Content::Correction(_) | Content::Figures(_) => return None,
         };
         let name = naming.as_ref()?.of(&self.topic_prefix, record)?;
         let behind = &name[self.topic_prefix.len()..];
-        (!["positions", "alerts", "messages", "cursors"].contains(&behind)).then_some(name)
+        (!FIXED_TOPICS.contains(&behind)).then_some(name)
     }
 
     pub(super) fn positions_topic(&self) -> String {
@@ -216,6 +234,22 @@ impl KafkaOptions {
 
     pub(super) fn alerts_topic(&self) -> String {
         format!("{}alerts", self.topic_prefix)
+    }
+
+    pub(super) fn corrections_topic(&self) -> String {
+        format!("{}corrections", self.topic_prefix)
+    }
+
+    pub(super) fn figures_topic(&self) -> String {
+        format!("{}figures", self.topic_prefix)
+    }
+
+    /// Returns the topics of events that must exist when the sink opens.
+    pub(super) fn required_topics(&self) -> Vec<String> {
+        let mut topics = vec![self.positions_topic(), self.alerts_topic()];
+        topics.extend(self.takes_corrections.then(|| self.corrections_topic()));
+        topics.extend(self.takes_figures.then(|| self.figures_topic()));
+        topics
     }
 
     pub(super) fn messages_topic(&self) -> String {

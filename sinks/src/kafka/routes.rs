@@ -14,6 +14,8 @@ use crate::sink::{Content, Event, Record, SinkError};
 pub(super) struct TopicRoutes {
     positions: String,
     alerts: String,
+    corrections: String,
+    figures: String,
     /// Created with the first message, because most sinks get none.
     messages: String,
     ready: BTreeMap<String, TopicLimits>,
@@ -25,10 +27,10 @@ pub(super) struct TopicRoutes {
 }
 
 impl TopicRoutes {
-    /// Opens the two common topics, and creates them if they are missing.
+    /// Opens the required topics, and creates them if they are missing.
     pub(super) async fn open(options: &KafkaOptions) -> Result<Self, SinkError> {
         let mut counted = cluster::topics(options).await?;
-        let common = [options.positions_topic(), options.alerts_topic()];
+        let common = options.required_topics();
         let mut ready = BTreeMap::new();
         for (name, limits) in common
             .iter()
@@ -36,12 +38,13 @@ impl TopicRoutes {
         {
             ready.insert(name.clone(), limits?);
         }
-        counted.extend(common.clone());
+        counted.extend(common);
         counted.insert(options.cursors_topic());
-        let [positions, alerts] = common;
         Ok(TopicRoutes {
-            positions,
-            alerts,
+            positions: options.positions_topic(),
+            alerts: options.alerts_topic(),
+            corrections: options.corrections_topic(),
+            figures: options.figures_topic(),
             messages: options.messages_topic(),
             ready,
             refused: BTreeSet::new(),
@@ -55,9 +58,15 @@ impl TopicRoutes {
         options: &KafkaOptions,
         batch: &[Record],
     ) -> Result<(), SinkError> {
-        let is_message = |record: &Record| matches!(record.content, Content::Message(_));
-        if !self.ready.contains_key(&self.messages) && batch.iter().any(is_message) {
-            let name = self.messages.clone();
+        // The topics of positions and alerts are always ready.
+        let others = batch
+            .iter()
+            .filter(|record| !matches!(record.content, Content::Event(_)));
+        for record in others {
+            if self.ready.contains_key(self.common(record)) {
+                continue;
+            }
+            let name = self.common(record).clone();
             // The cursor topic is ready since the sink was opened.
             let existing = BTreeSet::from([options.cursors_topic()]);
             for limits in prepare(options, &existing, std::slice::from_ref(&name)).await? {
@@ -119,14 +128,21 @@ impl TopicRoutes {
 
     /// Returns the topic for an event, and the limits of that topic.
     pub(super) fn of(&self, options: &KafkaOptions, record: &Record) -> (&str, TopicLimits) {
-        let common = match record.content {
-            Content::Event(Event::Position(_)) => &self.positions,
-            Content::Event(Event::Alert(_)) => &self.alerts,
-            Content::Message(_) => &self.messages,
-        };
+        let common = self.common(record);
         let named = options.named(record);
         let named = named.and_then(|name| self.ready.get_key_value(&name));
         let (name, limits) = named.unwrap_or_else(|| (common, &self.ready[common]));
         (name, *limits)
+    }
+
+    /// Returns the topic for all records of this kind.
+    fn common(&self, record: &Record) -> &String {
+        match record.content {
+            Content::Event(Event::Position(_)) => &self.positions,
+            Content::Event(Event::Alert(_)) => &self.alerts,
+            Content::Correction(_) => &self.corrections,
+            Content::Figures(_) => &self.figures,
+            Content::Message(_) => &self.messages,
+        }
     }
 }

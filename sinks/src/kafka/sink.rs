@@ -182,11 +182,9 @@ impl Sink for KafkaSink {
 
     async fn test(&self) -> Result<String, SinkError> {
         let options = &self.options;
-        let topics = [
-            options.positions_topic(),
-            options.alerts_topic(),
-            options.cursors_topic(),
-        ];
+        let mut topics = options.required_topics();
+        let (events, cursor_topic) = (topics.join(", "), options.cursors_topic());
+        topics.push(cursor_topic.clone());
         let read = async {
             TopicRoutes::open(options).await?;
             check_writes(options, &topics).await?;
@@ -202,9 +200,8 @@ impl Sink for KafkaSink {
             .await
         };
         let cursors = unless_refused(options, read).await?;
-        let [positions, alerts, cursor_topic] = topics;
         Ok(format!(
-            "the cluster answers, and the sink may write to the topics {positions}, {alerts} and {cursor_topic}; it has \
+            "the cluster answers, and the sink may write to the topics {events} and {cursor_topic}; it has \
              cursors of {} shards there",
             cursors.len()
         ))

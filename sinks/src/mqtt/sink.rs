@@ -64,23 +64,19 @@ impl MqttSink {
 
     /// Returns the message for a record. `None` if there is nothing to send.
     fn message(&self, index: usize, record: &Record) -> Result<Option<BridgeMessage>, String> {
-        match &record.content {
-            Content::Event(event) => self.event(index, record, event).map(Some),
-            Content::Message(published) => self.forwarded(index, published),
-        }
-    }
-
-    fn event(&self, index: usize, record: &Record, event: &Event) -> Result<BridgeMessage, String> {
+        let (event_id, is_last_position) = match &record.content {
+            Content::Event(Event::Position(position)) => (&position.event_id, !position.late),
+            Content::Event(Event::Alert(alert)) => (&alert.event_id, false),
+            Content::Correction(correction) => (&correction.event_id, false),
+            Content::Figures(figures) => (&figures.event_id, false),
+            Content::Message(published) => return self.forwarded(index, published),
+        };
         let topic = self.options.topics.of(record);
         let mut payload = Vec::with_capacity(512);
-        json::write_event(&mut payload, event);
-        let (event_id, is_last_position) = match event {
-            Event::Position(position) => (&position.event_id, !position.late),
-            Event::Alert(alert) => (&alert.event_id, false),
-        };
+        json::write_content(&mut payload, &record.content);
         // The payload contains the id, too. Omit the property if the id is not valid MQTT text.
         let event_id = text(event_id).ok();
-        Ok(BridgeMessage {
+        Ok(Some(BridgeMessage {
             index,
             topic: topic.map_err(|error| error.to_string())?,
             payload: Bytes::from(payload),
@@ -94,7 +90,7 @@ impl MqttSink {
                     .collect(),
                 ..MessageProperties::default()
             },
-        })
+        }))
     }
 
     /// Returns a message of a client unaltered, except for this sink's mark. `None` if the message

@@ -188,7 +188,7 @@ impl Sink for RedisSink {
         }
         let events = batch.iter().filter_map(|record| match &record.content {
             Content::Event(event) => Some(event),
-            Content::Message(_) => None,
+            Content::Message(_) | Content::Correction(_) | Content::Figures(_) => None,
         });
         let newest = newest(events);
         Box::pin(self.write_positions(&newest, cursors)).await

@@ -44,7 +44,7 @@ pub(super) const POSITIONS: Table = Table {
 
 pub(super) const ALERTS: Table = Table {
     name: "alerts",
-    columns: || ALERT_ROWS.columns(),
+    columns: || &ALERT_ROWS.columns()[..ALERT_ROWS.columns().len() - 2],
 };
 
 pub(super) const MESSAGES: Table = Table {
@@ -61,9 +61,11 @@ fn sql_type(column: &Column) -> Type {
         ColumnType::Number => Type::FLOAT8,
         ColumnType::Boolean => Type::BOOL,
         ColumnType::Bytes | ColumnType::Payload => Type::BYTEA,
-        ColumnType::Json | ColumnType::Properties | ColumnType::Fix | ColumnType::Fence => {
-            Type::JSONB
-        }
+        ColumnType::Json
+        | ColumnType::Properties
+        | ColumnType::Fix
+        | ColumnType::Fence
+        | ColumnType::Alert => Type::JSONB,
     }
 }
 
@@ -112,7 +114,7 @@ impl Table {
         let writer = BinaryCopyInWriter::new(work.copy_in(&copy).await?, &types);
         let mut writer = std::pin::pin!(writer);
         for row in rows {
-            writer.as_mut().write_raw(*row).await?;
+            writer.as_mut().write_raw(&row[..types.len()]).await?;
         }
         writer.finish().await.map(|_| ())
     }
@@ -167,6 +169,9 @@ pub(super) fn row(content: &Content) -> Result<SqlRow<'_>, String> {
         Content::Event(Event::Position(position)) => (POSITIONS, POSITION_ROWS.row(position)),
         Content::Event(Event::Alert(alert)) => (ALERTS, ALERT_ROWS.row(alert)),
         Content::Message(message) => (MESSAGES, MESSAGE_ROWS.row(message)),
+        Content::Correction(_) | Content::Figures(_) => {
+            return Err("the database has no table for this event".into());
+        }
     };
     let cells = (table.columns)().iter().zip(values);
     let cell = |(column, value): (&Column, _)| match value {
@@ -221,7 +226,10 @@ impl ToSql for SqlValue<'_> {
             ColumnValue::Number(number) => out.put_f64(number),
             ColumnValue::Boolean(is_set) => out.put_u8(is_set.into()),
             ColumnValue::Bytes(bytes) | ColumnValue::Payload(bytes) => out.put_slice(bytes),
-            ColumnValue::Properties(_) | ColumnValue::Fix(_) | ColumnValue::Fence(_) => {
+            ColumnValue::Properties(_)
+            | ColumnValue::Fix(_)
+            | ColumnValue::Fence(_)
+            | ColumnValue::Alert(_) => {
                 out.put_slice(&json::of_value(self.0));
             }
         }

@@ -1,5 +1,4 @@
-//! Converts a spool of events to Parquet files: one of positions, one of alerts and one of
-//! messages.
+//! Converts a spool of events to Parquet files, one for each kind of event and one of messages.
 //!
 //! `spool ─► **parquet** ─► partial file ─► flush ─► rename`. The same spool gives the same files,
 //! so a conversion that a kill interrupted can be repeated. Row groups are written as they fill, so
@@ -12,7 +11,9 @@ use std::fs::File;
 use std::io::{self, BufReader, Read as _};
 use std::path::{Path, PathBuf};
 
-use meridian_events::tables::{ALERT_ROWS, MESSAGE_ROWS, POSITION_ROWS};
+use meridian_events::tables::{
+    ALERT_ROWS, CORRECTION_ROWS, FIGURES_ROWS, MESSAGE_ROWS, POSITION_ROWS,
+};
 use meridian_files::durable::sync_directory;
 pub(super) use object_name::object_name;
 use table::TableFile;
@@ -21,7 +22,7 @@ use super::spool;
 use crate::sink::{Content, Event};
 
 /// The names of the tables, used as the first part of the file names.
-pub(super) const TABLES: [&str; 3] = ["positions", "alerts", "messages"];
+pub(super) const TABLES: [&str; 5] = ["positions", "alerts", "messages", "corrections", "figures"];
 
 /// Writes the first `length` bytes of `spool` to the files with this `number` in `folder`. Creates
 /// no file for a table without rows.
@@ -31,16 +32,22 @@ pub(super) fn convert(spool: &Path, length: u64, folder: &Path, number: u64) -> 
     let mut positions = TableFile::new(&POSITION_ROWS, path(folder, TABLES[0], number));
     let mut alerts = TableFile::new(&ALERT_ROWS, path(folder, TABLES[1], number));
     let mut messages = TableFile::new(&MESSAGE_ROWS, path(folder, TABLES[2], number));
+    let mut corrections = TableFile::new(&CORRECTION_ROWS, path(folder, TABLES[3], number));
+    let mut figures = TableFile::new(&FIGURES_ROWS, path(folder, TABLES[4], number));
     while let Some(content) = spool::read(&mut events)? {
         match content {
             Content::Event(Event::Position(position)) => positions.add(&position)?,
             Content::Event(Event::Alert(alert)) => alerts.add(&alert)?,
             Content::Message(message) => messages.add(&message)?,
+            Content::Correction(correction) => corrections.add(&correction)?,
+            Content::Figures(sums) => figures.add(&sums)?,
         }
     }
     positions.finish(&spool)?;
     alerts.finish(&spool)?;
     messages.finish(&spool)?;
+    corrections.finish(&spool)?;
+    figures.finish(&spool)?;
     sync_directory(&folder.join("x"))
 }
 

@@ -30,11 +30,12 @@ pub(in crate::file) fn object_name(path: &Path) -> io::Result<String> {
     let unreadable = |error: io::Error| error_at(path, &error);
     let reader = SerializedFileReader::new(File::open(path).map_err(unreadable)?);
     let reader = reader.map_err(|error| invalid(error.to_string()))?;
-    // In the table of messages, the column `time` has the time of receipt.
-    let column = if table == "messages" {
-        "time"
-    } else {
-        "received"
+    // In the table of messages, the column `time` has the time of receipt. Figures have no such
+    // time, so their name tells their periods.
+    let column = match table {
+        "messages" => "time",
+        "figures" => "starts",
+        _ => "received",
     };
     let (first, last) =
         range_of(&reader, column).ok_or_else(|| invalid("has no times of events".to_owned()))?;

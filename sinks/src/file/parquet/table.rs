@@ -38,7 +38,11 @@ fn declaration(column: &Column) -> String {
         ColumnType::Time => format!("optional int64 {name} (TIMESTAMP(MILLIS,true));"),
         ColumnType::Number => format!("optional double {name};"),
         ColumnType::Boolean => format!("optional boolean {name};"),
-        ColumnType::Json | ColumnType::Properties | ColumnType::Fix | ColumnType::Fence => {
+        ColumnType::Json
+        | ColumnType::Properties
+        | ColumnType::Fix
+        | ColumnType::Fence
+        | ColumnType::Alert => {
             format!("optional binary {name} (JSON);")
         }
     }
@@ -77,7 +81,10 @@ impl ColumnChunk {
             ColumnValue::Integer(number) | ColumnValue::Time(number) => self.integers.push(number),
             ColumnValue::Number(number) => self.numbers.push(number),
             ColumnValue::Boolean(is_set) => self.booleans.push(is_set),
-            ColumnValue::Properties(_) | ColumnValue::Fix(_) | ColumnValue::Fence(_) => {
+            ColumnValue::Properties(_)
+            | ColumnValue::Fix(_)
+            | ColumnValue::Fence(_)
+            | ColumnValue::Alert(_) => {
                 self.binaries.push(json::of_value(value).into());
             }
         }
