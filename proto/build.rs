@@ -18,8 +18,13 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .boxed(".meridian.log.v1.Message.publisher_rules")
         // No entry in a log has this field. A box keeps them small.
         .boxed(".meridian.log.v1.MetaEntry.replaces")
-        // Most sinks send no messages. A box keeps their events small.
+        // Most sinks send none of these. A box keeps their events small.
+        .boxed(".meridian.sink.v1.Event.correction")
+        .boxed(".meridian.sink.v1.Event.figures")
         .boxed(".meridian.sink.v1.Event.message")
+        // Corrections and repairs are rare. Boxes keep all other events and commands small.
+        .boxed(".meridian.log.v1.Event.body.correction")
+        .boxed(".meridian.log.v1.Command.body.repair")
         .compile_fds(descriptors)?;
     Ok(())
 }

@@ -83,9 +83,9 @@ class Api:
         self.validate(value, content)
         return value
 
-    def until(self, is_reached, name, *in_path):
+    def until(self, is_reached, name, *in_path, query=""):
         deadline = time.monotonic() + 120
-        while not is_reached(answer := self(name, *in_path)):
+        while not is_reached(answer := self(name, *in_path, query=query)):
             assert time.monotonic() < deadline, answer
             time.sleep(0.05)
         return answer
@@ -144,6 +144,10 @@ def call_for_devices(api):
     fix = json.dumps({"ts": int(time.time()), "lat": 61, "lon": 25})
     api("publish", body={"topic": "gps/hel/van/position", "payload": fix, "qos": 1})
     api.until(lambda track: track["data"], "getTrack", "van")
+    old = json.dumps({"ts": int(time.time()) - 3 * 3600, "lat": 60.15, "lon": 24.95})
+    api("publish", body={"topic": "gps/hel/trailer/position", "payload": old, "qos": 1})
+    for query in ("device=trailer", "fence=yard"):
+        api.until(lambda figures: figures["data"], "listFigures", query=query)
     api("forgetDevice", "van")
     api("forgetSilentDevices", query="silent_for=90days")
     api("getDevice", "van", status=[404])
@@ -185,9 +189,9 @@ def call_for_operators(api):
 def test_each_answer_has_exactly_the_members_of_its_description(api):
     call_for_devices(api)
     call_for_operators(api)
+    need_parameters = ("findPositions", "followPositions", "listFigures", "traceClient")
     for name, (method, path, _) in api.operations.items():
-        needs_parameters = name in ("findPositions", "followPositions", "traceClient")
-        if method == "get" and "{" not in path and not needs_parameters:
+        if method == "get" and "{" not in path and name not in need_parameters:
             api(name)
     with_json = {
         name

@@ -14,6 +14,7 @@ mod durability;
 mod feed_topics;
 mod follow_ups;
 mod founding;
+mod history;
 mod http;
 mod idle;
 mod ingest;

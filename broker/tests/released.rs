@@ -7,12 +7,35 @@ use std::time::Duration;
 use meridian_mqtt::packet::{QoS, Version};
 use serde_json::{Value, json};
 
-use crate::support::Broker;
 use crate::support::client::{Client, Login};
+use crate::support::{Broker, now_ms};
 use crate::wire::{Receiver, Wire};
 
 /// Time without a message after which a client has received all.
 const SILENCE: Duration = Duration::from_secs(1);
+
+/// A cursor of offsets reads the event logs, and a request without one the history.
+fn assert_history_is_taken_over(node: &Broker, expected: &Value) {
+    let devices: Vec<&String> = expected["positions"].as_object().unwrap().keys().collect();
+    let latest = node.api(&format!("positions/{}?at={}", devices[0], now_ms()));
+    node.until("the history", || ureq::get(&latest).call().is_ok());
+    let shards = node.get("alerts")["meta"]["next"]
+        .as_str()
+        .unwrap()
+        .split('.')
+        .count();
+    let from_the_start = vec!["0"; shards].join(".");
+    let tracks = devices
+        .iter()
+        .map(|device| format!("devices/{device}/track?limit=10000"));
+    for path in tracks.chain(["alerts?type=geofenceEnter".to_owned()]) {
+        let [logged, stored] = [format!("{path}&cursor={from_the_start}"), path].map(|path| {
+            let events = node.get(&path)["data"].as_array().unwrap().clone();
+            events.iter().map(Value::to_string).collect::<BTreeSet<_>>()
+        });
+        assert_eq!(stored, logged);
+    }
+}
 
 fn opens_whole(stored: &str) {
     let folder = Path::new("../testdata/released").join(stored);
@@ -55,6 +78,7 @@ fn opens_whole(stored: &str) {
         let retained = retained.map(|(topic, payload)| (topic, json!(payload)));
         assert_eq!(Value::Object(retained.collect()), expected["retained"]);
     }
+    assert_history_is_taken_over(&node, &expected);
     let mut away = Wire::connect(node.mqtt, "away", false);
     assert!(away.session_present);
     let queued = expected["queued"].as_array().unwrap().iter();

@@ -1,6 +1,7 @@
 //! The whole broker with sinks: everything acknowledged reaches the destination, even if a node is
 //! killed or a server is frozen meanwhile.
 
+mod corrections;
 mod cursors;
 #[path = "../../sinks/tests/support/kafka.rs"]
 mod kafka;
@@ -31,7 +32,7 @@ use crate::support::{
 
 fn config(url: &str) -> String {
     format!(
-        "[sharding]\nregions = [\"hel\"]\n[geo]\nmax_silence = \"off\"\noffline_grace = \"off\"\nmax_speed = \"off\"\n\
+        "[sharding]\nregions = [\"hel\"]\n[geo]\nmax_silence = \"off\"\noffline_grace = \"off\"\nmax_speed = \"off\"\nmax_late = \"off\"\n\
          [limits]\ndevice_rate = \"off\"\n[sinks.history]\ntype = \"timescale\"\nurl = \"{url}\"\ntimeout = \"2s\"\n\
          [sinks.audit]\ntype = \"file\"\npath = \"events.ndjson\"\n"
     )

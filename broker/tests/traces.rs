@@ -48,7 +48,7 @@ fn border_of(trace: &str) -> f64 {
 pub(crate) fn config(regions: &[&str]) -> String {
     format!(
         "[sharding]\nregions = {regions:?}\n[limits]\ndevice_rate = \"off\"\nmax_queued = 60000\n\
-         [geo]\nmax_silence = \"off\"\noffline_grace = \"off\"\nmax_speed = \"off\"\n\
+         [geo]\nmax_silence = \"off\"\noffline_grace = \"off\"\nmax_speed = \"off\"\nmax_late = \"off\"\n\
          [sinks.events]\ntype = \"file\"\npath = \"events.ndjson\"\nrotate_size = \"1MB\"\n"
     )
 }

@@ -45,6 +45,8 @@ const VERSION_TOLD: u8 = 7;
 /// A device that has sent no position yet. The state of a device with a position follows, whose
 /// position has no meaning.
 const VERSION_UNPLACED: u8 = 8;
+/// A device with notes. They come first, and the state of any other version follows.
+const VERSION_NOTES: u8 = 9;
 
 /// The reason why bytes are no valid device state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -86,6 +88,8 @@ pub(crate) struct TrackedDevice {
     pub(crate) parts: Option<Box<ReceivedParts>>,
     pub(crate) told: Told,
     pub(crate) pace: SilenceTimers,
+    /// See [`GeoEngine::notes`](crate::GeoEngine::notes).
+    pub(crate) notes: Vec<u8>,
 }
 
 /// The times by which a device that is silent still changes.
@@ -126,6 +130,7 @@ impl TrackedDevice {
             parts: None,
             told: Told::default(),
             pace: SilenceTimers::default(),
+            notes: Vec::new(),
         }
     }
 
@@ -191,6 +196,10 @@ impl TrackedDevice {
 
     pub(crate) fn to_bytes(&self) -> Vec<u8> {
         let mut writer = ByteWriter::default();
+        if !self.notes.is_empty() {
+            writer.u8(VERSION_NOTES);
+            writer.bytes(&self.notes);
+        }
         if self.has_told() {
             writer.u8(VERSION_TOLD);
             writer.u64(self.moves);
@@ -232,6 +241,14 @@ impl TrackedDevice {
         writer.u64(self.suppressed);
         writer.option(self.ignition, ByteWriter::bool);
         writer.option(self.alarm.as_deref(), ByteWriter::text);
+        self.write_visits(&mut writer);
+        writer.u8(self.recent.ids.len() as u8);
+        self.recent.ids.iter().for_each(|id| writer.u32(*id));
+        self.presence.write(&mut writer);
+        writer.finish()
+    }
+
+    fn write_visits(&self, writer: &mut ByteWriter) {
         writer.u32(self.visits.len() as u32);
         for visit in &self.visits {
             writer.text(&visit.fence);
@@ -246,13 +263,9 @@ impl TrackedDevice {
                 writer.i64(since_ms);
             }
             if let Some(overspeed) = visit.overspeed {
-                overspeed.write(&mut writer);
+                overspeed.write(writer);
             }
         }
-        writer.u8(self.recent.ids.len() as u8);
-        self.recent.ids.iter().for_each(|id| writer.u32(*id));
-        self.presence.write(&mut writer);
-        writer.finish()
     }
 
     pub(crate) fn to_unplaced_bytes(&self) -> Vec<u8> {
@@ -273,6 +286,18 @@ impl TrackedDevice {
     }
 
     pub(crate) fn from_bytes(bytes: &[u8]) -> Result<Self, StateError> {
+        let Some((&VERSION_NOTES, rest)) = bytes.split_first() else {
+            return Self::from_bytes_without_notes(bytes);
+        };
+        let mut reader = ByteReader::new(rest);
+        let notes = reader.bytes().filter(|notes| !notes.is_empty());
+        Ok(TrackedDevice {
+            notes: notes.ok_or(StateError::Malformed)?.to_vec(),
+            ..Self::from_bytes_without_notes(reader.rest())?
+        })
+    }
+
+    fn from_bytes_without_notes(bytes: &[u8]) -> Result<Self, StateError> {
         let Some((version, bytes)) = bytes.split_first() else {
             return Err(StateError::Malformed);
         };
@@ -373,6 +398,7 @@ impl TrackedDevice {
             parts: None,
             told: Told::default(),
             pace: SilenceTimers::default(),
+            notes: Vec::new(),
         };
         for _ in 0..reader.u32()? {
             let fence: Arc<str> = reader.text()?.into();

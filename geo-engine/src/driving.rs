@@ -81,6 +81,14 @@ impl Driving {
         None
     }
 
+    /// The overspeed of `other`, with the battery of this state.
+    pub(crate) fn with_speed_of(self, other: Driving) -> Self {
+        Driving {
+            overspeed: other.overspeed,
+            ..self
+        }
+    }
+
     pub(crate) fn write(&self, writer: &mut ByteWriter) {
         writer.bool(self.is_battery_low);
         writer.option(self.overspeed, |writer, overspeed| overspeed.write(writer));

@@ -68,8 +68,8 @@ pub use device_key::device_name;
 pub use distance::{EARTH_RADIUS_M, distance_m};
 pub use driving::DrivingRules;
 pub use engine::{
-    Absence, Class, DeviceView, Elapsed, ForwardedPosition, GeoEngine, HandoverTarget, Observation,
-    Remark, Residence, Verdict,
+    Absence, Class, DeviceRecord, DeviceView, Elapsed, ForwardedPosition, GeoEngine,
+    HandoverTarget, Observation, Remark, Residence, Verdict,
 };
 pub use fence::Fence;
 pub use fence_error::{FENCE_ID_BYTES_MAX, FenceError, FenceFault};

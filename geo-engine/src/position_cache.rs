@@ -10,6 +10,7 @@ use std::sync::Arc;
 use ahash::HashMap;
 use rstar::AABB;
 
+use crate::bounds;
 use crate::circle::Circle;
 use crate::coordinate::{Coordinate, UNITS_PER_DEGREE};
 use crate::device_key::device_name;
@@ -77,6 +78,28 @@ impl Area<'_> {
             && names
                 .into_iter()
                 .any(|name| between(f64::from(name.lon_e7())))
+    }
+
+    /// Boxes that together contain the area: west, south, east and north in units of 1e-7 degrees.
+    /// None crosses the antimeridian.
+    #[must_use]
+    pub fn envelopes(&self) -> Vec<[f64; 4]> {
+        let sides = |bounds: bounds::Bounds| {
+            let ([west, south], [east, north]) = (bounds.lower(), bounds.upper());
+            [west, south, east, north]
+        };
+        let units = |degrees: f64| libm::round(degrees * f64::from(UNITS_PER_DEGREE));
+        match *self {
+            Area::Circle(Circle { center, radius_m }) => bounds::around(center, center, radius_m)
+                .map(sides)
+                .collect(),
+            Area::Fence(fence) => fence.bounds().map(sides).collect(),
+            Area::Box([west, south, east, north]) if west > east => vec![
+                [west, south, 180.0, north].map(units),
+                [-180.0, south, east, north].map(units),
+            ],
+            Area::Box(sides) => vec![sides.map(units)],
+        }
     }
 
     /// Boxes in space that together contain the area and all places within `margin_m` of it.

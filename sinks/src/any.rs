@@ -29,6 +29,8 @@ pub(crate) trait Driven: Send {
 
     fn resumed(&mut self);
 
+    fn keeps_tables_right(&self) -> bool;
+
     fn take_late_dead_letters(&mut self) -> u64;
 
     fn notice(&self) -> Option<String>;
@@ -55,6 +57,10 @@ impl<S: Sink> Driven for S {
 
     fn resumed(&mut self) {
         Sink::resumed(self);
+    }
+
+    fn keeps_tables_right(&self) -> bool {
+        S::KEEPS_TABLES_RIGHT
     }
 
     fn take_late_dead_letters(&mut self) -> u64 {

@@ -24,7 +24,7 @@ pub(crate) struct Collected {
 }
 
 /// Reads the next batch after `cursors`. Begins with the first shard in `order`. For shards in
-/// `ends`, reads only up to that offset.
+/// `ends`, reads only up to that offset. `for_tables` is [`crate::Sink::KEEPS_TABLES_RIGHT`].
 ///
 /// # Errors
 /// The storage returned an error.
@@ -34,6 +34,7 @@ pub(crate) fn collect<E: EventSource>(
     cursors: Cursors,
     ends: &Cursors,
     options: &PipelineOptions,
+    for_tables: bool,
 ) -> Result<Collected, ReadError> {
     let mut collected = Collected {
         batch: Vec::new(),
@@ -65,7 +66,10 @@ pub(crate) fn collect<E: EventSource>(
             let next = next.min(end);
             let read = usize::try_from(next.saturating_sub(from)).unwrap_or(usize::MAX);
             room = room.saturating_sub(read);
-            records.retain(|record| options.filter.passes_record(record));
+            let filter = &options.filter;
+            records.retain(|record| {
+                filter.passes_record(record) || for_tables && filter.passes_for_tables(record)
+            });
             bytes += records.iter().map(message_bytes).sum::<usize>();
             collected.batch.extend(records);
             from = next;

@@ -514,7 +514,8 @@ impl<E: EventSource> Driver<E> {
             cursors.clone(),
             self.options.clone(),
         );
-        let collect = move || collect(&*source, &order, from, &ends, &options);
+        let for_tables = self.sink.keeps_tables_right();
+        let collect = move || collect(&*source, &order, from, &ends, &options, for_tables);
         let collected = tokio::task::spawn_blocking(collect).await;
         let collected = collected.map_err(|error| SinkError::Retry(error.to_string()))?;
         collected.map_err(|error| SinkError::Retry(error.to_string()))

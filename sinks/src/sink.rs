@@ -186,6 +186,9 @@ pub trait Sink: Send + 'static {
     /// The earlier name of [`Sink::DESTINATION_SCOPE`].
     #[deprecated(note = "renamed to `DESTINATION_SCOPE`")]
     const FAR_SIDE: DestinationScope = DestinationScope::Shared;
+    /// Whether users read the destination as the truth. The sink then gets the corrections of its
+    /// alerts, and figures, although [`Filter::events`](crate::Filter::events) does not name them.
+    const KEEPS_TABLES_RIGHT: bool = false;
 
     /// Connects to the destination or opens it, and reads the cursors stored there. `shards` are
     /// the shards that will be written.
@@ -212,7 +215,8 @@ pub trait Sink: Send + 'static {
         async move {
             let Some(events) = events else {
                 let message = if batch.iter().any(is_message) {
-                    "sinks of this type take no messages: remove topics from the configuration of the sink"
+                    "sinks of this type take no messages: remove topics from the configuration of \
+                     the sink"
                 } else {
                     "sinks of this type take no corrections and no figures: remove them from \
                      events in the configuration of the sink"

@@ -1,6 +1,7 @@
 //! The Kafka sink against Apache Kafka. Kafka's own consumer reads the records back where a test
 //! concerns their form, and librdkafka elsewhere.
 
+mod corrections;
 mod messages;
 mod named;
 mod reader;

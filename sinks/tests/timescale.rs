@@ -1,5 +1,6 @@
 //! The PostgreSQL sink against a real server, which is killed, frozen and restarted.
 
+mod corrections;
 mod extensions;
 mod messages;
 mod password;
@@ -79,6 +80,7 @@ async fn every_field_is_written_to_its_column() {
             "previous_time": "2025-11-24T16:00:00.125+00:00", "previous_lat": 40.7128, "previous_lon": -74.006,
             "dwell_ms": null, "limit_mps": null, "value_mps": null, "reason": null,
             "received": "2025-11-24T16:00:00.132+00:00", "event_id": "s-2", "shard": "s", "offset": 2,
+            "trip_started_ts": null, "trip_m": null,
         })
     );
 }

@@ -8,6 +8,7 @@ use meridian_geo_engine::{Coordinate, Located, Residence, device_name};
 use meridian_shard::ShardState;
 
 use crate::Api;
+use meridian_node::node::Node;
 
 pub(crate) fn nearest(
     api: &Api,
@@ -80,4 +81,23 @@ fn has_moved(api: &Api, shard: &Shard, device: &str) -> bool {
     };
     let to = api.node.shards.named(&to);
     to.is_some_and(|to| to.state.lock().residence(device).moves() > Some(moves))
+}
+
+/// The regions that have devices.
+pub(crate) fn regions(node: &Node) -> std::collections::BTreeSet<String> {
+    let mut regions = std::collections::BTreeSet::new();
+    for shard in node.shards.iter() {
+        let mut after = String::new();
+        loop {
+            let state = shard.state.lock();
+            // Keys begin with the region, so one lookup finds the next region.
+            let Some(key) = state.positions().names_after(&after, 1).pop() else {
+                break;
+            };
+            let region = key.rsplit_once('/').map_or(&*key, |(region, _)| region);
+            regions.insert(region.to_owned());
+            after = format!("{region}/\u{10ffff}");
+        }
+    }
+    regions
 }

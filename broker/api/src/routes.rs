@@ -41,7 +41,7 @@ pub(crate) fn guarded() -> Routes {
         "fences": fences::get, fences::put, fences::remove;
         "positions": positions::query, position_stream::follow, positions::get;
         "devices": devices::list, devices::get, devices::explain, devices::track, trips::list;
-        "devices": forget::forget_silent, forget::forget;
+        "devices": devices::figures::list, forget::forget_silent, forget::forget;
         "alerts": alerts::list;
         "alerts": acknowledgements::list, acknowledgements::add, acknowledgements::remove;
         "graphql": graphql::open, graphql::answer;

@@ -49,6 +49,25 @@ fn world() -> Option<Rc<dyn World>> {
     WORLD.with_borrow(Clone::clone)
 }
 
+/// Runs `work` on a thread that may block, for example to read from disk.
+///
+/// # Panics
+/// If `work` panics.
+pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    if world().is_some() {
+        return work();
+    }
+    match tokio::task::spawn_blocking(work)
+        .await
+        .map_err(|error| error.try_into_panic())
+    {
+        Ok(result) => result,
+        Err(Ok(panic)) => std::panic::resume_unwind(panic),
+        // The runtime stops, and drops this task, too.
+        Err(Err(_cancelled)) => std::future::pending().await,
+    }
+}
+
 /// The monotonic clock.
 #[must_use]
 pub fn now() -> Instant {

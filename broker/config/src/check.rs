@@ -453,12 +453,13 @@ impl Findings<'_> {
     fn events(&mut self, config: &Config) {
         let types = AlertKind::ALL.map(AlertKind::as_str);
         let is_known =
-            |event: &str| ["position", "alert"].contains(&event) || types.contains(&event);
+            |event: &str| meridian_sinks::Filter::is_kind(event) || types.contains(&event);
         for (name, sink) in &config.sinks {
             let unknown = sink.filter.events.iter().enumerate();
             for (at, event) in unknown.filter(|(_, event)| !is_known(event)) {
                 let detail = format!(
-                    "`{event}` never occurs: write position, alert, or types of alerts ({})",
+                    "`{event}` never occurs: write position, alert, correction, figures, or types \
+                     of alerts ({})",
                     types.join(", ")
                 );
                 self.warn(&format!("sinks.{name}.events[{at}]"), detail);

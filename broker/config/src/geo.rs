@@ -39,6 +39,9 @@ keys! {
         max_speed: Option<f64> = Key::measured_or_off(&SPEED, 0.1..=100_000.0).or("100m/s"),
         /// A fix is rejected if its time is later than the clock by more.
         max_future: Duration = Key::measured(&DURATION, SECOND..=FUTURE_MARGIN_MAX).or("120s"),
+        /// A position that is at most this much older than the newest one of its device corrects
+        /// alerts, trips and figures. An older one is only stored.
+        max_late: Option<Duration> = Key::measured_or_off(&DURATION, SECOND..=30 * DAY).or("7d"),
         /// A device whose connection has ended is offline if it sends no fix within this time; off:
         /// connections are ignored. The default is enough to leave a tunnel or to connect to
         /// another node.
@@ -118,7 +121,11 @@ pub enum DeviceScope {
 
 impl GeoConfig {
     /// The settings by which shards judge fixes, as the log has them.
-    pub(super) fn settings(&self, limits: &LimitsConfig) -> log::Settings {
+    pub(super) fn settings(
+        &self,
+        limits: &LimitsConfig,
+        history: log::HistoryRules,
+    ) -> log::Settings {
         let ms = |duration: Duration| i64::try_from(duration.as_millis()).unwrap_or(i64::MAX);
         // Release 4864ffe does not know these rules, so the log has them only if one is set.
         let has_rules =
@@ -141,6 +148,7 @@ impl GeoConfig {
                 low_battery_pct: self.low_battery.map(|limit| limit as f64),
                 ignition: self.ignition_alerts,
             }),
+            history: Some(history),
             stops: Some(log::StopRules {
                 radius_m: self.stop_distance,
                 after_ms: ms(self.stop_after),

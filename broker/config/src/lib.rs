@@ -16,6 +16,7 @@ mod cluster;
 mod dashboard;
 mod from_file;
 mod geo;
+mod history;
 mod listeners;
 mod node;
 mod node_options;
@@ -38,6 +39,7 @@ pub use cluster::ClusterConfig;
 pub use dashboard::{DashboardConfig, is_plain_host, origin_of};
 pub use from_file::FromFile;
 pub use geo::{DeviceScope, GeoConfig};
+pub use history::{FiguresConfig, HistoryConfig};
 pub use listeners::{ListenerConfig, Listeners};
 use meridian_auth::peer::ListenerKind;
 use meridian_base::reload::{self, FileStates};
@@ -86,6 +88,10 @@ pub struct Config {
     pub durability: DurabilityConfig,
     /// `[geo]`
     pub geo: GeoConfig,
+    /// `[history]`
+    pub history: HistoryConfig,
+    /// `[figures]`
+    pub figures: FiguresConfig,
     /// `[tracing]`
     pub tracing: TracingConfig,
     /// `[backup]`
@@ -277,6 +283,8 @@ fn read(reader: &mut SettingsReader, base: &Path) -> Config {
         auth: AuthConfig::read(reader, "auth", is_private),
         limits: LimitsConfig::read(reader, "limits"),
         geo: GeoConfig::read(reader, "geo", &other_regions(&listeners, &sharding)),
+        history: HistoryConfig::read(reader, "history"),
+        figures: FiguresConfig::read(reader, "figures"),
         subscriptions: SubscriptionsConfig::read(reader, "subscriptions", &sharding.roots),
         durability: DurabilityConfig::read(reader, "durability"),
         backup: backup::read(reader),

@@ -19,6 +19,7 @@ impl Config {
         });
         let witness = (self.cluster.options.as_ref()).and_then(|cluster| cluster.witness.as_ref());
         let log_every = self.backup.as_ref().and_then(|backup| backup.log_every);
+        let history = self.history.rules(&self.figures, self.geo.max_late);
         NodeOptions {
             id: self.node.id,
             data_dir: self.node.data_dir.clone(),
@@ -30,7 +31,8 @@ impl Config {
             limits: self.limits.clone(),
             inputs: self.geo.inputs.clone(),
             device_regions: self.geo.regions.clone(),
-            settings: self.geo.settings(&self.limits),
+            settings: self.geo.settings(&self.limits, history),
+            history_bytes_max: self.history.max_bytes,
             shared: self.subscriptions.shared.clone(),
             has_sinks: !self.sinks.is_empty(),
             sink_topics: topics.into_iter().collect(),

@@ -35,8 +35,9 @@ const WEBHOOK_BATCH_MAX: u16 = 100;
 /// `[sinks.NAME]`
 #[derive(Debug, Clone)]
 pub struct SinkConfig {
-    /// `events`, `regions`, `devices`, `fences`: which events it gets. Default all. `topics`: the
-    /// topics whose messages it gets, too; without `events`, it gets only these. Default none.
+    /// `events`, `regions`, `devices`, `fences`: which events it gets. Default all positions and
+    /// alerts. `topics`: the topics whose messages it gets, too; without `events`, it gets only
+    /// these. Default none.
     pub filter: Filter,
     /// `timeout`: how long the destination may take for a batch before it counts as hanging.
     pub timeout: Duration,
@@ -128,9 +129,9 @@ pub(super) fn read_sinks(
             Some("file") if section.is_bucket() => section.bucket(timeout, node),
             Some("file") => section.file(),
             Some("grpc") => section.grpc(timeout),
-            Some("kafka") => section.kafka(timeout),
+            Some("kafka") => section.kafka(timeout, &filter),
             Some("mqtt") => section.mqtt(timeout, node),
-            Some("redis") => section.redis(),
+            Some("redis") => section.redis(&filter),
             Some("timescale") => section.timescale(timeout),
             Some("webhook") => section.webhook(timeout),
             other => {
@@ -320,10 +321,12 @@ impl Section<'_> {
         Some(SinkKind::Timescale(Box::new(options)))
     }
 
-    fn kafka(&mut self, timeout: Duration) -> Option<SinkKind> {
+    fn kafka(&mut self, timeout: Duration, filter: &Filter) -> Option<SinkKind> {
         let servers = self.needed("bootstrap_servers", "\"host:9092\"");
         let mut options = KafkaOptions::new(self.name, &servers.unwrap_or_default());
         options.timeout = timeout;
+        options.takes_corrections = filter.names_corrections();
+        options.takes_figures = filter.names_figures();
         if let Some(prefix) = self.text("topic_prefix") {
             // The rules of Kafka for names; a length of 200 leaves room for the suffixes.
             let fine = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
@@ -405,7 +408,12 @@ impl Section<'_> {
         Some(SinkKind::Mqtt(Box::new(options)))
     }
 
-    fn redis(&mut self) -> Option<SinkKind> {
+    fn redis(&mut self, filter: &Filter) -> Option<SinkKind> {
+        if filter.names_corrections() || filter.names_figures() {
+            let detail = "must not name corrections or figures: Redis has only the last position \
+                          of each device; use a sink of another type for them";
+            self.mistake("events", detail.into());
+        }
         let url = self.needed("url", "redis://host:6379/0");
         let files = self.tls_files();
         let (username, password_file) = self.user();

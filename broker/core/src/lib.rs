@@ -13,6 +13,7 @@ pub mod dead_letters;
 pub mod decision;
 pub mod delivery;
 pub mod geo;
+pub mod history;
 pub mod limits;
 mod offset;
 pub mod references;

@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::delivery::{Dispatch, FollowUps, SessionRoutes, ShardEffects, run_handover};
+use crate::history::HistoryKeeper;
 use crate::router::ShardIndex;
 use crate::session::Registry;
 use crate::shards::{
@@ -27,6 +28,7 @@ pub struct Replicas {
     pub backend: Arc<GroupBackend>,
     pub shared: ShardContext,
     pub event_limits: EventLimits,
+    pub history: Arc<HistoryKeeper>,
     pub shards: Arc<Shards>,
     pub registry: Arc<Registry>,
     pub dispatch: Arc<Dispatch>,
@@ -97,6 +99,8 @@ impl Replicas {
             self.event_limits,
             stopped.clone(),
         )));
+        let history = Arc::clone(&self.history).run(index, stopped.clone());
+        tasks.push(runtime::spawn_vital(history));
         tasks.push(runtime::spawn_vital(run_settings(
             Arc::clone(&self.tracking),
             (Arc::clone(&self.meta), self.meta_changed.subscribe()),

@@ -39,6 +39,8 @@ pub struct NodeOptions {
     pub fsync: bool,
     /// Bytes to keep free on the volume of `data_dir`; `None`: by the size of the volume.
     pub min_free: Option<u64>,
+    /// Limit of the history of all shards; `None` for a quarter of the volume.
+    pub history_bytes_max: Option<u64>,
     /// Maps topics to shards, until the cluster has a map.
     pub sharding: Sharding,
     /// Input topics.

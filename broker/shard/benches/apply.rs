@@ -18,6 +18,7 @@ impl Writes for Nowhere {
     fn delete(&mut self, key: &[u8]) {
         black_box(key);
     }
+    fn delete_range(&mut self, _: &[u8], _: &[u8]) {}
     fn append_event(&mut self, offset: u64, record: &[u8]) {
         black_box((offset, record));
     }

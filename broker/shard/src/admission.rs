@@ -5,13 +5,12 @@
 //! suppressed fixes, and compares with the committed state. Only committed state is used: while a
 //! fix of a device is on its way through the log, the device's next fixes go into the log too.
 
-mod doubts;
 mod messages;
 
 use std::collections::BTreeMap;
 
+use crate::doubts::{self, FixSequence, Front};
 use ahash::HashMap;
-use doubts::{FixSequence, Front};
 use meridian_geo_engine::{
     Coordinate, Fix, RejectReason, Status, Suppressed, Verdict, alarm_id, device_name, position_id,
 };
@@ -92,12 +91,12 @@ pub struct NewFixes<'a> {
 impl NewFixes<'_> {
     /// The command that logs `fixes`, with the suppressed fixes before them. `moves` counts how
     /// often the device has changed its shard.
-    fn command(&self, fixes: &[Fix], pending: Option<&Suppressed>, moves: u64) -> log::Fixes {
+    fn command(&self, fixes: &[Fix], pending: Option<log::Suppressed>, moves: u64) -> log::Fixes {
         log::Fixes {
             device: device_name(self.device).to_owned(),
             region: self.region.to_owned(),
             fixes: fixes.iter().map(fix_to_log).collect(),
-            pending: pending.map(suppressed_to_log),
+            pending,
             resend: self.resend,
             moves,
             heard: true,
@@ -134,6 +133,8 @@ struct PendingProposals {
 
 /// Limit of [`PendingProposals::ids`]: as many as messages may be in flight.
 const IDS_MAX: usize = 1024;
+/// After so many suppressed fixes, the next one is logged with them.
+const HELD_MAX: usize = 1024;
 
 impl PendingProposals {
     fn add_ids(&mut self, ids: impl Iterator<Item = u32>) {
@@ -148,6 +149,8 @@ impl PendingProposals {
 pub struct Admission {
     /// By device: the fixes that were acknowledged without an entry since its last entry.
     pending: BTreeMap<String, Suppressed>,
+    /// The same fixes one by one, if the shard has a history.
+    held: HashMap<String, Vec<log::Fix>>,
     under_way: HashMap<String, PendingProposals>,
 }
 
@@ -168,12 +171,12 @@ impl Admission {
         // The answer to a repeated message must wait until the first one is applied.
         let has_to_wait = has_repeated || has_heard;
         let fixes = std::mem::take(&mut arrival.fixes);
+        let may_judge = self.may_judge(state, device, &fixes);
         let mut front = before;
         let known = || self.outliers(state, device);
-        let (mut parts, logged) = doubts::part(state, &mut front, fixes, known);
+        let (mut parts, logged) = doubts::part(state.engine(), &mut front, fixes, known);
         let has_outliers = logged.as_ref().is_some_and(|logged| !logged.is_empty());
-        let judges_alone =
-            !arrival.must_log && !has_outliers && !self.under_way.contains_key(device);
+        let judges_alone = !arrival.must_log && !has_outliers && may_judge;
         if let ([part], true) = (&mut parts[..], judges_alone)
             && part.begins_at.is_none()
         {
@@ -202,9 +205,10 @@ impl Admission {
         admitted.commands.reserve_exact(parts.len());
         for part in parts {
             let pending = part.pending(self.pending.remove(device));
+            let pending = pending.map(|pending| self.with_held(device, &pending));
             let under_way = self.set_out(device, front, logged.clone());
             under_way.add_ids(part.fixes.iter().flat_map(ids_of));
-            let command = arrival.command(&part.fixes, pending.as_ref(), moves);
+            let command = arrival.command(&part.fixes, pending, moves);
             admitted.commands.push(command);
         }
         if let Some(sign) = sign {
@@ -237,6 +241,21 @@ impl Admission {
                     .is_some_and(|(front, first_ms)| first_ms <= front.ts_ms))
     }
 
+    /// Whether the state of a device is final, so that its fixes can be compared with it.
+    fn may_judge(&self, state: &ShardState, device: &str, fixes: &[Fix]) -> bool {
+        !self.under_way.contains_key(device)
+            && !state.awaits_repair(device)
+            && !fixes.iter().any(|fix| state.precedes_outlier(device, fix))
+    }
+
+    /// The record of the suppressed fixes of a device, which are forgotten here.
+    fn with_held(&mut self, device: &str, pending: &Suppressed) -> log::Suppressed {
+        log::Suppressed {
+            held: self.held.remove(device).unwrap_or_default(),
+            ..suppressed_to_log(pending)
+        }
+    }
+
     /// The latest outliers of a device that agree with each other.
     fn outliers(&self, state: &ShardState, device: &str) -> Vec<Fix> {
         let under_way = self.under_way.get(device);
@@ -258,6 +277,16 @@ impl Admission {
             let verdict = match state.judge(device, region, fix, self.pending.get(device), now_ms) {
                 Verdict::Log => break,
                 Verdict::Suppress(suppressed) => {
+                    if state.settings().history.is_some() {
+                        let held = self.held.entry(device.to_owned()).or_default();
+                        if held.len() >= HELD_MAX {
+                            break;
+                        }
+                        held.push(log::Fix {
+                            attrs_json: None,
+                            ..fix_to_log(fix)
+                        });
+                    }
                     state.update_last_seen(device, region, &suppressed.last);
                     seen.push(suppressed.last.clone());
                     self.pending.insert(device.to_owned(), suppressed);
@@ -311,6 +340,7 @@ impl Admission {
     /// know each other's.
     pub fn forget_pending(&mut self) {
         self.pending.clear();
+        self.held.clear();
     }
 
     /// Whether a proposal of fixes of `device` is not yet applied.
@@ -332,7 +362,8 @@ impl Admission {
     /// [`Admission::settled`] when the proposal has ended.
     pub fn release(&mut self, device: &str) -> Option<log::Suppressed> {
         self.set_out(device, None, None);
-        self.pending.remove(device).as_ref().map(suppressed_to_log)
+        let pending = self.pending.remove(device)?;
+        Some(self.with_held(device, &pending))
     }
 
     /// Takes the suppressed fixes of up to `max` devices, or fewer if they are large, for an entry
@@ -340,15 +371,17 @@ impl Admission {
     /// each device when the proposal has ended.
     pub fn take_seen(&mut self, max: usize) -> Option<log::LastSeen> {
         let mut devices: Vec<log::SeenDevice> = Vec::new();
-        let mut bytes = 0;
+        let (mut bytes, mut held) = (0, 0);
         while devices.len() < max
             && bytes < SEEN_BYTES_MAX
+            && held < HELD_MAX
             && let Some((device, pending)) = self.pending.pop_first()
         {
             self.set_out(&device, Some(Front::of(&pending.last)), None);
+            held += self.held.get(&device).map_or(0, Vec::len);
             let seen = log::SeenDevice {
+                pending: Some(self.with_held(&device, &pending)),
                 device,
-                pending: Some(suppressed_to_log(&pending)),
             };
             bytes += seen.encoded_len();
             devices.push(seen);

@@ -8,6 +8,7 @@ use meridian_mqtt::topic::TopicName;
 use meridian_proto::v1;
 
 use crate::log;
+use meridian_geo_engine::{AlertFacts, device_name};
 
 /// Converts a fix to its log record.
 #[must_use]
@@ -96,6 +97,7 @@ pub(crate) fn suppressed_to_log(suppressed: &Suppressed) -> log::Suppressed {
         last: Some(fix_to_log(&suppressed.last)),
         distance_m: suppressed.distance_m,
         ids: suppressed.ids.clone(),
+        held: Vec::new(),
     }
 }
 
@@ -128,5 +130,51 @@ pub fn status_from_log(status: &log::Status) -> Status {
         battery_pct: status.battery_pct,
         ignition: status.ignition,
         alarm: status.alarm.clone(),
+    }
+}
+
+/// Converts the position of an event to a fix; `None` if its coordinate is out of range.
+pub(crate) fn fix_from_position(position: &v1::Position) -> Option<Fix> {
+    Some(Fix {
+        ts_ms: position.ts_ms,
+        at: Coordinate::from_degrees(position.lat_deg, position.lon_deg)?,
+        speed_mps: position.speed_mps,
+        course_deg: position.course_deg,
+        accuracy_m: position.accuracy_m,
+        alt_m: position.alt_m,
+        battery_pct: position.battery_pct,
+        ignition: position.ignition,
+        odometer_m: position.odometer_m,
+        alarm: position.alarm.clone(),
+        attrs: position.attrs_json.clone(),
+    })
+}
+
+/// An alert about the device with this key, at a fix. It gets its id when it is logged.
+pub(crate) fn alert_of(
+    device: &str,
+    region: &str,
+    fix: &Fix,
+    received_ms: i64,
+    facts: AlertFacts,
+) -> v1::Alert {
+    v1::Alert {
+        r#type: facts.kind.as_str().to_owned(),
+        ts_ms: fix.ts_ms,
+        device: device_name(device).to_owned(),
+        region: region.to_owned(),
+        fence: facts.fence.map(|fence| v1::FenceRef {
+            id: fence.id.to_string(),
+            name: fence.name.to_string(),
+            rev: fence.rev,
+        }),
+        position: Some(position_from_fix(fix)),
+        previous: facts.previous.as_ref().map(position_from_fix),
+        dwell_ms: facts.dwell_ms,
+        limit_mps: facts.limit_mps,
+        value_mps: facts.value_mps,
+        reason: facts.reason,
+        received_ts_ms: received_ms,
+        ..Default::default()
     }
 }

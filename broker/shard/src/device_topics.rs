@@ -10,9 +10,11 @@ use crate::message::only_clears;
 use crate::topic_pattern::TopicPattern;
 
 /// The topics on which the broker publishes about a device.
-const REPORTS: [&str; 3] = [
+const REPORTS: [&str; 5] = [
     "geo/{region}/{device}/position",
     "geo/{region}/{device}/alert/#",
+    "geo/{region}/{device}/correction/#",
+    "geo/{region}/{device}/figures",
     "geo/{region}/{device}/rejected",
 ];
 

@@ -23,6 +23,11 @@ pub(crate) const CONNECTION: &[u8] = b"c/";
 pub(crate) const LEAD: &[u8] = b"l/";
 pub(crate) const CHOICE: &[u8] = b"g/";
 pub(crate) const SUBSCRIPTION: &[u8] = b"u/";
+/// In the meta group: the fences that each revision has replaced.
+pub(crate) const FENCE_VERSION: &[u8] = b"v/";
+/// The rows of `history/keys.rs`, and a record for each of their days.
+pub(crate) const HISTORY: &[u8] = b"x";
+pub(crate) const HISTORY_DAY: &[u8] = b"y/";
 
 /// `kind` and a name.
 pub(crate) fn named(kind: &[u8], name: &str) -> Vec<u8> {

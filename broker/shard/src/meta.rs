@@ -12,6 +12,7 @@ use meridian_proto::NodeId;
 use prost::Message as _;
 
 use crate::facts::ClusterFacts;
+use crate::fence_versions::FenceVersions;
 use crate::fences::{FenceCatalog, FenceStore};
 use crate::old_facts::{self, OldFacts, fact_in};
 use crate::part::{covers, is_whole, left_of, region_of, upper_half, whole};
@@ -79,6 +80,8 @@ pub struct MetaState {
     /// The facts as they are stored until they are moved.
     old_facts: OldFacts,
     facts_are_moved: bool,
+    /// Kept from log format 6 on, which begins with the move of the facts.
+    fence_versions: FenceVersions,
     /// The latest changes of the fences. A shard that misses only these need not get all fences.
     recent: VecDeque<Arc<log::PutFences>>,
 }
@@ -113,6 +116,7 @@ impl MetaState {
             facts,
             old_facts,
             facts_are_moved: record.facts_are_moved,
+            fence_versions: FenceVersions::restore(store),
             recent: VecDeque::new(),
         }
     }
@@ -245,22 +249,25 @@ impl MetaState {
         writes: &mut dyn Writes,
     ) -> MetaReply {
         if let Some(prepared) = prepared {
-            return self.make_fence_change(prepared);
+            return self.make_fence_change(prepared, entry.proposed_at_ms);
         }
         let put = entry.put_fences.clone().unwrap_or_default();
         let mut prepared = PreparedFences::next_revision(self.fences.clone(), put);
-        let reply = self.make_fence_change(&mut prepared);
+        let reply = self.make_fence_change(&mut prepared, entry.proposed_at_ms);
         prepared.write(writes);
         reply
     }
 
-    fn make_fence_change(&mut self, prepared: &mut PreparedFences) -> MetaReply {
+    fn make_fence_change(&mut self, prepared: &mut PreparedFences, at_ms: i64) -> MetaReply {
         let revision = prepared.put.revision;
         // Another change has made the revision that this one names.
         if revision != self.fences.revision + 1 {
             return MetaReply::Overtaken;
         }
         prepared.make(&mut self.fences);
+        if self.facts_are_moved {
+            prepared.add_to_versions(&mut self.fence_versions, at_ms);
+        }
         self.recent.push_back(Arc::clone(&prepared.put));
         let fences = |recent: &VecDeque<Arc<log::PutFences>>| -> usize {
             recent.iter().map(|put| put.upserts.len()).sum()
@@ -505,6 +512,12 @@ impl MetaState {
     #[must_use]
     pub fn facts(&self) -> &ClusterFacts {
         &self.facts
+    }
+
+    /// The former versions of the fences.
+    #[must_use]
+    pub fn fence_versions(&self) -> &FenceVersions {
+        &self.fence_versions
     }
 
     /// Whether the entry `move_facts` was applied.

@@ -9,6 +9,7 @@ use meridian_proto::v1;
 use prost::Message as _;
 
 use crate::fence_journal::{self, FenceJournal};
+use crate::fence_versions::{FenceUndo, FenceVersions};
 use crate::fences::FenceStore;
 use crate::keys;
 use crate::log::command::Body;
@@ -67,6 +68,10 @@ pub struct PreparedFences {
     is_made: bool,
     /// Former changes that the state has forgotten.
     pub(crate) forgotten: Vec<Arc<log::PutFences>>,
+    /// For the meta group: the way back from this change, until the state has it.
+    undo: Option<FenceUndo>,
+    /// The ways back that are to be written, and to be deleted.
+    undos: (Option<Arc<FenceUndo>>, Vec<Arc<FenceUndo>>),
 }
 
 impl PreparedFences {
@@ -92,6 +97,8 @@ impl PreparedFences {
             replaced: FenceJournal::default(),
             is_made: false,
             forgotten: Vec::new(),
+            undo: None,
+            undos: (None, Vec::new()),
         }
     }
 
@@ -107,9 +114,15 @@ impl PreparedFences {
         for record in &mut put.upserts {
             record.rev = next;
         }
-        let prepared = PreparedFences::new(before, put);
+        let mut prepared = PreparedFences::new(before, put);
         if let Some(after) = &prepared.after {
             after.keep_for_shards();
+            let put = prepared.put.upserts.iter().map(|record| record.id.as_str());
+            let gone = prepared.gone.iter().map(|fence| fence.id.as_str());
+            prepared.undo = Some(FenceUndo::between(
+                (&prepared.before, after),
+                put.chain(gone),
+            ));
         }
         prepared
     }
@@ -146,11 +159,21 @@ impl PreparedFences {
         }
     }
 
+    /// Adds the change, which the meta group has made at this time, to its former versions.
+    pub(crate) fn add_to_versions(&mut self, versions: &mut FenceVersions, at_ms: i64) {
+        if let Some(undo) = self.undo.take() {
+            let undo = Arc::new(FenceUndo { at_ms, ..undo });
+            self.undos = (Some(Arc::clone(&undo)), versions.add(undo));
+        }
+    }
+
     /// Writes the change if the state has made it.
     pub fn write(&self, writes: &mut dyn Writes) {
         if !self.is_made {
             return;
         }
+        self.undos.0.iter().for_each(|undo| undo.write(writes));
+        self.undos.1.iter().for_each(|undo| undo.delete(writes));
         self.replaced.delete(writes);
         if self.is_journaled {
             return fence_journal::write(&self.put, self.attached.as_ref(), writes);

@@ -8,8 +8,11 @@ mod crossing;
 mod fence_change;
 mod fixes;
 mod forget;
+mod history;
+mod history_work;
 mod messages;
 mod presence;
+mod recording;
 mod region;
 mod settings;
 mod stored_devices;
@@ -19,17 +22,19 @@ use std::collections::BTreeMap;
 
 use meridian_geo_engine::GeoEngine;
 use prost::Message as _;
-use settings::{default_settings, driving_rules, engine_settings, stop_rules};
+use settings::default_settings;
 pub use stored_devices::for_each_stored_device;
 
 use crate::applied_batches::AppliedBatches;
 use crate::choices::Choices;
 use crate::connections::Connections;
 use crate::effect::{Applied, Effect, Reply};
+use crate::engine_rules::judging_engine;
 use crate::event::EventLog;
 use crate::exactly_once_ids::ExactlyOnceIds;
 use crate::fence_journal::FenceJournal;
 use crate::fences::{FenceCatalog, FenceStore};
+use crate::history::HistoryDays;
 use crate::keys;
 use crate::leader_terms::LeaderTerms;
 use crate::log::command::Body;
@@ -72,6 +77,10 @@ pub struct ShardState {
     choices: Choices,
     /// See [`log::Enqueue`].
     erasures: u64,
+    /// Set from the first settings with rules for the history on.
+    history: Option<log::HistoryMeta>,
+    days: HistoryDays,
+    work: history_work::HistoryWork,
 }
 
 impl ShardState {
@@ -89,18 +98,18 @@ impl ShardState {
         let mut retained = RetainedMessages::restore(store);
         retained.leave_where(|topic| regions.is_topic_sealed(topic));
         let settings = meta.settings.unwrap_or_else(default_settings);
-        let mut engine = GeoEngine::new(engine_settings(&settings));
+        let mut engine = judging_engine(&settings);
         engine.set_presence_rules(presence::rules(&settings));
         engine.set_proximity(settings.proximity_m);
-        engine.set_driving_rules(driving_rules(&settings));
-        engine.count_every_message(stop_rules(&settings));
         engine.set_fences(fences.index());
         engine.set_fence_change(meta.fence_change.as_ref().map(fence_change::from_log));
+        let mut work = history_work::HistoryWork::default();
         store.scan(keys::DEVICE, &mut |key, value| {
             if let Some(device) = keys::name(keys::DEVICE, key) {
                 // No replica can read a state that this version cannot read. The device is then
                 // unknown.
                 let _unknown = engine.restore_device(device, value);
+                work.note_stored(device, &engine);
                 let region = engine.region_of(device);
                 if region.is_some_and(|region| regions.is_sealed(region, device)) {
                     engine.set_aside(device);
@@ -132,6 +141,9 @@ impl ShardState {
             regions,
             choices: Choices::restore(store, meta.choices_below),
             erasures: meta.erasures,
+            history: meta.history,
+            days: HistoryDays::restore(store),
+            work,
         }
     }
 
@@ -161,6 +173,7 @@ impl ShardState {
         effects: &mut Vec<Effect>,
     ) -> Applied {
         self.now_ms = self.now_ms.max(entry.proposed_at_ms);
+        self.days.begin(self.now_ms);
         let admitted = self.applied_batches.admit(&entry);
         let first = entry.first + admitted.start as u64;
         let replies = entry
@@ -173,6 +186,7 @@ impl ShardState {
                 None => self.command(command, writes, effects),
             })
             .collect();
+        self.days.save(writes);
         writes.put(keys::META, &self.meta().encode_to_vec());
         Applied { first, replies }
     }
@@ -266,6 +280,9 @@ impl ShardState {
                 Reply::Done
             }
             Body::EraseQueued(erase) => self.erase_queued(&erase, writes),
+            Body::Repair(repair) => self.repair(*repair, writes, effects),
+            Body::CloseFigures(close) => self.close_figures(close, writes, effects),
+            Body::ChangeHistory(change) => self.change_history(change, writes),
         }
     }
 
@@ -383,6 +400,7 @@ impl ShardState {
             choices_below: self.choices.below(),
             fence_change: self.fence_change.clone(),
             erasures: self.erasures,
+            history: self.history,
             ..Default::default()
         };
         self.regions.save(&mut meta);

@@ -1,6 +1,7 @@
 //! Interfaces by which a state machine writes its durable changes, and reads them after a restart.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use bytes::Bytes;
 
@@ -11,6 +12,8 @@ pub trait Writes {
     fn put(&mut self, key: &[u8], value: &[u8]);
     /// Removes `key`, if it is there.
     fn delete(&mut self, key: &[u8]);
+    /// Removes the keys from `from` to before `to`.
+    fn delete_range(&mut self, from: &[u8], to: &[u8]);
     /// Appends to the event log. Offsets are dense and rising.
     fn append_event(&mut self, offset: u64, record: &[u8]);
     /// Deletes all events below `offset`.
@@ -36,6 +39,19 @@ pub trait Reads {
     }
 }
 
+/// Reads single rows and ranges of a state, for its history.
+pub trait Rows {
+    /// The value of `key`.
+    fn get(&self, key: &[u8]) -> Option<Vec<u8>>;
+    /// Calls `visit` with each key of `keys` and its value, until it returns false.
+    fn scan_range(
+        &self,
+        keys: Range<&[u8]>,
+        is_reverse: bool,
+        visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
+    );
+}
+
 /// A store in memory, for simulation, tests and benchmarks.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MemoryStore {
@@ -52,6 +68,10 @@ impl Writes for MemoryStore {
     fn delete(&mut self, key: &[u8]) {
         self.state.remove(key);
     }
+    fn delete_range(&mut self, from: &[u8], to: &[u8]) {
+        self.state.retain(|key, _| !(from..to).contains(&&key[..]));
+    }
+
     fn append_event(&mut self, offset: u64, record: &[u8]) {
         self.events.insert(offset, record.to_vec());
     }
@@ -68,5 +88,27 @@ impl Reads for MemoryStore {
             }
             visit(key, value);
         }
+    }
+}
+
+impl Rows for MemoryStore {
+    fn get(&self, key: &[u8]) -> Option<Vec<u8>> {
+        self.state.get(key).cloned()
+    }
+
+    fn scan_range(
+        &self,
+        keys: Range<&[u8]>,
+        is_reverse: bool,
+        visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
+    ) {
+        if keys.is_empty() {
+            return;
+        }
+        let mut rows = self.state.range(keys.start.to_vec()..keys.end.to_vec());
+        match is_reverse {
+            true => rows.rev().all(|(key, value)| visit(key, value)),
+            false => rows.all(|(key, value)| visit(key, value)),
+        };
     }
 }

@@ -4,6 +4,7 @@ mod crossing;
 mod entries_of_4864ffe;
 mod facts;
 mod forget;
+mod history;
 mod messages;
 mod parts;
 mod presence;

@@ -164,6 +164,7 @@ fn a_suppressed_fix_counts_as_activity_of_the_device() {
     let seen = log::SeenDevice {
         device: "bus-1".into(),
         pending: Some(log::Suppressed {
+            held: Vec::new(),
             count: 1,
             last: Some(log::Fix {
                 ts_ms: START_MS + 500_000,

@@ -29,7 +29,7 @@ pub(super) enum DeviceCommand {
     Show(One),
     /// Show for each of the last 50 fixes why it was reported, filtered, late or rejected
     Explain(One),
-    /// Show the reported positions of a device, as far back as the event logs reach
+    /// Show the reported positions of a device, as far back as the history reaches
     Track {
         /// Begin at this time: epoch seconds or milliseconds, or RFC 3339
         #[arg(long)]

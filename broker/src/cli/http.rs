@@ -11,6 +11,7 @@ use super::api::{ApiArgs, display, escaped, rows};
 use super::progress::with_progress;
 use super::terminal::{counted, printable, printable_json};
 use super::{CommandResult, clients, wrong_usage};
+use std::time::{Duration, UNIX_EPOCH};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum FenceSubcommand {
@@ -30,6 +31,10 @@ pub(super) enum FenceSubcommand {
         /// Change nothing; show the devices that would enter or leave a fence
         #[arg(long)]
         dry_run: bool,
+        /// With --dry-run: also list the alerts that the fences would have given in this last
+        /// duration, such as 7d, or since this time
+        #[arg(long, requires = "dry_run", value_name = "WHEN")]
+        since: Option<String>,
         #[command(flatten)]
         api: ApiArgs,
     },
@@ -59,6 +64,9 @@ pub(super) enum PositionCommand {
         /// without a majority
         #[arg(long)]
         linearizable: bool,
+        /// The position at this time of the past, such as 2026-11-24T14:00:00Z
+        #[arg(long, value_name = "TIME", conflicts_with = "linearizable")]
+        at: Option<String>,
         #[command(flatten)]
         api: ApiArgs,
     },
@@ -70,6 +78,9 @@ pub(super) enum PositionCommand {
         /// Number of devices
         #[arg(long, default_value_t = 10)]
         limit: u32,
+        /// The positions at this time of the past, such as 2026-11-24T14:00:00Z
+        #[arg(long, value_name = "TIME")]
+        at: Option<String>,
         #[command(flatten)]
         api: ApiArgs,
     },
@@ -87,6 +98,9 @@ pub(super) enum PositionCommand {
         /// Id of a fence
         #[arg(long, conflicts_with = "near")]
         fence: Option<String>,
+        /// The positions at this time of the past, such as 2026-11-24T14:00:00Z
+        #[arg(long, value_name = "TIME")]
+        at: Option<String>,
         #[command(flatten)]
         api: ApiArgs,
     },
@@ -155,11 +169,12 @@ pub(super) fn fence(command: FenceSubcommand) -> CommandResult {
             replace,
             id_property,
             dry_run,
+            since,
             api,
         } => {
             let text = read_fences(&file, id_property.as_deref())?;
             let outcome = if dry_run {
-                try_fences(&text, replace, &api)
+                try_fences(&text, replace, since.as_deref(), &api)
             } else {
                 put_fences(&text, replace, &api)
             };
@@ -230,14 +245,16 @@ fn read_fences(file: &Path, id_property: Option<&str>) -> Result<String, String>
 }
 
 /// Shows what would change if the fences were put.
-fn try_fences(text: &str, replace: bool, api: &ApiArgs) -> CommandResult {
+fn try_fences(text: &str, replace: bool, since: Option<&str>, api: &ApiArgs) -> CommandResult {
     let method = if replace { "PUT" } else { "POST" };
-    let answer = api.send_text(method, "/api/v1/fences?dry_run=true", text)?;
+    let since = since.map_or_else(String::new, |since| format!("&since={}", escaped(since)));
+    let answer = api.send_text(method, &format!("/api/v1/fences?dry_run=true{since}"), text)?;
     if api.json {
         print_stdout!("{answer}");
         return Ok(());
     }
     warn(&answer);
+    print_rehearsal(&answer["rehearsal"]);
     let changes = &answer["dry_run"];
     for device in changes["devices"].as_array().into_iter().flatten() {
         for (verb, fences) in [("enters", &device["enters"]), ("leaves", &device["leaves"])] {
@@ -251,6 +268,35 @@ fn try_fences(text: &str, replace: bool, api: &ApiArgs) -> CommandResult {
         counted(changes["affected"].as_u64().unwrap_or(0), "device")
     );
     Ok(())
+}
+
+/// Lists the alerts that fences would have given.
+fn print_rehearsal(rehearsal: &Value) {
+    let (Some(alerts), Some(count)) = (rehearsal["alerts"].as_array(), rehearsal["count"].as_u64())
+    else {
+        return;
+    };
+    let time = |ms: &Value| {
+        let since_epoch = Duration::from_millis(ms.as_u64().unwrap_or(0));
+        humantime::format_rfc3339_seconds(UNIX_EPOCH + since_epoch)
+    };
+    for alert in alerts {
+        let [device, kind, fence] = ["device", "type", "fence"].map(|name| display(&alert[name]));
+        print_stdout!("{}  {device}  {kind}  {fence}", time(&alert["ts"]));
+    }
+    let listed = match (alerts.len() as u64) < count {
+        true => format!("; the first {} are listed", alerts.len()),
+        false => String::new(),
+    };
+    let since = time(&rehearsal["since"]);
+    print_stdout!(
+        "The fences would have given {} since {since}{listed}",
+        counted(count, "alert")
+    );
+    if let Some(left_out @ 1..) = rehearsal["devices_left_out"].as_u64() {
+        let left_out = counted(left_out, "device");
+        print_stderr!("meridian: {left_out} could not be judged in time: choose a shorter time");
+    }
 }
 
 /// Puts all fences, or none of them.
@@ -287,27 +333,37 @@ fn warn(answer: &Value) {
     }
 }
 
-pub(super) fn position(command: PositionCommand) -> CommandResult {
-    let (api, answer) = match command {
+/// Asks the API for positions. Returns its address, and the answer as a list.
+fn ask_positions(command: PositionCommand) -> Result<(ApiArgs, Value), String> {
+    let and_at =
+        |at: Option<String>| at.map_or_else(String::new, |at| format!("&at={}", escaped(&at)));
+    Ok(match command {
         PositionCommand::Get {
             device,
             linearizable,
+            at,
             api,
         } => {
-            let consistency = if linearizable {
-                "linearizable"
-            } else {
-                "cache"
+            let query = match at {
+                Some(at) => format!("at={}", escaped(&at)),
+                None if linearizable => "consistency=linearizable".to_owned(),
+                None => "consistency=cache".to_owned(),
             };
             let device = escaped(&device);
-            let path = format!("/api/v1/positions/{device}?consistency={consistency}");
+            let path = format!("/api/v1/positions/{device}?{query}");
             let one = api.get(&path)?;
             (api, json!({ "data": [one] }))
         }
-        PositionCommand::Near { point, limit, api } => {
+        PositionCommand::Near {
+            point,
+            limit,
+            at,
+            api,
+        } => {
             let answer = api.get(&format!(
-                "/api/v1/positions?near={}&limit={limit}",
-                escaped(&point)
+                "/api/v1/positions?near={}&limit={limit}{}",
+                escaped(&point),
+                and_at(at)
             ))?;
             (api, answer)
         }
@@ -316,6 +372,7 @@ pub(super) fn position(command: PositionCommand) -> CommandResult {
             radius_m,
             bbox,
             fence,
+            at,
             api,
         } => {
             let query = match (near, radius_m, bbox, fence) {
@@ -326,10 +383,17 @@ pub(super) fn position(command: PositionCommand) -> CommandResult {
                 (_, _, _, Some(fence)) => format!("fence={}", escaped(&fence)),
                 _ => wrong_usage("use --near with --radius-m, or --bbox, or --fence"),
             };
-            let answer = api.list(&format!("/api/v1/positions?{query}&limit=10000"))?;
+            let answer = api.list(&format!(
+                "/api/v1/positions?{query}&limit=10000{}",
+                and_at(at)
+            ))?;
             (api, answer)
         }
-    };
+    })
+}
+
+pub(super) fn position(command: PositionCommand) -> CommandResult {
+    let (api, answer) = ask_positions(command)?;
     if api.json {
         print_stdout!("{answer}");
         return Ok(());

@@ -23,7 +23,7 @@ use crate::support::{Broker, Cluster, input_topic, publish_all, read_trace};
 /// Reports depend on the distance alone.
 const CONFIG: &str = "[sharding]\nregions = [\"west\", \"east\"]\ndefault_shards = 1\n\
                       [limits]\ndevice_rate = \"off\"\n\
-                      [geo]\nmax_silence = \"off\"\noffline_grace = \"off\"\nmax_speed = \"off\"\n";
+                      [geo]\nmax_silence = \"off\"\noffline_grace = \"off\"\nmax_speed = \"off\"\nmax_late = \"off\"\n";
 const REGIONS: [&str; 2] = ["west", "east"];
 
 /// A trace, and areas that its devices enter and leave.

@@ -28,12 +28,12 @@ from meridian.sink import sink_pb2, sink_pb2_grpc
 TABLES = """
 create table if not exists events (
     event_id text    primary key,
-    kind     text    not null,  -- position, message, or the type of alert
+    kind     text    not null,  -- position, message, correction, figures, or the type of alert
     device   text    not null,
-    ts_ms    integer not null,  -- of the fix, or of the receipt of a message
+    ts_ms    integer not null,  -- of the fix, or else the time at which the event was logged
     shard    text    not null,
     "offset" integer not null,
-    body     blob    not null   -- protobuf: EnrichedPosition, Alert or Message
+    body     blob    not null   -- protobuf: EnrichedPosition, Alert, Message, Correction or Figures
 );
 create table if not exists cursors (
     sink        text    not null,
@@ -50,6 +50,10 @@ def row(event: sink_pb2.Event) -> tuple[object, ...]:
         body, kind, ts_ms = event.position, "position", event.position.position.ts_ms
     elif event.HasField("message"):
         body, kind, ts_ms = event.message, "message", event.message.received_ts_ms
+    elif event.HasField("correction"):
+        body, kind, ts_ms = event.correction, "correction", event.taken_ms
+    elif event.HasField("figures"):
+        body, kind, ts_ms = event.figures, "figures", event.taken_ms
     else:
         body, kind, ts_ms = event.alert, event.alert.type, event.alert.ts_ms
     place = (event.shard, event.offset, body.SerializeToString())

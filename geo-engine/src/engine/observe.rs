@@ -32,6 +32,10 @@ pub struct Observation {
     pub remark: Option<Remark>,
     /// The place by which the fix was judged: the last one, if the device has not moved.
     pub judged: Option<Fix>,
+    /// The distance that the fix adds to the odometer, in metres.
+    pub step_m: f64,
+    /// The device is at a new place, where a stop would begin with this fix.
+    pub may_arrive: bool,
 }
 
 impl Observation {
@@ -43,6 +47,8 @@ impl Observation {
             elapsed: Vec::new(),
             remark: None,
             judged: None,
+            step_m: 0.0,
+            may_arrive: false,
         }
     }
 }
@@ -155,10 +161,7 @@ impl GeoEngine {
         step: Option<(f64, i64)>,
         now_ms: i64,
     ) -> Observation {
-        let tracked = self
-            .devices
-            .get_mut(device)
-            .expect("an accepted fix has a device");
+        let tracked = self.devices.get_mut(device).expect("the fix has a device");
         tracked.set_region(device, region, self.proximity.as_mut());
         let state = &mut tracked.device;
         let subject = VisitDevice::of(device, region, fix.ts_ms);
@@ -202,6 +205,7 @@ impl GeoEngine {
             state.suppressed += 1;
         }
         state.set_last(fix, self.stop_rules.map(|_| (id, elapsed_ms)));
+        let may_arrive = state.stop.anchor.ts_ms == fix.ts_ms;
         tracked.horizon = None;
         self.positions.update(device, region, fix);
         alerts.sort_by(|a, b| (a.kind, &a.fence).cmp(&(b.kind, &b.fence)));
@@ -209,6 +213,8 @@ impl GeoEngine {
         Observation {
             report,
             alerts,
+            step_m,
+            may_arrive,
             ..Observation::nothing(Class::Accepted)
         }
     }

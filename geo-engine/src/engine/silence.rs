@@ -164,7 +164,7 @@ impl GeoEngine {
     }
 
     /// Judges the silence of a device before a fix at `until_ms`.
-    pub(super) fn end_silence(&mut self, name: &str, until_ms: i64) -> Vec<Elapsed> {
+    pub fn end_silence(&mut self, name: &str, until_ms: i64) -> Vec<Elapsed> {
         let mut elapsed = Vec::new();
         while elapsed.len() < STEPS_MAX
             && let Some(tracked) = self.devices.get(name)

@@ -349,8 +349,8 @@ fn an_alarm_is_reported_when_it_changes() {
 fn a_state_of_another_version_is_refused() {
     let mut engine = GeoEngine::new(settings());
     assert_eq!(
-        engine.restore_device("d", &[9, 0]),
-        Err(StateError::UnknownVersion(9))
+        engine.restore_device("d", &[200, 0]),
+        Err(StateError::UnknownVersion(200))
     );
     assert_eq!(engine.restore_device("d", &[]), Err(StateError::Malformed));
     observe(&mut engine, &fix(0, 0.0));

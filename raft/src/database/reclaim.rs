@@ -1,31 +1,49 @@
-//! Frees the disk space of purged events while the disk is nearly full. Otherwise RocksDB frees it
+//! Frees the disk space of deleted rows while the disk is nearly full. Otherwise RocksDB frees it
 //! at its next compaction, which never comes without writes.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+
+use parking_lot::Mutex;
 
 use crate::database::{Database, Family};
 
-/// Whether the store is compacting.
-#[derive(Default)]
-pub(crate) struct Reclaiming(AtomicBool);
+/// A column family, with the first key and the end of a range.
+type KeyRange = (Family, Vec<u8>, Vec<u8>);
 
-/// Compacts the tables of the purged events from key `from` to before `to`, in its own thread, one
-/// range at a time. Events that are purged meanwhile are compacted with the next purge.
-pub(crate) fn reclaim(store: &Arc<Database>, from: Vec<u8>, to: Vec<u8>) {
-    if store.reclaiming.0.swap(true, Ordering::AcqRel) {
+/// The ranges that wait for a compaction; `None` while no thread compacts.
+#[derive(Default)]
+pub(crate) struct Reclaiming(Mutex<Option<Vec<KeyRange>>>);
+
+impl Reclaiming {
+    fn next(&self) -> Option<KeyRange> {
+        let mut waiting = self.0.lock();
+        waiting.take_if(|ranges| ranges.is_empty());
+        waiting.as_mut().map(|ranges| ranges.remove(0))
+    }
+}
+
+/// Compacts the tables of deleted ranges of keys, one after the other, in a thread of its own.
+pub(crate) fn reclaim(store: &Arc<Database>, ranges: Vec<KeyRange>) {
+    let mut waiting = store.reclaiming.0.lock();
+    if let Some(waiting) = &mut *waiting {
+        // Each purge of events contains the one before.
+        waiting.retain(|old| ranges.iter().all(|new| (new.0, &new.1) != (old.0, &old.1)));
+        waiting.extend(ranges);
         return;
     }
     let merging = Arc::clone(store);
     let merges = move || {
-        let events = merging.column(Family::Events);
-        merging.db.compact_range_cf(&events, Some(from), Some(to));
-        merging.reclaiming.0.store(false, Ordering::Release);
+        while let Some((column, from, to)) = merging.reclaiming.next() {
+            let column = merging.column(column);
+            merging.db.compact_range_cf(&column, Some(from), Some(to));
+        }
     };
     let thread = std::thread::Builder::new().name("reclaim".to_owned());
-    if let Err(error) = thread.spawn(merges) {
-        store.reclaiming.0.store(false, Ordering::Release);
-        tracing::warn!(%error, "Could not release the disk space of deleted events yet");
+    match thread.spawn(merges) {
+        Ok(_) => *waiting = Some(ranges),
+        Err(error) => {
+            tracing::warn!(%error, "Could not release the disk space of deleted rows yet");
+        }
     }
 }
 

@@ -81,6 +81,7 @@ struct SpaceState {
     path: PathBuf,
     measure: Measure,
     min_free: u64,
+    total: u64,
     /// Bytes that RocksDB has in memory and must still write.
     unwritten: AtomicU64,
     /// Free bytes at the last measurement.
@@ -111,6 +112,7 @@ impl Space {
                 path: path.to_owned(),
                 measure,
                 min_free: min_free.unwrap_or_else(|| volume.min_free()),
+                total: volume.total,
                 unwritten: AtomicU64::new(0),
                 free: AtomicU64::new(volume.free),
                 level: watch::Sender::new(SpaceLevel::Ample),
@@ -122,6 +124,12 @@ impl Space {
         };
         space.update();
         Ok(space)
+    }
+
+    /// Size of the volume when the store was opened, in bytes.
+    #[must_use]
+    pub fn total(&self) -> u64 {
+        self.shared.total
     }
 
     /// A volume that never fills, for a simulation.
@@ -136,6 +144,7 @@ impl Space {
                 path: PathBuf::new(),
                 measure: Arc::new(move |_| Ok(volume)),
                 min_free: 0,
+                total: u64::MAX,
                 unwritten: AtomicU64::new(0),
                 free: AtomicU64::new(volume.free),
                 level: watch::Sender::new(SpaceLevel::Ample),

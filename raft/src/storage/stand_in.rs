@@ -16,6 +16,8 @@ pub trait WritesStandIn: Send {
     fn put(&mut self, key: &[u8], value: &[u8]);
     /// Same as [`crate::StateWrites::delete`].
     fn delete(&mut self, key: &[u8]);
+    /// Same as [`crate::StateWrites::delete_range`].
+    fn delete_range(&mut self, from: &[u8], to: &[u8]);
     /// Same as [`crate::StateWrites::append_event`].
     fn append_event(&mut self, offset: u64, record: &[u8]);
     /// Same as [`crate::StateWrites::purge_events_below`].

@@ -1,5 +1,6 @@
 //! Writes and reads the state and the events of one group.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -38,8 +39,8 @@ struct EngineWrites {
     space: Space,
     prefix: Vec<u8>,
     batch: WriteBatch,
-    /// Events below this key are purged.
-    purged: Option<Vec<u8>>,
+    /// The ranges of keys that are deleted.
+    purged: Vec<(Family, Vec<u8>, Vec<u8>)>,
     held: Vec<Held>,
     has_detached: bool,
 }
@@ -56,7 +57,7 @@ impl StateWrites {
             space: storage.space.clone(),
             prefix: prefix(group),
             batch: WriteBatch::with_capacity_bytes(bytes),
-            purged: None,
+            purged: Vec::new(),
             held: Vec::new(),
             has_detached: false,
         }))
@@ -91,6 +92,19 @@ impl StateWrites {
                     .delete_cf(&engine.inner.column(Family::State), key);
             }
             WritesTo::StandIn(writes) => writes.delete(key),
+        }
+    }
+
+    /// Removes the keys from `from` to before `to`.
+    pub fn delete_range(&mut self, from: &[u8], to: &[u8]) {
+        match &mut self.0 {
+            WritesTo::Engine(engine) => {
+                let (from, to) = (engine.user_key(from), engine.user_key(to));
+                let column = engine.inner.column(Family::State);
+                engine.batch.delete_range_cf(&column, &from, &to);
+                engine.purged.push((Family::State, from, to));
+            }
+            WritesTo::StandIn(writes) => writes.delete_range(from, to),
         }
     }
 
@@ -142,12 +156,9 @@ impl StateWrites {
             WritesTo::Engine(engine) => {
                 let from = numbered(&engine.prefix, 0);
                 let to = numbered(&engine.prefix, offset);
-                engine.batch.delete_range_cf(
-                    &engine.inner.column(Family::Events),
-                    from,
-                    to.clone(),
-                );
-                engine.purged = Some(to);
+                let column = engine.inner.column(Family::Events);
+                engine.batch.delete_range_cf(&column, &from, &to);
+                engine.purged.push((Family::Events, from, to));
             }
             WritesTo::StandIn(writes) => writes.purge_events_below(offset),
         }
@@ -182,11 +193,11 @@ impl EngineWrites {
             .put_cf(&self.inner.column(Family::State), key, applied);
         self.inner
             .write_state(self.batch, &self.held, self.has_detached)?;
-        let purged = self
-            .purged
-            .filter(|_| self.space.level() > SpaceLevel::Ample && !self.space.is_lost());
-        if let Some(to) = purged {
-            reclaim(&self.inner, numbered(&self.prefix, 0), to);
+        if !self.purged.is_empty()
+            && self.space.level() > SpaceLevel::Ample
+            && !self.space.is_lost()
+        {
+            reclaim(&self.inner, self.purged);
         }
         Ok(())
     }
@@ -223,6 +234,60 @@ impl StateReader {
         match &self.0 {
             ReadsFrom::Engine(engine) => engine.scan(prefix, visit),
             ReadsFrom::StandIn(state) => state.scan(prefix, visit),
+        }
+    }
+
+    /// The value of `key`.
+    ///
+    /// # Panics
+    /// If the store cannot be read.
+    #[must_use]
+    pub fn get(&self, key: &[u8]) -> Option<Vec<u8>> {
+        match &self.0 {
+            ReadsFrom::Engine(EngineReader { inner, prefix }) => {
+                let key = [prefix, &[USER][..], key].concat();
+                let value = inner.db.get_cf(&inner.column(Family::State), key);
+                let value = value.map_err(|error| inner.unreadable(error));
+                value.unwrap_or_else(|error| panic!("{error}"))
+            }
+            ReadsFrom::StandIn(state) => {
+                let mut found = None;
+                state.scan(key, &mut |known, value| {
+                    if known == key {
+                        found = Some(value.to_vec());
+                    }
+                });
+                found
+            }
+        }
+    }
+
+    /// Calls `visit` with each key of `keys` and its value, until it returns false.
+    ///
+    /// # Panics
+    /// If the store cannot be read.
+    pub fn scan_range(
+        &self,
+        keys: Range<&[u8]>,
+        is_reverse: bool,
+        visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
+    ) {
+        match &self.0 {
+            _ if keys.is_empty() => {}
+            ReadsFrom::Engine(engine) => engine.scan_range(keys, is_reverse, visit),
+            ReadsFrom::StandIn(state) => {
+                let common = keys.start.iter().zip(keys.end).take_while(|(a, b)| a == b);
+                let mut rows = Vec::new();
+                state.scan(&keys.start[..common.count()], &mut |key, value| {
+                    if keys.contains(&key) {
+                        rows.push((key.to_vec(), value.to_vec()));
+                    }
+                });
+                if is_reverse {
+                    rows.reverse();
+                }
+                rows.iter().all(|(key, value)| visit(key, value));
+            }
         }
     }
 
@@ -270,6 +335,35 @@ impl EngineReader {
                 break;
             }
             visit(&key[own..], &value);
+        }
+    }
+
+    fn scan_range(
+        &self,
+        keys: Range<&[u8]>,
+        is_reverse: bool,
+        visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
+    ) {
+        let whole = |key: &[u8]| [&self.prefix, &[USER][..], key].concat();
+        let mut options = ReadOptions::default();
+        options.set_iterate_lower_bound(whole(keys.start));
+        options.set_iterate_upper_bound(whole(keys.end));
+        let column = self.inner.column(Family::State);
+        let mut rows = self.inner.db.raw_iterator_cf_opt(&column, options);
+        match is_reverse {
+            true => rows.seek_to_last(),
+            false => rows.seek_to_first(),
+        }
+        while let Some((key, value)) = rows.item()
+            && visit(&key[self.prefix.len() + 1..], value)
+        {
+            match is_reverse {
+                true => rows.prev(),
+                false => rows.next(),
+            }
+        }
+        if let Err(error) = rows.status() {
+            panic!("{}", self.inner.unreadable(error));
         }
     }
 

@@ -75,6 +75,15 @@ impl WritesStandIn for Shared {
         store.rows.delete(key);
     }
 
+    fn delete_range(&mut self, from: &[u8], to: &[u8]) {
+        let keys: Vec<Vec<u8>> = {
+            let store = self.0.lock();
+            let rows = store.rows.state.range(from.to_vec()..to.to_vec());
+            rows.map(|(key, _)| key.clone()).collect()
+        };
+        keys.iter().for_each(|key| self.delete(key));
+    }
+
     fn append_event(&mut self, offset: u64, record: &[u8]) {
         let mut store = self.0.lock();
         let new = hash(2, &offset.to_be_bytes(), record);

@@ -325,7 +325,7 @@ fn as_message(record: &EventRecord) -> sink::v1::Event {
         event_id: event_id.clone(),
         taken_ms: record.at_ms,
         body: Some(body),
-        message: None,
+        ..Default::default()
     }
 }
 

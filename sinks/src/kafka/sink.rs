@@ -201,8 +201,8 @@ impl Sink for KafkaSink {
         };
         let cursors = unless_refused(options, read).await?;
         Ok(format!(
-            "the cluster answers, and the sink may write to the topics {events} and {cursor_topic}; it has \
-             cursors of {} shards there",
+            "the cluster answers, and the sink may write to the topics {events} and \
+             {cursor_topic}; it has cursors of {} shards there",
             cursors.len()
         ))
     }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::JoinHandle;
 use tokio_postgres::config::Host;
-use tokio_postgres::{Client, Config, NoTls, Transaction};
+use tokio_postgres::{Client, Config, IsolationLevel, NoTls, Transaction};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 use super::TimescaleOptions;
@@ -44,7 +44,13 @@ impl PostgresConnection {
 
     /// Begins a transaction that must run [`PostgresConnection::settings`] first.
     pub(super) async fn transaction(&mut self) -> Result<Transaction<'_>, tokio_postgres::Error> {
-        self.client.transaction().await
+        // The database may have another default. A statement that follows a lock must see the rows
+        // of the transaction that held the lock.
+        let transaction = self.client.build_transaction();
+        transaction
+            .isolation_level(IsolationLevel::ReadCommitted)
+            .start()
+            .await
     }
 
     /// Returns the statements that set up a transaction of this sink.

@@ -5,7 +5,10 @@ use std::error::Error;
 
 use bytes::{BufMut as _, BytesMut};
 use meridian_events::columns::{Column, ColumnType, ColumnValue};
-use meridian_events::tables::{ALERT_ROWS, MESSAGE_ROWS, POSITION_ROWS};
+use meridian_events::tables::{
+    ALERT_ROWS, CORRECTION_ROWS, FIGURES_ROWS, MESSAGE_ROWS, POSITION_ROWS,
+};
+use meridian_proto::v1::Alert;
 use serde_json::value::RawValue;
 use tokio_postgres::binary_copy::BinaryCopyInWriter;
 use tokio_postgres::types::{IsNull, ToSql, Type, to_sql_checked};
@@ -16,6 +19,9 @@ use crate::sink::{Content, Event};
 
 /// Values in the order of the table's columns.
 pub(super) type SqlRow<'a> = Vec<Option<SqlValue<'a>>>;
+
+/// A value of a statement, with its type. The database need not be asked for the type first.
+pub(super) type Parameter<'a> = (&'a (dyn ToSql + Sync), Type);
 
 /// 2000-01-01T00:00:00Z, from which PostgreSQL counts, in epoch milliseconds.
 const EPOCH_MS: i64 = 946_684_800_000;
@@ -31,9 +37,9 @@ pub(super) enum Way {
     Staged,
 }
 
-/// A table of the migrations.
+/// A table, and the columns that the sink writes. Further values of a row are omitted.
 pub(super) struct Table {
-    name: &'static str,
+    pub(super) name: &'static str,
     columns: fn() -> &'static [Column],
 }
 
@@ -44,7 +50,23 @@ pub(super) const POSITIONS: Table = Table {
 
 pub(super) const ALERTS: Table = Table {
     name: "alerts",
-    columns: || &ALERT_ROWS.columns()[..ALERT_ROWS.columns().len() - 2],
+    columns: || ALERT_ROWS.columns(),
+};
+
+/// `alerts` as the first migration creates it.
+pub(super) const ALERTS_WITHOUT_TRIPS: Table = Table {
+    name: "alerts",
+    columns: || &ALERT_ROWS.columns()[..20],
+};
+
+pub(super) const CORRECTIONS: Table = Table {
+    name: "corrections",
+    columns: || CORRECTION_ROWS.columns(),
+};
+
+pub(super) const FIGURES: Table = Table {
+    name: "figures",
+    columns: || FIGURES_ROWS.columns(),
 };
 
 pub(super) const MESSAGES: Table = Table {
@@ -52,7 +74,7 @@ pub(super) const MESSAGES: Table = Table {
     columns: || MESSAGE_ROWS.columns(),
 };
 
-fn sql_type(column: &Column) -> Type {
+pub(super) fn sql_type(column: &Column) -> Type {
     match column.kind {
         ColumnType::Text => Type::TEXT,
         ColumnType::Texts => Type::TEXT_ARRAY,
@@ -70,6 +92,10 @@ fn sql_type(column: &Column) -> Type {
 }
 
 impl Table {
+    pub(super) fn columns(&self) -> &'static [Column] {
+        (self.columns)()
+    }
+
     /// Inserts rows.
     ///
     /// # Errors
@@ -85,7 +111,7 @@ impl Table {
         }
         let name = self.name;
         let quoted = |column: &Column| format!("\"{}\"", column.name);
-        let columns: Vec<String> = (self.columns)().iter().map(quoted).collect();
+        let columns: Vec<String> = self.columns().iter().map(quoted).collect();
         let columns = columns.join(", ");
         if way == Way::Straight {
             return self.copy(work, name, &columns, rows).await;
@@ -110,7 +136,7 @@ impl Table {
         rows: &[&SqlRow<'_>],
     ) -> Result<(), tokio_postgres::Error> {
         let copy = format!("copy {into} ({columns}) from stdin (format binary)");
-        let types: Vec<Type> = (self.columns)().iter().map(sql_type).collect();
+        let types: Vec<Type> = self.columns().iter().map(sql_type).collect();
         let writer = BinaryCopyInWriter::new(work.copy_in(&copy).await?, &types);
         let mut writer = std::pin::pin!(writer);
         for row in rows {
@@ -162,18 +188,34 @@ pub(super) async fn changed_type(
 /// # Errors
 /// The reason why the event or the message can never be stored as a row.
 pub(super) fn row(content: &Content) -> Result<SqlRow<'_>, String> {
-    let (table, values) = match content {
+    match content {
         Content::Event(Event::Position(position)) if position.position.is_none() => {
-            return Err("the position has no coordinates".into());
+            Err("the position has no coordinates".into())
         }
-        Content::Event(Event::Position(position)) => (POSITIONS, POSITION_ROWS.row(position)),
-        Content::Event(Event::Alert(alert)) => (ALERTS, ALERT_ROWS.row(alert)),
-        Content::Message(message) => (MESSAGES, MESSAGE_ROWS.row(message)),
-        Content::Correction(_) | Content::Figures(_) => {
-            return Err("the database has no table for this event".into());
+        Content::Event(Event::Position(position)) => {
+            checked(&POSITIONS, POSITION_ROWS.row(position))
         }
-    };
-    let cells = (table.columns)().iter().zip(values);
+        Content::Event(Event::Alert(alert)) => alert_row(alert),
+        Content::Message(message) => checked(&MESSAGES, MESSAGE_ROWS.row(message)),
+        Content::Correction(correction) => {
+            correction.alert.as_ref().map(alert_row).transpose()?;
+            checked(&CORRECTIONS, CORRECTION_ROWS.row(correction))
+        }
+        Content::Figures(figures) if figures.device.is_some() == figures.fence_id.is_some() => {
+            Err("the figures must name either a device or a fence".into())
+        }
+        Content::Figures(figures) => checked(&FIGURES, FIGURES_ROWS.row(figures)),
+    }
+}
+
+/// # Errors
+/// Those of [`row`].
+pub(super) fn alert_row(alert: &Alert) -> Result<SqlRow<'_>, String> {
+    checked(&ALERTS, ALERT_ROWS.row(alert))
+}
+
+fn checked<'a>(table: &Table, values: Vec<Option<ColumnValue<'a>>>) -> Result<SqlRow<'a>, String> {
+    let cells = table.columns().iter().zip(values);
     let cell = |(column, value): (&Column, _)| match value {
         // The type text cannot hold this character. The column `payload` has the bytes.
         Some(ColumnValue::Text(text)) if column.name == "payload_text" && text.contains('\0') => {
@@ -190,6 +232,11 @@ pub(super) fn row(content: &Content) -> Result<SqlRow<'_>, String> {
 pub(super) struct SqlValue<'a>(ColumnValue<'a>);
 
 impl<'a> SqlValue<'a> {
+    /// Returns a time; `None` if no row can have it.
+    pub(super) fn time(epoch_ms: i64) -> Option<Self> {
+        Self::new("time", ColumnValue::Time(epoch_ms)).ok()
+    }
+
     fn new(name: &str, value: ColumnValue<'a>) -> Result<Self, String> {
         let checked = match value {
             ColumnValue::Count(count) if i64::try_from(count).is_err() => {
@@ -226,10 +273,15 @@ impl ToSql for SqlValue<'_> {
             ColumnValue::Number(number) => out.put_f64(number),
             ColumnValue::Boolean(is_set) => out.put_u8(is_set.into()),
             ColumnValue::Bytes(bytes) | ColumnValue::Payload(bytes) => out.put_slice(bytes),
-            ColumnValue::Properties(_)
-            | ColumnValue::Fix(_)
-            | ColumnValue::Fence(_)
-            | ColumnValue::Alert(_) => {
+            ColumnValue::Alert(alert) => {
+                // `alerts` has no attributes either, and `jsonb` refuses some that devices send.
+                let mut alert = alert.clone();
+                for fix in alert.position.iter_mut().chain(&mut alert.previous) {
+                    fix.attrs_json = None;
+                }
+                out.put_slice(&json::of_value(ColumnValue::Alert(&alert)));
+            }
+            ColumnValue::Properties(_) | ColumnValue::Fix(_) | ColumnValue::Fence(_) => {
                 out.put_slice(&json::of_value(self.0));
             }
         }

@@ -17,7 +17,7 @@ const MIGRATIONS: [(&str, &str); 1] = [("tables", include_str!("migrations/0001_
 const MESSAGES: &str = include_str!("messages.sql");
 
 /// Key of the advisory lock for schema changes: `MERIDIAN` in ASCII.
-const LOCK: i64 = 0x4d45_5249_4449_414e;
+pub(super) const LOCK: i64 = 0x4d45_5249_4449_414e;
 
 /// Updates the schema to this version.
 pub(super) async fn migrate(

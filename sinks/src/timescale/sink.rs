@@ -1,8 +1,11 @@
 //! The PostgreSQL sink.
 
+use std::time::{Duration, Instant};
+
 use futures::future::join;
 
 use super::TimescaleOptions;
+use super::additions::Additions;
 use super::connection::{PostgresConnection, connect};
 use super::failure::sink_error;
 use super::rows::Way;
@@ -14,11 +17,16 @@ use crate::sink::{
     Confirmed, Content, Cursors, DestinationScope, Record, Sink, SinkError, take_open,
 };
 
+/// Pause before the sink tries again to create additions that the database has refused.
+const CREATE_INTERVAL: Duration = Duration::from_secs(60);
+
 /// Writes events to PostgreSQL, exactly once.
 pub struct TimescaleSink {
     options: TimescaleOptions,
     allowance: DeadLetterBudget,
     open: Option<OpenPostgres>,
+    /// Names the events that the sink cannot store, and the remedy.
+    notice: Option<String>,
 }
 
 struct OpenPostgres {
@@ -27,6 +35,9 @@ struct OpenPostgres {
     cursors: Cursors,
     /// The table of messages is ready. It is created for the first message.
     has_messages: bool,
+    additions: Additions,
+    /// Time of the last attempt to create the additions.
+    tried_at: Instant,
 }
 
 impl TimescaleSink {
@@ -38,22 +49,63 @@ impl TimescaleSink {
             allowance: DeadLetterBudget::new(options.dead_letters_max),
             options,
             open: None,
+            notice: None,
         }
     }
+
+    /// Updates the notice, and logs a new one.
+    fn report(&mut self, additions: &Additions) {
+        let notice = additions.notice();
+        if notice.is_some() && notice != self.notice {
+            tracing::warn!(sink = %self.options.sink, notice, "Tables or rights are missing");
+        }
+        self.notice = notice;
+    }
+}
+
+impl OpenPostgres {
+    /// Creates the tables that the batch needs, and from time to time the missing additions.
+    async fn provide(
+        &mut self,
+        batch: &[Record],
+        options: &TimescaleOptions,
+    ) -> Result<(), SinkError> {
+        let is_message = |record: &Record| matches!(record.content, Content::Message(_));
+        if !self.has_messages && batch.iter().any(is_message) {
+            add_messages(&mut self.connection, options).await?;
+            self.has_messages = true;
+        }
+        if !self.additions.is_complete() && self.tried_at.elapsed() >= CREATE_INTERVAL {
+            self.additions = create_additions(&mut self.connection).await?;
+            self.tried_at = Instant::now();
+        }
+        Ok(())
+    }
+}
+
+async fn create_additions(connection: &mut PostgresConnection) -> Result<Additions, SinkError> {
+    let error = |error| sink_error(&error);
+    let mut work = connection.begin().await.map_err(error)?;
+    let additions = Additions::create(&mut work).await.map_err(error)?;
+    work.commit().await.map_err(error)?;
+    Ok(additions)
 }
 
 impl Sink for TimescaleSink {
     const KIND: &'static str = "timescale";
     const DESTINATION_SCOPE: DestinationScope = DestinationScope::Shared;
+    const KEEPS_TABLES_RIGHT: bool = true;
 
     async fn open(&mut self, _shards: &[String]) -> Result<Cursors, SinkError> {
         self.open = None;
         let mut connection = connect(&self.options).await?;
         migrate(&mut connection, &self.options).await?;
+        let additions = create_additions(&mut connection).await?;
+        self.report(&additions);
         extend(&mut connection, &self.options).await?;
         let error = |error| sink_error(&error);
         let work = connection.begin().await.map_err(error)?;
-        check_types(&work, false).await?;
+        check_types(&work, &additions, false).await?;
         let select = "select shard, next_offset from meridian_cursors where sink = $1";
         let mut cursors = Cursors::new();
         for row in work
@@ -72,6 +124,8 @@ impl Sink for TimescaleSink {
             connection,
             cursors: cursors.clone(),
             has_messages: false,
+            additions,
+            tried_at: Instant::now(),
         });
         Ok(cursors)
     }
@@ -82,11 +136,7 @@ impl Sink for TimescaleSink {
         cursors: &Cursors,
     ) -> Result<Confirmed, SinkError> {
         let mut open = take_open(&mut self.open)?;
-        let is_message = |record: &Record| matches!(record.content, Content::Message(_));
-        if !open.has_messages && batch.iter().any(is_message) {
-            add_messages(&mut open.connection, &self.options).await?;
-            open.has_messages = true;
-        }
+        open.provide(batch, &self.options).await?;
         let error = |error| sink_error(&error);
         let settings = open.connection.settings();
         let mut work = open.connection.transaction().await.map_err(error)?;
@@ -96,13 +146,18 @@ impl Sink for TimescaleSink {
         let (set, moved) = join(work.batch_execute(&settings), moved).await;
         set.map_err(error)?;
         moved?;
+        if !open.additions.is_complete() {
+            // An administrator or another node may have added them.
+            open.additions = Additions::read(&work).await.map_err(error)?;
+        }
+        self.report(&open.additions);
         // A replay moves no cursor, and its rows usually exist already.
         let way = if *cursors == open.cursors {
             Way::Staged
         } else {
             Way::Straight
         };
-        let dead = insert(&mut work, batch, way, &self.allowance).await?;
+        let dead = insert(&mut work, batch, way, &open.additions, &self.allowance).await?;
         let accepted = batch.len() - dead.len();
         let reason = dead.first().map_or("", |(_, reason)| reason);
         self.allowance.check(dead.len(), accepted, reason)?;
@@ -110,7 +165,7 @@ impl Sink for TimescaleSink {
         if !batch.is_empty() {
             // The types cannot change before the end of the transaction, because it has locked the
             // tables.
-            check_types(&work, open.has_messages).await?;
+            check_types(&work, &open.additions, open.has_messages).await?;
         }
         for (record, reason) in &dead {
             let moved = move_to_dead_letters(&work, &self.options.sink, record, reason).await;
@@ -131,6 +186,10 @@ impl Sink for TimescaleSink {
         self.allowance.renew();
     }
 
+    fn notice(&self) -> Option<String> {
+        self.notice.clone()
+    }
+
     async fn test(&self) -> Result<String, SinkError> {
         let error = |error| sink_error(&error);
         let mut connection = connect(&self.options).await?;
@@ -147,15 +206,18 @@ impl Sink for TimescaleSink {
             return Err(SinkError::Blocked(message.into()));
         }
         apply(&work).await?;
-        let rejected = try_writes(&mut work, &self.options).await?;
+        let additions = Additions::create(&mut work).await.map_err(error)?;
+        let rejected = try_writes(&mut work, &self.options, &additions).await?;
         work.rollback().await.map_err(error)?;
         let tables = if is_made { "exist" } else { "can be created" };
         let rows = match rejected {
             None => "accept rows".to_owned(),
             Some(reason) => format!("reject the row of this test: {reason}"),
         };
+        let notice = additions.notice().map(|notice| format!("; {notice}"));
         Ok(format!(
-            "{version} answers; the tables {tables}, and {rows}"
+            "{version} answers; the tables {tables}, and {rows}{}",
+            notice.unwrap_or_default()
         ))
     }
 }

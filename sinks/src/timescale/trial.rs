@@ -2,10 +2,11 @@
 //! missing rights and partitions, and new columns that need a value.
 
 use meridian_proto::sink::v1::Message;
-use meridian_proto::v1::{Alert, EnrichedPosition, Position};
+use meridian_proto::v1::{Alert, Correction, EnrichedPosition, Figures, Position};
 use tokio_postgres::Transaction;
 
 use super::TimescaleOptions;
+use super::additions::Additions;
 use super::failure::sink_error;
 use super::rows::Way;
 use super::schema::create_messages;
@@ -22,20 +23,33 @@ const TEST: &str = "meridian sink test";
 pub(super) async fn try_writes(
     work: &mut Transaction<'_>,
     options: &TimescaleOptions,
+    additions: &Additions,
 ) -> Result<Option<String>, SinkError> {
-    let mut records = vec![position(), alert()];
+    let mut records = vec![
+        position(),
+        record(Content::Event(Event::Alert(alert()))),
+        correction(),
+        figures(),
+    ];
     if options.takes_messages {
         let created = create_messages(work).await;
         created.map_err(|error| sink_error(&error))?;
         records.push(message());
     }
-    check_types(work, options.takes_messages).await?;
+    check_types(work, additions, options.takes_messages).await?;
     let cursors = |next| Cursors::from([(TEST.to_owned(), next)]);
     move_cursors(work, &options.sink, &Cursors::new(), &cursors(1)).await?;
     move_cursors(work, &options.sink, &cursors(1), &cursors(2)).await?;
     let mut rejected = None;
     for way in [Way::Straight, Way::Staged] {
-        let dead = insert(work, &records, way, &DeadLetterBudget::new(u64::MAX)).await?;
+        let dead = insert(
+            work,
+            &records,
+            way,
+            additions,
+            &DeadLetterBudget::new(u64::MAX),
+        )
+        .await?;
         rejected = rejected.or(dead.into_iter().next().map(|(_, reason)| reason));
     }
     let stored = store_dead_letter(work, &options.sink, &records[0], TEST).await;
@@ -68,8 +82,8 @@ fn position() -> Record {
     })))
 }
 
-fn alert() -> Record {
-    record(Content::Event(Event::Alert(Alert {
+fn alert() -> Alert {
+    Alert {
         event_id: TEST.to_owned(),
         r#type: "alarm".to_owned(),
         ts_ms: now_ms(),
@@ -78,7 +92,38 @@ fn alert() -> Record {
         shard: TEST.to_owned(),
         received_ts_ms: now_ms(),
         ..Alert::default()
-    })))
+    }
+}
+
+/// Corrects another alert than that of [`alert`], which would not be inserted otherwise.
+fn correction() -> Record {
+    let event_id = format!("{TEST} 2");
+    let alert = Alert {
+        event_id: event_id.clone(),
+        ..alert()
+    };
+    record(Content::Correction(Correction {
+        event_id: TEST.to_owned(),
+        device: TEST.to_owned(),
+        region: TEST.to_owned(),
+        shard: TEST.to_owned(),
+        offset: 0,
+        received_ts_ms: now_ms(),
+        corrects: Some(event_id),
+        alert: Some(alert.clone()),
+        before: Some(alert),
+    }))
+}
+
+fn figures() -> Record {
+    record(Content::Figures(Figures {
+        device: Some(TEST.to_owned()),
+        region: TEST.to_owned(),
+        shard: TEST.to_owned(),
+        starts_ms: now_ms(),
+        ends_ms: now_ms(),
+        ..Figures::default()
+    }))
 }
 
 fn message() -> Record {

@@ -2,10 +2,13 @@
 
 use tokio_postgres::Transaction;
 use tokio_postgres::error::SqlState;
-use tokio_postgres::types::{ToSql, Type};
+use tokio_postgres::types::Type;
 
+use super::additions::Additions;
+use super::corrections::{insert_corrected, lock_alerts};
 use super::failure::{Fault, error_text, fault, sink_error};
-use super::rows::{ALERTS, MESSAGES, POSITIONS, SqlRow, Way, changed_type, row};
+use super::figures::upsert_figures;
+use super::rows::{MESSAGES, POSITIONS, Parameter, SqlRow, Way, changed_type, row};
 use crate::dead_letters::DeadLetterBudget;
 use crate::json;
 use crate::sink::{Content, Cursors, Event, Record, SinkError};
@@ -17,9 +20,11 @@ const SAMPLES: usize = 16;
 /// there is a table of messages.
 pub(super) async fn check_types(
     work: &Transaction<'_>,
+    additions: &Additions,
     has_messages: bool,
 ) -> Result<(), SinkError> {
-    let mut tables = vec![POSITIONS, ALERTS];
+    let mut tables = vec![POSITIONS];
+    tables.extend(additions.tables());
     tables.extend(has_messages.then_some(MESSAGES));
     match changed_type(work, &tables).await {
         Ok(None) => Ok(()),
@@ -27,9 +32,6 @@ pub(super) async fn check_types(
         Err(error) => Err(sink_error(&error)),
     }
 }
-
-/// A value of a statement, with its type. The database need not be asked for the type first.
-type Parameter<'a> = (&'a (dyn ToSql + Sync), Type);
 
 /// Moves the cursors from their last known values. Fails if another writer has changed them.
 pub(super) async fn move_cursors(
@@ -81,17 +83,25 @@ pub(super) async fn move_cursors(
 }
 
 /// Inserts the batch. Finds rows that the database rejects by halving the batch, and returns their
-/// events with the reason.
+/// events with the reason. Skips events for which the database has no table.
 pub(super) async fn insert<'a>(
     work: &mut Transaction<'_>,
     batch: &'a [Record],
     mut way: Way,
+    additions: &Additions,
     allowance: &DeadLetterBudget,
 ) -> Result<Vec<(&'a Record, String)>, SinkError> {
     let failed = |error| sink_error(&error);
     let mut dead: Vec<(&Record, String)> = Vec::new();
     let mut rows: Vec<(&Record, SqlRow<'_>)> = Vec::with_capacity(batch.len());
-    for record in batch {
+    if additions.has_corrections() {
+        // Outside the savepoints, whose rollback would release the lock.
+        lock_alerts(work, batch).await.map_err(failed)?;
+    }
+    for record in batch
+        .iter()
+        .filter(|record| additions.takes(&record.content))
+    {
         match row(&record.content) {
             Ok(row) => rows.push((record, row)),
             Err(reason) => dead.push((record, reason)),
@@ -100,7 +110,7 @@ pub(super) async fn insert<'a>(
     let mut pieces: Vec<&[(&Record, SqlRow<'_>)]> = vec![&rows];
     while let Some(piece) = pieces.pop() {
         let savepoint = work.transaction().await.map_err(failed)?;
-        match insert_piece(&savepoint, piece, way).await {
+        match insert_piece(&savepoint, piece, way, additions).await {
             Ok(()) => savepoint.commit().await.map_err(failed)?,
             // The row exists already, from a replay or because the cursors were restored from an
             // older copy.
@@ -117,7 +127,7 @@ pub(super) async fn insert<'a>(
                     [(record, _)] => dead.push((record, error_text(&error))),
                     more => {
                         let is_all = more.len() == rows.len() && more.len() > SAMPLES;
-                        if is_all && refuses_samples(work, more).await? {
+                        if is_all && refuses_samples(work, more, additions).await? {
                             // Without this, finding out the same for each row could take longer
                             // than the time limit of the write.
                             allowance.check(more.len(), 0, &error_text(&error))?;
@@ -137,13 +147,14 @@ pub(super) async fn insert<'a>(
 async fn refuses_samples(
     work: &mut Transaction<'_>,
     rows: &[(&Record, SqlRow<'_>)],
+    additions: &Additions,
 ) -> Result<bool, SinkError> {
     // Devices often report in turn, so rows at equal distances may all belong to one device.
     for (at, chunk) in rows.chunks(rows.len().div_ceil(SAMPLES)).enumerate() {
         let sample = &chunk[at * 7919 % chunk.len()..][..1];
         let savepoint = work.transaction().await;
         let savepoint = savepoint.map_err(|error| sink_error(&error))?;
-        let inserted = insert_piece(&savepoint, sample, Way::Staged).await;
+        let inserted = insert_piece(&savepoint, sample, Way::Staged, additions).await;
         let rolled_back = savepoint.rollback().await;
         rolled_back.map_err(|error| sink_error(&error))?;
         // The caller inserts the row again, and handles other errors.
@@ -158,16 +169,28 @@ async fn insert_piece(
     work: &Transaction<'_>,
     piece: &[(&Record, SqlRow<'_>)],
     way: Way,
+    additions: &Additions,
 ) -> Result<(), tokio_postgres::Error> {
-    let of = |wanted: fn(&Content) -> bool| -> Vec<&SqlRow<'_>> {
-        let chosen = piece.iter().filter(|(record, _)| wanted(&record.content));
-        chosen.map(|(_, row)| row).collect()
-    };
-    let positions = of(|content| matches!(content, Content::Event(Event::Position(_))));
-    let alerts = of(|content| matches!(content, Content::Event(Event::Alert(_))));
-    let messages = of(|content| matches!(content, Content::Message(_)));
+    let (mut positions, mut messages) = (Vec::new(), Vec::new());
+    let (mut alerts, mut corrections, mut figures) = (Vec::new(), Vec::new(), Vec::new());
+    for (record, row) in piece {
+        match &record.content {
+            Content::Event(Event::Position(_)) => positions.push(row),
+            Content::Event(Event::Alert(alert)) => alerts.push((alert, row)),
+            Content::Correction(correction) => corrections.push((correction, row)),
+            Content::Figures(sums) => figures.push((sums, row)),
+            Content::Message(_) => messages.push(row),
+        }
+    }
     POSITIONS.insert(work, &positions, way).await?;
-    ALERTS.insert(work, &alerts, way).await?;
+    let table = additions.alerts();
+    if additions.has_corrections() {
+        insert_corrected(work, &table, &alerts, &corrections, way).await?;
+    } else {
+        let rows: Vec<&SqlRow<'_>> = alerts.iter().map(|(_, row)| *row).collect();
+        table.insert(work, &rows, way).await?;
+    }
+    upsert_figures(work, &figures).await?;
     MESSAGES.insert(work, &messages, way).await
 }
 

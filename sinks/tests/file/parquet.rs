@@ -1,5 +1,6 @@
 //! Compares the rows that pyarrow reads with the JSON of the same events.
 
+mod corrections;
 mod messages;
 
 use std::collections::BTreeMap;

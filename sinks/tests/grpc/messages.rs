@@ -1,9 +1,10 @@
-//! Messages of clients for a receiver of the operator.
+//! Messages of clients, corrections and figures for a receiver of the operator.
 
 use meridian_sinks::{Content, Sink as _, SinkError};
 
 use super::example::Example;
 use super::{Behaviour, Receiver, cursors, offsets, options, sink};
+use crate::support::corrections::one_of_each;
 use crate::support::mixed;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -50,4 +51,28 @@ async fn the_example_in_python_stores_messages() {
     let rows = tokio::task::block_in_place(|| example.rows("s"));
     let row = |offset, kind: &str| (offset, kind.to_owned(), format!("truck-{offset}"));
     assert_eq!(rows, [row(0, "message"), row(1, "position")]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_example_in_python_stores_corrections_and_figures() {
+    let folder = tempfile::tempdir().unwrap();
+    let example = tokio::task::block_in_place(Example::start);
+    let url = format!("http://127.0.0.1:{}", example.port);
+    let mut options = options(&url);
+    options.timeout = std::time::Duration::from_secs(60);
+    let mut sink = sink(options, folder.path());
+    sink.open(&["s".to_owned()]).await.unwrap();
+    sink.write_records(&one_of_each(), &cursors(6))
+        .await
+        .unwrap();
+    let rows = tokio::task::block_in_place(|| example.rows("s"));
+    let expected = [
+        (3, "correction", "truck-2"),
+        (4, "figures", "truck-2"),
+        (5, "figures", ""),
+    ];
+    assert_eq!(
+        rows,
+        expected.map(|(offset, kind, device)| (offset, kind.to_owned(), device.to_owned()))
+    );
 }

@@ -1,9 +1,10 @@
-//! Messages of clients that the sink forwards to another broker.
+//! Messages of clients, corrections and figures that the sink sends to another broker.
 
 use meridian_proto::sink::v1::{Message, UserProperty};
 use meridian_sinks::{Record, Sink as _, SinkError};
 
 use super::{Mosquitto, Subscriber, cursors, options, sink};
+use crate::support::corrections::{json_of, one_of_each};
 use crate::support::{TS_MS, logged, message, records, until};
 
 #[tokio::test]
@@ -56,4 +57,31 @@ async fn messages_are_not_forwarded_without_properties() {
         panic!("{refused:?}")
     };
     assert!(error.contains("protocol must be 5.0"), "{error}");
+}
+
+#[tokio::test]
+async fn corrections_and_figures_fill_the_template_of_the_topic() {
+    let (broker, folder) = (Mosquitto::start(), tempfile::tempdir().unwrap());
+    let subscriber = Subscriber::start(&broker, "#", &[]);
+    let mut options = options(&broker.url());
+    options.timeout = std::time::Duration::from_secs(60);
+    options
+        .topic("geo/{region}/{device}/{kind}/{type}/{fence}")
+        .unwrap();
+    let mut sink = sink(options, folder.path());
+    sink.open(&[]).await.unwrap();
+    let batch = one_of_each();
+    sink.write_records(&batch, &cursors(6)).await.unwrap();
+    until(|| subscriber.received().len() == 3).await;
+    let topics = [
+        "geo/us-east/truck-2/correction/geofenceEnter/depot-3",
+        "geo/us-east/truck-2/figures/figures/none",
+        "geo/us-east/$fence/depot-3/figures/figures/depot-3",
+    ];
+    for ((received, sent), topic) in subscriber.received().iter().zip(&batch).zip(topics) {
+        assert_eq!(
+            (&*received.topic, &received.payload),
+            (topic, &json_of(sent))
+        );
+    }
 }

@@ -5,6 +5,7 @@
     reason = "shared by several test binaries, each of which uses a part"
 )]
 
+pub mod corrections;
 pub mod postgres;
 pub mod process;
 
@@ -167,6 +168,8 @@ pub struct Logs {
     held_from: AtomicU64,
     /// The clock of the logs, epoch milliseconds.
     pub now_ms: AtomicI64,
+    /// The offsets 3 to 5 of shard `s` are [`corrections::one_of_each`].
+    pub has_corrections: AtomicBool,
 }
 
 impl Logs {
@@ -176,6 +179,7 @@ impl Logs {
             first: AtomicU64::new(0),
             held_from: AtomicU64::new(u64::MAX),
             now_ms: AtomicI64::new(TS_MS),
+            has_corrections: AtomicBool::new(false),
         })
     }
 
@@ -248,7 +252,15 @@ impl EventSource for Logs {
     ) -> Result<(Vec<Record>, u64), ReadError> {
         if topics.is_empty() {
             let (events, next) = self.read(shard, from, max)?;
-            return Ok((events.into_iter().map(Record::from).collect(), next));
+            let mut records: Vec<Record> = events.into_iter().map(Record::from).collect();
+            if shard == "s" && self.has_corrections.load(Ordering::Relaxed) {
+                for other in corrections::one_of_each() {
+                    if let Some(at) = records.iter().position(|at| at.offset == other.offset) {
+                        records[at] = other;
+                    }
+                }
+            }
+            return Ok((records, next));
         }
         let to = self.bounds(shard).1.min(from + max as u64);
         Ok((mixed(shard, from, to), to))

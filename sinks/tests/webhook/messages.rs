@@ -1,10 +1,14 @@
-//! Messages of clients in requests.
+//! Messages of clients, corrections and figures in requests.
 
-use meridian_sinks::Sink as _;
+use std::sync::Arc;
+
+use meridian_sinks::webhook::{WebhookOptions, WebhookSink};
+use meridian_sinks::{DeadLetters, Sink as _};
 use serde_json::{Value, json};
 
 use super::{HttpServer, cursors, ok, sink};
-use crate::support::{TS_MS, logged, message, mixed};
+use crate::support::corrections::one_of_each;
+use crate::support::{CursorsInFile, TS_MS, logged, message, mixed};
 
 #[tokio::test]
 async fn messages_are_in_the_request_between_the_events() {
@@ -31,4 +35,27 @@ async fn messages_are_in_the_request_between_the_events() {
         })
     );
     assert_eq!(body["events"][3]["payload_base64"], "/w==");
+}
+
+#[tokio::test]
+async fn refused_corrections_and_figures_are_dead_letters_that_can_be_erased_by_device() {
+    let folder = tempfile::tempdir().unwrap();
+    let server = HttpServer::start(|_, _| Some("400 Bad Request".into()));
+    let options = WebhookOptions::new(&server.url(), None, None).unwrap();
+    let stored = Arc::new(CursorsInFile(folder.path().join("hook.cursors")));
+    let path = folder.path().join("dead.ndjson");
+    let mut sink = WebhookSink::new(options, stored, DeadLetters::new(&path));
+    sink.open(&[]).await.unwrap();
+    for record in one_of_each() {
+        let next = cursors(record.offset + 1);
+        let written = sink.write_records(&[record], &next).await.unwrap();
+        assert_eq!(written.dead_letters, 1);
+    }
+    let is_truck = |region: &str, device: &str| (region, device) == ("us-east", "truck-2");
+    assert_eq!(
+        meridian_files::dead_letters::erase(&path, is_truck).unwrap(),
+        2
+    );
+    let left: Value = serde_json::from_slice(&std::fs::read(path).unwrap()).unwrap();
+    assert_eq!(left["event"]["fence_id"], "depot-3");
 }

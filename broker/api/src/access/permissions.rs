@@ -44,6 +44,7 @@ pub(crate) const TABLE: &[(&str, &str, Option<Role>, &str)] = &[
     ("get",    "/api/v1/devices/{device}/explain", VIEWER, ""),
     ("get",    "/api/v1/devices/{device}/track", VIEWER, ""),
     ("get",    "/api/v1/devices/{device}/trips", VIEWER, ""),
+    ("get",    "/api/v1/figures", VIEWER, ""),
     ("get",    "/api/v1/alerts", VIEWER, ""),
     ("get",    "/api/v1/alerts/acknowledged", VIEWER, ""),
     ("put",    "/api/v1/alerts/{event_id}/acknowledged", DISPATCHER, "alert.acknowledge"),

@@ -21,8 +21,8 @@ use tokio::sync::Mutex;
 use utoipa::ToSchema;
 
 use crate::access::caller::Caller;
-use crate::history::events;
 use crate::history::schemas::Acknowledged;
+use crate::history::{events, stored};
 use crate::http::answer::{Long, Paged};
 use crate::http::request::{self, LIMIT_MAX, Name, Parameters};
 use crate::http::shared_parameters::Paging;
@@ -69,8 +69,11 @@ impl Acknowledgement {
         facts::key(facts::ACKNOWLEDGED, self.place)
     }
 
-    /// Whether the event log still has the alert.
+    /// Whether the history or the event log still has the alert.
     fn is_logged(&self, node: &Node) -> bool {
+        if stored::is_complete(node) && stored::complete_since_ms(node) <= Some(self.ts) {
+            return true;
+        }
         let place = split(&self.event_id);
         let shard = place.and_then(|(shard, offset)| Some((node.shards.named(shard)?, offset)));
         shard.is_some_and(|(shard, offset)| offset >= shard.state.lock().first_offset())
@@ -213,8 +216,15 @@ fn split(event_id: &str) -> Option<(&str, Offset)> {
     Some((shard, Offset(offset.parse().ok()?)))
 }
 
-/// Reads an alert from the event log.
+/// Reads an alert from the history, or else from the event log.
 async fn find(api: &Api, id: String) -> Result<Option<v1::Alert>, HttpProblem> {
+    if let Some((shard, offset)) = split(&id).filter(|_| stored::is_complete(&api.node)) {
+        let shard = shard.to_owned();
+        let found = stored::read(&api.node, move |history| history.alert(&shard, offset.0));
+        if let Some(alert) = found.await?.filter(|alert| alert.event_id == id) {
+            return Ok(Some(alert));
+        }
+    }
     let node = Arc::clone(&api.node);
     let read = move || -> io::Result<Option<v1::Alert>> {
         let place = split(&id);

@@ -1,4 +1,4 @@
-//! Past alerts from the shards' event logs.
+//! Past alerts from the history.
 
 pub(crate) mod acknowledgements;
 pub(crate) mod push;
@@ -17,6 +17,7 @@ use utoipa::IntoParams;
 
 use crate::access::caller::Caller;
 use crate::history::schemas::{AlertAnswer, alert_json};
+use crate::history::stored::{StoredEvents, keys_of};
 use crate::http::answer::Paged;
 use crate::http::request::{LIMIT_MAX, Parameters};
 use crate::http::shared_parameters::{OrderParameter, Paging};
@@ -96,10 +97,10 @@ impl AlertSelection {
     }
 }
 
-/// Past alerts, as far back as the event logs reach.
+/// Past alerts, with their corrections applied, as far back as the history reaches.
 ///
-/// A page with a cursor may have few alerts or none, because each request reads a limited part of
-/// the logs.
+/// A page with a cursor may have few alerts or none, because each request looks at a limited number
+/// of them.
 #[utoipa::path(
     get, path = "/api/v1/alerts", operation_id = "listAlerts",
     params(AlertFilter, OrderParameter, Paging<LIMIT_MAX>),
@@ -126,17 +127,26 @@ pub(crate) async fn find(
     let filter = AlertSelection::read(parameters, regions)?;
     let wanted = parameters.boolean("acknowledged")?;
     let known = acknowledgements::by_event(&api.node.cluster.meta.lock());
-    let pick = move |event: &log::Event| match &event.body {
-        Some(log::event::Body::Alert(alert)) if filter.has(alert) => {
-            let acknowledged = known.get(&alert.event_id);
-            if wanted.is_some_and(|wanted| wanted != acknowledged.is_some()) {
-                return None;
-            }
-            let mut shown = alert_json(alert)?;
-            shown["acknowledged"] = json!(acknowledged.map(|one| one.answer()));
-            Some((alert.ts_ms, shown))
+    let rows = match &filter.device {
+        Some(device) => {
+            StoredEvents::AlertsOfDevices(keys_of(&api.node, device, filter.region.as_deref()))
         }
-        _ => None,
+        None => StoredEvents::Alerts(filter.fence.clone().filter(|fence| !fence.is_empty())),
     };
-    history::page(api, parameters, limit, pick).await
+    let pick = move |event: &log::Event| {
+        let alert = match event.body.as_ref()? {
+            log::event::Body::Alert(alert) => alert,
+            // A missed alert is new to a program that follows the log.
+            log::event::Body::Correction(of) if of.before.is_none() => of.alert.as_ref()?,
+            _ => return None,
+        };
+        let acknowledged = known.get(&alert.event_id);
+        if !filter.has(alert) || wanted.is_some_and(|wanted| wanted != acknowledged.is_some()) {
+            return None;
+        }
+        let mut shown = alert_json(alert)?;
+        shown["acknowledged"] = json!(acknowledged.map(|one| one.answer()));
+        Some((alert.ts_ms, shown))
+    };
+    history::page(api, parameters, (rows, limit), pick).await
 }

@@ -1,9 +1,9 @@
 //! Deletes devices with all their data.
 //!
-//! `state, retained messages ─► events ─► queues`, each in all shards before the next: the queues
-//! of sessions are filled from the events of any shard. Dead letters are deleted before and after
-//! that. A device may cross to another shard meanwhile, so the states are deleted once more at the
-//! end.
+//! `state, retained messages ─► events ─► queues ─► history`, each in all shards before the next:
+//! the queues of sessions are filled from the events of any shard. Dead letters are deleted before
+//! and after that. A device may cross to another shard meanwhile, so the states are deleted once
+//! more at the end.
 
 use std::collections::HashSet;
 use std::io;
@@ -28,20 +28,24 @@ use crate::history::events;
 use crate::http::request::{Name, Parameters};
 use crate::http::shared_parameters::{DeviceInPath, RegionOfDevice};
 use crate::{Api, ApiState};
+use meridian_core::history;
+use std::collections::BTreeSet;
 
 /// Devices that one command forgets.
 const DEVICES_MAX: usize = 500;
 /// How long the search for their retained messages may take in total. The replicas search again
 /// when they apply the command, and serve no client of the shard meanwhile.
 const SEARCH_TIMEOUT: Duration = Duration::from_millis(10);
-/// Events that one command erases.
+/// Events, or rows of the history, that one command erases.
 const EVENTS_MAX: usize = 10_000;
 /// Messages in queues that one command looks at, approximately.
 const QUEUED_MAX: usize = 20_000;
 /// The topics below `$protobuf/`. Only queues have such messages.
-const REPORTS_IN_PROTOBUF: [&str; 2] = [
+const REPORTS_IN_PROTOBUF: [&str; 4] = [
     "$protobuf/geo/{region}/{device}/position",
     "$protobuf/geo/{region}/{device}/alert/#",
+    "$protobuf/geo/{region}/{device}/correction/#",
+    "$protobuf/geo/{region}/{device}/figures",
 ];
 
 /// The devices to delete.
@@ -154,8 +158,9 @@ pub(crate) struct DeletedDevices {
 
 /// Delete a device.
 ///
-/// This deletes its state, its retained messages, its events, and their copies in the queues of
-/// sessions and in dead letters. All nodes must answer. Data that sinks have written stay.
+/// This deletes its state, its retained messages, its history, its events, and their copies in the
+/// queues of sessions and in dead letters. All nodes must answer. Data that sinks have written
+/// stay.
 #[utoipa::path(
     delete, path = "/api/v1/devices/{device}", operation_id = "forgetDevice",
     params(DeviceInPath, RegionOfDevice),
@@ -252,7 +257,9 @@ async fn has_data(api: &Api, forgotten: &Arc<Forgotten>) -> Result<bool, HttpPro
         return Ok(true);
     }
     for shard in api.node.shards.iter() {
-        if !events_of(api, shard, forgotten).await?.is_empty() {
+        if !events_of(api, shard, forgotten).await?.is_empty()
+            || erase_history(api, shard, forgotten, false).await?
+        {
             return Ok(true);
         }
         let mut after = String::new();
@@ -323,6 +330,9 @@ async fn forget_all(
         };
         forgotten.delete_states(shard, has_come).await?;
     }
+    for shard in api.node.shards.iter() {
+        erase_history(api, shard, forgotten, true).await?;
+    }
     // Sinks may have read the events before these were erased.
     let erased_letters = api.node.cluster.dead_letters.erase(&forgotten.keys).await;
     erased_letters.map_err(|missed| {
@@ -345,6 +355,40 @@ fn moving_region(node: &Node) -> Option<String> {
     let mut regions = meta.map()?.regions.iter();
     let moving = regions.find(|region| !region.settled && !region.sources.is_empty())?;
     Some(moving.name.clone())
+}
+
+/// Returns whether the history of a shard has rows of the devices, and deletes them if `deletes`.
+async fn erase_history(
+    api: &Api,
+    shard: &Shard,
+    forgotten: &Arc<Forgotten>,
+    deletes: bool,
+) -> Result<bool, HttpProblem> {
+    let days: Vec<i64> = {
+        let state = shard.state.lock();
+        state.history_days().sizes().map(|(day, _)| day).collect()
+    };
+    let keys: Arc<BTreeSet<String>> = Arc::new(forgotten.keys.iter().cloned().collect());
+    let mut has_rows = false;
+    for day in days {
+        let (name, keys) = (shard.name.clone(), Arc::clone(&keys));
+        let rows = history::read(&api.node.shards, move |history| {
+            let own = history.0.iter().find(|own| own.name == name);
+            own.map(|own| own.erasure(&keys, day)).unwrap_or_default()
+        });
+        let rows = rows.await.ok_or_else(|| {
+            HttpProblem::unavailable("this node is replacing a shard: repeat the request")
+        })?;
+        has_rows |= !rows.is_empty();
+        for rows in rows.chunks(EVENTS_MAX).filter(|_| deletes) {
+            let change = log::ChangeHistory {
+                rows: rows.to_vec(),
+                ..Default::default()
+            };
+            propose(shard, log::command::Body::ChangeHistory(change)).await?;
+        }
+    }
+    Ok(has_rows)
 }
 
 /// Erases messages from the queues of the sessions with this home shard.
@@ -417,6 +461,8 @@ fn find_events(
         let is_meant = match &event.body {
             Some(log::event::Body::Position(position)) => is_of(&position.region, &position.device),
             Some(log::event::Body::Alert(alert)) => is_of(&alert.region, &alert.device),
+            Some(log::event::Body::Correction(one)) => is_of(&one.region, &one.device),
+            Some(log::event::Body::Figures(figures)) => is_of(&figures.region, figures.device()),
             Some(log::event::Body::Message(message)) => is_about(message),
             Some(log::event::Body::Returned(queued)) => {
                 queued.message.as_ref().is_some_and(is_about)

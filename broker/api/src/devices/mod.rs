@@ -1,12 +1,13 @@
 //! The API for devices: their state, why their fixes were accepted or not, and their tracks.
 
+pub(crate) mod figures;
 pub(crate) mod forget;
 pub(crate) mod forget_feeds;
+mod past_positions;
 pub(crate) mod position_stream;
 pub(crate) mod positions;
 pub(crate) mod trips;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,9 +31,11 @@ use utoipa::{IntoParams, ToSchema};
 
 use crate::access::caller::Caller;
 use crate::history::schemas::{FixAnswer, ReportedPosition, position_json};
+use crate::history::stored::{StoredEvents, keys_of};
 use crate::http::answer::{Long, Paged, one_of};
 use crate::http::request::{Name, Parameters};
 use crate::http::shared_parameters::{DeviceInPath, OrderParameter, Paging, RegionOfDevice};
+use crate::located::regions;
 use crate::{Api, ApiState, history};
 
 /// Default number of results in one answer.
@@ -338,10 +341,7 @@ pub(crate) async fn explain(
     Ok(Json(Paged::new(fixes, None)))
 }
 
-/// Reported positions of the device between two times, as far back as the event logs reach.
-///
-/// A page with a cursor may have few positions or none, because each request reads a limited part
-/// of the logs.
+/// Reported positions of the device between two times, in the order of their own time.
 #[utoipa::path(
     get, path = "/api/v1/devices/{device}/track", operation_id = "getTrack",
     params(DeviceInPath, TrackFilter, OrderParameter, Paging<LIMIT>),
@@ -367,6 +367,7 @@ pub(crate) async fn track_of(
     let limit = parameters.limit(LIMIT)?;
     let region = parameters.get("region").map(str::to_owned);
     let regions = regions.clone();
+    let rows = StoredEvents::Tracks(keys_of(&api.node, &device, region.as_deref()));
     let pick = move |event: &log::Event| match &event.body {
         Some(log::event::Body::Position(position))
             if position.device == device
@@ -379,7 +380,7 @@ pub(crate) async fn track_of(
         }
         _ => None,
     };
-    history::page(api, parameters, limit, pick).await
+    history::page(api, parameters, (rows, limit), pick).await
 }
 
 /// The key of the device that a request names. `seen`: the regions that the caller sees.
@@ -414,25 +415,6 @@ pub(crate) fn key(
         }
         (false, _) => Ok(device.to_owned()),
     }
-}
-
-/// The regions that have devices.
-fn regions(node: &Node) -> BTreeSet<String> {
-    let mut regions = BTreeSet::new();
-    for shard in node.shards.iter() {
-        let mut after = String::new();
-        loop {
-            let state = shard.state.lock();
-            // Keys begin with the region, so one lookup finds the next region.
-            let Some(key) = state.positions().names_after(&after, 1).pop() else {
-                break;
-            };
-            let region = key.rsplit_once('/').map_or(&*key, |(region, _)| region);
-            regions.insert(region.to_owned());
-            after = format!("{region}/\u{10ffff}");
-        }
-    }
-    regions
 }
 
 pub(crate) fn unknown(device: &str) -> HttpProblem {

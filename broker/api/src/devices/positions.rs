@@ -1,4 +1,4 @@
-//! Last positions.
+//! Last positions: now, or at a time of the past.
 
 use async_graphql::{InputObject, SimpleObject};
 use axum::Json;
@@ -14,6 +14,7 @@ use serde::Serialize;
 use utoipa::openapi::ObjectBuilder;
 use utoipa::{IntoParams, ToSchema};
 
+use super::past_positions::{self, PastArea};
 use crate::access::caller::Caller;
 use crate::history::events;
 use crate::history::schemas::FixAnswer;
@@ -22,6 +23,7 @@ use crate::http::request::{LIMIT_MAX, Name, Parameters, wrong_cursor};
 use crate::http::shared_parameters::{DeviceInPath, Paging, RegionOfDevice};
 use crate::located::{by_distance, each, nearest, present, sort_by_distance};
 use crate::{Api, ApiState, fences};
+use meridian_geo_engine::Circle;
 
 /// Default number of results in one answer.
 const LIMIT: usize = 100;
@@ -72,6 +74,8 @@ pub(crate) struct PositionFilter {
     /// With `bbox` or `fence`: only devices whose last fix is of this time or later: epoch
     /// milliseconds or seconds, or RFC 3339.
     since: Option<String>,
+    /// The positions at this time instead of the present ones. A fence has its present shape.
+    pub(crate) at: Option<String>,
 }
 
 #[derive(IntoParams)]
@@ -79,6 +83,8 @@ pub(crate) struct PositionFilter {
 struct PositionRead<'a> {
     #[param(schema_with = consistencies)]
     consistency: Option<&'a str>,
+    /// The last position up to this time: epoch milliseconds or seconds, or RFC 3339.
+    at: Option<&'a str>,
 }
 
 fn consistencies() -> ObjectBuilder {
@@ -107,7 +113,26 @@ pub(crate) async fn get(
     let device = crate::devices::key(&api, caller.regions(), &device, &parameters)?;
     let read = PositionRead {
         consistency: parameters.get("consistency"),
+        at: parameters.get("at"),
     };
+    if let Some(at) = read.at {
+        if read.consistency.is_some() {
+            return Err(HttpProblem::invalid(
+                "consistency",
+                "cannot be used with at",
+            ));
+        }
+        let at_ms = events::time(&parameters, "at", 0)?;
+        let found = past_positions::of_device(&api.node, device.clone(), at_ms).await?;
+        let found = found.filter(|located| caller.regions().has(&located.region));
+        let found = found.ok_or_else(|| {
+            let name = device_name(&device);
+            HttpProblem::not_found(format!(
+                "the history has no position of \"{name}\" up to {at}"
+            ))
+        })?;
+        return Ok(Json(position(&found)).into_response());
+    }
     match read.consistency {
         None | Some("cache") => cached(&api, &device, caller.regions()),
         Some("linearizable") => linearizable(&api, &device, caller.regions()).await,
@@ -222,7 +247,7 @@ enum QueryArea {
         (status = 200, body = PositionPage,
             description = "The devices, the nearest first if there is a distance, otherwise sorted \
             like `/api/v1/devices`"),
-        (status = 404),
+        (status = 404), (status = 503),
     ),
 )]
 pub(crate) async fn query(
@@ -245,6 +270,10 @@ pub(crate) async fn find(
         && parameters.get("since").is_some()
     {
         return Err(HttpProblem::invalid("since", "requires bbox or fence"));
+    }
+    if parameters.get("at").is_some() {
+        let (found, cursor) = in_the_past(api, (place, parameters), limit, regions).await?;
+        return Ok(Paged::new(found.iter().map(position).collect(), cursor));
     }
     let (found, cursor) = match &place {
         QueryArea::Nearest(at) => (nearest(api, *at, limit, regions), None),
@@ -272,6 +301,75 @@ pub(crate) async fn find(
         page.meta.hint = hint(api, &place, &found, regions);
     }
     Ok(page)
+}
+
+/// One page of the devices that were in an area at the time `at`, and the cursor of the next page.
+async fn in_the_past(
+    api: &Api,
+    (place, parameters): (QueryArea, &Parameters),
+    limit: usize,
+    regions: &VisibleRegions,
+) -> Result<(Vec<Located>, Option<String>), HttpProblem> {
+    let times = events::since(parameters)?..=events::time(parameters, "at", 0)?;
+    let cursor = |kind| {
+        let cursor = parameters.get("cursor");
+        cursor
+            .map(|cursor| cursor.strip_prefix(kind).ok_or_else(wrong_cursor))
+            .transpose()
+    };
+    let in_area =
+        |area, part| past_positions::in_area(&api.node, (area, times.clone()), part, regions);
+    let in_circle = |center, radius_m| {
+        in_area(
+            PastArea::Circle(Circle { center, radius_m }),
+            ("", usize::MAX),
+        )
+    };
+    let mut found = match place {
+        QueryArea::Nearest(center) => {
+            let (mut found, mut radius_m) = (Vec::new(), 100.0);
+            while found.len() < limit && radius_m < RADIUS_MAX_M {
+                radius_m *= 8.0;
+                found = in_circle(center, radius_m).await?;
+            }
+            sort_by_distance(&mut found);
+            found.truncate(limit);
+            found
+        }
+        QueryArea::Within(center, radius_m) => {
+            let last = cursor(FARTHER)?.map(read_farther).transpose()?;
+            let mut found = in_circle(center, radius_m).await?;
+            found.retain(|located| last.is_none_or(|last| by_distance(located, last).is_gt()));
+            sort_by_distance(&mut found);
+            found
+        }
+        QueryArea::Box(sides) => {
+            in_area(
+                PastArea::Box(sides),
+                (cursor(AFTER)?.unwrap_or(""), limit + 1),
+            )
+            .await?
+        }
+        QueryArea::Fence(id) => {
+            fences::check_parameter(api, regions, &id)?;
+            let fences = api.node.cluster.meta.lock().fences().clone();
+            let Some((_, fence)) = fences.get(&id) else {
+                return Ok((Vec::new(), None));
+            };
+            let area = PastArea::Fence(std::sync::Arc::clone(fence));
+            in_area(area, (cursor(AFTER)?.unwrap_or(""), limit + 1)).await?
+        }
+    };
+    let more = found.len() > limit;
+    found.truncate(limit);
+    let cursor = found
+        .last()
+        .filter(|_| more)
+        .map(|last| match last.distance_m {
+            Some(distance_m) => format!("{FARTHER}{distance_m}:{}", last.device),
+            None => format!("{AFTER}{}", last.device),
+        });
+    Ok((found, cursor))
 }
 
 /// Beginning of the cursors of a list by name.

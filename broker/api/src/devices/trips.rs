@@ -1,13 +1,13 @@
 //! The trips of a device: its ways between two stops.
 //!
-//! `event log ─► steps ─► **trips**`. A trip begins with the alert `deviceMoving`. It ends where
+//! `history ─► steps ─► **trips**`. A trip begins with the alert `deviceMoving`. It ends where
 //! and when the device arrived, which `deviceStopped` reports five minutes later.
 
 use axum::Json;
 use axum::extract::State;
 use meridian_base::clock::wall_ms;
 use meridian_gateways::http::HttpProblem;
-use meridian_geo_engine::{AlertKind, Coordinate, STOP_AFTER_MS, STOP_RADIUS_M, distance_m};
+use meridian_geo_engine::{AlertKind, Coordinate, STOP_RADIUS_M, distance_m};
 use meridian_proto::v1;
 use meridian_shard::log;
 use serde::Serialize;
@@ -15,15 +15,18 @@ use utoipa::ToSchema;
 
 use crate::ApiState;
 use crate::access::caller::Caller;
-use crate::history::events;
+use crate::history::{events, stored};
+use crate::http::answer::Long;
 use crate::http::answer::Paged;
 use crate::http::request::{LIMIT_MAX, Name, Parameters, wrong_cursor};
 use crate::http::shared_parameters::{DeviceInPath, Paging, RegionOfDevice};
+use meridian_shard::history::{HistoryReader, TrackReader, departure_ms};
+use std::ops::RangeInclusive;
 
 /// Without `since`, trips of the last day are returned.
 const DAY_MS: i64 = 24 * 3_600_000;
 
-/// One entry of the event log about a device.
+/// One report or alert of a device.
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum TripStep {
     Reported { at: Moment, odometer_m: f64 },
@@ -61,7 +64,8 @@ pub(crate) struct Trip {
         DeviceInPath, RegionOfDevice,
         ("since" = Option<String>, Query,
             description = "Start of the range: epoch milliseconds or seconds, or RFC 3339. A trip \
-            that was under way begins there. Default: one day ago"),
+            that was under way begins there. Default: one day before the end"),
+        ("until" = Option<String>, Query, description = "Only trips that begin up to this time"),
         Paging<LIMIT_MAX>,
     ),
     responses(
@@ -78,28 +82,85 @@ pub(crate) async fn list(
     let limit = parameters.limit(LIMIT_MAX)?;
     let after = parameters.get("cursor").map(str::parse::<i64>).transpose();
     let after = after.map_err(|_| wrong_cursor())?;
+    let until_ms = events::time(&parameters, "until", i64::MAX)?;
     let since_ms = match events::since(&parameters)? {
-        i64::MIN => wall_ms().saturating_sub(DAY_MS),
+        i64::MIN => wall_ms().min(until_ms).saturating_sub(DAY_MS),
         since_ms => since_ms,
     };
     let region = parameters.get("region").map(str::to_owned);
+    let keys = stored::keys_of(&api.node, &device, region.as_deref());
     let regions = caller.regions().clone();
     let is_wanted = move |its_region: &str| {
         regions.has(its_region) && region.as_deref().is_none_or(|region| region == its_region)
     };
-    let pick = move |event: &log::Event| step(event, &device, &is_wanted);
-    let found = events::all(&api, since_ms, pick).await?;
-    let Some(steps) = found else {
-        let detail = "is too early: the answer would have too many events; choose a later time";
-        return Err(HttpProblem::invalid("since", detail));
+    let mut trips: Vec<Trip> = if stored::is_complete(&api.node) {
+        let of_each = move |history: &HistoryReader<'_>| {
+            let steps =
+                |key| stored_steps(&history.of_device(key), since_ms..=until_ms, &is_wanted);
+            keys.iter()
+                .flat_map(|key| trips(steps(key).into_iter()))
+                .collect()
+        };
+        stored::read(&api.node, of_each).await?
+    } else {
+        let pick = move |event: &log::Event| step(event, &device, &is_wanted);
+        let Some(steps) = events::all(&api, since_ms, pick).await? else {
+            let detail = "is too early: the answer would have too many events; choose a later time";
+            return Err(HttpProblem::invalid("since", detail));
+        };
+        trips(steps.into_iter())
     };
-    let mut trips = trips(steps.into_iter());
-    trips.retain(|trip| after.is_none_or(|after| trip.start.ts > after));
+    trips.sort_by_key(|trip| trip.start.ts);
+    trips.retain(|trip| trip.start.ts <= until_ms && after < Some(trip.start.ts));
     let more = trips.len() > limit;
     trips.truncate(limit);
     let last = trips.last().filter(|_| more);
     let cursor = last.map(|last| last.start.ts.to_string());
-    Ok(Json(Paged::new(trips, cursor)))
+    let mut page = Paged::new(trips, cursor);
+    page.meta.log_since = Some(stored::complete_since_ms(&api.node).map(Long));
+    Ok(Json(page))
+}
+
+/// The steps of the trips that begin in `times`, from the history.
+fn stored_steps(
+    past: &TrackReader<'_>,
+    times: RangeInclusive<i64>,
+    is_wanted: &dyn Fn(&str) -> bool,
+) -> Vec<TripStep> {
+    let (since_ms, until_ms) = times.into_inner();
+    let alerts = past.alerts_since(since_ms, i64::MAX);
+    let alerts = alerts.iter().filter(|alert| is_wanted(&alert.region));
+    let alerts: Vec<_> = alerts.filter_map(alert_step).collect();
+    // The last trip goes on until its stop.
+    let is_end =
+        |(ts, step): &&(i64, TripStep)| *ts > until_ms && matches!(step, TripStep::Stopped { .. });
+    let end_ms = alerts.iter().find(is_end).map_or(i64::MAX, |(ts, _)| *ts);
+    let (mut steps, mut odometer_mm) = (Vec::new(), 0);
+    past.reported_hours(since_ms..=end_ms, false, &mut |points| {
+        for point in points.iter().filter(|point| is_wanted(&point.region)) {
+            let Some(way_mm) = point.way_mm else { continue };
+            odometer_mm += way_mm;
+            let (ts, place) = (point.fix.ts_ms, point.place());
+            let at = Moment {
+                ts,
+                lat: place.lat_deg(),
+                lon: place.lon_deg(),
+            };
+            steps.push((
+                ts,
+                TripStep::Reported {
+                    at,
+                    odometer_m: odometer_mm as f64 / 1000.0,
+                },
+            ));
+        }
+        true
+    });
+    steps.extend(alerts);
+    steps.retain(|(ts, _)| *ts >= since_ms);
+    // An alert stays behind the report of its position.
+    steps.sort_by_key(|(ts, _)| *ts);
+    steps.into_iter().map(|(_, step)| step).collect()
 }
 
 fn step(
@@ -118,27 +179,33 @@ fn step(
             Some((at.ts, TripStep::Reported { at, odometer_m }))
         }
         log::event::Body::Alert(alert) if concerns(&alert.device, &alert.region) => {
-            let at = moment(alert.position.as_ref()?);
-            let step = if alert.r#type == AlertKind::DeviceMoving.as_str() {
-                let from = alert.previous.as_ref().map_or(at, moment);
-                // A vehicle that was switched off has left shortly before it was heard again.
-                let ts = from.ts.max(at.ts - STOP_AFTER_MS);
-                TripStep::Moving {
-                    from: Moment { ts, ..from },
-                }
-            } else if alert.r#type == AlertKind::DeviceStopped.as_str() {
-                // The alert can be later than the last position.
-                let ts = alert.ts_ms - alert.dwell_ms.unwrap_or(0);
-                TripStep::Stopped {
-                    at: Moment { ts, ..at },
-                }
-            } else {
-                return None;
-            };
-            Some((at.ts, step))
+            alert_step(alert)
         }
         _ => None,
     }
+}
+
+/// The step of an alert that begins or ends a trip, with the time of its position.
+fn alert_step(alert: &v1::Alert) -> Option<(i64, TripStep)> {
+    let at = moment(alert.position.as_ref()?);
+    let step = if alert.r#type == AlertKind::DeviceMoving.as_str() {
+        let (from, ts) = (
+            alert.previous.as_ref().map_or(at, moment),
+            departure_ms(alert),
+        );
+        TripStep::Moving {
+            from: Moment { ts, ..from },
+        }
+    } else if alert.r#type == AlertKind::DeviceStopped.as_str() {
+        // The alert can be later than the last position.
+        let ts = alert.ts_ms - alert.dwell_ms.unwrap_or(0);
+        TripStep::Stopped {
+            at: Moment { ts, ..at },
+        }
+    } else {
+        return None;
+    };
+    Some((at.ts, step))
 }
 
 impl Moment {
@@ -207,7 +274,7 @@ fn trip(start: Option<Moment>, reports: &[(Moment, f64)], end: Option<Moment>) -
     on_the_way.iter().any(has_left).then_some(Trip {
         start,
         end,
-        distance_m: last.1 - first.1,
+        distance_m: ((last.1 - first.1) * 1000.0).round() / 1000.0,
         stop_s: None,
     })
 }

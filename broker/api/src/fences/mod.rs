@@ -1,6 +1,7 @@
 //! Fences, as GeoJSON in and out.
 
 pub(crate) mod own_properties;
+mod rehearsal;
 pub(crate) mod schemas;
 pub(crate) mod trial;
 
@@ -245,6 +246,11 @@ pub(crate) struct StoredFences {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     dry_run: Option<FenceTrial>,
+    /// With `dry_run` and `since`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    #[graphql(skip)]
+    rehearsal: Option<rehearsal::Rehearsal>,
 }
 
 /// Stores a Feature as the fence `id`, for a caller with these regions. A Feature without an id
@@ -395,11 +401,22 @@ async fn put_all(
         fences: Long::from(wanted.upserts.len() as u64),
         warnings,
         dry_run: None,
+        rehearsal: None,
     };
-    if parameters
+    let is_dry = parameters
         .get("dry_run")
-        .is_some_and(|value| value != "false")
-    {
+        .is_some_and(|value| value != "false");
+    if let Some(since) = parameters.get("since") {
+        if !is_dry {
+            return Err(HttpProblem::invalid(
+                "since",
+                "requires dry_run=true; nothing was changed",
+            ));
+        }
+        let since_ms = rehearsal::since_ms(since)?;
+        answer.rehearsal = Some(rehearsal::run(&api.node, &wanted, since_ms, regions).await?);
+    }
+    if is_dry {
         let node = Arc::clone(&api.node);
         let regions = regions.clone();
         let compare = move || trial::compare(&node, &wanted, &regions);
@@ -428,6 +445,7 @@ pub(crate) async fn store_all(
         fences,
         warnings,
         dry_run: None,
+        rehearsal: None,
     })
 }
 

@@ -24,7 +24,10 @@ pub(super) struct Query;
 #[Object(rename_fields = "snake_case", rename_args = "snake_case")]
 impl Query {
     /// Last positions: the nearest ones, or those within a radius, a box or a fence
-    #[graphql(complexity = "list_complexity(limit, child_complexity)")]
+    #[graphql(
+        complexity = "if filter.at.is_some() { log_complexity(limit, child_complexity) } \
+        else { list_complexity(limit, child_complexity) }"
+    )]
     async fn positions(
         &self,
         ctx: &Context<'_>,
@@ -65,7 +68,7 @@ impl Query {
         found.map(Some).map_err(refused)
     }
 
-    /// Reported positions of a device between two times, as far back as the event logs reach
+    /// Reported positions of a device between two times, as far back as the history reaches
     #[graphql(complexity = "log_complexity(limit, child_complexity)")]
     async fn track(
         &self,
@@ -82,7 +85,7 @@ impl Query {
         events(devices::track_of(api(ctx), regions, device, &parameters).await)
     }
 
-    /// Past alerts, as far back as the event logs reach
+    /// Past alerts, as far back as the history reaches
     #[graphql(complexity = "log_complexity(limit, child_complexity)")]
     async fn alerts(
         &self,

@@ -1,8 +1,11 @@
-//! Past events from the event logs, page by page.
+//! Past events, page by page: from the history, or from the event logs for a client that follows
+//! them, and while the history is not ready.
 
 pub(crate) mod events;
+pub(crate) mod nearby;
 pub(crate) mod newest;
 pub(crate) mod schemas;
+pub(crate) mod stored;
 
 use std::io;
 use std::ops::RangeInclusive;
@@ -16,12 +19,13 @@ use meridian_shard::{Offset, log};
 use crate::Api;
 use crate::http::answer::{Long, Paged};
 use crate::http::request::{Parameters, wrong_cursor};
+use stored::{StoredCursor, StoredEvents};
 
 /// One page of the results of `pick`, by the parameters `since`, `until`, `order` and `cursor`.
 pub(crate) async fn page<T: Send + 'static>(
     api: &Api,
     parameters: &Parameters,
-    limit: usize,
+    (rows, limit): (StoredEvents, usize),
     pick: impl Fn(&log::Event) -> Option<(i64, T)> + Send + 'static,
 ) -> Result<Paged<T>, HttpProblem> {
     let range = TimeRange {
@@ -33,6 +37,15 @@ pub(crate) async fn page<T: Send + 'static>(
         Some("newest") => true,
         Some(_) => return Err(HttpProblem::invalid("order", "must be oldest or newest")),
     };
+    let cursor = match parameters.get("cursor") {
+        None if stored::is_complete(&api.node) => {
+            Some(StoredCursor::first(&api.node, newest_first))
+        }
+        cursor => cursor.and_then(|cursor| StoredCursor::read(cursor, newest_first)),
+    };
+    if let Some(cursor) = cursor {
+        return stored::page(&api.node, (rows, range), (cursor, limit), pick).await;
+    }
     let map = api.node.shards.map();
     let shards = map.founding()..=map.names().len();
     // A moving region waits until the map is no longer in use.

@@ -134,6 +134,14 @@ pub(crate) struct AlertAnswer {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     reason: Option<String>,
+    /// In deviceStopped: when the trip has begun that ends here, epoch milliseconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = i64)]
+    trip_started_ts: Option<Long>,
+    /// In deviceStopped: the length of that trip.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    trip_m: Option<f64>,
     /// Time at which the broker received the fix, epoch milliseconds.
     #[schema(value_type = i64)]
     received_ts: Long,
@@ -264,6 +272,8 @@ mod tests {
             position: fix.clone(),
             previous: fix,
             dwell_ms: Some(1),
+            trip_started_ts_ms: Some(1),
+            trip_m: number,
             limit_mps: number,
             value_mps: number,
             reason: Some(text()),

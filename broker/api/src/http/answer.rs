@@ -38,8 +38,8 @@ pub(crate) struct PageMeta {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub(crate) next: Option<String>,
-    /// Time from which the event logs are complete, epoch milliseconds; null if they have all
-    /// events. Only for alerts and tracks.
+    /// Time from which the history is complete, epoch milliseconds; null if nothing was deleted.
+    /// Only for alerts, tracks, trips and figures.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<i64>)]
     pub(crate) log_since: Option<Option<Long>>,

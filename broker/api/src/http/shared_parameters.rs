@@ -82,6 +82,9 @@ pub(crate) struct FenceFileParameters {
     id_property: Option<String>,
     /// Change nothing, and return the devices that would enter or leave a fence.
     dry_run: Option<bool>,
+    /// With `dry_run`: also return the alerts that the fences would have given since this time, or
+    /// in this last duration, such as `7d`.
+    since: Option<String>,
 }
 
 #[derive(IntoParams)]

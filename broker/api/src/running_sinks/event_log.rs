@@ -212,6 +212,10 @@ fn content(
             Some(Content::Event(Event::Position(position.clone())))
         }
         log::event::Body::Alert(alert) => Some(Content::Event(Event::Alert(alert.clone()))),
+        log::event::Body::Correction(correction) => {
+            Some(Content::Correction((**correction).clone()))
+        }
+        log::event::Body::Figures(figures) => Some(Content::Figures(figures.clone())),
         log::event::Body::Message(message) => selected(shard, offset, message, topics),
         // The message is in the log already.
         log::event::Body::Returned(_) => None,

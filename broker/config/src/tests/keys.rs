@@ -117,11 +117,13 @@ fn zero_is_accepted_only_where_it_means_something() {
                 .any(|zero| mistakes_with(key, zero).is_empty())
         })
         .collect();
-    // Every movement is reported; an overspeed counts at once; the number is the Kafka cluster's
-    // default; all rotated files are kept; no event may become a dead letter.
+    // A period is closed at its end; every movement is reported; an overspeed counts at once; the
+    // number is the Kafka cluster's default; all rotated files are kept; no event may become a dead
+    // letter.
     assert_eq!(
         zero,
         [
+            "figures.final_after",
             "geo.min_distance",
             "geo.speed_limit_after",
             "sinks.g.dead_letters_max",

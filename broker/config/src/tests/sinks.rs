@@ -170,6 +170,26 @@ fn a_sink_is_told_which_messages_it_cannot_get() {
 }
 
 #[test]
+fn corrections_and_figures_select_topics_of_kafka_and_are_a_mistake_for_redis() {
+    for (event, expected) in [
+        ("alert", (false, false)),
+        ("correction", (true, false)),
+        ("corrections", (true, false)),
+        ("figures", (false, true)),
+    ] {
+        let read = |keys: &str| load(&format!("[sinks.x]\nevents = [\"{event}\"]\n{keys}"), &[]);
+        let config = read("type = \"kafka\"\nbootstrap_servers = \"h:1\"").unwrap();
+        let SinkKind::Kafka(kafka) = &config.sinks["x"].kind else {
+            panic!("the type is kafka")
+        };
+        assert_eq!((kafka.takes_corrections, kafka.takes_figures), expected);
+        let mistakes = read("type = \"redis\"\nurl = \"redis://127.0.0.1\"").err();
+        let is_named = mistakes.map(|all| all[0].starts_with("sinks.x.events: must not name"));
+        assert_eq!(is_named, (event != "alert").then_some(true), "{event}");
+    }
+}
+
+#[test]
 fn access_tokens_for_kafka_need_a_complete_section_and_their_secret_is_not_shown() {
     let kafka = "[sinks.x]\ntype = \"kafka\"\nbootstrap_servers = \"h:1\"\n";
     let oauth = "[sinks.x.oauth]\ntoken_url = \"https://id.example/token\"\nclient_id = \"m\"\n";

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use meridian_geo_engine::{FieldMap, StopRules};
 use meridian_proto::log::v1 as log;
+use meridian_shard::history::DEFAULT_RULES;
 use meridian_shard::{MetaState, facts};
 use parking_lot::RwLock;
 use prost::Message as _;
@@ -40,19 +41,20 @@ impl SharedSettings {
     }
 
     /// Whether a shard with the settings `logged` judges by these. `is_mixed`: a member may run
-    /// release 56a3658, so the leader leaves out the rules for stops.
+    /// release 56a3658, so the leader leaves out the rules for stops and for the history.
     #[must_use]
     pub fn are_logged(&self, logged: &log::Settings, is_mixed: bool) -> bool {
         let wanted = self.in_log();
         let without_stops = log::Settings {
             stops: None,
+            history: None,
             ..wanted
         };
         *logged == wanted || is_mixed && *logged == without_stops
     }
 
-    /// The default distance and time of a stop are left out, so that nodes of release 56a3658,
-    /// which have no others, agree with them.
+    /// The default rules of stops and of the history are left out, so that nodes of release
+    /// 56a3658, which have no others, agree with them.
     fn to_message(&self) -> log::SharedSettings {
         let input = |pattern: &InputPattern| log::Input {
             pattern: pattern.to_string(),
@@ -66,6 +68,7 @@ impl SharedSettings {
         log::SharedSettings {
             shards: Some(log::Settings {
                 stops,
+                history: self.shards.history.filter(|rules| *rules != DEFAULT_RULES),
                 ..self.shards
             }),
             inputs: self.inputs.iter().map(input).collect(),
@@ -101,6 +104,7 @@ impl SharedSettings {
         let settings = SharedSettings {
             shards: log::Settings {
                 stops: shards.stops.or_else(|| Some(default_stops())),
+                history: shards.history.or(Some(DEFAULT_RULES)),
                 ..shards
             },
             inputs: inputs
@@ -178,9 +182,24 @@ impl SharedSettings {
             ),
             ("cluster.replication", self.replication != other.replication),
         ];
-        let differing = keys.into_iter().filter(|(_, differs)| *differs);
+        let keys = keys.into_iter().chain(history_differences(own, others));
+        let differing = keys.filter(|(_, differs)| *differs);
         differing.map(|(key, _)| key).collect()
     }
+}
+
+/// Each key of the history, with whether it differs.
+fn history_differences(own: &log::Settings, other: &log::Settings) -> [(&'static str, bool); 4] {
+    let [own, other] = [own, other].map(|shards| shards.history.unwrap_or(DEFAULT_RULES));
+    [
+        ("geo.max_late", own.max_late_ms != other.max_late_ms),
+        ("history.keep", own.keep_ms != other.keep_ms),
+        ("figures.every", own.period_ms != other.period_ms),
+        (
+            "figures.final_after",
+            own.final_after_ms != other.final_after_ms,
+        ),
+    ]
 }
 
 fn default_stops() -> log::StopRules {
@@ -287,13 +306,18 @@ mod tests {
         let settings = SharedSettings {
             shards: log::Settings {
                 stops: Some(default_stops()),
+                history: Some(DEFAULT_RULES),
                 ..Default::default()
             },
             inputs: Vec::new(),
             replication: 3,
         };
         let all = settings.in_log();
-        let earlier = log::Settings { stops: None, ..all };
+        let earlier = log::Settings {
+            stops: None,
+            history: None,
+            ..all
+        };
         let other = log::Settings {
             min_distance_m: 7.0,
             ..earlier
@@ -363,6 +387,7 @@ mod tests {
             shards: log::Settings {
                 min_distance_m: 50.0,
                 stops: Some(default_stops()),
+                history: Some(DEFAULT_RULES),
                 ..Default::default()
             },
             inputs: vec![

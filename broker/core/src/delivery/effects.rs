@@ -89,13 +89,21 @@ impl ShardEffects {
         self.dispatch.subscriptions.know(self.shard, revision);
     }
 
-    /// Counts an alert, or a message that a member of shared subscriptions returned. The handover
-    /// chooses the next member.
+    /// Counts an alert, a correction, or a message that a member of shared subscriptions returned.
+    /// The handover chooses the next member.
     fn count(&self, event: &log::Event) {
         match &event.body {
             Some(log::event::Body::Alert(alert)) => {
                 metrics::counter!("meridian_alerts_total", "type" => alert.r#type.clone())
                     .increment(1);
+            }
+            Some(log::event::Body::Correction(correction)) => {
+                let kind = match (&correction.before, &correction.alert) {
+                    (None, _) => "missed",
+                    (Some(_), Some(_)) => "changed",
+                    (Some(_), None) => "withdrawn",
+                };
+                metrics::counter!("meridian_corrections_total", "kind" => kind).increment(1);
             }
             Some(log::event::Body::Returned(_)) => {
                 if eligible_members(&self.dispatch.subscriptions, event) == 0 {

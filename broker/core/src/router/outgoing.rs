@@ -82,6 +82,27 @@ impl RoutedMessage {
         Self::report(&alert_topic(alert), payload, false, alert.received_ts_ms)
     }
 
+    /// From a correction: QoS 1, never retained.
+    #[must_use]
+    pub fn from_correction(correction: &v1::Correction) -> Option<Self> {
+        let mut payload = Vec::with_capacity(1024);
+        meridian_events::json::write_correction(&mut payload, correction);
+        Self::report(
+            &correction_topic(correction),
+            payload,
+            false,
+            correction.received_ts_ms,
+        )
+    }
+
+    /// From figures: QoS 1, never retained.
+    #[must_use]
+    pub fn from_figures(figures: &v1::Figures) -> Option<Self> {
+        let mut payload = Vec::with_capacity(512);
+        meridian_events::json::write_figures(&mut payload, figures);
+        Self::report(&figures_topic(figures), payload, false, figures.ends_ms)
+    }
+
     /// A message of the broker itself, at QoS 1.
     pub(super) fn report(
         name: &str,
@@ -229,8 +250,29 @@ pub fn position_topic(region: &str, device: &str) -> String {
 /// `geo/{region}/{device}/alert/{type}`, followed by the fence's id if the alert has a fence.
 #[must_use]
 pub fn alert_topic(alert: &v1::Alert) -> String {
+    topic_about("alert", alert)
+}
+
+/// The topic of a correction: that of its alert, with another fourth level.
+#[must_use]
+pub fn correction_topic(correction: &v1::Correction) -> String {
+    let alert = correction.alert.as_ref().or(correction.before.as_ref());
+    alert.map_or_else(String::new, |alert| topic_about("correction", alert))
+}
+
+/// The topic of the figures of a device or a fence.
+#[must_use]
+pub fn figures_topic(figures: &v1::Figures) -> String {
+    let region = &figures.region;
+    match &figures.fence_id {
+        Some(fence) => format!("geo/{region}/$fence/{}/figures", topic_level(fence)),
+        None => format!("geo/{region}/{}/figures", figures.device()),
+    }
+}
+
+fn topic_about(kind: &str, alert: &v1::Alert) -> String {
     let base = format!(
-        "geo/{}/{}/alert/{}",
+        "geo/{}/{}/{kind}/{}",
         alert.region, alert.device, alert.r#type
     );
     match &alert.fence {

@@ -10,14 +10,16 @@ use meridian_proto::v1;
 use meridian_shard::{log, only_clears};
 use prost::Message as _;
 
-use super::outgoing::{RoutedMessage, alert_topic, position_topic};
+use super::outgoing::{
+    RoutedMessage, alert_topic, correction_topic, figures_topic, position_topic,
+};
 
 /// The first level of the topics of positions and alerts.
 const REPORTS: &str = "geo/";
 
 impl RoutedMessage {
-    /// From a position or an alert; or from the notice that a position is no longer retained, which
-    /// has no payload.
+    /// From an event of the geo-engine; or from the notice that a position is no longer retained,
+    /// which has no payload.
     #[must_use]
     pub fn event_in_protobuf(event: &log::event::Body) -> Option<Self> {
         match event {
@@ -25,6 +27,14 @@ impl RoutedMessage {
             log::event::Body::Alert(alert) => {
                 let payload = alert.encode_to_vec();
                 in_protobuf(&alert_topic(alert), payload, false, alert.received_ts_ms)
+            }
+            log::event::Body::Correction(correction) => {
+                let (topic, payload) = (correction_topic(correction), correction.encode_to_vec());
+                in_protobuf(&topic, payload, false, correction.received_ts_ms)
+            }
+            log::event::Body::Figures(figures) => {
+                let payload = figures.encode_to_vec();
+                in_protobuf(&figures_topic(figures), payload, false, figures.ends_ms)
             }
             log::event::Body::Message(message)
                 if only_clears(message) && message.topic.starts_with(REPORTS) =>

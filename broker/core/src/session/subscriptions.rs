@@ -20,7 +20,9 @@ use tokio::sync::watch;
 use super::mailbox::SessionHandle;
 use super::route::{MessageSource, Route, RouteOptions};
 use super::shared::SharedStrategy;
-use crate::router::{RoutedMessage, ShardIndex, alert_topic, position_topic, topic};
+use crate::router::{
+    RoutedMessage, ShardIndex, alert_topic, correction_topic, figures_topic, position_topic, topic,
+};
 
 /// The group of recipients to select.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -214,6 +216,8 @@ impl Subscriptions {
                 matches(&position_topic(&position.region, &position.device))
             }
             log::event::Body::Alert(alert) => matches(&alert_topic(alert)),
+            log::event::Body::Correction(correction) => matches(&correction_topic(correction)),
+            log::event::Body::Figures(figures) => matches(&figures_topic(figures)),
             // Returned messages go only to newly chosen members of shared subscriptions.
             log::event::Body::Returned(_) => false,
         };
@@ -399,6 +403,8 @@ fn encode(event: &log::event::Body) -> Option<RoutedMessage> {
         log::event::Body::Message(message) => RoutedMessage::from_message(message),
         log::event::Body::Position(position) => RoutedMessage::from_position(position),
         log::event::Body::Alert(alert) => RoutedMessage::from_alert(alert),
+        log::event::Body::Correction(correction) => RoutedMessage::from_correction(correction),
+        log::event::Body::Figures(figures) => RoutedMessage::from_figures(figures),
         log::event::Body::Returned(_) => None,
     }
 }

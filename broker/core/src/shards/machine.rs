@@ -6,7 +6,7 @@ use bytes::Bytes;
 use meridian_base::clock::LeaderClock;
 use meridian_raft::{Committed, StateMachine, StateReader, StateWrites, long_work};
 use meridian_shard::{
-    Applied, Effect, FenceCatalog, MetaReply, MetaState, NodeRun, PreparedFences, Reads,
+    Applied, Effect, FenceCatalog, MetaReply, MetaState, NodeRun, PreparedFences, Reads, Rows,
     ShardState, Writes, log, take_only_fences,
 };
 use parking_lot::Mutex;
@@ -223,6 +223,10 @@ impl Writes for Store<'_> {
     fn delete(&mut self, key: &[u8]) {
         self.0.delete(key);
     }
+    fn delete_range(&mut self, from: &[u8], to: &[u8]) {
+        self.0.delete_range(from, to);
+    }
+
     fn append_event(&mut self, offset: u64, record: &[u8]) {
         self.0.append_event(offset, record);
     }
@@ -246,6 +250,21 @@ impl Reads for StateSource<'_> {
     }
     fn scan_attached(&self, prefix: &[u8], visit: &mut dyn FnMut(&[u8], &[u8])) {
         self.0.scan_attached(prefix, visit);
+    }
+}
+
+impl Rows for StateSource<'_> {
+    fn get(&self, key: &[u8]) -> Option<Vec<u8>> {
+        self.0.get(key)
+    }
+
+    fn scan_range(
+        &self,
+        keys: std::ops::Range<&[u8]>,
+        is_reverse: bool,
+        visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
+    ) {
+        self.0.scan_range(keys, is_reverse, visit);
     }
 }
 

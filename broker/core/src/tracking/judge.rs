@@ -135,7 +135,7 @@ impl Tracking {
     }
 
     /// Logs the fixes that must come before the others of a publish in a command of their own: see
-    /// `admission/doubts.rs`. If the shard has no room, they are logged together with the others.
+    /// `doubts.rs`. If the shard has no room, they are logged together with the others.
     fn submit_before(
         &self,
         index: ShardIndex,

@@ -42,7 +42,7 @@ pub async fn run(
         {
             // A member of release 56a3658 judges by new positions only, and all replicas must get
             // the same result.
-            settings.stops = None;
+            (settings.stops, settings.history) = (None, None);
         }
         if shard.leading.leads() {
             let present = *shard.state.lock().settings();

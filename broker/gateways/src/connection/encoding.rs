@@ -149,6 +149,8 @@ struct AlertFields {
     limit_mps: Option<f64>,
     value_mps: Option<f64>,
     reason: Option<String>,
+    trip_started_ts: Option<i64>,
+    trip_m: Option<f64>,
     received_ts: i64,
 }
 
@@ -221,6 +223,8 @@ impl From<AlertFields> for Alert {
             limit_mps: alert.limit_mps,
             value_mps: alert.value_mps,
             reason: alert.reason,
+            trip_started_ts_ms: alert.trip_started_ts,
+            trip_m: alert.trip_m,
             received_ts_ms: alert.received_ts,
         }
     }

@@ -36,6 +36,7 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 
 use super::{Node, NodeOptions};
+use meridian_core::history::HistoryKeeper;
 
 /// Refused clients that are logged each second, at most.
 const REFUSALS_LOGGED_PER_S: u32 = 2;
@@ -192,7 +193,14 @@ fn replicas(
     backend: &Arc<GroupBackend>,
     tracking: &Arc<Tracking>,
 ) -> Replicas {
+    let quarter = || backend.storage().map(|storage| storage.space().total() / 4);
+    let bytes_max = options
+        .history_bytes_max
+        .or_else(quarter)
+        .unwrap_or(u64::MAX);
+    let history = HistoryKeeper::new(Arc::clone(&base.shards), Arc::clone(&meta.state), bytes_max);
     Replicas {
+        history: Arc::new(history),
         backend: Arc::clone(backend),
         shared: base.shared,
         event_limits: options.limits.of_events(),

@@ -5,9 +5,9 @@
 
 use meridian_geo_engine::{Fix, RejectReason, Status, alarm_id, position_id};
 
-use super::doubts::Front;
 use super::{DAY_MS, FixVerdict, Judged, NewFixes, corrected_ms};
 use crate::convert::status_to_log;
+use crate::doubts::Front;
 use crate::log;
 use crate::shard::ShardState;
 

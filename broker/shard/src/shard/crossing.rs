@@ -10,7 +10,6 @@ use meridian_proto::v1;
 
 use super::fixes::delete_pages;
 use super::{ShardState, moved};
-use crate::convert::suppressed_from_log;
 use crate::device_topics::{device_key, position_topic};
 use crate::effect::{Effect, Reply};
 use crate::keys;
@@ -47,9 +46,12 @@ impl ShardState {
         let former = device_key(&fixes.region, &fixes.device, !by_region);
         let is_it = matches!(self.engine.residence(&former), Residence::Here { region, .. } if *region == *fixes.region);
         if is_it && let Some(state) = self.engine.device_state(&former) {
+            self.with_track(&former, writes, |writer| writer.flush());
             self.forget_device(&former, writes);
             // Always readable: this engine has just written it.
             let _readable = self.engine.restore_device(&key, &state);
+            // The history so far stays under the former key.
+            self.engine.set_notes(&key, Vec::new());
         }
         key
     }
@@ -65,7 +67,14 @@ impl ShardState {
             region: &release.region,
             erasures: release.erasures,
         };
-        let pending = release.pending.as_ref().and_then(suppressed_from_log);
+        let mut pending = None;
+        if !release.again
+            && matches!(self.engine.residence(device), Residence::Here { moves: now, .. } if now == *moves)
+        {
+            pending = self.take_suppressed(device, release.pending.as_ref(), writes);
+            // While the device is on its way, no reader finds its open blocks.
+            self.with_track(device, writes, |writer| writer.flush());
+        }
         let slots = self.engine.page_slots(device);
         let is_new = match release.again {
             false => self.engine.release(device, *moves, to, pending.as_ref()),
@@ -103,6 +112,8 @@ impl ShardState {
         ) {
             return Reply::Duplicate;
         }
+        // The notes name this shard from now on, and its leader takes over their work.
+        self.with_track(device, writes, |_| ());
         self.save_device(device, writes);
         if let Some(position) = &take.retained {
             self.retain_position(region, device, position.clone(), writes);

@@ -9,8 +9,9 @@ use meridian_geo_engine::{Fence, FenceName, PendingFenceChange};
 use meridian_proto::v1;
 
 use super::ShardState;
+use crate::convert::alert_of;
 use crate::effect::{Effect, Reply};
-use crate::log::{self, event};
+use crate::log;
 use crate::prepared_fences::{FenceCommand, PreparedFences};
 use crate::store::Writes;
 
@@ -90,19 +91,19 @@ impl ShardState {
     ) -> Reply {
         for key in &review.devices {
             let alerts = self.engine.review(key);
-            self.save_device(key, writes);
             let Some(device) = self.engine.view(key) else {
+                self.save_device(key, writes);
                 continue;
             };
             for facts in alerts {
                 // No fix caused this alert, so its timestamp is the time of the log.
                 let alert = v1::Alert {
                     ts_ms: self.now_ms,
-                    ..self.alert(key, &device.region, &device.last, self.now_ms, facts)
+                    ..alert_of(key, &device.region, &device.last, self.now_ms, facts)
                 };
-                self.events
-                    .append(self.now_ms, event::Body::Alert(alert), writes, effects);
+                self.append_alert(key, alert, writes, effects);
             }
+            self.save_device(key, writes);
         }
         if review.done {
             self.fence_change = None;

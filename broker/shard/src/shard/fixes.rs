@@ -3,16 +3,18 @@
 //! `log ─► **fixes** ─► positions and alerts ─► event log`.
 
 use meridian_geo_engine::{
-    AlertFacts, Class, Coordinate, Fix, ForwardedPosition, Observation, Remark, Residence,
-    Suppressed, device_name,
+    Class, Coordinate, Fix, ForwardedPosition, Observation, Remark, Residence, Suppressed,
+    device_name,
 };
 use meridian_proto::v1;
 
+use super::recording::is_first;
 use super::{ShardState, moved};
-use crate::convert::{fix_from_log, position_from_fix, status_from_log, suppressed_from_log};
+use crate::convert::{alert_of, fix_from_log, position_from_fix, status_from_log};
 use crate::device_topics::position_topic;
 use crate::effect::{Effect, FixResult, Reply};
 use crate::event::event_id;
+use crate::history::{PointRole, PublishedPoint, TrackPoint};
 use crate::keys;
 use crate::log::command::Body;
 use crate::log::{self, event};
@@ -51,21 +53,21 @@ impl ShardState {
         if let Some(once) = &fixes.once {
             self.exactly_once_ids.claim(once, writes);
         }
-        let received_ms = fixes
-            .raw
-            .as_ref()
-            .map_or(self.now_ms, |raw| raw.received_ms);
+        let raw = fixes.raw.as_ref();
+        let received_ms = raw.map_or(self.now_ms, |raw| raw.received_ms);
         if let Some(raw) = fixes.raw {
             self.message(raw, writes, effects);
         }
         self.engine
             .compare_all_neighbours(fixes.compare_all_neighbours);
         self.engine.report_every_exit(fixes.report_every_exit);
-        let mut pending = fixes.pending.as_ref().and_then(suppressed_from_log);
         let part = Some(fixes.part).filter(|part| *part != 0);
         // The device sends a large message again as a whole, though parts of it are here.
         let is_known = part.is_some_and(|part| self.engine.has_received(&key, part));
-        if !is_known {
+        let mut pending;
+        if is_known {
+            pending = self.take_suppressed(&key, fixes.pending.as_ref(), writes);
+        } else {
             let publish = SourceMessage {
                 key: &key,
                 region: &fixes.region,
@@ -73,9 +75,10 @@ impl ShardState {
                 received_ms,
             };
             for earlier in &fixes.earlier {
-                let mut pending = earlier.pending.as_ref().and_then(suppressed_from_log);
+                let mut pending = self.take_suppressed(&key, earlier.pending.as_ref(), writes);
                 self.observe(&publish, &earlier.fixes, &mut pending, writes, effects);
             }
+            pending = self.take_suppressed(&key, fixes.pending.as_ref(), writes);
             self.observe(&publish, &fixes.fixes, &mut pending, writes, effects);
             if self.counts_messages() {
                 self.hear(&publish, &fixes.statuses, writes, effects);
@@ -118,6 +121,9 @@ impl ShardState {
         effects: &mut Vec<Effect>,
     ) {
         for fix in fixes.iter().filter_map(fix_from_log) {
+            if self.precedes_outlier(publish.key, &fix) {
+                self.with_track(publish.key, writes, |writer| writer.await_repair(fix.ts_ms));
+            }
             let observation = self.engine.observe(
                 publish.key,
                 publish.region,
@@ -134,7 +140,7 @@ impl ShardState {
         &mut self,
         publish: &SourceMessage<'_>,
         fix: &Fix,
-        observation: Observation,
+        mut observation: Observation,
         writes: &mut dyn Writes,
         effects: &mut Vec<Effect>,
     ) {
@@ -144,8 +150,7 @@ impl ShardState {
             received_ms,
             ..
         } = *publish;
-        let device = device_name(key);
-        for elapsed in observation.elapsed {
+        for elapsed in std::mem::take(&mut observation.elapsed) {
             self.append_elapsed(elapsed, received_ms, writes, effects);
         }
         effects.push(Effect::Judged {
@@ -162,38 +167,45 @@ impl ShardState {
             },
         });
         // A fix within the error of the receiver does not move the device.
-        let fix = observation.judged.as_ref().unwrap_or(fix);
-        if let Some(report) = observation.report {
-            self.report(publish, fix, report, writes, effects);
-        }
+        let judged = observation.judged.as_ref().unwrap_or(fix);
+        let report = observation.report.as_ref();
+        let published =
+            report.and_then(|report| self.report(publish, judged, report, writes, effects));
+        self.record_fix((key, region), (fix, &observation), published, writes);
+        let is_first = is_first(&observation);
         for facts in observation.alerts {
-            let alert = self.alert(device, region, fix, received_ms, facts);
-            self.events
-                .append(self.now_ms, event::Body::Alert(alert), writes, effects);
+            let alert = alert_of(key, region, judged, received_ms, facts);
+            self.append_alert(key, alert, writes, effects);
+        }
+        if observation.class == Class::Accepted && observation.report.is_some() {
+            self.record_checkpoint(key, (fix.ts_ms, is_first), writes);
         }
         self.remarked(publish, observation.remark, writes, effects);
     }
 
+    /// Appends a position. Returns its fields for the track, if there is a history.
     fn report(
         &mut self,
         publish: &SourceMessage<'_>,
         fix: &Fix,
-        report: ForwardedPosition,
+        report: &ForwardedPosition,
         writes: &mut dyn Writes,
         effects: &mut Vec<Effect>,
-    ) {
+    ) -> Option<PublishedPoint> {
         let (device, region) = (device_name(publish.key), publish.region);
         let position = self.enrich(device, region, fix, publish.received_ms, report);
         if !position.late {
             self.retained
                 .put_position(&position_topic(region, device), &position, writes);
         }
+        let published = self.settings.history.map(|_| PublishedPoint::of(&position));
         self.events.append(
             self.now_ms,
             event::Body::Position(position),
             writes,
             effects,
         );
+        published
     }
 
     /// Applies what a message says beside positions.
@@ -226,13 +238,16 @@ impl ShardState {
             return;
         };
         if let (Some(last), Some(report)) = (&remark.last, remark.report) {
-            self.report(publish, last, report, writes, effects);
+            let published = self.report(publish, last, &report, writes, effects);
+            let mut point = TrackPoint::new(last.clone(), publish.region, PointRole::Repeated, 0);
+            point.published = published;
+            self.with_track(publish.key, writes, |writer| writer.add(point));
         }
         // Without any position, only the time is known.
         let anywhere = Fix::new(remark.ts_ms, Coordinate::FIRST);
         let place = remark.last.as_ref().unwrap_or(&anywhere);
         for facts in remark.alerts {
-            let alert = self.alert(
+            let alert = alert_of(
                 publish.key,
                 publish.region,
                 place,
@@ -244,8 +259,7 @@ impl ShardState {
                 position: alert.position.filter(|_| remark.last.is_some()),
                 ..alert
             };
-            self.events
-                .append(self.now_ms, event::Body::Alert(alert), writes, effects);
+            self.append_alert(publish.key, alert, writes, effects);
         }
     }
 
@@ -255,7 +269,7 @@ impl ShardState {
         region: &str,
         fix: &Fix,
         received_ms: i64,
-        report: ForwardedPosition,
+        report: &ForwardedPosition,
     ) -> v1::EnrichedPosition {
         v1::EnrichedPosition {
             position: Some(position_from_fix(fix)),
@@ -274,45 +288,15 @@ impl ShardState {
         }
     }
 
-    pub(super) fn alert(
-        &self,
-        device: &str,
-        region: &str,
-        fix: &Fix,
-        received_ms: i64,
-        facts: AlertFacts,
-    ) -> v1::Alert {
-        v1::Alert {
-            event_id: event_id(&self.shard, self.events.next),
-            r#type: facts.kind.as_str().to_owned(),
-            ts_ms: fix.ts_ms,
-            device: device_name(device).to_owned(),
-            region: region.to_owned(),
-            shard: self.shard.clone(),
-            offset: self.events.next,
-            fence: facts.fence.map(|fence| v1::FenceRef {
-                id: fence.id.to_string(),
-                name: fence.name.to_string(),
-                rev: fence.rev,
-            }),
-            position: Some(position_from_fix(fix)),
-            previous: facts.previous.as_ref().map(position_from_fix),
-            dwell_ms: facts.dwell_ms,
-            limit_mps: facts.limit_mps,
-            value_mps: facts.value_mps,
-            reason: facts.reason,
-            received_ts_ms: received_ms,
-            ..Default::default()
-        }
-    }
-
     pub(super) fn last_seen(&mut self, seen: &log::LastSeen, writes: &mut dyn Writes) -> Reply {
         for device in &seen.devices {
             let region = self.engine.region_of(&device.device);
             if region.is_some_and(|region| self.regions.is_sealed(region, &device.device)) {
                 continue;
             }
-            if let Some(pending) = device.pending.as_ref().and_then(suppressed_from_log) {
+            if let Some(pending) =
+                self.take_suppressed(&device.device, device.pending.as_ref(), writes)
+            {
                 self.engine.touch(&device.device, &pending);
                 self.engine.record_suppressed(&device.device, self.now_ms);
                 self.save_device(&device.device, writes);

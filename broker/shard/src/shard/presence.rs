@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use meridian_geo_engine::{Absence, Elapsed, FixConnection, PresenceRules, device_name};
+use meridian_geo_engine::{Absence, Elapsed, FixConnection, PresenceRules};
 use meridian_proto::{NodeId, v1};
 
 use super::ShardState;
+use crate::convert::alert_of;
 use crate::effect::{Effect, Reply};
-use crate::log::{self, event};
+use crate::history::track;
+use crate::log;
 use crate::node_run::NodeRun;
 use crate::store::Writes;
 
@@ -79,7 +81,7 @@ impl ShardState {
         effects: &mut Vec<Effect>,
     ) {
         if let Some(back) = self.engine.mark_online(device, self.now_ms) {
-            self.append_alert(back, writes, effects);
+            self.append_absence(back, writes, effects);
         }
     }
 
@@ -121,8 +123,9 @@ impl ShardState {
             let Some(absence) = self.engine.next_absence(self.now_ms) else {
                 return;
             };
-            self.save_device(&absence.device, writes);
-            self.append_alert(absence, writes, effects);
+            let device = absence.device.clone();
+            self.append_absence(absence, writes, effects);
+            self.save_device(&device, writes);
         }
     }
 
@@ -136,8 +139,17 @@ impl ShardState {
             let Some(elapsed) = self.engine.next_elapsed(self.now_ms) else {
                 return;
             };
-            self.save_device(&elapsed.device, writes);
+            let device = elapsed.device.clone();
+            if !elapsed.alerts.is_empty() {
+                let times = [elapsed.last.ts_ms, self.now_ms];
+                self.with_track(&device, writes, |writer| {
+                    times
+                        .into_iter()
+                        .for_each(|ts_ms| track::include(&mut writer.track.assumed, ts_ms));
+                });
+            }
             self.append_elapsed(elapsed, self.now_ms, writes, effects);
+            self.save_device(&device, writes);
         }
     }
 
@@ -152,27 +164,25 @@ impl ShardState {
             let (device, region) = (&elapsed.device, &elapsed.region);
             let alert = v1::Alert {
                 ts_ms: elapsed.ts_ms,
-                ..self.alert(device, region, &elapsed.last, received_ms, facts)
+                ..alert_of(device, region, &elapsed.last, received_ms, facts)
             };
-            self.events
-                .append(self.now_ms, event::Body::Alert(alert), writes, effects);
+            self.append_alert(device, alert, writes, effects);
         }
     }
 
-    fn append_alert(
+    fn append_absence(
         &mut self,
         absence: Absence,
         writes: &mut dyn Writes,
         effects: &mut Vec<Effect>,
     ) {
-        let (device, region) = (device_name(&absence.device), &absence.region);
+        let (device, region) = (&absence.device, &absence.region);
         // No new fix caused this alert, so its timestamp is the time of the log.
         let alert = v1::Alert {
             ts_ms: self.now_ms,
-            ..self.alert(device, region, &absence.last, self.now_ms, absence.alert)
+            ..alert_of(device, region, &absence.last, self.now_ms, absence.alert)
         };
-        self.events
-            .append(self.now_ms, event::Body::Alert(alert), writes, effects);
+        self.append_alert(device, alert, writes, effects);
     }
 }
 

@@ -99,6 +99,9 @@ impl ShardState {
                 self.engine.set_aside(device);
             }
             writes.put(key, value);
+            if self.with_track(device, writes, |_| ()).is_some() {
+                self.save_device(device, writes);
+            }
         } else if let Some(topic) = keys::name(keys::RETAINED, key) {
             if let Ok(mut retained) = log::Retained::decode(value) {
                 // Older than every event of this shard.

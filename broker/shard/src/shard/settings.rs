@@ -1,9 +1,8 @@
-//! The settings of a shard, which are in its log, and their parts for the geo-engine.
-
-use meridian_geo_engine::{DrivingRules, Settings, StopRules};
+//! The settings of a shard, which are in its log.
 
 use super::{ShardState, presence};
 use crate::effect::Reply;
+use crate::engine_rules::{driving_rules, engine_settings, stop_rules};
 use crate::log;
 
 impl ShardState {
@@ -13,17 +12,16 @@ impl ShardState {
         self.engine.set_proximity(settings.proximity_m);
         self.engine.set_driving_rules(driving_rules(&settings));
         self.engine.count_every_message(stop_rules(&settings));
-        self.settings = settings;
+        // Without periods, nothing could be divided by their length.
+        let history = settings.history.filter(|rules| rules.period_ms > 0);
+        self.settings = log::Settings {
+            history,
+            ..settings
+        };
+        if history.is_some() {
+            self.begin_history();
+        }
         Reply::Done
-    }
-}
-
-pub(super) fn engine_settings(settings: &log::Settings) -> Settings {
-    Settings {
-        min_distance_m: settings.min_distance_m,
-        max_silence_ms: settings.max_silence_ms,
-        max_speed_mps: settings.max_speed_mps,
-        max_future_ms: settings.max_future_ms,
     }
 }
 
@@ -44,22 +42,6 @@ pub(super) fn default_settings() -> log::Settings {
         devices_by_region: false,
         driving: None,
         stops: None,
-    }
-}
-
-pub(super) fn stop_rules(settings: &log::Settings) -> Option<StopRules> {
-    settings.stops.map(|stops| StopRules {
-        radius_m: stops.radius_m,
-        after_ms: stops.after_ms,
-    })
-}
-
-pub(super) fn driving_rules(settings: &log::Settings) -> DrivingRules {
-    let rules = settings.driving.unwrap_or_default();
-    DrivingRules {
-        speed_limit_mps: rules.speed_limit_mps,
-        speeding_ms: rules.speeding_ms,
-        low_battery_pct: rules.low_battery_pct,
-        ignition: rules.ignition,
+        history: None,
     }
 }

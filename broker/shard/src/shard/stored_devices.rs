@@ -2,7 +2,8 @@
 
 use meridian_geo_engine::GeoEngine;
 
-use super::settings::{default_settings, engine_settings};
+use super::settings::default_settings;
+use crate::engine_rules::engine_settings;
 use crate::keys;
 use crate::store::Reads;
 

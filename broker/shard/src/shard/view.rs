@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 
 use meridian_geo_engine::{
-    Area, AreaPage, Coordinate, DeviceView, Fix, PositionCache, Residence, Status, Verdict,
+    Area, AreaPage, DeviceView, Fix, PositionCache, Residence, Status, Verdict,
 };
 use meridian_mqtt::topic::{TopicFilter, TopicName};
 use meridian_mqtt::topic_map::ScanCursor;
@@ -20,6 +20,10 @@ use crate::store::Reads;
 use crate::{keys, log};
 
 impl ShardState {
+    pub(crate) fn engine(&self) -> &meridian_geo_engine::GeoEngine {
+        &self.engine
+    }
+
     /// Tells on the leader whether this fix would change anything; see [`crate::Admission`].
     #[must_use]
     pub fn judge(
@@ -97,12 +101,6 @@ impl ShardState {
     #[must_use]
     pub fn has_received(&self, device: &str, part: u64) -> bool {
         self.engine.has_received(device, part)
-    }
-
-    /// Whether `fix` is too far from `at`, the position of the device at `ts_ms`.
-    #[must_use]
-    pub fn is_outlier(&self, ts_ms: i64, at: Coordinate, fix: &Fix) -> bool {
-        self.engine.is_outlier(ts_ms, at, fix)
     }
 
     /// Updates the position that queries on this replica see, after a fix was suppressed. Does

@@ -189,6 +189,7 @@ fn fixes() -> impl Strategy<Value = Body> {
                 fixes,
                 pending: pending.map(|(last, count)| log::Suppressed {
                     count,
+                    held: Vec::new(),
                     last: Some(last),
                     distance_m: 3.0,
                     ids: (0..count as u32).collect(),
@@ -226,6 +227,7 @@ fn last_seen() -> impl Strategy<Value = Body> {
                 device,
                 pending: Some(log::Suppressed {
                     count: 1,
+                    held: Vec::new(),
                     last: Some(last),
                     distance_m: 1.0,
                     ids: vec![7],
@@ -429,6 +431,7 @@ fn settings(counts_messages: bool) -> Body {
             radius_m: 50.0,
             after_ms: 3000,
         }),
+        history: counts_messages.then_some(meridian_shard::history::DEFAULT_RULES),
         min_distance_m: 30.0,
         queue_messages_max: 2,
         queue_bytes_max: 100,

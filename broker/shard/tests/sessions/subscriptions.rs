@@ -26,6 +26,9 @@ impl Writes for Counting {
         self.bytes += key.len();
         self.store.delete(key);
     }
+    fn delete_range(&mut self, from: &[u8], to: &[u8]) {
+        self.store.delete_range(from, to);
+    }
     fn append_event(&mut self, offset: u64, record: &[u8]) {
         self.store.append_event(offset, record);
     }

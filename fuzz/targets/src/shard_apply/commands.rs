@@ -353,6 +353,7 @@ fn settings(input: &mut Unstructured<'_>) -> Result<log::Settings> {
                 ignition: bool::arbitrary(input)?,
             })
         })?,
+        history: maybe(input, |_| Ok(meridian_shard::history::DEFAULT_RULES))?,
         stops: maybe(input, |input| {
             Ok(log::StopRules {
                 radius_m: few(input, 200)? as f64,

@@ -136,13 +136,25 @@ fn entry_length(proposals: &[Queued<Box<Proposal>>]) -> usize {
     let (mut bytes, mut fixes) = (0, 0);
     let fits = |proposal: &&Queued<Box<Proposal>>| {
         bytes += proposal.bytes();
-        if let log::command::Body::Fixes(publish) = &proposal.command {
-            let earlier = publish.earlier.iter().map(|earlier| earlier.fixes.len());
-            fixes += publish.fixes.len() + earlier.sum::<usize>();
-        }
+        fixes += fix_count(&proposal.command);
         bytes <= ENTRY_BYTES_MAX && fixes <= ENTRY_FIXES_MAX
     };
     proposals.iter().take_while(fits).count().max(1)
+}
+
+/// The fixes that `apply` works on, with those that the movement filter has held back.
+fn fix_count(command: &log::command::Body) -> usize {
+    let held = |pending: &Option<log::Suppressed>| pending.as_ref().map_or(0, |of| of.held.len());
+    match command {
+        log::command::Body::Fixes(publish) => {
+            let earlier = publish.earlier.iter();
+            let earlier = earlier.map(|earlier| earlier.fixes.len() + held(&earlier.pending));
+            publish.fixes.len() + held(&publish.pending) + earlier.sum::<usize>()
+        }
+        log::command::Body::LastSeen(seen) => seen.devices.iter().map(|of| held(&of.pending)).sum(),
+        log::command::Body::ReleaseDevice(release) => held(&release.pending),
+        _ => 0,
+    }
 }
 
 fn is_publish(command: &log::command::Body) -> bool {

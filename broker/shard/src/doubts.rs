@@ -9,22 +9,20 @@
 //! The outliers are in the log and in the device's state, so that the next leader knows them, and
 //! so does the next shard of the device.
 
-use meridian_geo_engine::{Coordinate, Fix, Suppressed};
-
-use crate::shard::ShardState;
+use meridian_geo_engine::{Coordinate, Fix, GeoEngine, Suppressed};
 
 /// Number of consecutive fixes that must agree.
 const AGREEING: usize = 3;
 
 /// Place and time of the fix that others are compared with.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(super) struct Front {
-    pub(super) ts_ms: i64,
-    pub(super) at: Coordinate,
+pub(crate) struct Front {
+    pub(crate) ts_ms: i64,
+    pub(crate) at: Coordinate,
 }
 
 impl Front {
-    pub(super) fn of(fix: &Fix) -> Self {
+    pub(crate) fn of(fix: &Fix) -> Self {
         Front {
             ts_ms: fix.ts_ms,
             at: fix.at,
@@ -34,16 +32,16 @@ impl Front {
 
 /// Fixes that can follow each other.
 #[derive(Debug, Default)]
-pub(super) struct FixSequence {
+pub(crate) struct FixSequence {
     /// Assumed position of the device before these fixes, instead of its last fix.
-    pub(super) begins_at: Option<Fix>,
-    pub(super) fixes: Vec<Fix>,
+    pub(crate) begins_at: Option<Fix>,
+    pub(crate) fixes: Vec<Fix>,
 }
 
 impl FixSequence {
     /// The suppressed state that goes into the log with this part's fixes: `suppressed`, with
     /// `begins_at` as the last position if that is set.
-    pub(super) fn pending(&self, suppressed: Option<Suppressed>) -> Option<Suppressed> {
+    pub(crate) fn pending(&self, suppressed: Option<Suppressed>) -> Option<Suppressed> {
         let Some(last) = self.begins_at.clone() else {
             return suppressed;
         };
@@ -63,8 +61,8 @@ impl FixSequence {
 ///
 /// `known` has the outliers of the device before these fixes. Also returns those after them; `None`
 /// if nothing about them has changed.
-pub(super) fn part(
-    state: &ShardState,
+pub(crate) fn part(
+    engine: &GeoEngine,
     front: &mut Option<Front>,
     fixes: Vec<Fix>,
     known: impl Fn() -> Vec<Fix>,
@@ -72,7 +70,7 @@ pub(super) fn part(
     let mut parts = vec![FixSequence::default()];
     let mut outliers: Option<Vec<Fix>> = None;
     for fix in fixes {
-        let is_far = |from: Front| state.is_outlier(from.ts_ms, from.at, &fix);
+        let is_far = |from: Front| engine.is_outlier(from.ts_ms, from.at, &fix);
         let last = parts.last_mut().expect("there is one");
         match *front {
             Some(before) if fix.ts_ms <= before.ts_ms => last.fixes.push(fix),

@@ -1,0 +1,86 @@
+//! Where devices were at a time: each at its last position up to that time.
+
+use std::sync::Arc;
+
+use meridian_auth::VisibleRegions;
+use meridian_gateways::http::HttpProblem;
+use meridian_geo_engine::{Area, Circle, Fence, Located, device_name, distance_m};
+use meridian_node::node::Node;
+use meridian_shard::history::{HistoryReader, PointRole};
+
+use crate::history::nearby::devices_near;
+use crate::history::stored;
+
+/// An [`Area`] that can go to another thread.
+#[derive(Clone)]
+pub(super) enum PastArea {
+    Box([f64; 4]),
+    Circle(Circle),
+    Fence(Arc<Fence>),
+}
+
+impl PastArea {
+    fn area(&self) -> Area<'_> {
+        match self {
+            PastArea::Box(sides) => Area::Box(*sides),
+            PastArea::Circle(circle) => Area::Circle(*circle),
+            PastArea::Fence(fence) => Area::Fence(fence),
+        }
+    }
+}
+
+/// The position of the device with this key at a time.
+pub(super) async fn of_device(
+    node: &Node,
+    device: String,
+    at_ms: i64,
+) -> Result<Option<Located>, HttpProblem> {
+    stored::read(node, move |history| located(history, device, at_ms)).await
+}
+
+fn located(history: &HistoryReader<'_>, device: String, at_ms: i64) -> Option<Located> {
+    // The boxes of a search by place contain only the accepted positions.
+    let point = history
+        .of_device(&device)
+        .last_until(at_ms, PointRole::is_accepted)?;
+    Some(Located {
+        device,
+        region: point.region.to_string(),
+        fix: point.judged_fix(),
+        distance_m: None,
+    })
+}
+
+/// The first `count` devices after the key `after` that were in an area at a time, by their keys.
+/// Those in a circle have their distance from its centre.
+pub(super) async fn in_area(
+    node: &Node,
+    (area, times): (PastArea, std::ops::RangeInclusive<i64>),
+    (after, count): (&str, usize),
+    regions: &VisibleRegions,
+) -> Result<Vec<Located>, HttpProblem> {
+    let at_ms = *times.end();
+    let mut devices = devices_near(node, at_ms..=at_ms, area.area().envelopes()).await?;
+    devices.retain(|device| **device > *after);
+    let regions = regions.clone();
+    let find = move |history: &HistoryReader<'_>| {
+        let found = devices
+            .into_iter()
+            .filter_map(|device| located(history, device, at_ms));
+        let inside = found.filter(|one| {
+            regions.has(&one.region)
+                && times.contains(&one.fix.ts_ms)
+                && area
+                    .area()
+                    .contains(&one.region, device_name(&one.device), one.fix.at)
+        });
+        let with_distance = |mut one: Located| {
+            if let PastArea::Circle(circle) = &area {
+                one.distance_m = Some(distance_m(circle.center, one.fix.at));
+            }
+            one
+        };
+        inside.take(count).map(with_distance).collect()
+    };
+    stored::read(node, find).await
+}

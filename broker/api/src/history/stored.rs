@@ -1,0 +1,296 @@
+//! Past positions and alerts from the history of the shards, in the order of their own time.
+//!
+//! A cursor has the place of the last result, and the ends of the event logs at the first page.
+//! Later pages have only events below those ends, and `meta.next` of the last page goes on there.
+//! So a client that follows the events misses none whose time lies in a page that it has read.
+
+use std::fmt::Write as _;
+
+use meridian_core::history;
+use meridian_gateways::http::HttpProblem;
+use meridian_node::node::Node;
+use meridian_shard::history::{AlertsOf, EventPlace, HistoryReader};
+use meridian_shard::{device_key, log};
+
+use crate::history::events::{Pick, TimeRange};
+use crate::http::answer::{Long, Paged};
+
+/// Beginnings of the cursors: oldest first, and newest first.
+const CURSORS: [&str; 2] = ["after.", "before."];
+/// Alerts of a fence or of all devices that one answer looks at.
+const ALERTS_MAX: usize = 50_000;
+
+/// The rows that have the events of a request.
+pub(crate) enum StoredEvents {
+    /// The positions of the devices with these keys.
+    Tracks(Vec<String>),
+    /// Their alerts.
+    AlertsOfDevices(Vec<String>),
+    /// The alerts of a fence, or of all.
+    Alerts(Option<String>),
+}
+
+/// Where a page begins.
+#[derive(Debug, PartialEq)]
+pub(crate) struct StoredCursor {
+    pub(crate) is_reverse: bool,
+    /// The place of the last result before.
+    last: Option<EventPlace>,
+    /// The next offset of each shard, in the order of the shard map.
+    ends: Vec<u64>,
+}
+
+impl StoredCursor {
+    /// The cursor of a first page.
+    pub(crate) fn first(node: &Node, is_reverse: bool) -> Self {
+        let mut ends = Vec::new();
+        for shard in node.shards.iter() {
+            ends.resize(shard.index.at(), 0);
+            ends.push(shard.state.lock().next_offset().0);
+        }
+        StoredCursor {
+            is_reverse,
+            last: None,
+            ends,
+        }
+    }
+
+    /// `None` if the text is no cursor of this order.
+    pub(crate) fn read(text: &str, is_reverse: bool) -> Option<Self> {
+        let mut parts = text
+            .strip_prefix(CURSORS[usize::from(is_reverse)])?
+            .split('.');
+        let (ts_ms, offset) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
+        let shard = parts.next()?.as_bytes().chunks(2);
+        let shard = shard.map(|byte| u8::from_str_radix(std::str::from_utf8(byte).ok()?, 16).ok());
+        let shard = String::from_utf8(shard.collect::<Option<_>>()?).ok()?;
+        Some(StoredCursor {
+            is_reverse,
+            last: Some(EventPlace {
+                ts_ms,
+                offset,
+                shard,
+            }),
+            ends: parts.map(|end| end.parse().ok()).collect::<Option<_>>()?,
+        })
+    }
+
+    fn behind(&self, last: &EventPlace) -> String {
+        let order = CURSORS[usize::from(self.is_reverse)];
+        let shard = last.shard.bytes().fold(String::new(), |mut text, byte| {
+            write!(text, "{byte:02x}").expect("a text takes all");
+            text
+        });
+        format!(
+            "{order}{}.{}.{shard}.{}",
+            last.ts_ms,
+            last.offset,
+            self.ends_text()
+        )
+    }
+
+    fn ends_text(&self) -> String {
+        let ends: Vec<String> = self.ends.iter().map(u64::to_string).collect();
+        ends.join(".")
+    }
+
+    /// The places of the page, without the second one.
+    fn places(&self, times: TimeRange) -> [EventPlace; 2] {
+        let [from, to] = [times.since_ms, times.until_ms.saturating_add(1)].map(EventPlace::before);
+        match self.last.clone() {
+            None => [from, to],
+            Some(last) if self.is_reverse => [from, to.min(last)],
+            Some(mut last) => {
+                last.shard.push('\0');
+                [from.max(last), to]
+            }
+        }
+    }
+}
+
+/// Whether the history of each shard has all that its event log has. It lacks that while a member
+/// runs release 56a3658, and for a moment after the upgrade.
+pub(crate) fn is_complete(node: &Node) -> bool {
+    node.shards.iter().all(|shard| {
+        let state = shard.state.lock();
+        let history = state.history();
+        history.map_or(state.next_offset().0 == 0, |history| {
+            history.import_next >= history.import_end
+        })
+    })
+}
+
+/// The time from which the history is complete; `None` if nothing was deleted yet.
+pub(crate) fn complete_since_ms(node: &Node) -> Option<i64> {
+    let histories = node
+        .shards
+        .iter()
+        .filter_map(|shard| shard.state.lock().history());
+    histories
+        .filter_map(|history| history.complete_since_ms)
+        .max()
+}
+
+/// Calls `read` with the history, on a thread that may block.
+pub(crate) async fn read<T: Send + 'static>(
+    node: &Node,
+    read: impl FnOnce(&HistoryReader<'_>) -> T + Send + 'static,
+) -> Result<T, HttpProblem> {
+    if !is_complete(node) {
+        return Err(HttpProblem::unavailable(
+            "the history is not ready: it begins when all nodes run this release, and first takes over \
+             the event logs; try again later",
+        ));
+    }
+    let result = history::read(&node.shards, read).await;
+    result.ok_or_else(|| {
+        HttpProblem::unavailable("this node is replacing a shard: try again, or ask another node")
+    })
+}
+
+/// The keys of the devices with a name, in `region` or in all regions.
+pub(crate) fn keys_of(node: &Node, device: &str, region: Option<&str>) -> Vec<String> {
+    if !node.cluster.agreed.settings().shards.devices_by_region {
+        return vec![device.to_owned()];
+    }
+    let regions = region.map_or_else(
+        || crate::located::regions(node),
+        |one| [one.to_owned()].into(),
+    );
+    let keys = regions
+        .iter()
+        .map(|region| device_key(region, device, true));
+    keys.map(Into::into).collect()
+}
+
+/// One page of the results of `pick`.
+pub(crate) async fn page<T: Send + 'static>(
+    node: &Node,
+    (events, times): (StoredEvents, TimeRange),
+    (cursor, limit): (StoredCursor, usize),
+    pick: impl Fn(&log::Event) -> Option<(i64, T)> + Send + 'static,
+) -> Result<Paged<T>, HttpProblem> {
+    let end_of = |at: usize| cursor.ends.get(at).copied().unwrap_or(0);
+    let ends = node
+        .shards
+        .iter()
+        .map(|shard| (shard.name.clone(), end_of(shard.index.at())));
+    let ends: Vec<(String, u64)> = ends.collect();
+    let find = move |history: &HistoryReader<'_>| {
+        let mut search = EventSearch {
+            places: cursor.places(times),
+            is_reverse: cursor.is_reverse,
+            ends,
+            pick: &pick,
+            found: Vec::new(),
+            wanted: 0,
+            stopped_at: None,
+        };
+        search.run(history, &events, limit + 1);
+        let mut found = search.found;
+        found.sort_by(|(a, _), (b, _)| {
+            if cursor.is_reverse {
+                b.cmp(a)
+            } else {
+                a.cmp(b)
+            }
+        });
+        let last = (found.len() > limit).then(|| found[limit - 1].0.clone());
+        found.truncate(limit);
+        let more = last.or(search.stopped_at).map(|last| cursor.behind(&last));
+        let next = more.clone().unwrap_or_else(|| cursor.ends_text());
+        let mut page = Paged::new(found.into_iter().map(|(_, result)| result).collect(), more);
+        page.meta.next = Some(next).filter(|_| !cursor.is_reverse);
+        page
+    };
+    let mut page = read(node, find).await?;
+    page.meta.log_since = Some(complete_since_ms(node).map(Long));
+    Ok(page)
+}
+
+struct EventSearch<'a, T> {
+    places: [EventPlace; 2],
+    is_reverse: bool,
+    /// By shard: the first offset that is too new.
+    ends: Vec<(String, u64)>,
+    pick: &'a Pick<T>,
+    found: Vec<(EventPlace, T)>,
+    /// The size of `found` at which the present source has given enough.
+    wanted: usize,
+    /// The last place that was looked at, if the search has given up there.
+    stopped_at: Option<EventPlace>,
+}
+
+impl<T> EventSearch<'_, T> {
+    /// Finds the first `count` results of each source.
+    fn run(&mut self, history: &HistoryReader<'_>, events: &StoredEvents, count: usize) {
+        match events {
+            StoredEvents::Tracks(devices) => {
+                for device in devices {
+                    self.wanted = self.found.len() + count;
+                    self.in_track(history, device);
+                }
+            }
+            StoredEvents::AlertsOfDevices(devices) => {
+                for device in devices {
+                    self.wanted = self.found.len() + count;
+                    self.in_alerts(history, AlertsOf::Device(device), usize::MAX);
+                }
+            }
+            StoredEvents::Alerts(fence) => {
+                self.wanted = count;
+                let of = fence.as_deref().map_or(AlertsOf::Fleet, AlertsOf::Fence);
+                self.in_alerts(history, of, ALERTS_MAX);
+            }
+        }
+    }
+
+    fn in_track(&mut self, history: &HistoryReader<'_>, device: &str) {
+        let times = self.places[0].ts_ms..=self.places[1].ts_ms;
+        history
+            .of_device(device)
+            .reported_hours(times, self.is_reverse, &mut |points| {
+                let mut placed: Vec<_> = (points.iter())
+                    .filter_map(|point| {
+                        let published = point.published.as_ref()?;
+                        let (offset, shard) = (published.offset, published.shard.to_string());
+                        Some((
+                            EventPlace {
+                                ts_ms: point.fix.ts_ms,
+                                offset,
+                                shard,
+                            },
+                            point,
+                        ))
+                    })
+                    .filter(|(place, _)| self.places[0] <= *place && *place < self.places[1])
+                    .collect();
+                placed.sort_by(|(a, _), (b, _)| if self.is_reverse { b.cmp(a) } else { a.cmp(b) });
+                placed.into_iter().all(|(place, point)| {
+                    self.take(place, point.event(device).map(log::event::Body::Position))
+                })
+            });
+    }
+
+    fn in_alerts(&mut self, history: &HistoryReader<'_>, of: AlertsOf<'_>, mut visits_left: usize) {
+        let [from, to] = self.places.clone();
+        history.alerts(of, &from..&to, self.is_reverse, &mut |alert| {
+            let place = EventPlace::of(&alert);
+            visits_left -= 1;
+            if visits_left == 0 {
+                self.stopped_at = Some(place.clone());
+            }
+            self.take(place, Some(log::event::Body::Alert(alert))) && visits_left > 0
+        });
+    }
+
+    /// Adds an event if it is a result. Returns whether more are wanted.
+    fn take(&mut self, place: EventPlace, body: Option<log::event::Body>) -> bool {
+        let mut ends = self.ends.iter();
+        if !ends.any(|(shard, end)| *shard == place.shard && place.offset >= *end) {
+            let result = (self.pick)(&log::Event { at_ms: 0, body });
+            self.found.extend(result.map(|(_, result)| (place, result)));
+        }
+        self.found.len() < self.wanted
+    }
+}

@@ -1,0 +1,144 @@
+//! The work of a shard's leader on its history, and access to the histories of all shards.
+//!
+//! `rows ─► **history** ─► the shard's log`. The leader reads and calculates on a thread that may
+//! block, and proposes the results. A result has no effect if the rows have changed meanwhile, so a
+//! new leader goes on without knowing what the old one was doing.
+
+mod closing;
+mod import;
+mod repairs;
+mod retention;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use meridian_base::runtime;
+use meridian_shard::history::{HistoryReader, ShardRows};
+use meridian_shard::{MetaState, ShardState, log};
+use parking_lot::Mutex;
+use tokio::sync::{Semaphore, watch};
+
+use crate::router::ShardIndex;
+use crate::shards::{Shard, Shards, StateSource};
+
+/// Interval between two looks for work.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How long the replicas of other shards may take to catch up.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long the store may take to get what the state has. It needs milliseconds, unless a snapshot
+/// replaces it.
+const STORE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Calls `read` with the history of all shards, on a thread that may block. The history has all
+/// that this node had applied at the call. `None` if the store does not have that yet.
+pub async fn read<T: Send + 'static>(
+    shards: &Arc<Shards>,
+    read: impl FnOnce(&HistoryReader<'_>) -> T + Send + 'static,
+) -> Option<T> {
+    let begun = runtime::now();
+    for shard in shards.iter() {
+        let applied = shard.state.lock().progress();
+        while ShardState::progress_in(&StateSource(&shard.reader)) < applied && !shard.is_removed()
+        {
+            if runtime::since(begun) >= STORE_TIMEOUT {
+                return None;
+            }
+            runtime::sleep(Duration::from_millis(1)).await;
+        }
+    }
+    let shards = Arc::clone(shards);
+    let read = move || {
+        let sources = shards
+            .iter()
+            .map(|shard| (&shard.name, StateSource(&shard.reader)));
+        let sources: Vec<_> = sources.collect();
+        let rows = sources.iter().map(|(name, rows)| ShardRows { name, rows });
+        read(&HistoryReader(rows.collect()))
+    };
+    Some(runtime::blocking(read).await)
+}
+
+/// The part of a node that all its shards need for the work on their histories.
+pub struct HistoryKeeper {
+    shards: Arc<Shards>,
+    /// Has the former versions of the fences.
+    meta: Arc<Mutex<MetaState>>,
+    /// Limit of the histories of all shards together.
+    bytes_max: u64,
+    /// One shard calculates at a time, so that clients have the other cores.
+    turn: Semaphore,
+}
+
+impl HistoryKeeper {
+    pub fn new(shards: Arc<Shards>, meta: Arc<Mutex<MetaState>>, bytes_max: u64) -> Self {
+        HistoryKeeper {
+            shards,
+            meta,
+            bytes_max,
+            turn: Semaphore::new(1),
+        }
+    }
+
+    /// Works for shard `index` while this node leads it, until `stop` is set.
+    pub async fn run(self: Arc<Self>, index: ShardIndex, mut stop: watch::Receiver<bool>) {
+        let shard = self.shards.get(index);
+        let mut leads = shard.leading.watch();
+        while !*stop.borrow() {
+            let is_leader = *leads.borrow_and_update();
+            let work = async {
+                tokio::join!(
+                    biased;
+                    repairs::run(&self, shard),
+                    closing::run(&self, shard),
+                    retention::run(&self, shard),
+                    import::run(shard),
+                )
+            };
+            tokio::select! {
+                biased;
+                _ = stop.changed() => return,
+                changed = leads.changed() => if changed.is_err() { return },
+                _ = work, if is_leader => {}
+            }
+            for name in ["meridian_history_bytes", "meridian_repairs_waiting"] {
+                metrics::gauge!(name, "shard" => shard.name.clone()).set(0.0);
+            }
+        }
+    }
+
+    /// Calls `calculate` with the history and the rows of `shard`. `needs_others`: some devices
+    /// have rows in other shards, whose replicas must be up to date then.
+    async fn calculate<T: Send + 'static>(
+        &self,
+        (shard, needs_others): (&Shard, bool),
+        calculate: impl for<'a> FnOnce(&HistoryReader<'a>, ShardRows<'a>) -> T + Send + 'static,
+    ) -> Option<T> {
+        if needs_others {
+            let caught_up = self
+                .shards
+                .iter()
+                .map(|other| other.catch_up(CATCH_UP_TIMEOUT));
+            if futures::future::join_all(caught_up).await.contains(&false) {
+                return None;
+            }
+        }
+        let _turn = self.turn.acquire().await;
+        let name = shard.name.clone();
+        let with_own = move |history: &HistoryReader<'_>| {
+            let own = history.0.iter().find(|own| own.name == name);
+            own.map(|own| calculate(history, *own))
+        };
+        read(&self.shards, with_own).await.flatten()
+    }
+}
+
+/// Waits for the next look for work. Returns the rules of the history, and the clock of the log.
+async fn next_round(shard: &Shard, interval: Duration) -> (log::HistoryRules, i64) {
+    loop {
+        runtime::sleep(interval).await;
+        let rules = shard.state.lock().settings().history;
+        if let Some(round) = rules.zip(shard.leader.now_ms()) {
+            return round;
+        }
+    }
+}

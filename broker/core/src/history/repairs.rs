@@ -1,0 +1,138 @@
+//! Repairs the devices that have sent late positions, a few at a time.
+
+use std::collections::BTreeMap;
+
+use meridian_base::runtime;
+use meridian_shard::history::RepairOutcome;
+use meridian_shard::{FencesByTime, Reply, log};
+
+use super::{HistoryKeeper, POLL_INTERVAL, next_round};
+use crate::shards::Shard;
+
+/// Devices that are calculated before their commands are proposed. With more, more of them would
+/// have a newer position by then.
+const DEVICES_MAX: usize = 16;
+/// A device that sends faster than it is repaired rests so many times as long as the attempt took.
+const REST_FACTOR: u32 = 20;
+
+/// The key of a device, and whether other shards have rows of it.
+type DueDevice = (String, bool);
+
+pub(super) async fn run(keeper: &HistoryKeeper, shard: &Shard) {
+    // Keeps the indexes of former fences from one device to the next.
+    let mut fences = None;
+    let mut resting = BTreeMap::new();
+    loop {
+        next_round(shard, POLL_INTERVAL).await;
+        resting.retain(|_, (begun, rest)| runtime::since(*begun) < *rest);
+        let mut after = String::new();
+        while let Some(now_ms) = shard
+            .leader
+            .now_ms()
+            .filter(|_| shard.gate.takes_publications())
+        {
+            let (mut due, waiting) = {
+                let mut state = shard.state.lock();
+                (
+                    state.due_repairs((&after, DEVICES_MAX), now_ms),
+                    state.awaited_repairs(),
+                )
+            };
+            metrics::gauge!("meridian_repairs_waiting", "shard" => shard.name.clone())
+                .set(waiting as f64);
+            let Some((last, _)) = due.last() else {
+                fences = None;
+                break;
+            };
+            after.clone_from(last);
+            due.retain(|(device, _)| !resting.contains_key(device));
+            // Alone, a device has less time to send its next position.
+            for device in repair(keeper, shard, due, &mut fences, now_ms).await {
+                let begun = runtime::now();
+                for (device, _) in repair(keeper, shard, vec![device], &mut fences, now_ms).await {
+                    resting.insert(device, (begun, runtime::since(begun) * REST_FACTOR));
+                }
+            }
+        }
+    }
+}
+
+/// The fences of all times; `None` while this replica of the meta group does not know how those of
+/// the shard came about.
+fn fences_by_time(
+    keeper: &HistoryKeeper,
+    shard: &Shard,
+    known: Option<FencesByTime>,
+) -> Option<FencesByTime> {
+    let present = shard.state.lock().fences().clone();
+    let known = known.filter(|known| known.revision() == present.revision);
+    known.or_else(|| {
+        let meta = keeper.meta.lock();
+        let is_known = meta.fences().revision >= present.revision;
+        is_known.then(|| FencesByTime::new(&present, meta.fence_versions().clone()))
+    })
+}
+
+/// Repairs some devices. Returns those that have changed meanwhile.
+async fn repair(
+    keeper: &HistoryKeeper,
+    shard: &Shard,
+    due: Vec<DueDevice>,
+    known: &mut Option<FencesByTime>,
+    now_ms: i64,
+) -> Vec<DueDevice> {
+    let settings = *shard.state.lock().settings();
+    let Some(mut fences) = fences_by_time(keeper, shard, known.take()) else {
+        return Vec::new();
+    };
+    let needs_others = due.iter().any(|(_, has_moved)| *has_moved);
+    let calculated = keeper.calculate((shard, needs_others), move |history, own| {
+        let repair = |due: DueDevice| {
+            let outcome = history.repair((own, &due.0), (&settings, &mut fences), now_ms)?;
+            Some((due, outcome))
+        };
+        (Vec::from_iter(due.into_iter().filter_map(repair)), fences)
+    });
+    let Some((outcomes, fences)) = calculated.await else {
+        return Vec::new();
+    };
+    *known = Some(fences);
+    let proposals = outcomes
+        .into_iter()
+        .map(|(due, outcome)| async move { (!propose(shard, outcome).await).then_some(due) });
+    let changed = futures::future::join_all(proposals).await;
+    changed.into_iter().flatten().collect()
+}
+
+/// Returns false if the device has changed since the calculation.
+async fn propose(shard: &Shard, outcome: RepairOutcome) -> bool {
+    let (repair, reason) = match outcome {
+        RepairOutcome::Judged(repair) => (repair, None),
+        RepairOutcome::Abandoned(repair, reason) => (repair, Some(reason)),
+    };
+    let device = repair.device.clone();
+    let fits = shard.state.lock().fits(&repair);
+    let reply = match fits {
+        true => {
+            shard
+                .propose(log::command::Body::Repair(Box::new(repair)))
+                .await
+        }
+        false => Ok(Reply::Stale),
+    };
+    let result = match (&reply, reason) {
+        (Ok(Reply::Done), None) => "done",
+        (Ok(Reply::Done), Some(reason)) => {
+            tracing::info!(
+                device,
+                reason,
+                "Late positions of a device are stored, and correct nothing"
+            );
+            "abandoned"
+        }
+        // The device still waits, so the next round finds it.
+        _ => "repeated",
+    };
+    metrics::counter!("meridian_repairs_total", "result" => result).increment(1);
+    !matches!(reply, Ok(Reply::Stale))
+}

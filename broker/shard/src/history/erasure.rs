@@ -1,0 +1,52 @@
+//! Finds the rows of devices that are to be forgotten.
+//!
+//! `API ─► **erasure** ─► log ─► rows`. The figures of fences stay: they name no device.
+
+use std::collections::BTreeSet;
+
+use super::days::{alert_rows, deletion};
+use super::keys::{self, DAY_MS};
+use super::periods::SHORTEST_PERIOD_MS;
+use super::reader::{ShardRows, decoded};
+use crate::log;
+
+/// For more devices, it is quicker to read all periods of a day than to look for each.
+const LOOKED_UP_MAX: usize = 100;
+
+impl ShardRows<'_> {
+    /// The deletions of all rows that these devices have on one day.
+    #[must_use]
+    pub fn erasure(&self, devices: &BTreeSet<String>, day: i64) -> Vec<log::HistoryRow> {
+        let mut rows = Vec::new();
+        for device in devices {
+            for kind in [keys::LASTING, keys::HELD, keys::CHECKPOINT] {
+                let prefix = keys::of_name(day, kind, device);
+                self.scan(&prefix, |key, value| rows.push(deletion(key, value)));
+            }
+            self.scan(&keys::of_name(day, keys::ALERT, device), |key, value| {
+                // The index first, so that an erasure that is interrupted finds the rest again.
+                if let Some(alert) = decoded::<log::AlertRow>(value).alert {
+                    let index = alert_rows(device, &alert, 0).into_iter().skip(1);
+                    rows.extend(index.map(|row| deletion(&row.key, device.as_bytes())));
+                }
+                rows.push(deletion(key, value));
+            });
+        }
+        for starts_ms in (day * DAY_MS..(day + 1) * DAY_MS).step_by(SHORTEST_PERIOD_MS as usize) {
+            if devices.len() <= LOOKED_UP_MAX {
+                let keys = devices
+                    .iter()
+                    .map(|device| keys::of_device_period(device, starts_ms));
+                rows.extend(keys.filter_map(|key| Some(deletion(&key, &self.rows.get(&key)?))));
+                continue;
+            }
+            let prefix = keys::of_period(keys::PERIOD, starts_ms);
+            self.scan(&prefix, |key, value| {
+                if devices.contains(&*String::from_utf8_lossy(&key[prefix.len()..])) {
+                    rows.push(deletion(key, value));
+                }
+            });
+        }
+        rows
+    }
+}

@@ -1,0 +1,256 @@
+//! Calculates the figures of a device from its track and its alerts.
+//!
+//! `rows ─► **figures**, on the leader ─► log ─► events, rows of periods`. A period is calculated
+//! as a whole, also when it is corrected, so its figures do not depend on the order of arrival.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use meridian_geo_engine::{AlertKind, DeviceRecord, device_name, distance_m};
+use meridian_proto::v1;
+
+use super::corrections::{cause_of, is_by_fence_change};
+use super::keys::{DAY_MS, HOUR_MS};
+use super::periods::{SHORTEST_PERIOD_MS, revised, seconds, voided};
+use super::point::{PointRole, TrackPoint};
+use super::reader::{HistoryReader, ShardRows, TrackReader};
+use super::track::{self, STEP_MS_MAX};
+use crate::log;
+
+/// A device moves between two positions if its average speed reaches this, in metres per second.
+const MOVING_MPS: f64 = 0.5;
+/// One command closes at most this time of a device.
+const CLOSED_MS_MAX: i64 = DAY_MS;
+
+/// The end of the last period that may be closed at `now_ms`, the clock of the log.
+#[must_use]
+pub fn closable_ms(rules: &log::HistoryRules, now_ms: i64) -> i64 {
+    let final_ms = now_ms - rules.final_after_ms;
+    final_ms - final_ms.rem_euclid(rules.period_ms)
+}
+
+/// A visit of a fence. Without an exit, it ends at the greatest time.
+struct FenceVisit {
+    fence: Arc<str>,
+    times: Range<i64>,
+}
+
+impl<'a> HistoryReader<'a> {
+    /// Closes the next periods of a device of the shard `own`; `None` if none is due.
+    #[must_use]
+    pub fn close(
+        &self,
+        (own, device): (ShardRows<'a>, &'a str),
+        rules: &log::HistoryRules,
+        now_ms: i64,
+    ) -> Option<log::ClosedDevice> {
+        let (_, record) = own.device(device)?;
+        let track = track::from_notes(&record.notes);
+        let until_ms = closable_ms(rules, now_ms);
+        let from_ms = track.open_from_ms.filter(|from_ms| *from_ms < until_ms)?;
+        // From a full hour, in case its periods had another length before.
+        let first_ms = from_ms.max(0) / HOUR_MS * HOUR_MS;
+        let times = first_ms..until_ms.min(first_ms + CLOSED_MS_MAX);
+        let history = self.with_rows_of(&track, own.name);
+        let past = history.of_device(device);
+        let points = accepted_around(&past, &record, &times);
+        let alerts = past.alerts_since(times.start, i64::MAX);
+        let visits = visits_of(&alerts, &record);
+        // A recording from long ago does not stand still until today.
+        let is_over = |heard_ms: i64, at_ms: i64| match now_ms - heard_ms <= rules.keep_ms {
+            true => false,
+            false => at_ms - heard_ms > DAY_MS,
+        };
+        let mut periods = Vec::new();
+        for starts_ms in times
+            .clone()
+            .step_by(usize::try_from(rules.period_ms).ok()?)
+        {
+            let period = starts_ms..starts_ms + rules.period_ms;
+            let Some(mut row) = of_period(&points, &period) else {
+                continue;
+            };
+            let figures = row.figures.get_or_insert_default();
+            let heard_ms = figures.heard_until_ms.unwrap_or(starts_ms);
+            if is_over(heard_ms, starts_ms) && figures.distance_m == Some(0.0) {
+                continue;
+            }
+            figures.device = Some(device_name(device).to_owned());
+            row.stays = stays_in(&period, &points, &visits, &alerts);
+            row.moves = record.moves;
+            let old = history.period_of(device, starts_ms);
+            let old_ends_ms = old.as_ref().and_then(|old| old.figures.as_ref());
+            if old_ends_ms.is_some_and(|old| old.ends_ms < period.end) {
+                let inner = period.clone().step_by(SHORTEST_PERIOD_MS as usize).skip(1);
+                let inner = inner.filter_map(|starts_ms| history.period_of(device, starts_ms));
+                periods.extend(inner.filter_map(|old| voided((own, device), old, record.moves)));
+            }
+            periods.extend(revised((own, device), row, old));
+        }
+        let next = points.partition_point(|point| point.fix.ts_ms < times.end);
+        let heard_ms = points[..next].last().map(|point| point.fix.ts_ms);
+        let open_from_ms = match heard_ms.is_none_or(|heard_ms| is_over(heard_ms, times.end)) {
+            true => points
+                .get(next)
+                .map(|next| times.end.max(next.fix.ts_ms - STEP_MS_MAX)),
+            false => Some(times.end),
+        };
+        Some(log::ClosedDevice {
+            device: device.to_owned(),
+            reopenings: track.reopenings,
+            periods,
+            open_from_ms,
+            last_ms: record.last.ts_ms,
+        })
+    }
+}
+
+/// The accepted points in a range of times, with the last one before it and the first one after it.
+fn accepted_around(
+    past: &TrackReader<'_>,
+    record: &DeviceRecord,
+    times: &Range<i64>,
+) -> Vec<TrackPoint> {
+    if record.last.ts_ms < times.start {
+        return vec![TrackPoint::new(
+            record.last.clone(),
+            &record.region,
+            PointRole::Jump,
+            0,
+        )];
+    }
+    let mut points = Vec::from_iter(past.last_until(times.start - 1, PointRole::is_accepted));
+    let mut is_complete = false;
+    let mut take = |hour: Vec<TrackPoint>| {
+        for point in hour.into_iter().filter(|point| point.role.is_accepted()) {
+            if !is_complete {
+                is_complete = point.fix.ts_ms >= times.end;
+                points.push(point);
+            }
+        }
+        !is_complete
+    };
+    past.whole_hours(times.start..=record.last.ts_ms, false, &mut take);
+    points
+}
+
+/// The row of a period, without its stays; `None` before the first position.
+fn of_period(points: &[TrackPoint], period: &Range<i64>) -> Option<log::PeriodRow> {
+    let first = points.partition_point(|point| point.fix.ts_ms < period.start);
+    let next = points.partition_point(|point| point.fix.ts_ms < period.end);
+    let known = &points[first.saturating_sub(1)..next];
+    let heard = known.last()?;
+    let (mut way_m, mut moving_ms) = (0.0, 0);
+    let reported = points[first..next]
+        .iter()
+        .filter_map(|point| point.fix.speed_mps);
+    let mut speed_max_mps = reported.fold(0.0, f64::max);
+    for step in points[first.saturating_sub(1)..points.len().min(next + 1)].windows(2) {
+        let (from, to) = (&step[0], &step[1]);
+        if to.role != PointRole::Step {
+            continue;
+        }
+        let times = from.fix.ts_ms.max(to.fix.ts_ms - STEP_MS_MAX)..to.fix.ts_ms;
+        let (step_m, step_ms) = (
+            distance_m(from.place(), to.place()),
+            times.end - times.start,
+        );
+        let speed_mps = step_m * 1_000.0 / step_ms.max(1) as f64;
+        let inside_ms = overlap_ms(&times, period);
+        way_m += speed_mps * inside_ms as f64 / 1_000.0;
+        moving_ms += inside_ms * i64::from(speed_mps >= MOVING_MPS);
+        if to.fix.speed_mps.is_none() && period.contains(&times.end) {
+            speed_max_mps = speed_max_mps.max(speed_mps);
+        }
+    }
+    let mut extent = None;
+    for point in known {
+        track::cover(&mut extent, track::extent_of(point.place()));
+    }
+    let known_s = seconds(period.end - known[0].fix.ts_ms.max(period.start));
+    let rounded = |value: f64| (value * 1_000.0).round() / 1_000.0;
+    let figures = v1::Figures {
+        region: heard.region.to_string(),
+        starts_ms: period.start,
+        ends_ms: period.end,
+        distance_m: Some(rounded(way_m)),
+        moving_s: Some(seconds(moving_ms)),
+        stopped_s: Some(known_s - seconds(moving_ms)),
+        speed_max_mps: Some(rounded(speed_max_mps)),
+        heard_until_ms: Some(heard.fix.ts_ms),
+        ..Default::default()
+    };
+    Some(log::PeriodRow {
+        extent,
+        figures: Some(figures),
+        ..Default::default()
+    })
+}
+
+/// The visits that `alerts` end, and those that last.
+fn visits_of(alerts: &[v1::Alert], record: &DeviceRecord) -> Vec<FenceVisit> {
+    let exits = alerts
+        .iter()
+        .filter(|alert| alert.r#type == AlertKind::GeofenceExit.as_str());
+    let ended = exits.filter_map(|exit| {
+        // After a change of the fences, the duration counts up to the last position.
+        let counted_ms = if is_by_fence_change(exit) {
+            cause_of(exit).0
+        } else {
+            exit.ts_ms
+        };
+        Some(FenceVisit {
+            fence: exit.fence.as_ref()?.id.as_str().into(),
+            times: counted_ms - exit.dwell_ms?..exit.ts_ms,
+        })
+    });
+    let lasting = record.visits.iter().map(|(fence, entered_ms)| FenceVisit {
+        fence: Arc::clone(fence),
+        times: *entered_ms..i64::MAX,
+    });
+    ended.chain(lasting).collect()
+}
+
+fn stays_in(
+    period: &Range<i64>,
+    points: &[TrackPoint],
+    visits: &[FenceVisit],
+    alerts: &[v1::Alert],
+) -> Vec<log::Stay> {
+    // By fence, with the end of the last time inside.
+    let mut stays: BTreeMap<&str, (log::Stay, i64)> = BTreeMap::new();
+    for visit in visits
+        .iter()
+        .filter(|visit| overlap_ms(&visit.times, period) > 0)
+    {
+        let (stay, end_ms) = stays.entry(&visit.fence).or_default();
+        stay.stay_ms += overlap_ms(&visit.times, period);
+        *end_ms = visit.times.end.min(period.end).max(*end_ms);
+    }
+    for alert in alerts.iter().filter(|alert| period.contains(&alert.ts_ms)) {
+        let is = |kind: AlertKind| i64::from(alert.r#type == kind.as_str());
+        let (entries, exits) = (is(AlertKind::GeofenceEnter), is(AlertKind::GeofenceExit));
+        if let Some(fence) = alert.fence.as_ref().filter(|_| entries + exits > 0) {
+            let (stay, end_ms) = stays.entry(&fence.id).or_default();
+            stay.entries += entries;
+            stay.exits += exits;
+            *end_ms = (alert.ts_ms + entries).max(*end_ms);
+        }
+    }
+    let named = |(fence, (stay, end_ms)): (&str, (log::Stay, i64))| {
+        let next = points.partition_point(|point| point.fix.ts_ms < end_ms);
+        let inside = points.get(next.saturating_sub(1));
+        log::Stay {
+            fence: fence.to_owned(),
+            region: inside.map_or_else(String::new, |point| point.region.to_string()),
+            devices: 1,
+            ..stay
+        }
+    };
+    stays.into_iter().map(named).collect()
+}
+
+fn overlap_ms(one: &Range<i64>, other: &Range<i64>) -> i64 {
+    (one.end.min(other.end) - one.start.max(other.start)).max(0)
+}

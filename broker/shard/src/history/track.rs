@@ -1,0 +1,223 @@
+//! Adds points to the track of a device, and notes the work that they cause.
+//!
+//! `apply ─► **track** ─► blocks`. The newest points are in the state of the device, which is
+//! written with each logged fix anyway. A full block becomes a row.
+
+use meridian_geo_engine::Coordinate;
+use prost::Message as _;
+
+use super::block::{self, POINTS_MAX};
+use super::days::HistoryDays;
+use super::keys::{self, DAY_MS};
+use super::point::{PointRole, TrackPoint};
+use super::way::{self, WayStep};
+use crate::log;
+use crate::store::Writes;
+
+/// An open block is encoded anew when it has so many runs. Each new point is a run of its own,
+/// which is quick to write, but long.
+const RUNS_MAX: u32 = 5;
+/// The way between two fixes is divided among the periods of at most this time before the second.
+pub(super) const STEP_MS_MAX: i64 = DAY_MS;
+
+/// The track in the notes of a device. A device that has none yet gets an empty one.
+pub(crate) fn from_notes(notes: &[u8]) -> log::DeviceTrack {
+    // Only this module writes notes, and the store's checksums protect them.
+    log::DeviceTrack::decode(notes).unwrap_or_default()
+}
+
+/// The part of [`from_notes`] that a search by place needs.
+pub(crate) fn open_part(notes: &[u8]) -> log::OpenPeriods {
+    log::OpenPeriods::decode(notes).unwrap_or_default()
+}
+
+/// The points that are in no row yet, each with the `moves` of its run.
+pub(super) fn open_points(track: &log::DeviceTrack) -> impl Iterator<Item = (TrackPoint, u64)> {
+    let blocks = [&track.reported, &track.held].into_iter().flatten();
+    blocks.flat_map(|open| block::decode(&open.runs))
+}
+
+/// Extends a span so that it contains a time.
+pub(crate) fn include(span: &mut Option<log::TimeSpan>, ts_ms: i64) {
+    let known = span.map_or((ts_ms, ts_ms), |span| (span.first_ms, span.last_ms));
+    *span = Some(log::TimeSpan {
+        first_ms: known.0.min(ts_ms),
+        last_ms: known.1.max(ts_ms),
+    });
+}
+
+pub(super) fn timed_place(ts_ms: i64, place: Coordinate) -> log::TimedPlace {
+    log::TimedPlace {
+        ts_ms,
+        lat_e7: place.lat_e7(),
+        lon_e7: place.lon_e7(),
+    }
+}
+
+/// The box of one place.
+pub(crate) fn extent_of(place: Coordinate) -> log::Extent {
+    log::Extent {
+        west: place.lon_e7(),
+        south: place.lat_e7(),
+        east: place.lon_e7(),
+        north: place.lat_e7(),
+    }
+}
+
+/// Extends a box so that it contains another one.
+pub(crate) fn cover(extent: &mut Option<log::Extent>, other: log::Extent) {
+    let known = extent.unwrap_or(other);
+    *extent = Some(log::Extent {
+        west: known.west.min(other.west),
+        south: known.south.min(other.south),
+        east: known.east.max(other.east),
+        north: known.north.max(other.north),
+    });
+}
+
+/// Notes that the figures change from a time on. `now_ms` is the clock of the log.
+pub(crate) fn reopen(track: &mut log::DeviceTrack, from_ms: i64, period_ms: i64, now_ms: i64) {
+    track.open_from_ms = Some(
+        track
+            .open_from_ms
+            .map_or(from_ms, |known| known.min(from_ms)),
+    );
+    // The leader may be closing a period that has ended.
+    if from_ms < now_ms - now_ms.rem_euclid(period_ms) {
+        track.reopenings += 1;
+        include(&mut track.reopened, now_ms);
+    }
+}
+
+/// The track of one device while a command changes it.
+pub(crate) struct TrackWriter<'a> {
+    pub(crate) track: log::DeviceTrack,
+    /// The key of the device.
+    pub(crate) device: &'a str,
+    pub(crate) moves: u64,
+    pub(crate) rules: log::HistoryRules,
+    /// The clock of the log.
+    pub(crate) now_ms: i64,
+    pub(crate) days: &'a mut HistoryDays,
+    pub(crate) writes: &'a mut dyn Writes,
+}
+
+impl TrackWriter<'_> {
+    /// Time and place of the last accepted point.
+    pub(crate) fn last(&self) -> Option<(i64, Coordinate)> {
+        let last = self.track.last?;
+        Some((last.ts_ms, Coordinate::from_e7(last.lat_e7, last.lon_e7)?))
+    }
+
+    /// Adds an accepted point, and gives it its role and its way.
+    pub(crate) fn add_accepted(&mut self, mut point: TrackPoint, step: WayStep) {
+        let (ts_ms, place, before) = (point.fix.ts_ms, point.place(), self.last());
+        point.role = PointRole::of_step(before.map(|(_, from)| from), place, step.step_m);
+        point.way_mm = way::advance(self.track.way.get_or_insert_default(), step);
+        self.track.last = Some(timed_place(ts_ms, place));
+        let (before_ms, from) = before.unwrap_or((ts_ms, place));
+        // A device that has not moved changes nothing in the periods before its fix.
+        let has_moved = point.role == PointRole::Step && from != place;
+        match has_moved {
+            true => self.reopen(before_ms.max(ts_ms - STEP_MS_MAX)),
+            false => self.reopen(ts_ms),
+        }
+        if keys::hour_of(before_ms) != keys::hour_of(ts_ms) {
+            self.track.hour_extent = None;
+        }
+        for extent in [from, place].map(extent_of) {
+            cover(&mut self.track.hour_extent, extent);
+            cover(&mut self.track.open_extent, extent);
+        }
+        self.add(point);
+    }
+
+    /// Adds a point that is not older than the last accepted one.
+    pub(crate) fn add(&mut self, point: TrackPoint) {
+        let hour = keys::hour_of(point.fix.ts_ms);
+        if hour != self.track.hour {
+            self.flush();
+            self.track.hour = hour;
+        }
+        let kind = if point.is_lasting() {
+            keys::LASTING
+        } else {
+            keys::HELD
+        };
+        let run = block::encode(&[point], self.moves);
+        let mut open = self.open_block(kind).take().unwrap_or_default();
+        open.runs = [&open.runs[..], &run].concat().into();
+        open.run_count += 1;
+        open.point_count += 1;
+        if open.point_count as usize >= POINTS_MAX {
+            return self.write_block(kind, hour, &self.joined(&open));
+        }
+        if open.run_count >= RUNS_MAX {
+            open.runs = self.joined(&open).into();
+            open.run_count = 1;
+        }
+        *self.open_block(kind) = Some(open);
+    }
+
+    /// Adds a late point. `last_ms` is the time of the last accepted one.
+    pub(crate) fn add_late(&mut self, mut point: TrackPoint, last_ms: i64) {
+        let ts_ms = point.fix.ts_ms;
+        let max_late_ms = self.rules.max_late_ms;
+        point.role = PointRole::Ignored;
+        if max_late_ms.is_some_and(|max_late_ms| last_ms - ts_ms <= max_late_ms) {
+            point.role = PointRole::Waiting;
+            self.await_repair(ts_ms);
+        }
+        let run = block::encode(&[point], self.moves);
+        self.write_block(keys::LASTING, keys::hour_of(ts_ms), &run);
+    }
+
+    /// Notes that the track must be judged again at a time.
+    pub(crate) fn await_repair(&mut self, ts_ms: i64) {
+        include(&mut self.track.late, ts_ms);
+        include(&mut self.track.late_received, self.now_ms);
+    }
+
+    /// See [`reopen`].
+    pub(crate) fn reopen(&mut self, from_ms: i64) {
+        reopen(&mut self.track, from_ms, self.rules.period_ms, self.now_ms);
+    }
+
+    /// Writes the checkpoint of the hour of a reported point.
+    pub(crate) fn add_checkpoint(&mut self, checkpoint: &log::Checkpoint) {
+        let hour = keys::hour_of(checkpoint.ts_ms);
+        self.track.checkpoint_hour = Some(hour);
+        let key = keys::of_hour(keys::CHECKPOINT, self.device, hour);
+        self.days
+            .put(&key, &checkpoint.encode_to_vec(), self.writes);
+    }
+
+    /// Makes rows of the open blocks.
+    pub(crate) fn flush(&mut self) {
+        for kind in [keys::LASTING, keys::HELD] {
+            if let Some(open) = self.open_block(kind).take() {
+                self.write_block(kind, self.track.hour, &self.joined(&open));
+            }
+        }
+    }
+
+    fn open_block(&mut self, kind: u8) -> &mut Option<log::OpenBlock> {
+        match kind {
+            keys::LASTING => &mut self.track.reported,
+            _ => &mut self.track.held,
+        }
+    }
+
+    /// The points of an open block as one run.
+    fn joined(&self, open: &log::OpenBlock) -> Vec<u8> {
+        let points = block::decode(&open.runs).into_iter();
+        let points: Vec<TrackPoint> = points.map(|(point, _)| point).collect();
+        block::encode(&points, self.moves)
+    }
+
+    fn write_block(&mut self, kind: u8, hour: i64, run: &[u8]) {
+        let key = keys::of_block(kind, self.device, hour, self.track.next_block);
+        self.track.next_block += 1;
+        self.days.put(&key, run, self.writes);
+    }
+}

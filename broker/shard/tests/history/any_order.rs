@@ -1,0 +1,328 @@
+//! The recorded traces give the same results in any order of arrival.
+//!
+//! `MERIDIAN_LONG=1` takes all devices of each trace, and more seeds.
+#![allow(clippy::print_stdout, reason = "figures for runs by hand")]
+
+use std::collections::BTreeMap;
+use std::io::Read as _;
+
+use meridian_geo_engine::{Coordinate, Fix};
+use meridian_proto::v1;
+use meridian_shard::history::{DAY_MS, HOUR_MS};
+use meridian_shard::log::event;
+use serde_json::Value;
+
+use super::{Fleet, lenient};
+
+const TESTDATA: &str = "../../testdata/geo";
+const AUSTIN: [&str; 3] = ["austin_neighborhoods", "texas", "austin_custom"];
+
+/// The ways in which the positions of one device arrive.
+#[derive(Debug, Clone, Copy)]
+enum Arrival {
+    /// In the order of the file, with its repetitions.
+    Recorded,
+    /// Now and then an hour is stored, and follows the newest position.
+    NewestFirst,
+    Backwards,
+    Random,
+    /// At random, while the device changes its shard, the clock raises alerts, and nodes restart.
+    Troubled,
+}
+
+fn is_long() -> bool {
+    std::env::var_os("MERIDIAN_LONG").is_some()
+}
+
+/// The fixes of each device, in the order of the file. Of two places with one time, the first to
+/// arrive counts, so the second is left out.
+fn read_trace(name: &str) -> BTreeMap<String, Vec<Fix>> {
+    let file = std::fs::File::open(format!("{TESTDATA}/traces/{name}.csv.gz")).unwrap();
+    let mut text = String::new();
+    flate2::read::GzDecoder::new(file)
+        .read_to_string(&mut text)
+        .unwrap();
+    let (mut devices, mut places) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::new());
+    for line in text.lines().skip(1) {
+        let cells: Vec<&str> = line.split(',').collect();
+        let number = |at: usize| {
+            cells[at]
+                .parse::<f64>()
+                .ok()
+                .filter(|value| value.is_finite())
+        };
+        let at = number(2)
+            .zip(number(3))
+            .and_then(|(lat, lon)| Coordinate::from_degrees(lat, lon));
+        let (Ok(ts_ms @ 1_000_000_000_000..), Some(at)) = (cells[1].parse(), at) else {
+            continue;
+        };
+        if *places.entry((cells[0], ts_ms)).or_insert(at) == at {
+            devices.entry(cells[0].to_owned()).or_default().push(Fix {
+                speed_mps: number(4),
+                course_deg: number(5),
+                accuracy_m: number(6),
+                ..Fix::new(ts_ms, at)
+            });
+        }
+    }
+    // Only repetitions of the whole fix: the first one to arrive would count.
+    for fixes in devices.values_mut() {
+        let mut first = BTreeMap::new();
+        fixes
+            .iter_mut()
+            .for_each(|fix| *fix = first.entry(fix.ts_ms).or_insert(fix.clone()).clone());
+    }
+    let step = if is_long() {
+        1
+    } else {
+        devices
+            .len()
+            .div_ceil(if name == "austin_bus" { 2 } else { 9 })
+    };
+    devices.into_iter().step_by(step).collect()
+}
+
+fn read_fences(files: &[&str]) -> Vec<(String, String)> {
+    let read = |file: &&str| {
+        let text = std::fs::read_to_string(format!("{TESTDATA}/fences/{file}.geojson")).unwrap();
+        let collection: Value = serde_json::from_str(&text).unwrap();
+        collection["features"].as_array().unwrap().clone()
+    };
+    let named = |feature: Value| {
+        let id = feature["id"]
+            .as_str()
+            .or(feature["properties"]["id"].as_str());
+        (id.unwrap().to_owned(), feature.to_string())
+    };
+    files.iter().flat_map(read).map(named).collect()
+}
+
+fn sorted(fixes: &[Fix]) -> Vec<Fix> {
+    let mut fixes = fixes.to_vec();
+    fixes.sort_by_key(|fix| fix.ts_ms);
+    fixes.dedup();
+    fixes
+}
+
+fn arrange(fixes: &[Fix], arrival: Arrival, random: &mut fastrand::Rng) -> Vec<Fix> {
+    let mut arranged = sorted(fixes);
+    match arrival {
+        Arrival::Recorded => return fixes.to_vec(),
+        Arrival::NewestFirst => {
+            let hours = arranged.chunk_by_mut(|a, b| a.ts_ms / HOUR_MS == b.ts_ms / HOUR_MS);
+            hours
+                .filter(|_| random.bool())
+                .for_each(|hour| hour.rotate_right(1));
+        }
+        Arrival::Backwards => arranged.reverse(),
+        Arrival::Random => random.shuffle(&mut arranged),
+        Arrival::Troubled => arranged
+            .chunks_mut(300)
+            .for_each(|part| random.shuffle(part)),
+    }
+    arranged
+}
+
+/// An alert without the fields that depend on its arrival.
+fn content(alert: &v1::Alert) -> String {
+    let fence = alert.fence.as_ref().map(|fence| &fence.id);
+    let trip = (alert.trip_started_ts_ms, alert.trip_m);
+    let values = (alert.dwell_ms, alert.value_mps, &alert.reason, trip);
+    format!("{} {} {fence:?} {values:?}", alert.ts_ms, alert.r#type)
+}
+
+/// The alerts of a device, and its accepted points with the ways that make its trips.
+fn results(fleet: &Fleet, device: &str) -> Vec<String> {
+    let mut results: Vec<String> = fleet.alerts(device).iter().map(content).collect();
+    let points = fleet
+        .points(device)
+        .into_iter()
+        .filter(|point| point.role.is_accepted());
+    results.extend(points.map(|point| {
+        format!(
+            "{} {:?} {:?} {:?}",
+            point.fix.ts_ms,
+            point.role,
+            point.place(),
+            point.way_mm
+        )
+    }));
+    results.sort();
+    results
+}
+
+fn count(sorted: &[String], one: &String) -> usize {
+    sorted.partition_point(|other| other <= one) - sorted.partition_point(|other| other < one)
+}
+
+fn assert_same(right: &[String], found: &[String], what: &str) {
+    let only = |these: &[String], others: &[String]| -> Vec<String> {
+        let only = these
+            .iter()
+            .filter(|one| count(these, one) > count(others, one));
+        only.take(4).cloned().collect()
+    };
+    assert!(
+        right == found,
+        "{what}: missing {:#?}, wrong {:#?}",
+        only(right, found),
+        only(found, right)
+    );
+}
+
+/// The history has each position event as it was sent.
+fn assert_track_has_the_events(fleet: &Fleet, device: &str) {
+    let stored = fleet
+        .points(device)
+        .into_iter()
+        .filter_map(|point| point.event(device));
+    let sent = fleet.events.iter().filter_map(|event| match event {
+        event::Body::Position(position) if position.device == device => Some(position.clone()),
+        _ => None,
+    });
+    assert!(stored.eq(sent), "{device}");
+}
+
+fn send_all(fleet: &mut Fleet, devices: &BTreeMap<String, Vec<Fix>>, arrival: Arrival, seed: u64) {
+    let mut random = fastrand::Rng::with_seed(seed);
+    for (device, fixes) in devices {
+        for fix in arrange(fixes, arrival, &mut random) {
+            fleet.send(device, &[fix]);
+            let is_known = fleet.shards[fleet.home_of(device)]
+                .state
+                .last_fix(device)
+                .is_some();
+            match (random.usize(..400), arrival) {
+                (0..4, _) => _ = fleet.repair_once(),
+                (4..8, Arrival::Troubled) if is_known => fleet.cross(device),
+                (8, Arrival::Troubled) => fleet.restart(),
+                (9, Arrival::Troubled) => fleet.settle(),
+                _ => {}
+            }
+        }
+    }
+}
+
+fn holds_for(trace: &str, fences: &[&str]) {
+    let (devices, fences) = (read_trace(trace), read_fences(fences));
+    let end_ms = devices
+        .values()
+        .flatten()
+        .map(|fix| fix.ts_ms)
+        .max()
+        .unwrap();
+    let begin = || {
+        let mut fleet = Fleet::new(end_ms + HOUR_MS, Some(lenient()));
+        fleet.put_fences(&fences);
+        fleet
+    };
+    let end = |fleet: &mut Fleet| {
+        assert!(fleet.now_ms < end_ms + 30 * DAY_MS);
+        fleet.now_ms = end_ms + if is_long() { 30 } else { 3 } * DAY_MS;
+        fleet.settle();
+        // The clock waits for a minute after the note of the last suppressed fixes.
+        fleet.settle();
+    };
+    let mut right = begin();
+    for (device, fixes) in &devices {
+        sorted(fixes)
+            .into_iter()
+            .for_each(|fix| right.send(device, &[fix]));
+    }
+    end(&mut right);
+    assert!(right.corrections().is_empty());
+    devices
+        .keys()
+        .for_each(|device| assert_track_has_the_events(&right, device));
+    print_sizes(trace, &right, &devices);
+    let arrivals = [
+        Arrival::Recorded,
+        Arrival::NewestFirst,
+        Arrival::Backwards,
+        Arrival::Random,
+        Arrival::Troubled,
+    ];
+    for (seed, arrival) in (1..).zip(arrivals.repeat(if is_long() { 2 } else { 1 })) {
+        let mut fleet = begin();
+        send_all(&mut fleet, &devices, arrival, seed);
+        end(&mut fleet);
+        let what = format!("{trace}, {arrival:?}, seed {seed}");
+        for device in devices.keys() {
+            assert_same(
+                &results(&right, device),
+                &results(&fleet, device),
+                &format!("{what}, {device}"),
+            );
+        }
+        let (figures, found) = (right.figures(), fleet.figures());
+        assert!(figures.keys().eq(found.keys()), "{what}: other periods");
+        for (right, mut found) in figures.into_values().zip(found.into_values()) {
+            // Each shard rounds its part to seconds.
+            if right.stay_s().abs_diff(found.stay_s()) <= 1 {
+                found.stay_s = right.stay_s;
+            }
+            assert_eq!(right, found, "{what}");
+        }
+        println!("{what}: {} corrections", fleet.corrections().len());
+    }
+}
+
+/// Prints the bytes of the blocks for each position, with their keys and before compression.
+fn print_sizes(trace: &str, fleet: &Fleet, devices: &BTreeMap<String, Vec<Fix>>) {
+    let points: Vec<_> = devices
+        .keys()
+        .flat_map(|device| fleet.points(device))
+        .collect();
+    let reported = points
+        .iter()
+        .filter(|point| point.published.is_some())
+        .count();
+    let bytes = |kind: u8| -> usize {
+        let rows = fleet.shards[0].store.state.iter();
+        let rows = rows.filter(|(key, _)| key[0] == b'x' && key[3] == kind);
+        rows.map(|(key, value)| key.len() + value.len()).sum()
+    };
+    let held = (points.len() - reported).max(1);
+    let each = |kind, count| bytes(kind) as f64 / count as f64;
+    println!(
+        "{trace}: {reported} reported positions of {:.1} bytes, {held} held back of {:.1}",
+        each(b'p', reported),
+        each(b'q', held)
+    );
+}
+
+#[test]
+fn phones() {
+    holds_for("helsinki_quick", &["helsinki"]);
+}
+
+#[test]
+fn buses_of_one_route() {
+    holds_for("liverpool_bus", &["liverpool"]);
+}
+
+#[test]
+fn buses_of_a_city() {
+    holds_for("austin_bus", &AUSTIN);
+}
+
+#[test]
+fn repeated_positions() {
+    holds_for("austin_dups", &AUSTIN);
+}
+
+#[test]
+fn whole_trips_that_come_late() {
+    holds_for("austin_raworder", &AUSTIN);
+}
+
+#[test]
+fn gaps_jitter_and_outliers() {
+    holds_for("austin_disorder", &AUSTIN);
+}
+
+#[test]
+fn poles_and_the_antimeridian() {
+    holds_for("edge_synthetic", &["world"]);
+}
