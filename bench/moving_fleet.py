@@ -25,6 +25,7 @@ LON, LAT, RADIUS_DEG = 24.94, 60.17, 0.8
 class Broker:
     mqtt_port: int
     http_port: int
+    process: subprocess.Popen[bytes]
 
     def get(self, path: str) -> str:
         url = f"http://127.0.0.1:{self.http_port}{path}"
@@ -41,8 +42,8 @@ def free_ports(count: int) -> list[int]:
 
 
 @contextlib.contextmanager
-def running(program: pathlib.Path, folder: pathlib.Path) -> Iterator[Broker]:
-    """Runs a broker with its data in `folder`."""
+def running(program: pathlib.Path, folder: pathlib.Path, settings: str = "") -> Iterator[Broker]:
+    """Runs a broker with its data in `folder`. `settings`: further sections of its file."""
     if not program.exists():
         build = "scripts/cargo-release build --release --workspace --bin meridian"
         sys.exit(f"{program} is missing: run {build}")
@@ -58,11 +59,11 @@ bind = "127.0.0.1:{ws}"
 bind = "127.0.0.1:{http}"
 [sharding]
 regions = ["bench"]
-""")
+{settings}""")
     with open(folder / "log", "w") as log:
         command = [str(program), "serve", "-c", str(folder / "meridian.toml")]
         process = subprocess.Popen(command, stdout=log, stderr=log)
-    broker = Broker(tcp, http)
+    broker = Broker(tcp, http, process)
     try:
         deadline = time.monotonic() + 60
         while True:
