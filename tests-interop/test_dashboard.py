@@ -12,6 +12,7 @@ import time
 import urllib.error
 import urllib.parse
 import urllib.request
+from datetime import datetime, timedelta, timezone
 from pathlib import Path
 
 import pytest
@@ -149,7 +150,7 @@ def test_earlier_alerts_come_after_a_failed_attempt(node, open_page):
         else:
             route.continue_()
 
-    page.route(re.compile(r"/api/v1/alerts\?.*order=newest"), answer)
+    page.route(re.compile(r"/api/v1/alerts\?since=\d+&order=newest"), answer)
     page.get_by_label("Time range").select_option("24")
     expect(page.get_by_text("Loading…")).to_be_visible()
     expect(page.get_by_text(re.compile(r"^\d+ alerts?$"))).to_be_visible()
@@ -193,6 +194,77 @@ def test_a_draft_that_began_on_a_lost_node_is_saved_on_the_next_one(node, open_p
     page = open_page(f"http://127.0.0.1:{node.http}/#/fences?draft={carried}")
     page.get_by_role("button", name="Save").click()
     expect(page.get_by_role("option", name="Quay")).to_be_visible()
+
+
+def wait_for_history(broker, device):
+    """Waits until the history has a position of the device. It is not ready right after a start."""
+    deadline = time.monotonic() + 120
+    while True:
+        try:
+            return broker.get(f"/api/v1/positions/{device}?at={int(time.time())}")
+        except urllib.error.HTTPError as error:
+            assert error.code in (404, 503) and time.monotonic() < deadline, error
+            time.sleep(0.2)
+
+
+def test_the_page_shows_the_past_and_follows_its_corrections(node, open_page):
+    # All times come from one reading of the clock, in a zone without summer time.
+    now = datetime.now(timezone(timedelta(hours=9))).replace(second=0, microsecond=0)
+    yesterday = (now - timedelta(days=1)).replace(hour=14, minute=0)
+
+    def report(device, base, minutes, lat):
+        ts = int((base + timedelta(minutes=minutes)).timestamp() * 1000)
+        send(node, device, json.dumps({"ts": ts, "lat": lat, "lon": 26}))
+
+    report("truck-11", now, 0, 61.00)
+    wait_for_history(node, "truck-11")
+    report("truck-12", yesterday, -10, 61.00)
+    report("truck-12", yesterday, -5, 61.02)
+    report("truck-12", yesterday, 5, 61.06)
+    report("truck-12", now, 0, 61.50)
+    page = open_page("about:blank", timezone_id="Asia/Tokyo")
+    # A service worker would hide the requests of the page from this test.
+    page.add_init_script("delete Navigator.prototype.serviceWorker")
+    page.goto(f"http://127.0.0.1:{node.http}/#/fleet/truck-12")
+    expect(page.get_by_text("Live", exact=True)).to_be_visible()
+    page.get_by_text("Where was it earlier?").click()
+
+    def show(moment):
+        page.get_by_label("Day and time").fill(moment.strftime("%Y-%m-%dT%H:%M"))
+        page.get_by_role("button", name="Show", exact=True).click()
+
+    show(yesterday)
+    expect(page.get_by_text("last seen 5 min before, at 61.02000, 26.00000")).to_be_visible()
+    expect(page.get_by_role("listitem").filter(has_text="13:50")).to_be_visible()
+    expect(page.get_by_role("button", name="Show the whole trail")).to_be_visible()
+    report("truck-12", yesterday, 0, 61.04)
+    expect(page.get_by_text("14:00: it was at 61.04000, 26.00000")).to_be_visible()
+    show(yesterday - timedelta(days=1))
+    expect(page.get_by_text("The history has no position up to")).to_be_visible()
+    expect(page.get_by_text("No trip on that day.")).to_be_visible()
+
+    # The answer of a node that has deleted its oldest days.
+    short = {"data": [], "meta": {"cursor": None, "log_since": int(yesterday.timestamp() * 1000)}}
+    page.route(re.compile(r"/trips\?"), lambda route: route.fulfill(json=short))
+    show(yesterday - timedelta(days=2))
+    expect(page.get_by_text(re.compile(r"^Complete since .*14:00"))).to_be_visible()
+    expect(page.get_by_text("No trip on that day.")).to_have_count(0)
+    page.get_by_role("button", name="Back to now").click()
+    expect(page.locator(".facts")).to_contain_text("61.50000, 26.00000")
+
+    fence = {"type": "Feature", "properties": {"name": "Mill", "radius_m": 500},
+             "geometry": {"type": "Point", "coordinates": [26, 62]}}
+    url = f"http://127.0.0.1:{node.http}/api/v1/fences/mill"
+    put = urllib.request.Request(url, json.dumps(fence).encode(), method="PUT")
+    urllib.request.urlopen(put, timeout=30).close()
+    page.get_by_role("link", name="Alerts", exact=True).click()
+    report("truck-13", now, -10, 61.98)
+    report("truck-13", now, -2, 62)
+    entered = page.get_by_role("option", name="truck-13 entered Mill")
+    expect(entered).to_contain_text([f"{now - timedelta(minutes=2):%-H:%M}"])
+    report("truck-13", now, -6, 62.001)
+    expect(entered).to_contain_text([f"{now - timedelta(minutes=6):%-H:%M}"])
+    expect(entered).to_have_count(1)
 
 
 def test_the_credit_of_the_map_links_to_its_owner(tmp_path, open_page):

@@ -103,7 +103,8 @@ it('an alert arrives live, and is gone once it is acknowledged, also after a res
 
   start();
   await press('Alerts');
-  await screen.findByText('0 alerts');
+  await screen.findByText('Truck 7 raised an alarm: sos');
+  await screen.findByText('1 alert');
   await press('Not acknowledged');
   await screen.findByText('Truck 7 entered Depot 3');
   await screen.findByText('Acknowledged');

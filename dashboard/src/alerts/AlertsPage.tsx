@@ -9,13 +9,14 @@ import { idOf, nameOf } from '../fences/draft';
 import { keyOf } from '../fleet/vehicle';
 import { go, link, useRoute } from '../route';
 import { change, settings, useWords } from '../settings';
+import { CompleteSince } from '../ui/CompleteSince';
 import { Icon } from '../ui/Icon';
 import { SearchField } from '../ui/SearchField';
 import { VirtualList } from '../ui/VirtualList';
 import { useNow } from '../ui/clock';
 import { ErrorText, messageOf } from '../ui/messages';
 import { useValue } from '../ui/observable';
-import { HOUR_MS, useEarlier } from './earlier';
+import { HOUR_MS, useAlertsCompleteSince, useEarlier } from './earlier';
 import { EVERYTHING, type Filter, fromQuery, passes, RANGES_H, toQuery } from './filter';
 import { askToNotify } from './notify';
 import { notifyState, unsubscribe } from './push';
@@ -34,6 +35,7 @@ export function AlertsPage() {
   const filter = useMemo(() => fromQuery(query), [query]);
   const isLoading = useEarlier(session, filter.hours);
   const since = now - filter.hours * HOUR_MS;
+  const completeSinceMs = useAlertsCompleteSince(session, since);
   const shown = alerts.filter(
     (alert) =>
       alert.ts >= since &&
@@ -63,6 +65,7 @@ export function AlertsPage() {
         <p className="quiet" role="status">
           {isLoading ? t('loading') : t('alerts.count', { count: shown.length })}
         </p>
+        <CompleteSince ms={completeSinceMs} />
       </div>
       {chosen && <Chosen key={chosen.event_id} alert={chosen} />}
       <VirtualList

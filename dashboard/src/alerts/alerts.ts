@@ -1,6 +1,6 @@
 // The alerts that the page knows, newest first.
 
-import type { Acknowledged, Alert } from '../api/types';
+import type { Acknowledged, Alert, Correction } from '../api/types';
 
 /** Older ones are forgotten. */
 export const KEPT_MAX = 20_000;
@@ -15,6 +15,41 @@ export function merge(known: Alert[], alerts: Alert[]): { all: Alert[]; added: A
   });
   if (!added.length) return { all: known, added };
   return { all: [...added, ...known].sort((a, b) => b.ts - a.ts).slice(0, KEPT_MAX), added };
+}
+
+/** The right alerts by their ids; null for a withdrawn one. */
+export type Changes = Map<string, Alert | null>;
+
+/** Of several corrections of an alert, the last one counts. */
+export function changesOf(corrections: Correction[]): Changes {
+  const changes: Changes = new Map();
+  for (const { corrects, alert } of corrections) {
+    const id = corrects ?? alert?.event_id;
+    if (id) changes.set(id, alert ?? null);
+  }
+  return changes;
+}
+
+/** The changes that turn `known` into `right`, which has all alerts of the same period. */
+export function changesBetween(known: Alert[], right: Alert[]): Changes {
+  const changes: Changes = new Map(known.map(({ event_id }) => [event_id, null]));
+  const knownById = new Map(known.map((alert) => [alert.event_id, alert]));
+  for (const alert of right) {
+    const before = knownById.get(alert.event_id);
+    const isSame = before?.ts === alert.ts && before.dwell_ms === alert.dwell_ms;
+    if (isSame) changes.delete(alert.event_id);
+    else changes.set(alert.event_id, alert);
+  }
+  return changes;
+}
+
+/** `known` with the right alerts in place of the wrong ones. */
+export function correct(known: Alert[], changes: Changes): Alert[] {
+  const others = known.filter(({ event_id }) => !changes.has(event_id));
+  return merge(
+    others,
+    [...changes.values()].filter((alert) => alert !== null),
+  ).all;
 }
 
 /** Looks only at alerts of the same time, so that a long list costs no more than a short one. */

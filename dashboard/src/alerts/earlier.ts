@@ -2,7 +2,10 @@
 
 import { useEffect, useState } from 'react';
 
+import { completeSince } from '../fleet/past';
 import type { Session } from '../live/session';
+import { useValue } from '../ui/observable';
+import { KEPT_MAX } from './alerts';
 import { EVERYTHING } from './filter';
 
 export const HOUR_MS = 3_600_000;
@@ -29,4 +32,10 @@ export function useEarlier(session: Session, hours: number): boolean {
     };
   }, [session, hours, read, failures]);
   return hours > read;
+}
+
+/** The time before which the node or the page has forgotten alerts, if it is after `sinceMs`. */
+export function useAlertsCompleteSince(session: Session, sinceMs: number): number | null {
+  const oldestKept = useValue(session.alerts)[KEPT_MAX - 1];
+  return completeSince({ sinceMs }, useValue(session.alertsLogSinceMs), oldestKept?.ts ?? null);
 }

@@ -92,13 +92,17 @@ async function send(url: string, options: Options): Promise<Response> {
   throw new Refused(response.status, problem.detail ?? response.statusText, problem.field);
 }
 
-/** The entries of a list, page by page, at most `max`. */
+/**
+ * The entries of a list, page by page, at most `max`. `logSinceMs`: the node has deleted events
+ * before this time.
+ */
 export async function list<T>(
   path: string,
   { max = Infinity, signal }: { max?: number; signal?: AbortSignal } = {},
-): Promise<{ data: T[]; hasMore: boolean }> {
+): Promise<{ data: T[]; hasMore: boolean; logSinceMs: number | null }> {
   const data: T[] = [];
   let cursor: string | null = null;
+  let logSinceMs: number | null;
   do {
     const parameters: string[] = [`limit=${Math.min(LIMIT, Math.max(1, max - data.length))}`];
     if (cursor !== null) parameters.push(`cursor=${encodeURIComponent(cursor)}`);
@@ -106,8 +110,9 @@ export async function list<T>(
     const page: Page<T> = await call(`${path}${glue}${parameters.join('&')}`, { signal });
     data.push(...page.data);
     cursor = page.meta.cursor;
+    logSinceMs = page.meta.log_since ?? null;
   } while (cursor !== null && data.length < max);
-  return { data, hasMore: cursor !== null };
+  return { data, hasMore: cursor !== null, logSinceMs };
 }
 
 /** A name in a path, such as a device. */

@@ -34,6 +34,16 @@ export type Alert = Optional<
   'schema' | 'shard' | 'offset' | 'received_ts'
 > & { fence?: Optional<Schemas['AlertFence'], 'name' | 'rev'> };
 
+/** A change of the past alerts after late positions. A corrected alert keeps its id. */
+export interface Correction {
+  device: string;
+  region: string;
+  /** The id of the wrong alert; null for a missed one. */
+  corrects: string | null;
+  /** The right alert; null if the wrong one is withdrawn. */
+  alert: Alert | null;
+}
+
 /** A position as subscribers get it, or one that the page has made from a device. */
 export interface EnrichedPosition
   extends Position, Partial<Omit<Schemas['ReportedPosition'], keyof Position>> {

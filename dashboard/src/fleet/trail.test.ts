@@ -17,7 +17,12 @@ it('a trail with too many points has the newest ones, in the order of their time
     const cursor = from + limit < COUNT ? String(from + limit) : null;
     return { ok: true, status: 200, json: async () => ({ data, meta: { cursor } }) };
   });
-  const trail = await readTrail('van', 'hel', 24, new AbortController().signal);
+  const { data: trail, completeSinceMs } = await readTrail(
+    { device: 'van', region: 'hel' },
+    { sinceMs: 0 },
+    new AbortController().signal,
+  );
+  expect(completeSinceMs).toBe(trail[0]!.ts);
   expect(trail.at(-1)?.ts).toBe(COUNT - 1);
   expect(trail[0]!.ts).toBeLessThan(trail[1]!.ts);
 });

@@ -1,7 +1,8 @@
-// The way of a vehicle in the last hours.
+// The way of a vehicle in the last hours, or on an earlier day.
 
-import { list, segment } from '../api/client';
+import { list } from '../api/client';
 import type { EnrichedPosition } from '../api/types';
+import { type Entries, type Named, type Period, completeSince, pathOf, queryOf } from './past';
 
 export const TRAIL_HOURS = [1, 6, 24] as const;
 const POINTS_MAX = 20_000;
@@ -13,21 +14,17 @@ export interface TrailPoint {
   time: string;
 }
 
-/** The path of what the API knows about a vehicle: its track, its trips, … */
-export const pathOf = ({ device, region }: { device: string; region: string }, what: string) =>
-  `devices/${segment(device)}/${what}?region=${segment(region)}`;
-
 export async function readTrail(
-  device: string,
-  region: string,
-  hours: number,
+  vehicle: Named,
+  period: Period,
   signal: AbortSignal,
-) {
-  const since = Date.now() - hours * 3_600_000;
+): Promise<Entries<EnrichedPosition>> {
   // The newest points come first, because a trail has a limited number.
-  const path = `${pathOf({ device, region }, 'track')}&since=${since}&order=newest`;
-  const { data } = await list<EnrichedPosition>(path, { max: POINTS_MAX, signal });
-  return data.sort((a, b) => a.ts - b.ts);
+  const path = `${pathOf(vehicle, 'track')}&${queryOf(period)}&order=newest`;
+  const answer = await list<EnrichedPosition>(path, { max: POINTS_MAX, signal });
+  const data = answer.data.sort((a, b) => a.ts - b.ts);
+  const cutMs = answer.hasMore ? data[0]!.ts : null;
+  return { data, completeSinceMs: completeSince(period, answer.logSinceMs, cutMs) };
 }
 
 /** The points of the line, a few of them with their time. */

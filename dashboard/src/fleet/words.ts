@@ -1,6 +1,6 @@
 // A vehicle in words: what it does, where, and since when.
 
-import type { Fence, Trip } from '../api/types';
+import type { Fence, Fix, Trip } from '../api/types';
 import { idOf, nameOf } from '../fences/draft';
 import type { Format } from '../i18n/format';
 import type { Translate } from '../i18n/text';
@@ -10,6 +10,8 @@ import { type Vehicle, statusOf } from './vehicle';
 const SPEED_MIN_MPS = 0.7;
 /** A speed is not shown in the list for longer. */
 const SPEED_MAX_AGE_MS = 120_000;
+/** An older position does not say for certain where the vehicle was at a time. */
+const PLACE_MAX_AGE_MS = 60_000;
 
 /** The names of the fences by id, read once for each list of fences. */
 const namesById = new WeakMap<Fence[], Map<string, string>>();
@@ -77,6 +79,8 @@ export function sentences(
   return [`${t('vehicle.moving')}${direction}${speed}${place}.`, ago];
 }
 
+const coordinates = ({ lat, lon }: Fix) => `${lat.toFixed(5)}, ${lon.toFixed(5)}`;
+
 /** What the last message says, as names and values. */
 export function factsOf(vehicle: Vehicle, t: Translate, format: Format): [string, string][] {
   const { fix } = vehicle;
@@ -86,7 +90,7 @@ export function factsOf(vehicle: Vehicle, t: Translate, format: Format): [string
     [t('fact.alarm'), fix.alarm],
     [t('fact.odometer'), format.distance(fix.odometer_m ?? vehicle.odometerM)],
     [t('fact.region'), vehicle.region],
-    [t('fact.position'), `${fix.lat.toFixed(5)}, ${fix.lon.toFixed(5)}`],
+    [t('fact.position'), coordinates(fix)],
     [t('fact.accuracy'), fix.accuracy_m !== undefined && `± ${format.distance(fix.accuracy_m)}`],
   ];
   return facts.filter((fact): fact is [string, string] => Boolean(fact[1]));
@@ -97,4 +101,14 @@ export function tripInWords(trip: Trip, t: Translate, format: Format): string {
   return trip.end
     ? t('trip.done', { ...values, to: format.time(trip.end.ts) })
     : t('trip.running', values);
+}
+
+/** Where a vehicle was at a time, by its last position up to then. */
+export function placeInWords(fix: Fix | null, atMs: number, t: Translate, format: Format): string {
+  const time = format.time(atMs);
+  if (!fix) return t('earlier.none', { time });
+  const values = { time, place: coordinates(fix) };
+  return atMs - fix.ts < PLACE_MAX_AGE_MS
+    ? t('earlier.place', values)
+    : t('earlier.lastPlace', { ...values, duration: format.duration(atMs - fix.ts) });
 }

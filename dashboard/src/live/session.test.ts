@@ -1,7 +1,8 @@
 import { afterEach, beforeEach, expect, it, vi } from 'vitest';
 
-import type { Device } from '../api/types';
+import type { Alert, Device } from '../api/types';
 import { Session } from './session';
+import type { Events, SocketOptions } from './socket';
 
 const openSocket = vi.hoisted(() => vi.fn());
 vi.mock('./socket', async (original) => ({ ...(await original<object>()), openSocket }));
@@ -98,7 +99,7 @@ it('earlier alerts come newest first, and say nothing about the present state', 
 
 it('a socket that could not be opened is tried again, unless the user was refused', async () => {
   answers['config'] = () => ({ geo: { device_scope: 'cluster' }, dashboard: { ws: ':8083' } });
-  const socket = { follow: () => undefined, close: () => undefined };
+  const socket = { hasCorrections: () => true, follow: () => undefined, close: () => undefined };
   openSocket.mockRejectedValueOnce(new Error('connack timeout')).mockResolvedValue(socket);
   await run(new Session(), 100_000);
   expect(openSocket).toHaveBeenCalledTimes(2);
@@ -106,4 +107,84 @@ it('a socket that could not be opened is tried again, unless the user was refuse
   openSocket.mockReset().mockRejectedValue(refusal);
   await run(new Session(), 100_000);
   expect(openSocket).toHaveBeenCalledOnce();
+});
+
+const VAN = { device: 'van', region: 'hel' };
+const entered = (event_id: string, ts: number): Alert => ({
+  event_id,
+  type: 'geofenceEnter',
+  ts,
+  fence: { id: 'depot' },
+  ...VAN,
+});
+
+/** Starts a session with a socket, and returns a function that delivers events. */
+async function live(session: Session) {
+  answers['config'] = () => ({ geo: { device_scope: 'cluster' }, dashboard: { ws: ':8083' } });
+  answers['devices'] = () => list([device('van', NOW)]);
+  openSocket.mockResolvedValue({ hasCorrections: () => true, follow: vi.fn(), close: vi.fn() });
+  session.start(PLACE, () => null);
+  await vi.advanceTimersByTimeAsync(100);
+  const { onEvents, onState } = openSocket.mock.calls[0]![0] as SocketOptions;
+  onState(true);
+  await vi.advanceTimersByTimeAsync(100);
+  return (events: Partial<Events>) =>
+    onEvents({ positions: [], alerts: [], corrections: [], ...events });
+}
+
+it('corrections are no news, and the first version of an alert does not come back', async () => {
+  const [session, onAlerts] = [new Session(), vi.fn()];
+  session.whenAlerted(onAlerts);
+  const deliver = await live(session);
+  const first = [entered('hel-1', NOW), entered('hel-2', NOW)];
+  deliver({ alerts: first });
+  const right = entered('hel-1', NOW - 5000);
+  const missed = { ...entered('hel-9', NOW - 9000), type: 'geofenceExit' };
+  deliver({
+    corrections: [
+      { ...VAN, corrects: 'hel-1', alert: right },
+      { ...VAN, corrects: 'hel-2', alert: null },
+      { ...VAN, corrects: null, alert: missed },
+    ],
+  });
+  expect(session.fleet.get('van')?.fences).toEqual(['depot']);
+  answers['alerts'] = () => list(first);
+  await vi.advanceTimersByTimeAsync(100_000);
+  session.end();
+  expect(session.alerts.get()).toEqual([right, missed]);
+  expect(onAlerts).toHaveBeenCalledOnce();
+});
+
+it('without a socket, corrections are found in the history', async () => {
+  const [session, onAlerts] = [new Session(), vi.fn()];
+  session.whenAlerted(onAlerts);
+  let history = [entered('hel-1', NOW), entered('hel-2', NOW)];
+  // The event log behind the cursor goes back less far than the history.
+  answers['alerts'] = () =>
+    asked.at(-1)!.includes('cursor=')
+      ? { data: [], meta: { cursor: null, next: '0', log_since: NOW } }
+      : list(history);
+  session.start(PLACE, () => null);
+  await vi.advanceTimersByTimeAsync(5000);
+  history = [entered('hel-1', NOW - 5000), entered('hel-9', NOW - 9000)];
+  await vi.advanceTimersByTimeAsync(70_000);
+  session.end();
+  expect(session.alerts.get()).toEqual(history);
+  expect(onAlerts).not.toHaveBeenCalled();
+  expect(session.alertsLogSinceMs.get()).toBeNull();
+});
+
+it('a burst of late positions of the open vehicle changes its past once', async () => {
+  const session = new Session();
+  const deliver = await live(session);
+  session.open(VAN);
+  const late = { ...VAN, ts: NOW - 5000, lat: 61, lon: 25, late: true };
+  deliver({ positions: [{ ...late, device: 'bus' }] });
+  await vi.advanceTimersByTimeAsync(5000);
+  expect(session.pastRevision.get()).toBe(0);
+  for (const ts of [NOW - 5000, NOW - 4000]) deliver({ positions: [{ ...late, ts }] });
+  await vi.advanceTimersByTimeAsync(5000);
+  session.end();
+  expect(session.pastRevision.get()).toBe(1);
+  expect(session.fleet.get('van')?.fix.lat).toBe(60);
 });

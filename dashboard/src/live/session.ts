@@ -18,7 +18,16 @@ import type {
   Position,
   Shard,
 } from '../api/types';
-import { type AcknowledgedById, KEPT_MAX, byId, merge } from '../alerts/alerts';
+import {
+  type AcknowledgedById,
+  type Changes,
+  KEPT_MAX,
+  byId,
+  changesBetween,
+  changesOf,
+  correct,
+  merge,
+} from '../alerts/alerts';
 import { Fleet } from '../fleet/fleet';
 import { type Box, onGlobe } from '../geo/geo';
 import { Observable } from '../ui/observable';
@@ -49,6 +58,8 @@ const DELAY_MAX_MS = 15_000;
 const FIRST_ALERTS_MS = 3_600_000;
 /** Time between two attempts to get events from the socket. */
 const CONNECT_AGAIN_MS = 30_000;
+/** Late positions come in bursts. The past of the open vehicle is read once in this time. */
+const PAST_AGAIN_MS = 2000;
 
 /** live: events come by themselves. polling: the page asks. */
 export type Link = 'connecting' | 'live' | 'polling';
@@ -56,6 +67,10 @@ export type Link = 'connecting' | 'live' | 'polling';
 export class Session {
   readonly fleet = new Fleet();
   readonly alerts = new Observable<Alert[]>([]);
+  /** The node has deleted the alerts before this time. */
+  readonly alertsLogSinceMs = new Observable<number | null>(null);
+  /** Grows when late positions may have changed the past of the open vehicle. */
+  readonly pastRevision = new Observable(0);
   /** The alerts that a dispatcher has acknowledged. */
   readonly acknowledged = new Observable<AcknowledgedById>({});
   readonly fences = new Observable<Fence[]>([]);
@@ -74,6 +89,12 @@ export class Session {
   private alertsCursor: string | null = null;
   /** Length of the time whose alerts the page has read. */
   private alertsMs = FIRST_ALERTS_MS;
+  /** Ids of corrected alerts, the latest last. The cursor still brings their first versions. */
+  private readonly corrected = new Set<string>();
+  /** Ids of the alerts that were corrected since the last comparison with the history began. */
+  private readonly correctedMeanwhile = new Set<string>();
+  private mayLackCorrections = false;
+  private pastTimer: ReturnType<typeof setTimeout> | undefined;
   /** Time of the newest fix, by the clock of the node. */
   private newestFix = 0;
   /** The clock of the node is not behind that of the browser by more than this. */
@@ -119,6 +140,7 @@ export class Session {
   end(): void {
     this.isEnded = true;
     this.socket?.close();
+    clearTimeout(this.pastTimer);
     this.wake();
   }
 
@@ -214,18 +236,50 @@ export class Session {
 
   private setLink(link: Link): void {
     // Events of the time without a connection are missing.
-    if (link === 'live') this.refreshedAt = 0;
+    if (link === 'live') {
+      this.refreshedAt = 0;
+      this.mayLackCorrections = true;
+      this.pastChanged();
+    }
     this.link.set(link);
     this.wake();
   }
 
-  private take = ({ positions, alerts }: Events): void => {
+  private take = ({ positions, alerts, corrections }: Events): void => {
     this.fleet.addPositions(positions);
     this.takeAlerts(alerts);
+    this.takeChanges(changesOf(corrections));
+    const open = this.openVehicle;
+    const isOpen = ({ device, region }: { device: string; region: string }) =>
+      device === open?.device && region === open.region;
+    if (positions.some((one) => one.late && isOpen(one)) || corrections.some(isOpen))
+      this.pastChanged();
   };
 
+  private pastChanged(): void {
+    if (!this.openVehicle || this.isEnded) return;
+    this.pastTimer ??= setTimeout(() => {
+      this.pastTimer = undefined;
+      this.pastRevision.set(this.pastRevision.get() + 1);
+    }, PAST_AGAIN_MS);
+  }
+
+  /** Corrections are no news: they notify no user, and leave the present state of the fleet. */
+  private takeChanges(changes: Changes): void {
+    if (!changes.size) return;
+    for (const ids of [this.corrected, this.correctedMeanwhile]) {
+      for (const id of changes.keys()) ids.add(id);
+      for (const id of ids) {
+        if (ids.size <= KEPT_MAX) break;
+        ids.delete(id);
+      }
+    }
+    this.alerts.set(correct(this.alerts.get(), changes));
+  }
+
   private takeAlerts(alerts: Alert[], areNew = true): void {
-    const { all, added } = merge(this.alerts.get(), alerts);
+    const uncorrected = alerts.filter(({ event_id }) => !this.corrected.has(event_id));
+    const { all, added } = merge(this.alerts.get(), uncorrected);
     if (!added.length) return;
     this.fleet.addAlerts(added);
     this.alerts.set(all);
@@ -244,7 +298,10 @@ export class Session {
     else if (this.link.get() !== 'live') await this.readViewport();
     // First, so that no acknowledged alert appears as an open one.
     await this.readAcknowledged();
-    if (isDue || this.link.get() !== 'live') await this.readAlerts();
+    const isLive = this.link.get() === 'live';
+    if (isDue && !(isLive && this.socket?.hasCorrections())) this.mayLackCorrections = true;
+    if (this.mayLackCorrections && this.alertsCursor !== null) await this.compareAlerts();
+    else if (isDue || !isLive) await this.readAlerts();
   }
 
   private async readVehicles(): Promise<void> {
@@ -284,13 +341,42 @@ export class Session {
 
   private async readAlerts(): Promise<void> {
     const isFirst = this.alertsCursor === null;
+    // The first answer has all corrections so far.
+    if (isFirst) this.mayLackCorrections = false;
     let from = isFirst ? `since=${Date.now() - FIRST_ALERTS_MS}` : `cursor=${this.alertsCursor!}`;
     for (let hasMore = true; hasMore;) {
       const { data, meta } = await call<Page<Alert> & { meta: { next: string } }>(`alerts?${from}`);
+      // Later answers come from the event log, which is shorter than the history.
+      if (this.alertsCursor === null) this.alertsLogSinceMs.set(meta.log_since ?? null);
       this.takeAlerts(data, !isFirst);
       this.alertsCursor = meta.next;
       from = `cursor=${meta.next}`;
       hasMore = meta.cursor !== null;
+    }
+  }
+
+  /** Finds the corrections that no socket has brought, in the history. Also reads the new alerts. */
+  private async compareAlerts(): Promise<void> {
+    const [known, untilMs] = [this.alerts.get(), Date.now()];
+    const sinceMs = untilMs - this.alertsMs;
+    this.mayLackCorrections = false;
+    this.correctedMeanwhile.clear();
+    try {
+      const path = `alerts?since=${sinceMs}&until=${untilMs}&order=newest`;
+      const { data, hasMore, logSinceMs } = await list<Alert>(path, { max: KEPT_MAX });
+      // Before the changes, so that a new alert is not taken for a missed one.
+      await this.readAlerts();
+      const fromMs = Math.max(sinceMs, logSinceMs ?? 0, hasMore ? data.at(-1)!.ts + 1 : 0);
+      const changes = changesBetween(
+        known.filter(({ ts }) => fromMs <= ts && ts <= untilMs),
+        data,
+      );
+      for (const id of this.correctedMeanwhile) changes.delete(id);
+      this.takeChanges(changes);
+      this.pastChanged();
+    } catch (error) {
+      this.mayLackCorrections = true;
+      throw error;
     }
   }
 
@@ -319,11 +405,20 @@ export class Session {
   /** Reads alerts of an earlier time, the newest first. Answers whether all of them fit. */
   async readEarlier(sinceMs: number, signal: AbortSignal): Promise<boolean> {
     const path = `alerts?since=${sinceMs}&order=newest`;
-    const { data, hasMore } = await list<Alert>(path, { max: KEPT_MAX, signal });
+    const { data, hasMore, logSinceMs } = await list<Alert>(path, { max: KEPT_MAX, signal });
     this.alertsMs = Math.max(this.alertsMs, Date.now() - sinceMs);
     await this.readAcknowledged(signal);
     // They say nothing about the present state of the vehicles, which the page knows.
-    this.alerts.set(merge(this.alerts.get(), data).all);
+    const known = this.alerts.get();
+    // By their ids: the page may know an alert with another time, before or after a correction.
+    const ids = new Set([...this.corrected, ...known.map(({ event_id }) => event_id)]);
+    this.alerts.set(
+      merge(
+        known,
+        data.filter(({ event_id }) => !ids.has(event_id)),
+      ).all,
+    );
+    this.alertsLogSinceMs.set(logSinceMs);
     return !hasMore;
   }
 }

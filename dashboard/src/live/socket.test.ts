@@ -1,8 +1,10 @@
 import { EventEmitter } from 'node:events';
 
-import { expect, it, vi } from 'vitest';
+import { afterEach, expect, it, vi } from 'vitest';
 
 import { openSocket, socketAddresses } from './socket';
+
+afterEach(() => vi.unstubAllGlobals());
 
 const config = {
   ws: ':8083',
@@ -32,7 +34,7 @@ it('a page over TLS tries its own server first, and never leaves TLS', () => {
 class Client extends EventEmitter {
   connected = true;
   options: object = {};
-  subscribeAsync = async () => [];
+  subscribeAsync = async (filters: string[]) => filters;
   unsubscribeAsync = async () => [];
   end = vi.fn();
 }
@@ -60,4 +62,43 @@ it('a refusal by a broker that has just started does not end the attempts', asyn
   expect(client.end).not.toHaveBeenCalled();
   client.emit('error', refusal(134));
   expect(client.end).toHaveBeenCalledOnce();
+});
+
+/** Opens a socket with this client. */
+async function open(client: Client) {
+  const connect = () => {
+    setTimeout(() => client.emit('connect'));
+    return client;
+  };
+  vi.doMock('mqtt', () => ({ default: { connect } }));
+  const [onEvents, onState] = [vi.fn(), vi.fn()];
+  const wanted = () => ({ view: null, vehicle: null });
+  const options = { url: 'ws://10.0.0.1:8083/mqtt', credentials: null, regions: null };
+  return { socket: await openSocket({ ...options, wanted, onEvents, onState }), onEvents, onState };
+}
+
+it('corrections and figures are neither positions nor alerts', async () => {
+  const frames: (() => void)[] = [];
+  vi.stubGlobal('requestAnimationFrame', (run: () => void) => frames.push(run));
+  vi.stubGlobal('cancelAnimationFrame', vi.fn());
+  const client = new Client();
+  const { onEvents } = await open(client);
+  for (const topic of ['van/figures', '$fence/alert/figures', 'van/correction/geofenceEnter/quay'])
+    client.emit('message', `geo/hel/${topic}`, Buffer.from('{"ts":1}'), { retain: false });
+  client.emit('message', 'geo/hel/van/position', Buffer.from('{"ts":2}'), { retain: false });
+  frames[0]!();
+  expect(onEvents.mock.calls).toEqual([
+    [{ positions: [{ ts: 2, isStored: false }], alerts: [], corrections: [{ ts: 1 }] }],
+  ]);
+});
+
+it('a user without the right to corrections still gets the other events', async () => {
+  const client = new Client();
+  client.subscribeAsync = async (filters) => {
+    if (String(filters).includes('/correction/')) throw new Error('Not authorized');
+    return filters;
+  };
+  const { socket, onState } = await open(client);
+  expect(onState.mock.calls).toEqual([[true]]);
+  expect(socket.hasCorrections()).toBe(false);
 });

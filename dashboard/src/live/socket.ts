@@ -4,7 +4,7 @@
 
 import type { MqttClient } from 'mqtt';
 
-import type { Alert, DashboardConfig, EnrichedPosition } from '../api/types';
+import type { Alert, Correction, DashboardConfig, EnrichedPosition } from '../api/types';
 import { Batch } from './batch';
 import { PositionSubscriptions, type Wanted } from './subscriptions';
 
@@ -15,6 +15,7 @@ const USER_REFUSED = [134, 135];
 export interface Events {
   positions: EnrichedPosition[];
   alerts: Alert[];
+  corrections: Correction[];
 }
 
 export interface Credentials {
@@ -57,6 +58,8 @@ export interface SocketOptions {
 }
 
 export interface Socket {
+  /** False if the broker has refused the subscription to corrections. */
+  hasCorrections: () => boolean;
   /** Changes which positions come. */
   follow: (wanted: Wanted) => void;
   close: () => void;
@@ -83,6 +86,7 @@ export async function openSocket(options: SocketOptions): Promise<Socket> {
   collect(client, onEvents);
   const levels = regions ?? ['+'];
   let positions: PositionSubscriptions | null = null;
+  let hasCorrections = false;
   client.on('close', () => {
     // They have ended with the connection.
     positions = null;
@@ -92,6 +96,15 @@ export async function openSocket(options: SocketOptions): Promise<Socket> {
     const alerts = levels.map((region) => `geo/${region}/+/alert/#`);
     // 2: without retained messages, because the page reads the past from the HTTP API.
     await client.subscribeAsync(alerts, { qos: 0, rh: 2 });
+    const corrections = levels.map((region) => `geo/${region}/+/correction/#`);
+    // The rights of an MQTT user may name only positions and alerts. Those must still come.
+    hasCorrections = await client.subscribeAsync(corrections, { qos: 0, rh: 2 }).then(
+      () => true,
+      (error: unknown) => {
+        if (!client.connected) throw error;
+        return false;
+      },
+    );
     const begun = new PositionSubscriptions(client, levels);
     await begun.follow(wanted());
     positions = begun;
@@ -117,6 +130,7 @@ export async function openSocket(options: SocketOptions): Promise<Socket> {
     if (isUserRefused(error)) client.end(true);
   });
   return {
+    hasCorrections: () => hasCorrections,
     follow: (next) => void positions?.follow(next).catch(onFailure),
     close: () => {
       client.removeAllListeners('close');
@@ -130,15 +144,20 @@ function collect(client: MqttClient, onEvents: SocketOptions['onEvents']): void 
     onEvents({
       positions: parts.flatMap(({ positions = [] }) => positions),
       alerts: parts.flatMap(({ alerts = [] }) => alerts),
+      corrections: parts.flatMap(({ corrections = [] }) => corrections),
     }),
   );
   client.on('message', (topic, payload, { retain }) => {
     // An empty message deletes a retained position: the device was forgotten.
     if (!payload.length) return;
     const event: unknown = JSON.parse(payload.toString());
-    if (topic.split('/')[3] === 'alert') batch.add({ alerts: [event as Alert] });
+    const [, , device, level] = topic.split('/');
+    // In the topics of fences, that level is the id.
+    const kind = device === '$fence' ? null : level;
+    if (kind === 'alert') batch.add({ alerts: [event as Alert] });
+    else if (kind === 'correction') batch.add({ corrections: [event as Correction] });
     // A forgotten device leaves an area without a position.
-    else if ((event as Partial<EnrichedPosition>).ts !== undefined)
+    else if (kind === 'position' && (event as Partial<EnrichedPosition>).ts !== undefined)
       batch.add({ positions: [{ ...(event as EnrichedPosition), isStored: retain }] });
   });
 }

@@ -3,7 +3,7 @@
 import { memo, useState } from 'react';
 import { FlatList, Pressable, View } from 'react-native';
 
-import { HOUR_MS, useEarlier } from '@dashboard/alerts/earlier';
+import { HOUR_MS, useAlertsCompleteSince, useEarlier } from '@dashboard/alerts/earlier';
 import { EVERYTHING, RANGES_H, passes } from '@dashboard/alerts/filter';
 import { type Kind, TYPES, isUrgent, sentence } from '@dashboard/alerts/words';
 import type { Alert } from '@dashboard/api/types';
@@ -19,7 +19,7 @@ const KINDS = Object.keys(TYPES) as Kind[];
 
 export function AlertsScreen() {
   const session = useSession();
-  const { t } = useWords();
+  const { t, format } = useWords();
   const now = useNow();
   const alerts = useValue(session.alerts);
   const done = useValue(session.acknowledged);
@@ -28,6 +28,7 @@ export function AlertsScreen() {
   const [hours, setHours] = useState<number>(EVERYTHING.hours);
   const [isAll, setAll] = useState(false);
   const isLoading = useEarlier(session, hours);
+  const completeSinceMs = useAlertsCompleteSince(session, now - hours * HOUR_MS);
   const filter = { ...EVERYTHING, device, types: kind ? [...TYPES[kind]] : [] };
   const shown = alerts.filter(
     (alert) =>
@@ -58,6 +59,9 @@ export function AlertsScreen() {
         <Text look="quiet" role="status">
           {isLoading ? t('loading') : t('alerts.count', { count: shown.length })}
         </Text>
+        {completeSinceMs !== null && (
+          <Text look="quiet">{t('history.since', { time: format.time(completeSinceMs) })}</Text>
+        )}
       </View>
       <FlatList
         data={shown}

@@ -1,13 +1,13 @@
 // One vehicle: its trail on the map, what it does in words, its last alerts and trips.
 
 import type { NativeStackScreenProps } from '@react-navigation/native-stack';
-import { type ReactNode, useEffect, useMemo, useState } from 'react';
+import { type ReactNode, useCallback, useEffect, useMemo, useState } from 'react';
 import { ScrollView, StyleSheet, View } from 'react-native';
 
+import { HOUR_MS, useAlertsCompleteSince } from '@dashboard/alerts/earlier';
 import { sentence } from '@dashboard/alerts/words';
-import { call } from '@dashboard/api/client';
-import type { EnrichedPosition, Page, Trip } from '@dashboard/api/types';
-import { TRAIL_HOURS, pathOf, readTrail, trailPoints } from '@dashboard/fleet/trail';
+import { lastHours, readTrips, usePast } from '@dashboard/fleet/past';
+import { TRAIL_HOURS, readTrail, trailPoints } from '@dashboard/fleet/trail';
 import { type Vehicle, isAbout } from '@dashboard/fleet/vehicle';
 import { factsOf, sentences, tripInWords } from '@dashboard/fleet/words';
 import { boxAround } from '@dashboard/geo/geo';
@@ -42,19 +42,21 @@ function Way({ vehicle }: { vehicle: Vehicle }) {
   const { t, format } = useWords();
   const { key, device, region, fix } = vehicle;
   const [hours, setHours] = useState<number>(TRAIL_HOURS[0]);
-  const [track, setTrack] = useState<EnrichedPosition[]>([]);
   const [isFollowed, setFollowed] = useState(false);
   useEffect(() => {
     session.open({ device, region });
     return () => session.open(null);
   }, [session, device, region]);
-  useEffect(() => {
-    const stop = new AbortController();
-    // A node that does not answer is reported above all screens.
-    readTrail(device, region, hours, stop.signal).then(setTrack, () => undefined);
-    return () => stop.abort();
-  }, [device, region, hours]);
-  const trail = useMemo(() => trailPoints(track, fix, format.time), [track, fix, format]);
+  const read = useCallback(
+    (signal: AbortSignal) => readTrail({ device, region }, lastHours(hours), signal),
+    [device, region, hours],
+  );
+  // A node that does not answer is reported above all screens.
+  const { answer } = usePast(session, read);
+  const trail = useMemo(
+    () => trailPoints(answer?.data ?? [], fix, format.time),
+    [answer, fix, format],
+  );
   const ranges = TRAIL_HOURS.map((count) => [count, t('range.hours', { count })] as const);
   return (
     <>
@@ -76,6 +78,11 @@ function Way({ vehicle }: { vehicle: Vehicle }) {
         />
         <Choice label={t('vehicle.trail')} options={ranges} chosen={hours} onChoose={setHours} />
       </View>
+      {typeof answer?.completeSinceMs === 'number' && (
+        <Text look="quiet" style={styles.padded}>
+          {t('history.trailSince', { time: format.time(answer.completeSinceMs) })}
+        </Text>
+      )}
     </>
   );
 }
@@ -109,35 +116,46 @@ function Section({ title, children }: { title: string; children: ReactNode }) {
   );
 }
 
+/** Says that a list lacks the first part of its period. */
+function CompleteSince({ ms }: { ms: number | null | undefined }) {
+  const { t, format } = useWords();
+  if (typeof ms !== 'number') return null;
+  return <Text look="quiet">{t('history.since', { time: format.time(ms) })}</Text>;
+}
+
 function Alerts({ vehicle }: { vehicle: Vehicle }) {
   const { t, format } = useWords();
-  const alerts = useValue(useSession().alerts);
+  const session = useSession();
+  const alerts = useValue(session.alerts);
+  const completeSinceMs = useAlertsCompleteSince(session, useNow() - HOUR_MS);
   const own = alerts.filter((alert) => isAbout(alert, vehicle)).slice(0, ALERTS_SHOWN);
   return (
     <Section title={t('vehicle.alerts')}>
-      {!own.length && <Text look="quiet">{t('vehicle.noAlerts')}</Text>}
+      {!own.length && completeSinceMs === null && <Text look="quiet">{t('vehicle.noAlerts')}</Text>}
       {own.map((alert) => (
         <Text key={alert.event_id}>{`${format.time(alert.ts)} ${sentence(alert, t, format)}`}</Text>
       ))}
+      <CompleteSince ms={completeSinceMs} />
     </Section>
   );
 }
 
 function Trips({ vehicle: { device, region } }: { vehicle: Vehicle }) {
   const { t, format } = useWords();
-  const [trips, setTrips] = useState<Trip[] | null>(null);
-  useEffect(() => {
-    call<Page<Trip>>(pathOf({ device, region }, 'trips')).then(
-      ({ data }) => setTrips([...data].reverse()),
-      () => undefined,
-    );
-  }, [device, region]);
+  const read = useCallback(
+    (signal: AbortSignal) => readTrips({ device, region }, lastHours(24), signal),
+    [device, region],
+  );
+  const { answer } = usePast(useSession(), read);
   return (
     <Section title={t('vehicle.trips')}>
-      {trips?.length === 0 && <Text look="quiet">{t('vehicle.noTrips')}</Text>}
-      {trips?.map((trip) => (
+      {answer?.data.length === 0 && answer.completeSinceMs === null && (
+        <Text look="quiet">{t('vehicle.noTrips')}</Text>
+      )}
+      {[...(answer?.data ?? [])].reverse().map((trip) => (
         <Text key={trip.start.ts}>{tripInWords(trip, t, format)}</Text>
       ))}
+      <CompleteSince ms={answer?.completeSinceMs} />
     </Section>
   );
 }

@@ -64,6 +64,7 @@ export function alert(type: string, more: Partial<Alert> = {}): Alert {
 
 /** Delivers an alert as the broker does. */
 export function raise(raised: Alert): void {
+  cluster.alerts.push(raised);
   broker.deliver(`geo/hel/${raised.device}/alert/${raised.type}`, raised);
 }
 

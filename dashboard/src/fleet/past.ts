@@ -1,0 +1,113 @@
+// The past of a vehicle from the history of the node: its trips, and its place at a time.
+
+import { useEffect, useState } from 'react';
+
+import { Refused, call, list, segment } from '../api/client';
+import type { Position, Trip } from '../api/types';
+import type { Session } from '../live/session';
+import { useValue } from '../ui/observable';
+
+/** Time before the next attempt after a failure. */
+const AGAIN_MS = 5000;
+
+export interface Named {
+  device: string;
+  region: string;
+}
+
+/** Epoch milliseconds, both included. Without `untilMs`, up to the present. */
+export interface Period {
+  sinceMs: number;
+  untilMs?: number;
+}
+
+/** The entries of a period, oldest first. */
+export interface Entries<T> {
+  data: T[];
+  /** Entries before this time may be missing; null if the whole period is complete. */
+  completeSinceMs: number | null;
+}
+
+export const lastHours = (hours: number): Period => ({ sinceMs: Date.now() - hours * 3_600_000 });
+
+/** The day around a time, in the time zone of the user. It may have 23 or 25 hours. */
+export const dayOf = (ms: number): Period => ({
+  sinceMs: new Date(ms).setHours(0, 0, 0, 0),
+  untilMs: new Date(ms).setHours(24, 0, 0, 0) - 1,
+});
+
+/** A time as the value of an input of the type `datetime-local`. */
+export const localText = (ms: number): string =>
+  new Date(ms - new Date(ms).getTimezoneOffset() * 60_000).toISOString().slice(0, 16);
+
+export const queryOf = ({ sinceMs, untilMs }: Period) =>
+  `since=${sinceMs}${untilMs === undefined ? '' : `&until=${untilMs}`}`;
+
+/** The latest of the times before which data are missing; null if that is before the period. */
+export function completeSince({ sinceMs }: Period, ...limitsMs: (number | null)[]): number | null {
+  const latestMs = Math.max(sinceMs, ...limitsMs.map((ms) => ms ?? sinceMs));
+  return latestMs > sinceMs ? latestMs : null;
+}
+
+/** The path of what the API knows about a vehicle: its track, its trips, … */
+export const pathOf = ({ device, region }: Named, what: string) =>
+  `devices/${segment(device)}/${what}?region=${segment(region)}`;
+
+export async function readTrips(
+  vehicle: Named,
+  period: Period,
+  signal: AbortSignal,
+): Promise<Entries<Trip>> {
+  const path = `${pathOf(vehicle, 'trips')}&${queryOf(period)}`;
+  const { data, logSinceMs } = await list<Trip>(path, { signal });
+  return { data, completeSinceMs: completeSince(period, logSinceMs) };
+}
+
+/** The last position up to a time; null if the history has none. */
+export async function readPlace(
+  { device, region }: Named,
+  atMs: number,
+  signal: AbortSignal,
+): Promise<Position | null> {
+  const path = `positions/${segment(device)}?region=${segment(region)}&at=${atMs}`;
+  try {
+    return await call<Position>(path, { signal });
+  } catch (error) {
+    if (error instanceof Refused && error.status === 404) return null;
+    throw error;
+  }
+}
+
+export type Read<T> = (signal: AbortSignal) => Promise<T>;
+
+/**
+ * The answer of `read`, which is asked again when late positions have changed the past of the open
+ * vehicle. The earlier answer stays meanwhile. Another `read` begins without an answer.
+ */
+export function usePast<T>(session: Session, read: Read<T> | null): { answer?: T; error?: string } {
+  const revision = useValue(session.pastRevision);
+  const [failures, setFailures] = useState(0);
+  const [state, setState] = useState<{ read?: Read<T>; answer?: T; error?: string }>({});
+  useEffect(() => {
+    if (!read) return;
+    const stop = new AbortController();
+    let timer: ReturnType<typeof setTimeout> | undefined;
+    read(stop.signal).then(
+      (answer) => {
+        if (!stop.signal.aborted) setState({ read, answer });
+      },
+      (problem: unknown) => {
+        if (stop.signal.aborted) return;
+        const error = problem instanceof Error ? problem.message : String(problem);
+        setState((known) => ({ ...(known.read === read && known), read, error }));
+        if (problem instanceof Refused && problem.status < 500) return;
+        timer = setTimeout(() => setFailures(failures + 1), AGAIN_MS);
+      },
+    );
+    return () => {
+      stop.abort();
+      clearTimeout(timer);
+    };
+  }, [read, revision, failures]);
+  return state.read === read ? state : {};
+}
