@@ -124,6 +124,7 @@ export interface components {
     StoredFences: {
       dry_run?: components['schemas']['FenceTrial'];
       fences: number;
+      rehearsal?: components['schemas']['Rehearsal'];
       warnings: string[];
     };
     FenceTrial: {
@@ -135,6 +136,20 @@ export interface components {
       enters: string[];
       leaves: string[];
       region: string;
+    };
+    Rehearsal: {
+      alerts: components['schemas']['RehearsedAlert'][];
+      count: number;
+      devices_left_out: number;
+      since: number;
+    };
+    RehearsedAlert: {
+      device: string;
+      dwell_ms?: number;
+      fence: string;
+      region: string;
+      ts: number;
+      type: string;
     };
     Node: {
       accepted?: boolean;
@@ -333,6 +348,8 @@ export interface components {
       region: string;
       schema: 'meridian.alert.v1';
       shard: string;
+      trip_m?: number;
+      trip_started_ts?: number;
       ts: number;
       type: string;
       value_mps?: number;

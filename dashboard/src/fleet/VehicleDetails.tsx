@@ -167,7 +167,7 @@ function MapTools({ vehicle, dayMs }: OfDay) {
   const track = answer?.data;
   const last = isPresent ? fix : null;
   useEffect(() => {
-    map?.setTrail(track ? trailPoints(track, last, format.time) : []);
+    map?.setTrail(track ? trailPoints(track, last, last ? format.time : format.clock) : []);
   }, [map, track, last, format]);
   useEffect(() => () => map?.setTrail([]), [map]);
   const showTrail = () => map?.fit(boxAround((track ?? []).map(({ lon, lat }) => [lon, lat])));

@@ -15,6 +15,8 @@ export interface Format {
   duration: (ms: number) => string;
   /** The time of day; with the date if it was on another day. */
   time: (ms: number) => string;
+  /** The time of day alone. */
+  clock: (ms: number) => string;
   number: (value: number) => string;
   percent: (value: number) => string;
   bytes: (value: number) => string;
@@ -52,6 +54,7 @@ export function formatter(language: Language, units: Units, t: Translate, now = 
       const isToday = new Date(ms).toDateString() === new Date(now()).toDateString();
       return (isToday ? time : date).format(ms);
     },
+    clock: (ms) => time.format(ms),
     number: (value) => number(value, Math.abs(value) < 10 ? 1 : 0),
     percent: (value) => number(value, 0) + '\u00a0%',
     bytes: (value) =>

@@ -174,7 +174,7 @@ it('without a socket, corrections are found in the history', async () => {
   expect(session.alertsLogSinceMs.get()).toBeNull();
 });
 
-it('a burst of late positions of the open vehicle changes its past once', async () => {
+it('a burst of late positions of the open vehicle changes its past now, and when judged', async () => {
   const session = new Session();
   const deliver = await live(session);
   session.open(VAN);
@@ -184,7 +184,9 @@ it('a burst of late positions of the open vehicle changes its past once', async 
   expect(session.pastRevision.get()).toBe(0);
   for (const ts of [NOW - 5000, NOW - 4000]) deliver({ positions: [{ ...late, ts }] });
   await vi.advanceTimersByTimeAsync(5000);
-  session.end();
   expect(session.pastRevision.get()).toBe(1);
+  await vi.advanceTimersByTimeAsync(20_000);
+  session.end();
+  expect(session.pastRevision.get()).toBe(2);
   expect(session.fleet.get('van')?.fix.lat).toBe(60);
 });

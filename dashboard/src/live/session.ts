@@ -60,6 +60,8 @@ const FIRST_ALERTS_MS = 3_600_000;
 const CONNECT_AGAIN_MS = 30_000;
 /** Late positions come in bursts. The past of the open vehicle is read once in this time. */
 const PAST_AGAIN_MS = 2000;
+/** The node judges late positions within ten seconds. The trips change only then. */
+const JUDGED_MS = 12_000;
 
 /** live: events come by themselves. polling: the page asks. */
 export type Link = 'connecting' | 'live' | 'polling';
@@ -95,6 +97,7 @@ export class Session {
   private readonly correctedMeanwhile = new Set<string>();
   private mayLackCorrections = false;
   private pastTimer: ReturnType<typeof setTimeout> | undefined;
+  private judgedTimer: ReturnType<typeof setTimeout> | undefined;
   /** Time of the newest fix, by the clock of the node. */
   private newestFix = 0;
   /** The clock of the node is not behind that of the browser by more than this. */
@@ -141,6 +144,7 @@ export class Session {
     this.isEnded = true;
     this.socket?.close();
     clearTimeout(this.pastTimer);
+    clearTimeout(this.judgedTimer);
     this.wake();
   }
 
@@ -252,8 +256,11 @@ export class Session {
     const open = this.openVehicle;
     const isOpen = ({ device, region }: { device: string; region: string }) =>
       device === open?.device && region === open.region;
-    if (positions.some((one) => one.late && isOpen(one)) || corrections.some(isOpen))
-      this.pastChanged();
+    const hasLate = positions.some((one) => one.late && isOpen(one));
+    if (hasLate || corrections.some(isOpen)) this.pastChanged();
+    if (!hasLate) return;
+    clearTimeout(this.judgedTimer);
+    this.judgedTimer = setTimeout(() => this.pastChanged(), JUDGED_MS);
   };
 
   private pastChanged(): void {
