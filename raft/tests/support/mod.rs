@@ -246,7 +246,10 @@ impl Cluster {
             fsync: true,
             on_failure: Arc::new(|reason| panic!("the store failed: {reason}")),
         };
-        Storage::open(self.folders[&id].path(), options).expect("opens")
+        let folder = self.folders[&id].path();
+        // Tasks of a node that was stopped may hold its store for a moment.
+        meridian_raft::wait_until_free(folder, Duration::from_secs(30)).expect("is closed");
+        Storage::open(folder, options).expect("opens")
     }
 
     /// Sets the free bytes of the node's disk.
