@@ -1,5 +1,7 @@
 //! Followers that are too far behind for the log get a snapshot of the state.
 
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use meridian_proto::NodeId;
@@ -62,6 +64,38 @@ async fn a_follower_behind_the_purged_log_gets_the_state_and_then_the_log() {
     }
     cluster.propose("led by it").await;
     cluster.agreed().await;
+    cluster.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_snapshot_that_outlasts_several_flushes_is_followed_by_the_log() {
+    let mut cluster = Cluster::start_with(1, short_log()).await;
+    purge_beyond(&cluster, 20).await;
+    cluster.add(2, GroupInit::Join).await;
+    let restorations = Arc::clone(&cluster.nodes[&2].restorations);
+    let at_start = restorations.count.load(Ordering::Relaxed);
+    let installed = || restorations.count.load(Ordering::Relaxed) - at_start;
+    restorations.stalls.store(true, Ordering::Relaxed);
+    let group = cluster.nodes[&1].group.clone();
+    let member = |id| [(NodeId(id), format!("127.0.0.1:{id}"))].into();
+    let begun = Instant::now();
+    while installed() == 0 {
+        assert!(begun.elapsed() < Duration::from_secs(30), "no snapshot");
+        let _not_caught_up = group.set_members(&member(1), &member(2)).await;
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    let last = group.status().last_index;
+    for number in 0..300 {
+        let command = format!("meanwhile {number}").into();
+        group.propose(command).await.expect("acknowledged");
+    }
+    // Two rounds of the purge. On a slow machine the test proves less, and still passes.
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    assert!(group.status().purged_index <= last);
+    restorations.stalls.store(false, Ordering::Relaxed);
+    cluster.agreed().await;
+    assert_eq!(installed(), 1);
+    purge_beyond(&cluster, last + 200).await;
     cluster.shutdown().await;
 }
 

@@ -188,6 +188,11 @@ impl Space {
         self.shared.min_free
     }
 
+    /// Whether the disk is low on space, or close to it.
+    pub(crate) fn is_tight(&self) -> bool {
+        self.level() > SpaceLevel::Ample || self.free() / 2 < self.min_free()
+    }
+
     /// Minimum of free bytes for any write.
     pub(crate) fn floor(&self) -> u64 {
         self.shared.min_free / 8

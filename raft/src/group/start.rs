@@ -24,6 +24,7 @@ use crate::replica::machine::Machine;
 use crate::replica::network::Network;
 use crate::replica::rpc_handler::{GroupRpcHandler, LeaderChecks};
 use crate::replica::snapshot;
+use crate::replica::snapshot::SnapshotTargets;
 use crate::state_machine::AnyMachine;
 use crate::storage::{GroupInit, Storage};
 use crate::transport::Transport;
@@ -84,7 +85,8 @@ impl AnyGroup {
             }
             let name: Arc<str> = name.into();
             let forks = Forks::new(Arc::clone(&name), machine.term_starts());
-            let network = || Network::new(&name, storage, transport, &forks);
+            let targets = SnapshotTargets::default();
+            let network = || Network::new(&name, storage, transport, &forks, &targets);
             let started = start_raft(&name, options, network(), log.clone(), machine).await;
             let raft = started.map_err(|error| failed(&error))?;
             let is_initialized = raft.is_initialized().await;
@@ -110,7 +112,7 @@ impl AnyGroup {
                 let waiting = wait_to_elect(group, raft.clone(), network(), others, checks);
                 tasks.spawn(waiting);
             }
-            let log_copy = tasks.purge_behind_copy(&raft, &log, storage.space(), options);
+            let log_copy = tasks.start_purge((&raft, &log), storage.space(), targets, options);
             let leader = tasks.start(&raft, log, storage.space(), options.flush_after_bytes);
             Ok(AnyGroup {
                 backend: GroupImplementation::Raft(Arc::new(RaftGroup {
@@ -140,11 +142,8 @@ fn raft_config(name: &str, options: &GroupOptions) -> Config {
         election_timeout_min: ELECTION_MIN_MS,
         election_timeout_max: ELECTION_MAX_MS,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(options.flush_after_entries),
-        max_in_snapshot_log_to_keep: match options.uncopied_bytes_max {
-            // `log_copy` decides when to purge.
-            Some(_) => u64::MAX,
-            None => options.keep_entries,
-        },
+        // `LogPurge` decides when to purge.
+        max_in_snapshot_log_to_keep: u64::MAX,
         max_payload_entries: 256,
         enable_pre_vote: Some(true),
         // A crash can take entries from a leader that had not flushed them yet, while a majority
@@ -172,8 +171,7 @@ async fn start_raft(
     let flushed = (machine.flushed_index()).filter(|_| options.uncopied_bytes_max.is_none());
     let raft = Raft::new(options.node.0, config, network, log, machine).await;
     let raft = raft.map_err(|error| error.to_string())?;
-    // openraft purges after a flush. Without this purge, a node that is killed before each first
-    // flush would keep its whole log.
+    // Without this purge, a node that is killed before each first flush would keep its whole log.
     if let Some(upto) = flushed.and_then(|index| index.checked_sub(options.keep_entries)) {
         let purged = raft.trigger().purge_log(upto).await;
         purged.map_err(|error| error.to_string())?;

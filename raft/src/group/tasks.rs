@@ -16,6 +16,8 @@ use crate::database::space::{Space, SpaceLevel};
 use crate::replica::log_copy::LogCopy;
 use crate::replica::log_store::LogStore;
 use crate::replica::machine::Machine;
+use crate::replica::purge::LogPurge;
+use crate::replica::snapshot::SnapshotTargets;
 
 /// Interval at which a group checks whether its log has grown enough to be purged.
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
@@ -42,18 +44,26 @@ impl GroupTasks {
         self.tracker.spawn(stopped.run_until_cancelled_owned(task));
     }
 
-    /// Starts the task that purges a log with a copy, if the options ask for one.
-    pub(super) fn purge_behind_copy(
+    /// Starts the task that purges the log. Returns the copy of the log, if the options ask for
+    /// one.
+    pub(super) fn start_purge(
         &self,
-        raft: &Raft<Types, Machine>,
-        log: &LogStore,
+        (raft, log): (&Raft<Types, Machine>, &LogStore),
         space: &Space,
+        targets: SnapshotTargets,
         options: &GroupOptions,
     ) -> Option<LogCopy> {
-        let copy = LogCopy::new(log.clone(), options.uncopied_bytes_max?);
-        let (raft, space) = (raft.clone(), space.clone());
-        self.spawn(copy.clone().purge(raft, space, options.keep_entries));
-        Some(copy)
+        let copy = (options.uncopied_bytes_max).map(|bytes| LogCopy::new(log.clone(), bytes));
+        let purge = LogPurge {
+            raft: raft.clone(),
+            log: log.clone(),
+            space: space.clone(),
+            copy: copy.clone(),
+            targets,
+            keep_entries: options.keep_entries,
+        };
+        self.spawn(purge.run());
+        copy
     }
 
     /// Starts the tasks that each group has, as the last ones. Returns the leader, which one of
@@ -80,7 +90,7 @@ async fn upkeep(raft: Raft<Types, Machine>, log: LogStore, space: Space, flush_a
     loop {
         tokio::time::sleep(UPKEEP_INTERVAL).await;
         let flush_after_bytes = match space.level() {
-            SpaceLevel::Ample if space.free() / 2 >= space.min_free() => flush_after_bytes,
+            SpaceLevel::Ample if !space.is_tight() => flush_after_bytes,
             SpaceLevel::Ample => flush_after_bytes.min(TIGHT_FLUSH_BYTES),
             SpaceLevel::Low | SpaceLevel::Exhausted => flush_after_bytes.min(LOW_FLUSH_BYTES),
         };

@@ -9,22 +9,16 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
 use meridian_proto::raft::v1;
-use openraft::Raft;
-use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::entry::RaftEntry as _;
 
-use crate::codec::{self, Types};
-use crate::database::space::{Space, SpaceLevel};
+use crate::codec;
+use crate::database::space::SpaceLevel;
 use crate::replica::log_store::LogStore;
-use crate::replica::machine::{Machine, read_applied};
+use crate::replica::machine::read_applied;
 use crate::replica::snapshot;
 use crate::storage::Storage;
-
-/// Interval between two checks whether entries can be purged.
-const PURGE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// See the module. Cheap to clone.
 #[derive(Clone)]
@@ -86,24 +80,8 @@ impl LogCopy {
         Ok((!entries.is_empty()).then_some(LogPart { previous, entries }))
     }
 
-    /// Purges the log behind the flushed state and behind the copy, until the group stops.
-    pub(crate) async fn purge(self, raft: Raft<Types, Machine>, space: Space, keep_entries: u64) {
-        loop {
-            tokio::time::sleep(PURGE_INTERVAL).await;
-            let flushed = raft.metrics().borrow_watched().snapshot;
-            let unneeded = flushed.and_then(|id| id.index().checked_sub(keep_entries));
-            let upto = unneeded.and_then(|upto| self.purgeable(upto, space.level()));
-            let purged = self.log.purged().map(|id| id.index());
-            if let Some(upto) = upto.filter(|upto| Some(*upto) > purged)
-                && raft.trigger().purge_log(upto).await.is_err()
-            {
-                return;
-            }
-        }
-    }
-
     /// The last entry that may be purged, if the state does not need those up to `unneeded`.
-    fn purgeable(&self, unneeded: u64, space: SpaceLevel) -> Option<u64> {
+    pub(crate) fn purgeable(&self, unneeded: u64, space: SpaceLevel) -> Option<u64> {
         let kept_from = self.log.purged().map_or(0, |id| id.index() + 1);
         let uncopied = self.uncopied.load(Ordering::Relaxed).max(kept_from);
         let gives_up =

@@ -45,6 +45,8 @@ pub(crate) struct LogStore {
     storage: Storage,
     prefix: Vec<u8>,
     shared: Arc<Mutex<LogStoreState>>,
+    /// The last entry of the newest flush of the states, which may not have ended.
+    flushing: tokio::sync::watch::Sender<Option<Id>>,
 }
 
 #[derive(Default)]
@@ -68,6 +70,7 @@ impl LogStore {
             storage: storage.clone(),
             prefix: prefix(group),
             shared: Arc::new(Mutex::new(LogStoreState::default())),
+            flushing: Default::default(),
         };
         let purged = store
             .meta(PURGED)?
@@ -142,8 +145,15 @@ impl LogStore {
         sizes.iter().sum()
     }
 
-    pub(crate) fn take_bytes_since_snapshot(&self) -> u64 {
-        std::mem::take(&mut self.shared().bytes_since_snapshot)
+    /// Notes that the state up to `last` is being flushed, or was installed.
+    pub(crate) fn note_flush(&self, last: Option<Id>) {
+        self.shared().bytes_since_snapshot = 0;
+        self.flushing.send_replace(last);
+    }
+
+    /// Follows [`LogStore::note_flush`].
+    pub(crate) fn flushes(&self) -> tokio::sync::watch::Receiver<Option<Id>> {
+        self.flushing.subscribe()
     }
 
     pub(crate) fn bytes_since_snapshot(&self) -> u64 {

@@ -223,7 +223,7 @@ impl RaftStateMachine<Types> for Machine {
             last_membership: self.membership.clone(),
         };
         self.flushed = Some(meta.clone());
-        self.log.take_bytes_since_snapshot();
+        self.log.note_flush(self.applied);
         Flusher {
             storage: self.storage.clone(),
             meta,
@@ -261,7 +261,7 @@ impl RaftStateMachine<Types> for Machine {
                     last_log_id: applied,
                     last_membership: membership,
                 });
-                self.log.take_bytes_since_snapshot();
+                self.log.note_flush(self.applied);
                 metrics::counter!("meridian_raft_snapshots_installed_total").increment(1);
                 Ok(())
             }

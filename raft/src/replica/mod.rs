@@ -10,6 +10,7 @@ pub(crate) mod log_store;
 pub(crate) mod machine;
 pub(crate) mod members;
 pub(crate) mod network;
+pub(crate) mod purge;
 pub(crate) mod rpc_handler;
 pub(crate) mod snapshot;
 pub(crate) mod status;

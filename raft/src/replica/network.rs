@@ -26,7 +26,7 @@ use openraft::raft::{
 
 use crate::codec::{Types, messages};
 use crate::replica::forks::Forks;
-use crate::replica::snapshot::SnapshotData;
+use crate::replica::snapshot::{SnapshotData, SnapshotTargets};
 use crate::storage::Storage;
 use crate::transport::{Lane, Link, PendingAnswer, Transport};
 
@@ -37,6 +37,7 @@ pub(crate) struct Network {
     transport: Transport,
     confirmed: AllConfirmed,
     forks: Forks,
+    targets: SnapshotTargets,
 }
 
 impl Network {
@@ -45,12 +46,14 @@ impl Network {
         storage: &Storage,
         transport: &Transport,
         forks: &Forks,
+        targets: &SnapshotTargets,
     ) -> Self {
         Network {
             group: Arc::clone(group),
             storage: storage.clone(),
             transport: transport.clone(),
             forks: forks.clone(),
+            targets: targets.clone(),
             confirmed: AllConfirmed::default(),
         }
     }
@@ -66,6 +69,7 @@ impl RaftNetworkFactory<Types> for Network {
         MemberClient {
             confirmed: Arc::clone(&self.confirmed),
             forks: self.forks.clone(),
+            targets: self.targets.clone(),
             group: Arc::clone(&self.group),
             storage: self.storage.clone(),
             target,
@@ -82,6 +86,7 @@ pub(crate) struct MemberClient {
     transport: Transport,
     confirmed: AllConfirmed,
     forks: Forks,
+    targets: SnapshotTargets,
 }
 
 impl MemberClient {
@@ -261,14 +266,20 @@ impl RaftNetworkV2<Types> for MemberClient {
     async fn full_snapshot(
         &mut self,
         vote: VoteOf<Types>,
-        _own: SnapshotOf<Types, SnapshotData>,
+        own: SnapshotOf<Types, SnapshotData>,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
+        // The member gets a newer state, but openraft continues behind the flushed one.
+        let flushed = own.meta.last_log_id.map_or(0, |id| id.index());
+        let under_way = self
+            .targets
+            .begin(crate::random::random(), self.target, flushed);
         tokio::select! {
             sent = self.send_snapshot(&vote, &option) => {
-                if let Err(error) = &sent {
-                    tracing::warn!(group = %self.group, peer = self.target, %error, "Could not send a snapshot: trying again");
+                match &sent {
+                    Ok(_) => under_way.finish(),
+                    Err(error) => tracing::warn!(group = %self.group, peer = self.target, %error, "Could not send a snapshot: trying again"),
                 }
                 Ok(sent?)
             }
@@ -306,6 +317,7 @@ mod tests {
         let folder = tempfile::tempdir().expect("a folder");
         let storage = Storage::open(folder.path(), StorageOptions::default()).expect("opens");
         let mut member = MemberClient {
+            targets: SnapshotTargets::default(),
             group: "g".into(),
             storage,
             target: 2,

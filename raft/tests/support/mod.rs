@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -37,6 +37,15 @@ static APPLIED_HERE: AtomicU64 = AtomicU64::new(0);
 #[derive(Default)]
 pub struct Record {
     count: u64,
+    restorations: Arc<Restorations>,
+}
+
+/// How often a state was read, at the start and after snapshots.
+#[derive(Default)]
+pub struct Restorations {
+    pub count: AtomicU64,
+    /// Makes one last for up to a minute, like that of a large state.
+    pub stalls: AtomicBool,
 }
 
 impl StateMachine for Record {
@@ -64,6 +73,11 @@ impl StateMachine for Record {
     }
 
     fn restore(&mut self, reader: &StateReader) {
+        self.restorations.count.fetch_add(1, Ordering::Relaxed);
+        let begun = Instant::now();
+        while self.restorations.stalls.load(Ordering::Relaxed) && begun.elapsed().as_secs() < 60 {
+            std::thread::sleep(Duration::from_millis(5));
+        }
         self.count = 0;
         reader.scan(b"c", &mut |_, _| self.count += 1);
     }
@@ -85,6 +99,7 @@ pub struct Node {
     pub storage: Storage,
     pub transport: Transport,
     pub group: Group<Record>,
+    pub restorations: Arc<Restorations>,
 }
 
 impl Node {
@@ -214,21 +229,17 @@ impl Cluster {
             node: NodeId(id),
             ..self.options.clone()
         };
-        let group = Group::open(
-            &storage,
-            GROUP,
-            &options,
-            Record::default(),
-            &transport,
-            init,
-        )
-        .await
-        .expect("opens");
+        let record = Record::default();
+        let restorations = Arc::clone(&record.restorations);
+        let group = Group::open(&storage, GROUP, &options, record, &transport, init)
+            .await
+            .expect("opens");
         let node = Node {
             id,
             storage,
             transport,
             group,
+            restorations,
         };
         self.nodes.insert(id, node);
     }

@@ -21,8 +21,9 @@ use crate::transport::{Lane, PendingAnswer};
 const CHUNKS_INFLIGHT_MAX: usize = 4;
 /// Timeout of a follower that writes a chunk.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(60);
-/// Timeout of a follower that installs a whole snapshot.
+/// Timeout of a follower that installs a snapshot, and the time that each chunk adds to it.
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(30 * 60);
+const INSTALL_CHUNK_TIMEOUT: Duration = Duration::from_millis(250);
 
 impl MemberClient {
     /// Sends the current state. At most [`CHUNKS_INFLIGHT_MAX`] chunks are unanswered at a time.
@@ -39,6 +40,7 @@ impl MemberClient {
         let producer =
             tokio::task::spawn_blocking(move || snapshot::produce(&storage, &group, &sender));
         let mut inflight = VecDeque::new();
+        let mut install_timeout = INSTALL_TIMEOUT;
         while let Some(piece) = pieces.recv().await {
             let (body, last) = match piece {
                 Piece::Begin(applied) => {
@@ -50,6 +52,7 @@ impl MemberClient {
                     (v1::group_request::Body::SnapshotBegin(begin), false)
                 }
                 Piece::Chunk { number, rows } => {
+                    install_timeout += INSTALL_CHUNK_TIMEOUT;
                     let chunk = v1::SnapshotChunk {
                         snapshot,
                         number,
@@ -72,7 +75,7 @@ impl MemberClient {
             }
             inflight.push_back(self.request_in(Lane::Application, &link, body)?);
             if last && let Some(mut end) = inflight.pop_front() {
-                return match self.answer(&mut end, INSTALL_TIMEOUT).await? {
+                return match self.answer(&mut end, install_timeout).await? {
                     v1::group_response::Body::SnapshotInstalled(vote) => {
                         Ok(SnapshotResponse::new(codec::vote_from_disk(&vote)))
                     }

@@ -8,6 +8,7 @@
 mod file;
 mod install;
 mod send;
+mod targets;
 
 use std::path::PathBuf;
 
@@ -15,6 +16,7 @@ pub use file::ExportCheck;
 pub(crate) use file::{Encoder, IncomingSnapshot, verify};
 pub(crate) use install::{finish_interrupted, install, is_installing, load, remove_files};
 pub(crate) use send::{Piece, produce, read_applied, read_chunks};
+pub(crate) use targets::SnapshotTargets;
 
 /// A chunk is closed at this size at the latest. A single row may make it larger.
 pub(crate) const CHUNK_BYTES: usize = 1 << 20;

@@ -1,0 +1,76 @@
+//! Purges the log of a group behind its flushed state.
+//!
+//! `flush of the states ─► **purge** ─► openraft ─► log store`. Entries stay while the copy of the
+//! log or a member that gets a snapshot needs them. openraft would purge them during a snapshot.
+//! The member would then need another snapshot, and under load it would never catch up.
+
+use std::time::Duration;
+
+use openraft::Raft;
+use openraft::async_runtime::watch::WatchReceiver as _;
+
+use crate::codec::Types;
+use crate::database::space::Space;
+use crate::replica::log_copy::LogCopy;
+use crate::replica::log_store::LogStore;
+use crate::replica::machine::Machine;
+use crate::replica::snapshot::SnapshotTargets;
+
+/// Interval between two checks while entries are kept for a copy or a member.
+const PURGE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// See the module.
+pub(crate) struct LogPurge {
+    pub(crate) raft: Raft<Types, Machine>,
+    pub(crate) log: LogStore,
+    pub(crate) space: Space,
+    pub(crate) copy: Option<LogCopy>,
+    pub(crate) targets: SnapshotTargets,
+    /// See [`crate::GroupOptions::keep_entries`].
+    pub(crate) keep_entries: u64,
+}
+
+impl LogPurge {
+    /// Runs until the group stops.
+    pub(crate) async fn run(self) {
+        let mut flushes = self.log.flushes();
+        loop {
+            let flushed = self.raft.metrics().borrow_watched().snapshot;
+            let unneeded = flushed.and_then(|id| id.index().checked_sub(self.keep_entries));
+            let upto = unneeded.and_then(|unneeded| self.purgeable(unneeded));
+            let purged = self.log.purged().map(|id| id.index());
+            if let Some(upto) = upto.filter(|upto| Some(*upto) > purged)
+                && self.raft.trigger().purge_log(upto).await.is_err()
+            {
+                return;
+            }
+            if upto.max(purged) < unneeded {
+                tokio::time::sleep(PURGE_INTERVAL).await;
+                continue;
+            }
+            if flushes.changed().await.is_err() {
+                return;
+            }
+            let flushing = *flushes.borrow_and_update();
+            let wait = self.raft.wait(None);
+            let done = wait.metrics(|now| now.snapshot >= flushing, "a flush of the states");
+            if done.await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// The last entry that may be purged, if the state does not need those up to `unneeded`.
+    fn purgeable(&self, unneeded: u64) -> Option<u64> {
+        let upto = match &self.copy {
+            Some(copy) => copy.purgeable(unneeded, self.space.level())?,
+            None => unneeded,
+        };
+        let members = self.raft.metrics().borrow_watched().replication.clone();
+        let matched = |member| Some(members.as_ref()?.get(&member)?.map(|id| id.index()));
+        let held = self.targets.last_held(matched, unneeded);
+        // Clients come first: they are refused on a disk that is low on space.
+        let held = held.filter(|_| !self.space.is_tight());
+        Some(held.map_or(upto, |held| held.min(upto)))
+    }
+}
