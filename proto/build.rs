@@ -22,9 +22,10 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .boxed(".meridian.sink.v1.Event.correction")
         .boxed(".meridian.sink.v1.Event.figures")
         .boxed(".meridian.sink.v1.Event.message")
-        // Corrections and repairs are rare. Boxes keep all other events and commands small.
+        // These are rare. Boxes keep all other events and commands small.
         .boxed(".meridian.log.v1.Event.body.correction")
         .boxed(".meridian.log.v1.Command.body.repair")
+        .boxed(".meridian.log.v1.ChangeHistory.archived")
         .compile_fds(descriptors)?;
     Ok(())
 }

@@ -18,6 +18,7 @@ use crate::support::{Broker, Cluster, free_port, now_ms};
 #[path = "../../sinks/tests/support/s3.rs"]
 mod s3;
 
+mod archive;
 mod buckets;
 mod clusters;
 mod log;

@@ -76,5 +76,6 @@ pub(super) fn read(reader: &mut SettingsReader) -> Option<ScheduleOptions> {
         keep: keys.keep,
         key_file: keys.key_file,
         log_every: keys.log_every,
+        archive_after: None,
     })
 }

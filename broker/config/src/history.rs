@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use meridian_settings::units::{BYTES, DAY, DURATION};
-use meridian_settings::{Key, keys};
+use meridian_settings::units::{BYTES, DAY, DURATION, SECOND};
+use meridian_settings::{Key, SettingsReader, keys};
 use meridian_shard::log;
 
 keys! {
@@ -12,6 +12,10 @@ keys! {
     pub struct HistoryConfig {
         /// Positions, alerts and figures are deleted after this time, day by day.
         keep: Duration = Key::measured(&DURATION, DAY..=3650 * DAY).or("30d"),
+        /// After this time, the positions of a day move to the folder of `[backup]`. Questions read
+        /// them there. Alerts and figures stay on the nodes.
+        archive_after: Option<Duration> =
+            Key::measured_or_off(&DURATION, SECOND..=3650 * DAY).or("off"),
         /// Limit of the history on this node. Beyond it, the oldest days are deleted early.
         max_bytes: Option<u64> =
             Key::measured(&BYTES, 1 << 20..=1 << 46).by_default("a quarter of the volume"),
@@ -40,6 +44,20 @@ fn period_named(name: &str) -> Result<Duration, String> {
 }
 
 impl HistoryConfig {
+    /// Reports an archive without a folder, and one that would never get a day.
+    pub(super) fn check(&self, reader: &mut SettingsReader) {
+        let detail = match self.archive_after {
+            Some(_) if !reader.has_section("backup") => {
+                "needs a folder for the archive: set backup.path, or remove this key"
+            }
+            Some(after) if after >= self.keep => {
+                "must be shorter than history.keep, after which a day is deleted: raise history.keep"
+            }
+            _ => return,
+        };
+        reader.mistake("history.archive_after", detail.to_owned());
+    }
+
     /// The rules of the history, as the log has them. `max_late` is that of `[geo]`.
     pub(super) fn rules(
         &self,
@@ -64,6 +82,18 @@ mod tests {
     use meridian_shard::history::DEFAULT_RULES;
 
     use crate::Config;
+
+    #[test]
+    fn an_archive_needs_a_folder_and_days_that_are_kept_long_enough() {
+        let parse = |text: &str| Config::parse(text, Path::new(""), []);
+        let mistake = |text: &str| format!("{:?}", parse(text).map(drop).unwrap_err());
+        let archive = "[history]\narchive_after = \"90d\"\n";
+        assert!(mistake(archive).contains("set backup.path"));
+        let with_folder = format!("[backup]\npath = \"b\"\n{archive}");
+        assert!(mistake(&with_folder).contains("raise history.keep"));
+        let config = parse(&format!("{with_folder}keep = \"365d\"")).unwrap();
+        assert_eq!(config.backup.unwrap().archive_after, Some(90 * super::DAY));
+    }
 
     /// Nodes of release 56a3658 name no rules, and must agree with a file that names none.
     #[test]

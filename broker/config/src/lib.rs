@@ -279,7 +279,7 @@ fn read(reader: &mut SettingsReader, base: &Path) -> Config {
     let listeners = Listeners::read(reader);
     let is_private = !listeners.for_clients().any(ListenerConfig::is_open);
     let mut sinks = read_sinks(reader, node.id);
-    let config = Config {
+    let mut config = Config {
         auth: AuthConfig::read(reader, "auth", is_private),
         limits: LimitsConfig::read(reader, "limits"),
         geo: GeoConfig::read(reader, "geo", &other_regions(&listeners, &sharding)),
@@ -304,6 +304,10 @@ fn read(reader: &mut SettingsReader, base: &Path) -> Config {
         keys: Value::Null,
     };
     config.auth.check(reader);
+    config.history.check(reader);
+    if let Some(backup) = &mut config.backup {
+        backup.archive_after = config.history.archive_after;
+    }
     if config.cluster.options.is_some() && config.limits.max_packet > CLUSTER_PACKET_MAX {
         reader.mistake(
             "limits.max_packet",

@@ -28,6 +28,8 @@ pub(crate) const FENCE_VERSION: &[u8] = b"v/";
 /// The rows of `history/keys.rs`, and a record for each of their days.
 pub(crate) const HISTORY: &[u8] = b"x";
 pub(crate) const HISTORY_DAY: &[u8] = b"y/";
+/// Objects of the history's archive that wait for their deletion, by time and path.
+pub(crate) const ARCHIVE_GARBAGE: &[u8] = b"z/";
 
 /// `kind` and a name.
 pub(crate) fn named(kind: &[u8], name: &str) -> Vec<u8> {

@@ -50,6 +50,11 @@ pub trait Rows {
         is_reverse: bool,
         visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
     );
+
+    /// Why rows were missing since the last call, if any were.
+    fn take_failure(&self) -> Option<String> {
+        None
+    }
 }
 
 /// A store in memory, for simulation, tests and benchmarks.

@@ -1,6 +1,7 @@
 //! The history of devices, in shards in memory whose leaders do their work when the test says so.
 
 mod any_order;
+mod archive;
 mod cases;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -5,7 +5,7 @@ use std::time::SystemTime;
 
 use super::*;
 
-fn bucket(folder: &Path) -> (S3Server, String) {
+pub(super) fn bucket(folder: &Path) -> (S3Server, String) {
     let server = S3Server::start(folder);
     server.create_bucket("fleet");
     let url = server.url();

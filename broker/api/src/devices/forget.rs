@@ -258,7 +258,7 @@ async fn has_data(api: &Api, forgotten: &Arc<Forgotten>) -> Result<bool, HttpPro
     }
     for shard in api.node.shards.iter() {
         if !events_of(api, shard, forgotten).await?.is_empty()
-            || erase_history(api, shard, forgotten, false).await?
+            || erase_history(shard, forgotten, false).await?
         {
             return Ok(true);
         }
@@ -331,7 +331,7 @@ async fn forget_all(
         forgotten.delete_states(shard, has_come).await?;
     }
     for shard in api.node.shards.iter() {
-        erase_history(api, shard, forgotten, true).await?;
+        erase_history(shard, forgotten, true).await?;
     }
     // Sinks may have read the events before these were erased.
     let erased_letters = api.node.cluster.dead_letters.erase(&forgotten.keys).await;
@@ -359,7 +359,6 @@ fn moving_region(node: &Node) -> Option<String> {
 
 /// Returns whether the history of a shard has rows of the devices, and deletes them if `deletes`.
 async fn erase_history(
-    api: &Api,
     shard: &Shard,
     forgotten: &Arc<Forgotten>,
     deletes: bool,
@@ -371,11 +370,8 @@ async fn erase_history(
     let keys: Arc<BTreeSet<String>> = Arc::new(forgotten.keys.iter().cloned().collect());
     let mut has_rows = false;
     for day in days {
-        let (name, keys) = (shard.name.clone(), Arc::clone(&keys));
-        let rows = history::read(&api.node.shards, move |history| {
-            let own = history.0.iter().find(|own| own.name == name);
-            own.map(|own| own.erasure(&keys, day)).unwrap_or_default()
-        });
+        let keys = Arc::clone(&keys);
+        let rows = history::read_stored(shard, move |own| own.erasure(&keys, day));
         let rows = rows.await.ok_or_else(|| {
             HttpProblem::unavailable("this node is replacing a shard: repeat the request")
         })?;

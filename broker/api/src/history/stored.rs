@@ -6,7 +6,6 @@
 
 use std::fmt::Write as _;
 
-use meridian_core::history;
 use meridian_gateways::http::HttpProblem;
 use meridian_node::node::Node;
 use meridian_shard::history::{AlertsOf, EventPlace, HistoryReader};
@@ -142,10 +141,8 @@ pub(crate) async fn read<T: Send + 'static>(
              the event logs; try again later",
         ));
     }
-    let result = history::read(&node.shards, read).await;
-    result.ok_or_else(|| {
-        HttpProblem::unavailable("this node is replacing a shard: try again, or ask another node")
-    })
+    let result = node.cluster.regions.replicas.history.read(read).await;
+    result.map_err(|error| HttpProblem::unavailable(error.to_string()))
 }
 
 /// The keys of the devices with a name, in `region` or in all regions.

@@ -71,6 +71,9 @@ async fn close_devices(
                     && let Some((device, _)) = due.pop()
                 {
                     let closed = history.close((own, &device), &rules, now_ms);
+                    // Only this device waits for the archive. The next search finds it again.
+                    let is_complete = history.take_failure().is_none();
+                    let closed = closed.filter(|_| is_complete);
                     bytes += closed.as_ref().map_or(0, |closed| closed.encoded_len());
                     close.devices.extend(closed);
                 }

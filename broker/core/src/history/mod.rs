@@ -6,57 +6,27 @@
 
 mod closing;
 mod import;
+mod reading;
 mod repairs;
 mod retention;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use meridian_base::runtime;
 use meridian_shard::history::{HistoryReader, ShardRows};
-use meridian_shard::{MetaState, ShardState, log};
+use meridian_shard::{MetaState, log};
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 
 use crate::router::ShardIndex;
-use crate::shards::{Shard, Shards, StateSource};
+use crate::shards::{Shard, Shards};
+pub use reading::{HistoryError, SharedChunks, read_stored};
 
 /// Interval between two looks for work.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long the replicas of other shards may take to catch up.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long the store may take to get what the state has. It needs milliseconds, unless a snapshot
-/// replaces it.
-const STORE_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Calls `read` with the history of all shards, on a thread that may block. The history has all
-/// that this node had applied at the call. `None` if the store does not have that yet.
-pub async fn read<T: Send + 'static>(
-    shards: &Arc<Shards>,
-    read: impl FnOnce(&HistoryReader<'_>) -> T + Send + 'static,
-) -> Option<T> {
-    let begun = runtime::now();
-    for shard in shards.iter() {
-        let applied = shard.state.lock().progress();
-        while ShardState::progress_in(&StateSource(&shard.reader)) < applied && !shard.is_removed()
-        {
-            if runtime::since(begun) >= STORE_TIMEOUT {
-                return None;
-            }
-            runtime::sleep(Duration::from_millis(1)).await;
-        }
-    }
-    let shards = Arc::clone(shards);
-    let read = move || {
-        let sources = shards
-            .iter()
-            .map(|shard| (&shard.name, StateSource(&shard.reader)));
-        let sources: Vec<_> = sources.collect();
-        let rows = sources.iter().map(|(name, rows)| ShardRows { name, rows });
-        read(&HistoryReader(rows.collect()))
-    };
-    Some(runtime::blocking(read).await)
-}
 
 /// The part of a node that all its shards need for the work on their histories.
 pub struct HistoryKeeper {
@@ -67,6 +37,8 @@ pub struct HistoryKeeper {
     bytes_max: u64,
     /// One shard calculates at a time, so that clients have the other cores.
     turn: Semaphore,
+    /// Set if the node has a folder for the archive.
+    pub archive: OnceLock<SharedChunks>,
 }
 
 impl HistoryKeeper {
@@ -76,7 +48,21 @@ impl HistoryKeeper {
             meta,
             bytes_max,
             turn: Semaphore::new(1),
+            archive: OnceLock::new(),
         }
+    }
+
+    /// Calls `read` with the history of all shards, on a thread that may block. The history has all
+    /// that this node had applied at the call.
+    ///
+    /// # Errors
+    /// [`HistoryError`].
+    pub async fn read<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&HistoryReader<'_>) -> T + Send + 'static,
+    ) -> Result<T, HistoryError> {
+        let sources = (Arc::clone(&self.shards), self.archive.get().cloned());
+        reading::read_all(sources, read).await
     }
 
     /// Works for shard `index` while this node leads it, until `stop` is set.
@@ -100,7 +86,11 @@ impl HistoryKeeper {
                 changed = leads.changed() => if changed.is_err() { return },
                 _ = work, if is_leader => {}
             }
-            for name in ["meridian_history_bytes", "meridian_repairs_waiting"] {
+            for name in [
+                "meridian_history_bytes",
+                "meridian_history_archived_bytes",
+                "meridian_repairs_waiting",
+            ] {
                 metrics::gauge!(name, "shard" => shard.name.clone()).set(0.0);
             }
         }
@@ -128,7 +118,7 @@ impl HistoryKeeper {
             let own = history.0.iter().find(|own| own.name == name);
             own.map(|own| calculate(history, *own))
         };
-        read(&self.shards, with_own).await.flatten()
+        self.read(with_own).await.ok().flatten()
     }
 }
 

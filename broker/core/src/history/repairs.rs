@@ -88,8 +88,10 @@ async fn repair(
     let needs_others = due.iter().any(|(_, has_moved)| *has_moved);
     let calculated = keeper.calculate((shard, needs_others), move |history, own| {
         let repair = |due: DueDevice| {
-            let outcome = history.repair((own, &due.0), (&settings, &mut fences), now_ms)?;
-            Some((due, outcome))
+            let outcome = history.repair((own, &due.0), (&settings, &mut fences), now_ms);
+            // Only this device waits for the archive.
+            let is_complete = history.take_failure().is_none();
+            Some((due, outcome.filter(|_| is_complete)?))
         };
         (Vec::from_iter(due.into_iter().filter_map(repair)), fences)
     });

@@ -152,6 +152,11 @@ impl Shard {
         self.propose_from(None, command).await
     }
 
+    /// The clock of the log, epoch milliseconds, if this node leads the shard and knows the time.
+    pub fn time_as_leader_ms(&self) -> Option<i64> {
+        self.leading.term().and_then(|_| self.leader.now_ms())
+    }
+
     /// Proposes a command that must not be applied after commands of a newer connection than
     /// `connection`.
     pub async fn propose_from(

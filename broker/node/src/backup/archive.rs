@@ -1,7 +1,8 @@
 //! All backups of one folder.
 //!
 //! `NAME/manifest.json` is a backup, and `chunks/NAME/…` are the data that it has added. Later
-//! backups refer to these, so they stay when the backup is deleted. `log/` has the copy of the log.
+//! backups refer to these, so they stay when the backup is deleted. `log/` has the copy of the log,
+//! and `history/` the tracks of old days.
 
 use std::fmt;
 use std::io::Write;
@@ -24,6 +25,8 @@ use super::stream::FileContent;
 pub const CHUNKS: &str = "chunks";
 /// The folder of the copies of the logs of all clusters.
 pub(super) const LOG: &str = "log";
+/// The folder of the archive of the history.
+pub(super) const HISTORY: &str = "history";
 /// Chunks that are read at the same time.
 const READ_AHEAD: usize = 4;
 /// How long a request to a bucket is repeated while the server fails.
@@ -157,7 +160,7 @@ impl Archive {
         let names = self.repeat_first(|| self.folder.folders()).await?;
         let mut listed = Listed::default();
         for name in names {
-            if name == CHUNKS || name == LOG {
+            if [CHUNKS, LOG, HISTORY].contains(&name.as_str()) {
                 continue;
             }
             match self.manifest(&name).await? {
@@ -282,7 +285,7 @@ impl Archive {
 
     /// Deletes the remains of killed processes that are older than `before_s`, epoch seconds.
     pub(super) async fn delete_unfinished(&self, before_s: i64) -> Result<(), String> {
-        for name in [CHUNKS, LOG] {
+        for name in [CHUNKS, LOG, HISTORY] {
             let deleted = self.folder.within(name).delete_unfinished(before_s).await;
             deleted.map_err(|error| error.to_string())?;
         }

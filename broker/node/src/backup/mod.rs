@@ -13,6 +13,7 @@ mod cipher;
 mod creation;
 mod entry_id;
 mod export;
+mod history;
 mod log;
 mod manifest;
 mod records;

@@ -17,6 +17,7 @@ use super::archive::Archive;
 use super::checks::{self, look_for};
 use super::creation::{Created, Creation, Frames};
 use super::export::export;
+use super::history;
 use super::log;
 use super::records::{LastBackup, Series, identity, last_s, note};
 use super::retention::{RetentionRules, prune};
@@ -69,8 +70,13 @@ fn is_due(last_s: Option<u64>, now_s: u64, every: Duration) -> bool {
 }
 
 impl BackupSchedule {
-    /// Starts the tasks of a node: the backups, their checks, and the copy of the log.
+    /// Starts the tasks of a node: the backups, their checks, the copy of the log, and the archive
+    /// of the history.
     pub fn start(self: &Arc<Self>, node: &Arc<Node>) {
+        let reader = Arc::new(history::ChunkReader::new(self.options.clone()));
+        let keeper = &node.cluster.regions.replicas.history;
+        keeper.archive.get_or_init(|| Arc::clone(&reader) as _);
+        node.spawn(history::run(self.options.clone(), Arc::clone(node), reader));
         node.spawn(Arc::clone(self).run(Arc::clone(node)));
         node.spawn(checks::run(Arc::clone(self), Arc::clone(node)));
         if let Some(every) = self.options.log_every {

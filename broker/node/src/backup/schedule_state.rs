@@ -28,6 +28,8 @@ pub struct ScheduleOptions {
     pub key_file: Option<PathBuf>,
     /// Time from one object with new entries of the log to the next one; `None`: no such copy.
     pub log_every: Option<Duration>,
+    /// Age at which the tracks of a day move to the folder; `None`: they stay on the nodes.
+    pub archive_after: Option<Duration>,
 }
 
 impl ScheduleOptions {

@@ -2,6 +2,8 @@
 //!
 //! `rows ─► **days** ─► store`. Each row of the history is written here, so that its day is known.
 
+pub(crate) mod archived;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_proto::v1;
@@ -72,6 +74,7 @@ impl HistoryDays {
         let (record, bytes) = (self.day(day), (key.len() + value.len()) as u64);
         record.bytes += bytes;
         record.held_bytes += bytes * u64::from(kind == keys::HELD);
+        self.note_track(key, false, writes);
         writes.put(key, value);
     }
 
@@ -89,7 +92,11 @@ impl HistoryDays {
             }
             match &row.value {
                 Some(value) => self.put(&row.key, value, writes),
-                None => writes.delete(&row.key),
+                None if kind == keys::ARCHIVED => self.mark_erased(day, &row.key, writes),
+                None => {
+                    self.note_track(&row.key, true, writes);
+                    writes.delete(&row.key);
+                }
             }
         }
     }
@@ -110,7 +117,9 @@ impl HistoryDays {
 
     /// Deletes a day. Returns its end, if it had rows.
     pub(crate) fn delete(&mut self, day: i64, writes: &mut dyn Writes) -> Option<i64> {
-        self.days.remove(&day)?;
+        if let Some(archive) = self.days.remove(&day)?.archive {
+            self.discard(archive.folder, writes);
+        }
         self.changed.insert(day);
         let from = keys::of_day(day);
         writes.delete_range(&from, &keys::behind(&from));

@@ -14,14 +14,27 @@ use crate::log;
 const LOOKED_UP_MAX: usize = 100;
 
 impl ShardRows<'_> {
-    /// The deletions of all rows that these devices have on one day.
+    /// The deletions of all rows that these devices have on one day. This needs the rows of the
+    /// state, without those of the archive.
     #[must_use]
     pub fn erasure(&self, devices: &BTreeSet<String>, day: i64) -> Vec<log::HistoryRow> {
         let mut rows = Vec::new();
         for device in devices {
+            let known = rows.len();
             for kind in [keys::LASTING, keys::HELD, keys::CHECKPOINT] {
                 let prefix = keys::of_name(day, kind, device);
                 self.scan(&prefix, |key, value| rows.push(deletion(key, value)));
+            }
+            // Also without an index row: the rows above may be on their way to the archive.
+            let [index, mark] =
+                [keys::ARCHIVED, keys::ERASED].map(|of| keys::of_name(day, of, device));
+            if rows.len() > known
+                || self.rows.get(&mark).is_none() && self.rows.get(&index).is_some()
+            {
+                rows.push(log::HistoryRow {
+                    key: index.into(),
+                    ..Default::default()
+                });
             }
             self.scan(&keys::of_name(day, keys::ALERT, device), |key, value| {
                 // The index first, so that an erasure that is interrupted finds the rest again.

@@ -11,6 +11,11 @@
 //! | `i`, offset, shard | time and device of the alert with this id |
 //! | `h`, period, device | [`log::PeriodRow`](crate::log::PeriodRow) |
 //! | `g`, period, fence, region | the figures of a fence |
+//! | `z`, device | the path of the chunk in the archive with its rows `p` and `s` |
+//! | `e`, device | nothing: its rows in the chunk are erased |
+//! | `d`, device, kind, rest of a key | nothing: this row of the chunk is deleted |
+
+use std::ops::Range;
 
 use meridian_proto::v1;
 
@@ -32,6 +37,11 @@ pub(super) const BY_TIME: u8 = b't';
 pub(super) const BY_ID: u8 = b'i';
 pub(super) const PERIOD: u8 = b'h';
 pub(super) const FENCE_PERIOD: u8 = b'g';
+pub(super) const ARCHIVED: u8 = b'z';
+pub(super) const ERASED: u8 = b'e';
+pub(super) const HIDDEN: u8 = b'd';
+/// The kinds of rows that move to the archive.
+pub(super) const TRACK: [u8; 2] = [LASTING, CHECKPOINT];
 
 /// Length of the beginning that [`of_kind`] makes.
 pub(super) const HEAD_BYTES: usize = HISTORY.len() + 3;
@@ -67,6 +77,51 @@ pub(super) fn head_of(key: &[u8]) -> Option<(i64, u8)> {
 /// The beginning of the keys of a device or a fence. Rows [`BY_TIME`] have an empty name.
 pub(super) fn of_name(day: i64, kind: u8, name: &str) -> Vec<u8> {
     [&of_kind(day, kind), name.as_bytes(), &[0]].concat()
+}
+
+/// The name in a key that begins with [`of_name`].
+pub(super) fn name_in(key: &[u8]) -> Option<&str> {
+    let rest = key.get(HEAD_BYTES..)?;
+    std::str::from_utf8(&rest[..rest.iter().position(|byte| *byte == 0)?]).ok()
+}
+
+/// The keys of the devices from one name to before another one, or to the end.
+pub(super) fn of_devices(day: i64, kind: u8, from: &str, before: Option<&str>) -> Range<Vec<u8>> {
+    let head = of_kind(day, kind);
+    let at = |name: &str| [&head, name.as_bytes()].concat();
+    at(from)..before.map_or_else(|| behind(&head), at)
+}
+
+/// The parts of a key of one of the kinds [`TRACK`], or of its beginning.
+pub(super) struct TrackKey<'a> {
+    pub(super) day: i64,
+    pub(super) device: &'a str,
+    kind: u8,
+    rest: &'a [u8],
+}
+
+impl<'a> TrackKey<'a> {
+    pub(super) fn read(key: &'a [u8]) -> Option<Self> {
+        let (day, kind) = head_of(key).filter(|(_, kind)| TRACK.contains(kind))?;
+        let device = name_in(key)?;
+        let rest = &key[HEAD_BYTES + device.len() + 1..];
+        Some(TrackKey {
+            day,
+            device,
+            kind,
+            rest,
+        })
+    }
+
+    /// [`of_name`] for the same day and device.
+    pub(super) fn of_device(&self, kind: u8) -> Vec<u8> {
+        of_name(self.day, kind, self.device)
+    }
+
+    /// The key that hides this row of the archive.
+    pub(super) fn hidden(&self) -> Vec<u8> {
+        [&self.of_device(HIDDEN)[..], &[self.kind], self.rest].concat()
+    }
 }
 
 /// The key of a checkpoint, or the beginning of those of blocks.

@@ -5,6 +5,7 @@
 //! follows from them: `repair` the results of late positions, `figures` the sums of periods.
 //! `apply` only writes rows, and never reads them.
 
+mod archive;
 mod bits;
 mod block;
 mod corrections;
@@ -21,6 +22,7 @@ mod replay;
 pub(crate) mod track;
 pub(crate) mod way;
 
+pub use archive::{ArchiveWork, ArchivedRows, ChunkSource};
 pub use days::HistoryDays;
 pub use figures::closable_ms;
 pub use import::EventImport;

@@ -8,6 +8,7 @@ use meridian_proto::v1;
 use super::ShardState;
 use crate::effect::{Effect, Reply};
 use crate::event::event_id;
+use crate::history::days::archived::garbage_key;
 use crate::history::days::{alert_rows, withdrawal_rows};
 use crate::history::keys::hour_of;
 use crate::history::{device_row, fence_row, track};
@@ -203,6 +204,20 @@ impl ShardState {
                 self.import_device(imported, writes);
             }
         }
+        if let Some(piece) = &change.archived
+            && !self.days.finish_upload(piece, writes)
+        {
+            return Reply::Stale;
+        }
+        if let Some(day) = change.begin_upload {
+            self.days.begin_upload(&self.shard, day, writes);
+        }
+        for garbage in &change.swept {
+            writes.delete(&garbage_key(garbage));
+        }
+        history.archive_changes += u64::from(
+            change.archived.is_some() || change.begin_upload.is_some() || !change.swept.is_empty(),
+        );
         self.days.change(&change.rows, writes);
         for day in change.delete_days {
             let end_ms = self.days.delete(day, writes);

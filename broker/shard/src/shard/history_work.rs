@@ -54,7 +54,9 @@ impl HistoryWork {
 }
 
 fn progress_of(now_ms: i64, next_offset: u64, history: Option<log::HistoryMeta>) -> [u64; 3] {
-    let commands = history.map_or(0, |history| history.closings + history.import_next);
+    let commands = history.map_or(0, |history| {
+        history.closings + history.import_next + history.archive_changes
+    });
     [now_ms.unsigned_abs(), next_offset, commands]
 }
 

@@ -10,7 +10,7 @@ use prost::Message as _;
 use super::Fleet;
 
 /// A full hour.
-const START_MS: i64 = 1_797_847_200_000;
+pub(super) const START_MS: i64 = 1_797_847_200_000;
 
 fn lat(north_m: f64) -> f64 {
     60.0 + north_m / 111_195.08
@@ -24,14 +24,14 @@ fn fix(minute: i64, north_m: f64) -> Fix {
 }
 
 /// One fix a minute.
-fn drive(minutes: std::ops::Range<i64>) -> Vec<Fix> {
+pub(super) fn drive(minutes: std::ops::Range<i64>) -> Vec<Fix> {
     minutes
         .map(|minute| fix(minute, 600.0 * minute as f64))
         .collect()
 }
 
 /// A circle that the truck is in from one minute to another, both included.
-fn fence(id: &str, (first, last): (i64, i64), more: &str) -> (String, String) {
+pub(super) fn fence(id: &str, (first, last): (i64, i64), more: &str) -> (String, String) {
     let (center, radius_m) = (lat(300.0 * (first + last) as f64), 300 * (last - first + 1));
     let geometry = format!(r#"{{"type":"Point","coordinates":[25,{center}]}}"#);
     let properties = format!(r#"{{"radius_m":{radius_m}{more}}}"#);
