@@ -7,26 +7,10 @@ use meridian_cluster::Member;
 use meridian_proto::NodeId;
 use meridian_shard::log::ClusterNode;
 use meridian_simulation::cluster::{Cluster, NODES};
-use meridian_simulation::sim::{Nanos, SECOND, Sim, SimRuntime};
+use meridian_simulation::sim::{SECOND, Sim, SimRuntime};
 use parking_lot::Mutex;
 
-/// Time limit for the start of the nodes, and for each request.
-const WAIT_MAX: Nanos = 60 * SECOND;
-
-/// Starts a cluster. Returns when each node serves, and knows all nodes.
-fn start(sim: &Arc<Sim>) -> Arc<Cluster> {
-    let cluster = Cluster::new(sim, None);
-    for id in NODES {
-        cluster.start(id);
-    }
-    let knows_all = |id: &u64| {
-        let node = cluster.node(*id);
-        node.is_some_and(|node| node.cluster.meta.lock().nodes().len() == NODES.len())
-    };
-    sim.run_until(WAIT_MAX, || NODES.iter().all(knows_all));
-    assert!(NODES.iter().all(knows_all), "a node has not started");
-    cluster
-}
+use crate::support::{WAIT_MAX, start};
 
 fn member(cluster: &Cluster, id: u64) -> Arc<Member> {
     let node = cluster.node(id).expect("it serves");

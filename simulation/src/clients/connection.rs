@@ -184,7 +184,9 @@ impl Client {
     }
 }
 
-pub(super) fn publish_packet(
+/// A PUBLISH packet to the topic `name`.
+#[must_use]
+pub fn publish_packet(
     name: &str,
     payload: &str,
     qos: QoS,

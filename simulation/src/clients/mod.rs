@@ -10,7 +10,7 @@ mod will_client;
 use std::sync::Arc;
 
 pub use claimant::Claimant;
-pub use connection::{Client, Received, connect_packet};
+pub use connection::{Client, Received, connect_packet, publish_packet};
 use fastrand::Rng;
 pub use publisher::{Publisher, Traffic};
 pub use reader::read_retained;

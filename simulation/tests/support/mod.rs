@@ -1,15 +1,35 @@
-//! Runs many seeds on all cores.
+//! Starts a cluster, and runs many seeds on all cores.
 #![allow(unreachable_pub, reason = "a module of several test files")]
 
 use std::any::Any;
 use std::fmt;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 
+use meridian_simulation::cluster::{Cluster, NODES};
 use meridian_simulation::defect::Defect;
 use meridian_simulation::run;
+use meridian_simulation::sim::{Nanos, SECOND, Sim};
+
+/// Time limit for the start of the nodes, and for each request.
+pub const WAIT_MAX: Nanos = 60 * SECOND;
+
+/// Starts a cluster. Returns when each node serves, and knows all nodes.
+pub fn start(sim: &Arc<Sim>) -> Arc<Cluster> {
+    let cluster = Cluster::new(sim, None);
+    for id in NODES {
+        cluster.start(id);
+    }
+    let knows_all = |id: &u64| {
+        let node = cluster.node(*id);
+        node.is_some_and(|node| node.cluster.meta.lock().nodes().len() == NODES.len())
+    };
+    sim.run_until(WAIT_MAX, || NODES.iter().all(knows_all));
+    assert!(NODES.iter().all(knows_all), "a node has not started");
+    cluster
+}
 
 /// A failed seed.
 #[derive(Debug)]

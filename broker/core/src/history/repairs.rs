@@ -1,6 +1,8 @@
 //! Repairs the devices that have sent late positions, a few at a time.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
+use std::time::Duration;
 
 use meridian_base::runtime;
 use meridian_shard::history::RepairOutcome;
@@ -12,7 +14,10 @@ use crate::shards::Shard;
 /// Devices that are calculated before their commands are proposed. With more, more of them would
 /// have a newer position by then.
 const DEVICES_MAX: usize = 16;
-/// A device that sends faster than it is repaired rests so many times as long as the attempt took.
+/// Maximum time for which the fixes of a device wait for its repair. Another node gives up on its
+/// fixes after twice this time.
+const HOLD_TIMEOUT: Duration = Duration::from_secs(1);
+/// After a hold, the next repair of the device waits so many times as long as the hold took.
 const REST_FACTOR: u32 = 20;
 
 /// The key of a device, and whether other shards have rows of it.
@@ -48,12 +53,41 @@ pub(super) async fn run(keeper: &HistoryKeeper, shard: &Shard) {
             due.retain(|(device, _)| !resting.contains_key(device));
             // Alone, a device has less time to send its next position.
             for device in repair(keeper, shard, due, &mut fences, now_ms).await {
-                let begun = runtime::now();
-                for (device, _) in repair(keeper, shard, vec![device], &mut fences, now_ms).await {
+                for due in repair(keeper, shard, vec![device], &mut fences, now_ms).await {
+                    let (device, begun) = (due.0.clone(), runtime::now());
+                    repair_held(keeper, shard, due, &mut fences, now_ms).await;
                     resting.insert(device, (begun, runtime::since(begun) * REST_FACTOR));
                 }
             }
         }
+    }
+}
+
+/// Repairs a device that sends faster than it is repaired. Its next fixes wait meanwhile.
+async fn repair_held(
+    keeper: &HistoryKeeper,
+    shard: &Shard,
+    due: DueDevice,
+    fences: &mut Option<FencesByTime>,
+    now_ms: i64,
+) {
+    // No repair fits until all devices are compared with the new fences.
+    if shard.state.lock().is_reviewing() {
+        return;
+    }
+    let (hold, begun) = (shard.hold.begin(&due.0), runtime::now());
+    while shard.admission.lock().is_under_way(&due.0) {
+        if runtime::since(begun) >= HOLD_TIMEOUT {
+            return;
+        }
+        runtime::sleep(Duration::from_millis(1)).await;
+    }
+    // If the device changes all the same, it still waits, and a later round finds it.
+    let mut attempt = pin!(repair(keeper, shard, vec![due], fences, now_ms));
+    let left = HOLD_TIMEOUT.saturating_sub(runtime::since(begun));
+    if runtime::timeout(left, &mut attempt).await.is_err() {
+        drop(hold);
+        attempt.await;
     }
 }
 

@@ -1,6 +1,7 @@
 //! Publishes with fixes that wait for the leader of their shard.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use meridian_mqtt::packet::PacketId;
 use meridian_mqtt::reason::ReasonCode;
@@ -51,9 +52,36 @@ pub struct FixesPublish {
     /// The key of the device.
     pub device: String,
     pub item: FixesItem,
-    /// Another shard has refused it. It goes ahead of publishes that arrived later.
-    pub is_redirected: bool,
+    /// Set if a shard has refused it before. It goes ahead of publishes that arrived later.
+    pub round: Option<Arc<RedirectRound>>,
     pub waiter: FixesWaiter,
+}
+
+/// Redirected publishes of one device that were sent to a shard together.
+pub struct RedirectRound {
+    /// Takes those back that the shard refuses as well.
+    back: mpsc::UnboundedSender<Box<FixesPublish>>,
+    has_refused: AtomicBool,
+}
+
+impl RedirectRound {
+    /// The receiver ends when each publish of the round has an outcome, or has come back.
+    pub(crate) fn begin() -> (Arc<Self>, mpsc::UnboundedReceiver<Box<FixesPublish>>) {
+        let (back, receiver) = mpsc::unbounded_channel();
+        let has_refused = AtomicBool::new(false);
+        (Arc::new(RedirectRound { back, has_refused }), receiver)
+    }
+
+    /// Whether a publish has come back. The later ones must then come back, too.
+    pub(crate) fn has_refused(&self) -> bool {
+        self.has_refused.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn give_back(&self, publish: Box<FixesPublish>) {
+        self.has_refused.store(true, Ordering::Release);
+        // The receiver is gone only when the node stops.
+        let _stopped = self.back.send(publish);
+    }
 }
 
 /// The receiving side of a shard's queue of fixes.

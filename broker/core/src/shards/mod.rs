@@ -9,6 +9,7 @@
 
 mod backend;
 mod device_counts;
+mod device_hold;
 mod exports;
 #[cfg(test)]
 mod fake_publisher;
@@ -35,8 +36,9 @@ use std::time::Duration;
 pub use backend::GroupBackend;
 use bytes::Bytes;
 use device_counts::DeviceCounts;
+use device_hold::DeviceHold;
 pub use exports::Exports;
-pub use fixes_queue::{FixesItem, FixesPublish, FixesQueue, FixesWaiter};
+pub use fixes_queue::{FixesItem, FixesPublish, FixesQueue, FixesWaiter, RedirectRound};
 pub use intake::{Gate, Intake};
 pub(crate) use leader::{Leader, Leading};
 pub use machine::{EffectSink, MetaMachine, ShardMachine, StateSource, Store, decode_entry};
@@ -51,7 +53,7 @@ pub use proposal::{CommandRefusal, Proposal, Publisher, Waiter};
 use prost::Message as _;
 use queue::CommandQueue;
 pub(crate) use queue::Queued;
-pub use redirect::{Redirected, Redirects};
+pub use redirect::{RedirectQueue, RedirectTicket, Redirected, Redirects};
 pub use retained_quota::{OverQuota, Reserved, RetainedQuota};
 pub use retention::EventLimits;
 pub use serving_lease::ServingLease;
@@ -107,6 +109,8 @@ pub struct Shard {
     /// Number of publishes ever put into `fixes`, and how many of them have a known outcome.
     pub(crate) fixes_submitted: AtomicU64,
     pub(crate) fixes_done: AtomicU64,
+    /// The device whose fixes wait for its repair.
+    pub(crate) hold: DeviceHold,
     /// Which commands it accepts now.
     pub gate: Gate,
 }
@@ -230,11 +234,11 @@ impl Shard {
         }
     }
 
-    /// Whether this node may judge fixes of `device` at once: it leads the shard, and no earlier
-    /// fixes of the device are in the queue. If the fixes of all devices had to follow those in the
-    /// queue, it would never become empty under load.
+    /// Whether this node may judge fixes of `device` at once: it leads the shard, the device is not
+    /// held, and no earlier fixes of it are in the queue. If the fixes of all devices had to follow
+    /// those in the queue, it would never become empty under load.
     pub fn judges_here(&self, device: &str) -> bool {
-        self.leading.leads() && !self.fixes_under_way.lock().has(device)
+        self.leading.leads() && !self.hold.holds(device) && !self.fixes_under_way.lock().has(device)
     }
 
     /// Whether publishes of `device` wait for the leader, or its fixes for the log.

@@ -118,6 +118,7 @@ impl ShardContext {
             fixes_under_way: Default::default(),
             fixes_submitted: Default::default(),
             fixes_done: Default::default(),
+            hold: Default::default(),
             gate: Default::default(),
         };
         Ok(OpenedShard {

@@ -7,12 +7,12 @@
 //! log. Meanwhile this node holds back new publishes for the region, so that they do not overtake
 //! the redirected ones.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use meridian_base::runtime;
-use meridian_mqtt::topic::TopicName;
 use meridian_shard::{Admission, Reply, log};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
@@ -21,7 +21,7 @@ use super::device_counts::DeviceCounts;
 use super::fixes_queue::FixesPublish;
 use super::proposal::{CommandRefusal, Waiter};
 
-/// Maximum number of waiting publishes.
+/// Maximum number of publishes that are being redirected.
 const REDIRECTED_MAX: usize = 4096;
 
 /// A refused publish, and the waiter for its outcome.
@@ -32,81 +32,115 @@ pub enum Redirected {
     Fixes(Box<FixesPublish>),
 }
 
+/// The receiving side of the queue of redirected publishes.
+pub type RedirectQueue = mpsc::UnboundedReceiver<(RedirectTicket, Redirected)>;
+
 /// Sender of the queue of redirected publishes. Cheap to clone.
 #[derive(Clone)]
 pub struct Redirects {
-    queue: mpsc::Sender<(Instant, Redirected)>,
-    /// Number of publishes that were queued so far. Changed while `devices` is locked.
-    queued: Arc<AtomicU64>,
-    /// Number of those that were redirected or refused. They leave the queue in their order.
-    done: Arc<AtomicU64>,
-    /// The redirected publishes of each device.
-    devices: Arc<Mutex<DeviceCounts>>,
+    /// The limit of the tickets bounds it.
+    queue: mpsc::UnboundedSender<(RedirectTicket, Redirected)>,
+    open: Arc<OpenRedirects>,
+}
+
+#[derive(Default)]
+struct OpenRedirects {
+    /// Whether there is a ticket. Each fix asks, so the usual answer needs no lock.
+    has_any: AtomicBool,
+    tickets: Mutex<IssuedTickets>,
+}
+
+#[derive(Default)]
+struct IssuedTickets {
+    /// Number of publishes that were queued so far.
+    count: u64,
+    /// The numbers of the tickets that still exist, and their devices.
+    numbers: BTreeSet<u64>,
+    devices: DeviceCounts,
+}
+
+/// A publish counts as being redirected until its ticket is dropped.
+pub struct RedirectTicket {
+    /// When the publish was queued.
+    pub(crate) since: Instant,
+    number: u64,
+    device: Option<String>,
+    open: Arc<OpenRedirects>,
+}
+
+impl Drop for RedirectTicket {
+    fn drop(&mut self) {
+        let mut tickets = self.open.tickets.lock();
+        tickets.numbers.remove(&self.number);
+        if let Some(device) = &self.device {
+            tickets.devices.remove(device);
+        }
+        let has_any = !tickets.numbers.is_empty();
+        self.open.has_any.store(has_any, Ordering::Release);
+    }
 }
 
 impl Redirects {
-    pub fn channel() -> (Self, mpsc::Receiver<(Instant, Redirected)>) {
-        let (queue, receiver) = mpsc::channel(REDIRECTED_MAX);
-        let redirects = Redirects {
-            queue,
-            queued: Arc::default(),
-            done: Arc::default(),
-            devices: Arc::default(),
-        };
-        (redirects, receiver)
+    pub fn channel() -> (Self, RedirectQueue) {
+        let (queue, receiver) = mpsc::unbounded_channel();
+        let open = Arc::default();
+        (Redirects { queue, open }, receiver)
     }
 
     /// Queues a publish. Does not wait, because it is called while entries are applied.
     pub(crate) fn give(&self, redirected: Redirected, admission: &Mutex<Admission>) {
-        let device = redirected.device().map(str::to_owned);
-        let mut devices = self.devices.lock();
-        self.queued.fetch_add(1, Ordering::AcqRel);
-        if let Some(device) = &device {
-            devices.add(device);
-        }
-        if let Err(error) = self.queue.try_send((runtime::now(), redirected)) {
-            self.queued.fetch_sub(1, Ordering::AcqRel);
-            if let Some(device) = &device {
-                devices.remove(device);
-            }
-            drop(devices);
-            let (mpsc::error::TrySendError::Full((_, redirected))
-            | mpsc::error::TrySendError::Closed((_, redirected))) = error;
-            // The publish is in no log.
+        // The publish is in no log, so it may be refused.
+        let Some(ticket) = self.ticket(redirected.device()) else {
+            return redirected.refuse(admission);
+        };
+        if let Err(mpsc::error::SendError((_, redirected))) = self.queue.send((ticket, redirected))
+        {
             redirected.refuse(admission);
         }
     }
 
-    /// Records that a publish of `device` has left the queue.
-    pub(crate) fn ended(&self, device: Option<&str>) {
-        let mut devices = self.devices.lock();
-        if let Some(device) = device {
-            devices.remove(device);
+    /// `None` if too many publishes are being redirected.
+    fn ticket(&self, device: Option<&str>) -> Option<RedirectTicket> {
+        let mut tickets = self.open.tickets.lock();
+        if tickets.numbers.len() >= REDIRECTED_MAX {
+            return None;
         }
-        self.done.fetch_add(1, Ordering::AcqRel);
+        let number = tickets.count;
+        tickets.count += 1;
+        tickets.numbers.insert(number);
+        if let Some(device) = device {
+            tickets.devices.add(device);
+        }
+        self.open.has_any.store(true, Ordering::Release);
+        Some(RedirectTicket {
+            since: runtime::now(),
+            number,
+            device: device.map(str::to_owned),
+            open: Arc::clone(&self.open),
+        })
     }
 
-    /// Whether fixes of a device are being redirected. Later fixes must not overtake them.
+    /// Whether redirected fixes of a device have no outcome yet. Later fixes must not overtake
+    /// them.
     pub fn has(&self, device: &str) -> bool {
-        let is_idle = self.done.load(Ordering::Acquire) == self.queued.load(Ordering::Acquire);
-        !is_idle && self.devices.lock().has(device)
+        self.open.has_any.load(Ordering::Acquire) && self.open.tickets.lock().devices.has(device)
     }
 
     /// Number of publishes that were queued so far.
     pub fn queued(&self) -> u64 {
-        let _unchanged = self.devices.lock();
-        self.queued.load(Ordering::Acquire)
+        self.open.tickets.lock().count
     }
 
     /// Whether the first `count` publishes have been redirected or refused. Later ones may be of
     /// another region, whose publishers go on, so that the queue may never be empty.
     pub fn are_done(&self, count: u64) -> bool {
-        self.done.load(Ordering::Acquire) >= count
+        let tickets = self.open.tickets.lock();
+        tickets.numbers.first().is_none_or(|first| *first >= count)
     }
 }
 
 impl Redirected {
-    pub(crate) fn refuse(self, admission: &Mutex<Admission>) {
+    fn refuse(self, admission: &Mutex<Admission>) {
         match self {
             Redirected::Command(_, waiter) => {
                 waiter.answer(Err(CommandRefusal::Unavailable), admission)
@@ -116,7 +150,7 @@ impl Redirected {
     }
 
     /// The key of the device, if the publish contains fixes.
-    pub(crate) fn device(&self) -> Option<&str> {
+    fn device(&self) -> Option<&str> {
         match self {
             Redirected::Fixes(fixes) => Some(&fixes.device),
             Redirected::Command(command, _) => match command.body.as_ref()? {
@@ -124,18 +158,6 @@ impl Redirected {
                 _ => None,
             },
         }
-    }
-
-    pub(crate) fn topic(&self) -> Option<TopicName> {
-        let message = match self {
-            Redirected::Fixes(fixes) => return Some(fixes.item.message.topic.clone()),
-            Redirected::Command(command, _) => match command.body.as_ref()? {
-                log::command::Body::Publish(publish) => publish.message.as_ref(),
-                log::command::Body::Fixes(fixes) => fixes.raw.as_ref(),
-                _ => None,
-            },
-        };
-        crate::router::topic(&message?.topic)
     }
 }
 
@@ -151,10 +173,12 @@ impl Waiter {
     ) {
         match &mut self {
             Waiter::Publisher { device, .. } => {
-                if let Some(device) = device.take() {
+                let device = device.take();
+                redirects.give(Redirected::Command(command, self), admission);
+                // In this order, so that later fixes always find the publish in one of the two.
+                if let Some(device) = device {
                     admission.lock().settled(&device);
                 }
-                redirects.give(Redirected::Command(command, self), admission);
             }
             _ => self.answer(Ok(Reply::Moved(command)), admission),
         }
@@ -187,10 +211,34 @@ mod tests {
         // The publishers of another region go on, so the queue is never empty.
         for _ in 0..10 {
             redirects.give(fixes_of("elsewhere"), &admission);
-            let (_, redirected) = queue.try_recv().expect("queued");
-            redirects.ended(redirected.device());
+            drop(queue.try_recv().expect("queued"));
             assert!(redirects.has("elsewhere"));
             assert!(redirects.are_done(before));
         }
+    }
+
+    #[test]
+    fn a_publish_that_ends_early_does_not_count_for_an_earlier_one() {
+        let (redirects, mut queue) = Redirects::channel();
+        redirects.give(fixes_of("slow"), &Mutex::default());
+        redirects.give(fixes_of("fast"), &Mutex::default());
+        let slow = queue.try_recv().expect("queued");
+        drop(queue.try_recv().expect("queued"));
+        assert!(redirects.has("slow") && !redirects.has("fast") && !redirects.are_done(1));
+        drop(slow);
+        assert!(!redirects.has("slow") && redirects.are_done(2));
+    }
+
+    #[test]
+    fn publishes_count_against_the_limit_until_they_end() {
+        let (redirects, mut queue) = Redirects::channel();
+        let give = |device| redirects.give(fixes_of(device), &Mutex::default());
+        (0..REDIRECTED_MAX).for_each(|_| give("early"));
+        let first = queue.try_recv().expect("queued");
+        give("late");
+        assert!(!redirects.has("late"));
+        drop(first);
+        give("late");
+        assert!(redirects.has("late"));
     }
 }

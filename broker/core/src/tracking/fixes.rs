@@ -8,7 +8,7 @@
 //! resent: the leader then knows that it may have received it before.
 
 use std::borrow::Cow;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use meridian_base::runtime;
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1::{self, reply, request};
 use meridian_raft::{RequestError, Transport};
-use meridian_shard::{Reply, device_key, fix_from_log};
+use meridian_shard::{Reply, device_key, fix_from_log, log};
 use prost::Message as _;
 use tokio::sync::oneshot;
 
@@ -65,14 +65,6 @@ pub async fn run(tracking: Arc<Tracking>, shard: ShardIndex, mut queue: FixesQue
         let mut batch: Vec<Queued<Box<FixesPublish>>> = waiting.drain(..count).collect();
         let devices = batch.iter().map(|publish| publish.device.clone());
         let devices: Vec<String> = devices.collect();
-        // Earlier fixes of the device are still being redirected, so these must follow them.
-        let is_behind = |publish: &mut Queued<Box<FixesPublish>>| {
-            !publish.is_redirected && tracking.redirects.has(&publish.device)
-        };
-        for publish in batch.extract_if(.., is_behind) {
-            let redirected = Redirected::Fixes(publish.element);
-            tracking.redirects.give(redirected, &of.admission);
-        }
         let begun = runtime::now();
         let mut known = CommandRefusal::Unavailable;
         let results = loop {
@@ -95,8 +87,7 @@ pub async fn run(tracking: Arc<Tracking>, shard: ShardIndex, mut queue: FixesQue
         for (publish, result) in batch.into_iter().zip(results) {
             let publish = publish.element;
             if result == Err(CommandRefusal::Moved) {
-                let redirected = Redirected::Fixes(publish);
-                tracking.redirects.give(redirected, &of.admission);
+                tracking.redirect(of, publish);
             } else {
                 publish.send_result(result);
             }
@@ -118,6 +109,7 @@ async fn attempt(
     if !leads && tracking.has_fixes_before(shard, batch) {
         return Err(CommandRefusal::Unavailable);
     }
+    tracking.redirect_followers(shard, batch)?;
     // Only now is it certain that no earlier publish will still be refused.
     if known == CommandRefusal::Unavailable {
         for publish in batch.extract_if(.., |publish| publish.is_refused()) {
@@ -204,6 +196,19 @@ async fn ask(
     }
 }
 
+/// Gives all fixes of a device in one batch the number of moves of the first ones. The device may
+/// arrive while the batch is judged. The log then refuses the first fixes, and must refuse the
+/// later ones, too.
+fn keep_moves(
+    known: &mut BTreeMap<String, u64>,
+    device: Option<&str>,
+    command: &mut log::command::Body,
+) {
+    if let (Some(device), log::command::Body::Fixes(fixes)) = (device, command) {
+        fixes.moves = *known.entry(device.to_owned()).or_insert(fixes.moves);
+    }
+}
+
 /// The waiter for the command of a publish. If the command has fixes, the admission of their
 /// `device` is told the outcome, too.
 pub(super) fn waiter(
@@ -249,7 +254,9 @@ impl Tracking {
         // Devices with a refused publish. Later publishes must not be accepted before the refused
         // one is sent again.
         let mut refused: BTreeSet<String> = BTreeSet::new();
+        let mut moves = BTreeMap::new();
         for (item, publisher) in items {
+            self.wait_for_hold(shard, &item).await;
             let is_refused = |(region, device): (&str, &str)| {
                 refused.contains(&*self.device_key(region, device))
             };
@@ -265,7 +272,7 @@ impl Tracking {
             let sender = publisher
                 .as_ref()
                 .map(|(session, connection)| (&**session, *connection));
-            let Some((command, device)) = self.judge(index, item, sender) else {
+            let Some((mut command, device)) = self.judge(index, item, sender) else {
                 waiting.push(Ok(None));
                 continue;
             };
@@ -277,6 +284,7 @@ impl Tracking {
                 waiting.push(Err(CommandRefusal::Unavailable));
                 continue;
             }
+            keep_moves(&mut moves, device.as_deref(), &mut command);
             let (done, answer) = oneshot::channel();
             let proposal = Box::new(Proposal {
                 command,
@@ -299,6 +307,15 @@ impl Tracking {
         results
     }
 
+    /// Waits while the fixes of the device of `item` are held back for a repair.
+    async fn wait_for_hold(&self, shard: &Shard, item: &FixesItem) {
+        if shard.hold.is_active()
+            && let Some((region, device)) = self.geo.input(&item.message.topic)
+        {
+            shard.hold.wait_for(&self.device_key(region, device)).await;
+        }
+    }
+
     /// Returns the engine's key for a device.
     pub fn device_key<'a>(&self, region: &str, device: &'a str) -> Cow<'a, str> {
         let by_region = self.agreed.settings().shards.devices_by_region;
@@ -317,6 +334,47 @@ impl Tracking {
         })
     }
 
+    /// Takes the publishes out of `batch` that must follow redirected fixes of their device.
+    ///
+    /// # Errors
+    /// [`CommandRefusal::Unavailable`] while the log may still refuse fixes that go between them.
+    fn redirect_followers(
+        &self,
+        shard: &Shard,
+        batch: &mut Vec<Queued<Box<FixesPublish>>>,
+    ) -> Result<(), CommandRefusal> {
+        // Asked before the first publish leaves, so that the answer holds for all of a device.
+        let behind: BTreeSet<String> = batch
+            .iter()
+            .filter(|publish| publish.round.is_none() && self.redirects.has(&publish.device))
+            .map(|publish| publish.device.clone())
+            .collect();
+        let is_under_way = |device: &String| shard.admission.lock().is_under_way(device);
+        if behind.iter().any(is_under_way) {
+            return Err(CommandRefusal::Unavailable);
+        }
+        let is_behind = |publish: &mut Queued<Box<FixesPublish>>| match &publish.round {
+            Some(round) => round.has_refused(),
+            None => behind.contains(&publish.device),
+        };
+        for publish in batch.extract_if(.., is_behind) {
+            self.redirect(shard, publish.element);
+        }
+        Ok(())
+    }
+
+    /// Redirects a publish. If it was redirected before, it keeps its place among the fixes of its
+    /// device.
+    fn redirect(&self, shard: &Shard, mut publish: Box<FixesPublish>) {
+        match publish.round.take() {
+            Some(round) => round.give_back(publish),
+            None => {
+                let redirected = Redirected::Fixes(publish);
+                self.redirects.give(redirected, &shard.admission);
+            }
+        }
+    }
+
     /// Updates the position of a device, as reported by the leader of its shard.
     pub fn update_last_seen(&self, seen: &v1::Seen) {
         let Some(shard) = self.shards.named(&seen.shard) else {
@@ -325,6 +383,27 @@ impl Tracking {
         let mut state = shard.state.lock();
         for fix in seen.fixes.iter().filter_map(fix_from_log) {
             state.update_last_seen(&seen.device, &seen.region, &fix);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_device_that_arrives_within_a_batch_keeps_the_moves_of_its_first_fixes() {
+        let mut known = BTreeMap::new();
+        let with_moves = |moves| {
+            log::command::Body::Fixes(log::Fixes {
+                moves,
+                ..Default::default()
+            })
+        };
+        for (device, judged, logged) in [("truck", 4, 4), ("van", 1, 1), ("truck", 6, 4)] {
+            let mut command = with_moves(judged);
+            keep_moves(&mut known, Some(device), &mut command);
+            assert_eq!(command, with_moves(logged), "{device}");
         }
     }
 }

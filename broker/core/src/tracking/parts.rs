@@ -139,7 +139,7 @@ impl FixesPublish {
         let publish = FixesPublish {
             device: self.device.clone(),
             item,
-            is_redirected: false,
+            round: None,
             waiter: FixesWaiter::Part {
                 publisher: publisher.map(|(session, connection)| (session.clone(), connection)),
                 done,

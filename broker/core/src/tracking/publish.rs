@@ -40,7 +40,7 @@ impl Tracking {
         let fixes = Box::new(FixesPublish {
             device,
             item,
-            is_redirected: false,
+            round: None,
             waiter: FixesWaiter::Reply(sender),
         });
         if is_direct {

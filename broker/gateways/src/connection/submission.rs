@@ -27,7 +27,7 @@ impl ShardSubmission {
         let fixes = Box::new(FixesPublish {
             device: device.key,
             item,
-            is_redirected: false,
+            round: None,
             waiter,
         });
         let Some((region, before)) = device.crossing else {

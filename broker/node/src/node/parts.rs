@@ -4,7 +4,6 @@
 //! these exist before the node.
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use meridian_base::clock::Clocks;
 use meridian_base::device_rates::DeviceRates;
@@ -25,7 +24,7 @@ use meridian_core::replicas::Replicas;
 use meridian_core::router::CurrentMap;
 use meridian_core::session::{ConnectionIds, Registry, Subscriptions};
 use meridian_core::shards::{
-    GroupBackend, MetaMachine, Redirected, Redirects, RetainedQuota, ShardContext, Shards,
+    GroupBackend, MetaMachine, RedirectQueue, Redirects, RetainedQuota, ShardContext, Shards,
 };
 use meridian_core::sys::SysTopics;
 use meridian_core::tracking::{Crossed, Freshness, LargeMessages, Tracking};
@@ -73,7 +72,7 @@ pub(super) struct Base {
 pub(super) struct Inboxes {
     pub(super) follow_ups: mpsc::Receiver<FollowUp>,
     pub(super) returned: mpsc::Receiver<ReturnedMessage>,
-    pub(super) redirected: mpsc::Receiver<(Instant, Redirected)>,
+    pub(super) redirected: RedirectQueue,
 }
 
 /// Creates the parts that all shards use, and the receiving ends of their queues. `boot` is the
