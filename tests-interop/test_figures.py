@@ -11,10 +11,11 @@ import pathlib
 import time
 import urllib.request
 import zoneinfo
-from typing import NamedTuple
+from collections.abc import Callable
+from typing import Any, NamedTuple
 
 import pytest
-from conftest import configure
+from conftest import Broker, configure
 from test_paho import Peer
 
 TRACE = pathlib.Path(__file__).parent.parent / "testdata/geo/traces/liverpool_bus.csv.gz"
@@ -25,6 +26,9 @@ FIGURES_TIMEOUT_S = 180
 ZONE = zoneinfo.ZoneInfo("Europe/Helsinki")
 # Summer time ends on this day at 01:00 UTC. The day is older than `history.keep`.
 AUTUMN_MS = int(datetime.datetime(2026, 10, 25, tzinfo=datetime.UTC).timestamp()) * 1000
+
+# Rows of figures, by their source and their beginning.
+Tables = dict[str, dict[int, dict[str, Any]]]
 
 
 class Fix(NamedTuple):
@@ -159,6 +163,59 @@ def with_backlog(track, since_ms):
     return [before, [newest], backlog, rest]
 
 
+def closed_midnight_ms() -> int:
+    """The hours up to this midnight are compared, so each run has the same ones. All of them are
+    older than `figures.final_after`."""
+    return (int(time.time()) - 600) * 1000 // DAY_MS * DAY_MS
+
+
+def hours_by_topic(tracks: dict[str, list[Fix]], until_ms: int) -> Tables:
+    """The figures of the devices and of the fences."""
+    tables = {f"geo/hel/{device}/figures": device_hours(track, until_ms)
+              for device, track in tracks.items()}
+    for fence in FENCES:
+        tables[f"geo/hel/$fence/{fence['id']}/figures"] = fence_hours(fence["id"], tracks, until_ms)
+    return tables
+
+
+def wait_for(expected: Tables, read: Callable[[], Tables]) -> Tables:
+    """Reads the figures until they are the expected ones, and returns them."""
+    deadline = time.monotonic() + FIGURES_TIMEOUT_S
+    while wrong := differences(expected, found := read()):
+        assert time.monotonic() < deadline, f"{len(wrong)} rows differ:\n" + "\n".join(wrong[:20])
+        time.sleep(0.5)
+    return found
+
+
+class Office:
+    """Puts the fences, sends fixes, and keeps the newest revision of each hour up to `until_ms`."""
+
+    def __init__(self, broker: Broker, until_ms: int) -> None:
+        collection = json.dumps({"type": "FeatureCollection", "features": FENCES}).encode()
+        request = urllib.request.Request(f"http://127.0.0.1:{broker.http}/api/v1/fences",
+                                         collection, {"Content-Type": "application/json"},
+                                         method="PUT")
+        urllib.request.urlopen(request, timeout=60).close()
+        self.peer = Peer(broker, "figures", "5.0")
+        self.peer.subscribe("geo/hel/+/figures", qos=1)
+        self.peer.subscribe("geo/hel/$fence/+/figures", qos=1)
+        self.until_ms = until_ms
+        self.tables: Tables = collections.defaultdict(dict)
+
+    def send(self, device: str, fixes: list[Fix]) -> None:
+        payload = json.dumps([fix._asdict() for fix in fixes])
+        self.peer.publish(f"gps/hel/{device}/position", payload, qos=1)
+
+    def received(self) -> Tables:
+        while not self.peer.messages.empty():
+            message = self.peer.message()
+            row, rows = json.loads(message.payload), self.tables[message.topic]
+            known = rows.get(row["starts"], row)
+            if row["ends"] <= self.until_ms and row["revision"] >= known["revision"]:
+                rows[row["starts"]] = row
+        return {topic: dict(rows) for topic, rows in self.tables.items()}
+
+
 @pytest.fixture
 def replay_broker(tmp_path):
     """A broker for which each place counts as it was sent."""
@@ -172,9 +229,7 @@ def replay_broker(tmp_path):
 
 def test_figures_equal_those_of_the_sorted_trace(replay_broker):
     broker = replay_broker
-    # The hours up to this midnight are compared, so each run has the same ones. All of them are
-    # older than `figures.final_after`.
-    until_ms = (int(time.time()) - 600) * 1000 // DAY_MS * DAY_MS
+    until_ms = closed_midnight_ms()
     begins_ms = until_ms - 2 * DAY_MS - 2_700_000
     silent = recorded("liv-4733", begins_ms + 60_000)
     tracks = {
@@ -191,38 +246,64 @@ def test_figures_equal_those_of_the_sorted_trace(replay_broker):
     autumn = [fix for hour in (-4, 0, 21)
               for fix in recorded("liv-4720", AUTUMN_MS + hour * HOUR_MS)]
 
-    expected = {f"geo/hel/{device}/figures": device_hours(track, until_ms)
-                for device, track in tracks.items()}
-    for fence in FENCES:
-        topic = f"geo/hel/$fence/{fence['id']}/figures"
-        expected[topic] = fence_hours(fence["id"], tracks, until_ms)
+    expected = hours_by_topic(tracks, until_ms)
     expected["days"] = local_days(device_hours(autumn, autumn[-1].ts + DAY_MS + 1))
     assert 25 * HOUR_MS in {day["ends"] - starts for starts, day in expected["days"].items()}
 
-    collection = json.dumps({"type": "FeatureCollection", "features": FENCES}).encode()
-    request = urllib.request.Request(f"http://127.0.0.1:{broker.http}/api/v1/fences", collection,
-                                     {"Content-Type": "application/json"}, method="PUT")
-    urllib.request.urlopen(request, timeout=60).close()
-    peer = Peer(broker, "figures", "5.0")
-    peer.subscribe("geo/hel/+/figures", qos=1)
-    peer.subscribe("geo/hel/$fence/+/figures", qos=1)
+    office = Office(broker, until_ms)
     messages = {device: [track] for device, track in (tracks | {"autumn": autumn}).items()}
     messages["late"] = with_backlog(tracks["late"], tracks["late"][0].ts + 1_200_000)
     for device, batches in messages.items():
         for batch in batches:
-            payload = json.dumps([fix._asdict() for fix in batch])
-            peer.publish(f"gps/hel/{device}/position", payload, qos=1)
+            office.send(device, batch)
 
-    found, deadline = collections.defaultdict(dict), time.monotonic() + FIGURES_TIMEOUT_S
-    while wrong := differences(expected, found):
-        assert time.monotonic() < deadline, f"{len(wrong)} rows differ:\n" + "\n".join(wrong[:20])
-        time.sleep(0.5)
-        while not peer.messages.empty():
-            message = peer.message()
-            row, rows = json.loads(message.payload), found[message.topic]
-            known = rows.get(row["starts"], row)
-            if row["ends"] <= until_ms and row["revision"] >= known["revision"]:
-                rows[row["starts"]] = row
+    def received():
         days = broker.get(f"/api/v1/figures?device=autumn&by=day&zone={ZONE.key}")["data"]
-        found["days"] = {day["starts"]: day for day in days}
-    peer.leave()
+        return office.received() | {"days": {day["starts"]: day for day in days}}
+
+    wait_for(expected, received)
+    office.peer.leave()
+
+
+def test_late_fixes_revise_closed_hours_to_those_of_the_sorted_trace(replay_broker):
+    until_ms = closed_midnight_ms()
+    begins_ms = until_ms - 5 * HOUR_MS - 2_700_000
+    # At each fence, one visit of the late device is in an hour with one of the other device.
+    tracks = {"in-order": recorded("liv-4842", begins_ms),
+              "late": recorded("liv-4720", begins_ms + 1_500_000)}
+    # The device first leaves out its visits of both fences, and then sends those of one at a time.
+    backlogs = [[fix for fix in tracks["late"][1:-1] if is_inside(fence["id"], fix)]
+                for fence in FENCES]
+    missing = {fix for backlog in backlogs for fix in backlog}
+    sent = tracks | {"late": [fix for fix in tracks["late"] if fix not in missing]}
+    office = Office(replay_broker, until_ms)
+    for device, track in sent.items():
+        office.send(device, track)
+    before = wait_for(hours_by_topic(sent, until_ms), office.received)
+
+    for backlog, fence in zip(backlogs, FENCES, strict=True):
+        office.send("late", backlog)
+        sent["late"] = sorted(sent["late"] + backlog)
+        expected = hours_by_topic(sent, until_ms)
+        found = wait_for(expected, office.received)
+        # Each closed hour that was wrong has come again, with a higher revision.
+        for topic in ("geo/hel/late/figures", f"geo/hel/$fence/{fence['id']}/figures"):
+            revised = [starts for starts, row in before[topic].items()
+                       if differences({topic: {starts: expected[topic][starts]}},
+                                      {topic: {starts: row}})]
+            assert revised, topic
+            for starts in revised:
+                assert found[topic][starts]["revision"] > before[topic][starts]["revision"]
+        assert found["geo/hel/in-order/figures"] == before["geo/hel/in-order/figures"]
+        before = found
+    assert sent == tracks
+
+    def stored(query):
+        rows = replay_broker.get(f"/api/v1/figures?{query}&since={begins_ms - HOUR_MS}")["data"]
+        return {row["starts"]: row for row in rows if row["ends"] <= until_ms}
+
+    answers = {f"geo/hel/{device}/figures": stored(f"device={device}") for device in tracks}
+    for fence in FENCES:
+        answers[f"geo/hel/$fence/{fence['id']}/figures"] = stored(f"fence={fence['id']}")
+    assert differences(expected, answers) == []
+    office.peer.leave()

@@ -21,6 +21,7 @@ mod s3;
 mod archive;
 mod buckets;
 mod clusters;
+mod history;
 mod log;
 mod schedule;
 

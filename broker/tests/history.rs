@@ -10,20 +10,24 @@ const HOUR_MS: i64 = 3_600_000;
 const CONFIG: &str = "[sharding]\nregions = [\"hel\", \"tku\"]\n[geo]\noffline_grace = \"off\"\n";
 
 /// A truck that began to drive north at 10 m/s, at a full hour some time ago.
-struct Truck {
+pub(crate) struct Truck {
     client: Client,
     start_ms: i64,
 }
 
 impl Truck {
-    fn new(broker: &Broker, hours_ago: i64) -> Self {
+    pub(crate) fn new(broker: &Broker, hours_ago: i64) -> Self {
+        let start_ms = (i64::try_from(now_ms()).unwrap() / HOUR_MS - hours_ago) * HOUR_MS;
+        Truck::since(broker, start_ms)
+    }
+
+    pub(crate) fn since(broker: &Broker, start_ms: i64) -> Self {
         let mut client = Client::tcp(broker.mqtt, Version::V5);
         client.login(Login::new("truck"));
-        let start_ms = (i64::try_from(now_ms()).unwrap() / HOUR_MS - hours_ago) * HOUR_MS;
         Truck { client, start_ms }
     }
 
-    fn ts(&self, minute: i64) -> i64 {
+    pub(crate) fn ts(&self, minute: i64) -> i64 {
         self.start_ms + 60_000 * minute
     }
 
@@ -36,7 +40,7 @@ impl Truck {
     }
 
     /// Sends one fix for each minute.
-    fn drive(&mut self, region: &str, minutes: std::ops::Range<i64>) {
+    pub(crate) fn drive(&mut self, region: &str, minutes: std::ops::Range<i64>) {
         let fix = |minute| json!({ "ts": self.ts(minute), "lat": lat(minute as f64), "lon": 25 });
         self.send(region, &minutes.map(fix).collect::<Vec<_>>());
     }
@@ -53,7 +57,7 @@ fn depot() -> String {
     json!({ "type": "FeatureCollection", "features": [feature] }).to_string()
 }
 
-fn post_fences(broker: &Broker, query: &str) -> Value {
+pub(crate) fn post_fences(broker: &Broker, query: &str) -> Value {
     let request = ureq::post(broker.api(&format!("fences{query}")));
     let mut answer = request
         .header("Content-Type", "application/json")
@@ -81,7 +85,7 @@ pub(crate) fn all(broker: &Broker, path: &str) -> Vec<Value> {
     }
 }
 
-fn each(results: &[Value], field: &str) -> Vec<Value> {
+pub(crate) fn each(results: &[Value], field: &str) -> Vec<Value> {
     results.iter().map(|result| result[field].clone()).collect()
 }
 
