@@ -1,13 +1,18 @@
-//! Fences, as GeoJSON in and out.
+//! The routes of fences, as GeoJSON in and out.
+//!
+//! `visible` selects the fences of a caller. `reading` makes records of a body, and `change` checks
+//! and stores them. `trial` and `rehearsal` only show their effect.
 
+mod change;
 pub(crate) mod own_properties;
+mod reading;
 mod rehearsal;
 pub(crate) mod schemas;
 pub(crate) mod trial;
+mod visible;
 
 use std::borrow::Cow;
 use std::sync::Arc;
-use std::time::Duration;
 
 use async_graphql::SimpleObject;
 use axum::Json;
@@ -15,51 +20,30 @@ use axum::body::{Body, Bytes};
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use jiff::Timestamp;
+use change::change;
 use meridian_auth::VisibleRegions;
 use meridian_gateways::http::{HttpProblem, read_body};
-use meridian_geo_engine::{
-    Fence, FenceError, JsonMembers, fence_warnings, read_fence_file, split_collection,
-    with_ids_from, with_offsets,
-};
 use meridian_raft::{long_copy, long_work};
 use meridian_shard::{FenceStore, log};
-use own_properties::{as_given, set_aside};
+use own_properties::as_given;
 use prost::Message as _;
+use reading::{read_change, read_one};
 use schemas::{FenceCollection, FenceFeature};
 use serde::Serialize;
-use serde_json::{Map, Value, json};
+use serde_json::json;
 use trial::FenceTrial;
 use utoipa::ToSchema;
+pub(crate) use visible::{check_parameter, find, is_seen, page};
 
 use crate::access::caller::Caller;
 use crate::http::answer::Long;
 use crate::http::condition::{Condition, ObjectVersion, tagged, unchanged};
-use crate::http::request::{self, Lenient, Name, Parameters};
+use crate::http::request::{Lenient, Name, Parameters};
 use crate::http::shared_parameters::{FenceFileParameters, IfChanged, IfMatch, Paging};
 use crate::{Api, ApiState, located};
 
 /// Largest body, bytes: a collection of fences.
 const BODY_MAX: usize = 64 << 20;
-/// Largest size of all fences, bytes. A new shard gets them as one log entry, and nodes send each
-/// other at most 64 MiB in one message. The difference is for changes at the same time.
-const ALL_BYTES_MAX: usize = 60 << 20;
-/// How often a change with a condition is tried while other changes come first, and the pause
-/// between the attempts, in which this node learns of them.
-const ATTEMPTS_MAX: u32 = 100;
-const RETRY_DELAY: Duration = Duration::from_millis(20);
-
-/// Whether a caller with these regions sees a fence: it applies to one of them.
-pub(crate) fn is_seen(fence: &Fence, regions: &VisibleRegions) -> bool {
-    let own = fence.regions();
-    own.is_empty() || own.iter().any(|region| regions.has(region))
-}
-
-/// Whether a caller with these regions may change a fence: it applies to no other region.
-fn is_own(fence: &Fence, regions: &VisibleRegions) -> bool {
-    let own = fence.regions();
-    regions.names().is_none() || !own.is_empty() && own.iter().all(|region| regions.has(region))
-}
 
 /// Fences, by id.
 #[utoipa::path(
@@ -107,26 +91,6 @@ fn collection(
     ))
 }
 
-/// One page of the fences that a caller with these regions sees, and the cursor of the next one:
-/// the last id.
-pub(crate) fn page<'a>(
-    fences: &'a FenceStore,
-    regions: &VisibleRegions,
-    parameters: &Parameters,
-) -> Result<(Vec<&'a log::FenceRecord>, Option<&'a str>), HttpProblem> {
-    let limit = parameters.limit(usize::MAX)?;
-    let after = parameters.get("cursor");
-    let seen = fences.records().zip(fences.iter());
-    let seen = seen.filter(|(_, fence)| is_seen(fence, regions));
-    let mut records = seen
-        .map(|(record, _)| record)
-        .filter(|record| after.is_none_or(|after| *record.id > *after));
-    let page: Vec<&log::FenceRecord> = records.by_ref().take(limit).collect();
-    let more = records.next().is_some();
-    let last = page.last().copied().filter(|_| more);
-    Ok((page, last.map(|last| last.id.as_str())))
-}
-
 /// One fence, as it was stored.
 #[utoipa::path(
     get, path = "/api/v1/fences/{id}", operation_id = "getFence",
@@ -155,29 +119,6 @@ pub(crate) async fn get(
         as_given(&record.feature_json).into_owned(),
     );
     Ok(tagged(answer.into_response(), record.rev))
-}
-
-/// The fence `id`, if a caller with these regions sees it.
-pub(crate) fn find<'a>(
-    fences: &'a FenceStore,
-    regions: &VisibleRegions,
-    id: &str,
-) -> Result<&'a log::FenceRecord, HttpProblem> {
-    let found = fences.get(id);
-    let found = found.filter(|(_, fence)| is_seen(fence, regions));
-    let found = found.map(|(record, _)| record);
-    found.ok_or_else(|| HttpProblem::not_found(format!("there is no fence {id}")))
-}
-
-/// Refuses the parameter `fence` of a caller with these regions if there is no such fence, and also
-/// if it applies only to other regions: the answer must not tell that it exists.
-pub(crate) fn check_parameter(
-    api: &Api,
-    regions: &VisibleRegions,
-    id: &str,
-) -> Result<(), HttpProblem> {
-    let found = find(api.node.cluster.meta.lock().fences(), regions, id).map(|_| ());
-    found.map_err(|problem| problem.at("fence"))
 }
 
 /// Add or replace one fence.
@@ -286,52 +227,6 @@ fn swapped_fences(api: &Api, regions: &VisibleRegions, wanted: &log::PutFences) 
         let nearest = |at| located::nearest(api, at, 1, regions).pop();
         meridian_geo_engine::swapped_fences(features, nearest)
     })
-}
-
-/// The fence `id` of a Feature, and warnings of properties without effect. `stored`: the fences
-/// before the change.
-fn read_one(
-    id: &str,
-    body: &[u8],
-    stored: &FenceStore,
-) -> Result<(log::FenceRecord, Vec<String>), HttpProblem> {
-    let body = read_fence_file(body).map_err(|error| wrong(&error, body))?;
-    let body = with_offsets(body, Timestamp::now());
-    let feature: Map<String, Value> = request::object(body.as_bytes())?;
-    let given = |value: Option<&Value>| value.filter(|value| !value.is_null()).cloned();
-    let own = given(feature.get("id"));
-    let own = own.map(|own| ("/id", own)).or_else(|| {
-        let below = given(feature.get("properties")?.get("id"))?;
-        Some(("/properties/id", below))
-    });
-    if let Some((place, own)) = own.as_ref().filter(|(_, own)| !names(own, id)) {
-        return Err(HttpProblem::invalid(
-            *place,
-            format!("the id of the Feature is {own}, but the path has {id}"),
-        ));
-    }
-    // All other members keep their texts.
-    let mut members = JsonMembers::read(&body).map_err(|error| {
-        HttpProblem::malformed("/", format!("the body is not valid JSON: {error}"))
-    })?;
-    if own.is_none() {
-        members.set("id", json!(id).to_string());
-    }
-    let feature_json = set_aside(members.to_string().into(), stored);
-    let fence = Fence::from_geojson(&feature_json, 0);
-    let fence = fence.map_err(|error| wrong(&error, feature_json.as_bytes()))?;
-    let warnings = fence_warnings([(fence.id(), &*feature_json)], own_properties::warnings);
-    let record = own_properties::record(fence.id(), feature_json.into_owned(), stored);
-    Ok((record, warnings))
-}
-
-/// Whether a Feature's `id`, a string or a number (RFC 7946 §3.2), equals the id in the path.
-fn names(id: &Value, path: &str) -> bool {
-    match id {
-        Value::String(id) => id == path,
-        Value::Number(id) => id.to_string() == path,
-        _ => false,
-    }
 }
 
 /// Replace all fences by those of a FeatureCollection, or change nothing.
@@ -449,86 +344,6 @@ pub(crate) async fn store_all(
     })
 }
 
-/// The change by which the fences of a FeatureCollection are stored, and warnings of properties
-/// without effect.
-async fn read_change(
-    api: &Api,
-    body: Bytes,
-    id_property: Option<String>,
-    replace_all: bool,
-) -> Result<(log::PutFences, Vec<String>), HttpProblem> {
-    let stored = api.node.cluster.meta.lock().fences().clone();
-    // Many fences take long to parse: not on a thread that serves connections.
-    let read = tokio::task::spawn_blocking(move || {
-        let features = read_collection(&body, id_property.as_deref(), &stored)?;
-        let texts = features
-            .iter()
-            .map(|(id, text)| (id.as_str(), text.as_str()));
-        let warnings = fence_warnings(texts, own_properties::warnings);
-        let record = |(id, text): (String, String)| own_properties::record(&id, text, &stored);
-        let wanted = log::PutFences {
-            upserts: features.into_iter().map(record).collect(),
-            replace_all,
-            ..Default::default()
-        };
-        Ok::<_, HttpProblem>((wanted, warnings))
-    });
-    let read = read.await;
-    read.map_err(|error| HttpProblem::unavailable(error.to_string()))?
-}
-
-/// Ids and texts of a collection's Features. The original text is stored, so it is split and not
-/// serialised again. `stored`: the fences before the change.
-fn read_collection(
-    body: &[u8],
-    id_property: Option<&str>,
-    stored: &FenceStore,
-) -> Result<Vec<(String, String)>, HttpProblem> {
-    let mut text = read_fence_file(body).map_err(|error| wrong(&error, body))?;
-    if let Some(property) = id_property {
-        let named = with_ids_from(&text, property);
-        text = named
-            .map_err(|error| wrong(&error, text.as_bytes()))?
-            .into();
-    }
-    let text = set_aside(with_offsets(text, Timestamp::now()), stored);
-    let body = text.as_bytes();
-    split_collection(&text).or_else(|error| {
-        // If the frame of the collection is wrong, this error names the place and the value found
-        // there.
-        let collection: Collection = request::object(body)?;
-        if collection.r#type != "FeatureCollection" {
-            let found = format!(
-                "the type must be FeatureCollection, not {:?}",
-                collection.r#type
-            );
-            return Err(HttpProblem::invalid("/type", found));
-        }
-        let file = json!({ "features": collection.features });
-        Err(wrong_in(&error, &file))
-    })
-}
-
-#[derive(serde::Deserialize)]
-struct Collection {
-    r#type: String,
-    features: Vec<Value>,
-}
-
-/// The mistakes in `body`. The field has the place of the first one, and the detail describes all
-/// in words.
-fn wrong(error: &FenceError, body: &[u8]) -> HttpProblem {
-    wrong_in(error, &serde_json::from_slice(body).unwrap_or_default())
-}
-
-fn wrong_in(error: &FenceError, file: &Value) -> HttpProblem {
-    let place = match error.pointer.as_str() {
-        "" => "/",
-        pointer => pointer,
-    };
-    HttpProblem::invalid(place, error.in_words(file))
-}
-
 /// Remove one fence.
 #[utoipa::path(
     delete, path = "/api/v1/fences/{id}", operation_id = "removeFence",
@@ -564,171 +379,4 @@ pub(crate) async fn remove_one(
     };
     change(api, regions, wanted, condition, Some(id)).await?;
     Ok(())
-}
-
-/// Changes the fences if a caller with these regions may do so, and `condition` is met: by the
-/// fence `id`, or else by all fences as one object. Returns the new revision.
-async fn change(
-    api: &Api,
-    regions: &VisibleRegions,
-    wanted: log::PutFences,
-    condition: &Condition,
-    id: Option<&str>,
-) -> Result<u64, HttpProblem> {
-    let bytes = wanted.encoded_len();
-    // The checks must still be right when the change is made.
-    let is_checked = condition.is_given() || regions.names().is_some();
-    for _ in 0..ATTEMPTS_MAX {
-        let attempt = long_work(bytes, || {
-            let fences = api.node.cluster.meta.lock().fences().clone();
-            check(&fences, &wanted, regions, condition, id)?;
-            let mut attempt = wanted.clone();
-            if is_checked {
-                // Without effect if the fences change before.
-                attempt.revision = fences.revision + 1;
-            }
-            Ok::<_, HttpProblem>(attempt)
-        })?;
-        let changed = api.node.cluster.groups.change_fences(attempt).await;
-        let changed = changed.map_err(|error| {
-            HttpProblem::unavailable(format!(
-                "it is unknown whether the fences have changed: {error}; the change may still take effect, and can be \
-                 repeated"
-            ))
-        })?;
-        if let Some(revision) = changed {
-            long_copy(bytes, || drop(wanted));
-            return Ok(revision);
-        }
-        tokio::time::sleep(RETRY_DELAY).await;
-    }
-    Err(HttpProblem::unavailable(
-        "nothing was changed, because other changes of the fences came first each time: try again",
-    ))
-}
-
-/// Refuses a change of `fences` that the caller may not make, that does not meet `condition`, or
-/// that makes them too large.
-fn check(
-    fences: &FenceStore,
-    wanted: &log::PutFences,
-    regions: &VisibleRegions,
-    condition: &Condition,
-    id: Option<&str>,
-) -> Result<(), HttpProblem> {
-    check_regions(fences, wanted, regions)?;
-    let (current, what) = match id {
-        Some(id) => (
-            fences.get(id).map(|(record, _)| record.rev),
-            format!("fence {id}"),
-        ),
-        None => (Some(fences.revision), "the list of fences".to_owned()),
-    };
-    condition.check(current, &what)?;
-    check_size(fences, wanted)
-}
-
-/// Refuses a change of fences that apply to regions which the caller does not see.
-fn check_regions(
-    fences: &FenceStore,
-    change: &log::PutFences,
-    regions: &VisibleRegions,
-) -> Result<(), HttpProblem> {
-    if regions.names().is_none() {
-        return Ok(());
-    }
-    let put = change.upserts.iter();
-    // They were validated before.
-    let put = put.filter_map(|record| Fence::from_geojson(&record.feature_json, 0).ok());
-    let ids = change.upserts.iter().map(|record| &record.id);
-    let replaced = ids.chain(&change.removes);
-    let replaced = replaced.filter_map(|id| Some(Arc::clone(fences.get(id)?.1)));
-    let others = fences.iter().filter(|_| change.replace_all).cloned();
-    let mut changed = put.map(Arc::new).chain(replaced).chain(others);
-    match changed.find(|fence| !is_own(fence, regions)) {
-        None => Ok(()),
-        Some(fence) => Err(HttpProblem::forbidden(format!(
-            "fence {} applies to other regions than yours: list only your regions in its property `regions`",
-            fence.id()
-        ))),
-    }
-}
-
-/// Refuses a change that makes the fences too large. Fences can always be removed.
-fn check_size(fences: &FenceStore, change: &log::PutFences) -> Result<(), HttpProblem> {
-    let bytes = fences.bytes_after(change);
-    if bytes <= ALL_BYTES_MAX || change.upserts.is_empty() {
-        return Ok(());
-    }
-    Err(HttpProblem::too_large(
-        "/",
-        format!(
-            "all fences together would have {bytes} bytes, and the limit is {ALL_BYTES_MAX}: remove fences, or draw \
-             them with fewer positions"
-        ),
-    ))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_user_with_regions_changes_only_fences_of_these_regions() {
-        let regions = VisibleRegions::only(["hel".to_owned()]);
-        let check = |of_fence: Value, regions: &VisibleRegions| {
-            let feature = json!({
-                "type": "Feature", "id": "f", "properties": { "radius_m": 100, "regions": of_fence },
-                "geometry": { "type": "Point", "coordinates": [24.9, 60.2] },
-            });
-            let record = log::FenceRecord {
-                id: "f".to_owned(),
-                feature_json: feature.to_string(),
-                ..Default::default()
-            };
-            let change = log::PutFences {
-                upserts: vec![record],
-                ..Default::default()
-            };
-            check_regions(&FenceStore::default(), &change, regions).is_ok()
-        };
-        assert!(check(json!(["hel"]), &regions));
-        assert!(!check(json!(["hel", "oulu"]), &regions));
-        assert!(!check(json!([]), &regions));
-        assert!(check(json!([]), &VisibleRegions::default()));
-    }
-
-    #[test]
-    fn a_fence_keeps_all_digits_of_its_numbers() {
-        let rest = r#""type":"Feature","properties":{"radius_m":100,"account":89445012345678901234},
-            "geometry":{"type":"Point","coordinates":[24.938379123456789123,60.2]}"#;
-        for id in ["", r#""id":"yard","#, r#""id":null,"#] {
-            let body = format!("{{{id}{rest}}}");
-            let stored = FenceStore::default();
-            let (record, _) = read_one("yard", body.as_bytes(), &stored).expect("a fence");
-            assert_eq!(record.id, "yard");
-            for number in ["89445012345678901234", "24.938379123456789123"] {
-                let text = &record.feature_json;
-                assert!(text.contains(number), "{text}");
-            }
-        }
-    }
-
-    #[test]
-    fn fences_that_no_node_could_send_together_are_refused() {
-        let large = log::FenceRecord {
-            feature_json: "x".repeat(ALL_BYTES_MAX),
-            ..Default::default()
-        };
-        let change = log::PutFences {
-            upserts: vec![large],
-            ..Default::default()
-        };
-        let refused = check_size(&FenceStore::default(), &change).unwrap_err();
-        assert_eq!(
-            refused.into_response().status(),
-            StatusCode::PAYLOAD_TOO_LARGE
-        );
-        assert!(check_size(&FenceStore::default(), &log::PutFences::default()).is_ok());
-    }
 }

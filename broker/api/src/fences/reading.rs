@@ -1,0 +1,164 @@
+//! Reads the GeoJSON of a request into the records of fences, or names its mistakes.
+//!
+//! `body ─► **reading** ─► change`.
+
+use axum::body::Bytes;
+use jiff::Timestamp;
+use meridian_gateways::http::HttpProblem;
+use meridian_geo_engine::{
+    Fence, FenceError, JsonMembers, fence_warnings, read_fence_file, split_collection,
+    with_ids_from, with_offsets,
+};
+use meridian_shard::{FenceStore, log};
+use serde_json::{Map, Value, json};
+
+use super::own_properties::{self, set_aside};
+use crate::Api;
+use crate::http::request;
+
+/// The fence `id` of a Feature, and warnings of properties without effect. `stored`: the fences
+/// before the change.
+pub(super) fn read_one(
+    id: &str,
+    body: &[u8],
+    stored: &FenceStore,
+) -> Result<(log::FenceRecord, Vec<String>), HttpProblem> {
+    let body = read_fence_file(body).map_err(|error| wrong(&error, body))?;
+    let body = with_offsets(body, Timestamp::now());
+    let feature: Map<String, Value> = request::object(body.as_bytes())?;
+    let given = |value: Option<&Value>| value.filter(|value| !value.is_null()).cloned();
+    let own = given(feature.get("id"));
+    let own = own.map(|own| ("/id", own)).or_else(|| {
+        let below = given(feature.get("properties")?.get("id"))?;
+        Some(("/properties/id", below))
+    });
+    if let Some((place, own)) = own.as_ref().filter(|(_, own)| !names(own, id)) {
+        return Err(HttpProblem::invalid(
+            *place,
+            format!("the id of the Feature is {own}, but the path has {id}"),
+        ));
+    }
+    // All other members keep their texts.
+    let mut members = JsonMembers::read(&body).map_err(|error| {
+        HttpProblem::malformed("/", format!("the body is not valid JSON: {error}"))
+    })?;
+    if own.is_none() {
+        members.set("id", json!(id).to_string());
+    }
+    let feature_json = set_aside(members.to_string().into(), stored);
+    let fence = Fence::from_geojson(&feature_json, 0);
+    let fence = fence.map_err(|error| wrong(&error, feature_json.as_bytes()))?;
+    let warnings = fence_warnings([(fence.id(), &*feature_json)], own_properties::warnings);
+    let record = own_properties::record(fence.id(), feature_json.into_owned(), stored);
+    Ok((record, warnings))
+}
+
+/// Whether a Feature's `id`, a string or a number (RFC 7946 §3.2), equals the id in the path.
+fn names(id: &Value, path: &str) -> bool {
+    match id {
+        Value::String(id) => id == path,
+        Value::Number(id) => id.to_string() == path,
+        _ => false,
+    }
+}
+
+/// The change by which the fences of a FeatureCollection are stored, and warnings of properties
+/// without effect.
+pub(super) async fn read_change(
+    api: &Api,
+    body: Bytes,
+    id_property: Option<String>,
+    replace_all: bool,
+) -> Result<(log::PutFences, Vec<String>), HttpProblem> {
+    let stored = api.node.cluster.meta.lock().fences().clone();
+    // Many fences take long to parse: not on a thread that serves connections.
+    let read = tokio::task::spawn_blocking(move || {
+        let features = read_collection(&body, id_property.as_deref(), &stored)?;
+        let texts = features
+            .iter()
+            .map(|(id, text)| (id.as_str(), text.as_str()));
+        let warnings = fence_warnings(texts, own_properties::warnings);
+        let record = |(id, text): (String, String)| own_properties::record(&id, text, &stored);
+        let wanted = log::PutFences {
+            upserts: features.into_iter().map(record).collect(),
+            replace_all,
+            ..Default::default()
+        };
+        Ok::<_, HttpProblem>((wanted, warnings))
+    });
+    let read = read.await;
+    read.map_err(|error| HttpProblem::unavailable(error.to_string()))?
+}
+
+/// Ids and texts of a collection's Features. The original text is stored, so it is split and not
+/// serialised again. `stored`: the fences before the change.
+fn read_collection(
+    body: &[u8],
+    id_property: Option<&str>,
+    stored: &FenceStore,
+) -> Result<Vec<(String, String)>, HttpProblem> {
+    let mut text = read_fence_file(body).map_err(|error| wrong(&error, body))?;
+    if let Some(property) = id_property {
+        let named = with_ids_from(&text, property);
+        text = named
+            .map_err(|error| wrong(&error, text.as_bytes()))?
+            .into();
+    }
+    let text = set_aside(with_offsets(text, Timestamp::now()), stored);
+    let body = text.as_bytes();
+    split_collection(&text).or_else(|error| {
+        // If the frame of the collection is wrong, this error names the place and the value found
+        // there.
+        let collection: Collection = request::object(body)?;
+        if collection.r#type != "FeatureCollection" {
+            let found = format!(
+                "the type must be FeatureCollection, not {:?}",
+                collection.r#type
+            );
+            return Err(HttpProblem::invalid("/type", found));
+        }
+        let file = json!({ "features": collection.features });
+        Err(wrong_in(&error, &file))
+    })
+}
+
+#[derive(serde::Deserialize)]
+struct Collection {
+    r#type: String,
+    features: Vec<Value>,
+}
+
+/// The mistakes in `body`. The field has the place of the first one, and the detail describes all
+/// in words.
+fn wrong(error: &FenceError, body: &[u8]) -> HttpProblem {
+    wrong_in(error, &serde_json::from_slice(body).unwrap_or_default())
+}
+
+fn wrong_in(error: &FenceError, file: &Value) -> HttpProblem {
+    let place = match error.pointer.as_str() {
+        "" => "/",
+        pointer => pointer,
+    };
+    HttpProblem::invalid(place, error.in_words(file))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_fence_keeps_all_digits_of_its_numbers() {
+        let rest = r#""type":"Feature","properties":{"radius_m":100,"account":89445012345678901234},
+            "geometry":{"type":"Point","coordinates":[24.938379123456789123,60.2]}"#;
+        for id in ["", r#""id":"yard","#, r#""id":null,"#] {
+            let body = format!("{{{id}{rest}}}");
+            let stored = FenceStore::default();
+            let (record, _) = read_one("yard", body.as_bytes(), &stored).expect("a fence");
+            assert_eq!(record.id, "yard");
+            for number in ["89445012345678901234", "24.938379123456789123"] {
+                let text = &record.feature_json;
+                assert!(text.contains(number), "{text}");
+            }
+        }
+    }
+}

@@ -1,0 +1,58 @@
+//! The fences that a caller sees, by the regions of its role.
+
+use meridian_auth::VisibleRegions;
+use meridian_gateways::http::HttpProblem;
+use meridian_geo_engine::Fence;
+use meridian_shard::{FenceStore, log};
+
+use crate::Api;
+use crate::http::request::Parameters;
+
+/// Whether a caller with these regions sees a fence: it applies to one of them.
+pub(crate) fn is_seen(fence: &Fence, regions: &VisibleRegions) -> bool {
+    let own = fence.regions();
+    own.is_empty() || own.iter().any(|region| regions.has(region))
+}
+
+/// One page of the fences that a caller with these regions sees, and the cursor of the next one:
+/// the last id.
+pub(crate) fn page<'a>(
+    fences: &'a FenceStore,
+    regions: &VisibleRegions,
+    parameters: &Parameters,
+) -> Result<(Vec<&'a log::FenceRecord>, Option<&'a str>), HttpProblem> {
+    let limit = parameters.limit(usize::MAX)?;
+    let after = parameters.get("cursor");
+    let seen = fences.records().zip(fences.iter());
+    let seen = seen.filter(|(_, fence)| is_seen(fence, regions));
+    let mut records = seen
+        .map(|(record, _)| record)
+        .filter(|record| after.is_none_or(|after| *record.id > *after));
+    let page: Vec<&log::FenceRecord> = records.by_ref().take(limit).collect();
+    let more = records.next().is_some();
+    let last = page.last().copied().filter(|_| more);
+    Ok((page, last.map(|last| last.id.as_str())))
+}
+
+/// The fence `id`, if a caller with these regions sees it.
+pub(crate) fn find<'a>(
+    fences: &'a FenceStore,
+    regions: &VisibleRegions,
+    id: &str,
+) -> Result<&'a log::FenceRecord, HttpProblem> {
+    let found = fences.get(id);
+    let found = found.filter(|(_, fence)| is_seen(fence, regions));
+    let found = found.map(|(record, _)| record);
+    found.ok_or_else(|| HttpProblem::not_found(format!("there is no fence {id}")))
+}
+
+/// Refuses the parameter `fence` of a caller with these regions if there is no such fence, and also
+/// if it applies only to other regions: the answer must not tell that it exists.
+pub(crate) fn check_parameter(
+    api: &Api,
+    regions: &VisibleRegions,
+    id: &str,
+) -> Result<(), HttpProblem> {
+    let found = find(api.node.cluster.meta.lock().fences(), regions, id).map(|_| ());
+    found.map_err(|problem| problem.at("fence"))
+}
