@@ -386,3 +386,43 @@ tests:
             exp_annotations:
               description: "The loss of all nodes would cost the data since then. `meridian backup schedule` on that node shows the error."
               summary: "node-1 has not sent its log to the backups for 1m 30s"
+
+  - name: Repairs that wait are reported, unless the node keeps up with them.
+    interval: 1m
+    input_series:
+      - { series: 'meridian_repairs_waiting{job="meridian",instance="node-1",shard="stuck"}', values: '2x30' }
+      - { series: 'meridian_repairs_total{job="meridian",instance="node-1",result="repeated"}', values: '0+100x30' }
+      - { series: 'meridian_repairs_waiting{job="meridian",instance="node-1",shard="brief"}', values: '0x20 5x9' }
+      - { series: 'meridian_repairs_waiting{job="meridian",instance="node-1",shard="idle"}', values: '0x30' }
+      - { series: 'meridian_repairs_waiting{job="meridian",instance="node-2",shard="busy"}', values: '40x30' }
+      - { series: 'meridian_repairs_waiting{job="meridian",instance="node-2",shard="behind"}', values: '9000x30' }
+      - { series: 'meridian_repairs_total{job="meridian",instance="node-2",result="done"}', values: '0+600x30' }
+      - { series: 'meridian_repairs_waiting{job="meridian",instance="node-5",shard="stuck"}', values: '2x30' }
+      - { series: 'meridian_not_ready{job="meridian",instance="node-5",reason="removed"}', values: '1x30' }
+    alert_rule_test:
+      - alertname: MeridianRepairsWaiting
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: { instance: node-1, job: meridian, severity: warning, shard: stuck }
+            exp_annotations:
+              description: "Their alerts and figures are not corrected yet. docs/operating/troubleshooting.md#history has the reasons."
+              summary: "Late positions of 2 devices of shard stuck wait for node-1"
+          - exp_labels: { instance: node-2, job: meridian, severity: warning, shard: behind }
+            exp_annotations:
+              description: "Their alerts and figures are not corrected yet. docs/operating/troubleshooting.md#history has the reasons."
+              summary: "Late positions of 9000 devices of shard behind wait for node-2"
+
+  - name: A day of the history that was deleted early is reported for two days.
+    interval: 1h
+    input_series:
+      - { series: 'meridian_history_days_dropped_total{job="meridian",instance="node-1"}', values: '0x9 1x70' }
+      - { series: 'meridian_history_days_dropped_total{job="meridian",instance="node-2"}', values: '0x80' }
+    alert_rule_test:
+      - alertname: MeridianHistoryDropped
+        eval_time: 40h
+        exp_alerts:
+          - exp_labels: { instance: node-1, job: meridian, severity: warning }
+            exp_annotations:
+              description: "Raise history.max_bytes on all nodes, or lower history.keep."
+              summary: "node-1 has deleted days of the history before history.keep"
+      - { alertname: MeridianHistoryDropped, eval_time: 60h, exp_alerts: [] }

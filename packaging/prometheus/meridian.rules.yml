@@ -187,6 +187,30 @@ groups:
           summary: "{{ $labels.instance }} refuses messages of devices that publish too fast over HTTP or CoAP"
           description: "`meridian device show ID` says whether a device is throttled. If its rate is intended, raise limits.device_rate."
 
+  - name: meridian-history
+    rules:
+      - alert: MeridianRepairsWaiting
+        # Each late position counts for some seconds, so a large fleet may never reach 0. That is
+        # normal while the node repairs more devices in five minutes than are waiting.
+        expr: >-
+          meridian_repairs_waiting > 0
+          unless meridian_repairs_waiting < on (job, instance) group_left ()
+          sum by (job, instance) (increase(meridian_repairs_total{result!="repeated"}[5m]))
+          unless on (job, instance) meridian_not_ready{reason="removed"} == 1
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "Late positions of {{ $value }} devices of shard {{ $labels.shard }} wait for {{ $labels.instance }}"
+          description: "Their alerts and figures are not corrected yet. docs/operating/troubleshooting.md#history has the reasons."
+
+      - alert: MeridianHistoryDropped
+        # A history at its limit loses a day each day, and the alert stays on between them.
+        expr: increase(meridian_history_days_dropped_total[2d]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has deleted days of the history before history.keep"
+          description: "Raise history.max_bytes on all nodes, or lower history.keep."
+
   - name: meridian-sinks
     rules:
       - alert: MeridianSinkBlocked

@@ -180,6 +180,10 @@ fn begin_at_zero() {
     for result in RELOADS {
         metrics::counter!("meridian_reloads_total", "result" => result).increment(0);
     }
+    for result in ["done", "repeated", "abandoned"] {
+        metrics::counter!("meridian_repairs_total", "result" => result).increment(0);
+    }
+    metrics::counter!("meridian_history_days_dropped_total").increment(0);
 }
 
 /// The same for the counters of a sink.
