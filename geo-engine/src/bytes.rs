@@ -9,6 +9,10 @@ use crate::movement::TimedPoint;
 pub(crate) struct ByteWriter(Vec<u8>);
 
 impl ByteWriter {
+    pub(crate) fn with_capacity(bytes: usize) -> Self {
+        ByteWriter(Vec::with_capacity(bytes))
+    }
+
     pub(crate) fn finish(self) -> Vec<u8> {
         self.0
     }

@@ -195,7 +195,9 @@ impl TrackedDevice {
     }
 
     pub(crate) fn to_bytes(&self) -> Vec<u8> {
-        let mut writer = ByteWriter::default();
+        // Enough for most devices: the state is written with each fix.
+        let mut writer =
+            ByteWriter::with_capacity(384 + self.notes.len() + 4 * self.recent.ids.len());
         if !self.notes.is_empty() {
             writer.u8(VERSION_NOTES);
             writer.bytes(&self.notes);

@@ -62,6 +62,19 @@ impl Places {
         }
     }
 
+    /// Moves a device from one place to another one.
+    pub(crate) fn shift(&mut self, device: &Arc<str>, from: Coordinate, to: Coordinate) {
+        let (left, reached) = (self.cell(from), self.cell(to));
+        if left != reached && self.is_empty(reached) {
+            self.cells.insert(reached);
+        }
+        self.devices.remove(&(left, from, Arc::clone(device)));
+        self.devices.insert((reached, to, Arc::clone(device)));
+        if left != reached && self.is_empty(left) {
+            self.cells.remove(&left);
+        }
+    }
+
     /// The `max` devices nearest to `at` and within `radius_m`, with their distances in metres.
     /// Sorted by distance, then by name.
     pub(crate) fn nearest(

@@ -195,8 +195,7 @@ impl PositionCache {
             return;
         };
         if entry.fix.at != fix.at {
-            self.places.add(name, fix.at);
-            self.places.remove(name, entry.fix.at);
+            self.places.shift(name, entry.fix.at, fix.at);
         }
         let entry = self.entries.get_mut(device).expect("found above");
         entry.fix.clone_from(fix);

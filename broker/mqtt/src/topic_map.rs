@@ -52,6 +52,19 @@ impl<'a> Borrow<dyn ByLevel + 'a> for TopicKey {
 impl Ord for dyn ByLevel + '_ {
     fn cmp(&self, other: &Self) -> Ordering {
         let (left, right) = (self.as_bytes(), other.as_bytes());
+        // Neighbours in the tree have long beginnings in common, which are skipped by words.
+        let mut same = 0;
+        while let (Some(one), Some(other)) =
+            (left[same..].first_chunk(), right[same..].first_chunk())
+        {
+            let differing = u64::from_le_bytes(*one) ^ u64::from_le_bytes(*other);
+            if differing != 0 {
+                let at = same + differing.trailing_zeros() as usize / 8;
+                return rank(left[at]).cmp(&rank(right[at]));
+            }
+            same += 8;
+        }
+        let (left, right) = (&left[same..], &right[same..]);
         match left.iter().zip(right).find(|(left, right)| left != right) {
             None => left.len().cmp(&right.len()),
             Some((left, right)) => rank(*left).cmp(&rank(*right)),
