@@ -14,6 +14,7 @@ use std::time::Duration;
 use async_graphql::{InputObject, SimpleObject};
 use axum::Json;
 use axum::extract::State;
+use axum::response::Response;
 use meridian_auth::VisibleRegions;
 use meridian_base::clock::wall_ms;
 use meridian_base::runtime;
@@ -23,6 +24,7 @@ use meridian_gateways::http::HttpProblem;
 use meridian_geo_engine::{DeviceView, device_name};
 use meridian_node::node::Node;
 use meridian_proto::cluster::v1::{reply, request};
+use meridian_proto::v1::EnrichedPosition;
 use meridian_shard::{device_key, log};
 use serde::Serialize;
 use serde_json::Value;
@@ -30,7 +32,7 @@ use utoipa::openapi::ObjectBuilder;
 use utoipa::{IntoParams, ToSchema};
 
 use crate::access::caller::Caller;
-use crate::history::schemas::{FixAnswer, ReportedPosition, position_json};
+use crate::history::schemas::{FixAnswer, ReportedPosition, page_of_texts, position_text};
 use crate::history::stored::{StoredEvents, keys_of};
 use crate::http::answer::{Long, Paged, one_of};
 use crate::http::request::{Name, Parameters};
@@ -352,18 +354,19 @@ pub(crate) async fn track(
     caller: Caller,
     Name(device): Name,
     parameters: Parameters,
-) -> Result<Json<Paged<Value>>, HttpProblem> {
-    let found = track_of(&api, caller.regions(), device, &parameters).await;
-    found.map(Json)
+) -> Result<Response, HttpProblem> {
+    let page = track_of(&api, caller.regions(), device, &parameters, position_text).await?;
+    Ok(page_of_texts(&page))
 }
 
-/// The answer of [`track`] for a caller with these regions.
-pub(crate) async fn track_of(
+/// The answer of [`track`] for a caller with these regions. `show` makes a result of each position.
+pub(crate) async fn track_of<T: Send + 'static>(
     api: &Api,
     regions: &VisibleRegions,
     device: String,
     parameters: &Parameters,
-) -> Result<Paged<Value>, HttpProblem> {
+    show: fn(&EnrichedPosition) -> Option<T>,
+) -> Result<Paged<T>, HttpProblem> {
     let limit = parameters.limit(LIMIT)?;
     let region = parameters.get("region").map(str::to_owned);
     let regions = regions.clone();
@@ -376,7 +379,7 @@ pub(crate) async fn track_of(
                     .as_ref()
                     .is_none_or(|region| *region == position.region) =>
         {
-            Some((position.position.as_ref()?.ts_ms, position_json(position)?))
+            Some((position.position.as_ref()?.ts_ms, show(position)?))
         }
         _ => None,
     };

@@ -6,7 +6,7 @@ use meridian_auth::VisibleRegions;
 use meridian_gateways::http::HttpProblem;
 use meridian_geo_engine::{Area, Circle, Fence, Located, device_name, distance_m};
 use meridian_node::node::Node;
-use meridian_shard::history::{HistoryReader, PointRole};
+use meridian_shard::history::HistoryReader;
 
 use crate::history::nearby::devices_near;
 use crate::history::stored;
@@ -40,9 +40,7 @@ pub(super) async fn of_device(
 
 fn located(history: &HistoryReader<'_>, device: String, at_ms: i64) -> Option<Located> {
     // The boxes of a search by place contain only the accepted positions.
-    let point = history
-        .of_device(&device)
-        .last_until(at_ms, PointRole::is_accepted)?;
+    let point = history.of_device(&device).last_accepted(at_ms)?;
     Some(Located {
         device,
         region: point.region.to_string(),

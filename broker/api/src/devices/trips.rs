@@ -25,6 +25,9 @@ use std::ops::RangeInclusive;
 
 /// Without `since`, trips of the last day are returned.
 const DAY_MS: i64 = 24 * 3_600_000;
+/// The alert about a stop may have a later time than the departure after it, if the clock has
+/// raised it while the device stored its positions. The search for it goes on for so long.
+const STOP_REPORTED_MS_MAX: i64 = 3_600_000;
 
 /// One report or alert of a device.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -128,13 +131,16 @@ fn stored_steps(
     is_wanted: &dyn Fn(&str) -> bool,
 ) -> Vec<TripStep> {
     let (since_ms, until_ms) = times.into_inner();
-    let alerts = past.alerts_since(since_ms, i64::MAX);
-    let alerts = alerts.iter().filter(|alert| is_wanted(&alert.region));
-    let alerts: Vec<_> = alerts.filter_map(alert_step).collect();
+    // The later days of a device that has gone silent have nothing about its trips.
+    let known_ms = past.last_ms().map_or(i64::MAX, |last_ms| last_ms + DAY_MS);
+    let alerts = alert_steps(past, since_ms..=known_ms, until_ms, is_wanted);
     // The last trip goes on until its stop.
-    let is_end =
-        |(ts, step): &&(i64, TripStep)| *ts > until_ms && matches!(step, TripStep::Stopped { .. });
-    let end_ms = alerts.iter().find(is_end).map_or(i64::MAX, |(ts, _)| *ts);
+    let end_of = |(ts, step): &(i64, TripStep)| match step {
+        TripStep::Stopped { .. } if *ts > until_ms => Some(*ts),
+        TripStep::Moving { from } if from.ts > until_ms => Some(until_ms),
+        _ => None,
+    };
+    let end_ms = alerts.iter().find_map(end_of).unwrap_or(known_ms);
     let (mut steps, mut odometer_mm) = (Vec::new(), 0);
     past.reported_hours(since_ms..=end_ms, false, &mut |points| {
         for point in points.iter().filter(|point| is_wanted(&point.region)) {
@@ -161,6 +167,26 @@ fn stored_steps(
     // An alert stays behind the report of its position.
     steps.sort_by_key(|(ts, _)| *ts);
     steps.into_iter().map(|(_, step)| step).collect()
+}
+
+/// The steps of the alerts in `times`, up to the first departure after `until_ms`. That one ends
+/// the last stop.
+fn alert_steps(
+    past: &TrackReader<'_>,
+    times: RangeInclusive<i64>,
+    until_ms: i64,
+    is_wanted: &dyn Fn(&str) -> bool,
+) -> Vec<(i64, TripStep)> {
+    let (mut steps, mut last_ms) = (Vec::new(), i64::MAX);
+    past.visit_alerts(times, &mut |alert| {
+        let step = alert_step(&alert).filter(|_| is_wanted(&alert.region));
+        if matches!(step, Some((_, TripStep::Moving { from })) if from.ts > until_ms) {
+            last_ms = last_ms.min(alert.ts_ms + STOP_REPORTED_MS_MAX);
+        }
+        steps.extend(step);
+        alert.ts_ms <= last_ms
+    });
+    steps
 }
 
 fn step(

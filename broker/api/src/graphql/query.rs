@@ -16,6 +16,7 @@ use crate::devices::{
     self, DeviceAnswer, DeviceFilter, DevicePage, TrackFilter, TrackPage, positions,
 };
 use crate::fences::own_properties::as_given;
+use crate::history::schemas::position_json;
 use crate::http::answer::Paged;
 use crate::{alerts, fences};
 
@@ -82,7 +83,7 @@ impl Query {
         let others = json!({ "order": order, "limit": limit, "cursor": cursor });
         let parameters = parameters(&filter, &others);
         let regions = caller(ctx).regions();
-        events(devices::track_of(api(ctx), regions, device, &parameters).await)
+        events(devices::track_of(api(ctx), regions, device, &parameters, position_json).await)
     }
 
     /// Past alerts, as far back as the history reaches

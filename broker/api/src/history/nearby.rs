@@ -8,9 +8,6 @@ use meridian_node::node::Node;
 
 use crate::history::stored;
 
-/// Devices that are visited while their shard is locked.
-const VISITS_MAX: usize = 2000;
-
 /// The keys of the devices that may have been in one of these boxes in a range of times.
 pub(crate) async fn devices_near(
     node: &Node,
@@ -20,17 +17,11 @@ pub(crate) async fn devices_near(
     let mut open = Vec::new();
     // The open periods first: one that is closed meanwhile has its row by then.
     for shard in node.shards.iter() {
-        let mut after = Some(String::new());
-        while let Some(behind) = after {
-            let part = (behind.as_str(), VISITS_MAX);
-            let near;
-            (near, after) = shard
-                .state
-                .lock()
-                .open_devices_near(part, *times.end(), &envelopes);
-            open.extend(near);
-            tokio::task::yield_now().await;
-        }
+        let near = shard
+            .state
+            .lock()
+            .open_devices_near(*times.end(), &envelopes);
+        open.extend(near.iter().map(ToString::to_string));
     }
     let closed = stored::read(node, move |history| {
         history.closed_devices_near(times, &envelopes)

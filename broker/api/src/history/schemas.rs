@@ -4,6 +4,8 @@
 //! reads that JSON into these types, and a test holds them against it.
 
 use async_graphql::SimpleObject;
+use axum::http::header::CONTENT_TYPE;
+use axum::response::{IntoResponse as _, Response};
 use meridian_geo_engine::Fix;
 use meridian_proto::v1;
 use meridian_sinks::json as event_json;
@@ -12,7 +14,7 @@ use serde_json::Value;
 use utoipa::ToSchema;
 use utoipa::openapi::ObjectBuilder;
 
-use crate::http::answer::{Long, one_of};
+use crate::http::answer::{Long, Paged, one_of};
 
 /// One position that a device has sent.
 #[derive(Debug, Serialize, Deserialize, ToSchema, SimpleObject)]
@@ -202,6 +204,30 @@ impl From<&Fix> for FixAnswer {
 /// The JSON of a [`ReportedPosition`].
 pub(crate) fn position_json(position: &v1::EnrichedPosition) -> Option<Value> {
     written(|text| event_json::write_position(text, position))
+}
+
+/// The same as a text, for [`page_of_texts`].
+pub(crate) fn position_text(position: &v1::EnrichedPosition) -> Option<Vec<u8>> {
+    let mut text = Vec::with_capacity(448);
+    event_json::write_position(&mut text, position);
+    Some(text)
+}
+
+/// The answer with a page whose results are JSON already. A track has thousands of them, and to
+/// parse them takes several times as long as to find and to write them.
+pub(crate) fn page_of_texts(page: &Paged<Vec<u8>>) -> Response {
+    let bytes: usize = page.data.iter().map(|text| text.len() + 1).sum();
+    let mut body = Vec::with_capacity(bytes + 256);
+    body.extend_from_slice(br#"{"data":["#);
+    for text in &page.data {
+        body.extend_from_slice(text);
+        body.push(b',');
+    }
+    body.pop_if(|last| *last == b',');
+    body.extend_from_slice(br#"],"meta":"#);
+    serde_json::to_writer(&mut body, &page.meta).expect("a Vec takes all");
+    body.push(b'}');
+    ([(CONTENT_TYPE, "application/json")], body).into_response()
 }
 
 /// The JSON of an [`AlertAnswer`], without its acknowledgement.

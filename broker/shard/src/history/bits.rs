@@ -19,18 +19,56 @@ pub(super) struct BitWriter {
 }
 
 impl BitWriter {
+    pub(super) fn with_capacity(bytes: usize) -> Self {
+        BitWriter {
+            bytes: Vec::with_capacity(bytes),
+            ..Default::default()
+        }
+    }
+
     pub(super) fn finish(mut self) -> Vec<u8> {
-        self.bits(0, 7);
+        self.append(&[]);
         self.bytes
+    }
+
+    /// Completes the byte that is begun, and writes whole ones behind it.
+    pub(super) fn append(&mut self, bytes: &[u8]) {
+        if self.pending_bits > 0 {
+            let begun = self.pending_bits.div_ceil(8) as usize;
+            self.bytes
+                .extend_from_slice(&self.pending.to_le_bytes()[..begun]);
+            (self.pending, self.pending_bits) = (0, 0);
+        }
+        self.bytes.extend_from_slice(bytes);
     }
 
     fn bits(&mut self, value: u64, count: u32) {
         self.pending |= (u128::from(value) & ((1 << count) - 1)) << self.pending_bits;
         self.pending_bits += count;
-        while self.pending_bits >= 8 {
-            self.bytes.push(self.pending as u8);
-            self.pending >>= 8;
-            self.pending_bits -= 8;
+        if self.pending_bits >= u64::BITS {
+            self.bytes
+                .extend_from_slice(&(self.pending as u64).to_le_bytes());
+            self.pending >>= u64::BITS;
+            self.pending_bits -= u64::BITS;
+        }
+    }
+
+    /// Writes bytes after their number.
+    pub(super) fn bytes(&mut self, bytes: &[u8]) {
+        self.number(bytes.len() as u64);
+        self.append(bytes);
+    }
+
+    /// Writes which of up to 64 values are not 0, and then those.
+    pub(super) fn sparse(&mut self, values: &[i64]) {
+        let mut present = 0;
+        for value in values.iter().rev() {
+            present = present << 1 | u64::from(*value != 0);
+        }
+        self.number(present);
+        while present != 0 {
+            self.number(zigzag(values[present.trailing_zeros() as usize]));
+            present &= present - 1;
         }
     }
 
@@ -47,11 +85,12 @@ impl BitWriter {
         if !has_values {
             return;
         }
-        let divides = |zeros: &u32| values.iter().all(|value| value % 10_i64.pow(*zeros) == 0);
-        let zeros = (1..=3).take_while(divides).count() as u32;
-        values
-            .iter_mut()
-            .for_each(|value| *value /= 10_i64.pow(zeros));
+        let divides = |factor: &&i64| values.iter().all(|value| value % **factor == 0);
+        let zeros = [10, 100, 1000].iter().take_while(divides).count() as u32;
+        if zeros > 0 {
+            let factor = 10_i64.pow(zeros);
+            values.iter_mut().for_each(|value| *value /= factor);
+        }
         self.bits(zeros.into(), 2);
         self.number(zigzag(values[0]));
         if values.len() == 1 {
@@ -82,11 +121,11 @@ impl BitWriter {
         self.bits(shift.into(), 6);
         for value in rest {
             let quotient = (value >> shift).min(QUOTIENT_MAX);
-            self.bits(u64::MAX, quotient as u32);
             if quotient == QUOTIENT_MAX {
+                self.bits(u64::MAX, quotient as u32);
                 self.number(value);
             } else {
-                self.bits(0, 1);
+                self.bits((1 << quotient) - 1, quotient as u32 + 1);
                 self.bits(value, shift);
             }
         }
@@ -94,11 +133,11 @@ impl BitWriter {
 
     /// Writes fractions without a loss. Those with few decimal digits become whole numbers.
     pub(super) fn fractions(&mut self, values: &[Option<f64>]) {
+        if values.iter().all(Option::is_none) {
+            return self.integers(Vec::new());
+        }
         self.integers(values.iter().map(|value| value.is_some().into()).collect());
         let values: Vec<f64> = values.iter().flatten().copied().collect();
-        if values.is_empty() {
-            return;
-        }
         let fits = |digits: &u32| {
             let back = |value: f64| from_whole(to_whole(value, *digits), *digits);
             (values.iter()).all(|value| back(*value).to_bits() == value.to_bits())
@@ -128,51 +167,86 @@ impl BitWriter {
         let numbers = values.map(number_of).collect();
         self.integers(numbers);
         known.iter().for_each(|text| self.number(text.len() as u64));
-        if !known.is_empty() {
-            // Whole bytes, so that the store's compression finds them in other blocks.
-            self.bits(0, (8 - self.pending_bits) % 8);
-            known
-                .iter()
-                .for_each(|text| self.bytes.extend(text.as_bytes()));
-        }
+        // Whole bytes, so that the store's compression finds them in other blocks.
+        known.iter().for_each(|text| self.append(text.as_bytes()));
     }
 }
 
 /// Reads what [`BitWriter`] has written. Each function returns `None` for other bytes.
 pub(super) struct BitReader<'a> {
     bytes: &'a [u8],
-    pending: u128,
-    pending_bits: u32,
+    /// Number of the bits that are read.
+    at: usize,
 }
 
 impl<'a> BitReader<'a> {
     pub(super) fn new(bytes: &'a [u8]) -> Self {
-        BitReader {
-            bytes,
-            pending: 0,
-            pending_bits: 0,
-        }
+        BitReader { bytes, at: 0 }
     }
 
     /// The bytes after the last one that was begun.
     pub(super) fn finish(self) -> &'a [u8] {
-        self.bytes
+        &self.bytes[self.at.div_ceil(8)..]
+    }
+
+    /// Whether the last byte is begun.
+    pub(super) fn is_empty(&self) -> bool {
+        self.at.div_ceil(8) == self.bytes.len()
+    }
+
+    /// The next 121 bits or more, with zeros behind the end.
+    fn peek(&self) -> u128 {
+        let rest = &self.bytes[self.at / 8..];
+        let next = rest.first_chunk().copied().unwrap_or_else(|| {
+            let mut filled = [0; 16];
+            filled[..rest.len()].copy_from_slice(rest);
+            filled
+        });
+        u128::from_le_bytes(next) >> (self.at % 8)
+    }
+
+    /// Goes on by `skipped` and `count` bits. Returns the latter ones of `next`, which was peeked.
+    fn take(&mut self, next: u128, skipped: u32, count: u32) -> Option<u64> {
+        let end = self.at + (skipped + count) as usize;
+        if end > self.bytes.len() * 8 {
+            return None;
+        }
+        self.at = end;
+        Some(((next >> skipped) & ((1 << count) - 1)) as u64)
     }
 
     fn bits(&mut self, count: u32) -> Option<u64> {
-        while self.pending_bits < count {
-            self.pending |= u128::from(*self.bytes.split_off_first()?) << self.pending_bits;
-            self.pending_bits += 8;
-        }
-        let value = self.pending & ((1 << count) - 1);
-        self.pending >>= count;
-        self.pending_bits -= count;
-        Some(value as u64)
+        self.take(self.peek(), 0, count)
     }
 
     pub(super) fn number(&mut self) -> Option<u64> {
-        let length = self.bits(7).filter(|length| *length <= 64)?;
-        self.bits(length as u32)
+        let next = self.peek();
+        match next as u32 & 0x7f {
+            length @ ..=64 => self.take(next, 7, length),
+            _ => None,
+        }
+    }
+
+    /// Whole bytes, after the one that is begun.
+    fn whole(&mut self, count: u64) -> Option<&'a [u8]> {
+        let first = self.at.div_ceil(8);
+        let bytes = self.bytes[first..].get(..usize::try_from(count).ok()?)?;
+        self.at = (first + bytes.len()) * 8;
+        Some(bytes)
+    }
+
+    pub(super) fn bytes(&mut self) -> Option<&'a [u8]> {
+        let count = self.number()?;
+        self.whole(count)
+    }
+
+    pub(super) fn sparse<const N: usize>(&mut self) -> Option<[i64; N]> {
+        let (mut present, mut values) = (self.number()?, [0; N]);
+        while present != 0 {
+            *values.get_mut(present.trailing_zeros() as usize)? = unzigzag(self.number()?);
+            present &= present - 1;
+        }
+        Some(values)
     }
 
     pub(super) fn integers(&mut self, count: usize) -> Option<Vec<i64>> {
@@ -199,11 +273,12 @@ impl<'a> BitReader<'a> {
     }
 
     fn rice(&mut self, shift: u32) -> Option<u64> {
-        for quotient in 0..QUOTIENT_MAX {
-            if self.bits(1)? == 0 {
-                return Some(quotient << shift | self.bits(shift)?);
-            }
+        let next = self.peek();
+        let quotient = next.trailing_ones();
+        if u64::from(quotient) < QUOTIENT_MAX {
+            return Some(u64::from(quotient) << shift | self.take(next, quotient + 1, shift)?);
         }
+        self.take(next, QUOTIENT_MAX as u32, 0)?;
         self.number()
     }
 
@@ -235,9 +310,7 @@ impl<'a> BitReader<'a> {
             .collect::<Option<_>>()?;
         let mut known = vec![None];
         for length in lengths {
-            (self.pending, self.pending_bits) = (0, 0);
-            let text = self.bytes.split_off(..usize::try_from(length).ok()?)?;
-            known.push(Some(std::str::from_utf8(text).ok()?.into()));
+            known.push(Some(std::str::from_utf8(self.whole(length)?).ok()?.into()));
         }
         let text = |number| known.get(usize::try_from(number).ok()?).cloned();
         numbers.into_iter().map(text).collect()
@@ -260,14 +333,15 @@ fn shortest_code(values: &[u64]) -> (usize, u32) {
     shifts.into_iter().map(length).fold(length(0), Ord::min)
 }
 
-fn to_whole(value: f64, digits: u32) -> i64 {
+/// A fraction with so many decimal digits, without its point.
+pub(super) fn to_whole(value: f64, digits: u32) -> i64 {
     match digits {
         AS_BITS => value.to_bits().cast_signed(),
         _ => (value * 10_u64.pow(digits) as f64).round() as i64,
     }
 }
 
-fn from_whole(value: i64, digits: u32) -> f64 {
+pub(super) fn from_whole(value: i64, digits: u32) -> f64 {
     match digits {
         AS_BITS => f64::from_bits(value.cast_unsigned()),
         _ => value as f64 / 10_u64.pow(digits) as f64,

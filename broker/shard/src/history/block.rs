@@ -1,4 +1,4 @@
-//! Points of a track as bytes: one or more *runs*, each with a column for each field.
+//! Points of a track as the bytes of a row, with a column for each field.
 //!
 //! `points ─► **block** ─► bits`. Nothing is rounded. Distance, speed and odometer of an event are
 //! calculated from the event before, and only their differences from that are stored: none, unless
@@ -9,31 +9,43 @@ use meridian_geo_engine::{Coordinate, Fix, distance_m};
 use super::bits::{BitReader, BitWriter};
 use super::point::{PointRole, PublishedPoint, TrackPoint};
 
-/// Number of points in a full block, and the limit of a run.
+/// Number of points in a full block.
 pub(super) const POINTS_MAX: usize = 32;
 
-const IS_JUDGED: i64 = 1;
-const IS_REPORTED: i64 = 2;
-const IS_PUBLISHED: i64 = 4;
-const IS_LATE: i64 = 8;
-const HAS_DISTANCE: i64 = 16;
-const HAS_SPEED: i64 = 32;
+pub(super) const IS_JUDGED: i64 = 1;
+pub(super) const IS_REPORTED: i64 = 2;
+pub(super) const IS_PUBLISHED: i64 = 4;
+pub(super) const IS_LATE: i64 = 8;
+pub(super) const HAS_DISTANCE: i64 = 16;
+pub(super) const HAS_SPEED: i64 = 32;
 
-/// The optional numbers of a fix, in the order of their columns.
-fn numbers_of(fix: &mut Fix) -> [&mut Option<f64>; 6] {
-    [
-        &mut fix.speed_mps,
-        &mut fix.course_deg,
-        &mut fix.accuracy_m,
-        &mut fix.alt_m,
-        &mut fix.battery_pct,
-        &mut fix.odometer_m,
-    ]
+const DAMAGED: &str = "a block of a track is damaged";
+
+/// The optional numbers of a point, in the order of their columns.
+pub(super) const FRACTIONS: [fn(&TrackPoint) -> Option<f64>; 7] = [
+    |point| point.fix.speed_mps,
+    |point| point.fix.course_deg,
+    |point| point.fix.accuracy_m,
+    |point| point.fix.alt_m,
+    |point| point.fix.battery_pct,
+    |point| point.fix.odometer_m,
+    |point| point.judged.and_then(|(_, accuracy_m)| accuracy_m),
+];
+
+/// Sets the [`FRACTIONS`] of a fix by their indexes. Returns the last one, which the fix lacks.
+pub(super) fn set_fractions(fix: &mut Fix, of: impl Fn(usize) -> Option<f64>) -> Option<f64> {
+    (fix.speed_mps, fix.course_deg, fix.accuracy_m) = (of(0), of(1), of(2));
+    (fix.alt_m, fix.battery_pct, fix.odometer_m) = (of(3), of(4), of(5));
+    of(6)
 }
 
-/// Encodes up to [`POINTS_MAX`] points as one run. `moves`: see [`crate::log::Checkpoint::moves`].
+pub(super) fn place(lat_e7: i64, lon_e7: i64) -> Option<Coordinate> {
+    Coordinate::from_e7(lat_e7.try_into().ok()?, lon_e7.try_into().ok()?)
+}
+
+/// Encodes up to [`POINTS_MAX`] points. `moves`: see [`crate::log::Checkpoint::moves`].
 pub(super) fn encode(points: &[TrackPoint], moves: u64) -> Vec<u8> {
-    let mut writer = BitWriter::default();
+    let mut writer = BitWriter::with_capacity(64 + 16 * points.len());
     writer.number(points.len() as u64);
     writer.number(moves);
     let mut column =
@@ -47,16 +59,7 @@ pub(super) fn encode(points: &[TrackPoint], moves: u64) -> Vec<u8> {
     column(&|point| i64::from(point.place().lon_e7()) - i64::from(point.fix.at.lon_e7()));
     column(&|point| point.fix.ignition.map_or(0, |is_on| 1 + i64::from(is_on)));
     column(&|point| point.fences_revision.cast_signed());
-    let numbers: [fn(&TrackPoint) -> Option<f64>; 7] = [
-        |point| point.fix.speed_mps,
-        |point| point.fix.course_deg,
-        |point| point.fix.accuracy_m,
-        |point| point.fix.alt_m,
-        |point| point.fix.battery_pct,
-        |point| point.fix.odometer_m,
-        |point| point.judged.and_then(|(_, accuracy_m)| accuracy_m),
-    ];
-    for of in numbers {
+    for of in FRACTIONS {
         writer.fractions(&points.iter().map(of).collect::<Vec<_>>());
     }
     writer.texts(points.iter().map(|point| Some(&*point.region)));
@@ -66,26 +69,16 @@ pub(super) fn encode(points: &[TrackPoint], moves: u64) -> Vec<u8> {
     writer.finish()
 }
 
-fn flags(point: &TrackPoint) -> i64 {
-    let event = point.published.as_ref();
-    let flags = [
-        (IS_JUDGED, point.judged.is_some()),
-        (IS_REPORTED, point.way_mm.is_some()),
-        (IS_PUBLISHED, event.is_some()),
-        (IS_LATE, event.is_some_and(|event| event.is_late)),
-        (
-            HAS_DISTANCE,
-            event.is_some_and(|event| event.distance_m.is_some()),
-        ),
-        (
-            HAS_SPEED,
-            event.is_some_and(|event| event.speed_calc_mps.is_some()),
-        ),
-    ];
-    flags
-        .iter()
-        .map(|(flag, is_set)| flag * i64::from(*is_set))
-        .sum()
+pub(super) fn flags(point: &TrackPoint) -> i64 {
+    let of_event = |event: &PublishedPoint| {
+        IS_PUBLISHED
+            + IS_LATE * i64::from(event.is_late)
+            + HAS_DISTANCE * i64::from(event.distance_m.is_some())
+            + HAS_SPEED * i64::from(event.speed_calc_mps.is_some())
+    };
+    IS_JUDGED * i64::from(point.judged.is_some())
+        + IS_REPORTED * i64::from(point.way_mm.is_some())
+        + point.published.as_ref().map_or(0, of_event)
 }
 
 fn encode_events(points: &[TrackPoint], writer: &mut BitWriter) {
@@ -97,7 +90,7 @@ fn encode_events(points: &[TrackPoint], writer: &mut BitWriter) {
             .flat_map(|event| &event.fences)
             .map(|id| Some(&**id)),
     );
-    let mut columns: [Vec<i64>; 7] = Default::default();
+    let mut columns: [Vec<i64>; 7] = std::array::from_fn(|_| Vec::with_capacity(points.len()));
     let [offsets, delays, counts, distances, speeds, odometers, ways] = &mut columns;
     let mut forecast = Forecast::default();
     for point in points {
@@ -119,26 +112,34 @@ fn encode_events(points: &[TrackPoint], writer: &mut BitWriter) {
         .for_each(|column| writer.integers(column));
 }
 
-/// Decodes all runs. Each point has the `moves` of its run.
+/// The points of a block, and the `moves` with which it was encoded.
 ///
 /// # Panics
-/// If the bytes are no runs. The store's checksums protect them.
-pub(super) fn decode(mut bytes: &[u8]) -> Vec<(TrackPoint, u64)> {
-    let mut all = Vec::new();
-    while !bytes.is_empty() {
-        let mut reader = BitReader::new(bytes);
-        let (points, moves) = decode_run(&mut reader).expect("a block of a track is damaged");
-        all.extend(points.into_iter().map(|point| (point, moves)));
-        bytes = reader.finish();
-    }
-    all
+/// If the bytes are no block. The store's checksums protect them.
+pub(super) fn decode(bytes: &[u8]) -> (Vec<TrackPoint>, u64) {
+    decode_points(&mut BitReader::new(bytes)).expect(DAMAGED)
 }
 
-fn decode_run(reader: &mut BitReader<'_>) -> Option<(Vec<TrackPoint>, u64)> {
+/// Only the times of the points, which is much quicker.
+///
+/// # Panics
+/// Like [`decode`].
+pub(super) fn times(bytes: &[u8]) -> Vec<i64> {
+    let mut reader = BitReader::new(bytes);
+    let times = decode_head(&mut reader).and_then(|(count, _)| reader.integers(count));
+    times.expect(DAMAGED)
+}
+
+/// The number of points, and the `moves`.
+fn decode_head(reader: &mut BitReader<'_>) -> Option<(usize, u64)> {
     let count = reader
         .number()
-        .filter(|count| *count <= POINTS_MAX as u64)? as usize;
-    let moves = reader.number()?;
+        .filter(|count| *count <= POINTS_MAX as u64)?;
+    Some((count as usize, reader.number()?))
+}
+
+fn decode_points(reader: &mut BitReader<'_>) -> Option<(Vec<TrackPoint>, u64)> {
+    let (count, moves) = decode_head(reader)?;
     let columns: Option<Vec<_>> = (0..9).map(|_| reader.integers(count)).collect();
     let [
         times,
@@ -151,19 +152,15 @@ fn decode_run(reader: &mut BitReader<'_>) -> Option<(Vec<TrackPoint>, u64)> {
         ignitions,
         revisions,
     ] = <[Vec<i64>; 9]>::try_from(columns?).ok()?;
-    let numbers: Vec<_> = (0..7)
+    let numbers: Vec<_> = (0..FRACTIONS.len())
         .map(|_| reader.fractions(count))
         .collect::<Option<_>>()?;
     let regions = reader.texts(count)?;
     let (alarms, attrs) = (reader.texts(count)?, reader.texts(count)?);
-    let place =
-        |lat: i64, lon: i64| Coordinate::from_e7(lat.try_into().ok()?, lon.try_into().ok()?);
     let mut points = Vec::with_capacity(count);
     for (at, region) in regions.into_iter().enumerate() {
         let mut fix = Fix::new(times[at], place(lats[at], lons[at])?);
-        for (number, column) in numbers_of(&mut fix).into_iter().zip(&numbers) {
-            *number = column[at];
-        }
+        let judged_accuracy_m = set_fractions(&mut fix, |column| numbers[column][at]);
         fix.ignition = (ignitions[at] > 0).then_some(ignitions[at] == 2);
         fix.alarm = alarms[at].as_deref().map(str::to_owned);
         fix.attrs = attrs[at].as_deref().map(str::to_owned);
@@ -172,7 +169,7 @@ fn decode_run(reader: &mut BitReader<'_>) -> Option<(Vec<TrackPoint>, u64)> {
             fix,
             region: region?,
             role: *PointRole::ALL.get(usize::try_from(roles[at]).ok()?)?,
-            judged: (flags[at] & IS_JUDGED != 0).then_some((judged, numbers[6][at])),
+            judged: (flags[at] & IS_JUDGED != 0).then_some((judged, judged_accuracy_m)),
             way_mm: None,
             fences_revision: revisions[at].cast_unsigned(),
             published: None,
@@ -240,13 +237,10 @@ struct Forecast {
 impl Forecast {
     /// Distance, speed and odometer of the next event.
     fn of(&self, point: &TrackPoint, is_late: bool) -> [f64; 3] {
-        let Some((ts_ms, place)) = self.last.filter(|_| !is_late) else {
-            return [0.0, 0.0, self.odometer_m];
-        };
-        let step_m = distance_m(place, point.place());
-        let elapsed_ms = point.fix.ts_ms.saturating_sub(ts_ms).max(1);
-        let speed_mps = step_m * 1_000.0 / elapsed_ms as f64;
-        [step_m, speed_mps, self.odometer_m + step_m]
+        match self.last.filter(|_| !is_late) {
+            Some(last) => step(last, (point.fix.ts_ms, point.place()), self.odometer_m),
+            None => [0.0, 0.0, self.odometer_m],
+        }
     }
 
     /// Goes on behind an event. Returns its way by the odometer, in millimetres.
@@ -258,6 +252,17 @@ impl Forecast {
         let last = self.last.replace((point.fix.ts_ms, point.place()));
         last.map_or(0, |_| super::way::millimetres(event.odometer_m - before_m))
     }
+}
+
+/// Distance and speed from one time and place to another, and the odometer afterwards.
+pub(super) fn step(from: (i64, Coordinate), to: (i64, Coordinate), odometer_m: f64) -> [f64; 3] {
+    let step_m = distance_m(from.1, to.1);
+    let elapsed_ms = to.0.saturating_sub(from.0).max(1);
+    [
+        step_m,
+        step_m * 1_000.0 / elapsed_ms as f64,
+        odometer_m + step_m,
+    ]
 }
 
 fn error(real: f64, expected: f64) -> i64 {

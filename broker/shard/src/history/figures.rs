@@ -10,6 +10,7 @@ use std::sync::Arc;
 use meridian_geo_engine::{AlertKind, DeviceRecord, device_name, distance_m};
 use meridian_proto::v1;
 
+use super::boxes::part_extents;
 use super::corrections::{cause_of, is_by_fence_change};
 use super::keys::{DAY_MS, HOUR_MS};
 use super::periods::{SHORTEST_PERIOD_MS, revised, seconds, voided};
@@ -120,7 +121,7 @@ fn accepted_around(
             0,
         )];
     }
-    let mut points = Vec::from_iter(past.last_until(times.start - 1, PointRole::is_accepted));
+    let mut points = Vec::from_iter(past.last_accepted(times.start - 1));
     let mut is_complete = false;
     let mut take = |hour: Vec<TrackPoint>| {
         for point in hour.into_iter().filter(|point| point.role.is_accepted()) {
@@ -183,6 +184,7 @@ fn of_period(points: &[TrackPoint], period: &Range<i64>) -> Option<log::PeriodRo
     };
     Some(log::PeriodRow {
         extent,
+        part_extents: part_extents(&points[..next], period, extent?).into(),
         figures: Some(figures),
         ..Default::default()
     })

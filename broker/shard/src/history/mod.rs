@@ -8,12 +8,15 @@
 mod archive;
 mod bits;
 mod block;
+pub(crate) mod boxes;
 mod corrections;
 pub(crate) mod days;
 mod erasure;
 mod figures;
 mod import;
 pub(crate) mod keys;
+mod last_point;
+mod open_block;
 mod periods;
 pub(crate) mod point;
 mod reader;

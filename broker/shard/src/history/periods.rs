@@ -9,6 +9,7 @@ use meridian_geo_engine::device_name;
 use meridian_proto::v1;
 use prost::Message as _;
 
+use super::boxes::extent_at;
 use super::days::new_row;
 use super::keys::{self, DAY_MS, HOUR_MS};
 use super::reader::{HistoryReader, ShardRows, decoded, overlaps};
@@ -52,7 +53,8 @@ pub(super) fn revised(
     figures.region.clone_from(&before.region);
     figures.shard.clone_from(&before.shard);
     figures.revision = before.revision;
-    if *figures == before && (new.extent, &new.stays) == (old.extent, &old.stays) {
+    let has_same_boxes = (new.extent, &new.part_extents) == (old.extent, &old.part_extents);
+    if *figures == before && has_same_boxes && new.stays == old.stays {
         return None;
     }
     figures.revision += 1;
@@ -187,12 +189,17 @@ impl HistoryReader<'_> {
         envelopes: &[[f64; 4]],
     ) -> BTreeSet<String> {
         let starts = keys::hour_of(*times.start()) * HOUR_MS..times.end().saturating_add(1);
+        let at_ms = Some(*times.end()).filter(|at_ms| at_ms == times.start());
         let mut devices = BTreeSet::new();
         self.for_each_period(&starts, &mut |starts_ms, of_day| {
             let prefix = keys::of_period(keys::PERIOD, starts_ms);
             for shard in &of_day.0 {
                 shard.scan(&prefix, |key, value| {
-                    if overlaps(decoded::<log::PeriodExtent>(value).extent, envelopes) {
+                    if overlaps(decoded::<log::PeriodExtent>(value).extent, envelopes)
+                        && at_ms.is_none_or(|at_ms| {
+                            overlaps(extent_at(&decoded(value), starts_ms, at_ms), envelopes)
+                        })
+                    {
                         devices.insert(String::from_utf8_lossy(&key[prefix.len()..]).into_owned());
                     }
                 });

@@ -14,13 +14,15 @@ use prost::Message;
 
 use super::keys::{self, EventPlace, LAST_MS, day_of, hour_of};
 use super::point::{PointRole, TrackPoint};
-use super::{block, track};
+use super::{block, open_block, track};
 use crate::keys::{DEVICE, HISTORY_DAY, named};
 use crate::log;
 use crate::store::Rows;
 
 /// Index rows that are read from one shard at a time.
 const INDEX_ROWS_MAX: usize = 256;
+/// The kinds of rows that have points.
+pub(super) const ALL_POINTS: &[u8] = &[keys::LASTING, keys::HELD];
 
 /// The stored state of one shard.
 #[derive(Clone, Copy)]
@@ -94,23 +96,19 @@ impl<'a> HistoryReader<'a> {
     /// The history of the device with this key.
     #[must_use]
     pub fn of_device(&self, device: &'a str) -> TrackReader<'a> {
-        let mut open = Vec::new();
         // Read before the rows: a point that leaves an open block meanwhile is in a row by then.
-        for (at, shard) in self.0.iter().enumerate() {
-            if let Some((_, record)) = shard.device(device) {
-                let points =
-                    track::open_points(&track::from_notes(&record.notes)).collect::<Vec<_>>();
-                open.extend(
-                    points
-                        .into_iter()
-                        .map(|(point, moves)| (point, (moves, at))),
-                );
-            }
-        }
+        let states = self.0.iter().enumerate().filter_map(|(at, shard)| {
+            let (_, record) = shard.device(device)?;
+            Some(StoredTrack {
+                track: track::from_notes(&record.notes),
+                rank: (record.moves, at),
+                last_ms: record.last.ts_ms,
+            })
+        });
         TrackReader {
             history: self.clone(),
             device,
-            open,
+            states: states.collect(),
         }
     }
 
@@ -267,14 +265,49 @@ fn in_order<K, V>(map: BTreeMap<K, V>, is_reverse: bool) -> Vec<(K, V)> {
 /// A point, with the moves of its device and the place of its shard when it was written.
 type RankedPoint = (TrackPoint, (u64, usize));
 
+/// The place of a shard, and the bytes of one of its blocks.
+pub(super) type StoredBlock = (usize, Vec<u8>);
+
+/// The part of a track that is in the state of its device, in one shard.
+struct StoredTrack {
+    track: log::DeviceTrack,
+    /// See [`RankedPoint`].
+    rank: (u64, usize),
+    /// Time of the last accepted point.
+    last_ms: i64,
+}
+
+impl StoredTrack {
+    fn open_blocks(&self, kinds: &[u8]) -> impl Iterator<Item = &log::OpenBlock> {
+        kinds.iter().filter_map(|kind| match *kind {
+            keys::LASTING => self.track.reported.as_ref(),
+            _ => self.track.held.as_ref(),
+        })
+    }
+}
+
 /// The history of one device.
 pub struct TrackReader<'a> {
     pub(super) history: HistoryReader<'a>,
     pub(super) device: &'a str,
-    open: Vec<RankedPoint>,
+    states: Vec<StoredTrack>,
 }
 
 impl TrackReader<'_> {
+    /// Time of the last accepted point. `None` if no shard has the device at the moment.
+    #[must_use]
+    pub fn last_ms(&self) -> Option<i64> {
+        self.states.iter().map(|state| state.last_ms).max()
+    }
+
+    /// Whether the figures before a time are known to be up to date.
+    pub(super) fn is_closed_until(&self, until_ms: i64) -> bool {
+        let is_closed = |state: &StoredTrack| {
+            (state.track.open_from_ms).is_none_or(|from_ms| from_ms >= until_ms)
+        };
+        !self.states.is_empty() && self.states.iter().all(is_closed)
+    }
+
     /// Calls `visit` with the published and the reported points of each hour that touches `times`,
     /// until it returns false. The points of an hour are oldest first.
     pub fn reported_hours(
@@ -293,7 +326,7 @@ impl TrackReader<'_> {
         is_reverse: bool,
         visit: &mut dyn FnMut(Vec<TrackPoint>) -> bool,
     ) {
-        self.hours(&[keys::LASTING, keys::HELD], times, is_reverse, visit);
+        self.hours(ALL_POINTS, times, is_reverse, visit);
     }
 
     fn hours(
@@ -304,33 +337,59 @@ impl TrackReader<'_> {
         visit: &mut dyn FnMut(Vec<TrackPoint>) -> bool,
     ) {
         let hours = hour_of(*times.start())..=hour_of(*times.end());
-        let is_wanted = |(point, _): &&RankedPoint| {
-            hours.contains(&hour_of(point.fix.ts_ms)) && (point.is_lasting() || kinds.len() > 1)
-        };
-        let open = || self.open.iter().filter(is_wanted);
-        let mut days: BTreeMap<_, _> = self.history.days(&times, false).into_iter().collect();
-        for (point, _) in open() {
-            days.entry(day_of(point.fix.ts_ms)).or_default();
-        }
-        for (day, shards) in in_order(days, is_reverse) {
+        for (day, shards) in self.days(kinds, &times, is_reverse) {
             let of_day = *hours.start().max(&(day * 24))..=*hours.end().min(&(day * 24 + 23));
             let mut blocks = self.blocks(kinds, &shards, &of_day);
-            let open_hours = open().map(|(point, _)| hour_of(point.fix.ts_ms));
-            for hour in open_hours.filter(|hour| of_day.contains(hour)) {
+            for hour in self.open_hours(kinds).filter(|hour| of_day.contains(hour)) {
                 blocks.entry(hour).or_default();
             }
             for (hour, blocks) in in_order(blocks, is_reverse) {
-                let open = open().filter(|(point, _)| hour_of(point.fix.ts_ms) == hour);
-                let mut points: Vec<RankedPoint> = open.cloned().collect();
-                for (at, bytes) in blocks {
-                    let decoded = block::decode(&bytes).into_iter();
-                    points.extend(decoded.map(|(point, moves)| (point, (moves, at))));
-                }
-                if !visit(merged(points)) {
+                if !visit(self.points(kinds, hour, blocks.iter())) {
                     return;
                 }
             }
         }
+    }
+
+    /// Like [`HistoryReader::days`], with the days that have only open blocks.
+    pub(super) fn days(
+        &self,
+        kinds: &[u8],
+        times: &RangeInclusive<i64>,
+        is_reverse: bool,
+    ) -> Vec<(i64, Vec<usize>)> {
+        let hours = hour_of(*times.start())..=hour_of(*times.end());
+        let mut days: BTreeMap<_, _> = self.history.days(times, false).into_iter().collect();
+        for hour in self.open_hours(kinds).filter(|hour| hours.contains(hour)) {
+            days.entry(hour / 24).or_default();
+        }
+        in_order(days, is_reverse)
+    }
+
+    /// The hours that have open blocks.
+    pub(super) fn open_hours(&self, kinds: &[u8]) -> impl Iterator<Item = i64> {
+        let has_blocks = |state: &&StoredTrack| state.open_blocks(kinds).next().is_some();
+        let states = self.states.iter().filter(has_blocks);
+        states.map(|state| state.track.hour)
+    }
+
+    /// The points of some blocks of an hour and of its open blocks, oldest first.
+    pub(super) fn points<'b>(
+        &self,
+        kinds: &[u8],
+        hour: i64,
+        blocks: impl Iterator<Item = &'b StoredBlock>,
+    ) -> Vec<TrackPoint> {
+        let mut parts = Vec::new();
+        for state in self.states.iter().filter(|state| state.track.hour == hour) {
+            let open = state.open_blocks(kinds);
+            parts.extend(open.map(|open| (open_block::points(&open.points), state.rank)));
+        }
+        for (at, bytes) in blocks {
+            let (points, moves) = block::decode(bytes);
+            parts.push((points, (moves, *at)));
+        }
+        joined(parts)
     }
 
     /// The blocks of some hours of one day, by hour, each with the place of its shard.
@@ -339,7 +398,7 @@ impl TrackReader<'_> {
         kinds: &[u8],
         shards: &[usize],
         hours: &RangeInclusive<i64>,
-    ) -> BTreeMap<i64, Vec<(usize, Vec<u8>)>> {
+    ) -> BTreeMap<i64, Vec<StoredBlock>> {
         let mut blocks: BTreeMap<i64, Vec<_>> = BTreeMap::new();
         let midnight = hours.start() - hours.start() % 24;
         for kind in kinds {
@@ -358,35 +417,26 @@ impl TrackReader<'_> {
         blocks
     }
 
-    /// The last point up to a time for which `is_wanted` holds.
-    #[must_use]
-    pub fn last_until(
+    /// Calls `visit` with each alert in a range of times, oldest first, until it returns false.
+    pub fn visit_alerts(
         &self,
-        until_ms: i64,
-        is_wanted: fn(PointRole) -> bool,
-    ) -> Option<TrackPoint> {
-        let mut found: Option<TrackPoint> = None;
-        self.whole_hours(0..=until_ms, true, &mut |points| {
-            let wanted = points.into_iter().filter(|point| is_wanted(point.role));
-            // If one time has two places, the first one counts.
-            let wanted = wanted.filter(|point| point.fix.ts_ms <= until_ms);
-            found = wanted.min_by_key(|point| Reverse(point.fix.ts_ms));
-            found.is_none()
-        });
-        found
+        times: RangeInclusive<i64>,
+        visit: &mut dyn FnMut(v1::Alert) -> bool,
+    ) {
+        let places = [*times.start(), times.end().saturating_add(1)].map(EventPlace::before);
+        let of = AlertsOf::Device(self.device);
+        self.history
+            .alerts(of, &places[0]..&places[1], false, visit);
     }
 
     /// The alerts from a time on, oldest first.
     #[must_use]
     pub fn alerts_since(&self, since_ms: i64, until_ms: i64) -> Vec<v1::Alert> {
-        let places = [since_ms, until_ms.saturating_add(1)].map(EventPlace::before);
         let mut alerts = Vec::new();
-        let of = AlertsOf::Device(self.device);
-        self.history
-            .alerts(of, &places[0]..&places[1], false, &mut |alert| {
-                alerts.push(alert);
-                true
-            });
+        self.visit_alerts(since_ms..=until_ms, &mut |alert| {
+            alerts.push(alert);
+            true
+        });
         alerts
     }
 
@@ -419,6 +469,22 @@ impl TrackReader<'_> {
             found.find(|found| times.contains(&found.ts_ms))
         })
     }
+}
+
+/// The points of several blocks, oldest first. Each block has the rank of a [`RankedPoint`].
+fn joined(parts: Vec<(Vec<TrackPoint>, (u64, usize))>) -> Vec<TrackPoint> {
+    let all = || parts.iter().flat_map(|(points, _)| points);
+    let times = all().map(|point| point.fix.ts_ms);
+    // The usual case. Points are large, so to sort them takes as long as to decode them.
+    if times.is_sorted_by(|before, next| before < next) {
+        let mut points = Vec::with_capacity(all().count());
+        parts.into_iter().for_each(|(part, _)| points.extend(part));
+        return points;
+    }
+    let ranked = parts
+        .into_iter()
+        .flat_map(|(points, rank)| points.into_iter().map(move |point| (point, rank)));
+    merged(ranked.collect())
 }
 
 /// Sorts points by time, and leaves one of each time and place.

@@ -9,14 +9,12 @@ use prost::Message as _;
 use super::block::{self, POINTS_MAX};
 use super::days::HistoryDays;
 use super::keys::{self, DAY_MS};
+use super::open_block;
 use super::point::{PointRole, TrackPoint};
 use super::way::{self, WayStep};
 use crate::log;
 use crate::store::Writes;
 
-/// An open block is encoded anew when it has so many runs. Each new point is a run of its own,
-/// which is quick to write, but long.
-const RUNS_MAX: u32 = 5;
 /// The way between two fixes is divided among the periods of at most this time before the second.
 pub(super) const STEP_MS_MAX: i64 = DAY_MS;
 
@@ -24,17 +22,6 @@ pub(super) const STEP_MS_MAX: i64 = DAY_MS;
 pub(crate) fn from_notes(notes: &[u8]) -> log::DeviceTrack {
     // Only this module writes notes, and the store's checksums protect them.
     log::DeviceTrack::decode(notes).unwrap_or_default()
-}
-
-/// The part of [`from_notes`] that a search by place needs.
-pub(crate) fn open_part(notes: &[u8]) -> log::OpenPeriods {
-    log::OpenPeriods::decode(notes).unwrap_or_default()
-}
-
-/// The points that are in no row yet, each with the `moves` of its run.
-pub(super) fn open_points(track: &log::DeviceTrack) -> impl Iterator<Item = (TrackPoint, u64)> {
-    let blocks = [&track.reported, &track.held].into_iter().flatten();
-    blocks.flat_map(|open| block::decode(&open.runs))
 }
 
 /// Extends a span so that it contains a time.
@@ -144,18 +131,14 @@ impl TrackWriter<'_> {
         } else {
             keys::HELD
         };
-        let run = block::encode(&[point], self.moves);
         let mut open = self.open_block(kind).take().unwrap_or_default();
-        open.runs = [&open.runs[..], &run].concat().into();
-        open.run_count += 1;
         open.point_count += 1;
         if open.point_count as usize >= POINTS_MAX {
-            return self.write_block(kind, hour, &self.joined(&open));
+            let mut points = open_block::points(&open.points);
+            points.push(point);
+            return self.write_block(kind, hour, &points);
         }
-        if open.run_count >= RUNS_MAX {
-            open.runs = self.joined(&open).into();
-            open.run_count = 1;
-        }
+        open.points = open_block::with_point(&open.points, &point).into();
         *self.open_block(kind) = Some(open);
     }
 
@@ -168,8 +151,7 @@ impl TrackWriter<'_> {
             point.role = PointRole::Waiting;
             self.await_repair(ts_ms);
         }
-        let run = block::encode(&[point], self.moves);
-        self.write_block(keys::LASTING, keys::hour_of(ts_ms), &run);
+        self.write_block(keys::LASTING, keys::hour_of(ts_ms), &[point]);
     }
 
     /// Notes that the track must be judged again at a time.
@@ -196,7 +178,7 @@ impl TrackWriter<'_> {
     pub(crate) fn flush(&mut self) {
         for kind in [keys::LASTING, keys::HELD] {
             if let Some(open) = self.open_block(kind).take() {
-                self.write_block(kind, self.track.hour, &self.joined(&open));
+                self.write_block(kind, self.track.hour, &open_block::points(&open.points));
             }
         }
     }
@@ -208,16 +190,10 @@ impl TrackWriter<'_> {
         }
     }
 
-    /// The points of an open block as one run.
-    fn joined(&self, open: &log::OpenBlock) -> Vec<u8> {
-        let points = block::decode(&open.runs).into_iter();
-        let points: Vec<TrackPoint> = points.map(|(point, _)| point).collect();
-        block::encode(&points, self.moves)
-    }
-
-    fn write_block(&mut self, kind: u8, hour: i64, run: &[u8]) {
+    fn write_block(&mut self, kind: u8, hour: i64, points: &[TrackPoint]) {
         let key = keys::of_block(kind, self.device, hour, self.track.next_block);
         self.track.next_block += 1;
-        self.days.put(&key, run, self.writes);
+        self.days
+            .put(&key, &block::encode(points, self.moves), self.writes);
     }
 }

@@ -20,6 +20,7 @@ impl ShardState {
         }
         self.check_regions();
         self.check_fences();
+        self.check_open_devices();
         self.sessions.check(self.next_epoch);
         let regions = &self.regions;
         self.retained.check(|topic| regions.is_topic_sealed(topic));

@@ -83,6 +83,7 @@ impl ShardState {
         if !is_new {
             return Reply::Duplicate;
         }
+        self.work.forget(device);
         delete_pages(device, slots, writes);
         self.save_device(device, writes);
         Reply::Done
@@ -195,6 +196,7 @@ impl ShardState {
     pub(super) fn forget_device(&mut self, device: &str, writes: &mut dyn Writes) {
         delete_pages(device, self.engine.page_slots(device), writes);
         self.engine.remove_device(device);
+        self.work.forget(device);
         writes.delete(&keys::named(keys::DEVICE, device));
     }
 

@@ -171,13 +171,15 @@ impl ShardState {
         let report = observation.report.as_ref();
         let published =
             report.and_then(|report| self.report(publish, judged, report, writes, effects));
-        self.record_fix((key, region), (fix, &observation), published, writes);
+        let lacks_checkpoint =
+            self.record_fix((key, region), (fix, &observation), published, writes);
         let is_first = is_first(&observation);
         for facts in observation.alerts {
             let alert = alert_of(key, region, judged, received_ms, facts);
             self.append_alert(key, alert, writes, effects);
         }
-        if observation.class == Class::Accepted && observation.report.is_some() {
+        if lacks_checkpoint && observation.class == Class::Accepted && observation.report.is_some()
+        {
             self.record_checkpoint(key, (fix.ts_ms, is_first), writes);
         }
         self.remarked(publish, observation.remark, writes, effects);

@@ -3,11 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
+use std::sync::Arc;
 
 use meridian_geo_engine::{GeoEngine, Residence};
 
 use super::ShardState;
-use crate::history::{HistoryDays, closable_ms, overlaps, track};
+use crate::history::boxes::OpenBoxes;
+use crate::history::{HistoryDays, closable_ms, track};
 use crate::keys;
 use crate::log;
 use crate::store::Rows;
@@ -28,10 +30,23 @@ pub(super) struct HistoryWork {
     /// The devices with open figures before that time, and whether all were searched for them.
     overdue: BTreeSet<String>,
     is_searched: bool,
+    open: OpenBoxes,
 }
 
 impl HistoryWork {
-    pub(super) fn note(&mut self, device: &str, track: &log::DeviceTrack) {
+    /// Notes the new track of a device.
+    pub(super) fn note_changed(&mut self, device: &str, track: &log::DeviceTrack) {
+        self.note(device, track);
+        self.open
+            .set(device, track.open_from_ms.zip(track.open_extent));
+    }
+
+    /// Notes that a search by place no longer finds a device here.
+    pub(super) fn forget(&mut self, device: &str) {
+        self.open.set(device, None);
+    }
+
+    fn note(&mut self, device: &str, track: &log::DeviceTrack) {
         match track.late_received {
             Some(received) => _ = self.late.insert(device.to_owned(), received),
             None => _ = self.late.remove(device),
@@ -46,7 +61,7 @@ impl HistoryWork {
 
     /// Notes a device whose state was read.
     pub(super) fn note_stored(&mut self, device: &str, engine: &GeoEngine) {
-        self.note(
+        self.note_changed(
             device,
             &track::from_notes(engine.notes(device).unwrap_or_default()),
         );
@@ -164,26 +179,20 @@ impl ShardState {
         (due, names.pop().filter(|_| names.len() + 1 == max))
     }
 
-    /// Visits up to `max` devices after the key `after`. Returns those that may have been in one of
-    /// `envelopes` in a period up to `at_ms` that is not closed. Also returns the key after which
-    /// there may be more.
+    /// The keys of the devices that may have been in one of `envelopes` in a period up to `at_ms`
+    /// that is not closed.
     #[must_use]
-    pub fn open_devices_near(
-        &self,
-        (after, max): (&str, usize),
-        at_ms: i64,
-        envelopes: &[[f64; 4]],
-    ) -> (Vec<String>, Option<String>) {
-        let names = self.engine.positions().names_after(after, max);
-        let is_near = |device: &&std::sync::Arc<str>| {
-            self.engine.notes(device).is_some_and(|notes| {
-                let open = track::open_part(notes);
-                open.open_from_ms.is_some_and(|from_ms| from_ms <= at_ms)
-                    && overlaps(open.open_extent, envelopes)
-            })
-        };
-        let near = names.iter().filter(is_near).map(ToString::to_string);
-        (near.collect(), names.last().map(ToString::to_string))
+    pub fn open_devices_near(&self, at_ms: i64, envelopes: &[[f64; 4]]) -> Vec<Arc<str>> {
+        self.work.open.near(at_ms, envelopes)
+    }
+
+    /// Panics if a search by place would miss a device, or find one that is not here.
+    pub(super) fn check_open_devices(&self) {
+        let open = self.engine.devices().filter_map(|(device, _)| {
+            let track = track::from_notes(self.engine.notes(device)?);
+            Some((device, track.open_from_ms.zip(track.open_extent)?))
+        });
+        self.work.open.check(open);
     }
 
     /// The track of a device that is in this shard.

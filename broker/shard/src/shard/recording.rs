@@ -33,9 +33,14 @@ impl ShardState {
         writes: &mut dyn Writes,
         change: impl FnOnce(&mut TrackWriter<'_>) -> T,
     ) -> Option<T> {
+        let Some((rules, notes)) = self.settings.history.zip(self.engine.notes(device)) else {
+            // A new shard may get a device before it gets its settings.
+            self.work.note_stored(device, &self.engine);
+            return None;
+        };
         let mut writer = TrackWriter {
-            rules: self.settings.history?,
-            track: track::from_notes(self.engine.notes(device)?),
+            rules,
+            track: track::from_notes(notes),
             device,
             moves: self.engine.residence(device).moves().unwrap_or(0),
             now_ms: self.now_ms,
@@ -47,7 +52,7 @@ impl ShardState {
         if !track.shards.contains(&self.shard) {
             track.shards.push(self.shard.clone());
         }
-        self.work.note(device, &track);
+        self.work.note_changed(device, &track);
         self.engine.set_notes(device, track.encode_to_vec());
         Some(result)
     }
@@ -123,16 +128,17 @@ impl ShardState {
             && !outliers.iter().any(|known| known.repeats(fix))
     }
 
-    /// Adds a fix to the track of its device. `published` is its event.
+    /// Adds a fix to the track of its device. `published` is its event. Returns whether the hour of
+    /// the fix has no checkpoint yet.
     pub(super) fn record_fix(
         &mut self,
         (device, region): (&str, &str),
         (fix, observation): (&Fix, &Observation),
         published: Option<PublishedPoint>,
         writes: &mut dyn Writes,
-    ) {
+    ) -> bool {
         if self.settings.history.is_none() {
-            return;
+            return false;
         }
         let last_ms = self.engine.last_fix(device).map_or(0, |last| last.ts_ms);
         let mut point = TrackPoint::new(
@@ -142,7 +148,7 @@ impl ShardState {
             self.fences.revision,
         );
         point.published = published;
-        self.with_track(device, writes, |writer| match observation.class {
+        let add = |writer: &mut TrackWriter<'_>| match observation.class {
             Class::Accepted => {
                 let assumed = writer.track.assumed.take();
                 let is_wrong =
@@ -174,10 +180,15 @@ impl ShardState {
                 writer.await_repair(fix.ts_ms)
             }
             Class::Duplicate | Class::Rejected(_) => {}
+        };
+        let lacks_checkpoint = self.with_track(device, writes, |writer| {
+            add(writer);
+            writer.track.checkpoint_hour != Some(hour_of(fix.ts_ms))
         });
+        lacks_checkpoint == Some(true)
     }
 
-    /// Writes a checkpoint if the fix was the first reported one of its hour. Comes after the
+    /// Writes the checkpoint of a fix that is the first reported one of its hour. Comes after the
     /// alerts of the fix, which may begin or end a trip.
     pub(super) fn record_checkpoint(
         &mut self,
@@ -185,26 +196,17 @@ impl ShardState {
         (ts_ms, is_first): (i64, bool),
         writes: &mut dyn Writes,
     ) {
-        let notes = self
-            .engine
-            .notes(device)
-            .filter(|_| self.settings.history.is_some());
-        let track = notes.map(track::from_notes);
-        let Some(track) = track.filter(|track| track.checkpoint_hour != Some(hour_of(ts_ms)))
-        else {
-            return;
-        };
-        let mut checkpoint = log::Checkpoint {
-            ts_ms,
-            state: self.engine.judged_state(device).unwrap_or_default().into(),
-            way: track.way,
-            fences_revision: self.fences.revision,
-            is_first,
-            moves: 0,
-        };
+        let state = self.engine.judged_state(device).unwrap_or_default();
+        let fences_revision = self.fences.revision;
         self.with_track(device, writes, |writer| {
-            checkpoint.moves = writer.moves;
-            writer.add_checkpoint(&checkpoint);
+            writer.add_checkpoint(&log::Checkpoint {
+                ts_ms,
+                state: state.into(),
+                way: writer.track.way,
+                fences_revision,
+                is_first,
+                moves: writer.moves,
+            });
         });
     }
 

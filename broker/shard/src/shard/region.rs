@@ -134,6 +134,7 @@ impl ShardState {
         for device in self.devices_of(region) {
             delete_pages(&device, self.engine.page_slots(&device), writes);
             self.engine.remove_device(&device);
+            self.work.forget(&device);
             writes.delete(&keys::named(keys::DEVICE, &device));
         }
         self.retained.remove_where(

@@ -8,7 +8,7 @@ use std::io::Read as _;
 
 use meridian_geo_engine::{Coordinate, Fix};
 use meridian_proto::v1;
-use meridian_shard::history::{DAY_MS, HOUR_MS};
+use meridian_shard::history::{DAY_MS, HOUR_MS, TrackPoint};
 use meridian_shard::log::event;
 use serde_json::Value;
 
@@ -184,6 +184,38 @@ fn assert_track_has_the_events(fleet: &Fleet, device: &str) {
     assert!(stored.eq(sent), "{device}");
 }
 
+/// The quick search for the place at a time finds the same point as a look at the whole track, and
+/// a search at that place finds the device.
+fn assert_last_points_are_found(fleet: &Fleet, device: &str) {
+    let (points, history) = (fleet.points(device), fleet.history());
+    let past = history.of_device(device);
+    let some = points.iter().step_by(points.len() / 8 + 1);
+    let times = some.flat_map(|point| [-1, 0, 4_000_000].map(|later| point.fix.ts_ms + later));
+    for until_ms in times {
+        let accepted = points.iter().filter(|point| point.role.is_accepted());
+        let before = accepted.filter(|point| point.fix.ts_ms <= until_ms);
+        let last = before.min_by_key(|point| -point.fix.ts_ms);
+        assert_eq!(past.last_accepted(until_ms).as_ref(), last, "{device}");
+        let Some(place) = last.map(TrackPoint::place) else {
+            continue;
+        };
+        let spot = [[
+            place.lon_e7(),
+            place.lat_e7(),
+            place.lon_e7(),
+            place.lat_e7(),
+        ]
+        .map(f64::from)];
+        let shards = fleet.shards.iter();
+        let mut open = shards.flat_map(|shard| shard.state.open_devices_near(until_ms, &spot));
+        let closed = history.closed_devices_near(until_ms..=until_ms, &spot);
+        assert!(
+            closed.contains(device) || open.any(|open| *open == *device),
+            "{device} at {until_ms}"
+        );
+    }
+}
+
 fn send_all(fleet: &mut Fleet, devices: &BTreeMap<String, Vec<Fix>>, arrival: Arrival, seed: u64) {
     let mut random = fastrand::Rng::with_seed(seed);
     for (device, fixes) in devices {
@@ -249,6 +281,7 @@ fn holds_for(trace: &str, fences: &[&str]) {
         end(&mut fleet);
         let what = format!("{trace}, {arrival:?}, seed {seed}");
         for device in devices.keys() {
+            assert_last_points_are_found(&fleet, device);
             assert_same(
                 &results(&right, device),
                 &results(&fleet, device),

@@ -1,10 +1,14 @@
 //! Single cases of late positions, figures, retention and erasure. A truck drives north at 10 m/s.
 
+use std::cell::Cell;
+
 use meridian_geo_engine::{Coordinate, Fix};
-use meridian_shard::Reply;
-use meridian_shard::history::{DAY_MS, DEFAULT_RULES, EventImport, HOUR_MS, PointRole};
+use meridian_shard::history::{
+    DAY_MS, DEFAULT_RULES, EventImport, HOUR_MS, HistoryReader, PointRole, ShardRows,
+};
 use meridian_shard::log::command::Body;
 use meridian_shard::log::{self, event};
+use meridian_shard::{MemoryStore, Reply, Rows};
 use prost::Message as _;
 
 use super::Fleet;
@@ -325,4 +329,66 @@ fn events_from_before_the_history_are_taken_over() {
             .round(),
         36_000.0
     );
+}
+
+/// Counts how often a store is asked.
+struct CountedRows<'a>(&'a MemoryStore, Cell<usize>);
+
+impl Rows for CountedRows<'_> {
+    fn get(&self, key: &[u8]) -> Option<Vec<u8>> {
+        self.1.update(|count| count + 1);
+        self.0.get(key)
+    }
+
+    fn scan_range(
+        &self,
+        keys: std::ops::Range<&[u8]>,
+        is_reverse: bool,
+        visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
+    ) {
+        self.1.update(|count| count + 1);
+        self.0.scan_range(keys, is_reverse, visit);
+    }
+}
+
+#[test]
+fn the_place_of_a_silent_device_is_found_without_reading_the_days_of_its_silence() {
+    let mut fleet = begun(DEFAULT_RULES, &[]);
+    send_at(&mut fleet, 9, &drive(1..10));
+    let back = 20 * 24 * 60;
+    send_at(&mut fleet, back, &[fix(back, 6000.0)]);
+    fleet.settle();
+    let store = &fleet.shards[fleet.home_of("truck")].store;
+    let reads = [5, 19, 25].map(|days| {
+        let rows = CountedRows(store, Cell::new(0));
+        let history = HistoryReader(vec![ShardRows {
+            name: "hel",
+            rows: &rows,
+        }]);
+        let found = history
+            .of_device("truck")
+            .last_accepted(START_MS + days * DAY_MS);
+        let minute = if days < 20 { 9 } else { back };
+        assert_eq!(found.unwrap().fix.ts_ms, START_MS + 60_000 * minute);
+        rows.1.get()
+    });
+    assert_eq!(reads[0], reads[1]);
+    assert!(reads[2] < reads[0], "{reads:?}");
+}
+
+#[test]
+fn a_search_by_place_leaves_out_a_device_that_was_there_at_another_time_of_the_hour() {
+    let mut fleet = begun(DEFAULT_RULES, &[]);
+    send_at(&mut fleet, 70, &drive(1..70));
+    fleet.settle();
+    let lat_e7 = f64::from(fix(20, 12_000.0).at.lat_e7());
+    let is_found = |minute: i64| {
+        let at_ms = START_MS + 60_000 * minute;
+        let spot = [[25e7, lat_e7, 25e7, lat_e7]];
+        fleet
+            .history()
+            .closed_devices_near(at_ms..=at_ms, &spot)
+            .contains("truck")
+    };
+    assert_eq!([5, 20, 40].map(is_found), [false, true, false]);
 }
