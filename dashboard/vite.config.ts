@@ -1,4 +1,5 @@
 import { readdirSync, realpathSync } from 'node:fs';
+import { resolve } from 'node:path';
 
 import type { ProxyOptions } from 'vite';
 import { defineConfig } from 'vitest/config';
@@ -17,6 +18,7 @@ const toNode: ProxyOptions = {
 // The names have no hashes: the files are committed, and the node has a fixed route for each.
 export default defineConfig({
   plugins: [placeNames(), serviceWorker('src/service-worker.js', readdirSync('public').sort())],
+  resolve: { alias: { '../zip/zipToArrayBuffer.js': resolve('src/reports/zip.ts') } },
   server: {
     host: '127.0.0.1',
     // scripts/dashboard links the packages from a folder that all checkouts share.
@@ -27,7 +29,7 @@ export default defineConfig({
     target: 'es2022',
     assetsInlineLimit: 0,
     modulePreload: { polyfill: false },
-    chunkSizeWarningLimit: 1500,
+    chunkSizeWarningLimit: 1700,
     rollupOptions: {
       output: {
         entryFileNames: 'dashboard.js',

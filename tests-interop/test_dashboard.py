@@ -7,12 +7,13 @@ import json
 import os
 import re
 import signal
+import struct
 import subprocess
 import time
 import urllib.error
 import urllib.parse
 import urllib.request
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta, timezone
 from pathlib import Path
 
 import pytest
@@ -55,13 +56,18 @@ def send(broker, device, payload):
 
 
 def draw_polygon(page, offsets):
-    """Clicks at these offsets from the middle of the map, and on the last corner again."""
+    """Clicks at these offsets from the middle of the map, and on the last corner again. A text
+    in place of an offset is a key."""
     # The cursor shows that the tool for drawing is ready.
     page.wait_for_function(
         "() => document.querySelector('.maplibregl-canvas')?.style.cursor === 'crosshair'")
     box = page.locator(".maplibregl-canvas").bounding_box()
     middle = (box["x"] + box["width"] / 2, box["y"] + box["height"] / 2)
-    for x, y in [*offsets, offsets[-1]]:
+    for step in [*offsets, offsets[-1]]:
+        if isinstance(step, str):
+            page.keyboard.press(step)
+            continue
+        x, y = step
         page.mouse.move(middle[0] + x, middle[1] + y)
         page.mouse.click(middle[0] + x, middle[1] + y)
         # Two quick clicks at different places would be a double click for the map.
@@ -227,16 +233,15 @@ def test_the_page_shows_the_past_and_follows_its_corrections(node, open_page):
     page.add_init_script("delete Navigator.prototype.serviceWorker")
     page.goto(f"http://127.0.0.1:{node.http}/#/fleet/truck-12")
     expect(page.get_by_text("Live", exact=True)).to_be_visible()
-    page.get_by_text("Where was it earlier?").click()
+    page.get_by_role("link", name="Today").click()
 
     def show(moment):
-        page.get_by_label("Day and time").fill(moment.strftime("%Y-%m-%dT%H:%M"))
-        page.get_by_role("button", name="Show", exact=True).click()
+        page.get_by_label("Day", exact=True).fill(moment.strftime("%Y-%m-%d"))
+        page.get_by_label("Time", exact=True).fill(moment.strftime("%H:%M"))
 
     show(yesterday)
     expect(page.get_by_text("last seen 5 min before, at 61.02000, 26.00000")).to_be_visible()
     expect(page.get_by_role("listitem").filter(has_text="1:50").first).to_be_visible()
-    expect(page.get_by_role("button", name="Show the whole trail")).to_be_visible()
     report("truck-12", yesterday, 0, 61.04)
     expect(page.get_by_text("it was at 61.04000, 26.00000")).to_be_visible()
     show(yesterday - timedelta(days=1))
@@ -249,14 +254,15 @@ def test_the_page_shows_the_past_and_follows_its_corrections(node, open_page):
     show(yesterday - timedelta(days=2))
     expect(page.get_by_text(re.compile(r"^Complete since .*2:00"))).to_be_visible()
     expect(page.get_by_text("No trip on that day.")).to_have_count(0)
-    page.get_by_role("button", name="Back to now").click()
+    page.get_by_role("link", name="Print or export this day").click()
+    expect(page.get_by_role("heading", name="Trips, ")).to_be_visible()
+    expect(page.get_by_text(re.compile(r"^Complete since .*2:00"))).to_be_visible()
+    expect(page.get_by_text("Nothing of this kind")).to_have_count(0)
+    page.go_back()
+    page.get_by_role("link", name="Back to now").click()
     expect(page.locator(".facts")).to_contain_text("61.50000, 26.00000")
 
-    fence = {"type": "Feature", "properties": {"name": "Mill", "radius_m": 500},
-             "geometry": {"type": "Point", "coordinates": [26, 62]}}
-    url = f"http://127.0.0.1:{node.http}/api/v1/fences/mill"
-    put = urllib.request.Request(url, json.dumps(fence).encode(), method="PUT")
-    urllib.request.urlopen(put, timeout=30).close()
+    put_circle(node, "Mill", 62, 26)
     page.get_by_role("navigation").get_by_role("link", name="Alerts").click()
     report("truck-13", now, -10, 61.98)
     report("truck-13", now, -2, 62)
@@ -267,7 +273,138 @@ def test_the_page_shows_the_past_and_follows_its_corrections(node, open_page):
     expect(entered).to_have_count(1)
 
 
-def test_the_credit_of_the_map_links_to_its_owner(tmp_path, open_page):
+def put_circle(broker, name, lat, lon):
+    fence = {"type": "Feature", "properties": {"name": name, "radius_m": 500},
+             "geometry": {"type": "Point", "coordinates": [lon, lat]}}
+    url = f"http://127.0.0.1:{broker.http}/api/v1/fences/{name.lower().replace(' ', '-')}"
+    put = urllib.request.Request(url, json.dumps(fence).encode(), method="PUT")
+    urllib.request.urlopen(put, timeout=30).close()
+
+
+def test_yesterday_at_14_is_three_steps_away_and_can_be_replayed(node, open_page):
+    # In this zone it is about noon, so the day does not change during the test.
+    hours = 12 - datetime.now(UTC).hour
+    now = datetime.now(timezone(timedelta(hours=hours)))
+    begins = (now - timedelta(days=1)).replace(hour=13, minute=30, second=0, microsecond=0)
+    publish(node, "clock", 0, 50, 10)
+    wait_for_history(node, "clock")
+    put_circle(node, "Depot North", 63, 27)
+    put_circle(node, "Quarry", 63.1, 27)
+    # Minutes and latitudes: ten minutes there, a stop from 13:50 to 14:20, ten minutes back.
+    way = [(0, 63), (10, 63), *((10 + step, 63 + step / 100) for step in range(1, 11)),
+           (30, 63.1), (50, 63.1), *((50 + step, 63.1 - step / 100) for step in range(1, 11)),
+           (70, 63)]
+    send(node, "tipper-1", json.dumps([
+        {"ts": int(begins.timestamp() + 60 * minutes) * 1000, "lat": lat, "lon": 27}
+        for minutes, lat in way]))
+    page = open_page(f"http://127.0.0.1:{node.http}/#/fleet", timezone_id=f"Etc/GMT{-hours:+}")
+    expect(page.get_by_role("option", name="tipper-1")).to_be_visible()
+    page.get_by_label("Find a vehicle or a fence").fill("tipp")
+    page.keyboard.press("Enter")
+    page.get_by_role("link", name="Yesterday").click()
+    page.get_by_label("Time", exact=True).fill("14:00")
+    answer, slider = page.locator(".answer"), page.get_by_role("slider")
+    expect(answer).to_contain_text(re.compile(r"At 2:00\sPM, .* in Quarry"))
+    expect(page.locator(".trips b")).to_have_text(
+        ["Depot North to Quarry", "Quarry to Depot North"])
+
+    slider.fill(str(13 * 60 + 44))
+    slider.press("ArrowRight")
+    expect(answer).to_contain_text(re.compile(r"At 1:45\sPM, it was at 63.05000"))
+    page.get_by_role("button", name="Quarry to Depot North").click()
+    expect(page.locator(".ends")).to_have_text(re.compile(r"2:20\sPM2:30\sPM"))
+    page.get_by_label("Speed of the replay").select_option("300")
+    page.get_by_role("button", name="Replay").click()
+    expect(answer).to_contain_text(re.compile(r"At 2:30\sPM, it was in Depot North"))
+    expect(page.get_by_role("button", name="Replay")).to_be_visible()
+
+    # The address has the moment and the trip.
+    expect(page).to_have_url(re.compile(f"at={int(begins.timestamp() + 3600) * 1000}&trip="))
+    page.reload()
+    expect(page.get_by_role("button", name="Quarry to Depot North", pressed=True)).to_be_visible()
+    expect(answer).to_contain_text(re.compile(r"At 2:30\sPM"))
+
+
+def test_new_alerts_wait_are_marked_and_are_acknowledged_together(node, open_page):
+    def ring(name):
+        send(node, name, json.dumps({"ts": int(time.time()), "lat": 50, "lon": 9, "alarm": "sos"}))
+
+    page = open_page(f"http://127.0.0.1:{node.http}/#/alerts?vehicle=bell&types=alarm")
+    rows = page.get_by_role("listbox").get_by_role("option")
+    ring("bell-1")
+    ring("other-1")
+    rows.filter(has_text="bell-1").hover()
+    ring("bell-2")
+    ring("bell-3")
+    expect(page.get_by_role("button", name="2 new")).to_be_visible()
+    expect(rows).to_have_count(1)
+    page.get_by_role("button", name="2 new").click()
+    expect(rows).to_have_count(3)
+
+    page.get_by_role("button", name="Acknowledge all").click()
+    ring("bell-4")
+    page.get_by_role("dialog", name="Acknowledge 3 alerts?").get_by_role(
+        "button", name="Acknowledge").click()
+    expect(rows.filter(has_text="Acknowledged")).to_have_count(3)
+    done = node.get("/api/v1/alerts?type=alarm&acknowledged=true")["data"]
+    assert sorted(alert["device"] for alert in done) == ["bell-1", "bell-2", "bell-3"]
+
+    # The mark outlasts the tab.
+    page.get_by_role("heading", name="Alerts").click()
+    expect(rows).to_have_count(4)
+    newest = node.get("/api/v1/alerts?device=bell-4&type=alarm")["data"][0]["received_ts"]
+    page.wait_for_function("ms => localStorage.getItem('meridian.seen') >= ms", arg=newest)
+    address = page.url
+    page.goto("about:blank")
+    later = {"ts": int(time.time()) + 1, "lat": 50, "lon": 9, "alarm": "sos"}
+    send(node, "bell-5", json.dumps(later))
+    page.goto(address)
+    expect(rows).to_have_count(5)
+    expect(rows.filter(has=page.locator(".new"))).to_contain_text(["bell-5"])
+    expect(page.locator(".new")).to_have_count(1)
+    expect(rows.nth(1)).to_contain_text("Seen before")
+
+
+def test_an_edited_fence_is_not_lost_without_a_question(node, open_page):
+    publish(node, "clock", 0, 50, 10)
+    page = open_page(f"http://127.0.0.1:{node.http}/#/fences", reduced_motion="reduce")
+    page.wait_for_selector(".map[data-ready]")
+    page.get_by_role("link", name="Area").click()
+    # The third corner is taken back, and Escape deletes nothing.
+    draw_polygon(page, [(60, -60), (220, 0), (-200, 200), "Control+z", "Escape", (60, 60)])
+    expect(page.get_by_label("Name")).to_be_focused()
+    page.keyboard.type("Yard 7")
+    page.get_by_role("link", name="Alerts").click()
+    page.get_by_role("button", name="Keep editing").click()
+    expect(page).to_have_url(re.compile("draw=polygon$"))
+    page.get_by_role("button", name="Save").click()
+    page.get_by_role("option", name="Yard 7").click()
+    assert len(node.get("/api/v1/fences/yard-7")["geometry"]["coordinates"][0]) == 3 + 1
+
+    page.get_by_label("Name").fill("Yard 8")
+    page.go_back()
+    page.get_by_role("button", name="Discard").click()
+    expect(page.get_by_role("option", name="Yard 7")).to_be_visible()
+
+
+def test_a_fence_leads_to_its_vehicles_in_each_language_and_in_feet(node, open_page):
+    put_circle(node, "Pier", 55, 12)
+    publish(node, "ferry-1", 0, 55, 12)
+    publish(node, "ferry-2", 0, 56, 12)
+    page = open_page(f"http://127.0.0.1:{node.http}/#/fences")
+    page.get_by_role("option", name="Pier pier 1 vehicle").click()
+    for language, radius in [("de", "Radius, Fuß"), ("fr", "Rayon, pieds"), ("en", "Radius, feet")]:
+        page.get_by_role("navigation").get_by_role("button").click()
+        page.get_by_role("dialog").get_by_role("combobox").nth(2).select_option("imperial")
+        page.get_by_role("dialog").get_by_role("combobox").first.select_option(language)
+        page.keyboard.press("Escape")
+        expect(page.get_by_label(radius)).to_have_value("1640.4")
+    page.get_by_role("link", name="1 vehicle is inside").click()
+    expect(page.get_by_role("option")).to_contain_text(["ferry-1"])
+    expect(page.get_by_role("option")).to_have_count(1)
+
+
+def test_the_map_links_to_its_owner_and_says_why_its_tiles_fail(tmp_path, open_page):
     broker = Broker(tmp_path, *(free_port() for _ in range(5)))
     home = f"http://127.0.0.1:{broker.http}"
     (tmp_path / "meridian.toml").write_text(f"""
@@ -288,6 +425,63 @@ tiles_credit_url = "{home}/healthz"
         with page.expect_popup() as opened:
             page.get_by_role("link", name="© The surveyors").click()
         expect(opened.value).to_have_url(f"{home}/healthz")
+        # The node has no such tiles.
+        expect(page.get_by_role("alert")).to_contain_text(
+            f"127.0.0.1:{broker.http} answers with the status 404")
+    finally:
+        broker.kill()
+
+
+def file_of_streets():
+    """Returns a PMTiles file whose only tile, the whole world, has one motorway across it."""
+    def field(number, content):
+        return bytes([number << 3 | 2, len(content)]) + content
+
+    # Vector Tile 2.1: a line from (0, 32) to (64, 32), in a tile of the extent 64.
+    line = field(2, b"\0\0") + b"\x18\x02" + field(4, bytes([9, 0, 64, 10, 128, 1, 0]))
+    tile = field(3, b"\x78\x02" + field(1, b"roads") + field(2, line) + field(3, b"kind")
+                 + field(4, field(1, b"highway")) + b"\x28\x40")
+    directory = bytes([1, 0, 1, len(tile), 1])
+    # The tile lies behind the bytes that a reader takes together with the header.
+    tile_at = 20_000
+    sections = [127, len(directory), 132, 2, 0, 0, tile_at, len(tile), 1, 1, 1]
+    world = [-1_800_000_000, -850_000_000, 1_800_000_000, 850_000_000]
+    header = struct.pack("<7sB11Q6B4iB2i", b"PMTiles", 3, *sections, 1, 1, 1, 1, 0, 0, *world,
+                         0, 0, 0)
+    return (header + directory + b"{}").ljust(tile_at, b"\0") + tile
+
+
+def test_the_map_reads_parts_of_one_file_of_streets(tmp_path, open_page):
+    broker = Broker(tmp_path, *(free_port() for _ in range(5)))
+    home = f"http://127.0.0.1:{broker.http}"
+    (tmp_path / "meridian.toml").write_text(f"""
+[node]
+data_dir = "{tmp_path}/data"
+[listeners.tcp]
+bind = "127.0.0.1:{broker.tcp}"
+[listeners.http]
+bind = "127.0.0.1:{broker.http}"
+[dashboard]
+tiles = "{home}/streets.pmtiles#{{z}}/{{x}}/{{y}}"
+""")
+
+    def answer(route):
+        first, last = map(int, re.findall(r"\d+", route.request.headers["range"]))
+        route.fulfill(status=206, body=file_of_streets()[first:last + 1])
+
+    broker.start()
+    try:
+        page = open_page("about:blank")
+        # A service worker would hide the requests of the page from this test.
+        page.add_init_script("delete Navigator.prototype.serviceWorker")
+        page.goto(home)
+        expect(page.get_by_role("alert")).to_contain_text("answers with the status 404")
+        page.route("**/streets.pmtiles", answer)
+        with page.expect_response(
+                lambda response: "bytes=20000-" in response.request.headers.get("range", "")):
+            page.reload()
+        page.wait_for_selector(".map[data-ready]")
+        expect(page.get_by_role("alert")).to_have_count(0)
     finally:
         broker.kill()
 
@@ -357,6 +551,11 @@ users_file = "users.toml"
             page.keyboard.press("Escape")
         sign_in(page, "ann")
         expect(page.get_by_role("link", name="Operations")).to_be_visible()
+        # A second tab needs no password.
+        other = page.context.new_page()
+        other.goto(address)
+        expect(other.get_by_text("ann", exact=True)).to_be_visible()
+        expect(other.get_by_role("dialog")).to_have_count(0)
         page.evaluate("window.isFirst = true")
         token = page.evaluate("sessionStorage.getItem('meridian.session')")
         end = urllib.request.Request(f"{address}api/v1/session", method="DELETE",
@@ -366,6 +565,11 @@ users_file = "users.toml"
         page.wait_for_function("() => !window.isFirst")
         expect(page.get_by_text("bob", exact=True)).to_be_visible()
         expect(page.get_by_role("link", name="Operations")).to_have_count(0)
+        expect(other.get_by_text("bob", exact=True)).to_be_visible()
+        page.get_by_role("button", name="Settings").click()
+        page.get_by_role("button", name="Sign out").click()
+        expect(other.get_by_text("bob", exact=True)).to_have_count(0)
+        expect(other.get_by_label("User name")).to_be_visible()
     finally:
         broker.kill()
 
@@ -456,8 +660,10 @@ def test_axe_finds_nothing_serious_on_any_page(demo, open_page, axe, theme):
     for view, ready in [
         ("fleet", ".row"),
         (f"fleet/{device}", ".facts"),
+        (f"fleet/{device}?at={int(time.time() * 1000)}", ".timeline"),
         ("fences", ".row"),
         ("fences/hki-metro", "form"),
+        ("reports?report=visits&from=2020-01-01", "tfoot"),
         ("alerts", ".row"),
         ("operations", "tbody"),
     ]:

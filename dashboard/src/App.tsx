@@ -3,6 +3,7 @@
 import { type ReactNode, useEffect, useMemo, useRef, useState } from 'react';
 
 import { type Reach, watchNode } from './api/failover';
+import { token } from './api/token';
 import { useMay, user } from './api/user';
 import { AlertsPage } from './alerts/AlertsPage';
 import { fromQuery, passes } from './alerts/filter';
@@ -19,8 +20,9 @@ import type { MapController } from './map/controller';
 import { Navigation } from './Navigation';
 import { OperationsPage } from './operations/OperationsPage';
 import { startSampling } from './operations/data';
+import { ReportsPage } from './reports/ReportsPage';
 import { SignInDialog } from './SignInDialog';
-import { type PageName, useRoute } from './route';
+import { type PageName, hasMap, useRoute } from './route';
 import { WordsContext, credentials, settings, systemTheme, useWords } from './settings';
 import { nodes, remember } from './tab';
 import { useValue } from './ui/observable';
@@ -29,6 +31,7 @@ const PAGES: Record<PageName, () => ReactNode> = {
   fleet: FleetPage,
   fences: FencesPage,
   alerts: AlertsPage,
+  reports: ReportsPage,
   operations: OperationsPage,
 };
 
@@ -59,7 +62,7 @@ export function App() {
   return (
     <WordsContext value={words}>
       <SharedContext value={shared}>
-        <div className={`app on-${page}`}>
+        <div className={hasMap(page) ? 'app' : 'app without-map'}>
           <a
             className="skip"
             href="#panel"
@@ -97,6 +100,8 @@ function useSession() {
   useEffect(() => {
     const stopWatching = watchNode(nodes, setReach);
     const stopSampling = startSampling();
+    // The user has signed in, here or in another tab.
+    const stopFollowing = token.subscribe(session.refreshAll);
     const onVisibility = () => session.setVisible(!document.hidden);
     onVisibility();
     document.addEventListener('visibilitychange', onVisibility);
@@ -104,6 +109,7 @@ function useSession() {
     return () => {
       stopWatching();
       stopSampling();
+      stopFollowing();
       document.removeEventListener('visibilitychange', onVisibility);
       session.end();
     };

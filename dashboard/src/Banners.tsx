@@ -4,6 +4,7 @@ import { useEffect, useState } from 'react';
 
 import type { Reach } from './api/failover';
 import type { Alert } from './api/types';
+import { arrivalOf } from './alerts/unseen';
 import { isUrgent, sentence } from './alerts/words';
 import { useShared } from './context';
 import { link, useRoute } from './route';
@@ -55,10 +56,7 @@ function NewestAlert() {
   const [hidden, setHidden] = useState('');
   const newest: Alert | undefined = alerts.find(isUrgent);
   const isShown =
-    newest &&
-    newest.event_id !== hidden &&
-    (newest.received_ts ?? newest.ts) > opened &&
-    page !== 'alerts';
+    newest && newest.event_id !== hidden && arrivalOf(newest) > opened && page !== 'alerts';
   const id = isShown ? newest.event_id : '';
   useEffect(() => {
     if (!id) return;

@@ -1,7 +1,9 @@
 // Links to the pages, the state of the connection, and the settings.
 
-import { useEffect, useMemo, useState } from 'react';
+import { useMemo, useState } from 'react';
 
+import { seenUntilMs } from './alerts/seen';
+import { arrivalOf } from './alerts/unseen';
 import { useMay, user } from './api/user';
 import { useShared } from './context';
 import { PAGES, type PageName, link } from './route';
@@ -12,7 +14,7 @@ import { useValue } from './ui/observable';
 
 export function Navigation({ page }: { page: PageName }) {
   const { session } = useShared();
-  const { t } = useWords();
+  const { t, zone } = useWords();
   const [isOpen, setOpen] = useState(false);
   const unseen = useUnseen(page);
   const state = useValue(session.link);
@@ -39,6 +41,9 @@ export function Navigation({ page }: { page: PageName }) {
       <span className={`state ${state}`} title={t(`link.${state}.why`)}>
         {t(`link.${state}`)}
       </span>
+      <span className="user" title={t('zone.note', { zone })}>
+        {zone.split('/').at(-1)?.replaceAll('_', ' ')}
+      </span>
       {name && (
         <span className="user" title={t('signIn.as', { user: name })}>
           {name}
@@ -57,13 +62,9 @@ export function Navigation({ page }: { page: PageName }) {
 function useUnseen(page: PageName): number {
   const { session } = useShared();
   const alerts = useValue(session.alerts);
-  const [seenUntil, setSeen] = useState(() => Date.now());
-  useEffect(() => {
-    if (page === 'alerts') return () => setSeen(Date.now());
-    return undefined;
-  }, [page]);
+  const seenUntil = useValue(seenUntilMs);
   const count = useMemo(
-    () => alerts.filter((alert) => (alert.received_ts ?? alert.ts) > seenUntil).length,
+    () => alerts.filter((alert) => arrivalOf(alert) > seenUntil).length,
     [alerts, seenUntil],
   );
   return page === 'alerts' ? 0 : count;

@@ -1,4 +1,4 @@
-// Language, appearance, units, and the MQTT user for live events.
+// Language, appearance, units, time zone, and the MQTT user for live events.
 
 import { useState } from 'react';
 
@@ -6,7 +6,9 @@ import { unsubscribe } from './alerts/push';
 import { signOut, user } from './api/user';
 import { token } from './api/token';
 import { useShared } from './context';
+import { systemZone } from './i18n/calendar';
 import { LANGUAGES, type Language } from './i18n/text';
+import { tellOtherTabs } from './otherTabs';
 import { type Settings, change, credentials, settings, useWords } from './settings';
 import { Dialog } from './ui/Dialog';
 import { ErrorText, messageOf } from './ui/messages';
@@ -18,7 +20,7 @@ export function SettingsDialog({ onClose }: { onClose: () => void }) {
   const chosen = useValue(settings);
   const link = useValue(session.link);
   const config = useValue(session.config);
-  const select = <K extends 'language' | 'theme' | 'units'>(
+  const select = <K extends 'language' | 'theme' | 'units' | 'zone'>(
     key: K,
     options: [Settings[K], string][],
   ) => (
@@ -45,6 +47,10 @@ export function SettingsDialog({ onClose }: { onClose: () => void }) {
         ['metric', t('units.metric')],
         ['imperial', t('units.imperial')],
       ])}
+      {select('zone', [
+        ['', t('zone.system', { zone: systemZone() })],
+        ...zones(chosen.zone).map((zone): [string, string] => [zone, zone.replaceAll('_', ' ')]),
+      ])}
       <SignedIn />
       <h3>{t('settings.live')}</h3>
       <p>{t(`link.${link}.why`)}</p>
@@ -55,6 +61,10 @@ export function SettingsDialog({ onClose }: { onClose: () => void }) {
     </Dialog>
   );
 }
+
+/** Browsers list neither UTC nor all names of a zone. */
+const zones = (chosen: string) =>
+  [...new Set(['UTC', ...Intl.supportedValuesOf('timeZone'), chosen])].filter(Boolean);
 
 /** The user of the page, with role and regions, and the way out. */
 function SignedIn() {
@@ -68,6 +78,7 @@ function SignedIn() {
     try {
       await signOut();
       credentials.set(null);
+      tellOtherTabs();
       location.reload();
     } catch (problem) {
       setError(messageOf(problem));

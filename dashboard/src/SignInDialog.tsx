@@ -4,7 +4,7 @@
 import { useState } from 'react';
 
 import { type SignIn, signIn, user } from './api/user';
-import { useShared } from './context';
+import { tellOtherTabs } from './otherTabs';
 import { unsaved } from './route';
 import { credentials, useWords } from './settings';
 import { Dialog } from './ui/Dialog';
@@ -18,11 +18,11 @@ async function signInAs(given: SignIn): Promise<boolean> {
   // Live events come by MQTT, which has the same users.
   if ('password' in given) credentials.set(given);
   else if (isOther) credentials.set(null);
+  tellOtherTabs();
   return isOther;
 }
 
 export function SignInDialog() {
-  const { session } = useShared();
   const { t } = useWords();
   const [hasToken, setHasToken] = useState(false);
   const [username, setUsername] = useState('');
@@ -39,7 +39,6 @@ export function SignInDialog() {
         location.reload();
         return;
       }
-      session.refreshAll();
     } catch (problem) {
       setError(messageOf(problem));
     } finally {

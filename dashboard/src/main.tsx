@@ -4,7 +4,9 @@ import './styles.css';
 import { createRoot } from 'react-dom/client';
 
 import { App } from './App';
+import { joinOtherTabs } from './otherTabs';
 import { continueSession } from './tab';
 
 continueSession();
+joinOtherTabs();
 createRoot(document.getElementById('root')!).render(<App />);

@@ -7,8 +7,10 @@ import { link } from './link';
 
 export { link };
 
-export const PAGES = ['fleet', 'fences', 'alerts', 'operations'] as const;
+export const PAGES = ['fleet', 'fences', 'alerts', 'reports', 'operations'] as const;
 export type PageName = (typeof PAGES)[number];
+
+export const hasMap = (page: PageName): boolean => page !== 'reports' && page !== 'operations';
 
 export interface Route {
   page: PageName;
@@ -44,11 +46,30 @@ const subscribe = (listener: () => void) => {
   return () => removeEventListener('hashchange', listener);
 };
 
+/** The shown view. */
 let parsed: { hash: string; route: Route } | null = null;
 const current = (): Route => {
-  if (parsed?.hash !== location.hash) parsed = { hash: location.hash, route: parse(location.hash) };
+  // An edited fence stays until its user has answered whether to discard it.
+  if (!parsed || (parsed.hash !== location.hash && unsaved.draft === null)) {
+    parsed = { hash: location.hash, route: parse(location.hash) };
+  }
   return parsed.route;
 };
+
+/** Writes the state of the shown view into its address, unless the user is leaving that view. */
+export function rewrite(target: string): void {
+  if (parsed?.hash !== location.hash) return;
+  history.replaceState(null, '', target);
+  parsed.hash = location.hash;
+}
+
+/** Goes back to the address of the shown view. Returns the other address; null if there is none. */
+export function stay(): string | null {
+  const wanted = location.hash;
+  if (!parsed || parsed.hash === wanted) return null;
+  history.pushState(null, '', parsed.hash);
+  return wanted || link('fleet');
+}
 
 export const useRoute = (): Route => useSyncExternalStore(subscribe, current);
 

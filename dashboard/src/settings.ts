@@ -3,6 +3,7 @@
 import { createContext, useContext } from 'react';
 
 import type { Credentials } from './live/socket';
+import { isZone } from './i18n/calendar';
 import type { Units } from './i18n/format';
 import { LANGUAGES, type Language, preferredLanguage } from './i18n/text';
 import { type Words, wordsFor } from './i18n/words';
@@ -13,6 +14,8 @@ export interface Settings {
   language: Language;
   theme: Theme | 'system';
   units: Units;
+  /** A time zone such as `Europe/Helsinki`; empty for that of the browser. */
+  zone: string;
   /** Whether the browser notifies of new alerts. */
   notify: boolean;
   /** The filter for these alerts, as in the address of the page. */
@@ -30,12 +33,14 @@ function read(): Settings {
     units: ['en-US', 'en-GB', 'en-LR', 'my-MM'].includes(navigator.language)
       ? 'imperial'
       : 'metric',
+    zone: '',
     notify: false,
     notifyFor: '',
   };
   try {
     const stored = JSON.parse(localStorage.getItem(STORED) ?? '{}') as Partial<Settings>;
     const isKnown = stored.language === undefined || stored.language in LANGUAGES;
+    if (stored.zone && !isZone(stored.zone)) stored.zone = '';
     return isKnown ? { ...defaults, ...stored } : defaults;
   } catch {
     return defaults;
@@ -57,7 +62,7 @@ addEventListener('storage', ({ key }) => {
   if (key === STORED) settings.set(read());
 });
 
-/** The MQTT user of the live connection. Forgotten when the tab is closed. */
+/** The MQTT user of the live connection. Forgotten when the last tab is closed. */
 export const credentials = {
   get(): Credentials | null {
     try {

@@ -6,23 +6,24 @@ import type { Alert } from '../api/types';
 import { useMay } from '../api/user';
 import { useShared } from '../context';
 import { idOf, nameOf } from '../fences/draft';
+import { pastLink } from '../fleet/replay';
 import { keyOf } from '../fleet/vehicle';
 import { go, link, useRoute } from '../route';
 import { change, settings, useWords } from '../settings';
 import { CompleteSince } from '../ui/CompleteSince';
 import { Icon } from '../ui/Icon';
 import { SearchField } from '../ui/SearchField';
-import { VirtualList } from '../ui/VirtualList';
 import { useNow } from '../ui/clock';
 import { ErrorText, messageOf } from '../ui/messages';
 import { useValue } from '../ui/observable';
+import { AlertList } from './AlertList';
 import { HOUR_MS, useAlertsCompleteSince, useEarlier } from './earlier';
 import { EVERYTHING, type Filter, fromQuery, passes, RANGES_H, toQuery } from './filter';
 import { askToNotify } from './notify';
 import { notifyState, unsubscribe } from './push';
-import { type Kind, TYPES, isUrgent, kindOf, sentence } from './words';
+import { seenUntilMs } from './seen';
+import { type Kind, TYPES, sentence } from './words';
 
-const ROW_PX = 72;
 const NEAR_ZOOM = 13;
 
 export function AlertsPage() {
@@ -33,6 +34,8 @@ export function AlertsPage() {
   const alerts = useValue(session.alerts);
   const acknowledged = useValue(session.acknowledged);
   const filter = useMemo(() => fromQuery(query), [query]);
+  // The time before this visit, so that the marks stay while the user reads.
+  const [seenMs] = useState(seenUntilMs.get);
   const isLoading = useEarlier(session, filter.hours);
   const since = now - filter.hours * HOUR_MS;
   const completeSinceMs = useAlertsCompleteSince(session, since);
@@ -62,48 +65,32 @@ export function AlertsPage() {
         </div>
         <NotifyHint />
         <Filters filter={filter} />
-        <p className="quiet" role="status">
-          {isLoading ? t('loading') : t('alerts.count', { count: shown.length })}
-        </p>
         <CompleteSince ms={completeSinceMs} />
+        <SinceLastVisit filter={filter} seenMs={seenMs} />
       </div>
       {chosen && <Chosen key={chosen.event_id} alert={chosen} />}
-      <VirtualList
-        label={t('page.alerts')}
-        items={shown}
-        rowPx={ROW_PX}
-        keyOf={(alert) => alert.event_id}
+      <AlertList
+        key={toQuery(filter)}
+        alerts={shown}
+        isLoading={isLoading}
+        seenMs={seenMs}
         chosen={item}
         onChoose={(alert) => go(link('alerts', alert.event_id, toQuery(filter)))}
-      >
-        {(alert) => <Row alert={alert} isDone={alert.event_id in acknowledged} />}
-      </VirtualList>
+      />
     </>
   );
 }
 
-const ICONS = {
-  fences: 'fences',
-  driving: 'fleet',
-  device: 'warning',
-  encounters: 'place',
-} as const;
-
-function Row({ alert, isDone }: { alert: Alert; isDone: boolean }) {
+/** Leads to a longer time range if the user has been away for longer than the shown one. */
+function SinceLastVisit({ filter, seenMs }: { filter: Filter; seenMs: number }) {
   const { t, format } = useWords();
+  const awayH = (useNow() - seenMs) / HOUR_MS;
+  const hours = RANGES_H.find((range) => range >= awayH) ?? Math.max(...RANGES_H);
+  if (hours <= filter.hours) return null;
   return (
-    <>
-      <span className={isUrgent(alert) && !isDone ? 'kind urgent' : 'kind'}>
-        <Icon name={ICONS[kindOf(alert.type)]} />
-      </span>
-      <span className="row-text">
-        <span className="two-lines">{sentence(alert, t, format)}</span>
-        <span className="quiet">
-          <time>{format.time(alert.ts)}</time>
-          {isDone && ` · ${t('alerts.acknowledged')}`}
-        </span>
-      </span>
-    </>
+    <a href={link('alerts', null, toQuery({ ...filter, hours }))}>
+      {t('alerts.sinceSeen', { time: format.time(seenMs) })}
+    </a>
   );
 }
 
@@ -117,6 +104,7 @@ function Chosen({ alert }: { alert: Alert }) {
       <p className="quiet">{format.time(alert.ts)}</p>
       <p className="links">
         <a href={link('fleet', key)}>{t('alerts.vehicle', { device: alert.device })}</a>
+        <a href={pastLink(key, alert.ts)}>{t('alerts.replay')}</a>
         {alert.fence && (
           <a href={link('fences', alert.fence.id)}>
             {t('alerts.fence', { fence: alert.fence.name || alert.fence.id })}

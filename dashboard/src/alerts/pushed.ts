@@ -2,8 +2,9 @@
 // here may need the page.
 
 import type { Alert } from '../api/types';
-import { type Units, formatter } from '../i18n/format';
-import { preferredLanguage, translator } from '../i18n/text';
+import type { Units } from '../i18n/format';
+import { preferredLanguage } from '../i18n/text';
+import { wordsFor } from '../i18n/words';
 import { link } from '../link';
 import { EVERYTHING, toQuery } from './filter';
 import { type Notice, noticeOf, noticeOfMany } from './notify';
@@ -20,9 +21,7 @@ export interface Pushed {
 const LOOK_BACK_H = 24;
 
 export function noticeOfPushed({ alert, count = 1, language, units }: Pushed): Notice {
-  const known = preferredLanguage([language]);
-  const t = translator(known);
-  const words = { t, format: formatter(known, units, t), language: known };
+  const words = wordsFor({ language: preferredLanguage([language]), units });
   const notice = alert ? noticeOf(alert, words) : noticeOfMany(count, words);
   const query = toQuery({ ...EVERYTHING, hours: LOOK_BACK_H });
   return { ...notice, hash: link('alerts', alert?.event_id, query) };

@@ -1,7 +1,7 @@
 // One fence: its shape on the map, its name and rules, what a change would do to vehicles, and
 // mistakes where they are.
 
-import { useState } from 'react';
+import { useEffect, useRef, useState } from 'react';
 
 import { call, segment } from '../api/client';
 import type { Page, Position } from '../api/types';
@@ -16,6 +16,7 @@ import { Icon } from '../ui/Icon';
 import { ErrorText } from '../ui/messages';
 import { useValue } from '../ui/observable';
 import { Corners } from './Corners';
+import { LeaveQuestion } from './LeaveQuestion';
 import { Rules } from './Rules';
 import type { Draft, Shape } from './draft';
 import { type Outcome, trialWords } from './trial';
@@ -36,6 +37,7 @@ export function FenceEditor({ initial, shape, isCarried = false }: Props) {
   const editor = useDraft(initial, shape, isCarried);
   const { draft, id, outcome, error, edit, save, close, canSave } = editor;
   const mayEdit = useMay('dispatcher');
+  const form = useNameFocus(draft.geometry !== null);
   const mistake = outcome?.mistake ?? null;
   const title = draft.stored
     ? String(draft.properties['name'] || draft.id)
@@ -50,6 +52,7 @@ export function FenceEditor({ initial, shape, isCarried = false }: Props) {
         <p className="quiet">{t('fence.readOnly')}</p>
       )}
       <form
+        ref={form}
         onSubmit={(event) => {
           event.preventDefault();
           void save();
@@ -73,8 +76,19 @@ export function FenceEditor({ initial, shape, isCarried = false }: Props) {
         )}
       </form>
       {question && <Ask question={question} onClose={() => setQuestion(null)} onDone={close} />}
+      <LeaveQuestion />
     </div>
   );
+}
+
+/** After the last click of a new shape, the user can type its name at once. */
+function useNameFocus(isDrawn: boolean) {
+  const form = useRef<HTMLFormElement>(null);
+  useEffect(() => {
+    const name = form.current?.querySelector<HTMLInputElement>('[name=name]');
+    if (isDrawn && !name?.value && document.activeElement?.matches('canvas')) name?.focus();
+  }, [isDrawn]);
+  return form;
 }
 
 function HowToDraw({ draft, shape }: { draft: Draft; shape: Shape }) {
@@ -89,10 +103,20 @@ function Inside({ id }: { id: string }) {
   const { t } = useWords();
   const { vehicles } = useValue(session.fleet.snapshot);
   const found = [...vehicles.values()].filter(({ fences }) => fences.includes(id));
-  const names = found.slice(0, NAMES_MAX).map(({ device }) => device);
-  if (found.length > NAMES_MAX) names.push('…');
-  const values = { count: found.length, names: names.join(', ') };
-  return <p>{found.length ? t('fence.inside', values) : t('fence.empty')}</p>;
+  if (!found.length) return <p>{t('fence.empty')}</p>;
+  return (
+    <p className="links">
+      <a href={link('fleet', null, `fence=${segment(id)}`)}>
+        <b>{t('fence.inside', { count: found.length })}</b>
+      </a>
+      {found.slice(0, NAMES_MAX).map(({ key, device }) => (
+        <a key={key} href={link('fleet', key)}>
+          {device}
+        </a>
+      ))}
+      {found.length > NAMES_MAX && '…'}
+    </p>
+  );
 }
 
 /** What a change would do, or the mistake in it. */

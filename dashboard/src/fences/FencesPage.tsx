@@ -83,12 +83,25 @@ function WaysToAdd() {
   );
 }
 
+/** The number of vehicles in each fence that has any. */
+function useCounts(): Map<string, number> {
+  const snapshot = useValue(useShared().session.fleet.snapshot);
+  return useMemo(() => {
+    const counts = new Map<string, number>();
+    for (const { fences } of snapshot.vehicles.values()) {
+      for (const id of fences) counts.set(id, (counts.get(id) ?? 0) + 1);
+    }
+    return counts;
+  }, [snapshot]);
+}
+
 function FenceList({ isMissing, missing }: { isMissing: boolean; missing: string }) {
   const { session } = useShared();
   const { t } = useWords();
   const fences = useValue(session.fences);
   const mayEdit = useMay('dispatcher');
   const [text, setText] = useState('');
+  const counts = useCounts();
   const wanted = text.trim().toLowerCase();
   const found = fences.filter((fence) =>
     `${nameOf(fence)} ${idOf(fence)}`.toLowerCase().includes(wanted),
@@ -100,7 +113,12 @@ function FenceList({ isMissing, missing }: { isMissing: boolean; missing: string
           <h1>{t('page.fences')}</h1>
         </div>
         {mayEdit && <WaysToAdd />}
-        <SearchField label={t('fence.search')} value={text} onChange={setText} />
+        <SearchField
+          label={t('fence.search')}
+          value={text}
+          onChange={setText}
+          onEnter={() => found.length === 1 && go(link('fences', idOf(found[0]!)))}
+        />
         {isMissing && <p className="error">{missing}</p>}
         <p className="quiet" role="status">
           {t('fence.count', { count: found.length })}
@@ -123,6 +141,9 @@ function FenceList({ isMissing, missing }: { isMissing: boolean; missing: string
               <b>{nameOf(fence)}</b>
               <span className="quiet">{idOf(fence)}</span>
             </span>
+            {counts.has(idOf(fence)) && (
+              <span className="quiet">{t('fleet.count', { count: counts.get(idOf(fence))! })}</span>
+            )}
           </>
         )}
       </VirtualList>

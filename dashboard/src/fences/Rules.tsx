@@ -2,9 +2,9 @@
 
 import { type ReactNode, useId } from 'react';
 
+import { MEASURES, type Units } from '../i18n/format';
 import type { Translate } from '../i18n/text';
-import { settings, useWords } from '../settings';
-import { useValue } from '../ui/observable';
+import { useWords } from '../settings';
 import { BUFFER_M, type Draft, RADIUS_M, type Schedule, type Shape, zoneOf } from './draft';
 import type { Mistake } from './mistake';
 
@@ -49,15 +49,22 @@ function Field({ label, hint, error, children }: FieldProps) {
 }
 
 /** Properties that are numbers: the number of the form is `factor` times the stored one. */
-const numbers = (t: Translate, isMetric: boolean) => ({
-  dwell_s: { label: t('rule.dwell'), factor: 1 / 60 },
-  speed_limit_mps: isMetric
-    ? { label: t('rule.speed.metric'), factor: 3.6 }
-    : { label: t('rule.speed.imperial'), factor: 2.236936 },
-  hysteresis_m: { label: t('rule.hysteresis'), factor: 1 },
-  confirm_s: { label: t('rule.confirm'), factor: 1 },
-  max_accuracy_m: { label: t('rule.accuracy'), factor: 1 },
-});
+const numbers = (t: Translate, units: Units) => {
+  const { length, speed } = MEASURES[units];
+  const lengthField = (name: 'radius' | 'buffer' | 'hysteresis' | 'accuracy') => ({
+    label: t(`rule.${name}`, { unit: t(`unit.${length.name}`) }),
+    factor: 1 / length.size,
+  });
+  return {
+    radius_m: lengthField('radius'),
+    buffer_m: lengthField('buffer'),
+    dwell_s: { label: t('rule.dwell'), factor: 1 / 60 },
+    speed_limit_mps: { label: t('rule.speed', { unit: speed.symbol }), factor: 1 / speed.size },
+    hysteresis_m: lengthField('hysteresis'),
+    confirm_s: { label: t('rule.confirm'), factor: 1 },
+    max_accuracy_m: lengthField('accuracy'),
+  };
+};
 
 interface NumberProps {
   label: string;
@@ -88,14 +95,13 @@ function NumberField({ label, factor, value, error, onChange }: NumberProps) {
 }
 
 export function Rules({ draft, id, shape, mistake, onChange }: Props) {
-  const { t } = useWords();
-  const { units } = useValue(settings);
+  const { t, units } = useWords();
   const { properties } = draft;
   const errorOf = (property: string) =>
     mistake?.property === property ? mistake.detail : undefined;
   const set = (property: string, value: unknown, isShown = false) =>
     onChange({ properties: { ...properties, [property]: value } }, isShown);
-  const fields = numbers(t, units === 'metric');
+  const fields = numbers(t, units);
   const number = (key: keyof typeof fields) => (
     <NumberField
       key={key}
@@ -105,10 +111,9 @@ export function Rules({ draft, id, shape, mistake, onChange }: Props) {
       onChange={(value) => set(key, value)}
     />
   );
-  const metres = (key: 'radius_m' | 'buffer_m', label: string, usual: number) => (
+  const size = (key: 'radius_m' | 'buffer_m', usual: number) => (
     <NumberField
-      label={label}
-      factor={1}
+      {...fields[key]}
       value={properties[key] ?? usual}
       error={errorOf(key)}
       onChange={(value) => set(key, value, true)}
@@ -124,14 +129,15 @@ export function Rules({ draft, id, shape, mistake, onChange }: Props) {
         {(attributes) => (
           <input
             {...attributes}
+            name="name"
             required
             value={String(properties['name'] ?? '')}
             onChange={({ target }) => set('name', target.value)}
           />
         )}
       </Field>
-      {shape === 'circle' && metres('radius_m', t('rule.radius'), RADIUS_M)}
-      {shape === 'corridor' && metres('buffer_m', t('rule.buffer'), BUFFER_M)}
+      {shape === 'circle' && size('radius_m', RADIUS_M)}
+      {shape === 'corridor' && size('buffer_m', BUFFER_M)}
       {number('dwell_s')}
       {number('speed_limit_mps')}
       <details>
@@ -159,12 +165,12 @@ interface ListsProps {
 
 /** The rules that are lists: vehicles, regions, hours. */
 function Lists({ draft: { properties }, errorOf, set }: ListsProps) {
-  const { t } = useWords();
+  const { t, zone: chosenZone } = useWords();
   const schedule = properties['schedule'] as Schedule | undefined;
   const toList = (text: string, separator: RegExp) =>
     text.split(separator).map((part) => part.trimStart());
   const kept = (list: string[]) => (list.some(Boolean) ? list : undefined);
-  const zone = zoneOf(schedule);
+  const zone = zoneOf(schedule, chosenZone);
   const text = (property: 'devices' | 'regions', label: string, hint: string) => (
     <Field label={label} hint={hint} error={errorOf(property)}>
       {(attributes) => (

@@ -66,8 +66,8 @@ export interface Schedule {
 }
 
 /** The time zone of these hours. Stored ones without a zone are in UTC, and new ones local. */
-export const zoneOf = (schedule: Schedule | undefined): string =>
-  schedule ? (schedule.time_zone ?? 'UTC') : Intl.DateTimeFormat().resolvedOptions().timeZone;
+export const zoneOf = (schedule: Schedule | undefined, local: string): string =>
+  schedule ? (schedule.time_zone ?? 'UTC') : local;
 
 /** A list as it was typed, which may have spaces around commas, or end with an empty line. */
 const tidy = (list: string[]) => list.map((part) => part.trim()).filter(Boolean);

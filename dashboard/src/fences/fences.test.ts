@@ -48,9 +48,9 @@ describe('a draft', () => {
   });
 
   it('keeps hours without a time zone in UTC', () => {
-    expect(zoneOf({ hours: ['07:00-18:00'] })).toBe('UTC');
-    expect(zoneOf({ time_zone: 'Asia/Tokyo' })).toBe('Asia/Tokyo');
-    expect(zoneOf(undefined)).toBe(Intl.DateTimeFormat().resolvedOptions().timeZone);
+    expect(zoneOf({ hours: ['07:00-18:00'] }, 'Europe/Oslo')).toBe('UTC');
+    expect(zoneOf({ time_zone: 'Asia/Tokyo' }, 'Europe/Oslo')).toBe('Asia/Tokyo');
+    expect(zoneOf(undefined, 'Europe/Oslo')).toBe('Europe/Oslo');
   });
 
   it('has corners as text, latitude first, and takes them back', () => {

@@ -3,6 +3,7 @@
 import { memo, useEffect, useMemo, useState } from 'react';
 
 import { useShared } from '../context';
+import { idOf, nameOf } from '../fences/draft';
 import { go, link, useRoute } from '../route';
 import { useWords } from '../settings';
 import { Icon } from '../ui/Icon';
@@ -23,31 +24,34 @@ const STATUSES: Status[] = ['moving', 'parked', 'offline'];
 
 export function FleetPage() {
   const { session, map } = useShared();
-  const { item } = useRoute();
+  const { item, query } = useRoute();
   const snapshot = useValue(session.fleet.snapshot);
   const chosen = item ? snapshot.vehicles.get(item) : undefined;
+  const marked = query.has('at') ? null : item;
   useEffect(() => {
-    map?.choose(item);
+    map?.choose(marked);
     return () => map?.choose(null);
-  }, [map, item]);
+  }, [map, marked]);
   if (snapshot.isLoaded && !snapshot.keys.length && !item) return <FirstVehicle />;
   if (item && (chosen || snapshot.isLoaded)) {
     return <VehicleDetails key={item} name={item} vehicle={chosen} />;
   }
-  return <VehicleList snapshot={snapshot} />;
+  return <VehicleList snapshot={snapshot} fence={query.get('fence')} />;
 }
 
-function VehicleList({ snapshot }: { snapshot: Snapshot }) {
+/** With the id of a `fence`, only the vehicles inside. */
+function VehicleList({ snapshot, fence }: { snapshot: Snapshot; fence: string | null }) {
   const { session, map } = useShared();
   const { t } = useWords();
   const hasMore = useValue(session.hasMoreVehicles);
   const [text, setText] = useState('');
   const [status, setStatus] = useState<Status | null>(null);
   const fences = useValue(session.fences);
-  const found = useMemo(
-    () => search(snapshot, text, status, fences),
-    [snapshot, text, status, fences],
-  );
+  const found = useMemo(() => {
+    const keys = search(snapshot, text, status, fences);
+    return fence ? keys.filter((key) => snapshot.vehicles.get(key)?.fences.includes(fence)) : keys;
+  }, [snapshot, text, status, fences, fence]);
+  const open = (key: string) => go(link('fleet', key));
   return (
     <>
       <div className="panel-top">
@@ -63,13 +67,19 @@ function VehicleList({ snapshot }: { snapshot: Snapshot }) {
             <Icon name="all" />
           </button>
         </div>
-        <SearchField label={t('fleet.search')} value={text} onChange={setText} />
+        <SearchField
+          label={t('fleet.search')}
+          value={text}
+          onChange={setText}
+          onEnter={() => found.length === 1 && open(found[0]!)}
+        />
+        {fence && <OnlyInFence id={fence} />}
         <StatusFilter counts={snapshot.counts} status={status} onChange={setStatus} />
         <p className="quiet" role="status">
           {snapshot.isLoaded ? t('fleet.count', { count: found.length }) : t('loading')}
           {hasMore && ` – ${t('fleet.more')}`}
         </p>
-        {snapshot.isLoaded && !found.length && !status && <WhyMissing name={text} />}
+        {snapshot.isLoaded && !found.length && !status && !fence && <WhyMissing name={text} />}
       </div>
       <VirtualList
         label={t('page.fleet')}
@@ -77,11 +87,23 @@ function VehicleList({ snapshot }: { snapshot: Snapshot }) {
         rowPx={ROW_PX}
         keyOf={(key) => key}
         chosen={null}
-        onChoose={(key) => go(link('fleet', key))}
+        onChoose={open}
       >
         {(key) => <Row vehicle={snapshot.vehicles.get(key)} />}
       </VirtualList>
     </>
+  );
+}
+
+function OnlyInFence({ id }: { id: string }) {
+  const { session } = useShared();
+  const { t } = useWords();
+  const fence = useValue(session.fences).find((one) => idOf(one) === id);
+  return (
+    <p>
+      {t('fleet.inFence', { fence: fence ? nameOf(fence) : id })}{' '}
+      <a href={link('fleet')}>{t('fleet.everywhere')}</a>
+    </p>
   );
 }
 

@@ -8,42 +8,52 @@ import { HOUR_MS, useAlertsCompleteSince } from '../alerts/earlier';
 import { sentence } from '../alerts/words';
 import { useShared } from '../context';
 import { boxAround } from '../geo/geo';
-import { link } from '../route';
+import { DAY_MS, EARLIEST_DATE, addDays, clockTimeOf, dateOf, momentOf } from '../i18n/calendar';
+import { link, useRoute } from '../route';
 import { useWords } from '../settings';
 import { CompleteSince } from '../ui/CompleteSince';
 import { Icon } from '../ui/Icon';
 import { StatusMark } from '../ui/StatusMark';
 import { useNow } from '../ui/clock';
-import { ErrorText } from '../ui/messages';
+import { ErrorText, NodeWords } from '../ui/messages';
 import { useValue } from '../ui/observable';
-import { Earlier } from './Earlier';
-import { dayOf, lastHours, pathOf, readTrips, usePast } from './past';
+import { type Moment, PastDay } from './PastDay';
+import { Trips } from './Trips';
+import { lastHours, pathOf, readTrips, usePast } from './past';
+import { pastLink } from './replay';
 import { TRAIL_HOURS, readTrail, trailPoints } from './trail';
 import { type Vehicle, isAbout, statusOf } from './vehicle';
-import { factsOf, sentences, tripInWords } from './words';
+import { factsOf, resultInWords, sentences } from './words';
 
 const NEAR_ZOOM = 12;
 const ALERTS_SHOWN = 5;
 
 export function VehicleDetails({ name, vehicle }: { name: string; vehicle: Vehicle | undefined }) {
   const { t } = useWords();
+  const asked = momentIn(useRoute().query);
+  const back = t(asked ? 'earlier.back' : 'fleet.back');
   return (
     <div className="details">
       <div className="title">
-        <a
-          className="plain"
-          href={link('fleet')}
-          aria-label={t('fleet.back')}
-          title={t('fleet.back')}
-        >
+        <a className="plain" href={link('fleet', asked && name)} aria-label={back} title={back}>
           <Icon name="back" />
         </a>
         <h1>{vehicle?.device ?? name}</h1>
-        {vehicle && <StatusMark status={statusOf(vehicle)} label />}
+        {vehicle && !asked && <StatusMark status={statusOf(vehicle)} label />}
       </div>
-      {vehicle ? <Known vehicle={vehicle} /> : <Unknown name={name} />}
+      {vehicle ? <Known vehicle={vehicle} asked={asked} /> : <Unknown name={name} />}
     </div>
   );
+}
+
+/** The past moment that an address names; null for the present. */
+function momentIn(query: URLSearchParams): Moment | null {
+  const time = (name: string) => {
+    const ms = Math.round(Number(query.get(name)));
+    return Date.parse(EARLIEST_DATE) - DAY_MS <= ms && ms <= Date.now() + DAY_MS ? ms : null;
+  };
+  const atMs = time('at');
+  return atMs === null ? null : { atMs, tripMs: time('trip') };
 }
 
 /** A vehicle without an accepted position. */
@@ -62,17 +72,22 @@ function Unknown({ name }: { name: string }) {
   );
 }
 
-function Known({ vehicle }: { vehicle: Vehicle }) {
-  const { session, map } = useShared();
-  const { t, format } = useWords();
+function Known({ vehicle, asked }: { vehicle: Vehicle; asked: Moment | null }) {
+  const { session } = useShared();
+  const { device, region } = vehicle;
+  useEffect(() => {
+    session.open({ device, region });
+    return () => session.open(null);
+  }, [session, device, region]);
+  if (!asked) return <Present vehicle={vehicle} />;
+  return <PastDay key={`${asked.atMs} ${asked.tripMs}`} vehicle={vehicle} asked={asked} />;
+}
+
+function Present({ vehicle }: { vehicle: Vehicle }) {
+  const { session } = useShared();
+  const { t, format, zone } = useWords();
   const now = useNow();
   const fences = useValue(session.fences);
-  const [atMs, setAtMs] = useState<number | null>(null);
-  const choose = (chosenMs: number | null) => {
-    setAtMs(chosenMs);
-    if (chosenMs === null) map?.goTo([vehicle.fix.lon, vehicle.fix.lat]);
-  };
-  const dayMs = atMs === null ? null : dayOf(atMs).sinceMs;
   return (
     <>
       {sentences(vehicle, fences, t, format, now).map((text, at) => (
@@ -80,20 +95,28 @@ function Known({ vehicle }: { vehicle: Vehicle }) {
           {text}
         </p>
       ))}
-      <Earlier vehicle={vehicle} atMs={atMs} onChoose={choose} />
-      <MapTools vehicle={vehicle} dayMs={dayMs} />
-      {dayMs === null && (
-        <>
-          <Facts vehicle={vehicle} />
-          <LastAlerts vehicle={vehicle} />
-        </>
-      )}
-      <Trips key={dayMs} vehicle={vehicle} dayMs={dayMs} />
+      <MapTools vehicle={vehicle} />
+      <Section title={t('earlier.title')}>
+        <div className="tools">
+          <a className="button" href={pastLink(vehicle.key, now)}>
+            {t('period.today')}
+          </a>
+          <a className="button" href={pastLink(vehicle.key, sameTimeYesterday(now, zone))}>
+            {t('period.yesterday')}
+          </a>
+        </div>
+      </Section>
+      <Facts vehicle={vehicle} />
+      <LastAlerts vehicle={vehicle} />
+      <LastTrips vehicle={vehicle} />
       <Explained path={pathOf(vehicle, 'explain')} />
       <Raw vehicle={vehicle} />
     </>
   );
 }
+
+const sameTimeYesterday = (nowMs: number, zone: string) =>
+  momentOf(addDays(dateOf(nowMs, zone), -1), clockTimeOf(nowMs, zone), zone);
 
 function LastAlerts({ vehicle }: { vehicle: Vehicle }) {
   const { session } = useShared();
@@ -130,71 +153,50 @@ function Section({ title, children }: { title: string; children: ReactNode }) {
   );
 }
 
-interface OfDay {
-  vehicle: Vehicle;
-  /** The start of the day that the user has chosen; null for the present. */
-  dayMs: number | null;
-}
-
-/** Follow, and the trail of the last hours or of the chosen day. */
-function MapTools({ vehicle, dayMs }: OfDay) {
+/** Follow, and the trail of the last hours. */
+function MapTools({ vehicle }: { vehicle: Vehicle }) {
   const { session, map } = useShared();
   const { t, format } = useWords();
   const [isFollowed, setFollowed] = useState(false);
   const [hours, setHours] = useState<number>(TRAIL_HOURS[0]);
-  const isPresent = dayMs === null;
   const { device, region, fix } = vehicle;
   const start = useRef([fix.lon, fix.lat] as const);
   useEffect(() => map?.goTo([...start.current], NEAR_ZOOM), [map]);
   useEffect(() => {
-    session.open({ device, region });
-    return () => session.open(null);
-  }, [session, device, region]);
-  useEffect(() => {
-    if (isFollowed && isPresent) map?.goTo([fix.lon, fix.lat]);
-  }, [map, isFollowed, isPresent, fix.lon, fix.lat]);
+    if (isFollowed) map?.goTo([fix.lon, fix.lat]);
+  }, [map, isFollowed, fix.lon, fix.lat]);
   useEffect(() => {
     // Dragging the map away means that the user wants to look elsewhere.
     const subscription = map?.map.on('dragstart', () => setFollowed(false));
     return () => subscription?.unsubscribe();
   }, [map]);
   const read = useCallback(
-    (signal: AbortSignal) =>
-      readTrail({ device, region }, dayMs === null ? lastHours(hours) : dayOf(dayMs), signal),
-    [device, region, hours, dayMs],
+    (signal: AbortSignal) => readTrail({ device, region }, lastHours(hours), signal),
+    [device, region, hours],
   );
-  const { answer, error } = usePast(session, hours || !isPresent ? read : null);
+  const { answer, error } = usePast(session, hours ? read : null);
   const track = answer?.data;
-  const last = isPresent ? fix : null;
   useEffect(() => {
-    map?.setTrail(track ? trailPoints(track, last, last ? format.time : format.clock) : []);
-  }, [map, track, last, format]);
+    map?.setTrail(track ? trailPoints(track, fix, format.time) : []);
+  }, [map, track, fix, format]);
   useEffect(() => () => map?.setTrail([]), [map]);
   const showTrail = () => map?.fit(boxAround((track ?? []).map(({ lon, lat }) => [lon, lat])));
   return (
     <>
       <div className="tools">
-        {isPresent && (
-          <>
-            <button
-              type="button"
-              aria-pressed={isFollowed}
-              onClick={() => setFollowed(!isFollowed)}
-            >
-              <Icon name="follow" size={18} /> {t('vehicle.follow')}
-            </button>
-            <TrailHours hours={hours} onChoose={setHours} />
-          </>
-        )}
+        <button type="button" aria-pressed={isFollowed} onClick={() => setFollowed(!isFollowed)}>
+          <Icon name="follow" size={18} /> {t('vehicle.follow')}
+        </button>
+        <TrailHours hours={hours} onChoose={setHours} />
         {track && track.length > 1 && (
           <button
             type="button"
-            className={isPresent ? 'plain' : undefined}
+            className="plain"
             onClick={showTrail}
             aria-label={t('vehicle.showTrail')}
             title={t('vehicle.showTrail')}
           >
-            <Icon name="all" size={18} /> {!isPresent && t('vehicle.showTrail')}
+            <Icon name="all" size={18} />
           </button>
         )}
       </div>
@@ -253,31 +255,24 @@ function useOnDemand<T>(path: string) {
   return { ...state, load };
 }
 
-/** Loads the trips while their section is open. For a chosen day, it is open at once. */
-function Trips({ vehicle: { device, region }, dayMs }: OfDay) {
+/** Loads the trips while their section is open. */
+function LastTrips({ vehicle: { key, device, region } }: { vehicle: Vehicle }) {
   const { session } = useShared();
-  const { t, format } = useWords();
-  const isPresent = dayMs === null;
-  const [isOpen, setOpen] = useState(!isPresent);
+  const { t } = useWords();
+  const [isOpen, setOpen] = useState(false);
   const read = useCallback(
-    (signal: AbortSignal) =>
-      readTrips({ device, region }, dayMs === null ? lastHours(24) : dayOf(dayMs), signal),
-    [device, region, dayMs],
+    async (signal: AbortSignal) => {
+      const trips = await readTrips({ device, region }, lastHours(24), signal);
+      return { ...trips, data: trips.data.toReversed() };
+    },
+    [device, region],
   );
   const { answer, error } = usePast(session, isOpen ? read : null);
   return (
-    <details open={isOpen} onToggle={(event) => setOpen(event.currentTarget.open)}>
-      <summary>{t(isPresent ? 'vehicle.trips' : 'earlier.trips')}</summary>
+    <details onToggle={(event) => setOpen(event.currentTarget.open)}>
+      <summary>{t('vehicle.trips')}</summary>
       <ErrorText text={error} />
-      {answer?.data.length === 0 && answer.completeSinceMs === null && (
-        <p className="quiet">{t(isPresent ? 'vehicle.noTrips' : 'earlier.noTrips')}</p>
-      )}
-      <ul className="lines">
-        {answer?.data.toReversed().map((trip) => (
-          <li key={trip.start.ts}>{tripInWords(trip, t, format)}</li>
-        ))}
-      </ul>
-      <CompleteSince ms={answer?.completeSinceMs} />
+      <Trips vehicleKey={key} trips={answer} none={t('vehicle.noTrips')} />
     </details>
   );
 }
@@ -293,7 +288,8 @@ function Explained({ path }: { path: string }) {
       <ul className="lines">
         {data?.toReversed().map((fix, at) => (
           <li key={at}>
-            <time>{format.time(fix.heard)}</time> <b>{t(`result.${fix.result}`)}</b> {fix.detail}
+            <time>{format.time(fix.heard)}</time> {resultInWords(fix, t)}
+            <NodeWords texts={[fix.detail]} />
           </li>
         ))}
       </ul>

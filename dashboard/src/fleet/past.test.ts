@@ -1,6 +1,6 @@
 import { afterEach, expect, it, vi } from 'vitest';
 
-import { completeSince, dayOf, localText, readPlace, readTrips } from './past';
+import { completeSince, readPlace, readTrips } from './past';
 
 const VAN = { device: 'van', region: 'hel' };
 const { signal } = new AbortController();
@@ -20,14 +20,15 @@ it('a period is incomplete only if data after its start are missing', () => {
   expect(completeSince(period, 120, null, 170)).toBe(170);
 });
 
-it('a day goes from midnight to midnight in the time zone of the user', () => {
-  const atMs = new Date('2026-10-25T14:00').getTime();
-  const { sinceMs, untilMs } = dayOf(atMs);
-  expect([sinceMs, atMs, untilMs!].map(localText)).toEqual([
-    '2026-10-25T00:00',
-    '2026-10-25T14:00',
-    '2026-10-25T23:59',
-  ]);
+it('a trip that was under way at the start of a period is whole', async () => {
+  const trips = [
+    { start: { ts: 10 }, end: { ts: 99 } },
+    { start: { ts: 90 }, end: { ts: 120 } },
+    { start: { ts: 150 }, end: null },
+  ];
+  answerWith(200, { data: trips, meta: { cursor: null } });
+  const { data } = await readTrips(VAN, { sinceMs: 100, untilMs: 200 }, signal);
+  expect(data).toEqual(trips.slice(1));
 });
 
 it('no trips in a short history are not the same as no trips', async () => {
@@ -36,7 +37,7 @@ it('no trips in a short history are not the same as no trips', async () => {
     data: [],
     completeSinceMs: 150,
   });
-  expect(fetch.mock.calls[0]![0]).toContain('since=100&until=200');
+  expect(fetch.mock.calls[0]![0]).toContain(`since=${100 - 86_400_000}&until=200`);
 });
 
 it('a history that is not ready does not mean that there was no position', async () => {

@@ -4,6 +4,7 @@ import { useEffect, useState } from 'react';
 
 import { Refused, call, list, segment } from '../api/client';
 import type { Position, Trip } from '../api/types';
+import { DAY_MS } from '../i18n/calendar';
 import type { Session } from '../live/session';
 import { useValue } from '../ui/observable';
 
@@ -30,16 +31,6 @@ export interface Entries<T> {
 
 export const lastHours = (hours: number): Period => ({ sinceMs: Date.now() - hours * 3_600_000 });
 
-/** The day around a time, in the time zone of the user. It may have 23 or 25 hours. */
-export const dayOf = (ms: number): Period => ({
-  sinceMs: new Date(ms).setHours(0, 0, 0, 0),
-  untilMs: new Date(ms).setHours(24, 0, 0, 0) - 1,
-});
-
-/** A time as the value of an input of the type `datetime-local`. */
-export const localText = (ms: number): string =>
-  new Date(ms - new Date(ms).getTimezoneOffset() * 60_000).toISOString().slice(0, 16);
-
 export const queryOf = ({ sinceMs, untilMs }: Period) =>
   `since=${sinceMs}${untilMs === undefined ? '' : `&until=${untilMs}`}`;
 
@@ -53,14 +44,20 @@ export function completeSince({ sinceMs }: Period, ...limitsMs: (number | null)[
 export const pathOf = ({ device, region }: Named, what: string) =>
   `devices/${segment(device)}/${what}?region=${segment(region)}`;
 
+/** The trips that touch a period. One that was under way at its start is whole. */
 export async function readTrips(
   vehicle: Named,
   period: Period,
   signal: AbortSignal,
 ): Promise<Entries<Trip>> {
-  const path = `${pathOf(vehicle, 'trips')}&${queryOf(period)}`;
+  // The node cuts a trip at the start of the range.
+  const earlier = { ...period, sinceMs: period.sinceMs - DAY_MS };
+  const path = `${pathOf(vehicle, 'trips')}&${queryOf(earlier)}`;
   const { data, logSinceMs } = await list<Trip>(path, { signal });
-  return { data, completeSinceMs: completeSince(period, logSinceMs) };
+  return {
+    data: data.filter(({ end }) => !end || end.ts >= period.sinceMs),
+    completeSinceMs: completeSince(period, logSinceMs),
+  };
 }
 
 /** The last position up to a time; null if the history has none. */

@@ -1,7 +1,7 @@
 // The way of a vehicle in the last hours, or on an earlier day.
 
 import { list } from '../api/client';
-import type { EnrichedPosition } from '../api/types';
+import type { EnrichedPosition, Fix } from '../api/types';
 import { type Entries, type Named, type Period, completeSince, pathOf, queryOf } from './past';
 
 export const TRAIL_HOURS = [1, 6, 24] as const;
@@ -18,10 +18,11 @@ export async function readTrail(
   vehicle: Named,
   period: Period,
   signal: AbortSignal,
+  max = POINTS_MAX,
 ): Promise<Entries<EnrichedPosition>> {
   // The newest points come first, because a trail has a limited number.
   const path = `${pathOf(vehicle, 'track')}&${queryOf(period)}&order=newest`;
-  const answer = await list<EnrichedPosition>(path, { max: POINTS_MAX, signal });
+  const answer = await list<EnrichedPosition>(path, { max, signal });
   const data = answer.data.sort((a, b) => a.ts - b.ts);
   const cutMs = answer.hasMore ? data[0]!.ts : null;
   return { data, completeSinceMs: completeSince(period, answer.logSinceMs, cutMs) };
@@ -29,7 +30,7 @@ export async function readTrail(
 
 /** The points of the line, a few of them with their time. */
 export function trailPoints(
-  track: EnrichedPosition[],
+  track: Fix[],
   last: { lon: number; lat: number; ts: number } | null,
   time: (ms: number) => string,
 ): TrailPoint[] {

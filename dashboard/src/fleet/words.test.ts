@@ -1,10 +1,10 @@
 import { expect, it } from 'vitest';
 
-import type { Fence } from '../api/types';
+import type { Fence, Trip } from '../api/types';
 import { formatter } from '../i18n/format';
 import { translator } from '../i18n/text';
 import { fromDevice } from './vehicle';
-import { sentences, shortly } from './words';
+import { sentences, shortly, wayInWords } from './words';
 
 const NOW = 10_000_000;
 const fences = [
@@ -43,9 +43,32 @@ it('a moving vehicle has a direction, a speed and a place', () => {
     'Driving north-east at 43 km/h in Depot 3 and gone.',
     'Last message 12 s ago.',
   ]);
-  expect(said(vehicle({ fences: [] }, { speed_mps: 0.1, course_deg: undefined }))[1]).toBe(
-    'Driving.',
-  );
+  const unknown = { speed_mps: undefined, course_deg: undefined };
+  expect(said(vehicle({ fences: [] }, unknown))[1]).toBe('Driving.');
+});
+
+it('a vehicle without speed stands, also before it counts as parked', () => {
+  const words = said(vehicle({ fences: [] }, { speed_mps: 0.1 }));
+  expect(words.slice(0, 2)).toEqual(['standing', 'Standing.']);
+});
+
+it('a parked vehicle stays parked while its tracker is offline', () => {
+  const [short, first, second] = said(vehicle({ motion: 'parked', state: 'offline', fences: [] }));
+  expect(short).toBe('parked for 2 h 10 min, tracker asleep');
+  expect(first).toMatch(/^Parked since /);
+  expect(second).toBe('The tracker is asleep or offline. Its last message came 12 s ago.');
+});
+
+it('a trip is named after its places', () => {
+  const depot = [{ ...fences[0]!, properties: { name: 'Depot 3', radius_m: 100 } }];
+  const [start, away] = [0, 1].map((lat) => ({ ts: 0, lat, lon: 0 }));
+  const way = (end: Trip['end']) =>
+    wayInWords({ start: start!, end, distance_m: 0, stop_s: null }, depot, translator('en'));
+  expect([away!, start!, null].map(way)).toEqual([
+    'Depot 3 to 1.00000, 0.00000',
+    'Depot 3 to Depot 3',
+    'On the way from Depot 3',
+  ]);
 });
 
 it('a parked or silent vehicle says since when', () => {

@@ -1,7 +1,8 @@
 // A vehicle in words: what it does, where, and since when.
 
-import type { Fence, Fix, Trip } from '../api/types';
+import type { ExplainedFix, Fence, Fix, Trip } from '../api/types';
 import { idOf, nameOf } from '../fences/draft';
+import { coordinates, nameOrCoordinates, placeName } from '../fences/places';
 import type { Format } from '../i18n/format';
 import type { Translate } from '../i18n/text';
 import { type Vehicle, statusOf } from './vehicle';
@@ -29,15 +30,15 @@ export function fenceNames(vehicle: Vehicle, fences: Fence[]): string[] {
 /** A short line, such as "43 km/h" or "parked for 2 h". */
 export function shortly(vehicle: Vehicle, t: Translate, format: Format, now: number): string {
   const status = statusOf(vehicle);
+  if (!vehicle.isMoving) {
+    const duration = format.duration(now - vehicle.since);
+    return t(status === 'offline' ? 'vehicle.short.asleep' : 'vehicle.short.parked', { duration });
+  }
   if (status === 'offline')
     return t('vehicle.short.offline', { duration: format.duration(now - vehicle.heard) });
-  if (status === 'parked')
-    return t('vehicle.short.parked', { duration: format.duration(now - vehicle.since) });
   const { speedMps, heard } = vehicle;
-  const isRecent = now - heard < SPEED_MAX_AGE_MS;
-  return speedMps !== null && speedMps >= SPEED_MIN_MPS && isRecent
-    ? format.speed(speedMps)
-    : t('status.moving');
+  if (speedMps === null || now - heard >= SPEED_MAX_AGE_MS) return t('status.moving');
+  return speedMps >= SPEED_MIN_MPS ? format.speed(speedMps) : t('vehicle.short.standing');
 }
 
 /** Names in a sentence. Phones lack `Intl.ListFormat`. */
@@ -55,31 +56,28 @@ export function sentences(
   now: number,
 ): string[] {
   const names = fenceNames(vehicle, fences);
-  const ago = t('vehicle.heard', { duration: format.duration(now - vehicle.heard) });
-  const place = names.length ? ` ${t('vehicle.in', { fences: inWords(names, t) })}` : '';
-  const status = statusOf(vehicle);
-  if (status === 'offline') {
-    const since = t('vehicle.offline', { duration: format.duration(now - vehicle.heard) });
-    const last = names.length ? t('vehicle.lastIn', { fences: inWords(names, t) }) : '';
-    return [`${since}${last}.`, t('vehicle.offline.why')];
-  }
-  if (status === 'parked') {
-    const values = {
-      time: format.time(vehicle.since),
-      duration: format.duration(now - vehicle.since),
-    };
-    return [`${t('vehicle.parked', values)}${place}.`, ago];
-  }
-  const { speedMps, courseDeg } = vehicle;
-  const speed =
-    speedMps !== null && speedMps >= SPEED_MIN_MPS
-      ? ` ${t('vehicle.at', { speed: format.speed(speedMps) })}`
-      : '';
-  const direction = courseDeg === null ? '' : ` ${format.direction(courseDeg)}`;
-  return [`${t('vehicle.moving')}${direction}${speed}${place}.`, ago];
+  const { speedMps, courseDeg, isMoving, isOnline } = vehicle;
+  const silence = { duration: format.duration(now - vehicle.heard) };
+  const values = {
+    fences: inWords(names, t),
+    time: format.time(vehicle.since),
+    duration: isMoving ? silence.duration : format.duration(now - vehicle.since),
+    speed: format.speed(speedMps ?? 0),
+    direction: format.direction(courseDeg ?? 0),
+  };
+  const doing = t(`vehicle.${activityOf(vehicle)}${names.length ? '.in' : ''}`, values);
+  if (isOnline) return [doing, t('vehicle.heard', silence)];
+  return [doing, t(isMoving ? 'vehicle.offline.why' : 'vehicle.asleep', silence)];
 }
 
-const coordinates = ({ lat, lon }: Fix) => `${lat.toFixed(5)}, ${lon.toFixed(5)}`;
+function activityOf({ isMoving, isOnline, speedMps, courseDeg }: Vehicle) {
+  if (!isMoving) return 'parked';
+  if (!isOnline) return 'offline';
+  if (speedMps === null) return courseDeg === null ? 'driving' : 'driving.course';
+  // The node calls it parked only after some minutes.
+  if (speedMps < SPEED_MIN_MPS) return 'standing';
+  return courseDeg === null ? 'driving.speed' : 'driving.both';
+}
 
 /** What the last message says, as names and values. */
 export function factsOf(vehicle: Vehicle, t: Translate, format: Format): [string, string][] {
@@ -96,19 +94,52 @@ export function factsOf(vehicle: Vehicle, t: Translate, format: Format): [string
   return facts.filter((fact): fact is [string, string] => Boolean(fact[1]));
 }
 
-export function tripInWords(trip: Trip, t: Translate, format: Format): string {
-  const values = { from: format.time(trip.start.ts), distance: format.distance(trip.distance_m) };
+/** The times and the length of a trip. Times of the day `dayMs`, by default today, have no date. */
+export function tripInWords(trip: Trip, t: Translate, format: Format, dayMs?: number): string {
+  const from = format.time(trip.start.ts, dayMs);
+  const values = { from, distance: format.distance(trip.distance_m) };
   return trip.end
-    ? t('trip.done', { ...values, to: format.time(trip.end.ts) })
+    ? t('trip.done', { ...values, to: format.time(trip.end.ts, trip.start.ts) })
     : t('trip.running', values);
 }
 
+/** Such as "Depot North to Espoo". */
+export function wayInWords({ start, end }: Trip, fences: Fence[], t: Translate): string {
+  const from = nameOrCoordinates(start, fences);
+  if (!end) return t('trip.from', { from });
+  return t('trip.way', { from, to: nameOrCoordinates(end, fences) });
+}
+
 /** Where a vehicle was at a time, by its last position up to then. */
-export function placeInWords(fix: Fix | null, atMs: number, t: Translate, format: Format): string {
-  const time = format.time(atMs);
+export function placeInWords(
+  fix: Fix | null,
+  atMs: number,
+  fences: Fence[],
+  t: Translate,
+  format: Format,
+): string {
+  const time = format.clock(atMs);
   if (!fix) return t('earlier.none', { time });
-  const values = { time, place: coordinates(fix) };
-  return atMs - fix.ts < PLACE_MAX_AGE_MS
-    ? t('earlier.place', values)
-    : t('earlier.lastPlace', { ...values, duration: format.duration(atMs - fix.ts) });
+  const name = placeName(fix, fences);
+  const duration = format.duration(atMs - fix.ts);
+  const values = { time, duration, place: coordinates(fix), name: name ?? '' };
+  const age = atMs - fix.ts < PLACE_MAX_AGE_MS ? 'place' : 'lastPlace';
+  return t(`earlier.${age}${name === null ? '' : '.in'}`, values);
+}
+
+const REFUSALS = [
+  'malformed',
+  'missing',
+  'out_of_range',
+  'too_many',
+  'outlier',
+  'future',
+  'no_fix',
+] as const;
+
+/** Why a message counted or not. The node adds the numbers, in English. */
+export function resultInWords({ result, reason = '' }: ExplainedFix, t: Translate): string {
+  // A reason may name a field after a colon.
+  const refusal = REFUSALS.find((code) => code === reason.split(':')[0]);
+  return t(result === 'rejected' && refusal ? `result.${refusal}` : `result.${result}`);
 }

@@ -6,15 +6,42 @@ export type Units = 'metric' | 'imperial';
 
 const M_PER_MILE = 1609.344;
 const M_PER_FOOT = 0.3048;
-const COMPASS = 8;
+
+/** The units of each system, with their sizes in metres or in metres per second. */
+export const MEASURES = {
+  metric: {
+    distance: { name: 'kilometer', symbol: 'km', size: 1000 },
+    length: { name: 'meter', symbol: 'm', size: 1 },
+    speed: { name: 'kilometer-per-hour', symbol: 'km/h', size: 1000 / 3600 },
+  },
+  imperial: {
+    distance: { name: 'mile', symbol: 'mi', size: M_PER_MILE },
+    length: { name: 'foot', symbol: 'ft', size: M_PER_FOOT },
+    speed: { name: 'mile-per-hour', symbol: 'mph', size: M_PER_MILE / 3600 },
+  },
+} as const;
+
+const DIRECTIONS = [
+  'north',
+  'northEast',
+  'east',
+  'southEast',
+  'south',
+  'southWest',
+  'west',
+  'northWest',
+] as const;
 
 export interface Format {
   speed: (mps: number) => string;
   distance: (metres: number) => string;
   /** The two largest units, such as "2 h 10 min". */
   duration: (ms: number) => string;
-  /** The time of day; with the date if it was on another day. */
-  time: (ms: number) => string;
+  /** The time of day; with the date if it was on another day than `dayMs`, by default today. */
+  time: (ms: number, dayMs?: number) => string;
+  dateAndTime: (ms: number) => string;
+  /** A date such as `2026-12-25`, with its day of the week. */
+  day: (date: string) => string;
   /** The time of day alone. */
   clock: (ms: number) => string;
   number: (value: number) => string;
@@ -23,55 +50,57 @@ export interface Format {
   direction: (degrees: number) => string;
 }
 
-export function formatter(language: Language, units: Units, t: Translate, now = Date.now): Format {
-  const number = (value: number, digits: number) =>
-    new Intl.NumberFormat(language, { maximumFractionDigits: digits }).format(value);
-  const unit = (value: number, name: string, digits: number) =>
-    new Intl.NumberFormat(language, {
-      style: 'unit',
-      unit: name,
+export function formatter(
+  language: Language,
+  units: Units,
+  t: Translate,
+  now = Date.now,
+  timeZone?: string,
+): Format {
+  // A long report has many numbers, and a format is costly to make.
+  const formats = new Map<string, Intl.NumberFormat>();
+  const number = (value: number, digits: number, unit?: string) => {
+    const key = `${digits} ${unit}`;
+    const options = {
       maximumFractionDigits: digits,
-    }).format(value);
-  const time = new Intl.DateTimeFormat(language, { timeStyle: 'short' });
-  const date = new Intl.DateTimeFormat(language, { dateStyle: 'medium', timeStyle: 'short' });
-  const distance = (metres: number) => {
-    const [large, small, limit] =
-      units === 'metric'
-        ? [metres / 1000, metres, 1]
-        : [metres / M_PER_MILE, metres / M_PER_FOOT, 0.2];
-    if (large >= limit)
-      return unit(large, units === 'metric' ? 'kilometer' : 'mile', large < 100 ? 1 : 0);
-    return unit(small, units === 'metric' ? 'meter' : 'foot', 0);
+      ...(unit && { style: 'unit' as const, unit }),
+    };
+    if (!formats.has(key)) formats.set(key, new Intl.NumberFormat(language, options));
+    return formats.get(key)!.format(value);
   };
+  const dates = (options: Intl.DateTimeFormatOptions) =>
+    new Intl.DateTimeFormat(language, { timeZone, ...options });
+  const time = dates({ timeStyle: 'short' });
+  const date = dates({ dateStyle: 'short' });
+  const both = dates({ dateStyle: 'medium', timeStyle: 'short' });
+  const day = dates({
+    timeZone: 'UTC',
+    weekday: 'short',
+    year: 'numeric',
+    month: 'short',
+    day: 'numeric',
+  });
+  const { distance, length, speed } = MEASURES[units];
   return {
-    speed: (mps) =>
-      units === 'metric'
-        ? unit(mps * 3.6, 'kilometer-per-hour', 0)
-        : unit((mps * 3600) / M_PER_MILE, 'mile-per-hour', 0),
-    distance,
-    duration: (ms) => duration(ms, t),
-    time: (ms) => {
-      const isToday = new Date(ms).toDateString() === new Date(now()).toDateString();
-      return (isToday ? time : date).format(ms);
+    speed: (mps) => number(mps / speed.size, 0, speed.name),
+    distance: (metres) => {
+      const large = metres / distance.size;
+      return large >= (units === 'metric' ? 1 : 0.2)
+        ? number(large, large < 100 ? 1 : 0, distance.name)
+        : number(metres / length.size, 0, length.name);
     },
+    duration: (ms) => duration(ms, t),
+    time: (ms, dayMs = now()) => (date.format(ms) === date.format(dayMs) ? time : both).format(ms),
+    dateAndTime: (ms) => both.format(ms),
+    day: (text) => day.format(Date.parse(text)),
     clock: (ms) => time.format(ms),
     number: (value) => number(value, Math.abs(value) < 10 ? 1 : 0),
     percent: (value) => number(value, 0) + '\u00a0%',
     bytes: (value) =>
       value >= 1e9 ? `${number(value / 1e9, 1)} GB` : `${number(value / 1e6, 0)} MB`,
     direction: (degrees) => {
-      const at = Math.round((degrees / 360) * COMPASS) % COMPASS;
-      const names = [
-        'north',
-        'northEast',
-        'east',
-        'southEast',
-        'south',
-        'southWest',
-        'west',
-        'northWest',
-      ] as const;
-      return t(`direction.${names[at]!}`);
+      const at = Math.round((degrees / 360) * DIRECTIONS.length) % DIRECTIONS.length;
+      return t(`direction.${DIRECTIONS[at]!}`);
     },
   };
 }

@@ -1,15 +1,14 @@
 import { expect, it } from 'vitest';
 
 import { en } from './en';
-import { es } from './es';
-import { type Key, preferredLanguage, translator } from './text';
+import { type Key, TEXTS, preferredLanguage, translator } from './text';
 
 const placeholders = (text: string) =>
   new Set([...text.matchAll(/\{(\w+)/g)].map((found) => found[1]));
 
-it('every text has the same values in both languages', () => {
+it.each(Object.entries(TEXTS))('every text in %s has the values of the English one', (_, texts) => {
   for (const key of Object.keys(en) as Key[]) {
-    expect([key, placeholders(es[key])]).toEqual([key, placeholders(en[key])]);
+    expect([key, placeholders(texts[key])]).toEqual([key, placeholders(en[key])]);
   }
 });
 
@@ -18,6 +17,8 @@ it('words follow the number, and numbers the language', () => {
   expect(english('fleet.count', { count: 1 })).toBe('1 vehicle');
   expect(english('fleet.count', { count: 12000 })).toBe('12,000 vehicles');
   expect(spanish('fleet.count', { count: 12000 })).toBe('12.000 vehículos');
+  expect(translator('de')('fleet.count', { count: 0 })).toBe('0 Fahrzeuge');
+  expect(translator('fr')('fleet.count', { count: 0 })).toBe('0 véhicule');
 });
 
 it('a value with braces or dollars stays as it is', () => {

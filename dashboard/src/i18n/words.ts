@@ -1,5 +1,6 @@
 // Texts and formats together, in the language and the units of a user.
 
+import { systemZone } from './calendar';
 import { type Format, type Units, formatter } from './format';
 import { type Language, type Translate, translator } from './text';
 
@@ -7,9 +8,15 @@ export interface Words {
   t: Translate;
   format: Format;
   language: Language;
+  units: Units;
+  /** The time zone of all times, such as `Europe/Helsinki`. */
+  zone: string;
 }
 
-export function wordsFor({ language, units }: { language: Language; units: Units }): Words {
+/** Without a zone, that of the system counts. */
+export function wordsFor(chosen: { language: Language; units: Units; zone?: string }): Words {
+  const { language, units } = chosen;
   const t = translator(language);
-  return { t, format: formatter(language, units, t), language };
+  const format = formatter(language, units, t, Date.now, chosen.zone || undefined);
+  return { t, format, language, units, zone: chosen.zone || systemZone() };
 }

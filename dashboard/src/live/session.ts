@@ -6,6 +6,7 @@
 // with the list of all vehicles.
 
 import { Refused, call, list, segment } from '../api/client';
+import { forAll } from '../api/parallel';
 import { readUser } from '../api/user';
 import type {
   Acknowledged,
@@ -65,6 +66,8 @@ const JUDGED_MS = 12_000;
 
 /** live: events come by themselves. polling: the page asks. */
 export type Link = 'connecting' | 'live' | 'polling';
+
+const acknowledgedPath = (id: string) => `alerts/${segment(id)}/acknowledged`;
 
 export class Session {
   readonly fleet = new Fleet();
@@ -401,12 +404,30 @@ export class Session {
 
   /** Acknowledges an alert for all users, or opens it again. */
   async acknowledge({ event_id }: Alert, isDone: boolean): Promise<void> {
-    const path = `alerts/${segment(event_id)}/acknowledged`;
     const method = isDone ? 'PUT' : 'DELETE';
-    const done = await call<Acknowledged | undefined>(path, { method });
+    const done = await call<Acknowledged | undefined>(acknowledgedPath(event_id), { method });
     const known = Object.entries(this.acknowledged.get());
     const others = Object.fromEntries(known.filter(([id]) => id !== event_id));
     this.acknowledged.set(done ? { ...others, [event_id]: done } : others);
+  }
+
+  /** Acknowledges alerts. After a failure, those before it stay acknowledged. */
+  async acknowledgeAll(
+    alerts: Alert[],
+    signal: AbortSignal,
+    onProgress: (done: number) => void,
+  ): Promise<void> {
+    const done: Record<string, Acknowledged> = {};
+    const put = async ({ event_id }: Alert) => {
+      done[event_id] = await call(acknowledgedPath(event_id), { method: 'PUT', signal });
+    };
+    try {
+      await forAll(alerts, put, onProgress);
+    } finally {
+      this.acknowledged.set({ ...this.acknowledged.get(), ...done });
+      // A turn that is under way may bring an older list.
+      this.wake();
+    }
   }
 
   /** Reads alerts of an earlier time, the newest first. Answers whether all of them fit. */

@@ -6,12 +6,13 @@ import type { Reach } from '../api/failover';
 import type { Config } from '../api/types';
 import { useShared } from '../context';
 import { boxOfAll } from '../fleet/fleet';
-import { go, link, useRoute } from '../route';
+import { go, hasMap, link, useRoute } from '../route';
 import { settings, useWords } from '../settings';
 import { useValue } from '../ui/observable';
 import { MapController, type Options } from './controller';
 import type { Tiles } from './style';
 import type { Theme } from './theme';
+import { tileFailure } from './tiles';
 
 interface Props {
   theme: Theme;
@@ -74,11 +75,24 @@ export function MapPane({ theme, reach, onChange }: Props) {
   useEffect(() => map?.show(session.fleet), [map, session]);
   useFirstView();
   return (
-    <div className="map" hidden={page === 'operations'}>
+    <div className="map" hidden={!hasMap(page)}>
       <div ref={container} className="canvas" />
       <Credit config={config} />
+      <TileProblem />
       {isMapMissing && <p className="no-map">{t('map.missing')}</p>}
     </div>
+  );
+}
+
+function TileProblem() {
+  const { t } = useWords();
+  const failure = useValue(tileFailure);
+  if (!failure) return null;
+  const { host, reason } = failure;
+  return (
+    <p className="banner bad tiles" role="alert">
+      {t(`map.tiles.${typeof reason === 'number' ? 'status' : reason}`, { host, status: reason })}
+    </p>
   );
 }
 
@@ -104,13 +118,14 @@ function Credit({ config }: { config: Config | null }) {
 /** The first vehicles choose the part of the world that the map shows. */
 function useFirstView() {
   const { session, map } = useShared();
-  const { item } = useRoute();
+  const { item, page } = useRoute();
   const { vehicles, isLoaded } = useValue(session.fleet.snapshot);
   const isPlaced = useRef(false);
   useEffect(() => {
-    if (!map || !isLoaded || isPlaced.current) return;
+    // A hidden map has no size to fit anything in.
+    if (!map || !isLoaded || isPlaced.current || !hasMap(page)) return;
     isPlaced.current = true;
     // An address with a vehicle, an alert or a fence shows the place of that.
     if (!item) map.fit(boxOfAll(vehicles));
-  }, [map, isLoaded, item, vehicles]);
+  }, [map, isLoaded, item, page, vehicles]);
 }

@@ -25,8 +25,9 @@ import type { Units } from '../i18n/format';
 import { towns, world } from './base';
 import { putIcons } from './icons';
 import { shapesOf, trailShapes } from './shapes';
-import { NOTHING, type Tiles, styleOf } from './style';
+import { NOTHING, type Tiles, archiveOf, rasterLayer, styleOf } from './style';
 import { PALETTES, type Theme } from './theme';
+import { watched } from './tiles';
 import { MovingVehicles } from './vehicles';
 
 /** The fine coast is a megabyte, and only worth it near the ground. */
@@ -83,10 +84,13 @@ export class MapController {
   onComplete: () => void = () => undefined;
   /** Fulfilled when the map can be drawn on. */
   readonly ready: Promise<void>;
+  /** Draws the streets of a file in a theme. Null without such a file. */
+  private readonly streets: Promise<((theme: Theme) => void) | null>;
 
   constructor({ container, theme, tiles, texts, units }: Options) {
     setWorkerUrl(workerUrl);
-    const style = styleOf(theme, tiles);
+    const archive = tiles && archiveOf(tiles.url);
+    const style = styleOf(theme, tiles && !archive ? watched(tiles) : null);
     for (const [name, { type }] of Object.entries(style.sources)) {
       // Vehicles come as differences.
       if (type === 'geojson' && name !== 'vehicles') this.data.set(name, NOTHING);
@@ -122,6 +126,9 @@ export class MapController {
       this.setChosenFence(this.chosenFence);
       void this.loadBase(Boolean(tiles));
     });
+    this.streets = this.ready.then(async () =>
+      archive ? (await import('./streets')).addStreets(this.map, archive) : null,
+    );
     this.map.on('zoomend', () => {
       this.vehicles.zoomed();
       void this.refine();
@@ -178,8 +185,9 @@ export class MapController {
   }
 
   setTheme(theme: Theme): void {
+    void this.streets.then((draw) => draw?.(theme));
     void this.ready.then(() => {
-      for (const layer of styleOf(theme, null).layers) {
+      for (const layer of [...styleOf(theme, null).layers, rasterLayer(theme, 'tiles')]) {
         if (!this.map.getLayer(layer.id)) continue;
         for (const [name, value] of Object.entries(layer.paint ?? {})) {
           this.map.setPaintProperty(layer.id, name as never, value as never);
@@ -196,6 +204,14 @@ export class MapController {
   /** Marks a vehicle, and no other one. */
   choose(vehicle: string | null): void {
     this.vehicles.choose(vehicle);
+  }
+
+  /** Hides the present vehicles until the returned function is called. */
+  hideVehicles(): () => void {
+    const show = (areShown: boolean) =>
+      void this.ready.then(() => this.showLayers('vehicles', areShown));
+    show(false);
+    return () => show(true);
   }
 
   /** Shows the vehicles of a fleet, and follows them until the returned function is called. */
@@ -284,7 +300,8 @@ export class MapController {
     if (at) this.goTo(at, minZoom);
   }
 
-  private mark(positions: Position[]): void {
+  /** Draws rings around positions. */
+  mark(positions: Position[]): void {
     this.put('marks', collection(positions.map((at) => pointAt(at, {}))));
   }
 
@@ -314,6 +331,8 @@ export class MapController {
   fit(box: Box | null): void {
     if (!box) return;
     const duration = motionMs(600);
+    // The map may have been hidden until now.
+    this.map.resize();
     this.map.fitBounds(box, { padding: PADDING_PX, maxZoom: FIT_ZOOM_MAX, duration });
   }
 
@@ -330,6 +349,11 @@ export class MapController {
   goTo(at: Position, minZoom = 0): void {
     const zoom = Math.max(this.map.getZoom(), minZoom);
     this.map.easeTo({ center: at as [number, number], zoom, duration: motionMs(600) });
+  }
+
+  /** Moves only if a position has left the screen. */
+  keepInView(at: Position | undefined): void {
+    if (at && !this.map.getBounds().contains(at as [number, number])) this.goTo(at);
   }
 
   /** The visible part. Its longitudes go on beyond 180°, as the map does. */

@@ -9,8 +9,10 @@ import {
   TerraDraw,
   TerraDrawCircleMode,
   TerraDrawLineStringMode,
+  TerraDrawModeUndoRedo,
   TerraDrawPolygonMode,
   TerraDrawSelectMode,
+  TerraDrawUndoRedoKeyboardShortcuts,
 } from 'terra-draw';
 import { TerraDrawMapLibreGLAdapter } from 'terra-draw-maplibre-gl-adapter';
 
@@ -56,6 +58,10 @@ export class Drawing {
     this.draw = new TerraDraw({
       adapter: new TerraDrawMapLibreGLAdapter({ map, coordinatePrecision: DECIMALS }),
       modes: modes(PALETTES[theme]),
+      undoRedo: {
+        modeLevel: new TerraDrawModeUndoRedo(),
+        keyboardShortcuts: new TerraDrawUndoRedoKeyboardShortcuts(),
+      },
     });
     this.draw.start();
     const report = (id: string | number, isFinished: boolean) => {
@@ -143,12 +149,18 @@ function modes({ chosen, outline }: (typeof PALETTES)[Theme]) {
   const area = { fillColor: color, fillOpacity: 0.16, outlineColor: color, outlineWidth: 2.5 };
   const corners = { draggable: true, deletable: true, midpoints: true };
   const feature = { draggable: true, coordinates: corners };
+  // By default, Escape deletes all corners so far.
+  const keyEvents = { cancel: null, finish: 'Enter' };
   return [
     new TerraDrawPolygonMode({
+      keyEvents,
       styles: { ...area, closingPointColor: color, closingPointOutlineColor: edge },
     }),
     new TerraDrawCircleMode({ styles: area, drawInteraction: 'click-move-or-drag' }),
-    new TerraDrawLineStringMode({ styles: { lineStringColor: color, lineStringWidth: 3 } }),
+    new TerraDrawLineStringMode({
+      keyEvents,
+      styles: { lineStringColor: color, lineStringWidth: 3 },
+    }),
     new TerraDrawSelectMode({
       allowManualDeselection: false,
       flags: {

@@ -18,12 +18,16 @@ export const NOTHING: FeatureCollection = { type: 'FeatureCollection', features:
  */
 const CLUSTERS = { cluster: true, clusterMaxZoom: 12, clusterRadius: 36, clusterMinPoints: 4 };
 const NAMES_ZOOM = 12.5;
-const FONT = ['sans-serif'];
+export const FONT = ['sans-serif'];
 
 export interface Tiles {
   url: string;
   credit: string;
 }
+
+/** The address of the file, if `url` names one in the format PMTiles, and no tile server. */
+export const archiveOf = (url: string): string | null =>
+  /^[^?#]*\.pmtiles(\?[^#]*)?(?=#|$)/.exec(url)?.[0] ?? null;
 
 const geojson = (more: Partial<GeoJSONSourceSpecification> = {}): GeoJSONSourceSpecification => ({
   type: 'geojson',
@@ -84,7 +88,6 @@ export function styleOf(theme: Theme, tiles: Tiles | null): StyleSpecification {
 }
 
 function baseLayers(palette: Palette, theme: Theme, hasTiles: boolean): LayerSpecification[] {
-  const isDark = theme === 'dark';
   return [
     { id: 'sea', type: 'background', paint: { 'background-color': palette.sea } },
     { id: 'land', type: 'fill', source: 'land', paint: { 'fill-color': palette.land } },
@@ -97,21 +100,22 @@ function baseLayers(palette: Palette, theme: Theme, hasTiles: boolean): LayerSpe
         'line-width': ['interpolate', ['linear'], ['zoom'], 2, 0.5, 9, 1.6],
       },
     },
-    ...(hasTiles
-      ? [
-          {
-            id: 'tiles',
-            type: 'raster' as const,
-            source: 'tiles',
-            paint: {
-              'raster-brightness-max': isDark ? 0.55 : 1,
-              'raster-saturation': isDark ? -0.6 : -0.25,
-              'raster-fade-duration': 100,
-            },
-          },
-        ]
-      : [placeNames(palette)]),
+    hasTiles ? rasterLayer(theme, 'tiles') : placeNames(palette),
   ];
+}
+
+export function rasterLayer(theme: Theme, id: string): LayerSpecification {
+  const isDark = theme === 'dark';
+  return {
+    id,
+    type: 'raster',
+    source: 'tiles',
+    paint: {
+      'raster-brightness-max': isDark ? 0.55 : 1,
+      'raster-saturation': isDark ? -0.6 : -0.25,
+      'raster-fade-duration': 100,
+    },
+  };
 }
 
 /** Town names, the larger towns first. MapLibre leaves out those that do not fit. */
@@ -202,17 +206,6 @@ function fenceLayers(palette: Palette): LayerSpecification[] {
         'text-halo-width': 1.6,
       },
     },
-    {
-      id: 'marks',
-      type: 'circle',
-      source: 'marks',
-      paint: {
-        'circle-radius': 11,
-        'circle-opacity': 0,
-        'circle-stroke-width': 3,
-        'circle-stroke-color': palette.alert,
-      },
-    },
   ];
 }
 
@@ -248,6 +241,18 @@ function trailLayers(palette: Palette): LayerSpecification[] {
         'text-color': palette.chosen,
         'text-halo-color': palette.halo,
         'text-halo-width': 1.6,
+      },
+    },
+    {
+      id: 'marks',
+      type: 'circle',
+      source: 'marks',
+      paint: {
+        'circle-radius': 11,
+        'circle-color': palette.outline,
+        'circle-opacity': 0.6,
+        'circle-stroke-width': 3,
+        'circle-stroke-color': palette.alert,
       },
     },
   ];

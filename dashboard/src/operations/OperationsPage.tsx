@@ -8,6 +8,7 @@ import { useShared } from '../context';
 import { useWords } from '../settings';
 import { Ask } from '../ui/Ask';
 import { Icon } from '../ui/Icon';
+import { NodeWords } from '../ui/messages';
 import { useValue } from '../ui/observable';
 import { Chart } from './Chart';
 import { Clients } from './Clients';
@@ -111,13 +112,14 @@ function ProblemLine({
 }) {
   const { t, format } = useWords();
   const { severity } = problem;
-  const { what, next, remedy } = worded(problem, t, format);
+  const { what, next, details, remedy } = worded(problem, t, format);
   return (
     <li className={severity}>
       <span className="severity">{t(`severity.${severity}`)}</span>
       <div>
         <b>{what}</b>
         <p>{next}</p>
+        <NodeWords texts={details} />
       </div>
       {remedy && (
         <button type="button" onClick={() => void onRemedy(remedy)}>

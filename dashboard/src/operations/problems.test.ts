@@ -17,6 +17,7 @@ it('a problem is translated with its values', () => {
   expect(words('too_few_nodes', { count: 1, wanted: 3, names: ['hel', 'osl'] }, 'es')).toEqual({
     what: 'Solo 1 de 3 copias de hel, osl',
     next: 'Añade otro nodo.',
+    details: [],
   });
   expect(words('sink_behind', { names: ['lake'], duration_ms: 120_000 }).what).toContain('2 min');
 });
@@ -24,8 +25,9 @@ it('a problem is translated with its values', () => {
 it('a node is to be given up only if the node that reports it says so', () => {
   const values = { node: 2, reason: 'expired', next_step: 'replace the file' };
   expect(words('node_down', values)).toEqual({
-    what: 'Node 2 does not answer. (expired) All shards are still available.',
-    next: 'replace the file',
+    what: 'Node 2 does not answer. All shards are still available.',
+    next: 'The report of the node below has the cause and the next step.',
+    details: ['expired', 'replace the file'],
   });
   expect(words('node_down', { ...values, can_evict: true }).next).toContain('give it up');
 });
@@ -39,10 +41,10 @@ it('a drained node and a paused sink can be undone at once', () => {
 
 it('a sink can be tested only if its destination fails', () => {
   const blocked = words('sink_blocked', { names: ['lake'], next_step: 'no column' });
-  expect([blocked.next, blocked.remedy?.do]).toEqual(['no column', 'test']);
+  expect([blocked.details, blocked.remedy?.do]).toEqual([['no column'], 'test']);
   expect(words('sink_waits_for_standby', { names: ['lake'] }).remedy).toBeUndefined();
 });
 
 it('an unknown code is shown in the words of the node', () => {
-  expect(words('new_kind', {}, 'es').what).toBe('in English');
+  expect(words('new_kind', {}, 'es').details).toEqual(['in English']);
 });

@@ -6,9 +6,10 @@ interface Props {
   label: string;
   value: string;
   onChange: (value: string) => void;
+  onEnter?: () => void;
 }
 
-export function SearchField({ label, value, onChange }: Props) {
+export function SearchField({ label, value, onChange, onEnter }: Props) {
   return (
     <label className="search">
       <Icon name="search" size={18} />
@@ -18,6 +19,7 @@ export function SearchField({ label, value, onChange }: Props) {
         aria-label={label}
         value={value}
         onChange={({ target }) => onChange(target.value)}
+        onKeyDown={({ key }) => key === 'Enter' && onEnter?.()}
       />
     </label>
   );

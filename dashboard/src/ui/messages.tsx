@@ -12,3 +12,12 @@ export function ErrorText({ text }: { text: string | undefined }) {
     </p>
   );
 }
+
+/** Technical details as the node has written them, apart from the translated sentences. */
+export function NodeWords({ texts }: { texts: string[] }) {
+  return texts.map((text) => (
+    <samp key={text} lang="en">
+      {text}
+    </samp>
+  ));
+}

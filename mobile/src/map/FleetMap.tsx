@@ -21,6 +21,7 @@ import { Linking, type NativeSyntheticEvent, Pressable, StyleSheet, View } from 
 import type { TrailPoint } from '@dashboard/fleet/trail';
 import type { Box } from '@dashboard/geo/geo';
 import { shapesOf, trailShapes } from '@dashboard/map/shapes';
+import { archiveOf } from '@dashboard/map/style';
 import { useValue } from '@dashboard/ui/observable';
 
 import { account } from '../account';
@@ -149,7 +150,10 @@ function useMapData(zoom: { current: number }, chosen: string | null, trail: Tra
   const session = useSession();
   const theme = useTheme();
   const { server } = useValue(account)!;
-  const { tiles, tiles_credit, tiles_credit_url } = useValue(session.config)?.dashboard ?? {};
+  const config = useValue(session.config)?.dashboard;
+  const { tiles_credit, tiles_credit_url } = config ?? {};
+  // Only the page draws the streets of a file.
+  const tiles = config?.tiles && !archiveOf(config.tiles) ? config.tiles : null;
   const fences = useValue(session.fences);
   const base = useBaseMap(server, Boolean(tiles));
   const { drawn, onZoom } = useVehicles(session.fleet, zoom, chosen);

@@ -9,7 +9,7 @@ import { sentence } from '@dashboard/alerts/words';
 import { lastHours, readTrips, usePast } from '@dashboard/fleet/past';
 import { TRAIL_HOURS, readTrail, trailPoints } from '@dashboard/fleet/trail';
 import { type Vehicle, isAbout } from '@dashboard/fleet/vehicle';
-import { factsOf, sentences, tripInWords } from '@dashboard/fleet/words';
+import { factsOf, sentences, tripInWords, wayInWords } from '@dashboard/fleet/words';
 import { boxAround } from '@dashboard/geo/geo';
 import { useValue } from '@dashboard/ui/observable';
 
@@ -146,14 +146,19 @@ function Trips({ vehicle: { device, region } }: { vehicle: Vehicle }) {
     (signal: AbortSignal) => readTrips({ device, region }, lastHours(24), signal),
     [device, region],
   );
-  const { answer } = usePast(useSession(), read);
+  const session = useSession();
+  const fences = useValue(session.fences);
+  const { answer } = usePast(session, read);
   return (
     <Section title={t('vehicle.trips')}>
       {answer?.data.length === 0 && answer.completeSinceMs === null && (
         <Text look="quiet">{t('vehicle.noTrips')}</Text>
       )}
       {[...(answer?.data ?? [])].reverse().map((trip) => (
-        <Text key={trip.start.ts}>{tripInWords(trip, t, format)}</Text>
+        <View key={trip.start.ts}>
+          <Text>{wayInWords(trip, fences, t)}</Text>
+          <Text look="quiet">{tripInWords(trip, t, format)}</Text>
+        </View>
       ))}
       <CompleteSince ms={answer?.completeSinceMs} />
     </Section>

@@ -5,6 +5,11 @@ use super::PageFile;
 /// All files.
 pub(super) const FILES: &[PageFile] = &[
     PageFile {
+        path: "/browser.js",
+        kind: "text/javascript; charset=utf-8",
+        gzipped: include_bytes!("built/browser.js.gz"),
+    },
+    PageFile {
         path: "/countries-10m.json",
         kind: "application/json",
         gzipped: include_bytes!("built/countries-10m.json.gz"),
@@ -28,6 +33,11 @@ pub(super) const FILES: &[PageFile] = &[
         path: "/draw.js",
         kind: "text/javascript; charset=utf-8",
         gzipped: include_bytes!("built/draw.js.gz"),
+    },
+    PageFile {
+        path: "/files.js",
+        kind: "text/javascript; charset=utf-8",
+        gzipped: include_bytes!("built/files.js.gz"),
     },
     PageFile {
         path: "/icon-192.png",
@@ -73,5 +83,10 @@ pub(super) const FILES: &[PageFile] = &[
         path: "/service-worker.js",
         kind: "text/javascript; charset=utf-8",
         gzipped: include_bytes!("built/service-worker.js.gz"),
+    },
+    PageFile {
+        path: "/streets.js",
+        kind: "text/javascript; charset=utf-8",
+        gzipped: include_bytes!("built/streets.js.gz"),
     },
 ];

@@ -1,0 +1,89 @@
+// The names of places: a position is named after the smallest fence around it.
+
+import type { Geometry, Position } from 'geojson';
+
+import type { Fence } from '../api/types';
+import { type Box, boxOfFence, distanceM } from '../geo/geo';
+import { flattenFence } from '../map/antimeridian';
+import { idOf, nameOf } from './draft';
+
+export interface Place {
+  lat: number;
+  lon: number;
+}
+
+interface Area {
+  fence: Fence;
+  box: Box;
+}
+
+/** The areas and circles of each list of fences, the smallest first. */
+const sorted = new WeakMap<Fence[], Area[]>();
+
+function areasOf(fences: Fence[]): Area[] {
+  let areas = sorted.get(fences);
+  if (!areas) {
+    const size = ({ box }: Area) => (box[2] - box[0]) * (box[3] - box[1]);
+    areas = fences
+      .flatMap((stored) => {
+        const fence = { ...stored, geometry: flattenFence(stored.geometry) };
+        const box = boxOfFence(fence);
+        return box ? [{ fence, box }] : [];
+      })
+      .sort((a, b) => size(a) - size(b));
+    sorted.set(fences, areas);
+  }
+  return areas;
+}
+
+/** A ray from a point inside a polygon crosses its rings, with the holes, an odd number of times. */
+function isInRings(rings: Position[][], lon: number, lat: number): boolean {
+  let isInside = false;
+  for (const ring of rings as [number, number][][]) {
+    for (let at = 1; at < ring.length; at += 1) {
+      const [[lonA, latA], [lonB, latB]] = [ring[at - 1]!, ring[at]!];
+      if (latA > lat === latB > lat) continue;
+      if (lon < lonA + ((lat - latA) / (latB - latA)) * (lonB - lonA)) isInside = !isInside;
+    }
+  }
+  return isInside;
+}
+
+function covers(geometry: Geometry, radiusM: number, lon: number, lat: number): boolean {
+  switch (geometry.type) {
+    case 'Point':
+      return distanceM(geometry.coordinates, [lon, lat]) <= radiusM;
+    case 'Polygon':
+      return isInRings(geometry.coordinates, lon, lat);
+    case 'MultiPolygon':
+      return geometry.coordinates.some((rings) => isInRings(rings, lon, lat));
+    case 'GeometryCollection':
+      return geometry.geometries.some((part) => covers(part, radiusM, lon, lat));
+    default:
+      // A corridor is a way, and no place.
+      return false;
+  }
+}
+
+function isIn({ fence, box }: Area, { lon, lat }: Place): boolean {
+  if (lat < box[1] || lat > box[3]) return false;
+  const radiusM = Number(fence.properties?.['radius_m'] ?? 0);
+  // The longitudes of a fence across the meridian of 180° go on beyond it.
+  return [lon, lon + 360, lon - 360].some(
+    (east) => box[0] <= east && east <= box[2] && covers(fence.geometry, radiusM, east, lat),
+  );
+}
+
+/** Null outside of all areas and circles. */
+export function placeName(place: Place, fences: Fence[]): string | null {
+  const found = areasOf(fences).find((area) => isIn(area, place));
+  return found ? nameOf(found.fence) : null;
+}
+
+export const isInFence = (place: Place, id: string, fences: Fence[]): boolean =>
+  areasOf(fences).some((area) => idOf(area.fence) === id && isIn(area, place));
+
+export const coordinates = ({ lat, lon }: Place): string => `${lat.toFixed(5)}, ${lon.toFixed(5)}`;
+
+export const nameOrCoordinates = (place: Place, fences: Fence[]): string =>
+  placeName(place, fences) ?? coordinates(place);

@@ -1,0 +1,227 @@
+// One past day of a vehicle: its place at a chosen time, its way, and its trips.
+//
+// address ─► **past day** ─► history of the node ─► slider, map
+
+import { useCallback, useEffect, useMemo, useRef, useState } from 'react';
+
+import type { Fix, Trip } from '../api/types';
+import { useShared } from '../context';
+import { boxAround } from '../geo/geo';
+import { type Span, addDays, clockTimeOf, dateOf, momentOf, spanOf } from '../i18n/calendar';
+import { link, rewrite } from '../route';
+import { useWords } from '../settings';
+import { DateInput } from '../ui/DateInput';
+import { Icon } from '../ui/Icon';
+import { useNow } from '../ui/clock';
+import { ErrorText } from '../ui/messages';
+import { useValue } from '../ui/observable';
+import { Timeline } from './Timeline';
+import { Trips } from './Trips';
+import { type Named, readPlace, readTrips, usePast } from './past';
+import { lastUpTo, spanOfTrip, within } from './replay';
+import { readTrail, trailPoints } from './trail';
+import type { Vehicle } from './vehicle';
+import { placeInWords } from './words';
+
+/** More than a day with a position in each second. */
+const POINTS_MAX = 100_000;
+/** Browsers limit how often a page may change its address. */
+const ADDRESS_DELAY_MS = 400;
+
+/** A time, and the beginning of the trip that is shown alone. */
+export interface Moment {
+  atMs: number;
+  tripMs: number | null;
+}
+
+export function PastDay({ vehicle, asked }: { vehicle: Vehicle; asked: Moment }) {
+  const { t, format, zone } = useWords();
+  const now = useNow();
+  const [{ atMs, tripMs }, setMoment] = useMoment(vehicle.key, asked);
+  // The day stays while one of its trips is shown, also beyond midnight.
+  const [opened, setOpened] = useState(() => dateOf(tripMs ?? atMs, zone));
+  const date = tripMs === null ? dateOf(atMs, zone) : opened;
+  const day = useMemo(() => spanOf(date, date, zone), [date, zone]);
+  const { trips, trip, way, error } = useDay(vehicle, day, tripMs);
+  const range = trip ? spanOfTrip(trip, now) : day;
+  const driven = within(trips?.data.map((one) => spanOfTrip(one, now)) ?? [], range);
+  const fix = way && (lastUpTo(way.data, atMs) ?? way.before);
+  const choose = (one: Trip) => {
+    setOpened(date);
+    if (one !== trip) setMoment({ atMs: one.start.ts, tripMs: one.start.ts });
+    else setMoment({ atMs: Math.min(Math.max(atMs, day.sinceMs), day.untilMs), tripMs: null });
+  };
+  const goTo = (other: string, clockTime: string) =>
+    setMoment({ atMs: momentOf(other, clockTime, zone), tripMs: null });
+  useMap(way?.data, fix, `${date} ${trip?.start.ts}`);
+  const report = new URLSearchParams({ vehicle: vehicle.key, from: date, to: date });
+  return (
+    <>
+      <DayAndTime date={date} clockTime={clockTimeOf(atMs, zone)} onChange={goTo} />
+      <Answer fix={fix} atMs={atMs} isFailed={Boolean(error)} />
+      <ErrorText text={error} />
+      <Timeline
+        key={date}
+        range={range}
+        driven={driven}
+        atMs={atMs}
+        onMove={(ms) => setMoment({ atMs: ms, tripMs })}
+      />
+      {typeof way?.completeSinceMs === 'number' && (
+        <p className="quiet">
+          {t('history.trailSince', { time: format.time(way.completeSinceMs) })}
+        </p>
+      )}
+      <section>
+        <h2>{t('earlier.trips')}</h2>
+        <Trips
+          vehicleKey={vehicle.key}
+          trips={trips}
+          none={t('earlier.noTrips')}
+          dayMs={day.sinceMs}
+          chosen={trip}
+          onChoose={choose}
+        />
+      </section>
+      <p className="links">
+        <a href={link('reports', null, report.toString())}>{t('earlier.report')}</a>
+        <a href={link('fleet', vehicle.key)}>{t('earlier.now')}</a>
+      </p>
+      <p className="quiet">{t('zone.note', { zone })}</p>
+    </>
+  );
+}
+
+/** The shown moment. The address follows it, so that it can be reloaded and shared. */
+function useMoment(key: string, asked: Moment) {
+  const [moment, setMoment] = useState(asked);
+  const { atMs, tripMs } = moment;
+  useEffect(() => {
+    const timer = setTimeout(() => {
+      const query = `at=${atMs}${tripMs === null ? '' : `&trip=${tripMs}`}`;
+      rewrite(link('fleet', key, query));
+    }, ADDRESS_DELAY_MS);
+    return () => clearTimeout(timer);
+  }, [key, atMs, tripMs]);
+  return [moment, setMoment] as const;
+}
+
+/** The trips of a day, and the way of the day or of its chosen trip. */
+function useDay({ device, region }: Named, day: Span, tripMs: number | null) {
+  const { session } = useShared();
+  const trips = usePast(
+    session,
+    useCallback(
+      (signal: AbortSignal) => readTrips({ device, region }, day, signal),
+      [device, region, day],
+    ),
+  );
+  const trip = trips.answer?.data.find(({ start }) => start.ts === tripMs);
+  const [sinceMs, untilMs] = trip ? [trip.start.ts, trip.end?.ts] : [day.sinceMs, day.untilMs];
+  const isTrip = trip !== undefined;
+  const read = useCallback(
+    async (signal: AbortSignal) => {
+      const [trail, before] = await Promise.all([
+        readTrail({ device, region }, { sinceMs, untilMs }, signal, POINTS_MAX),
+        readPlace({ device, region }, sinceMs, signal),
+      ]);
+      // The last position before a trip may be hours old, but the trip begins at its place.
+      return {
+        ...trail,
+        data: isTrip && before ? [{ ...before, ts: sinceMs }, ...trail.data] : trail.data,
+        before,
+      };
+    },
+    [device, region, sinceMs, untilMs, isTrip],
+  );
+  const way = usePast(session, tripMs === null || trips.answer ? read : null);
+  return { trips: trips.answer, trip, way: way.answer, error: trips.error ?? way.error };
+}
+
+/** Shows the way and the place, and none of the present vehicles. `view` names the way. */
+function useMap(points: Fix[] | undefined, fix: Fix | null | undefined, view: string) {
+  const { map } = useShared();
+  const { format } = useWords();
+  const [lon, lat] = [fix?.lon, fix?.lat];
+  const fitted = useRef('');
+  useEffect(() => map?.hideVehicles(), [map]);
+  useEffect(() => {
+    map?.setTrail(trailPoints(points ?? [], null, format.clock));
+    return () => map?.setTrail([]);
+  }, [map, points, format]);
+  useEffect(() => {
+    if (!map || !points) return;
+    const place = lon === undefined || lat === undefined ? [] : [[lon, lat]];
+    map.mark(place);
+    if (fitted.current === view) map.keepInView(place[0]);
+    else map.fit(boxAround([...points.map((point) => [point.lon, point.lat]), ...place]));
+    fitted.current = view;
+    return () => map.mark([]);
+  }, [map, points, lon, lat, view]);
+}
+
+interface DayAndTimeProps {
+  date: string;
+  clockTime: string;
+  onChange: (date: string, clockTime: string) => void;
+}
+
+function DayAndTime({ date, clockTime, onChange }: DayAndTimeProps) {
+  const { t, zone } = useWords();
+  const today = dateOf(useNow(), zone);
+  // The input has no value while one of its parts is empty.
+  const [isPartial, setPartial] = useState(false);
+  const step = (count: number, label: string) => (
+    <button
+      type="button"
+      className="plain"
+      aria-label={label}
+      title={label}
+      disabled={addDays(date, count) > today}
+      onClick={() => onChange(addDays(date, count), clockTime)}
+    >
+      <Icon name={count < 0 ? 'back' : 'next'} />
+    </button>
+  );
+  return (
+    <div className="day">
+      {step(-1, t('earlier.dayBefore'))}
+      <DateInput
+        aria-label={t('earlier.day')}
+        value={date}
+        onChange={(day) => onChange(day, clockTime)}
+      />
+      {step(1, t('earlier.dayAfter'))}
+      <input
+        type="time"
+        aria-label={t('earlier.time')}
+        value={isPartial ? '' : clockTime}
+        onBlur={() => setPartial(false)}
+        onChange={({ target }) => {
+          setPartial(!target.value);
+          if (target.value) onChange(date, target.value);
+        }}
+      />
+    </div>
+  );
+}
+
+interface AnswerProps {
+  /** Undefined until the node has answered. */
+  fix: Fix | null | undefined;
+  atMs: number;
+  isFailed: boolean;
+}
+
+function Answer({ fix, atMs, isFailed }: AnswerProps) {
+  const { session } = useShared();
+  const { t, format } = useWords();
+  const fences = useValue(session.fences);
+  const waiting = isFailed ? '' : t('loading');
+  // No live region: a replay changes the text ten times a second.
+  return (
+    <p className="lead answer">
+      {fix === undefined ? waiting : placeInWords(fix, atMs, fences, t, format)}
+    </p>
+  );
+}

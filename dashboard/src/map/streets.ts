@@ -1,0 +1,71 @@
+// Streets from one PMTiles file: vector tiles in the schema of Protomaps, or pictures. The page
+// loads this module only if the configuration names such a file.
+
+import { layers, namedFlavor } from '@protomaps/basemaps';
+import { type LayerSpecification, type Map as MapLibre, addProtocol } from 'maplibre-gl';
+import { PMTiles, Protocol, TileType } from 'pmtiles';
+
+import { FONT, rasterLayer } from './style';
+import type { Theme } from './theme';
+import { failureOf, tileFailure } from './tiles';
+
+const SOURCE = 'tiles';
+/** The first layer above the streets. */
+const ABOVE = 'areas';
+/** These need pictures that the node does not have. */
+const WITH_ICONS = ['pois', 'roads_oneway', 'roads_shields'];
+
+/** The layers of Protomaps, with the fonts of the browser. */
+function vectorLayers(theme: Theme): LayerSpecification[] {
+  const all = layers(SOURCE, namedFlavor(theme), { lang: 'en' }) as LayerSpecification[];
+  return all
+    .filter(({ type, id }) => type !== 'background' && !WITH_ICONS.includes(id))
+    .map((layer) => {
+      const id = `streets-${layer.id}`;
+      if (layer.type !== 'symbol') return { ...layer, id };
+      // The names on the signs of the place.
+      const field = layer.id === 'address_label' ? 'addr_housenumber' : 'name';
+      const texts = Object.entries(layer.layout ?? {}).filter(([key]) => !key.startsWith('icon-'));
+      const layout = {
+        ...Object.fromEntries(texts),
+        'text-font': FONT,
+        'text-field': `{${field}}`,
+      };
+      return { ...layer, id, layout };
+    });
+}
+
+/** Adds the file to a map. Returns a function that draws it in a theme; null after a failure. */
+export async function addStreets(
+  map: MapLibre,
+  url: string,
+): Promise<((theme: Theme) => void) | null> {
+  const archive = new PMTiles(url);
+  const protocol = new Protocol();
+  protocol.add(archive);
+  const fail = (error: unknown) => tileFailure.set(failureOf(url, error));
+  addProtocol('pmtiles', async (request, stop) => {
+    try {
+      const answer = await protocol.tilev4(request, stop);
+      tileFailure.set(null);
+      return answer as { data: Uint8Array };
+    } catch (error) {
+      if (!stop.signal.aborted) fail(error);
+      throw error;
+    }
+  });
+  const header = await archive.getHeader().catch(fail);
+  if (!header) return null;
+  const isVector = header.tileType === TileType.Mvt;
+  const source = { url: `pmtiles://${url}` };
+  map.addSource(
+    SOURCE,
+    isVector ? { type: 'vector', ...source } : { type: 'raster', tileSize: 256, ...source },
+  );
+  return (theme) => {
+    for (const layer of isVector ? vectorLayers(theme) : [rasterLayer(theme, 'streets')]) {
+      if (map.getLayer(layer.id)) map.removeLayer(layer.id);
+      map.addLayer(layer, ABOVE);
+    }
+  };
+}

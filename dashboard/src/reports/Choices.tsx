@@ -1,0 +1,152 @@
+// The form of a report: its kind, its period, its vehicles and its fence.
+
+import { useId, useState } from 'react';
+
+import { useShared } from '../context';
+import { idOf, nameOf } from '../fences/draft';
+import { search } from '../fleet/fleet';
+import { dateOf } from '../i18n/calendar';
+import { useWords } from '../settings';
+import { DateInput } from '../ui/DateInput';
+import { Icon } from '../ui/Icon';
+import { SearchField } from '../ui/SearchField';
+import { useNow } from '../ui/clock';
+import { useValue } from '../ui/observable';
+import { PERIODS, type PeriodName, REPORTS, type ReportRequest, daysOf } from './request';
+
+/** Vehicles that are offered at once. The search finds the others. */
+const OFFERED_MAX = 8;
+
+interface Props {
+  request: ReportRequest;
+  onChange: (changes: Partial<ReportRequest>) => void;
+}
+
+export function Choices({ request, onChange }: Props) {
+  const { session } = useShared();
+  const { t } = useWords();
+  const fences = useValue(session.fences);
+  return (
+    <div className="choices">
+      <div className="chips" role="group" aria-label={t('report.kind')}>
+        {REPORTS.map((name) => (
+          <button
+            key={name}
+            type="button"
+            aria-pressed={name === request.name}
+            onClick={() => onChange({ name })}
+          >
+            {t(`report.${name}`)}
+          </button>
+        ))}
+      </div>
+      <div className="fields">
+        <Days request={request} onChange={onChange} />
+        <label className="field">
+          {t('report.fence')}
+          <select
+            value={request.fence}
+            onChange={({ target }) => onChange({ fence: target.value })}
+          >
+            <option value="">{t('report.anywhere')}</option>
+            {fences.map((fence) => (
+              <option key={idOf(fence)} value={idOf(fence)}>
+                {nameOf(fence)}
+              </option>
+            ))}
+          </select>
+        </label>
+      </div>
+      <Vehicles chosen={request.vehicles} onChange={(vehicles) => onChange({ vehicles })} />
+    </div>
+  );
+}
+
+function Days({ request: { from, to }, onChange }: Props) {
+  const { t, zone } = useWords();
+  const today = dateOf(useNow(), zone);
+  const isChosen = (period: PeriodName) => {
+    const days = daysOf(period, today);
+    return days.from === from && days.to === to;
+  };
+  return (
+    <>
+      <label className="field">
+        {t('report.period')}
+        <select
+          value={PERIODS.find(isChosen) ?? ''}
+          onChange={({ target }) => onChange(daysOf(target.value as PeriodName, today))}
+        >
+          {PERIODS.map((period) => (
+            <option key={period} value={period}>
+              {t(`period.${period}`)}
+            </option>
+          ))}
+          <option value="" disabled>
+            {t('period.other')}
+          </option>
+        </select>
+      </label>
+      <label className="field">
+        {t('report.from')}
+        <DateInput
+          value={from}
+          onChange={(day) => onChange({ from: day, to: day > to ? day : to })}
+        />
+      </label>
+      <label className="field">
+        {t('report.to')}
+        <DateInput
+          value={to}
+          onChange={(day) => onChange({ from: day < from ? day : from, to: day })}
+        />
+      </label>
+    </>
+  );
+}
+
+function Vehicles({ chosen, onChange }: { chosen: string[]; onChange: (keys: string[]) => void }) {
+  const { session } = useShared();
+  const { t } = useWords();
+  const id = useId();
+  const [text, setText] = useState('');
+  const found = search(useValue(session.fleet.snapshot), text, null);
+  const offered = found.slice(0, OFFERED_MAX);
+  const toggle = (key: string) =>
+    onChange(chosen.includes(key) ? chosen.filter((one) => one !== key) : [...chosen, key]);
+  return (
+    <div className="field" role="group" aria-labelledby={id}>
+      <span id={id}>{t('report.vehicles')}</span>
+      <div className="tools">
+        <SearchField
+          label={t('report.search')}
+          value={text}
+          onChange={setText}
+          onEnter={() => found.length === 1 && toggle(found[0]!)}
+        />
+        <button
+          type="button"
+          className="chip"
+          aria-pressed={!chosen.length}
+          onClick={() => onChange([])}
+        >
+          {t('report.all')}
+        </button>
+        {[...new Set([...offered, ...chosen])].map((key) => (
+          <button
+            key={key}
+            type="button"
+            className="chip"
+            aria-pressed={chosen.includes(key)}
+            onClick={() => toggle(key)}
+          >
+            {chosen.includes(key) && <Icon name="good" size={16} />} {key}
+          </button>
+        ))}
+        {found.length > OFFERED_MAX && (
+          <span className="quiet">{t('report.more', { count: found.length - OFFERED_MAX })}</span>
+        )}
+      </div>
+    </div>
+  );
+}

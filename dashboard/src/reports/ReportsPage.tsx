@@ -1,0 +1,210 @@
+// Reports of past days: on the screen, on paper, and as files.
+
+import { useEffect, useMemo, useRef, useState } from 'react';
+
+import { Refused, Unreachable } from '../api/client';
+import { useShared } from '../context';
+import { idOf, nameOf } from '../fences/draft';
+import type { Entries } from '../fleet/past';
+import { dateOf, spanOf } from '../i18n/calendar';
+import type { Translate } from '../i18n/text';
+import { go, link, useRoute } from '../route';
+import { useWords } from '../settings';
+import { Icon } from '../ui/Icon';
+import { useNow } from '../ui/clock';
+import { ErrorText, messageOf } from '../ui/messages';
+import { useValue } from '../ui/observable';
+import { Choices } from './Choices';
+import { ReportTable } from './ReportTable';
+import { type Reading, TooLarge, type VehicleHistory, readHistories, readTracks } from './read';
+import { type ReportRequest, queryOfRequest, requestOf } from './request';
+import { type Table, tableOf } from './tables';
+
+/** A report of more vehicles waits for a click, because each vehicle costs the node a call. */
+const AT_ONCE_MAX = 200;
+/** The browser reads a file after the click that saves it has returned. */
+const SAVE_TIMEOUT_MS = 60_000;
+
+type Subject = Pick<Reading, 'vehicles' | 'span'>;
+
+export function ReportsPage() {
+  const { session } = useShared();
+  const { t, zone } = useWords();
+  const { query } = useRoute();
+  const today = dateOf(useNow(), zone);
+  const request = useMemo(() => requestOf(query, today), [query, today]);
+  const { isLoaded } = useValue(session.fleet.snapshot);
+  const change = (changes: Partial<ReportRequest>) =>
+    go(link('reports', null, queryOfRequest({ ...request, ...changes })), { replace: true });
+  return (
+    <div className="wide reports">
+      <h1>{t('page.reports')}</h1>
+      <Choices request={request} onChange={change} />
+      {isLoaded && <Report key={`${queryOfRequest(request)} ${zone}`} request={request} />}
+    </div>
+  );
+}
+
+function failureOf(problem: unknown, t: Translate): string {
+  if (problem instanceof TooLarge) return t('report.tooLarge');
+  const isOfNode = problem instanceof Refused || problem instanceof Unreachable;
+  return t(isOfNode ? 'report.failed' : 'report.notSaved', { reason: messageOf(problem) });
+}
+
+function Report({ request }: { request: ReportRequest }) {
+  const { session } = useShared();
+  const { t, format, zone } = useWords();
+  const { name, fence, from, to } = request;
+  // The vehicles of this moment: the report is not read again for each new vehicle.
+  const [subject] = useState<Subject>(() => {
+    const { keys, vehicles } = session.fleet.snapshot.get();
+    const wanted = request.vehicles.length ? request.vehicles : keys;
+    return {
+      vehicles: wanted.flatMap((key) => vehicles.get(key) ?? []),
+      span: spanOf(from, to, zone),
+    };
+  });
+  const { histories, share, problem, isWaiting, begin } = useHistories(request, subject);
+  const fences = useValue(session.fences);
+  const table = useMemo(
+    () => histories && tableOf(name, histories.data, { span: subject.span, zone, fence, fences }),
+    [histories, name, subject, zone, fence, fences],
+  );
+  const days = from === to ? format.day(from) : `${format.day(from)} – ${format.day(to)}`;
+  const title = `${t(`report.${name}`)}, ${days}`;
+  const notes = useNotes(request, subject, histories?.completeSinceMs ?? null);
+  const isEmpty = table?.rows.length === 0 && histories?.completeSinceMs === null;
+  return (
+    <section>
+      <div className="title">
+        <h2>{title}</h2>
+        {table && (
+          <Outputs request={request} subject={subject} table={table} notes={[title, ...notes]} />
+        )}
+      </div>
+      <p className="quiet">{notes.join(' ')}</p>
+      <p role="status">
+        {table && (isEmpty ? t('report.empty') : t('report.rows', { count: table.rows.length }))}
+        {!table && !isWaiting && t('loading')}
+      </p>
+      {!table && !isWaiting && <progress aria-label={t('loading')} value={share} />}
+      <ErrorText text={problem ? failureOf(problem, t) : undefined} />
+      {isWaiting && (
+        <p>
+          <button type="button" className="primary" onClick={begin}>
+            {t('report.create', { count: subject.vehicles.length })}
+          </button>
+        </p>
+      )}
+      {table && table.rows.length > 0 && <ReportTable title={title} table={table} />}
+    </section>
+  );
+}
+
+/** The sentences that a reader of the paper or the file needs to understand the rows. */
+function useNotes(request: ReportRequest, { vehicles }: Subject, completeSinceMs: number | null) {
+  const { session } = useShared();
+  const { t, format, zone } = useWords();
+  const fence = useValue(session.fences).find((one) => idOf(one) === request.fence);
+  const hasMore = useValue(session.hasMoreVehicles);
+  const unknown = request.vehicles.filter((key) => !vehicles.some((one) => one.key === key));
+  return [
+    completeSinceMs !== null && t('history.since', { time: format.dateAndTime(completeSinceMs) }),
+    request.vehicles.length
+      ? t('report.ofSome', { names: request.vehicles.join(', ') })
+      : t(hasMore ? 'report.ofFirst' : 'report.ofAll', { count: vehicles.length }),
+    unknown.length > 0 && t('report.unknown', { names: unknown.join(', ') }),
+    request.fence && t('report.inFence', { fence: fence ? nameOf(fence) : request.fence }),
+    t(`report.${request.name}.rule`),
+    t('zone.note', { zone }),
+  ].filter((note): note is string => Boolean(note));
+}
+
+function useHistories({ name, fence }: ReportRequest, subject: Subject) {
+  const [isWaiting, setWaiting] = useState(subject.vehicles.length > AT_ONCE_MAX);
+  const [histories, setHistories] = useState<Entries<VehicleHistory>>();
+  const [share, setShare] = useState(0);
+  const [problem, setProblem] = useState<unknown>(null);
+  useEffect(() => {
+    if (isWaiting) return;
+    const stop = new AbortController();
+    const onProgress = (done: number) => setShare(Math.floor(done * 100) / 100);
+    readHistories(name, fence, { ...subject, signal: stop.signal, onProgress }).then(
+      setHistories,
+      (error: unknown) => {
+        if (stop.signal.aborted) return;
+        setProblem(error);
+        setWaiting(true);
+      },
+    );
+    return () => stop.abort();
+  }, [name, fence, subject, isWaiting]);
+  const begin = () => {
+    setProblem(null);
+    setWaiting(false);
+  };
+  return { histories, share, problem, isWaiting, begin };
+}
+
+function save(file: Blob, name: string): void {
+  const anchor = document.createElement('a');
+  anchor.href = URL.createObjectURL(file);
+  anchor.download = name;
+  anchor.click();
+  setTimeout(() => URL.revokeObjectURL(anchor.href), SAVE_TIMEOUT_MS);
+}
+
+interface OutputsProps {
+  request: ReportRequest;
+  subject: Subject;
+  table: Table;
+  notes: string[];
+}
+
+function Outputs({ request: { name, from, to }, subject, table, notes }: OutputsProps) {
+  const words = useWords();
+  const { t } = words;
+  const [share, setShare] = useState<number | null>(null);
+  const [error, setError] = useState<string>();
+  const stop = useRef<AbortController>(null);
+  useEffect(() => () => stop.current?.abort(), []);
+  const make = async (kind: 'csv' | 'xlsx' | 'gpx', signal: AbortSignal) => {
+    const { csvOf, gpxOf, xlsxOf } = await import('./files');
+    if (kind === 'gpx')
+      return gpxOf(await readTracks({ ...subject, signal, onProgress: setShare }));
+    return kind === 'csv' ? csvOf(table, words) : xlsxOf(table, notes, words);
+  };
+  const download = async (kind: 'csv' | 'xlsx' | 'gpx') => {
+    // The buttons stay enabled, and so keep the focus.
+    if (share !== null) return;
+    stop.current = new AbortController();
+    setShare(0);
+    setError(undefined);
+    try {
+      const file = await make(kind, stop.current.signal);
+      save(file, `${kind === 'gpx' ? 'tracks' : name}_${from}_${to}.${kind}`);
+    } catch (problem) {
+      setError(failureOf(problem, t));
+    }
+    setShare(null);
+  };
+  return (
+    <div className="tools outputs">
+      {share !== null && <progress aria-label={t('loading')} value={share} />}
+      <button type="button" onClick={() => print()}>
+        <Icon name="print" size={18} /> {t('report.print')}
+      </button>
+      {(['csv', 'xlsx', 'gpx'] as const).map((kind) => (
+        <button
+          key={kind}
+          type="button"
+          title={t(`report.${kind}`)}
+          onClick={() => void download(kind)}
+        >
+          <Icon name="download" size={18} /> {kind.toUpperCase()}
+        </button>
+      ))}
+      <ErrorText text={error} />
+    </div>
+  );
+}
