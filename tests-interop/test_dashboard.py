@@ -213,6 +213,18 @@ def wait_for_history(broker, device):
             time.sleep(0.2)
 
 
+def first_entries(http, path, are_complete=bool):
+    """Waits for the entries of a list. The page reads the past once, so a test waits before."""
+    deadline = time.monotonic() + 120
+    while True:
+        with urllib.request.urlopen(f"http://127.0.0.1:{http}/api/v1/{path}", timeout=60) as answer:
+            entries = json.load(answer)["data"]
+        if are_complete(entries):
+            return entries
+        assert time.monotonic() < deadline, entries
+        time.sleep(0.2)
+
+
 def test_the_page_shows_the_past_and_follows_its_corrections(node, open_page):
     # All times come from one reading of the clock, in a zone without summer time.
     now = datetime.now(timezone(timedelta(hours=9))).replace(second=0, microsecond=0)
@@ -297,6 +309,8 @@ def test_yesterday_at_14_is_three_steps_away_and_can_be_replayed(node, open_page
     send(node, "tipper-1", json.dumps([
         {"ts": int(begins.timestamp() + 60 * minutes) * 1000, "lat": lat, "lon": 27}
         for minutes, lat in way]))
+    first_entries(node.http, "devices/tipper-1/trips?since=2020-01-01T00:00:00Z",
+                  lambda trips: len(trips) == 2 and trips[1]["end"])
     page = open_page(f"http://127.0.0.1:{node.http}/#/fleet", timezone_id=f"Etc/GMT{-hours:+}")
     expect(page.get_by_role("option", name="tipper-1")).to_be_visible()
     page.get_by_label("Find a vehicle or a fence").fill("tipp")
@@ -333,7 +347,9 @@ def test_new_alerts_wait_are_marked_and_are_acknowledged_together(node, open_pag
     rows = page.get_by_role("listbox").get_by_role("option")
     ring("bell-1")
     ring("other-1")
+    wait_for_history(node, "other-1")
     rows.filter(has_text="bell-1").hover()
+    page.wait_for_selector(".alert-list[data-waiting=true]")
     ring("bell-2")
     ring("bell-3")
     expect(page.get_by_role("button", name="2 new")).to_be_visible()
@@ -352,7 +368,7 @@ def test_new_alerts_wait_are_marked_and_are_acknowledged_together(node, open_pag
     # The mark outlasts the tab.
     page.get_by_role("heading", name="Alerts").click()
     expect(rows).to_have_count(4)
-    newest = node.get("/api/v1/alerts?device=bell-4&type=alarm")["data"][0]["received_ts"]
+    newest = first_entries(node.http, "alerts?device=bell-4&type=alarm")[0]["received_ts"]
     page.wait_for_function("ms => localStorage.getItem('meridian.seen') >= ms", arg=newest)
     address = page.url
     page.goto("about:blank")
@@ -650,8 +666,9 @@ def serious_findings(page, view):
 @pytest.mark.parametrize("theme", ["light", "dark"])
 def test_axe_finds_nothing_serious_on_any_page(demo, open_page, axe, theme):
     http, _ = demo
-    with urllib.request.urlopen(f"http://127.0.0.1:{http}/api/v1/devices?limit=1") as answer:
-        device = urllib.parse.quote(json.load(answer)["data"][0]["device"], safe="")
+    # The report of visits then has a row.
+    visit = first_entries(http, "alerts?type=geofenceEnter")[0]
+    device = urllib.parse.quote(visit["device"], safe="")
     # The policy of the page forbids foreign scripts, and colours that fade have no fixed contrast.
     page = open_page(f"http://127.0.0.1:{http}/#/fleet", viewport={"width": 1280, "height": 760},
                      color_scheme=theme, reduced_motion="reduce", bypass_csp=True)

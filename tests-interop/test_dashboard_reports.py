@@ -10,6 +10,7 @@ import itertools
 import json
 import os
 import pathlib
+import urllib.parse
 import urllib.request
 import zipfile
 import zoneinfo
@@ -20,7 +21,7 @@ from xml.etree import ElementTree
 import pytest
 from conftest import Broker, configure
 from playwright.sync_api import Page, expect
-from test_dashboard import send, wait_for_history
+from test_dashboard import first_entries, send, wait_for_history
 from test_figures import Fix, distance_m
 
 DATA = pathlib.Path(__file__).parent.parent / "testdata/geo"
@@ -127,6 +128,10 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Broker]:
         urllib.request.urlopen(urllib.request.Request(url, collection), timeout=60).close()
         for name, track in TRACKS.items():
             send(broker, name, json.dumps([fix._asdict() for fix in track]))
+        for name, track in TRACKS.items():
+            device, since_ms = urllib.parse.quote(name), list(trips_of(track))[-1].until_ms
+            last_stop = f"alerts?device={device}&type=deviceStopped&since={since_ms}"
+            first_entries(broker.http, last_stop)
         yield broker
     finally:
         broker.kill()

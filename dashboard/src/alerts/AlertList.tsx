@@ -39,14 +39,14 @@ export function AlertList({ alerts, isLoading, seenMs, chosen, onChoose }: Props
   const acknowledged = useValue(session.acknowledged);
   const mayAcknowledge = useMay('dispatcher');
   const box = useRef<HTMLDivElement>(null);
-  const { shown, release } = useWaiting(alerts, box);
+  const { shown, isWaiting, release } = useWaiting(alerts, box);
   const waiting = alerts.length - shown.length;
   const newestMs = shown.reduce((newest, alert) => Math.max(newest, arrivalOf(alert)), 0);
   useSeen(newestMs);
   const lastNew = shown.findLastIndex((alert) => arrivalOf(alert) > seenMs);
   const firstSeen = lastNew < 0 ? undefined : shown[lastNew + 1];
   return (
-    <div className="alert-list" ref={box}>
+    <div className="alert-list" data-waiting={isWaiting} ref={box}>
       <div className="above">
         <p className="quiet" role="status">
           {isLoading ? t('loading') : t('alerts.count', { count: shown.length })}
@@ -133,7 +133,7 @@ function useWaiting(alerts: Alert[], box: RefObject<HTMLElement | null>) {
     // The button goes away.
     list.focus();
   };
-  return { shown: withoutWaiting(alerts, held), release };
+  return { shown: withoutWaiting(alerts, held), isWaiting, release };
 }
 
 function Row({ alert, isNew, isDone }: { alert: Alert; isNew: boolean; isDone: boolean }) {
