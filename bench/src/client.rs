@@ -36,6 +36,15 @@ impl Client {
         tls: Option<&Tls>,
         id: &str,
     ) -> io::Result<Self> {
+        Self::connect_with(address, tls, Connect::new(id)).await
+    }
+
+    /// Sends `connect` and waits for CONNACK.
+    pub(crate) async fn connect_with(
+        address: SocketAddr,
+        tls: Option<&Tls>,
+        mut connect: Connect,
+    ) -> io::Result<Self> {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
         let stream = match tls {
@@ -47,7 +56,6 @@ impl Client {
             received: BytesMut::new(),
             outgoing: BytesMut::new(),
         };
-        let mut connect = Connect::new(id);
         connect.keep_alive = 600;
         connect.write(&mut client.outgoing).map_err(codec)?;
         client.flush().await?;

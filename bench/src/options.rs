@@ -60,6 +60,22 @@ pub(crate) struct Load {
     /// Quality of service for publishing and subscribing.
     #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u8).range(..=2))]
     pub(crate) qos: u8,
+    /// Quality of service for subscribing, if it is another one.
+    #[arg(long, value_parser = clap::value_parser!(u8).range(..=2))]
+    pub(crate) subscriber_qos: Option<u8>,
+    /// Subscribers write each acknowledgement by itself, as most client libraries do. Otherwise
+    /// one write has those of one read.
+    #[arg(long)]
+    pub(crate) single_acks: bool,
+    /// Subscribers have persistent sessions, which stay on the broker after the run.
+    #[arg(long)]
+    pub(crate) persistent: bool,
+    /// Fan-in: so many members of a shared subscription take the place of the subscriber.
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) members: Option<u32>,
+    /// Fleet: the subscriber gets alerts, and no positions.
+    #[arg(long)]
+    pub(crate) alerts_only: bool,
     /// Payload bytes, at least 20. Fixes ignore it.
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u32).range(20..=65536))]
     pub(crate) payload: u32,
@@ -71,6 +87,10 @@ pub(crate) struct Load {
     /// loop not yet delivered.
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u16).range(1..=60000))]
     pub(crate) inflight: u16,
+    /// In the closed loop, a message of QoS 1 or 2 is in flight until it is also delivered, so that
+    /// no queue of the broker grows.
+    #[arg(long)]
+    pub(crate) await_delivery: bool,
     /// Maximum of messages in one write, if that many are due.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) burst: u32,

@@ -1,26 +1,27 @@
 //! Scenarios with publishers and subscribers: fan-in, fan-out, pairs, fleet.
 //!
-//! `publisher` decides when a message is sent. This file connects the clients, receives the
-//! messages, and reports.
+//! `publisher` decides when a message is sent. `subscriber` receives it. This file connects the
+//! clients, and reports.
 
 mod publisher;
+mod subscriber;
 
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use mqttbytes::v4::{Packet, PubAck, PubComp, PubRec};
-use mqttbytes::{QoS, qos};
+use mqttbytes::qos;
+use mqttbytes::v4::Connect;
 use serde_json::{Value, json};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use self::publisher::{Sent, publish};
+use self::subscriber::{Received, subscribe};
 use crate::client::Client;
-use crate::histogram::Histogram;
 use crate::options::Load;
 use crate::process::Processes;
 use crate::sequence::Sequence;
@@ -38,8 +39,6 @@ pub(crate) enum Shape {
     Fleet,
 }
 
-/// Interval of a subscriber's PINGREQs. A subscriber may have nothing else to send for hours.
-const PING: Duration = Duration::from_secs(60);
 /// Bytes at the head of a payload: intended time (ns), sequence number, publisher.
 const HEADER: usize = 20;
 
@@ -53,16 +52,11 @@ struct Run {
     delivered: Vec<(AtomicU64, Notify)>,
     /// Number of receivers of each publisher's messages.
     receivers: u64,
+    /// For each subscription, the sequence numbers that came from each publisher. The members of a
+    /// shared subscription count as one.
+    sequences: Vec<Mutex<Vec<Sequence>>>,
     received: AtomicU64,
     stop: AtomicBool,
-}
-
-#[derive(Default)]
-struct Received {
-    sequences: Vec<Sequence>,
-    latency: Histogram,
-    alerts: u64,
-    last_ns: u64,
 }
 
 /// Runs `shape` and returns its report.
@@ -84,12 +78,14 @@ pub(crate) async fn run(shape: Shape, load: &Load) -> io::Result<Value> {
         } else {
             1
         },
+        sequences: receiving.iter().map(|_| Mutex::default()).collect(),
         received: AtomicU64::new(0),
         stop: AtomicBool::new(false),
     });
     let mut subscribers = JoinSet::new();
-    for client in receiving {
-        subscribers.spawn(subscribe(client, run.clone()));
+    for (index, client) in receiving.into_iter().enumerate() {
+        let subscription = if shape == Shape::FanIn { 0 } else { index };
+        subscribers.spawn(subscribe(client, subscription, run.clone()));
     }
     let mut publishers = JoinSet::new();
     for (index, client) in sending.into_iter().enumerate() {
@@ -111,7 +107,6 @@ pub(crate) async fn run(shape: Shape, load: &Load) -> io::Result<Value> {
         got.latency.merge(&one.latency);
         got.alerts += one.alerts;
         got.last_ns = got.last_ns.max(one.last_ns);
-        got.sequences.extend(one.sequences);
     }
     let cpu = cpu_before
         .zip(cpu_after)
@@ -122,20 +117,26 @@ pub(crate) async fn run(shape: Shape, load: &Load) -> io::Result<Value> {
 /// Connects the subscribers, and then the publishers.
 async fn connect(shape: Shape, load: &Load, tag: u32) -> io::Result<(Vec<Client>, Vec<Client>)> {
     let (publishers, subscribers) = match shape {
-        Shape::FanIn | Shape::Fleet => (load.clients, 1),
+        Shape::FanIn => (load.clients, load.members.unwrap_or(1)),
+        Shape::Fleet => (load.clients, 1),
         Shape::FanOut => (1, load.clients),
         Shape::Pairs => (load.clients, load.clients),
     };
-    let level = qos(load.qos).map_err(|_| io::Error::other("no such QoS"))?;
+    let level = load.subscriber_qos.unwrap_or(load.qos);
+    let level = qos(level).map_err(|_| io::Error::other("no such QoS"))?;
     let tls = load.tls()?;
     let tls = tls.as_ref();
     let at = load.subscribe_at.unwrap_or(load.broker);
     let mut receiving = Vec::new();
     for index in 0..subscribers {
-        let mut client = Client::connect(at, tls, &format!("bench-{tag}-sub-{index}")).await?;
+        let mut connect = Connect::new(format!("bench-{tag}-sub-{index}"));
+        connect.clean_session = !load.persistent;
+        let mut client = Client::connect_with(at, tls, connect).await?;
         let filter = match shape {
             Shape::Pairs => format!("bench/{tag}/{index}"),
+            Shape::Fleet if load.alerts_only => "geo/+/+/alert/#".to_owned(),
             Shape::Fleet => "geo/#".to_owned(),
+            Shape::FanIn if load.members.is_some() => format!("$share/bench/bench/{tag}/+"),
             Shape::FanIn | Shape::FanOut => format!("bench/{tag}/+"),
         };
         client.subscribe(&filter, level).await?;
@@ -149,6 +150,11 @@ async fn connect(shape: Shape, load: &Load, tag: u32) -> io::Result<(Vec<Client>
 }
 
 impl Run {
+    fn sequences_of(&self, subscription: usize) -> MutexGuard<'_, Vec<Sequence>> {
+        let sequences = self.sequences[subscription].lock();
+        sequences.unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// The number of messages that must arrive.
     fn expected(&self, sent: &Sent) -> u64 {
         sent.messages * self.receivers
@@ -173,7 +179,10 @@ impl Run {
 /// The figures of a run, in which the broker used `cpu` seconds of CPU time.
 fn report(run: &Run, sent: &Sent, got: &Received, cpu: Option<f64>) -> Value {
     let (load, is_fleet) = (&run.load, run.shape == Shape::Fleet);
-    let sum = |of: fn(&Sequence) -> u64| got.sequences.iter().map(of).sum::<u64>();
+    let sum = |of: fn(&Sequence) -> u64| {
+        let of_one = |subscription| run.sequences_of(subscription).iter().map(of).sum::<u64>();
+        (0..run.sequences.len()).map(of_one).sum::<u64>()
+    };
     let seconds = (got.last_ns as f64 / 1e9).max(if is_fleet { load.seconds as f64 } else { 0.0 });
     let received = run.received.load(Relaxed);
     // The subscriber's filter and the rules decide which output of a fleet arrives, so only missing
@@ -198,83 +207,4 @@ fn report(run: &Run, sent: &Sent, got: &Received, cpu: Option<f64>) -> Value {
         report["positions"] = json!(received - got.alerts);
     }
     report
-}
-
-async fn subscribe(mut client: Client, run: Arc<Run>) -> io::Result<Received> {
-    let mut got = Received::default();
-    let mut pinged = Instant::now();
-    while !run.stop.load(Relaxed) {
-        if pinged.elapsed() > PING {
-            pinged = Instant::now();
-            client.ping()?;
-            client.flush().await?;
-        }
-        match timeout(Duration::from_millis(50), client.fill()).await {
-            Ok(filled) => filled?,
-            Err(_) => continue,
-        }
-        let mut count = 0;
-        let now_ns = run.started.elapsed().as_nanos() as u64;
-        while let Some(packet) = client.next()? {
-            let publish = match packet {
-                Packet::Publish(publish) => publish,
-                Packet::PubRel(release) => {
-                    client.acknowledge(&Packet::PubComp(PubComp::new(release.pkid)))?;
-                    continue;
-                }
-                Packet::PingResp => continue,
-                other => return Err(io::Error::other(format!("a subscriber received {other:?}"))),
-            };
-            match publish.qos {
-                QoS::AtMostOnce => {}
-                QoS::AtLeastOnce => {
-                    client.acknowledge(&Packet::PubAck(PubAck::new(publish.pkid)))?
-                }
-                QoS::ExactlyOnce => {
-                    client.acknowledge(&Packet::PubRec(PubRec::new(publish.pkid)))?
-                }
-            }
-            let sent_ns = if run.shape == Shape::Fleet {
-                let Some(sent_ns) = fix_sent_ns(&publish.payload) else {
-                    continue;
-                };
-                got.alerts += u64::from(publish.topic.contains("/alert/"));
-                sent_ns
-            } else {
-                let header = publish
-                    .payload
-                    .get(..HEADER)
-                    .ok_or_else(|| io::Error::other("received a message of another program"))?;
-                let number = |from: usize| {
-                    u64::from_be_bytes(header[from..from + 8].try_into().expect("8 bytes"))
-                };
-                let index = u32::from_be_bytes(header[16..].try_into().expect("4 bytes")) as usize;
-                if got.sequences.len() <= index {
-                    got.sequences.resize_with(index + 1, Sequence::default);
-                }
-                got.sequences[index].receive(number(8));
-                let (delivered, waiting) = &run.delivered[index];
-                delivered.fetch_add(1, Relaxed);
-                waiting.notify_one();
-                number(0)
-            };
-            got.latency
-                .record(Duration::from_nanos(now_ns.saturating_sub(sent_ns)));
-            count += 1;
-        }
-        got.last_ns = if count > 0 { now_ns } else { got.last_ns };
-        run.received.fetch_add(count, Relaxed);
-        client.flush().await?;
-    }
-    Ok(got)
-}
-
-/// The intended time of sending of the fix that caused this output. `None` for output that no fix
-/// of this run caused.
-fn fix_sent_ns(payload: &[u8]) -> Option<u64> {
-    let value: Value = serde_json::from_slice(payload).ok()?;
-    let attrs = value
-        .get("attrs")
-        .or_else(|| value.get("position")?.get("attrs"))?;
-    attrs.get("sent_ns")?.as_u64()
 }

@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use mqttbytes::v4::{Packet, PubRel, Publish};
@@ -49,8 +49,10 @@ struct Publisher<'a> {
     /// For each packet identifier in flight, the intended time of sending.
     pending: Vec<Option<Instant>>,
     free: Vec<u16>,
-    /// At QoS 0: messages written off as lost, so that the window opens again.
+    /// Undelivered messages that are written off as lost, so that the window opens again.
     given_up: u64,
+    /// The time in the last fix, epoch milliseconds.
+    fix_ms: u128,
     sent: Sent,
 }
 
@@ -87,7 +89,7 @@ pub(super) async fn publish(
             Next::At(at) => at.min(latest),
             Next::WindowOpens | Next::Never => latest,
         };
-        let waits_for_delivery = next == Next::WindowOpens && is_qos_0;
+        let waits_for_delivery = next == Next::WindowOpens && publisher.counts_deliveries();
         let progress = tokio::select! {
             biased;
             filled = client.fill() => { filled?; true }
@@ -128,6 +130,7 @@ impl<'a> Publisher<'a> {
             pending: vec![None; usize::from(u16::MAX) + 1],
             free: (1..=load.inflight).rev().collect(),
             given_up: 0,
+            fix_ms: 0,
             sent: Sent::default(),
         })
     }
@@ -160,10 +163,14 @@ impl<'a> Publisher<'a> {
     /// Takes a place in the window for the next message, which is due at `at`. Returns whether
     /// there was one.
     fn enter_window(&mut self, at: Instant) -> bool {
+        let inflight_max = u64::from(self.run.load.inflight);
+        if self.counts_deliveries()
+            && self.sent.messages - self.given_up >= self.delivered() + inflight_max
+        {
+            return false;
+        }
         if self.level == QoS::AtMostOnce {
-            let inflight_max = u64::from(self.run.load.inflight);
-            return self.interval_s > 0.0
-                || self.sent.messages - self.given_up < self.delivered() + inflight_max;
+            return true;
         }
         let Some(id) = self.free.pop() else {
             return false;
@@ -171,6 +178,11 @@ impl<'a> Publisher<'a> {
         self.message.pkid = id;
         self.pending[usize::from(id)] = Some(at);
         true
+    }
+
+    /// Whether a message stays in the window until all receivers have it.
+    fn counts_deliveries(&self) -> bool {
+        self.interval_s == 0.0 && (self.level == QoS::AtMostOnce || self.run.load.await_delivery)
     }
 
     /// The number of this publisher's messages that all receivers have received.
@@ -181,7 +193,10 @@ impl<'a> Publisher<'a> {
     fn next_payload(&mut self, at: Instant) -> Bytes {
         let ns = at.duration_since(self.run.started).as_nanos() as u64;
         if self.run.shape == Shape::Fleet {
-            return Bytes::from(fix(self.index, self.sent.messages, ns));
+            let now = SystemTime::now().duration_since(UNIX_EPOCH);
+            // A second fix with the same time would count as a repetition, which costs less.
+            self.fix_ms = now.unwrap_or_default().as_millis().max(self.fix_ms + 1);
+            return Bytes::from(fix(self.index, self.sent.messages, self.fix_ms, ns));
         }
         self.payload[..8].copy_from_slice(&ns.to_be_bytes());
         self.payload[8..16].copy_from_slice(&self.sent.messages.to_be_bytes());
@@ -215,18 +230,14 @@ impl<'a> Publisher<'a> {
 }
 
 /// A fix of a device that drives along its own circle, about 60 m between two fixes.
-fn fix(device: usize, number: u64, sent_ns: u64) -> String {
+fn fix(device: usize, number: u64, ts_ms: u128, sent_ns: u64) -> String {
     let angle = number as f64 * 0.006;
     let (lat, lon) = (
         40.0 + (device % 1000) as f64 * 0.005,
         -74.0 - (device / 1000) as f64 * 0.3,
     );
     let (lat, lon) = (lat + 0.09 * angle.sin(), lon + 0.117 * angle.cos());
-    let since = std::time::SystemTime::now()
-        .duration_since(std::time::UNIX_EPOCH)
-        .unwrap_or_default();
     format!(
-        r#"{{"ts":{},"lat":{lat:.7},"lon":{lon:.7},"speed_mps":20,"attrs":{{"sent_ns":{sent_ns}}}}}"#,
-        since.as_millis()
+        r#"{{"ts":{ts_ms},"lat":{lat:.7},"lon":{lon:.7},"speed_mps":20,"attrs":{{"sent_ns":{sent_ns}}}}}"#
     )
 }
