@@ -72,7 +72,7 @@ bench: ## criterion benchmarks, and the load generator beside mosquitto
 	@scripts/setup --tests
 	@scripts/cargo-release bench -p meridian-mqtt -p meridian-geo-engine -p meridian-shard
 	@scripts/cargo-release build --release --workspace --bin meridian --bin meridian-bench
-	@bench/compare
+	@bench/price peers --peer mosquitto
 
 # A failed replay does not keep the others from running.
 bench-traces: ## replays all recorded traces and compares every event with the expected ones

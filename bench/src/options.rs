@@ -9,7 +9,8 @@ use crate::tls::Tls;
 
 /// Load generator for MQTT brokers. Exit code 1 when a message was lost.
 #[derive(Debug, Parser)]
-#[command(version)]
+// Benchmarks add options to a common scenario, and the last value counts.
+#[command(version, args_override_self = true)]
 pub(crate) struct Options {
     /// The scenario.
     #[command(subcommand)]
@@ -73,7 +74,7 @@ pub(crate) struct Load {
     /// Fan-in: so many members of a shared subscription take the place of the subscriber.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) members: Option<u32>,
-    /// Fleet: the subscriber gets alerts, and no positions.
+    /// Fleet: the subscriber gets only the alerts of fences.
     #[arg(long)]
     pub(crate) alerts_only: bool,
     /// Payload bytes, at least 20. Fixes ignore it.

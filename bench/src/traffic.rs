@@ -134,7 +134,7 @@ async fn connect(shape: Shape, load: &Load, tag: u32) -> io::Result<(Vec<Client>
         let mut client = Client::connect_with(at, tls, connect).await?;
         let filter = match shape {
             Shape::Pairs => format!("bench/{tag}/{index}"),
-            Shape::Fleet if load.alerts_only => "geo/+/+/alert/#".to_owned(),
+            Shape::Fleet if load.alerts_only => "geo/+/+/alert/+/+".to_owned(),
             Shape::Fleet => "geo/#".to_owned(),
             Shape::FanIn if load.members.is_some() => format!("$share/bench/bench/{tag}/+"),
             Shape::FanIn | Shape::FanOut => format!("bench/{tag}/+"),
