@@ -91,10 +91,11 @@ pub(super) async fn choose(
                 if !known
                     .iter()
                     .any(|group| group == members[0].filter.as_str())
-                    && let Some(choice) =
+                    && let Some((choice, to)) =
                         one_of((shards, subscriptions), members, (*offset, &message), homes)
                 {
-                    chosen.push((choice, message.clone()));
+                    let live = (!is_queued(&choice)).then(|| (choice.clone(), to, message.clone()));
+                    chosen.push((choice, live));
                 }
             }
         }
@@ -104,19 +105,19 @@ pub(super) async fn choose(
     while !chosen.is_empty() {
         let rest = chosen.split_off(chosen.len().min(CHOICES_MAX));
         let part = std::mem::replace(&mut chosen, rest);
-        let choices = part.iter().map(|((choice, _), _)| choice.clone()).collect();
+        let (choices, live): (Vec<_>, Vec<_>) = part.into_iter().unzip();
         let choose = log::command::Body::Choose(log::Choose { below, choices });
         if propose(source, choose, stop).await.is_none() {
             return;
         }
-        for ((choice, to), message) in part {
+        for (choice, to, message) in live.into_iter().flatten() {
             let is_final = {
                 let state = source.state.lock();
                 state
                     .choices(Offset(choice.offset))
                     .any(|known| *known == choice)
             };
-            if is_final && !is_queued(&choice) {
+            if is_final {
                 dispatch.send_anywhere(&message, to);
             }
         }
@@ -147,8 +148,8 @@ fn one_of(
         };
         // A home that is past the event cannot queue it. The member subscribed too late to be owed
         // it: its SUBACK came after the event.
-        let place = place(&choice.client_id, &choice.group);
-        let is_past = |home: &Home| home.has(offset, &place);
+        let place = || place(&choice.client_id, &choice.group);
+        let is_past = |home: &Home| home.has(offset, place);
         if !is_queued(&choice) || !homes.get(&home).is_some_and(is_past) {
             return Some((choice, to));
         }

@@ -280,9 +280,11 @@ impl<'a> Handover<'a> {
         let mut upto = (self.next >= latest).then_some(self.next);
         let subscriptions = &self.dispatch.subscriptions;
         for (offset, event) in events {
-            self.collect_queued(*offset, event, &mut items);
+            if subscriptions.any_queued() {
+                self.collect_queued(*offset, event, &mut items);
+            }
             for (home, item) in choices::items(subscriptions, self.source, *offset, event) {
-                let has_it = |at: &Home| at.has(*offset, &place_of(&item));
+                let has_it = |at: &Home| at.has(*offset, || place_of(&item));
                 if !self.homes.get(&home).is_some_and(has_it) {
                     items.add(home, *offset, item);
                 }
@@ -307,8 +309,8 @@ impl<'a> Handover<'a> {
                 let Some(home) = to.session.queue_home() else {
                     return;
                 };
-                let place = unshared_place(&to.session.client_id, message.topic.as_str());
-                let has_it = |at: &Home| at.has(offset, &place);
+                let place = || unshared_place(&to.session.client_id, message.topic.as_str());
+                let has_it = |at: &Home| at.has(offset, place);
                 if self.homes.get(&home.shard).is_some_and(has_it) {
                     return;
                 }

@@ -35,9 +35,9 @@ pub(super) struct Home {
 
 impl Home {
     /// Whether the home has this event's message for `place`. For a message without a shared
-    /// subscription, the place is the client id.
-    pub(super) fn has(&self, offset: Offset, place: &str) -> bool {
-        (offset, place) <= (self.handed, self.client.as_str())
+    /// subscription, the place is the client id. It is needed only for the event at the position.
+    pub(super) fn has<P: AsRef<str>>(&self, offset: Offset, place: impl FnOnce() -> P) -> bool {
+        offset < self.handed || offset == self.handed && place().as_ref() <= self.client.as_str()
     }
 }
 

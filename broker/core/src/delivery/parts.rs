@@ -75,24 +75,29 @@ pub(super) struct EnqueuePart {
 /// Splits the items for one home shard, from events below `upto`. Returns at least one part; the
 /// last part ends at `upto`.
 pub(super) fn parts(mut items: Vec<(Offset, log::EnqueueItem)>, upto: Offset) -> Vec<EnqueuePart> {
-    items.sort_by_cached_key(|(offset, item)| (*offset, place_of(item)));
+    items.sort_by_key(|(offset, _)| *offset);
+    // Most events have one item, whose place is then not needed.
+    for of_event in items.chunk_by_mut(|one, next| one.0 == next.0) {
+        of_event.sort_by_cached_key(|(_, item)| place_of(item));
+    }
     let mut parts = Vec::new();
     let mut part = Vec::new();
     let mut bytes = 0;
     let mut items = items.into_iter().peekable();
     while let Some((offset, item)) = items.next() {
         bytes += item.encoded_len();
-        let place = place_of(&item);
         part.push(item);
         let Some((next, following)) = items.peek() else {
             break;
         };
         if bytes + following.encoded_len() > PART_BYTES_MAX {
             let is_whole = *next > offset;
+            let last = part.last().filter(|_| !is_whole);
+            let upto_client = last.map(place_of).unwrap_or_default();
             parts.push(EnqueuePart {
                 items: std::mem::take(&mut part),
                 upto: if is_whole { offset.next() } else { offset },
-                upto_client: if is_whole { String::new() } else { place },
+                upto_client,
             });
             bytes = 0;
         }
