@@ -31,7 +31,8 @@ impl FlushTimes {
         self.shared.lock().started = Some(Instant::now());
     }
 
-    pub(crate) fn end(&self) {
+    /// Records the end of a flush, also in `histogram`.
+    pub(crate) fn end(&self, histogram: &metrics::Histogram) {
         let mut shared = self.shared.lock();
         let Some(started) = shared.started.take() else {
             return;
@@ -41,7 +42,7 @@ impl FlushTimes {
             shared.ended.pop_front();
         }
         shared.ended.push_back((Instant::now(), took));
-        metrics::histogram!("meridian_raft_flush_seconds").record(took);
+        histogram.record(took);
     }
 
     /// Median duration of recent flushes; `None` if there were too few. A flush in progress counts
@@ -103,10 +104,10 @@ mod tests {
         let times = FlushTimes::default();
         for _ in 0..2 {
             times.begin();
-            times.end();
+            times.end(&metrics::Histogram::noop());
         }
         let before = times.recent().expect("two");
-        times.end();
+        times.end(&metrics::Histogram::noop());
         assert_eq!(times.recent(), Some(before), "nothing was under way");
     }
 }

@@ -5,7 +5,7 @@
 //! that RocksDB has in memory and must still write into its tables counts as used. Writes are
 //! restricted in steps: below `min_free` the broker should accept no new data, below half of it
 //! groups replicate nothing, and below an eighth the writer itself waits. Each restriction ends
-//! when there is space again. Each measurement also looks whether the [directory is
+//! when there is space again. The measurements at intervals also look whether the [directory is
 //! lost](crate::database::lost_directory).
 
 use std::io;
@@ -209,10 +209,10 @@ impl Space {
                 while let Some(unwritten) = unwritten(&store) {
                     let shared = &space.shared;
                     shared.unwritten.store(unwritten, Ordering::Relaxed);
-                    space.update();
-                    if space.is_lost() {
+                    if space.notice_loss() {
                         return keep_files(&store);
                     }
+                    space.update();
                     std::thread::sleep(POLL_INTERVAL);
                 }
             })?;
@@ -221,6 +221,9 @@ impl Space {
 
     /// Waits until a write of `bytes` surely fits. Blocks, so it must not be called from async
     /// code.
+    ///
+    /// It measures each time. Another program can fill the disk within milliseconds, and a write
+    /// that relied on an older measurement would then end the process.
     pub(crate) fn wait_for_room(&self, bytes: u64) -> Result<(), NoRoom> {
         // The bytes are written twice: into the log and into the tables.
         let needed = self.floor().saturating_add(bytes.saturating_mul(2));
@@ -250,7 +253,7 @@ impl Space {
     pub(crate) fn wait_until_tables_fit(&self) -> Result<(), NoRoom> {
         // Memory tables count as used space already, so they have room whenever there is any.
         self.wait_for_room(0)?;
-        while self.is_lost() {
+        while self.notice_loss() {
             if self.shared.closing.load(Ordering::Acquire) {
                 return Err(NoRoom);
             }
@@ -267,7 +270,7 @@ impl Space {
     /// Measures the volume, updates the level, and returns the free bytes.
     fn update(&self) -> u64 {
         let shared = &self.shared;
-        if self.notice_loss() {
+        if self.is_lost() {
             return self.free();
         }
         let measured = (shared.measure)(&shared.path);
@@ -276,7 +279,7 @@ impl Space {
             Ok(volume) => volume,
             // An unknown size does not count as full. The writer will notice if it is.
             Err(error) => {
-                if !failed_before {
+                if !self.notice_loss() && !failed_before {
                     tracing::warn!(folder = %shared.path.display(), %error, "Could not measure the free space of the disk");
                 }
                 return self.free();

@@ -72,6 +72,8 @@ pub(crate) fn start(
     let thread = std::thread::Builder::new()
         .name("raft-writer".into())
         .spawn(move || {
+            let flushes = metrics::counter!("meridian_raft_flushes_total");
+            let flush_seconds = metrics::histogram!("meridian_raft_flush_seconds");
             let mut busy = false;
             while let Some(first) = submissions.blocking_recv() {
                 let mut round = vec![first];
@@ -98,8 +100,8 @@ pub(crate) fn start(
                     fail(round, error.as_ref());
                     return;
                 }
-                flush_times.end();
-                metrics::counter!("meridian_raft_flushes_total").increment(1);
+                flush_times.end(&flush_seconds);
+                flushes.increment(1);
                 // States are written at the same time, so the exact sequence number of this batch
                 // is unknown. It is above `before`.
                 let marked = (watermark.as_ref()).map_or(Ok(()), |mark| mark.reached(before + 1));
