@@ -1,5 +1,6 @@
 //! The tests that start whole brokers, in one program, so that the broker is linked once.
 
+mod acknowledgements;
 mod areas;
 mod backup;
 mod clients;

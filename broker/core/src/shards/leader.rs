@@ -25,7 +25,7 @@ use super::machine::ShardMachine;
 use super::serving_lease::ServingLease;
 
 /// Maximum time for appending an entry. After it, the outcome counts as unknown.
-const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum time for which a reader waits for its replica to catch up.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 /// Interval at which a leader checks that it still has a majority.
@@ -56,6 +56,7 @@ pub struct Leader {
     transport: Transport,
     serving: Arc<ServingLease>,
     watch: watch::Receiver<Option<NodeId>>,
+    entries: metrics::Counter,
 }
 
 impl Leader {
@@ -73,26 +74,37 @@ impl Leader {
             clock,
             transport,
             serving,
+            entries: metrics::counter!("meridian_shard_entries_total"),
         }
     }
 
-    /// Appends an entry, and returns when it is committed.
+    /// Appends an entry, and returns when it is committed. The caller gives up after
+    /// [`APPEND_TIMEOUT`].
     pub(crate) async fn append(&self, entry: Bytes) -> Result<(), AppendError> {
         let leader = *self.watch.borrow();
         match leader {
-            Some(leader) if leader == self.transport.node() => self.append_here(entry).await,
+            Some(leader) if leader == self.transport.node() => self.propose(entry, None).await,
             Some(leader) => self.append_at(leader, entry).await,
             None => Err(AppendError::NotNow),
         }
     }
 
-    /// Appends an entry as the leader. Entries from other nodes come here, too.
+    /// Appends an entry of another node, as the leader.
     pub async fn append_here(&self, entry: Bytes) -> Result<(), AppendError> {
         self.append_with(entry, None).await
     }
 
     /// The same for an entry that may have further fields in an attachment.
     pub(super) async fn append_with(
+        &self,
+        entry: Bytes,
+        attachment: Option<Arc<Attachment>>,
+    ) -> Result<(), AppendError> {
+        let proposed = runtime::timeout(APPEND_TIMEOUT, self.propose(entry, attachment));
+        proposed.await.unwrap_or(Err(AppendError::NotNow))
+    }
+
+    async fn propose(
         &self,
         entry: Bytes,
         attachment: Option<Arc<Attachment>>,
@@ -104,12 +116,11 @@ impl Leader {
         }
         let now_ms = self.clock.lock().stamp();
         let stamped = long_copy(entry.len(), || stamp(entry, now_ms));
-        metrics::counter!("meridian_shard_entries_total").increment(1);
-        let proposed = self.group.propose_with(stamped, attachment);
-        match runtime::timeout(APPEND_TIMEOUT, proposed).await {
-            Ok(Ok(())) => Ok(()),
-            Ok(Err(ProposeError::Stopped)) => Err(AppendError::Stopped),
-            Ok(Err(_)) | Err(_) => Err(AppendError::NotNow),
+        self.entries.increment(1);
+        match self.group.propose_with(stamped, attachment).await {
+            Ok(()) => Ok(()),
+            Err(ProposeError::Stopped) => Err(AppendError::Stopped),
+            Err(_) => Err(AppendError::NotNow),
         }
     }
 

@@ -4,6 +4,7 @@
 //!
 //! - `pipeline` collects the commands of this node into entries. `leader` appends an entry here or
 //!   at the node that leads. `unapplied` answers the waiters of the commands after `apply`.
+//! - `rounds` decides whether publishes wait a moment, to share an entry with others.
 //! - `machine` runs the state machine of the crate `meridian_shard` in the Raft group.
 //! - `tail` has the newest events in memory; `retention` decides which ones stay on disk.
 
@@ -24,6 +25,7 @@ mod queue;
 mod redirect;
 mod retained_quota;
 mod retention;
+mod rounds;
 mod serving_lease;
 mod tail;
 mod unapplied;
@@ -56,6 +58,7 @@ pub(crate) use queue::Queued;
 pub use redirect::{RedirectQueue, RedirectTicket, Redirected, Redirects};
 pub use retained_quota::{OverQuota, Reserved, RetainedQuota};
 pub use retention::EventLimits;
+pub use rounds::Rounds;
 pub use serving_lease::ServingLease;
 pub use tail::EventTail;
 use tokio::sync::{oneshot, watch};
@@ -113,6 +116,8 @@ pub struct Shard {
     pub(crate) hold: DeviceHold,
     /// Which commands it accepts now.
     pub gate: Gate,
+    /// The rounds of this node, which all its shards share.
+    pub rounds: Arc<Rounds>,
 }
 
 impl Shard {

@@ -17,6 +17,7 @@ use super::machine::{EffectSink, ShardMachine};
 use super::pipeline::{QUEUE_BYTES_MAX, QUEUE_MAX, run as run_pipeline};
 use super::queue::{Queued, queue};
 use super::redirect::Redirects;
+use super::rounds::Rounds;
 use super::serving_lease::ServingLease;
 use super::unapplied::Unapplied;
 use super::{EventTail, Exports, Proposal, Shard};
@@ -30,6 +31,7 @@ pub struct ShardContext {
     pub run: NodeRun,
     pub transport: Transport,
     pub lease: Arc<ServingLease>,
+    pub rounds: Arc<Rounds>,
     pub catalog: FenceCatalog,
     pub redirects: Redirects,
     pub stopped: watch::Receiver<bool>,
@@ -120,6 +122,7 @@ impl ShardContext {
             fixes_done: Default::default(),
             hold: Default::default(),
             gate: Default::default(),
+            rounds: Arc::clone(&self.rounds),
         };
         Ok(OpenedShard {
             shard,
@@ -152,6 +155,7 @@ impl ShardContext {
                 self.run,
                 leader.clone(),
                 Arc::clone(&core.unapplied),
+                Arc::clone(&self.rounds),
                 commands,
             )),
             runtime::spawn_vital(follow(

@@ -4,7 +4,7 @@
 //!
 //! Commands are numbered without gaps and sent in batches, one batch at a time. Commands that
 //! arrive meanwhile form the next batch. A single publish therefore waits for no others, and many
-//! publishes share one disk flush.
+//! publishes share one disk flush. While publishes come densely, batches begin in `rounds`.
 //!
 //! A batch is sent again, with the same numbers and to the present leader, until this node has
 //! applied it. Nothing is lost in a failover, and commands that are already in the log are skipped
@@ -12,6 +12,7 @@
 
 mod incoming;
 
+use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,15 +21,17 @@ use bytes::Bytes;
 pub(crate) use incoming::ENTRY_FIXES_MAX;
 use incoming::IncomingCommands;
 pub(super) use incoming::{QUEUE_BYTES_MAX, QUEUE_MAX};
-use meridian_base::{runtime, telemetry};
+use meridian_base::runtime::{self, Timer};
+use meridian_base::telemetry;
 use meridian_raft::long_copy;
 use meridian_shard::{NodeRun, log};
 use prost::Message as _;
 use tokio::sync::{mpsc, watch};
 
-use super::leader::{AppendError, Leader};
+use super::leader::{APPEND_TIMEOUT, AppendError, Leader};
 use super::proposal::Proposal;
 use super::queue::Queued;
+use super::rounds::Rounds;
 use super::unapplied::Unapplied;
 use crate::spans;
 
@@ -46,10 +49,13 @@ pub(crate) async fn run(
     NodeRun { node, boot }: NodeRun,
     leader: Leader,
     unapplied: Arc<Unapplied>,
+    rounds: Arc<Rounds>,
     queue: mpsc::Receiver<Queued<Box<Proposal>>>,
 ) {
     let publish_commit = telemetry::publish_commit();
-    let mut incoming = IncomingCommands::new(queue);
+    let mut incoming = IncomingCommands::new(queue, rounds);
+    // One timer for all entries: moving it costs less than starting one and stopping it.
+    let mut timer = Timer::new(runtime::now());
     let mut first = 1;
     let mut applied = unapplied.watch();
     while incoming.wait(&unapplied).await {
@@ -74,14 +80,8 @@ pub(crate) async fn run(
             // Only an entry with a single command can have more than a few megabytes.
             let bytes = if count == 1 { entry.encoded_len() } else { 0 };
             let entry = long_copy(bytes, move || Bytes::from(entry.encode_to_vec()));
-            let put = put(
-                &leader,
-                &unapplied,
-                &mut applied,
-                &mut incoming,
-                &entry,
-                first,
-            );
+            let waits = (&mut applied, &mut timer);
+            let put = put(&leader, &unapplied, waits, &mut incoming, &entry, first);
             if !put.await {
                 return;
             }
@@ -110,7 +110,7 @@ pub(crate) async fn run(
 async fn put(
     leader: &Leader,
     unapplied: &Unapplied,
-    applied: &mut watch::Receiver<u64>,
+    (applied, timer): (&mut watch::Receiver<u64>, &mut Timer),
     incoming: &mut IncomingCommands,
     entry: &Bytes,
     upto: u64,
@@ -120,12 +120,18 @@ async fn put(
         // The leader may have failed without an answer: a new leader is asked at once.
         let appended = {
             let mut append = pin!(leader.append(entry.clone()));
+            let begun = runtime::now();
+            timer.reset(begun + POLL_INTERVAL);
             loop {
                 tokio::select! {
                     biased;
                     appended = &mut append => break appended,
                     () = leader.changed() => break Err(AppendError::NotNow),
-                    () = runtime::sleep(POLL_INTERVAL) => {
+                    () = poll_fn(|context| timer.poll(context)) => {
+                        if runtime::since(begun) >= APPEND_TIMEOUT {
+                            break Err(AppendError::NotNow);
+                        }
+                        timer.reset(runtime::now() + POLL_INTERVAL);
                         unapplied.give_up_on_publishers();
                         incoming.refuse_publishers(unapplied.admission());
                     }

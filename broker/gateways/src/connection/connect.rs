@@ -19,7 +19,8 @@ use tokio::sync::OwnedMutexGuard;
 use super::conversation::{Conversation, SessionParts};
 use super::opening;
 use super::packets::PacketStream;
-use super::read_limits::ConnectionRates;
+use super::queue::TAKEN_MAX;
+use super::read_limits::{ConnectionRates, ReadLimits};
 use super::refusals::{ConnectRefusal, Refusal};
 use super::rights::ClientContext;
 use super::scope::SessionScope;
@@ -34,14 +35,21 @@ pub(super) async fn connect(
     connect: Box<Connect>,
     conversation: &mut Conversation,
     packets: &mut PacketStream<impl ClientStream>,
-    rates: &mut ConnectionRates,
+    limits: &mut ReadLimits,
 ) {
     conversation.broker.counters.connect_received();
     packets.adopt_options(&connect);
+    // Only a socket has a low-water mark.
+    if packets.stream.socket().is_some() {
+        let allowed = &conversation.broker.session_limits;
+        let window = allowed.flows_max(connect.properties.receive_maximum);
+        let window = window.min(allowed.max_inflight.into()).min(TAKEN_MAX);
+        limits.gathering.set_window(window);
+    }
     let wants_explanations = connect.properties.request_problem_information;
     conversation.context.wants_explanations = wants_explanations != Some(false);
     conversation.tracer().trace_connect(&connect);
-    let Err(refused) = admit(&connect, conversation, packets, rates).await else {
+    let Err(refused) = admit(&connect, conversation, packets, &mut limits.rates).await else {
         return;
     };
     conversation.context.is_refused = true;

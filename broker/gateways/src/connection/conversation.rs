@@ -39,6 +39,8 @@ pub(super) struct SessionParts {
     pub(super) subscriptions: ClientSubscriptions,
     pub(super) queue: QueueProgress,
     pub(super) shared: SharedMessages,
+    /// Whether messages waited for the client after its last PUBACKs.
+    was_behind: bool,
 }
 
 /// How a connection ended.
@@ -72,6 +74,27 @@ impl Conversation {
     pub(super) fn settle(&mut self) -> Option<ShardSubmission> {
         let (link, parts) = self.accepted.as_deref_mut()?;
         parts.queue.settle(link)
+    }
+
+    /// Whether messages for the client wait for its acknowledgements.
+    pub(super) fn is_behind(&self) -> bool {
+        let parts = self.accepted.as_deref();
+        self.session.waiting().0 > 0 || parts.is_some_and(|(_, parts)| parts.queue.more)
+    }
+
+    /// Tells the rounds of this node whether the client is still behind after its PUBACKs.
+    pub(super) fn report_progress(&mut self, now: Instant) {
+        let is_behind = self.is_behind();
+        let Some((link, parts)) = self.accepted.as_deref_mut() else {
+            return;
+        };
+        let was_behind = std::mem::replace(&mut parts.was_behind, is_behind);
+        let rounds = &self.broker.shards.get(link.home).rounds;
+        if is_behind {
+            rounds.subscriber_is_behind(link.connection, now);
+        } else if was_behind {
+            rounds.subscriber_caught_up(link.connection);
+        }
     }
 
     /// Renews the client's rights if they have changed. Returns whether anything had changed.

@@ -25,6 +25,7 @@ mod devices;
 mod encoding;
 mod events;
 mod feed;
+mod gathering;
 mod groups;
 mod link;
 mod mail;
@@ -63,7 +64,7 @@ use meridian_base::limit_log::Limit;
 use meridian_base::runtime;
 use meridian_core::broker::Broker;
 use meridian_mqtt::codec::CodecError;
-use meridian_mqtt::packet::{Packet, Publish, QoS};
+use meridian_mqtt::packet::{Packet, Publish};
 use meridian_mqtt::reason::ReasonCode;
 use meridian_mqtt::session::{Output, Session};
 use meridian_mqtt::topic::TopicName;
@@ -82,6 +83,8 @@ use traced::{CLOSED_BY_CLIENT, CLOSED_BY_SESSION};
 const REST_READS_MAX: usize = 256;
 /// Size of an incomplete packet, in bytes, above which its connection ends while memory is short.
 const UNFINISHED_HIGH: usize = 256 << 10;
+/// Maximum of acknowledgements whose output the session holds at a time.
+const ACKNOWLEDGEMENTS_MAX: usize = 256;
 
 /// Work that has to wait. It is boxed, so that an idle connection needs no room for it.
 type PendingWork<'a> = BoxFuture<'a, ()>;
@@ -130,7 +133,6 @@ impl<S: ClientStream> Connection<S> {
     async fn run(&mut self) -> &'static str {
         loop {
             self.act().await;
-            // Once for all packets of one read: many acknowledgements become one command.
             let settled = self.conversation.settle();
             submit(&self.conversation.broker, settled).await;
             if self.conversation.ended.is_some() {
@@ -153,6 +155,9 @@ impl<S: ClientStream> Connection<S> {
                     let counts = self.decode().await;
                     let now = runtime::now();
                     self.limits.read(&self.packets, counts, now);
+                    if counts.pubacks > 0 {
+                        self.conversation.report_progress(now);
+                    }
                     // A client that always has more to read never comes to its alarm.
                     self.conversation.end_if_expired(now);
                 }
@@ -229,7 +234,8 @@ impl<S: ClientStream> Connection<S> {
     /// be read from again.
     fn timeout(&mut self, now: Instant) -> bool {
         let conversation = &mut self.conversation;
-        self.limits.end_pause(&self.packets, now);
+        self.limits
+            .end_pauses(&self.packets, conversation.is_behind(), now);
         if conversation.end_if_expired(now) {
             return false;
         }
@@ -275,9 +281,18 @@ impl<S: ClientStream> Connection<S> {
     }
 
     /// Hands the whole packets of the input to the session, and carries out its output for each.
+    /// Acknowledgements in a row are handled together: they become one command for the log, and
+    /// the messages that take their places are looked up at once.
     async fn decode(&mut self) -> PacketCounts {
         let mut counts = PacketCounts::default();
-        while self.receive_next(&mut counts) {
+        loop {
+            let is_acknowledgement = self.packets.begins_with_acknowledgement();
+            if !self.receive_next(&mut counts) {
+                break;
+            }
+            if is_acknowledgement {
+                self.receive_acknowledgements(&mut counts);
+            }
             self.act().await;
         }
         if self.packets.input.is_empty() {
@@ -286,6 +301,15 @@ impl<S: ClientStream> Connection<S> {
         let counters = &self.conversation.broker.counters;
         counters.packets_received(counts.packets());
         counts
+    }
+
+    /// Hands the acknowledgements at the beginning of the input to the session.
+    fn receive_acknowledgements(&mut self, counts: &mut PacketCounts) {
+        for _ in 1..ACKNOWLEDGEMENTS_MAX {
+            if !(self.packets.begins_with_acknowledgement() && self.receive_next(counts)) {
+                return;
+            }
+        }
     }
 
     /// Hands the next packet to the session. Returns false if there is none, or it has to wait.
@@ -304,10 +328,7 @@ impl<S: ClientStream> Connection<S> {
         let input = &mut self.packets.input;
         match next {
             Ok(Some(packet)) => {
-                counts.add(matches!(
-                    &packet,
-                    Packet::Publish(publish) if publish.qos == QoS::AtMostOnce
-                ));
+                counts.add(&packet);
                 let now = runtime::now();
                 if matches!(packet, Packet::Publish(_)) {
                     let bytes = before - input.len();
@@ -405,8 +426,8 @@ impl<S: ClientStream> Connection<S> {
         match output {
             Output::Send(packet) => self.packets.send(&packet, &mut self.conversation.session),
             Output::Connect(packet) => {
-                let (conversation, rates) = (&mut self.conversation, &mut self.limits.rates);
-                let answer = connect::connect(packet, conversation, &mut self.packets, rates);
+                let (conversation, limits) = (&mut self.conversation, &mut self.limits);
+                let answer = connect::connect(packet, conversation, &mut self.packets, limits);
                 return Some(Box::pin(answer));
             }
             Output::Publish { publish } => return self.publish(publish),

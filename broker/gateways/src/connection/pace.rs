@@ -12,6 +12,10 @@
 
 use std::time::{Duration, Instant};
 
+use meridian_mqtt::packet::{Packet, QoS};
+
+/// Low-water mark of the socket during a pause. The system caps it at half of the socket's buffer.
+const LOW_WATER_BYTES: usize = 16 << 10;
 /// Consecutive reads before the client counts as one that does not pause. Each comes less than
 /// three times [`READ_DELAY`] after the last one, or after the pause of the broker that followed
 /// it.
@@ -40,10 +44,19 @@ pub(super) struct PacketCounts {
     pub(super) unanswered: u16,
     /// All other packets.
     pub(super) others: u16,
+    /// The PUBACKs among the other packets.
+    pub(super) pubacks: u16,
+    /// Whether there was a publication, of any QoS.
+    pub(super) has_publish: bool,
 }
 
 impl PacketCounts {
-    pub(super) fn add(&mut self, is_unanswered: bool) {
+    pub(super) fn add(&mut self, packet: &Packet) {
+        let is_puback = matches!(packet, Packet::PubAck(_));
+        self.pubacks = self.pubacks.saturating_add(is_puback.into());
+        self.has_publish |= matches!(packet, Packet::Publish(_));
+        let is_unanswered =
+            matches!(packet, Packet::Publish(publish) if publish.qos == QoS::AtMostOnce);
         let count = if is_unanswered {
             &mut self.unanswered
         } else {
@@ -108,15 +121,15 @@ impl ReadPace {
         }
     }
 
-    /// Records a read whose packets were handled. Returns whether the next one has to wait.
-    pub(super) fn read(&mut self, counts: PacketCounts, now: Instant) -> bool {
+    /// Records a read whose packets were handled.
+    pub(super) fn read(&mut self, counts: PacketCounts, now: Instant) {
         let passed = now.duration_since(self.last);
         let most = if self.streak < STREAK { MANY } else { TOO_MANY };
         let continues_streak = counts.others == 0 && (1..=most).contains(&counts.unanswered);
         self.last = now;
         if !continues_streak || passed >= 3 * READ_DELAY || now < self.spared_until {
             self.streak = 0;
-            return self.until.is_some();
+            return;
         }
         if self.streak == 0 {
             self.measured = Measured::new(now);
@@ -128,7 +141,6 @@ impl ReadPace {
         if self.streak == STREAK && self.compare(now) {
             self.until = Some(now + READ_DELAY);
         }
-        self.until.is_some()
     }
 
     /// Measures the client's message rate without pauses and then with them. Returns whether the
@@ -158,15 +170,18 @@ impl ReadPace {
         self.until
     }
 
-    /// Ends the pause if its time is over. Returns whether it did.
-    pub(super) fn release(&mut self, now: Instant) -> bool {
-        let has_ended = self.until.take_if(|until| *until <= now).is_some();
-        if has_ended {
+    /// The bytes that make the socket readable, during a pause.
+    pub(super) fn low_water_bytes(&self) -> Option<usize> {
+        self.until.map(|_| LOW_WATER_BYTES)
+    }
+
+    /// Ends the pause if its time is over.
+    pub(super) fn release(&mut self, now: Instant) {
+        if self.until.take_if(|until| *until <= now).is_some() {
             // A pause of the broker, whose timer may be late, is no pause of the client. Otherwise
             // the streak could begin anew before the cost of the pauses is known.
             self.last = now;
         }
-        has_ended
     }
 }
 
@@ -177,6 +192,8 @@ mod tests {
     const ONE: PacketCounts = PacketCounts {
         unanswered: 1,
         others: 0,
+        pubacks: 0,
+        has_publish: true,
     };
 
     fn streak(counts: PacketCounts, between: Duration) -> ReadPace {
@@ -209,10 +226,7 @@ mod tests {
                 None => (Duration::from_millis(1) / rate, 1),
             };
             now += step;
-            let counts = PacketCounts {
-                unanswered,
-                others: 0,
-            };
+            let counts = PacketCounts { unanswered, ..ONE };
             pace.read(counts, now);
         }
         paused.as_secs_f64()
@@ -242,10 +256,7 @@ mod tests {
         pace.release(until);
         assert_eq!(pace.until(), None);
         // Reads at the pace of the pauses keep the pauses going.
-        let gathered = |unanswered| PacketCounts {
-            unanswered,
-            others: 0,
-        };
+        let gathered = |unanswered| PacketCounts { unanswered, ..ONE };
         pace.read(gathered(5 * MANY), until + READ_DELAY);
         assert!(pace.until().is_some());
         pace.release(until + 3 * READ_DELAY);
@@ -259,11 +270,12 @@ mod tests {
         let acknowledged = PacketCounts {
             unanswered: 5,
             others: 1,
+            ..ONE
         };
         assert_eq!(streak(acknowledged, READ_DELAY / 20).until(), None);
         let many = PacketCounts {
             unanswered: MANY + 1,
-            others: 0,
+            ..ONE
         };
         assert_eq!(streak(many, READ_DELAY / 20).until(), None);
         let nothing_whole = PacketCounts::default();

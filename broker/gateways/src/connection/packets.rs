@@ -142,6 +142,11 @@ impl<S: ClientStream> PacketStream<S> {
         self.decoder.decode_or_explain(&mut self.input, refused)
     }
 
+    /// Whether the next packet of the input is a PUBACK, a PUBREC or a PUBCOMP.
+    pub(super) fn begins_with_acknowledgement(&self) -> bool {
+        matches!(self.input.first(), Some(0x40 | 0x50 | 0x70))
+    }
+
     /// Encodes a packet of `session`, which learns if it is too large for the client.
     pub(super) fn send(&mut self, packet: &Packet, session: &mut Session) {
         let adapted = match packet {
@@ -191,11 +196,10 @@ impl<S: ClientStream> PacketStream<S> {
         self.input.is_empty() && self.stream.socket().is_some_and(stream::has_ended)
     }
 
-    /// Sets whether a few bytes wake the broker. While nothing is read from the client, each of its
-    /// packets would wake it for nothing.
-    pub(super) fn set_receive_low_water(&self, is_raised: bool) {
+    /// Sets how many bytes of the client wake the broker.
+    pub(super) fn set_receive_low_water(&self, bytes: usize) {
         if let Some(socket) = self.stream.socket()
-            && let Err(error) = stream::set_receive_low_water(socket, is_raised)
+            && let Err(error) = stream::set_receive_low_water(socket, bytes)
         {
             tracing::debug!(peer = %self.address, %error, "Could not set SO_RCVLOWAT");
         }

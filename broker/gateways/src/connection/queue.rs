@@ -22,7 +22,7 @@ use super::scope::{SessionScope, count_dropped, count_withheld};
 use super::submission::ShardSubmission;
 
 /// Entries that the session holds at a time; the rest stays in the queue.
-const TAKEN_MAX: usize = 128;
+pub(super) const TAKEN_MAX: usize = 128;
 /// Entries that may have been sent and are still in the queue. Acknowledged ones are, until the log
 /// has removed them, which takes long without a leader. After the loss of this node, nothing says
 /// how many were sent, and the next connection sends as many again with DUP.

@@ -11,10 +11,6 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::{client, server};
 
-/// Raised low-water mark of a socket: with fewer bytes, it does not count as readable. The system
-/// caps the value at half of the socket's buffer.
-const LOW_WATER_BYTES: libc::c_int = 16 << 10;
-
 /// Any byte stream.
 pub trait ClientStream: AsyncRead + AsyncWrite + Unpin + Send {
     /// The socket below, if the broker needs to wait for nothing but its readability.
@@ -83,15 +79,15 @@ impl ClientStream for Box<dyn ClientStream> {
     }
 }
 
-/// Sets the receive low-water mark of `socket`. While `is_raised`, a few bytes do not make it
-/// readable. When that ends and bytes are there, the system reports them at once (Linux,
+/// Sets the receive low-water mark of `socket`: fewer than `bytes` do not make it readable. If the
+/// mark is lowered and enough bytes are there, the system reports them at once (Linux,
 /// `tcp_set_rcvlowat`).
 ///
 /// # Errors
 /// The system's error. The socket is then unchanged.
 #[allow(unsafe_code, reason = "no safe library sets SO_RCVLOWAT")]
-pub(super) fn set_receive_low_water(socket: BorrowedFd<'_>, is_raised: bool) -> io::Result<()> {
-    let bytes: libc::c_int = if is_raised { LOW_WATER_BYTES } else { 1 };
+pub(super) fn set_receive_low_water(socket: BorrowedFd<'_>, bytes: usize) -> io::Result<()> {
+    let bytes = libc::c_int::try_from(bytes).map_err(io::Error::other)?;
     let length = libc::socklen_t::try_from(size_of::<libc::c_int>()).map_err(io::Error::other)?;
     // SAFETY: the descriptor is open as long as it is borrowed, and the option's value is an int
     // that outlives the call (socket(7)).
@@ -160,6 +156,8 @@ mod tests {
 
     use super::*;
 
+    const LOW_WATER_BYTES: usize = 16 << 10;
+
     async fn pair() -> (TcpStream, TcpStream) {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("binds");
         let address = listener.local_addr().expect("an address");
@@ -177,11 +175,11 @@ mod tests {
     #[tokio::test]
     async fn a_lowered_mark_makes_the_socket_readable_with_all_that_came_meanwhile() {
         let (mut client, server) = pair().await;
-        set_receive_low_water(server.as_fd(), true).expect("raised");
+        set_receive_low_water(server.as_fd(), LOW_WATER_BYTES).expect("raised");
         client.write_all(b"ping").await.expect("written");
         let readable = timeout(Duration::from_millis(200), server.readable()).await;
         assert!(readable.is_err(), "a few bytes do not wake the reader");
-        set_receive_low_water(server.as_fd(), false).expect("lowered");
+        set_receive_low_water(server.as_fd(), 1).expect("lowered");
         let readable = timeout(Duration::from_secs(10), server.readable()).await;
         readable
             .expect("bytes that were there wake at once")
@@ -223,13 +221,13 @@ mod tests {
     #[tokio::test]
     async fn the_end_and_a_full_buffer_wake_the_reader_despite_the_raised_mark() {
         let (client, server) = pair().await;
-        set_receive_low_water(server.as_fd(), true).expect("raised");
+        set_receive_low_water(server.as_fd(), LOW_WATER_BYTES).expect("raised");
         drop(client);
         let readable = timeout(Duration::from_secs(10), server.readable()).await;
         readable.expect("the end wakes").expect("readable");
         let (mut client, server) = pair().await;
-        set_receive_low_water(server.as_fd(), true).expect("raised");
-        let much = vec![0; 8 * usize::try_from(LOW_WATER_BYTES).expect("positive")];
+        set_receive_low_water(server.as_fd(), LOW_WATER_BYTES).expect("raised");
+        let much = vec![0; 8 * LOW_WATER_BYTES];
         client.write_all(&much).await.expect("written");
         let readable = timeout(Duration::from_secs(10), server.readable()).await;
         readable.expect("many bytes wake").expect("readable");

@@ -107,6 +107,7 @@ pub(super) fn base(
         },
         transport,
         lease: Arc::default(),
+        rounds: Arc::default(),
         catalog: FenceCatalog::default(),
         redirects,
         stopped,

@@ -2,6 +2,7 @@
 //! waited too long.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Instant;
 
 use meridian_base::runtime;
@@ -12,6 +13,7 @@ use tokio::sync::mpsc;
 use super::POLL_INTERVAL;
 use crate::shards::proposal::{CommandRefusal, PUBLISH_TIMEOUT, Proposal, Waiter};
 use crate::shards::queue::Queued;
+use crate::shards::rounds::{ROUND_DELAY, Rounds};
 use crate::shards::unapplied::Unapplied;
 
 /// Maximum number of commands in one entry.
@@ -31,13 +33,15 @@ pub(crate) const QUEUE_BYTES_MAX: u32 = 64 << 20;
 pub(super) struct IncomingCommands {
     queue: mpsc::Receiver<Queued<Box<Proposal>>>,
     proposals: Vec<Queued<Box<Proposal>>>,
+    rounds: Arc<Rounds>,
 }
 
 impl IncomingCommands {
-    pub(super) fn new(queue: mpsc::Receiver<Queued<Box<Proposal>>>) -> Self {
+    pub(super) fn new(queue: mpsc::Receiver<Queued<Box<Proposal>>>, rounds: Arc<Rounds>) -> Self {
         IncomingCommands {
             queue,
             proposals: Vec::with_capacity(COMMANDS_MAX),
+            rounds,
         }
     }
 
@@ -46,15 +50,45 @@ impl IncomingCommands {
         self.proposals.is_empty()
     }
 
-    /// Waits for commands. Returns false if there will be no more.
+    /// Waits for commands, and for their round. Returns false if there will be no more.
     pub(super) async fn wait(&mut self, unapplied: &Unapplied) -> bool {
         loop {
             let waits = unapplied.has_waiters();
             tokio::select! {
                 biased;
-                count = self.queue.recv_many(&mut self.proposals, COMMANDS_MAX) => return count > 0,
+                count = self.queue.recv_many(&mut self.proposals, COMMANDS_MAX) => match count {
+                    0 => return false,
+                    _ => break,
+                },
                 () = runtime::sleep(POLL_INTERVAL), if waits => unapplied.give_up_on_publishers(),
             }
+        }
+        let begun = runtime::now();
+        let mut is_delayed = self.may_wait() && self.rounds.delays(self.proposals.len(), begun);
+        while is_delayed {
+            runtime::sleep(ROUND_DELAY).await;
+            self.fill_up_to(COMMANDS_MAX);
+            let (count, now) = (self.proposals.len(), runtime::now());
+            is_delayed = self.may_wait() && self.rounds.extends(count, begun, now);
+        }
+        true
+    }
+
+    /// Whether all commands are publishes, or acknowledgements without a waiter. Other commands are
+    /// steps of a longer way, such as that into a queue, and their delays would add up.
+    fn may_wait(&self) -> bool {
+        self.proposals.iter().all(|one| match &one.command {
+            log::command::Body::Settle(_) => matches!(one.waiter, Waiter::None),
+            command => is_publish(command),
+        })
+    }
+
+    /// Takes commands that have arrived, until `count` are here.
+    fn fill_up_to(&mut self, count: usize) {
+        while self.proposals.len() < count
+            && let Ok(proposal) = self.queue.try_recv()
+        {
+            self.proposals.push(proposal);
         }
     }
 
@@ -65,11 +99,14 @@ impl IncomingCommands {
     ) -> (Vec<log::Command>, Vec<(Instant, Waiter)>, Option<Instant>) {
         let count = entry_length(&self.proposals);
         let mut commands = Vec::with_capacity(count);
-        let mut first_publish = None;
+        let (mut first_publish, mut publishes) = (None, 0);
         let waiters = self.proposals.drain(..count).map(|queued| {
             let proposal = queued.element;
             if is_publish(&proposal.command) {
-                first_publish.get_or_insert(queued.arrived);
+                let publisher = proposal.waiter.publisher();
+                let connection = publisher.map(|(_, connection)| connection);
+                first_publish.get_or_insert((queued.arrived, connection));
+                publishes += 1;
             }
             commands.push(log::Command {
                 body: Some(proposal.command),
@@ -78,16 +115,16 @@ impl IncomingCommands {
             (queued.arrived, proposal.waiter)
         });
         let waiters = waiters.collect();
-        (commands, waiters, first_publish)
+        if let Some((_, connection)) = first_publish {
+            self.rounds
+                .begin_entry(publishes, connection, runtime::now());
+        }
+        (commands, waiters, first_publish.map(|(arrived, _)| arrived))
     }
 
     /// Tells publishers that have waited too long that nothing was done.
     pub(super) fn refuse_publishers(&mut self, admission: &Mutex<Admission>) {
-        while self.proposals.len() < QUEUE_MAX
-            && let Ok(proposal) = self.queue.try_recv()
-        {
-            self.proposals.push(proposal);
-        }
+        self.fill_up_to(QUEUE_MAX);
         let is_late = |proposal: &mut Queued<Box<Proposal>>| {
             let publishes = matches!(
                 proposal.waiter,
@@ -166,8 +203,6 @@ fn is_publish(command: &log::command::Body) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use tokio::sync::oneshot;
 
     use super::*;
@@ -179,6 +214,7 @@ mod tests {
         IncomingCommands {
             queue: mpsc::channel(1).1,
             proposals: proposals.into_iter().map(boxed).collect(),
+            rounds: Arc::default(),
         }
     }
 
