@@ -11,8 +11,8 @@
 //! with them, again and again. A client that publishes alone, one message at a time, never waits.
 //!
 //! A subscriber gets one window of messages each time that its connection has a turn. Between small
-//! entries it has few turns, and falls behind. So a round lasts longer while a subscriber is
-//! working off its messages.
+//! entries it has few turns, and falls behind. So a round lasts longer while a subscriber waits
+//! for its turns. A subscriber that is slow by itself delays no round.
 
 use std::time::{Duration, Instant};
 
@@ -25,9 +25,8 @@ use crate::session::ConnectionId;
 pub(super) const ROUND_DELAY: Duration = Duration::from_micros(1);
 /// A round that has lasted this long waits for no subscriber.
 const ROUND_TIMEOUT: Duration = Duration::from_millis(8);
-/// A subscriber that has acknowledged nothing for this long is slow by itself. No round waits for
-/// it.
-const PROGRESS_TIMEOUT: Duration = Duration::from_millis(2);
+/// Rounds wait for a subscriber this long after it has acknowledged a window of messages.
+const PROGRESS_TIMEOUT: Duration = Duration::from_millis(5);
 /// A publish that comes this long after the last entry does not wait.
 const REST_TIMEOUT: Duration = Duration::from_millis(3);
 /// So many commands do not wait for more: enough of them share the cost.
@@ -51,7 +50,8 @@ struct RoundsState {
     sample: Option<PublishSample>,
     /// When the last entry with publishes began, and the connection of its first publish.
     last: Option<(Instant, Option<ConnectionId>)>,
-    /// The last subscriber that acknowledged messages while more of them waited, and when it did.
+    /// The last subscriber that acknowledged its window while more messages waited, and when it
+    /// did.
     behind: Option<(Instant, ConnectionId)>,
 }
 
@@ -97,7 +97,8 @@ impl Rounds {
             && self.0.lock().has_subscriber_behind(now)
     }
 
-    /// A subscriber has acknowledged messages, and more of them wait for room in its window.
+    /// A subscriber had acknowledged its window before its connection had a turn, and more messages
+    /// wait for it.
     pub fn subscriber_is_behind(&self, connection: ConnectionId, now: Instant) {
         self.0.lock().behind = Some((now, connection));
     }

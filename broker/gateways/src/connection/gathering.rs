@@ -22,6 +22,15 @@ const STREAK_INTERVAL: Duration = Duration::from_micros(2500);
 /// How long nothing gathers after messages had to wait for [`GATHER_TIMEOUT`]. The client may hold
 /// back its PUBACKs until it gets more, as with Nagle's algorithm.
 const UNGATHERED_WINDOW: Duration = Duration::from_millis(250);
+/// Fewer PUBACKs in one read say nothing about the speed of a client.
+const STARVED_PUBACKS_MIN: u16 = 16;
+
+/// Whether a subscriber that has acknowledged `pubacks` of its `window` since the last read has
+/// nearly run out of messages. The broker then holds it up. A client that is slow by itself has
+/// most of its window left at each read.
+pub(super) fn is_starved(pubacks: u16, window: u16) -> bool {
+    pubacks >= STARVED_PUBACKS_MIN.max(window - window / 4)
+}
 
 /// Decides how many bytes must be in the socket of a subscriber before the broker reads them.
 #[derive(Debug)]
@@ -48,8 +57,8 @@ impl AckGathering {
     }
 
     /// Sets how many messages the client may have without acknowledging them.
-    pub(super) fn set_window(&mut self, messages: usize) {
-        self.batch = u16::try_from(messages / 2).unwrap_or(u16::MAX);
+    pub(super) fn set_window(&mut self, messages: u16) {
+        self.batch = messages / 2;
     }
 
     /// Records a read whose packets were handled.
@@ -108,7 +117,7 @@ mod tests {
         }
     }
 
-    fn with_window(messages: usize) -> (AckGathering, Instant) {
+    fn with_window(messages: u16) -> (AckGathering, Instant) {
         let now = Instant::now();
         let mut gathering = AckGathering::new(now);
         gathering.set_window(messages);
@@ -150,6 +159,13 @@ mod tests {
         assert_eq!(streak(&mut gathering, &mut now, SOON), None);
         let (mut gathering, mut now) = with_window(3);
         assert_eq!(streak(&mut gathering, &mut now, SOON), None);
+    }
+
+    #[test]
+    fn only_a_subscriber_that_has_used_up_a_large_window_is_starved() {
+        assert!(is_starved(24, 32));
+        assert!(!is_starved(16, 32), "these have gathered");
+        assert!(!is_starved(1, 1));
     }
 
     #[test]

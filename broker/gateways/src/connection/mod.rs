@@ -156,7 +156,7 @@ impl<S: ClientStream> Connection<S> {
                     let now = runtime::now();
                     self.limits.read(&self.packets, counts, now);
                     if counts.pubacks > 0 {
-                        self.conversation.report_progress(now);
+                        self.conversation.report_progress(counts.pubacks, now);
                     }
                     // A client that always has more to read never comes to its alarm.
                     self.conversation.end_if_expired(now);
