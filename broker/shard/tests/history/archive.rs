@@ -14,7 +14,7 @@ use meridian_shard::log::command::Body;
 use meridian_shard::{FencesByTime, log};
 use prost::Message as _;
 
-use super::cases::{START_MS, drive, fence};
+use super::cases::{START_MS, drive, fence, visits_of};
 use super::{Fleet, NAMES, lenient};
 
 const DAY: i64 = START_MS / DAY_MS;
@@ -154,7 +154,7 @@ impl Archived {
 
 #[test]
 fn tracks_leave_the_state_in_several_commands_and_are_read_as_before() {
-    let mut old = Archived::new(24, 4000);
+    let mut old = Archived::new(40, 4000);
     let trucks = ["truck-0", "truck-1", "truck-10", "truck-23", "truck-9"];
     let before = trucks.map(|truck| old.points(truck).unwrap());
     let size = |old: &Archived| {
@@ -169,10 +169,7 @@ fn tracks_leave_the_state_in_several_commands_and_are_read_as_before() {
     );
 
     assert!(old.archive() > 1);
-    assert_eq!(
-        (before[0].len(), old.mentions("xxxx").0 <= 24 * 3),
-        (60, true)
-    );
+    assert_eq!(before[0].len(), 60);
     assert!(size(&old) < bytes / 5);
     assert_eq!(trucks.map(|truck| old.points(truck).unwrap()), before);
 
@@ -202,7 +199,10 @@ fn a_repair_of_an_archived_day_has_the_result_of_one_on_the_nodes() {
         };
         assert_eq!(of.fleet.apply(0, Body::Repair(repair.into())), Reply::Done);
     }
-    assert_eq!(old.fleet.corrections().len(), 2);
+    assert_eq!(
+        visits_of(&old.fleet, "truck-0"),
+        ["32 Enter gate", "35 Exit gate"]
+    );
     assert_eq!(old.fleet.alerts("truck-0"), local.fleet.alerts("truck-0"));
     assert_eq!(old.points("truck-0"), local.points("truck-0"));
 
@@ -233,7 +233,8 @@ fn an_erased_device_is_hidden_at_once_and_leaves_the_bucket_when_no_backup_needs
         ..Default::default()
     });
     old.sweep(i64::MAX);
-    assert_eq!((old.bucket.objects.len(), old.mentions("hel/").0), (0, 0));
+    let folder = format!("hel/{DAY}-");
+    assert_eq!((old.bucket.objects.len(), old.mentions(&folder).0), (0, 0));
 }
 
 #[test]

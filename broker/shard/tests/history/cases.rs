@@ -60,7 +60,11 @@ fn send_at(fleet: &mut Fleet, minute: i64, fixes: &[Fix]) {
 
 /// Minute, type and fence of the truck's alerts about fences.
 fn visits(fleet: &Fleet) -> Vec<String> {
-    let of_fences = fleet.alerts("truck").into_iter().filter_map(|alert| {
+    visits_of(fleet, "truck")
+}
+
+pub(super) fn visits_of(fleet: &Fleet, device: &str) -> Vec<String> {
+    let of_fences = fleet.alerts(device).into_iter().filter_map(|alert| {
         let minute = (alert.ts_ms - START_MS) / 60_000;
         Some(format!(
             "{minute} {} {}",
