@@ -478,7 +478,7 @@ bind = "127.0.0.1:{broker.tcp}"
 [listeners.http]
 bind = "127.0.0.1:{broker.http}"
 [dashboard]
-tiles = "{home}/streets.pmtiles#{{z}}/{{x}}/{{y}}"
+tiles = "{home}/streets.pmtiles"
 """)
 
     def answer(route):

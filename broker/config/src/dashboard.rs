@@ -10,8 +10,8 @@ keys! {
         /// of an open page stops, the page continues on another one of them.
         nodes: Vec<String> = Key::list("URLs", &[]).each(node_address),
         /// Address of the pictures of another map, such as
-        /// `https://tiles.example.com/{z}/{x}/{y}.png`. The built-in map has coasts, borders and
-        /// towns, and needs no internet.
+        /// `https://tiles.example.com/{z}/{x}/{y}.png`, or of a file `.pmtiles`. The built-in map
+        /// has coasts, borders and towns, and needs no internet.
         tiles: Option<String> = Key::parsed("URL", tiles_address),
         /// The text that the owner of `tiles` requires on the map.
         tiles_credit: Option<String> = Key::text(),
@@ -32,7 +32,7 @@ fn link(text: &str) -> Result<String, String> {
 
 fn tiles_address(text: &str) -> Result<String, String> {
     let has_all = ["{z}", "{x}", "{y}"].iter().all(|part| text.contains(part));
-    if has_all && origin_of(text).is_some() {
+    if (has_all || text.ends_with(".pmtiles")) && origin_of(text).is_some() {
         return Ok(text.to_owned());
     }
     Err(format!(
