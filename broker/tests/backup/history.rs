@@ -31,7 +31,9 @@ fn wait_for_visit(node: &Broker, truck: &Truck, entered: i64) {
 fn a_restored_node_has_track_alerts_and_figures_and_corrects_them_further() {
     let mut node = Broker::start(&format!("{CONFIG}[geo]\noffline_grace = \"off\"\n"));
     post_fences(&node, "");
-    let mut truck = Truck::new(&node, 30);
+    // It drives across midnight, so its rows are in two days.
+    let yesterday_ms = (i64::try_from(now_ms()).unwrap() / 86_400_000 - 1) * 86_400_000;
+    let mut truck = Truck::since(&node, yesterday_ms - 3_600_000);
     // The rows of the first minutes are in another shard.
     truck.drive("tku", 0..30);
     truck.drive("hel", 60..80);

@@ -109,6 +109,11 @@ impl FixesPublish {
         match self.waiter {
             FixesWaiter::None => {}
             FixesWaiter::Reply(sender) | FixesWaiter::Part { done: sender, .. } => {
+                // An earlier attempt may have put the publish into a log.
+                let result = result.map_err(|refused| match refused {
+                    CommandRefusal::Unavailable if self.item.resend => CommandRefusal::Unknown,
+                    refused => refused,
+                });
                 // The caller may have stopped waiting.
                 let _gone = sender.send(result);
             }

@@ -234,8 +234,13 @@ impl<S: ClientStream> Connection<S> {
     /// be read from again.
     fn timeout(&mut self, now: Instant) -> bool {
         let conversation = &mut self.conversation;
+        let was_gathering = self.limits.gathering.until().is_some();
         self.limits
             .end_pauses(&self.packets, conversation.is_behind(), now);
+        if was_gathering {
+            // A ping may lie unread below the low-water mark, however long this task has stalled.
+            conversation.session.listened(now);
+        }
         if conversation.end_if_expired(now) {
             return false;
         }
