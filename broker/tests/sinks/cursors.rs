@@ -199,6 +199,8 @@ fn the_files_of_an_older_version_are_taken_over_once() {
         assert!(Instant::now() < deadline + LOGGED * 10, "{}", broker.log());
         std::thread::sleep(Duration::from_millis(50));
     }
+    // The file is gone with its own cursor in the log, which may be before the sink's next one.
+    std::thread::sleep(LOGGED);
     broker.kill_and_restart();
     publish(&broker.api("publish"), 10..12);
     until_received(&subscriber, 6, || broker.log());

@@ -44,10 +44,10 @@ impl Archived {
         let mut fleet = Fleet::new(START_MS - 1000, Some(lenient()));
         fleet.put_fences(&[fence("gate", (32, 34), "")]);
         fleet.now_ms += 100 * 60_000;
-        let attrs = format!("{{\"text\":\"{}\"}}", "x".repeat(attrs_bytes));
         let fixes = [drive(0..30), drive(40..70)].concat().into_iter();
-        let with_attrs = |fix| Fix {
-            attrs: Some(attrs.clone()),
+        let with_attrs = |fix: Fix| Fix {
+            // A block stores equal texts once.
+            attrs: Some(format!("{{\"text\":\"{:attrs_bytes$}\"}}", fix.ts_ms)),
             ..fix
         };
         let fixes: Vec<Fix> = fixes.map(with_attrs).collect();
