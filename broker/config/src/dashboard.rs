@@ -32,11 +32,13 @@ fn link(text: &str) -> Result<String, String> {
 
 fn tiles_address(text: &str) -> Result<String, String> {
     let has_all = ["{z}", "{x}", "{y}"].iter().all(|part| text.contains(part));
-    if (has_all || text.ends_with(".pmtiles")) && origin_of(text).is_some() {
+    let path = text.split(['?', '#']).next().unwrap_or_default();
+    if (has_all || path.ends_with(".pmtiles")) && origin_of(text).is_some() {
         return Ok(text.to_owned());
     }
     Err(format!(
-        "`{text}` is not an address of tiles: write https://tiles.example.com/{{z}}/{{x}}/{{y}}.png"
+        "`{text}` is not an address of tiles: write https://tiles.example.com/{{z}}/{{x}}/{{y}}.png, \
+         or put a PMTiles file on a web server and write https://files.example.com/map.pmtiles"
     ))
 }
 
@@ -55,4 +57,19 @@ pub fn origin_of(url: &str) -> Option<String> {
 pub fn is_plain_host(host: &str) -> bool {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-._:[]".contains(c);
     !host.is_empty() && host.chars().all(is_plain)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pmtiles_file_needs_a_web_server_and_may_have_a_key_in_its_address() {
+        for rest in ["", "?key=1", "#{z}/{x}/{y}"] {
+            let address = format!("https://files.example.com/map.pmtiles{rest}");
+            assert_eq!(tiles_address(&address), Ok(address));
+        }
+        let mistake = tiles_address("finland.pmtiles").unwrap_err();
+        assert!(mistake.contains("on a web server"), "{mistake}");
+    }
 }

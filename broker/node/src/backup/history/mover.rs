@@ -60,14 +60,14 @@ impl ArchiveMover {
     async fn keep(&self) {
         let problems = &self.node.cluster.problems;
         let mut next_sweep = Instant::now();
-        let mut has_signed_in = false;
+        let mut is_marked = false;
         loop {
             tokio::time::sleep(ROUND_INTERVAL).await;
             let (mut failure, sweeps) = (None, Instant::now() >= next_sweep);
-            if !has_signed_in {
-                let signed_in = self.sign_in().await;
-                has_signed_in = signed_in == Ok(true);
-                failure = signed_in.err();
+            if !is_marked {
+                let marked = self.mark_this_node().await;
+                is_marked = marked == Ok(true);
+                failure = marked.err();
             }
             for shard in self.node.shards.iter() {
                 failure = failure.or(self.move_days(shard).await.err());
@@ -96,7 +96,7 @@ impl ArchiveMover {
 
     /// Shows the other nodes that this one has their folder and key, if the archive is in use.
     /// Returns whether it has done so.
-    async fn sign_in(&self) -> Result<bool, String> {
+    async fn mark_this_node(&self) -> Result<bool, String> {
         let is_used = self.options.archive_after.is_some() || self.oldest_day().is_some();
         if is_used {
             self.open()?.mark_node(self.node.id).await?;
@@ -114,8 +114,8 @@ impl ArchiveMover {
         }
         if sharing <= voters.len() / 2 {
             return Err(format!(
-                "only {sharing} of the {} voters of {} use {} with the key of this node, and \
-                 history.archive_after",
+                "only {sharing} of the {} voters of {} use {} with the key of this node: give all \
+                 nodes the same [backup] and history.archive_after",
                 voters.len(),
                 shard.name,
                 archive.place()

@@ -3,13 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use prost::Message as _;
-
 use super::ChunkSource;
 use crate::history::days::archived::valid_upload;
 use crate::history::days::new_row;
 use crate::history::keys::{self, TrackKey};
-use crate::history::reader::ShardRows;
+use crate::history::reader::{ShardRows, decoded};
 use crate::keys::{ARCHIVE_GARBAGE, HISTORY_DAY};
 use crate::log;
 
@@ -180,7 +178,7 @@ impl ShardRows<'_> {
 
     fn chunk_path(&self, day: i64, device: &str) -> Option<String> {
         let path = self.rows.get(&keys::of_name(day, keys::ARCHIVED, device))?;
-        String::from_utf8(path).ok()
+        Some(String::from_utf8_lossy(&path).into_owned())
     }
 
     /// The path of some chunk of a day.
@@ -189,7 +187,7 @@ impl ShardRows<'_> {
         let (index, mut found) = (keys::of_kind(day, keys::ARCHIVED), None);
         self.rows
             .scan_range(&index..&keys::behind(&index), false, &mut |_, path| {
-                found = String::from_utf8(path.to_vec()).ok();
+                found = Some(String::from_utf8_lossy(path).into_owned());
                 false
             });
         found
@@ -203,7 +201,7 @@ impl ShardRows<'_> {
         let mut garbage = Vec::new();
         self.rows
             .scan_range(ARCHIVE_GARBAGE..&end, false, &mut |_, value| {
-                garbage.extend(log::ArchiveGarbage::decode(value));
+                garbage.push(decoded(value));
                 garbage.len() < max
             });
         garbage
