@@ -21,6 +21,7 @@ pub use ownership::GroupInit;
 use rocksdb::{Direction, FlushOptions, IteratorMode, WriteOptions};
 pub use state::{StateReader, StateWrites};
 
+use crate::database::collected::StateWriter;
 use crate::database::flush_times::FlushTimes;
 use crate::database::keys::{applied_key, prefix};
 use crate::database::space::Space;
@@ -37,6 +38,7 @@ pub struct Storage {
     flush_times: FlushTimes,
     boot: u64,
     versions: Versions,
+    _state_writer: Arc<StateWriter>,
     // Comes after the queue: the thread ends when the queue is dropped.
     _writer: Arc<WriterThread>,
 }
@@ -150,14 +152,21 @@ impl Storage {
     }
 
     /// The applied index and membership of `group`, as stored with its state.
-    pub(crate) fn applied(&self, group: &str) -> Result<Option<Vec<u8>>, rocksdb::Error> {
-        self.inner
-            .db
-            .get_cf(&self.inner.column(Family::State), applied_key(group))
+    pub(crate) fn applied(&self, group: &str) -> std::io::Result<Option<Vec<u8>>> {
+        self.write_collected(group)?;
+        let column = self.inner.column(Family::State);
+        let applied = self.inner.db.get_cf(&column, applied_key(group));
+        applied.map_err(std::io::Error::other)
+    }
+
+    /// Returns when RocksDB has all applied changes of `group`.
+    pub(crate) fn write_collected(&self, group: &str) -> std::io::Result<()> {
+        self.inner.write_collected(&self.inner.collected.of(group))
     }
 
     /// Flushes all states, each with its applied index.
-    pub(crate) fn flush_states(&self) -> Result<(), rocksdb::Error> {
+    pub(crate) fn flush_states(&self) -> std::io::Result<()> {
+        self.inner.write_all_collected()?;
         // The default column holds the store's own records. Without its flush, a few of them would
         // keep old log files alive.
         let names = ["default"].iter().chain(&COLUMNS);
@@ -169,6 +178,7 @@ impl Storage {
         self.inner
             .db
             .flush_cfs_opt(&columns.iter().collect::<Vec<_>>(), &options)
+            .map_err(std::io::Error::other)
     }
 
     /// Ends the process as a failed write does, because the [directory is

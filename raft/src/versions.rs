@@ -147,14 +147,16 @@ pub(crate) fn held(store: &DB) -> Result<u32, String> {
 
 /// Records that the store may hold data of `version`. Call it before such data are written.
 pub(crate) fn note(store: &Database, version: u32) -> Result<(), String> {
-    if held(&store.db)? >= version {
-        return Ok(());
+    let held = held(&store.db)?;
+    if held < version {
+        let mut synced = WriteOptions::default();
+        synced.set_sync(true);
+        (store.db)
+            .put_opt(VERSION_KEY, version.to_be_bytes(), &synced)
+            .map_err(|error| error.to_string())?;
     }
-    let mut synced = WriteOptions::default();
-    synced.set_sync(true);
-    (store.db)
-        .put_opt(VERSION_KEY, version.to_be_bytes(), &synced)
-        .map_err(|error| error.to_string())
+    store.version.fetch_max(held.max(version), Ordering::AcqRel);
+    Ok(())
 }
 
 #[cfg(test)]

@@ -272,9 +272,10 @@ mod tests {
         let folder = tempfile::tempdir().expect("a folder");
         let storage = Storage::open(folder.path(), StorageOptions::default()).expect("opens");
         let change = |group, change: &dyn Fn(&mut StateWrites)| {
-            let mut writes = StateWrites::new(&storage, group);
+            let mut writes = StateWrites::with_capacity(0);
             change(&mut writes);
-            writes.commit(&[]).expect("written");
+            writes.commit(&storage, group, &[]).expect("collected");
+            storage.write_collected(group).expect("written");
         };
         for group in ["hel", "oulu"] {
             change(group, &|writes| {

@@ -3,10 +3,13 @@
 //! `storage ─► **database** ─► disk`.
 
 pub(crate) mod attachments;
+pub(crate) mod changes;
 pub(crate) mod cluster_id;
+pub(crate) mod collected;
 mod column_families;
 pub(crate) mod directory_lock;
 mod error;
+pub(crate) mod event_blocks;
 pub(crate) mod flush_times;
 pub(crate) mod keys;
 mod lost_directory;
@@ -19,9 +22,10 @@ pub(crate) mod writer;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 
 use attachments::Attachments;
+use collected::CollectedChanges;
 pub(crate) use column_families::{
     COLUMNS, Family, STATE_COLUMNS, column_of, columns, database_options,
 };
@@ -54,6 +58,9 @@ pub(crate) struct Database {
     on_failure: Arc<dyn Fn(&str) + Send + Sync>,
     pub(crate) reclaiming: Reclaiming,
     pub(crate) attachments: Attachments,
+    pub(crate) collected: CollectedChanges,
+    /// The newest version of which the store may hold data.
+    pub(crate) version: AtomicU32,
     /// The successor that was recorded since the store was opened.
     pub(crate) successor: tokio::sync::watch::Sender<Option<Successor>>,
     // The lock and the counter come after `db`, so that they are dropped after RocksDB has closed.
@@ -75,6 +82,8 @@ impl Database {
             on_failure,
             reclaiming: Reclaiming::default(),
             attachments: Attachments::default(),
+            collected: CollectedChanges::default(),
+            version: AtomicU32::new(0),
             successor: tokio::sync::watch::Sender::new(None),
             _lock: lock,
             _open: OpenStore::new(),

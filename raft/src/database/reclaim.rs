@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use crate::database::{Database, Family};
 
 /// A column family, with the first key and the end of a range.
-type KeyRange = (Family, Vec<u8>, Vec<u8>);
+pub(crate) type KeyRange = (Family, Vec<u8>, Vec<u8>);
 
 /// The ranges that wait for a compaction; `None` while no thread compacts.
 #[derive(Default)]
@@ -78,7 +78,7 @@ mod tests {
         let storage = Storage::open(folder.path(), options).expect("opens");
         assert_eq!(storage.space().level(), SpaceLevel::Low);
         let mut noise = 1_u64;
-        let mut writes = StateWrites::new(&storage, "g");
+        let mut writes = StateWrites::with_capacity(0);
         for offset in 0..2000 {
             let record: Vec<u8> = std::iter::repeat_with(|| {
                 noise = noise.wrapping_mul(0x5851_f42d_4c95_7f2d).wrapping_add(1);
@@ -88,13 +88,13 @@ mod tests {
             .collect();
             writes.append_event(offset, &record);
         }
-        writes.commit(b"applied").expect("written");
+        writes.commit(&storage, "g", b"applied").expect("written");
         storage.flush_states().expect("flushed");
         let before = tables_bytes(folder.path());
         assert!(before > 19_000_000, "{before}");
-        let mut writes = StateWrites::new(&storage, "g");
+        let mut writes = StateWrites::with_capacity(0);
         writes.purge_events_below(1900);
-        writes.commit(b"applied").expect("written");
+        writes.commit(&storage, "g", b"applied").expect("written");
         let started = Instant::now();
         while tables_bytes(folder.path()) > before / 10 {
             assert!(started.elapsed() < Duration::from_secs(30), "it stays");

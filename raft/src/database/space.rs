@@ -327,7 +327,7 @@ fn keep_files(store: &Weak<Database>) {
     }
 }
 
-/// Bytes in the memory tables; `None` once the store is closed.
+/// Bytes in the memory tables, and on their way there; `None` once the store is closed.
 fn unwritten(store: &Weak<Database>) -> Option<u64> {
     let store = store.upgrade()?;
     let columns = [Family::Log, Family::Meta, Family::State, Family::Events];
@@ -336,7 +336,7 @@ fn unwritten(store: &Weak<Database>) -> Option<u64> {
         let found = store.db.property_int_value_cf(&store.column(column), name);
         found.ok().flatten().unwrap_or(0)
     };
-    Some(columns.into_iter().map(of).sum())
+    Some(columns.into_iter().map(of).sum::<u64>() + store.collected.bytes() as u64)
 }
 
 /// Changes to a better level only with an eighth to spare, so that the level does not flap with

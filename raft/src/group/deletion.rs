@@ -15,6 +15,8 @@ impl Storage {
     /// The store takes no more writes, or received files of the group cannot be removed. The call
     /// can be repeated.
     pub fn delete_group(&self, group: &str) -> std::io::Result<()> {
+        // Otherwise the last changes would be written after the deletion.
+        self.write_collected(group)?;
         let (from, to) = (prefix(group), prefix_end(group));
         // All in one batch: a log without its state, or the reverse, would look like damage.
         let columns = [Family::Log, Family::Meta, Family::State, Family::Events];

@@ -45,7 +45,7 @@ pub fn export<W: Write>(
     groups: &[String],
     mut open: impl FnMut(&str) -> io::Result<W>,
 ) -> io::Result<BTreeMap<String, v1::LogId>> {
-    let moment = storage.inner.db.snapshot();
+    let moment = storage.inner.moment()?;
     let mut last_entries = BTreeMap::new();
     for group in groups {
         if snapshot::is_installing(storage, &moment, group)? {
@@ -175,11 +175,11 @@ impl Restoration {
         group: &str,
         change: impl FnOnce(&StateReader, &mut StateWrites),
     ) -> io::Result<()> {
-        let applied = self.storage.applied(group).map_err(io::Error::other)?;
+        let applied = self.storage.applied(group)?;
         let applied = applied.ok_or_else(|| io::Error::other(format!("{group} has no state")))?;
-        let mut writes = StateWrites::new(&self.storage, group);
+        let mut writes = StateWrites::with_capacity(0);
         change(&self.storage.reader(group), &mut writes);
-        writes.commit(&applied).map_err(io::Error::other)
+        writes.commit(&self.storage, group, &applied)
     }
 
     /// Brings everything to disk. From then on, a node can use the directory.
@@ -187,7 +187,7 @@ impl Restoration {
     /// # Errors
     /// The store cannot be written; the directory is empty then.
     pub fn finish(self) -> io::Result<()> {
-        self.storage.flush_states().map_err(io::Error::other)?;
+        self.storage.flush_states()?;
         let Restoration {
             storage,
             mut unfinished,

@@ -9,11 +9,11 @@ use std::sync::Arc;
 use std::sync::mpsc::sync_channel;
 
 use parking_lot::Mutex;
-use rocksdb::{Direction, IteratorMode, ReadOptions};
 use sha2::{Digest as _, Sha256};
 
 use crate::database::Family;
-use crate::database::keys::prefix;
+use crate::database::keys::user_prefix;
+use crate::replica::snapshot::read_rows;
 use crate::storage::Storage;
 
 /// Fingerprints that a replica keeps, newest last.
@@ -110,33 +110,25 @@ impl Fingerprints {
 
 fn take(storage: &Storage, group: &str, fixed: impl FnOnce()) -> std::io::Result<Fingerprint> {
     let inner = &storage.inner;
+    storage.write_collected(group)?;
     let snapshot = inner.db.snapshot();
     fixed();
     let mut hash = Sha256::new();
-    let mut counts = [0, 0];
-    let starts = [
-        (Family::State, crate::database::keys::user_prefix(group)),
-        (Family::Events, prefix(group)),
-    ];
-    for (count, (column, start)) in counts.iter_mut().zip(starts) {
-        let mut options = ReadOptions::default();
-        options.set_total_order_seek(true);
-        options.fill_cache(false);
-        let from = IteratorMode::From(&start, Direction::Forward);
-        for row in snapshot.iterator_cf_opt(&inner.column(column), options, from) {
-            let (key, value) = row.map_err(|error| inner.unreadable(error))?;
-            if !key.starts_with(&start) {
-                break;
-            }
-            for part in [&key, &value] {
-                hash.update(part.len().to_be_bytes());
-                hash.update(part);
-            }
-            *count += 1;
+    let (mut keys, mut events) = (0, 0);
+    let user = user_prefix(group);
+    read_rows(storage, &snapshot, group, &mut |column, key, value| {
+        match column {
+            Family::Events => events += 1,
+            _ if key.starts_with(&user) => keys += 1,
+            _ => return Ok(true),
         }
-    }
+        for part in [key, value] {
+            hash.update(part.len().to_be_bytes());
+            hash.update(part);
+        }
+        Ok(true)
+    })?;
     let hash = hash.finalize();
-    let [keys, events] = counts;
     Ok(Fingerprint {
         hash: hash.iter().map(|byte| format!("{byte:02x}")).collect(),
         keys,

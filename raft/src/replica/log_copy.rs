@@ -107,7 +107,7 @@ pub fn last_applied(
             return Ok(None);
         }
     }
-    let moment = storage.inner.db.snapshot();
+    let moment = storage.inner.moment()?;
     let mut last_entries = BTreeMap::new();
     for group in groups {
         if snapshot::is_installing(storage, &moment, group)? {

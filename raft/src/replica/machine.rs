@@ -26,6 +26,8 @@ const BATCH_MAX: usize = 256;
 /// Bytes that are reserved for the changes, for each byte of the commands: a fix is written as an
 /// event, as the state of its device, and as its retained position.
 const WRITES_PER_COMMAND: usize = 4;
+/// Bytes that are reserved for the applied index, and for the record that each entry changes.
+const WRITES_PER_BATCH: usize = 256;
 
 pub(crate) struct Machine {
     /// `None` only while it is being restored.
@@ -135,7 +137,7 @@ impl Machine {
         }
         let bytes = commands.iter().map(|command| command.payload.len());
         let bytes = WRITES_PER_COMMAND * bytes.sum::<usize>();
-        let mut writes = StateWrites::with_capacity(&self.storage, &self.group, bytes);
+        let mut writes = StateWrites::with_capacity(bytes + WRITES_PER_BATCH);
         if has_new_leader {
             writes.put_term_starts(&self.term_starts.lock().to_bytes());
         }
@@ -149,13 +151,7 @@ impl Machine {
         };
         let applied =
             codec::applied_to_disk(self.applied.as_ref(), &self.membership).encode_to_vec();
-        if let Err(error) = writes.commit(&applied) {
-            self.storage.inner.failed(&format!(
-                "the state of {} could not be written: {error}",
-                self.group
-            ));
-            return Err(io::Error::other(error));
-        }
+        writes.commit(&self.storage, &self.group, &applied)?;
         if let Some(index) = fingerprint {
             self.fingerprints.take(&self.storage, &self.group, index);
         }
@@ -295,7 +291,7 @@ pub(crate) fn read_applied(
     storage: &Storage,
     group: &str,
 ) -> io::Result<(Option<Id>, StoredMembershipOf<Types>)> {
-    let Some(bytes) = storage.applied(group).map_err(io::Error::other)? else {
+    let Some(bytes) = storage.applied(group)? else {
         return Ok((None, StoredMembership::default()));
     };
     codec::applied_from_disk(&v1::Applied::decode(&bytes[..]).map_err(io::Error::other)?)
@@ -322,7 +318,7 @@ impl RaftSnapshotBuilder<Types> for Flusher {
             self.storage
                 .inner
                 .failed(&format!("the states could not be flushed: {error}"));
-            return Err(io::Error::other(error));
+            return Err(error);
         }
         Ok(Snapshot {
             meta: self.meta.clone(),

@@ -8,6 +8,7 @@ use std::time::SystemTime;
 use rocksdb::{DB, WriteOptions};
 
 use super::{Storage, WriterThread};
+use crate::database::collected::StateWriter;
 use crate::database::directory_lock::DirectoryLock;
 use crate::database::flush_times::FlushTimes;
 use crate::database::space::{Measure, Space, Volume};
@@ -113,6 +114,7 @@ impl Storage {
         });
         Ok(Storage {
             versions: versions.stored_in(Arc::downgrade(&inner), held),
+            _state_writer: Arc::new(StateWriter::start(&inner).map_err(|error| engine(&error))?),
             inner,
             queue,
             space,

@@ -1,17 +1,19 @@
 //! Writes and reads the state and the events of one group.
 
+use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rocksdb::{Direction, IteratorMode, ReadOptions, WriteBatch};
+use rocksdb::{Direction, IteratorMode, ReadOptions};
 
 use super::Storage;
 use crate::attachment::Attachment;
-use crate::database::attachments::Held;
-use crate::database::keys::{APPLIED, ATTACHED, TERM_STARTS, USER, numbered, prefix};
-use crate::database::reclaim::reclaim;
-use crate::database::space::{Space, SpaceLevel};
+use crate::database::changes::BatchChanges;
+use crate::database::collected::GroupChanges;
+use crate::database::event_blocks::EventRows;
+use crate::database::keys::{APPLIED, ATTACHED, TERM_STARTS, USER};
+use crate::database::space::SpaceLevel;
 use crate::database::{Database, Family};
 use crate::storage::stand_in::{StateStandIn, WritesStandIn};
 
@@ -21,7 +23,7 @@ impl Storage {
     pub fn reader(&self, group: &str) -> StateReader {
         StateReader(ReadsFrom::Engine(EngineReader {
             inner: Arc::clone(&self.inner),
-            prefix: prefix(group),
+            group: self.inner.collected.of(group),
         }))
     }
 }
@@ -30,37 +32,14 @@ impl Storage {
 pub struct StateWrites(WritesTo);
 
 enum WritesTo {
-    Engine(EngineWrites),
+    Engine(BatchChanges),
     StandIn(Box<dyn WritesStandIn>),
 }
 
-struct EngineWrites {
-    inner: Arc<Database>,
-    space: Space,
-    prefix: Vec<u8>,
-    batch: WriteBatch,
-    /// The ranges of keys that are deleted.
-    purged: Vec<(Family, Vec<u8>, Vec<u8>)>,
-    held: Vec<Held>,
-    has_detached: bool,
-}
-
 impl StateWrites {
-    pub(crate) fn new(storage: &Storage, group: &str) -> Self {
-        StateWrites::with_capacity(storage, group, 0)
-    }
-
-    /// Has room for `bytes` of records, which would otherwise be copied again and again.
-    pub(crate) fn with_capacity(storage: &Storage, group: &str, bytes: usize) -> Self {
-        StateWrites(WritesTo::Engine(EngineWrites {
-            inner: Arc::clone(&storage.inner),
-            space: storage.space.clone(),
-            prefix: prefix(group),
-            batch: WriteBatch::with_capacity_bytes(bytes),
-            purged: Vec::new(),
-            held: Vec::new(),
-            has_detached: false,
-        }))
+    /// Has room for `bytes` of records.
+    pub(crate) fn with_capacity(bytes: usize) -> Self {
+        StateWrites(WritesTo::Engine(BatchChanges::with_capacity(bytes)))
     }
 
     /// Writes to a stand-in for the store.
@@ -72,12 +51,7 @@ impl StateWrites {
     /// Sets `key`.
     pub fn put(&mut self, key: &[u8], value: &[u8]) {
         match &mut self.0 {
-            WritesTo::Engine(engine) => {
-                let key = engine.user_key(key);
-                engine
-                    .batch
-                    .put_cf(&engine.inner.column(Family::State), key, value);
-            }
+            WritesTo::Engine(changes) => changes.put((USER, key), value),
             WritesTo::StandIn(writes) => writes.put(key, value),
         }
     }
@@ -85,12 +59,7 @@ impl StateWrites {
     /// Removes `key`.
     pub fn delete(&mut self, key: &[u8]) {
         match &mut self.0 {
-            WritesTo::Engine(engine) => {
-                let key = engine.user_key(key);
-                engine
-                    .batch
-                    .delete_cf(&engine.inner.column(Family::State), key);
-            }
+            WritesTo::Engine(changes) => changes.delete((USER, key)),
             WritesTo::StandIn(writes) => writes.delete(key),
         }
     }
@@ -98,12 +67,7 @@ impl StateWrites {
     /// Removes the keys from `from` to before `to`.
     pub fn delete_range(&mut self, from: &[u8], to: &[u8]) {
         match &mut self.0 {
-            WritesTo::Engine(engine) => {
-                let (from, to) = (engine.user_key(from), engine.user_key(to));
-                let column = engine.inner.column(Family::State);
-                engine.batch.delete_range_cf(&column, &from, &to);
-                engine.purged.push((Family::State, from, to));
-            }
+            WritesTo::Engine(changes) => changes.delete_range((USER, from), (USER, to)),
             WritesTo::StandIn(writes) => writes.delete_range(from, to),
         }
     }
@@ -113,12 +77,9 @@ impl StateWrites {
     /// fingerprints. So an ordinary value of the state should name the id.
     pub fn attach(&mut self, key: &[u8], id: &str, bytes: Bytes) {
         match &mut self.0 {
-            WritesTo::Engine(engine) => {
-                let key = [&engine.prefix, &[ATTACHED][..], key].concat();
-                let column = engine.inner.column(Family::State);
-                engine.batch.put_cf(&column, &key, id);
+            WritesTo::Engine(changes) => {
                 let id = id.to_owned();
-                engine.held.push((key, Arc::new(Attachment { id, bytes })));
+                changes.attach((ATTACHED, key), Attachment { id, bytes });
             }
             WritesTo::StandIn(writes) => writes.put(key, &bytes),
         }
@@ -127,25 +88,15 @@ impl StateWrites {
     /// Removes a key of [`StateWrites::attach`].
     pub fn detach(&mut self, key: &[u8]) {
         match &mut self.0 {
-            WritesTo::Engine(engine) => {
-                let key = [&engine.prefix, &[ATTACHED][..], key].concat();
-                let column = engine.inner.column(Family::State);
-                engine.batch.delete_cf(&column, key);
-                engine.has_detached = true;
-            }
+            WritesTo::Engine(changes) => changes.detach((ATTACHED, key)),
             WritesTo::StandIn(writes) => writes.delete(key),
         }
     }
 
-    /// Adds a record to the event log.
+    /// Adds a record to the event log, or replaces one.
     pub fn append_event(&mut self, offset: u64, record: &[u8]) {
         match &mut self.0 {
-            WritesTo::Engine(engine) => {
-                let key = numbered(&engine.prefix, offset);
-                engine
-                    .batch
-                    .put_cf(&engine.inner.column(Family::Events), key, record);
-            }
+            WritesTo::Engine(changes) => changes.put_event(offset, record),
             WritesTo::StandIn(writes) => writes.append_event(offset, record),
         }
     }
@@ -153,53 +104,29 @@ impl StateWrites {
     /// Deletes the events below `offset`.
     pub fn purge_events_below(&mut self, offset: u64) {
         match &mut self.0 {
-            WritesTo::Engine(engine) => {
-                let from = numbered(&engine.prefix, 0);
-                let to = numbered(&engine.prefix, offset);
-                let column = engine.inner.column(Family::Events);
-                engine.batch.delete_range_cf(&column, &from, &to);
-                engine.purged.push((Family::Events, from, to));
-            }
+            WritesTo::Engine(changes) => changes.purge_events_below(offset),
             WritesTo::StandIn(writes) => writes.purge_events_below(offset),
         }
     }
 
     /// Sets the list of leaders, which the state machine does not see.
     pub(crate) fn put_term_starts(&mut self, list: &[u8]) {
-        if let WritesTo::Engine(engine) = &mut self.0 {
-            let key = [&engine.prefix, &[TERM_STARTS][..]].concat();
-            let column = engine.inner.column(Family::State);
-            engine.batch.put_cf(&column, key, list);
+        if let WritesTo::Engine(changes) = &mut self.0 {
+            changes.put((TERM_STARTS, &[]), list);
         }
     }
 
-    pub(crate) fn commit(self, applied: &[u8]) -> Result<(), rocksdb::Error> {
-        match self.0 {
-            WritesTo::Engine(engine) => engine.commit(applied),
-            // The stand-in has applied the writes already.
-            WritesTo::StandIn(_) => Ok(()),
-        }
-    }
-}
-
-impl EngineWrites {
-    fn user_key(&self, key: &[u8]) -> Vec<u8> {
-        [&self.prefix, &[USER][..], key].concat()
-    }
-
-    fn commit(mut self, applied: &[u8]) -> Result<(), rocksdb::Error> {
-        let key = [&self.prefix, &[APPLIED][..]].concat();
-        self.batch
-            .put_cf(&self.inner.column(Family::State), key, applied);
-        self.inner
-            .write_state(self.batch, &self.held, self.has_detached)?;
-        if !self.purged.is_empty()
-            && self.space.level() > SpaceLevel::Ample
-            && !self.space.is_lost()
-        {
-            reclaim(&self.inner, self.purged);
-        }
-        Ok(())
+    /// Makes these changes a part of the state of `group`, together with its applied index. A
+    /// failure was reported to the store.
+    pub(crate) fn commit(self, storage: &Storage, group: &str, applied: &[u8]) -> io::Result<()> {
+        // A stand-in has applied the writes already.
+        let WritesTo::Engine(mut changes) = self.0 else {
+            return Ok(());
+        };
+        changes.put((APPLIED, &[]), applied);
+        let (store, space) = (&storage.inner, storage.space());
+        let is_full = || space.level() > SpaceLevel::Ample && !space.is_lost();
+        store.collect(&store.collected.of(group), changes, is_full)
     }
 }
 
@@ -216,7 +143,7 @@ enum ReadsFrom {
 #[derive(Clone)]
 struct EngineReader {
     inner: Arc<Database>,
-    prefix: Vec<u8>,
+    group: Arc<GroupChanges>,
 }
 
 impl StateReader {
@@ -244,8 +171,9 @@ impl StateReader {
     #[must_use]
     pub fn get(&self, key: &[u8]) -> Option<Vec<u8>> {
         match &self.0 {
-            ReadsFrom::Engine(EngineReader { inner, prefix }) => {
-                let key = [prefix, &[USER][..], key].concat();
+            ReadsFrom::Engine(engine) => {
+                let inner = engine.current();
+                let key = [&engine.group.prefix, &[USER][..], key].concat();
                 let value = inner.db.get_cf(&inner.column(Family::State), key);
                 let value = value.map_err(|error| inner.unreadable(error));
                 value.unwrap_or_else(|error| panic!("{error}"))
@@ -309,7 +237,7 @@ impl StateReader {
     ///
     /// # Errors
     /// The error of RocksDB, if the store cannot be read.
-    pub fn events(&self, from: u64, max: usize) -> std::io::Result<Vec<(u64, Bytes)>> {
+    pub fn events(&self, from: u64, max: usize) -> io::Result<Vec<(u64, Bytes)>> {
         match &self.0 {
             ReadsFrom::Engine(engine) => engine.events(from, max),
             ReadsFrom::StandIn(state) => Ok(state.events(from, max)),
@@ -318,12 +246,19 @@ impl StateReader {
 }
 
 impl EngineReader {
+    /// The store, with all changes of the group.
+    fn current(&self) -> &Database {
+        let written = self.inner.write_collected(&self.group);
+        written.unwrap_or_else(|error| panic!("{error}"));
+        &self.inner
+    }
+
     fn scan(&self, prefix: &[u8], visit: &mut dyn FnMut(&[u8], &[u8])) {
-        let own = self.prefix.len() + 1;
-        let from = [&self.prefix, &[USER][..], prefix].concat();
+        let own = self.group.prefix.len() + 1;
+        let from = [&self.group.prefix, &[USER][..], prefix].concat();
         let mut options = ReadOptions::default();
         options.set_total_order_seek(true);
-        let rows = self.inner.db.iterator_cf_opt(
+        let rows = self.current().db.iterator_cf_opt(
             &self.inner.column(Family::State),
             options,
             IteratorMode::From(&from, Direction::Forward),
@@ -344,18 +279,18 @@ impl EngineReader {
         is_reverse: bool,
         visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
     ) {
-        let whole = |key: &[u8]| [&self.prefix, &[USER][..], key].concat();
+        let whole = |key: &[u8]| [&self.group.prefix, &[USER][..], key].concat();
         let mut options = ReadOptions::default();
         options.set_iterate_lower_bound(whole(keys.start));
         options.set_iterate_upper_bound(whole(keys.end));
         let column = self.inner.column(Family::State);
-        let mut rows = self.inner.db.raw_iterator_cf_opt(&column, options);
+        let mut rows = self.current().db.raw_iterator_cf_opt(&column, options);
         match is_reverse {
             true => rows.seek_to_last(),
             false => rows.seek_to_first(),
         }
         while let Some((key, value)) = rows.item()
-            && visit(&key[self.prefix.len() + 1..], value)
+            && visit(&key[self.group.prefix.len() + 1..], value)
         {
             match is_reverse {
                 true => rows.prev(),
@@ -367,41 +302,46 @@ impl EngineReader {
         }
     }
 
-    fn scan_attached(
-        &self,
-        prefix: &[u8],
-        visit: &mut dyn FnMut(&[u8], &[u8]),
-    ) -> std::io::Result<()> {
-        let from = [&self.prefix, &[ATTACHED][..], prefix].concat();
-        let (moment, column) = (self.inner.db.snapshot(), self.inner.column(Family::State));
+    fn scan_attached(&self, prefix: &[u8], visit: &mut dyn FnMut(&[u8], &[u8])) -> io::Result<()> {
+        let from = [&self.group.prefix, &[ATTACHED][..], prefix].concat();
+        let (moment, column) = (
+            self.current().db.snapshot(),
+            self.inner.column(Family::State),
+        );
         for row in moment.iterator_cf(&column, IteratorMode::From(&from, Direction::Forward)) {
             let (key, id) = row.map_err(|error| self.inner.unreadable(error))?;
             if !key.starts_with(&from) {
                 break;
             }
             let value = self.inner.attached(&moment, Family::State, &id)?;
-            visit(&key[self.prefix.len() + 1..], &value);
+            visit(&key[self.group.prefix.len() + 1..], &value);
         }
         Ok(())
     }
 
-    fn events(&self, from: u64, max: usize) -> std::io::Result<Vec<(u64, Bytes)>> {
-        let start = numbered(&self.prefix, from);
-        let rows = self.inner.db.iterator_cf(
-            &self.inner.column(Family::Events),
-            IteratorMode::From(&start, Direction::Forward),
-        );
-        let mut events = Vec::new();
-        for row in rows.take(max) {
-            let (key, value) = row.map_err(|error| self.inner.unreadable(error))?;
-            let Some(offset) = key
-                .strip_prefix(&self.prefix[..])
-                .and_then(|rest| rest.try_into().ok())
-            else {
-                break;
-            };
-            events.push((u64::from_be_bytes(offset), Bytes::from(value.into_vec())));
+    fn events(&self, from: u64, max: usize) -> io::Result<Vec<(u64, Bytes)>> {
+        let end = from.saturating_add(max as u64);
+        self.inner.write_events_below(&self.group, end)?;
+        let events = self.stored_events(from, max)?;
+        if events.first().is_some_and(|(first, _)| *first == from) {
+            return Ok(events);
         }
+        // The log may begin after `from`, so any change may concern the result.
+        self.inner.write_events_below(&self.group, u64::MAX)?;
+        self.stored_events(from, max)
+    }
+
+    fn stored_events(&self, from: u64, max: usize) -> io::Result<Vec<(u64, Bytes)>> {
+        let stored = EventRows {
+            store: &self.inner,
+            prefix: &self.group.prefix,
+        };
+        let mut events = Vec::new();
+        stored.scan(from, ReadOptions::default(), &mut |offset, record| {
+            events.push((offset, Bytes::copy_from_slice(record)));
+            events.len() < max
+        })?;
+        events.truncate(max);
         Ok(events)
     }
 }

@@ -129,6 +129,8 @@ fn replace(storage: &Storage, group: &str, path: &Path) -> io::Result<v1::Applie
 
 /// Replaces the state of `group` by that in a file, and flushes it. A crash may leave a part of it.
 pub(crate) fn load(storage: &Storage, group: &str, path: &Path) -> io::Result<v1::Applied> {
+    // Otherwise the last changes would be written over the new state.
+    storage.write_collected(group)?;
     let inner = &storage.inner;
     let mut unlogged = WriteOptions::default();
     unlogged.disable_wal(true);
@@ -158,7 +160,7 @@ pub(crate) fn load(storage: &Storage, group: &str, path: &Path) -> io::Result<v1
             .write_state(batch, &held, false)
             .map_err(io::Error::other)?;
         if unflushed > UNFLUSHED_MAX {
-            storage.flush_states().map_err(io::Error::other)?;
+            storage.flush_states()?;
             unflushed = 0;
         }
     }
@@ -172,7 +174,7 @@ pub(crate) fn load(storage: &Storage, group: &str, path: &Path) -> io::Result<v1
     inner
         .write_state(batch, &[], true)
         .map_err(io::Error::other)?;
-    storage.flush_states().map_err(io::Error::other)?;
+    storage.flush_states()?;
     Ok(applied)
 }
 
@@ -207,11 +209,11 @@ mod tests {
         let storage = Storage::open(path, StorageOptions::default()).expect("opens");
         for group in [GROUP, "another"] {
             for row in 0..rows {
-                let mut writes = StateWrites::new(&storage, group);
+                let mut writes = StateWrites::with_capacity(0);
                 writes.put(&row.to_be_bytes(), value);
                 writes.append_event(row, value);
                 writes
-                    .commit(&applied(index).encode_to_vec())
+                    .commit(&storage, group, &applied(index).encode_to_vec())
                     .expect("written");
             }
         }

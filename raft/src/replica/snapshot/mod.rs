@@ -15,7 +15,7 @@ use std::path::PathBuf;
 pub use file::ExportCheck;
 pub(crate) use file::{Encoder, IncomingSnapshot, verify};
 pub(crate) use install::{finish_interrupted, install, is_installing, load, remove_files};
-pub(crate) use send::{Piece, produce, read_applied, read_chunks};
+pub(crate) use send::{Piece, produce, read_applied, read_chunks, read_rows};
 pub(crate) use targets::SnapshotTargets;
 
 /// A chunk is closed at this size at the latest. A single row may make it larger.

@@ -5,11 +5,12 @@ use std::io;
 use bytes::Bytes;
 use meridian_proto::raft::v1;
 use prost::Message as _;
-use rocksdb::{Direction, IteratorMode, ReadOptions, Snapshot};
+use rocksdb::{IteratorMode, PrefixRange, ReadOptions, Snapshot};
 use tokio::sync::mpsc;
 
 use super::CHUNK_BYTES;
-use crate::database::keys::{ATTACHED, applied_key, prefix};
+use crate::database::event_blocks::EventRows;
+use crate::database::keys::{ATTACHED, applied_key, numbered, prefix};
 use crate::database::{Family, STATE_COLUMNS};
 use crate::storage::Storage;
 
@@ -30,6 +31,7 @@ pub(crate) fn produce(
     group: &str,
     pieces: &mpsc::Sender<Piece>,
 ) -> io::Result<()> {
+    storage.write_collected(group)?;
     let snapshot = storage.inner.db.snapshot();
     let applied = read_applied(storage, &snapshot, group)?;
     if pieces.blocking_send(Piece::Begin(applied)).is_err() {
@@ -75,47 +77,68 @@ pub(crate) fn read_chunks(
     let mut bytes = 0;
     let mut hand_out =
         |rows: &mut v1::SnapshotRows| take(std::mem::take(rows).encode_to_vec().into());
-    let own = prefix(group);
-    for (number, column) in (0..).zip(STATE_COLUMNS) {
+    let (own, applied) = (prefix(group).len(), applied_key(group));
+    let is_whole = read_rows(storage, snapshot, group, &mut |column, key, value| {
+        // The applied index comes first, and the receiver writes it last.
+        if column == Family::State && key == applied {
+            return Ok(true);
+        }
+        let rest = &key[own..];
+        let value = if column == Family::State && rest.first() == Some(&ATTACHED) {
+            // The receiver may lack the attachment, so it follows its id and a NUL.
+            let attached = storage.inner.attached(snapshot, column, value)?;
+            [value, &[0][..], &attached].concat()
+        } else {
+            value.to_vec()
+        };
+        let row_bytes = key.len() + value.len();
+        bytes += row_bytes;
+        rows.rows.push(v1::SnapshotRow {
+            column: u32::from(column == STATE_COLUMNS[1]),
+            key: Bytes::copy_from_slice(rest),
+            value: value.into(),
+        });
+        if !ends_chunk(rest, row_bytes, bytes) {
+            return Ok(true);
+        }
+        bytes = 0;
+        Ok(hand_out(&mut rows))
+    })?;
+    Ok(is_whole && (rows.rows.is_empty() || hand_out(&mut rows)))
+}
+
+/// Gets the column family, the whole key and the value of a row. Returns whether to go on.
+type RowVisitor<'a> = dyn FnMut(Family, &[u8], &[u8]) -> io::Result<bool> + 'a;
+
+/// Visits the state of `group` in a snapshot of the store, and then its events, each as a row of
+/// its own. Returns whether all rows were visited.
+pub(crate) fn read_rows(
+    storage: &Storage,
+    snapshot: &Snapshot<'_>,
+    group: &str,
+    visit: &mut RowVisitor<'_>,
+) -> io::Result<bool> {
+    let (store, prefix) = (&*storage.inner, &prefix(group)[..]);
+    let options = || {
         let mut options = ReadOptions::default();
         options.set_snapshot(snapshot);
-        options.set_total_order_seek(true);
+        options.set_iterate_range(PrefixRange(prefix));
         options.fill_cache(false);
-        let from = IteratorMode::From(&own, Direction::Forward);
-        let column_rows =
-            (storage.inner.db).iterator_cf_opt(&storage.inner.column(column), options, from);
-        for row in column_rows {
-            let (key, value) = row.map_err(|error| storage.inner.unreadable(error))?;
-            let Some(rest) = key.strip_prefix(&own[..]) else {
-                break;
-            };
-            // The applied index comes first, and the receiver writes it last.
-            if column == Family::State && *key == *applied_key(group) {
-                continue;
-            }
-            let mut value = value.into_vec();
-            if column == Family::State && rest.first() == Some(&ATTACHED) {
-                // The receiver may lack the attachment, so it follows its id and a NUL.
-                let attached = storage.inner.attached(snapshot, column, &value)?;
-                value = [&value, &[0][..], &attached].concat();
-            }
-            let row_bytes = key.len() + value.len();
-            bytes += row_bytes;
-            let is_last = ends_chunk(rest, row_bytes, bytes);
-            rows.rows.push(v1::SnapshotRow {
-                column: number,
-                key: Bytes::copy_from_slice(rest),
-                value: value.into(),
-            });
-            if is_last {
-                bytes = 0;
-                if !hand_out(&mut rows) {
-                    return Ok(false);
-                }
-            }
+        options
+    };
+    let state = store.column(Family::State);
+    for row in (store.db).iterator_cf_opt(&state, options(), IteratorMode::Start) {
+        let (key, value) = row.map_err(|error| store.unreadable(error))?;
+        if !visit(Family::State, &key, &value)? {
+            return Ok(false);
         }
     }
-    Ok(rows.rows.is_empty() || hand_out(&mut rows))
+    let mut goes_on = Ok(true);
+    EventRows { store, prefix }.scan(0, options(), &mut |offset, record| {
+        goes_on = visit(Family::Events, &numbered(prefix, offset), record);
+        matches!(goes_on, Ok(true))
+    })?;
+    goes_on
 }
 
 /// Whether a chunk of `chunk_bytes` ends with its last row.

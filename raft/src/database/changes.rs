@@ -1,0 +1,169 @@
+//! The changes that a batch of commands makes to the state of a group, and their net effect.
+//!
+//! `apply ─► **changes** ─► collected ─► RocksDB`. `apply` only copies bytes into one buffer. Keys
+//! are compared later, for many batches at once and in another thread.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use crate::attachment::Attachment;
+
+/// One change. The ranges are places in [`BatchChanges::bytes`].
+enum Step {
+    Put(Range<usize>, Range<usize>),
+    Delete(Range<usize>),
+    DeleteRange(Range<usize>, Range<usize>),
+    Event(u64, Range<usize>),
+    PurgeEvents(u64),
+}
+
+/// A key without the prefix of its group: the letter of its kind, and the rest.
+pub(crate) type RowKey<'a> = (u8, &'a [u8]);
+
+/// Changes in the order in which they were made.
+#[derive(Default)]
+pub(crate) struct BatchChanges {
+    bytes: Vec<u8>,
+    steps: Vec<Step>,
+    /// The attachments that rows hold, each with the key of its row.
+    held: Vec<(Range<usize>, Arc<Attachment>)>,
+    has_detached: bool,
+    has_ranges: bool,
+    lowest_event: Option<u64>,
+}
+
+impl BatchChanges {
+    /// Has room for `bytes` of records, which would otherwise be copied again and again.
+    pub(crate) fn with_capacity(bytes: usize) -> Self {
+        BatchChanges {
+            bytes: Vec::with_capacity(bytes),
+            ..BatchChanges::default()
+        }
+    }
+
+    pub(crate) fn put(&mut self, key: RowKey<'_>, value: &[u8]) {
+        let step = Step::Put(self.copy_key(key), self.copy(value));
+        self.steps.push(step);
+    }
+
+    pub(crate) fn delete(&mut self, key: RowKey<'_>) {
+        let step = Step::Delete(self.copy_key(key));
+        self.steps.push(step);
+    }
+
+    pub(crate) fn delete_range(&mut self, from: RowKey<'_>, to: RowKey<'_>) {
+        if from < to {
+            let step = Step::DeleteRange(self.copy_key(from), self.copy_key(to));
+            self.steps.push(step);
+            self.has_ranges = true;
+        }
+    }
+
+    pub(crate) fn attach(&mut self, key: RowKey<'_>, attachment: Attachment) {
+        self.put(key, attachment.id.as_bytes());
+        let key = self.copy_key(key);
+        self.held.push((key, Arc::new(attachment)));
+    }
+
+    pub(crate) fn detach(&mut self, key: RowKey<'_>) {
+        self.delete(key);
+        self.has_detached = true;
+    }
+
+    pub(crate) fn put_event(&mut self, offset: u64, record: &[u8]) {
+        let step = Step::Event(offset, self.copy(record));
+        self.steps.push(step);
+        self.lowest_event = Some(self.lowest_event.map_or(offset, |low| low.min(offset)));
+    }
+
+    pub(crate) fn purge_events_below(&mut self, offset: u64) {
+        self.steps.push(Step::PurgeEvents(offset));
+        self.has_ranges = true;
+        self.lowest_event = Some(0);
+    }
+
+    /// The memory that these changes take.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        let held = self.held.iter().map(|(_, held)| held.bytes.len());
+        self.bytes.capacity() + self.steps.capacity() * size_of::<Step>() + held.sum::<usize>()
+    }
+
+    /// Whether rows or events are deleted in ranges.
+    pub(crate) fn has_ranges(&self) -> bool {
+        self.has_ranges
+    }
+
+    /// The events below this offset are unchanged.
+    pub(crate) fn lowest_event(&self) -> u64 {
+        self.lowest_event.unwrap_or(u64::MAX)
+    }
+
+    fn copy(&mut self, bytes: &[u8]) -> Range<usize> {
+        let start = self.bytes.len();
+        self.bytes.extend_from_slice(bytes);
+        start..self.bytes.len()
+    }
+
+    fn copy_key(&mut self, (kind, rest): RowKey<'_>) -> Range<usize> {
+        let start = self.bytes.len();
+        self.bytes.push(kind);
+        start..self.copy(rest).end
+    }
+}
+
+/// The result of many changes: each row once.
+#[derive(Default)]
+pub(crate) struct NetChanges<'a> {
+    /// Ranges of keys that are deleted before `rows` are written.
+    pub(crate) ranges: Vec<Range<&'a [u8]>>,
+    /// The last value of each key; `None` if it is deleted.
+    pub(crate) rows: BTreeMap<&'a [u8], Option<&'a [u8]>>,
+    pub(crate) held: Vec<(&'a [u8], &'a Arc<Attachment>)>,
+    pub(crate) has_detached: bool,
+    /// The stored events below this offset are deleted.
+    pub(crate) purged_below: u64,
+    /// New and replaced events, by rising offset.
+    pub(crate) events: Vec<(u64, &'a [u8])>,
+}
+
+impl<'a> NetChanges<'a> {
+    pub(crate) fn of(batches: &'a [BatchChanges]) -> Self {
+        let mut net = NetChanges::default();
+        for changes in batches {
+            let at = |place: &Range<usize>| &changes.bytes[place.clone()];
+            for step in &changes.steps {
+                match step {
+                    Step::Put(key, value) => drop(net.rows.insert(at(key), Some(at(value)))),
+                    Step::Delete(key) => drop(net.rows.insert(at(key), None)),
+                    Step::DeleteRange(from, to) => net.delete_range(at(from)..at(to)),
+                    Step::Event(offset, record) => net.put_event(*offset, at(record)),
+                    Step::PurgeEvents(below) => {
+                        net.events.retain(|(offset, _)| offset >= below);
+                        net.purged_below = net.purged_below.max(*below);
+                    }
+                }
+            }
+            let held = changes.held.iter().map(|(key, held)| (at(key), held));
+            net.held.extend(held);
+            net.has_detached |= changes.has_detached;
+        }
+        net
+    }
+
+    fn delete_range(&mut self, keys: Range<&'a [u8]>) {
+        let deleted = self.rows.extract_if(keys.clone(), |_, _| true);
+        deleted.for_each(drop);
+        self.ranges.push(keys);
+    }
+
+    fn put_event(&mut self, offset: u64, record: &'a [u8]) {
+        if self.events.last().is_none_or(|(last, _)| *last < offset) {
+            return self.events.push((offset, record));
+        }
+        match self.events.binary_search_by_key(&offset, |event| event.0) {
+            Ok(at) => self.events[at].1 = record,
+            Err(at) => self.events.insert(at, (offset, record)),
+        }
+    }
+}

@@ -1,0 +1,209 @@
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use rocksdb::IteratorMode;
+
+use crate::database::Family;
+use crate::database::event_blocks::BLOCKS_VERSION;
+use crate::database::keys::{applied_key, numbered, prefix, user_prefix};
+use crate::replica::snapshot::read_rows;
+use crate::storage::{StateWrites, Storage, StorageOptions};
+
+fn open(folder: &tempfile::TempDir) -> Storage {
+    let options = StorageOptions {
+        fsync: false,
+        min_free: Some(1 << 20),
+        ..StorageOptions::default()
+    };
+    Storage::open(folder.path(), options).expect("opens")
+}
+
+fn change(storage: &Storage, group: &str, change: impl FnOnce(&mut StateWrites)) {
+    let mut writes = StateWrites::with_capacity(0);
+    change(&mut writes);
+    writes.commit(storage, group, b"applied").expect("taken");
+}
+
+fn rows_in(storage: &Storage, column: Family) -> usize {
+    let (store, all) = (&storage.inner, IteratorMode::Start);
+    store.db.iterator_cf(&store.column(column), all).count()
+}
+
+/// The state that a group must have, with a seeded source of changes.
+#[derive(Default)]
+struct Model {
+    random: u64,
+    rows: BTreeMap<Vec<u8>, Vec<u8>>,
+    events: BTreeMap<u64, Vec<u8>>,
+    first: u64,
+    next: u64,
+}
+
+impl Model {
+    fn below(&mut self, end: u64) -> u64 {
+        self.random = (self.random.wrapping_mul(0x5851_f42d_4c95_7f2d)).wrapping_add(1);
+        (self.random >> 33) % end
+    }
+
+    fn value(&mut self) -> Vec<u8> {
+        let length = [0, 1, 200, 200, 3000, 20_000][self.below(6) as usize];
+        vec![self.below(256) as u8; length]
+    }
+
+    fn step(&mut self, writes: &mut StateWrites) {
+        let (key, other) = (vec![self.below(12) as u8], vec![self.below(12) as u8]);
+        let (value, offset) = (self.value(), self.below(self.next - self.first + 1));
+        let offset = self.first + offset;
+        match self.below(20) {
+            0..4 => {
+                writes.put(&key, &value);
+                self.rows.insert(key, value);
+            }
+            4 => {
+                writes.delete(&key);
+                self.rows.remove(&key);
+            }
+            5 => {
+                writes.delete_range(&key, &other);
+                self.rows
+                    .retain(|known, _| !(&key..&other).contains(&known));
+            }
+            6 => {
+                writes.purge_events_below(offset);
+                self.events = self.events.split_off(&offset);
+                self.first = offset;
+            }
+            kind => {
+                let offset = if kind < 9 { offset } else { self.next };
+                writes.append_event(offset, &value);
+                self.events.insert(offset, value);
+                self.next = self.next.max(offset + 1);
+            }
+        }
+    }
+
+    fn check_events(&mut self, storage: &Storage) {
+        let (from, max) = (self.below(self.next + 2), self.below(40) as usize);
+        let read = storage.reader("g").events(from, max).expect("readable");
+        let read = read.iter().map(|(offset, record)| (offset, &record[..]));
+        let expected = self.events.range(from..).take(max);
+        let expected = expected.map(|(offset, record)| (offset, &record[..]));
+        assert!(read.eq(expected), "{max} events from {from}");
+    }
+
+    fn check_rows(&self, storage: &Storage) {
+        let mut read = BTreeMap::new();
+        let reader = storage.reader("g");
+        reader.scan(&[], &mut |key, value| {
+            read.insert(key.to_vec(), value.to_vec());
+        });
+        assert!(read == self.rows, "{:?}", read.keys());
+    }
+
+    /// Snapshots, backups and fingerprints get these rows.
+    fn check_moment(&self, storage: &Storage) {
+        let mut read = Vec::new();
+        let moment = storage.inner.moment().expect("written");
+        let mut visit = |_, key: &[u8], value: &[u8]| {
+            read.push((key.to_vec(), value.to_vec()));
+            Ok(true)
+        };
+        assert!(read_rows(storage, &moment, "g", &mut visit).expect("readable"));
+        let mut expected = vec![(applied_key("g"), b"applied".to_vec())];
+        for (key, value) in &self.rows {
+            expected.push(([&user_prefix("g"), &key[..]].concat(), value.clone()));
+        }
+        for (offset, record) in &self.events {
+            expected.push((numbered(&prefix("g"), *offset), record.clone()));
+        }
+        assert!(read == expected, "{} of {}", read.len(), expected.len());
+    }
+}
+
+#[test]
+fn readers_get_all_changes_whenever_these_are_written() {
+    for seed in 0..12 {
+        let folder = tempfile::tempdir().expect("a folder");
+        let mut storage = open(&folder);
+        let mut model = Model {
+            random: seed,
+            ..Model::default()
+        };
+        for neighbour in ["f", "g0"] {
+            change(&storage, neighbour, |writes| writes.append_event(3, b"x"));
+        }
+        for batch in 0..300 {
+            if batch == 10 * seed {
+                storage.versions().raise(BLOCKS_VERSION).expect("noted");
+            }
+            change(&storage, "g", |writes| {
+                (0..model.below(12)).for_each(|_| model.step(writes));
+            });
+            match model.below(60) {
+                0 => {
+                    drop(storage);
+                    storage = open(&folder);
+                }
+                1..4 => model.check_moment(&storage),
+                4..8 => model.check_rows(&storage),
+                8..24 => model.check_events(&storage),
+                _ => {}
+            }
+        }
+        model.check_moment(&storage);
+        for neighbour in ["f", "g0"] {
+            let events = storage.reader(neighbour).events(0, 9).expect("readable");
+            assert_eq!(events, [(3, "x".into())]);
+        }
+    }
+}
+
+#[test]
+fn events_share_rows_only_when_the_release_before_cannot_open_the_store_any_more() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let storage = open(&folder);
+    let append = |offsets: std::ops::Range<u64>| {
+        change(&storage, "g", |writes| {
+            offsets.for_each(|offset| writes.append_event(offset, &[7; 100]));
+        });
+        storage.write_collected("g").expect("written");
+        rows_in(&storage, Family::Events)
+    };
+    assert_eq!(append(0..1000), 1000);
+    storage.versions().raise(BLOCKS_VERSION).expect("noted");
+    assert_eq!(append(1000..2000), 1007);
+}
+
+#[test]
+fn changes_are_written_without_a_reader() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let storage = open(&folder);
+    change(&storage, "g", |writes| writes.put(b"key", b"value"));
+    let begun = Instant::now();
+    while rows_in(&storage, Family::State) < 2 || storage.inner.collected.bytes() > 0 {
+        assert!(begun.elapsed() < Duration::from_secs(30), "they stay");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
+#[test]
+fn the_memory_of_changes_is_limited_without_the_thread() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let storage = open(&folder);
+    storage.inner.collected.wake.lock().take();
+    for group in ["a", "b", "c"].into_iter().cycle().take(60) {
+        change(&storage, group, |writes| writes.put(b"k", &[1; 1 << 20]));
+        assert!(storage.inner.collected.bytes() <= super::COLLECTED_BYTES_MAX);
+    }
+}
+
+#[test]
+fn a_deleted_group_gets_none_of_its_last_changes_back() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let storage = open(&folder);
+    change(&storage, "g", |writes| writes.append_event(0, b"event"));
+    storage.delete_group("g").expect("deleted");
+    storage.flush_states().expect("flushed");
+    assert!(!storage.has_group("g").expect("readable"));
+    assert_eq!(rows_in(&storage, Family::Events), 0);
+}
