@@ -77,6 +77,9 @@ pub(crate) struct Load {
     /// Fleet: the subscriber gets only the alerts of fences.
     #[arg(long)]
     pub(crate) alerts_only: bool,
+    /// Fleet: the devices are spread over so many regions, `bench-0` and so on, instead of `bench`.
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) regions: Option<u32>,
     /// Payload bytes, at least 20. Fixes ignore it.
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u32).range(20..=65536))]
     pub(crate) payload: u32,

@@ -108,8 +108,14 @@ impl<'a> Publisher<'a> {
     fn new(run: &'a Run, index: usize, tag: u32) -> io::Result<Self> {
         let load = &run.load;
         let level = qos(load.qos).map_err(|_| io::Error::other("no such QoS"))?;
+        let region = load
+            .regions
+            .map(|count| format!("-{}", index % count as usize));
         let topic = match run.shape {
-            Shape::Fleet => format!("gps/bench/bench-{tag}-{index}/position"),
+            Shape::Fleet => format!(
+                "gps/bench{}/bench-{tag}-{index}/position",
+                region.unwrap_or_default()
+            ),
             _ => format!("bench/{tag}/{index}"),
         };
         let interval_s = if load.rate > 0.0 {
@@ -127,7 +133,7 @@ impl<'a> Publisher<'a> {
             end: run.started + Duration::from_secs(load.seconds),
             message: Publish::from_bytes(topic, level, Bytes::new()),
             payload: vec![0; load.payload as usize],
-            pending: vec![None; usize::from(u16::MAX) + 1],
+            pending: vec![None; usize::from(load.inflight) + 1],
             free: (1..=load.inflight).rev().collect(),
             given_up: 0,
             fix_ms: 0,
@@ -217,7 +223,7 @@ impl<'a> Publisher<'a> {
                 }
                 other => return Err(io::Error::other(format!("a publisher received {other:?}"))),
             };
-            let Some(at) = self.pending[usize::from(id)].take() else {
+            let Some(at) = self.pending.get_mut(usize::from(id)).and_then(Option::take) else {
                 return Err(io::Error::other(format!(
                     "the broker acknowledged packet {id}, which was not in flight"
                 )));
