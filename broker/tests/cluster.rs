@@ -4,6 +4,7 @@ mod administration;
 mod failover;
 mod quorum;
 mod shared_subscriptions;
+mod unlogged;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;

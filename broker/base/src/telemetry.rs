@@ -80,6 +80,7 @@ const METRICS: &[(&str, MetricKind, &str)] = &[
     ("meridian_messages_dropped_total", MetricKind::Counter, "Dropped messages, by reason."),
     ("meridian_messages_received_total", MetricKind::Counter, "PUBLISH packets from clients, by QoS."),
     ("meridian_messages_redelivered_total", MetricKind::Counter, "Messages of shared subscriptions that were sent to another member, because the first one had disconnected."),
+    ("meridian_messages_relayed_total", MetricKind::Counter, "Messages that are in no log and were sent to other nodes for their subscribers, once for each node."),
     ("meridian_messages_sent_total", MetricKind::Counter, "PUBLISH packets to clients, by QoS."),
     ("meridian_positions_total", MetricKind::Counter, "Fixes, by result."),
     ("meridian_not_ready", MetricKind::Gauge, "1 for the reason why this node is not ready, as in /readyz: removed, newest_data, data_lost, leaving, draining, disk_full, standby, refused, one_way or no_leader."),

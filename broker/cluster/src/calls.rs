@@ -8,9 +8,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use meridian_base::runtime;
 use meridian_core::router::{RoutedMessage, qos};
-use meridian_core::session::{
-    MessageSource, PREDECESSOR_TIMEOUT, Recipient, Registry, SharedDelivery,
-};
+use meridian_core::session::{PREDECESSOR_TIMEOUT, Recipient, Registry, SharedDelivery};
 use meridian_core::shards::{CommandRefusal, FixesItem};
 use meridian_core::tracking::Tracking;
 use meridian_mqtt::packet::QoS;
@@ -143,12 +141,7 @@ async fn answer(node: &Member, from: NodeId, request: request::Body) -> Option<r
             let explained = json!(tracking.dispatch.fix_history.explain(&device));
             reply::Body::Explanation(explained.to_string().into())
         }
-        request::Body::EraseDeadLetters(erase) => {
-            match node.dead_letters.erase_own(erase.devices).await {
-                Ok(erased) => reply::Body::DeadLetters(erased),
-                Err(error) => refuse(&error.to_string(), None),
-            }
-        }
+        request::Body::EraseDeadLetters(erase) => erase_dead_letters(node, erase).await,
         request::Body::AskClients(asked) => {
             reply::Body::Clients(json!(node.clients.own_clients(&asked)).to_string().into())
         }
@@ -181,11 +174,22 @@ async fn answer(node: &Member, from: NodeId, request: request::Body) -> Option<r
             reply::Body::RegionStanding(node.regions.standing(&region))
         }
         request::Body::Transfer(transfer) => transfer_leadership(groups, from, transfer).await,
+        request::Body::Interest(interest) => {
+            groups.peers.record_interest(from, Some(interest));
+            reply::Body::Done(true)
+        }
         request::Body::Lease(lease) => reply::Body::Verdict(node.takeover.answer_lease(&lease)),
         request::Body::Takeover(asked) => {
             reply::Body::Verdict(node.takeover.answer_takeover(from, &asked))
         }
     })
+}
+
+async fn erase_dead_letters(node: &Member, erase: v1::EraseDeadLetters) -> reply::Body {
+    match node.dead_letters.erase_own(erase.devices).await {
+        Ok(erased) => reply::Body::DeadLetters(erased),
+        Err(error) => refuse(&error.to_string(), None),
+    }
 }
 
 async fn drain_connection(registry: &Registry, client_id: &str) -> reply::Body {
@@ -314,7 +318,10 @@ async fn join_cluster(node: &Member, join: v1::Join) -> reply::Body {
 
 fn handle_notice(node: &Member, from: NodeId, notice: notice::Body) {
     match notice {
-        notice::Body::Vitals(vitals) => node.vitals.record(from, &vitals),
+        notice::Body::Vitals(vitals) => {
+            node.vitals.record(from, &vitals);
+            node.groups.peers.record_interest(from, vitals.interest);
+        }
         notice::Body::BusyDevices(busy) => {
             let now = runtime::now();
             for busy in &busy.devices {
@@ -322,16 +329,7 @@ fn handle_notice(node: &Member, from: NodeId, notice: notice::Body) {
                 rates.taken_elsewhere(&busy.device, busy.messages, now);
             }
         }
-        notice::Body::Live(live) => {
-            if let Some(seen) = live.seen {
-                node.tracking.update_last_seen(&seen);
-            }
-            if let Some(message) = live.message.as_ref().and_then(RoutedMessage::from_message) {
-                node.tracking
-                    .dispatch
-                    .live(&message, MessageSource::Relayed);
-            }
-        }
+        notice::Body::Live(live) => node.tracking.take_unlogged(&live),
         notice::Body::Kick(kick) => {
             if let Some(session) = node.clients.registry.get(&kick.client_id) {
                 session.end(ReasonCode::AdministrativeAction);

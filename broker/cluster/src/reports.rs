@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use meridian_base::device_rates::DeviceRates;
 use meridian_base::runtime;
 use meridian_core::agreed::Agreed;
+use meridian_core::delivery::Dispatch;
 use meridian_core::references::References;
 use meridian_proto::cluster::v1;
 use tokio::sync::watch;
@@ -24,6 +25,7 @@ pub async fn run(
     agreed: Arc<Agreed>,
     references: Arc<References>,
     device_rates: Arc<DeviceRates>,
+    dispatch: Arc<Dispatch>,
     mut stop: watch::Receiver<bool>,
 ) {
     let (groups, vitals) = (&links.groups, &links.vitals);
@@ -34,7 +36,8 @@ pub async fn run(
         changed.mark_unchanged();
         vitals.compare();
         vitals.clocks.count(groups.meta.lock().nodes().len().max(1));
-        let own = vitals.own(agreed.fingerprint(), links.half.one_way().len());
+        let one_way_links = links.half.one_way().len();
+        let own = vitals.own(agreed.fingerprint(), one_way_links, dispatch.interest());
         let state = |report: v1::Vitals| (report.disk, report.slow, report.stopping);
         let differs = |last| state(last) != state(own);
         let has_changed = last_report.is_some_and(|(_, last)| differs(last));

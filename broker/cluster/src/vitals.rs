@@ -102,7 +102,12 @@ impl Vitals {
     }
 
     /// Returns the report of this node.
-    pub(super) fn own(&self, settings: u64, one_way_links: usize) -> v1::Vitals {
+    pub(super) fn own(
+        &self,
+        settings: u64,
+        one_way_links: usize,
+        interest: v1::Interest,
+    ) -> v1::Vitals {
         let flush = self.flush_times.recent();
         v1::Vitals {
             disk: disk_to_wire(self.disk()).into(),
@@ -114,6 +119,7 @@ impl Vitals {
             stopping: self.stopping.load(Ordering::Acquire),
             settings,
             one_way_links: u32::try_from(one_way_links).unwrap_or(u32::MAX),
+            interest: Some(interest),
         }
     }
 

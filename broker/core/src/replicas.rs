@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 
 use meridian_base::runtime::{self, Task};
 use meridian_raft::{GroupInit, OpenGroupError};
@@ -114,7 +114,7 @@ impl Replicas {
     /// # Errors
     /// The data could not be deleted. The next start tries it again.
     pub async fn delete(&self, shard: &Shard) -> std::io::Result<()> {
-        shard.removed.store(true, Ordering::Release);
+        self.shards.remove(shard);
         let tasks = self.tasks.lock().remove(&shard.index);
         for task in tasks.into_iter().flatten() {
             task.abort();
@@ -168,6 +168,7 @@ impl Replicas {
         Arc::new(ShardEffects {
             shard: index,
             tail: Arc::clone(&core.tail),
+            relayed: Arc::clone(&core.relayed),
             dispatch: Arc::clone(&self.dispatch),
             registry: Arc::clone(&self.registry),
             routes: SessionRoutes {

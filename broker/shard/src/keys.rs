@@ -22,6 +22,8 @@ pub(crate) const NAME: &[u8] = b"o/";
 pub(crate) const CONNECTION: &[u8] = b"c/";
 pub(crate) const LEAD: &[u8] = b"l/";
 pub(crate) const CHOICE: &[u8] = b"g/";
+/// Runs of choices, by the subscription and the offset of their last one.
+pub(crate) const CHOICE_RUN: &[u8] = b"e/";
 pub(crate) const SUBSCRIPTION: &[u8] = b"u/";
 /// In the meta group: the fences that each revision has replaced.
 pub(crate) const FENCE_VERSION: &[u8] = b"v/";

@@ -7,11 +7,11 @@
 //! member receives the message, and the first committed choice counts. If the member leaves without
 //! the message, the message comes back as an event of its own, and another member is chosen.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use meridian_mqtt::packet::QoS;
-use meridian_mqtt::topic::{PROTOBUF, TopicFilter};
+use meridian_mqtt::topic::PROTOBUF;
 use meridian_shard::{Offset, log};
 use tokio::sync::watch;
 
@@ -76,47 +76,36 @@ pub(super) async fn choose(
     if !subscriptions.any_shared() {
         return;
     }
-    let mut chosen = Vec::new();
+    let mut parts = vec![NewChoices::default()];
     for (offset, event) in events {
-        for (message, groups) in wanted(subscriptions, source.index, *offset, event) {
-            let known: Vec<String> = {
+        for (message, mut groups) in wanted(subscriptions, source.index, *offset, event) {
+            if !groups.is_empty() {
                 let state = source.state.lock();
-                if groups.is_empty() || *offset < state.choices_below() {
-                    continue;
-                }
-                let choices = state.choices(*offset);
-                choices.map(|choice| choice.group.clone()).collect()
-            };
+                groups.retain(|members| {
+                    let mut known = state.choices(*offset);
+                    *offset >= state.choices_below()
+                        && !known.any(|known| known.group == members[0].filter.as_str())
+                });
+            }
             for members in groups {
-                if !known
-                    .iter()
-                    .any(|group| group == members[0].filter.as_str())
-                    && let Some((choice, to)) =
-                        one_of((shards, subscriptions), members, (*offset, &message), homes)
-                {
-                    let live = (!is_queued(&choice)).then(|| (choice.clone(), to, message.clone()));
-                    chosen.push((choice, live));
+                let part = parts.last_mut().expect("there is always a part");
+                part.choose((shards, subscriptions), members, (*offset, &message), homes);
+                if part.run.offsets.len() == CHOICES_MAX {
+                    parts.push(NewChoices::default());
                 }
             }
         }
     }
     let below = homes.values().map(|home| home.handed).min();
     let below = below.map_or(0, |below| below.0);
-    while !chosen.is_empty() {
-        let rest = chosen.split_off(chosen.len().min(CHOICES_MAX));
-        let part = std::mem::replace(&mut chosen, rest);
-        let (choices, live): (Vec<_>, Vec<_>) = part.into_iter().unzip();
-        let choose = log::command::Body::Choose(log::Choose { below, choices });
-        if propose(source, choose, stop).await.is_none() {
+    for part in parts.into_iter().filter(|it| !it.run.offsets.is_empty()) {
+        let command = part.command(below, source.state.lock().takes_choice_runs());
+        if propose(source, command, stop).await.is_none() {
             return;
         }
-        for (choice, to, message) in live.into_iter().flatten() {
-            let is_final = {
-                let state = source.state.lock();
-                state
-                    .choices(Offset(choice.offset))
-                    .any(|known| *known == choice)
-            };
+        for (offset, member, to, message) in part.live {
+            let is_chosen = |known: &Arc<log::Choice>| **known == part.run.members[member];
+            let is_final = source.state.lock().choices(offset).any(is_chosen);
             if is_final {
                 dispatch.send_anywhere(&message, to);
             }
@@ -124,38 +113,97 @@ pub(super) async fn choose(
     }
 }
 
-/// Chooses among the members whose home shards can still take the event.
-fn one_of(
-    (shards, subscriptions): (&Shards, &Subscriptions),
-    mut members: Vec<Arc<Route>>,
-    (offset, message): (Offset, &RoutedMessage),
-    homes: &BTreeMap<ShardIndex, Home>,
-) -> Option<(log::Choice, Recipient)> {
-    while !members.is_empty() {
-        let to = subscriptions.choose(&members, message, offset.0);
-        let known_at = to.session.home;
-        let home = known_at.map(|home| home.shard);
-        let home = home.unwrap_or_else(|| shards.home_of(&to.session.client_id));
-        let choice = log::Choice {
-            offset: offset.0,
-            group: members[0].filter.as_str().to_owned(),
-            client_id: to.session.client_id.to_string(),
-            session_epoch: known_at.map_or(0, |home| home.epoch.0),
-            home_at: u32::from(home.0),
-            qos: to.qos as u32,
-            retain: to.retain,
-            subscription_ids: to.subscription_ids.clone(),
-        };
-        // A home that is past the event cannot queue it. The member subscribed too late to be owed
-        // it: its SUBACK came after the event.
-        let place = || place(&choice.client_id, &choice.group);
-        let is_past = |home: &Home| home.has(offset, place);
-        if !is_queued(&choice) || !homes.get(&home).is_some_and(is_past) {
-            return Some((choice, to));
+/// The choices of one command.
+#[derive(Default)]
+struct NewChoices {
+    run: log::ChoiceRun,
+    /// The place in `run.members` of each subscription, by its address, and the QoS and the retain
+    /// flag of the message. The subscription is kept, so that no other one gets its address.
+    places: HashMap<(usize, u8, bool), (usize, Arc<Route>)>,
+    /// The messages for members that need no queue, each with the place of its member.
+    live: Vec<(Offset, usize, Recipient, RoutedMessage)>,
+}
+
+impl NewChoices {
+    /// Chooses among the members whose home shards can still take the event.
+    fn choose(
+        &mut self,
+        (shards, subscriptions): (&Shards, &Subscriptions),
+        mut members: Vec<Arc<Route>>,
+        (offset, message): (Offset, &RoutedMessage),
+        homes: &BTreeMap<ShardIndex, Home>,
+    ) {
+        while !members.is_empty() {
+            let route = Arc::clone(subscriptions.choose(&members, message, offset.0));
+            let at = self.place_of(shards, &route, message);
+            let member = &self.run.members[at];
+            // A home that is past the event cannot queue it. The member subscribed too late to be
+            // owed it: its SUBACK came after the event.
+            let is_past =
+                |home: &Home| home.has(offset, || place(&member.client_id, &member.group));
+            if is_queued(member)
+                && home_of(member)
+                    .and_then(|it| homes.get(&it))
+                    .is_some_and(is_past)
+            {
+                members.retain(|other| !Arc::ptr_eq(&other.session, &route.session));
+                continue;
+            }
+            if !is_queued(member) {
+                let to = Recipient::member(&route, message);
+                self.live.push((offset, at, to, message.clone()));
+            }
+            self.run.offsets.push(offset.0);
+            self.run.chosen.push(at as u32);
+            return;
         }
-        members.retain(|route| !Arc::ptr_eq(&route.session, &to.session));
     }
-    None
+
+    /// The place of a member in the run, which gets it if it is new.
+    fn place_of(&mut self, shards: &Shards, route: &Arc<Route>, message: &RoutedMessage) -> usize {
+        let key = (Arc::as_ptr(route).addr(), message.qos as u8, message.retain);
+        let add = || {
+            let to = Recipient::member(route, message);
+            let known_at = to.session.home;
+            let home = known_at.map(|home| home.shard);
+            let home = home.unwrap_or_else(|| shards.home_of(&to.session.client_id));
+            self.run.members.push(log::Choice {
+                offset: 0,
+                group: route.filter.as_str().to_owned(),
+                client_id: to.session.client_id.to_string(),
+                session_epoch: known_at.map_or(0, |home| home.epoch.0),
+                home_at: u32::from(home.0),
+                qos: to.qos as u32,
+                retain: to.retain,
+                subscription_ids: to.subscription_ids,
+            });
+            (self.run.members.len() - 1, Arc::clone(route))
+        };
+        self.places.entry(key).or_insert_with(add).0
+    }
+
+    /// Without `takes_runs`, a replica may be of release 56a3658, which needs each choice whole.
+    fn command(&self, below: u64, takes_runs: bool) -> log::command::Body {
+        let mut choose = log::Choose {
+            below,
+            ..Default::default()
+        };
+        let whole = |(offset, member): (&u64, &u32)| log::Choice {
+            offset: *offset,
+            ..self.run.members[*member as usize].clone()
+        };
+        if takes_runs {
+            choose.run = Some(self.run.clone());
+        } else {
+            let chosen = self.run.offsets.iter().zip(&self.run.chosen);
+            choose.choices = chosen.map(whole).collect();
+        }
+        log::command::Body::Choose(choose)
+    }
+}
+
+fn home_of(choice: &log::Choice) -> Option<ShardIndex> {
+    u16::try_from(choice.home_at).ok().map(ShardIndex)
 }
 
 /// Whether the message goes into the session's queue, where the home shard keeps it until the
@@ -175,7 +223,7 @@ pub(super) fn items(
     if !subscriptions.any_shared() {
         return Vec::new();
     }
-    let choices: Vec<log::Choice> = {
+    let choices: Vec<Arc<log::Choice>> = {
         let state = source.state.lock();
         let choices = state.choices(offset).filter(|choice| is_queued(choice));
         choices.cloned().collect()
@@ -190,25 +238,24 @@ pub(super) fn items(
             wanted.map(|message| message.to_message()).collect()
         }
     };
-    let item = |choice: log::Choice| {
-        let group: TopicFilter = choice.group.parse().ok()?;
-        let in_protobuf = group.pattern().starts_with(PROTOBUF);
+    let item = |choice: Arc<log::Choice>| {
+        // The pattern follows `$share` and the share name.
+        let in_protobuf = choice.group.splitn(3, '/').nth(2)?.starts_with(PROTOBUF);
         let mut messages = messages.iter();
         let message =
             messages.find(|message| message.topic.starts_with(PROTOBUF) == in_protobuf)?;
-        let home = ShardIndex(u16::try_from(choice.home_at).ok()?);
         let item = log::EnqueueItem {
-            client_id: choice.client_id,
+            client_id: choice.client_id.clone(),
             session_epoch: choice.session_epoch,
             queued: Some(log::QueuedMessage {
                 message: Some(message.clone()),
                 qos: choice.qos,
                 retain: choice.retain,
-                subscription_ids: choice.subscription_ids,
-                groups: vec![choice.group],
+                subscription_ids: choice.subscription_ids.clone(),
+                groups: vec![choice.group.clone()],
             }),
         };
-        Some((home, item))
+        Some((home_of(&choice)?, item))
     };
     choices.into_iter().filter_map(item).collect()
 }

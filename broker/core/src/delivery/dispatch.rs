@@ -59,6 +59,22 @@ impl Dispatch {
         self.live(message, MessageSource::Direct);
     }
 
+    /// The first levels of this node's subscriptions, for its report to the other nodes.
+    pub fn interest(&self) -> v1::Interest {
+        self.peers.own_interest(&self.subscriptions.levels)
+    }
+
+    /// Returns when the other nodes send the messages that are in no log for all present
+    /// subscriptions. It waits only for the first subscription below a first level.
+    pub async fn tell_interest(&self) {
+        self.peers.tell_interest(&self.subscriptions.levels).await;
+    }
+
+    /// Sends a message that another node has relayed to the live subscribers.
+    pub fn relayed(&self, message: &RoutedMessage) {
+        self.live(message, MessageSource::Relayed);
+    }
+
     /// Sends a message that is in no log to this node's live subscribers only, and to one member of
     /// each shared subscription.
     pub fn here(&self, message: &RoutedMessage) {

@@ -22,13 +22,14 @@ use super::routes::SessionRoutes;
 use crate::geo::{self, FixOutcome, Spot};
 use crate::router::{MoveStage, ShardIndex};
 use crate::session::{MessageSource, Registry};
-use crate::shards::{EffectSink, EventTail, Leading};
+use crate::shards::{EffectSink, EventTail, Leading, RelayedFixes};
 use crate::spans;
 
 /// Acts on the effects of one shard.
 pub struct ShardEffects {
     pub(crate) shard: ShardIndex,
     pub(crate) tail: Arc<EventTail>,
+    pub(crate) relayed: Arc<RelayedFixes>,
     pub(crate) dispatch: Arc<Dispatch>,
     pub(crate) registry: Arc<Registry>,
     pub(crate) routes: SessionRoutes,
@@ -68,6 +69,7 @@ impl EffectSink for ShardEffects {
             (state.next_offset(), state.taken_back().to_vec())
         };
         self.tail.restart_at(next);
+        self.release_relayed(next);
         self.routes.sync_all();
         self.know_subscriptions();
         // The snapshot also skipped the signals for new queue entries.
@@ -201,6 +203,11 @@ impl ShardEffects {
         }
     }
 
+    /// Delivers the fixes from the leader that have waited for the events below `offset`.
+    fn release_relayed(&self, offset: Offset) {
+        self.relayed.reach(offset, |fix| self.dispatch.relayed(fix));
+    }
+
     /// Queues a follow-up if this node leads the shard. A later leader finds unfinished work in the
     /// shard states.
     fn follow_up(&self, follow_up: FollowUp) {
@@ -226,6 +233,7 @@ impl ShardEffects {
                     self.count(event);
                 }
                 self.deliver(*offset, event);
+                self.release_relayed(offset.next());
             }
             Effect::Erased { offset } => self.tail.erase(*offset),
             Effect::TookBack { shard } => self.take_back(shard),

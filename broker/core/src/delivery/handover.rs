@@ -13,6 +13,9 @@
 //! arrives twice. A home that has no leader does not delay the others; it gets the rest from its
 //! own cursor once it accepts commands again.
 //!
+//! Most shards of regions never have a session. They are no homes, so the handover costs the same
+//! with any number of them.
+//!
 //! Messages that a region published before it got its own shard come first: every home confirms
 //! them from the region's old shards before the handover of its own shard begins.
 
@@ -79,15 +82,15 @@ async fn hand_over(
     let mut handover = Handover::new(shards, dispatch, shard);
     let mut is_behind = false;
     let mut known = dispatch.subscriptions.known();
+    known.mark_changed();
     while !*stop.borrow() && *leads.borrow_and_update() && !shard.is_removed() {
-        handover.forget_removed_homes();
-        handover.go_back_for_new_subscriptions(&mut known);
+        handover.update_homes(&mut known);
+        handover.go_back_for_new_subscriptions(&known);
         handover.report_progress();
         // Read before the subscriptions are checked: one that is added later gets no events below
         // this offset.
         let latest = shard.tail.head();
-        handover.add_new_homes();
-        handover.left = last_left(shard, shards);
+        handover.update_left();
         if handover.next >= latest && handover.is_confirmed() {
             tokio::select! {
                 biased;
@@ -98,7 +101,11 @@ async fn hand_over(
                 }
                 changed = head.changed() => if changed.is_err() { return },
                 _ = leads.changed() => {}
-                changed = known.changed() => if changed.is_err() { return },
+                changed = known.changed() => match changed {
+                    // `update_homes` looks at the change.
+                    Ok(()) => known.mark_changed(),
+                    Err(_) => return,
+                },
                 changed = map.changed() => if changed.is_err() { return },
                 _ = stop.changed() => {}
             }
@@ -133,12 +140,16 @@ struct Handover<'a> {
     transfers: FuturesUnordered<BoxFuture<'a, (ShardIndex, Option<Home>)>>,
     /// See [`last_left`].
     left: Option<(ShardIndex, Offset)>,
+    /// [`Shards::revision`] when `homes` was compared with the shards.
+    shards_revision: u64,
 }
 
 impl<'a> Handover<'a> {
     fn new(shards: &'a Shards, dispatch: &'a Dispatch, source: &'a Shard) -> Self {
+        let (shards_revision, map) = (shards.revision(), shards.map());
         let homes: BTreeMap<ShardIndex, Home> = shards
             .iter()
+            .filter(|home| map.takes_sessions(home.index) || has_sessions(home))
             .map(|home| (home.index, position_of(source, home)))
             .collect();
         Handover {
@@ -150,35 +161,58 @@ impl<'a> Handover<'a> {
             busy: BTreeSet::new(),
             transfers: FuturesUnordered::new(),
             left: None,
+            shards_revision,
         }
     }
 
-    fn forget_removed_homes(&mut self) {
-        let shards = self.shards;
+    /// Forgets removed homes. Adds new shards that take sessions, and each shard that has got a
+    /// subscription. `known` has the revisions of the subscriptions, by shard.
+    fn update_homes(&mut self, known: &mut watch::Receiver<Vec<u64>>) {
+        let (shards, revision) = (self.shards, self.shards.revision());
+        let is_changed = std::mem::replace(&mut self.shards_revision, revision) != revision;
+        if !is_changed && !known.has_changed().unwrap_or(false) {
+            return;
+        }
+        if is_changed {
+            // `update_left` then looks at the new shards, too.
+            self.left = None;
+        }
         self.homes.retain(|home, _| !shards.get(*home).is_removed());
         self.busy.retain(|home| self.homes.contains_key(home));
+        let (revisions, map) = (known.borrow_and_update().clone(), shards.map());
+        self.add_homes(|home| {
+            let has_subscribed = revisions.get(home.at()).is_some_and(|it| *it > 0);
+            has_subscribed || map.takes_sessions(home)
+        });
     }
 
-    /// New shards may have been added, and sessions may live there.
-    fn add_new_homes(&mut self) {
-        if self.shards.iter().count() > self.homes.len() {
-            for home in self.shards.iter() {
-                let position = || position_of(self.source, home);
-                self.homes.entry(home.index).or_insert_with(position);
-            }
+    /// Notes that a region has left. Each earlier shard confirms that, also without sessions.
+    fn update_left(&mut self) {
+        let left = last_left(self.source, self.shards);
+        let (shards, source) = (self.shards, self.source);
+        if let Some((region, end)) = left.filter(|_| left != self.left) {
+            let handed = |home| shards.get(home).state.lock().handed(&source.name);
+            self.add_homes(|home| home < region && handed(home) < end);
+        }
+        self.left = left;
+    }
+
+    fn add_homes(&mut self, is_home: impl Fn(ShardIndex) -> bool) {
+        for home in self.shards.iter().filter(|home| is_home(home.index)) {
+            let position = || position_of(self.source, home).without_subscriptions();
+            self.homes.entry(home.index).or_insert_with(position);
         }
     }
 
     /// A subscription that became known here only now may match events that were processed without
     /// it. They are processed again. `known` has the revisions of the subscriptions, by home.
-    fn go_back_for_new_subscriptions(&mut self, known: &mut watch::Receiver<Vec<u64>>) {
+    fn go_back_for_new_subscriptions(&mut self, known: &watch::Receiver<Vec<u64>>) {
         let (shards, shard) = (self.shards, self.source);
         let taken_back = shard.state.lock().taken_back().to_vec();
-        let revisions = known.borrow_and_update().clone();
         let busy = &self.busy;
         let idle = self.homes.iter_mut();
         for (index, at) in idle.filter(|(home, _)| !busy.contains(*home)) {
-            let revision = revisions.get(index.at()).copied().unwrap_or(0);
+            let revision = known.borrow().get(index.at()).copied().unwrap_or(0);
             if at.handed < self.next && at.revision < revision {
                 let home = shards.get(*index).state.lock();
                 let source = (shard.name.as_str(), u32::from(shard.index.0));
@@ -395,6 +429,10 @@ async fn wait_for_sources(shard: &Shard, shards: &Shards) {
 fn start(shards: &Shards, homes: &BTreeMap<ShardIndex, Home>, head: Offset) -> Offset {
     let waiting = homes
         .iter()
-        .filter(|(home, _)| shards.get(**home).state.lock().sessions().next().is_some());
+        .filter(|(home, _)| has_sessions(shards.get(**home)));
     waiting.map(|(_, at)| at.handed).min().unwrap_or(head)
+}
+
+fn has_sessions(shard: &Shard) -> bool {
+    shard.state.lock().sessions().next().is_some()
 }

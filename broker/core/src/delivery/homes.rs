@@ -34,6 +34,14 @@ pub(super) struct Home {
 }
 
 impl Home {
+    /// The position of a home whose subscriptions were not considered so far.
+    pub(super) fn without_subscriptions(self) -> Self {
+        Home {
+            revision: 0,
+            ..self
+        }
+    }
+
     /// Whether the home has this event's message for `place`. For a message without a shared
     /// subscription, the place is the client id. It is needed only for the event at the position.
     pub(super) fn has<P: AsRef<str>>(&self, offset: Offset, place: impl FnOnce() -> P) -> bool {

@@ -3,7 +3,7 @@
 //! `apply ─► **effects** ─► **dispatch** ─► mailboxes`, on each node, for live subscribers.
 //! `event log ─► **handover** ─► home shards`, on the leader, for queues of persistent sessions.
 //!
-//! - `peers` sends messages that are in no log to the other nodes.
+//! - `peers` sends messages that are in no log to the other nodes, as far as `interest` says.
 //! - `choices` and `redelivery` choose the members of shared subscriptions.
 //! - `routes` keeps the subscriptions of this node equal to those in the state of the shards.
 //! - `follow_ups` does the work that `apply` leaves for the leader, such as publishing a will.
@@ -14,6 +14,7 @@ mod effects;
 mod follow_ups;
 mod handover;
 mod homes;
+mod interest;
 mod lanes;
 mod offline_queue;
 mod parts;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::join_all;
 use meridian_base::runtime;
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1::{self, notice, reply, request};
@@ -13,13 +14,17 @@ use meridian_shard::log;
 use parking_lot::RwLock;
 use prost::Message as _;
 
+use super::interest::{OtherInterests, OwnInterest};
 use crate::router::RoutedMessage;
+use crate::session::{Levels, SubscribedLevels};
 use crate::shards::CommandRefusal;
 
 /// Interval between two checks whether a node that does not answer is there at all, and the silence
 /// after which it counts as away.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const SILENCE_TIMEOUT: Duration = Duration::from_millis(1500);
+/// Longest wait for the other nodes to confirm new levels.
+const INTEREST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Whether the last message of a peer arrived within the time `limit`.
 #[must_use]
@@ -33,15 +38,21 @@ pub fn received_within(peer: &PeerStatus, limit: Duration) -> bool {
 pub struct Peers {
     transport: Transport,
     others: Arc<RwLock<Arc<[NodeId]>>>,
+    own_interest: Arc<OwnInterest>,
+    other_interests: Arc<OtherInterests>,
+    relayed: metrics::Counter,
 }
 
 impl Peers {
-    /// Creates an empty list of nodes, which `transport` reaches.
+    /// Creates an empty list of nodes, which `transport` reaches. `boot` is the number of this run.
     #[must_use]
-    pub fn new(transport: Transport) -> Self {
+    pub fn new(transport: Transport, boot: u64) -> Self {
         Peers {
             transport,
             others: Arc::new(RwLock::new(Arc::new([]))),
+            own_interest: Arc::new(OwnInterest::new(boot)),
+            other_interests: Arc::default(),
+            relayed: metrics::counter!("meridian_messages_relayed_total"),
         }
     }
 
@@ -56,20 +67,68 @@ impl Peers {
         Arc::clone(&self.others.read())
     }
 
-    /// Sends a message that is in no log to the other nodes, for subscribers there that share no
-    /// subscription.
+    /// Sends a message that is in no log to the other nodes that may have subscribers for it, other
+    /// than shared ones. All nodes get `seen`.
     pub fn live(&self, message: &RoutedMessage, seen: Option<v1::Seen>) {
         let others = self.others();
         if others.is_empty() {
             return;
         }
-        let notice = encode(notice::Body::Live(v1::Live {
-            message: Some(message.to_message()),
-            seen,
-        }));
+        let (level, now) = (Levels::of_topic(&message.topic), runtime::now());
+        let (mut whole, mut only_seen) = (None, None);
         for node in others.iter() {
+            let is_wanted = self.other_interests.wants(*node, level, now);
+            let notice = match is_wanted {
+                true => &mut whole,
+                false if seen.is_some() => &mut only_seen,
+                false => continue,
+            };
+            let notice = notice.get_or_insert_with(|| {
+                encode(notice::Body::Live(v1::Live {
+                    message: is_wanted.then(|| message.to_message()),
+                    seen: seen.clone(),
+                }))
+            });
+            self.relayed.increment(is_wanted.into());
             self.notify(*node, notice.clone());
         }
+    }
+
+    /// Records the levels below which `node` has subscriptions.
+    pub fn record_interest(&self, node: NodeId, interest: Option<v1::Interest>) {
+        self.other_interests.record(node, interest, runtime::now());
+    }
+
+    /// Returns the levels that this node reports.
+    pub(super) fn own_interest(&self, subscribed: &SubscribedLevels) -> v1::Interest {
+        self.own_interest.report(subscribed, runtime::now())
+    }
+
+    /// Returns when the other nodes send the messages for all `subscribed` levels.
+    pub(super) async fn tell_interest(&self, subscribed: &SubscribedLevels) {
+        let own = &*self.own_interest;
+        if own.is_confirmed(subscribed) {
+            return;
+        }
+        let told = async {
+            let _turn = own.telling.lock().await;
+            if own.is_confirmed(subscribed) {
+                return;
+            }
+            let (interest, others) = (self.own_interest(subscribed), self.others());
+            let peers = self.transport.peers();
+            let is_away = |node: NodeId| {
+                let mut peers = peers.iter();
+                peers.any(|peer| peer.node == node && !received_within(peer, SILENCE_TIMEOUT))
+            };
+            let asked = others.iter().filter(|node| !is_away(**node));
+            let request = || request::Body::Interest(interest);
+            // A node that does not answer gets the levels with the next report. If that is late,
+            // too, the node sends all messages.
+            join_all(asked.map(|node| self.ask(*node, request(), INTEREST_TIMEOUT))).await;
+            own.confirm(interest);
+        };
+        Box::pin(told).await;
     }
 
     /// Sends a message for one session that is connected to `node`.

@@ -3,6 +3,7 @@
 mod backlog;
 mod client_connection;
 mod connection_id;
+mod levels;
 mod mailbox;
 mod registry;
 mod route;
@@ -15,6 +16,7 @@ use std::time::Duration;
 pub use backlog::{Backlog, BacklogSnapshot, SLOW_AFTER_MS};
 pub use client_connection::ClientConnection;
 pub use connection_id::{ConnectionId, ConnectionIds};
+pub use levels::{Levels, SubscribedLevels};
 pub use mailbox::{
     Filters, Mail, MailboxLimits, MailboxRefusal, SessionHandle, SessionHome, TakenMail,
 };

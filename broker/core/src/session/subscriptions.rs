@@ -17,6 +17,7 @@ use meridian_shard::log;
 use parking_lot::RwLock;
 use tokio::sync::watch;
 
+use super::levels::SubscribedLevels;
 use super::mailbox::SessionHandle;
 use super::route::{MessageSource, Route, RouteOptions};
 use super::shared::SharedStrategy;
@@ -78,6 +79,15 @@ impl Recipient {
         recipient
     }
 
+    /// The member that a shared subscription has chosen for `message`.
+    #[must_use]
+    pub fn member(chosen: &Route, message: &RoutedMessage) -> Self {
+        Recipient {
+            groups: vec![chosen.filter.clone()],
+            ..Recipient::new(Match::of(chosen), message)
+        }
+    }
+
     /// Adds the options of a matching subscription of the session.
     fn add(&mut self, options: RouteOptions, message: &RoutedMessage) {
         self.qos = self.qos.max(options.qos.min(message.qos));
@@ -108,6 +118,8 @@ pub struct Subscriptions {
     queued: AtomicUsize,
     /// Number of subscriptions with a share name.
     sharing: AtomicUsize,
+    /// The first levels of the filters.
+    pub(crate) levels: SubscribedLevels,
     /// Turn counter of the shared subscriptions, for messages without an offset.
     turns: AtomicU64,
     /// Chooses the members of shared subscriptions.
@@ -133,6 +145,7 @@ impl Subscriptions {
         self.queued.fetch_add(queued, Ordering::Release);
         let sharing = usize::from(route.filter.share().is_some());
         self.sharing.fetch_add(sharing, Ordering::Release);
+        self.levels.add(&route.filter);
         let filter = route.filter.clone();
         let old = self
             .tree
@@ -161,6 +174,7 @@ impl Subscriptions {
         self.queued.fetch_sub(queued, Ordering::Release);
         let sharing = usize::from(old.filter.share().is_some());
         self.sharing.fetch_sub(sharing, Ordering::Release);
+        self.levels.remove(&old.filter);
     }
 
     /// Whether any subscription uses a replicated queue.
@@ -355,19 +369,20 @@ impl Subscriptions {
 
     /// Chooses one of the `members` of a shared subscription, which must not be empty.
     #[must_use]
-    pub fn choose(&self, members: &[Arc<Route>], message: &RoutedMessage, turn: u64) -> Recipient {
-        let chosen = self.shared.choose(members, message, turn);
-        Recipient {
-            groups: vec![chosen.filter.clone()],
-            ..Recipient::new(Match::of(chosen), message)
-        }
+    pub fn choose<'a>(
+        &self,
+        members: &'a [Arc<Route>],
+        message: &RoutedMessage,
+        turn: u64,
+    ) -> &'a Arc<Route> {
+        self.shared.choose(members, message, turn)
     }
 
     /// Chooses a member for a message that is in no log, and uses this node's next turn.
     #[must_use]
     pub fn choose_next(&self, members: &[Arc<Route>], message: &RoutedMessage) -> Recipient {
         let turn = self.turns.fetch_add(1, Ordering::Relaxed);
-        self.choose(members, message, turn)
+        Recipient::member(self.choose(members, message, turn), message)
     }
 
     /// Number of subscriptions.
@@ -413,6 +428,10 @@ fn encode(event: &log::event::Body) -> Option<RoutedMessage> {
 fn by_group(mut shared: Vec<Arc<Route>>) -> Vec<Vec<Arc<Route>>> {
     shared
         .sort_by(|a, b| (&a.filter, &a.session.client_id).cmp(&(&b.filter, &b.session.client_id)));
+    // Most messages have one group.
+    if (shared.first().zip(shared.last())).is_some_and(|(a, b)| a.filter == b.filter) {
+        return vec![shared];
+    }
     let groups = shared.chunk_by(|a, b| a.filter == b.filter);
     groups.map(<[_]>::to_vec).collect()
 }

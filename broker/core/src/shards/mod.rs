@@ -23,6 +23,7 @@ mod pipeline;
 mod proposal;
 mod queue;
 mod redirect;
+mod relayed;
 mod retained_quota;
 mod retention;
 mod rounds;
@@ -31,6 +32,7 @@ mod tail;
 mod unapplied;
 mod upkeep;
 
+use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -49,18 +51,19 @@ use meridian_mqtt::topic::TopicName;
 use meridian_raft::{Attachment, Group, StateReader};
 use meridian_shard::{Admission, Offset, Reply, ShardState, log};
 pub use open::{Core, ShardContext};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 pub(crate) use pipeline::ENTRY_FIXES_MAX;
 pub use proposal::{CommandRefusal, Proposal, Publisher, Waiter};
 use prost::Message as _;
 use queue::CommandQueue;
 pub(crate) use queue::Queued;
 pub use redirect::{RedirectQueue, RedirectTicket, Redirected, Redirects};
+pub use relayed::RelayedFixes;
 pub use retained_quota::{OverQuota, Reserved, RetainedQuota};
 pub use retention::EventLimits;
 pub use rounds::Rounds;
 pub use serving_lease::ServingLease;
-pub use tail::EventTail;
+pub use tail::{EventTail, TailMemory};
 use tokio::sync::{oneshot, watch};
 pub(crate) use upkeep::run as run_upkeep;
 
@@ -86,6 +89,8 @@ pub struct Shard {
     pub admission: Arc<Mutex<Admission>>,
     /// Its newest events.
     pub tail: Arc<EventTail>,
+    /// Fixes from its leader that are in no log, and wait for its events.
+    pub(crate) relayed: Arc<RelayedFixes>,
     /// Its Raft group.
     pub group: Group<ShardMachine>,
     /// All events below this offset are in the queues of the persistent sessions that subscribe to
@@ -99,7 +104,7 @@ pub struct Shard {
     /// The events that sinks with a shared destination may write.
     pub exports: watch::Sender<Exports>,
     /// Whether the region of this shard was removed, and this node has stopped using the shard.
-    pub(crate) removed: AtomicBool,
+    removed: AtomicBool,
     /// Access to the leader of its log.
     pub leader: Leader,
     /// The decisions that this node may take as its leader.
@@ -326,6 +331,9 @@ pub struct Shards {
     list: Box<[OnceLock<Box<Shard>>]>,
     /// Length of the part of `list` that is in use.
     places: AtomicUsize,
+    /// The place of the newest shard with each name.
+    by_name: RwLock<HashMap<String, ShardIndex>>,
+    revision: AtomicU64,
     /// Whether a sink of this node has a destination of its own, which other nodes do not write to.
     pub has_own_sinks: AtomicBool,
 }
@@ -337,17 +345,32 @@ impl Shards {
             current_map,
             list: (0..SHARDS_MAX).map(|_| OnceLock::new()).collect(),
             places: AtomicUsize::new(0),
+            by_name: RwLock::default(),
+            revision: AtomicU64::new(0),
             has_own_sinks: AtomicBool::new(false),
         }
     }
 
     /// Adds the next shard of the map.
     pub(crate) fn add(&self, shard: Shard) {
-        let at = shard.index.at();
+        let (index, at, name) = (shard.index, shard.index.at(), shard.name.clone());
         let added = self.list[at].set(Box::new(shard));
         assert!(added.is_ok(), "a shard is opened once");
+        self.by_name.write().insert(name, index);
         let before = self.places.swap(at + 1, Ordering::AcqRel);
         assert!(before <= at, "shards are opened in the order of the map");
+        self.revision.fetch_add(1, Ordering::AcqRel);
+    }
+
+    /// Marks a shard whose region was removed.
+    pub(crate) fn remove(&self, shard: &Shard) {
+        shard.removed.store(true, Ordering::Release);
+        self.revision.fetch_add(1, Ordering::AcqRel);
+    }
+
+    /// A number that rises after each shard that is added or removed.
+    pub(crate) fn revision(&self) -> u64 {
+        self.revision.load(Ordering::Acquire)
     }
 
     /// Returns the current shard map.
@@ -389,7 +412,8 @@ impl Shards {
     /// The shard `name`.
     #[must_use]
     pub fn named(&self, name: &str) -> Option<&Shard> {
-        self.iter().find(|shard| shard.name == name)
+        let index = *self.by_name.read().get(name)?;
+        Some(self.get(index)).filter(|shard| !shard.is_removed())
     }
 
     /// All shards that were not removed, in the order of the map.

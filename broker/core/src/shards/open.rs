@@ -20,7 +20,7 @@ use super::redirect::Redirects;
 use super::rounds::Rounds;
 use super::serving_lease::ServingLease;
 use super::unapplied::Unapplied;
-use super::{EventTail, Exports, Proposal, Shard};
+use super::{EventTail, Exports, Proposal, RelayedFixes, Shard, TailMemory};
 use crate::offset::SharedOffset;
 use crate::router::ShardIndex;
 
@@ -32,6 +32,7 @@ pub struct ShardContext {
     pub transport: Transport,
     pub lease: Arc<ServingLease>,
     pub rounds: Arc<Rounds>,
+    pub tail_memory: Arc<TailMemory>,
     pub catalog: FenceCatalog,
     pub redirects: Redirects,
     pub stopped: watch::Receiver<bool>,
@@ -49,6 +50,7 @@ pub(crate) struct OpenedShard {
 pub struct Core {
     pub(crate) state: Arc<Mutex<ShardState>>,
     pub(crate) tail: Arc<EventTail>,
+    pub(crate) relayed: Arc<RelayedFixes>,
     admission: Arc<Mutex<Admission>>,
     pub(crate) leading: Arc<Leading>,
     unapplied: Arc<Unapplied>,
@@ -65,7 +67,8 @@ impl Core {
         let clock = LeaderClock::new(Arc::clone(&shared.clocks), 0);
         Core {
             state: Arc::new(Mutex::new(state)),
-            tail: Arc::new(EventTail::new(Offset(0))),
+            tail: Arc::new(EventTail::new(Arc::clone(&shared.tail_memory))),
+            relayed: Arc::default(),
             admission,
             leading: Arc::new(Leading::new()),
             unapplied: Arc::new(unapplied),
@@ -105,6 +108,7 @@ impl ShardContext {
             state: core.state,
             admission: core.admission,
             tail: core.tail,
+            relayed: core.relayed,
             group,
             leader,
             leading: core.leading,

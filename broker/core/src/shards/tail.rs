@@ -7,6 +7,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use meridian_shard::{Offset, log};
 use parking_lot::Mutex;
@@ -17,12 +18,39 @@ use tokio::sync::watch;
 const EVENTS_MAX: usize = 8192;
 /// Maximum size of the events in bytes, approximately.
 const BYTES_MAX: usize = 16 << 20;
+/// While the tails of all shards have more bytes than this, each one keeps only an equal share of
+/// it. A tail shrinks when it gets an event, so together they stay below twice this size.
+const ALL_BYTES_MAX: usize = 128 << 20;
+
+/// The memory of the tails of all shards.
+#[derive(Debug, Default)]
+pub struct TailMemory {
+    bytes: AtomicUsize,
+    tails: AtomicUsize,
+}
+
+impl TailMemory {
+    /// The size up to which a tail of `before` bytes may grow.
+    fn bytes_max(&self, before: usize) -> usize {
+        let others = self.bytes.load(Ordering::Relaxed) - before;
+        let share = ALL_BYTES_MAX / self.tails.load(Ordering::Relaxed);
+        let room = ALL_BYTES_MAX.saturating_sub(others).max(share);
+        room.min(BYTES_MAX)
+    }
+
+    fn change(&self, before: usize, now: usize) {
+        // One step, so that no other tail sees a sum without the bytes of this one.
+        self.bytes
+            .fetch_add(now.wrapping_sub(before), Ordering::Relaxed);
+    }
+}
 
 /// The newest events of a shard.
 #[derive(Debug)]
 pub struct EventTail {
     events: Mutex<TailEvents>,
     head: watch::Sender<Offset>,
+    memory: Arc<TailMemory>,
 }
 
 #[derive(Debug, Default)]
@@ -32,12 +60,14 @@ struct TailEvents {
 }
 
 impl EventTail {
-    /// Creates the tail of a log whose next offset is `head`.
+    /// Creates the tail of an empty log.
     #[must_use]
-    pub fn new(head: Offset) -> Self {
+    pub fn new(memory: Arc<TailMemory>) -> Self {
+        memory.tails.fetch_add(1, Ordering::Relaxed);
         EventTail {
             events: Mutex::default(),
-            head: watch::channel(head).0,
+            head: watch::channel(Offset(0)).0,
+            memory,
         }
     }
 
@@ -55,7 +85,7 @@ impl EventTail {
         {
             let mut kept = self.events.lock();
             kept.events.clear();
-            kept.bytes = 0;
+            self.memory.change(std::mem::take(&mut kept.bytes), 0);
         }
         self.start_at(head);
     }
@@ -63,18 +93,20 @@ impl EventTail {
     /// Adds events in the order of their offsets.
     pub fn push(&self, new: impl Iterator<Item = (Offset, Arc<log::Event>)>) {
         let mut kept = self.events.lock();
-        let mut head = None;
+        let (before, mut head) = (kept.bytes, None);
         for (offset, event) in new {
             kept.bytes += size(&event);
             kept.events.push_back((offset, event));
             head = Some(offset.next());
         }
-        while kept.events.len() > EVENTS_MAX || kept.bytes > BYTES_MAX {
+        let bytes_max = self.memory.bytes_max(before);
+        while kept.events.len() > EVENTS_MAX || kept.bytes > bytes_max {
             let Some((_, event)) = kept.events.pop_front() else {
                 break;
             };
             kept.bytes -= size(&event);
         }
+        self.memory.change(before, kept.bytes);
         drop(kept);
         if let Some(head) = head {
             self.head.send_if_modified(|old| {
@@ -96,6 +128,7 @@ impl EventTail {
             *event = Arc::new(log::Event { at_ms, body: None });
             let after = size(event);
             kept.bytes = kept.bytes + after - before;
+            self.memory.change(before, after);
         }
     }
 
@@ -140,7 +173,7 @@ mod tests {
 
     #[test]
     fn the_event_tail_is_limited_in_bytes_including_message_properties() {
-        let tail = EventTail::new(Offset(0));
+        let tail = EventTail::new(Arc::default());
         let property = log::UserProperty {
             name: "n".into(),
             value: "x".repeat(BYTES_MAX / 10),
@@ -160,5 +193,27 @@ mod tests {
         );
         assert!(tail.read(Offset(90), 100).is_none(), "that is on disk");
         assert_eq!(tail.head(), Offset(100));
+    }
+
+    #[test]
+    fn the_tails_of_many_shards_have_one_limit_and_each_keeps_its_share() {
+        let memory = Arc::new(TailMemory::default());
+        let new = |_| EventTail::new(Arc::clone(&memory));
+        let tails: Vec<_> = (0..100).map(new).collect();
+        let message = log::Message {
+            payload: vec![0; 100_000].into(),
+            ..Default::default()
+        };
+        let event = Arc::new(log::Event {
+            at_ms: 0,
+            body: Some(log::event::Body::Message(message)),
+        });
+        for tail in &tails {
+            tail.push((0..200).map(|offset| (Offset(offset), Arc::clone(&event))));
+            assert!(tail.read(Offset(190), 10).is_some());
+        }
+        let bytes = tails.iter().map(|tail| tail.events.lock().bytes).sum();
+        assert_eq!(memory.bytes.load(Ordering::Relaxed), bytes);
+        assert!(bytes <= 2 * ALL_BYTES_MAX, "{bytes}");
     }
 }

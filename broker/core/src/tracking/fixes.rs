@@ -17,7 +17,7 @@ use meridian_base::runtime;
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1::{self, reply, request};
 use meridian_raft::{RequestError, Transport};
-use meridian_shard::{Reply, device_key, fix_from_log, log};
+use meridian_shard::{Reply, device_key, log};
 use prost::Message as _;
 use tokio::sync::oneshot;
 
@@ -372,17 +372,6 @@ impl Tracking {
                 let redirected = Redirected::Fixes(publish);
                 self.redirects.give(redirected, &shard.admission);
             }
-        }
-    }
-
-    /// Updates the position of a device, as reported by the leader of its shard.
-    pub fn update_last_seen(&self, seen: &v1::Seen) {
-        let Some(shard) = self.shards.named(&seen.shard) else {
-            return;
-        };
-        let mut state = shard.state.lock();
-        for fix in seen.fixes.iter().filter_map(fix_from_log) {
-            state.update_last_seen(&seen.device, &seen.region, &fix);
         }
     }
 }

@@ -104,6 +104,7 @@ impl Tracking {
                     device: self.device_key(region, device).into_owned(),
                     region: region.to_owned(),
                     fixes,
+                    next_offset: self.shards.get(index).tail.head().0,
                 });
                 self.dispatch.everywhere(message, seen);
                 None

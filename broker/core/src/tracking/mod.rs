@@ -22,6 +22,7 @@ mod redirect;
 mod reports;
 mod review;
 mod settings;
+mod unlogged;
 
 use std::sync::Arc;
 

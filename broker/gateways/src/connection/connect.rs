@@ -86,6 +86,10 @@ async fn admit(
     parts.queue.more = link.handle.is_persistent();
     conversation.accepted = Some(Box::new((link, parts)));
     conversation.take_back().await;
+    if opened.as_ref().is_some_and(|opened| opened.present) {
+        // The session may have subscribed through another node a moment ago.
+        conversation.broker.dispatch.tell_interest().await;
+    }
     if let Some((mut scope, parts)) = conversation.parts() {
         accept(&mut scope, parts, connect, assigned, opened);
         parts.subscriptions.areas.follow_again(&scope);

@@ -137,6 +137,7 @@ impl ClientSubscriptions {
                 return scope.disconnect_unavailable();
             }
         }
+        scope.broker.dispatch.tell_interest().await;
         let is_explained = scope.context.wants_explanations && !results.explanation.is_empty();
         let explanation = is_explained.then(|| text(&results.explanation)).flatten();
         scope

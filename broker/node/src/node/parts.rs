@@ -89,7 +89,7 @@ pub(super) fn base(
     let clocks = Arc::new(Clocks::default());
     let memory = Arc::new(Memory::new(options.limits.max_memory));
     let dispatch = Dispatch {
-        peers: Peers::new(transport.clone()),
+        peers: Peers::new(transport.clone(), boot),
         subscriptions: Subscriptions::new(options.shared.clone()),
         limits: MAILBOX_LIMITS,
         offline_queue: OfflineQueueLimit::new(options.limits.max_queued, Arc::clone(&memory)),
@@ -108,6 +108,7 @@ pub(super) fn base(
         transport,
         lease: Arc::default(),
         rounds: Arc::default(),
+        tail_memory: Arc::default(),
         catalog: FenceCatalog::default(),
         redirects,
         stopped,

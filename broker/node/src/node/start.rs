@@ -273,6 +273,7 @@ impl Node {
             Arc::clone(&node.agreed),
             Arc::clone(&node.references),
             Arc::clone(&node.device_rates),
+            Arc::clone(&node.tracking.dispatch),
             stopped.clone(),
         ));
         self.spawn(run_presence(Arc::clone(node), stopped.clone()));

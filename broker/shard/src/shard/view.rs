@@ -181,9 +181,15 @@ impl ShardState {
         since.map(Offset)
     }
 
-    /// The members that shared subscriptions have chosen for event `offset`.
-    pub fn choices(&self, offset: Offset) -> impl Iterator<Item = &log::Choice> {
+    /// The members that shared subscriptions have chosen for event `offset`, without that offset.
+    pub fn choices(&self, offset: Offset) -> impl Iterator<Item = &std::sync::Arc<log::Choice>> {
         self.choices.of(offset.0)
+    }
+
+    /// Whether all replicas read [`log::ChoiceRun`]: the rules for stops have the same version.
+    #[must_use]
+    pub fn takes_choice_runs(&self) -> bool {
+        self.settings.stops.is_some()
     }
 
     /// Choices for events below this offset are deleted and no longer accepted.

@@ -84,6 +84,24 @@ fn choice() -> impl Strategy<Value = log::Choice> {
     })
 }
 
+fn choose() -> impl Strategy<Value = Body> {
+    let choices = || prop::collection::vec(choice(), 0..4);
+    let chosen = prop::collection::vec((0..12_u64, 0..4_u32), 0..6);
+    (0..9_u64, choices(), choices(), chosen).prop_map(|(below, choices, members, chosen)| {
+        let (offsets, chosen) = chosen.into_iter().unzip();
+        let run = log::ChoiceRun {
+            members,
+            offsets,
+            chosen,
+        };
+        Body::Choose(log::Choose {
+            below,
+            choices,
+            run: Some(run),
+        })
+    })
+}
+
 /// Commands that move a region to its own shard. Most are for a region that has only messages, so
 /// that the shard continues to accept fixes.
 fn moving() -> impl Strategy<Value = Body> {
@@ -474,8 +492,7 @@ fn command() -> impl Strategy<Value = Body> {
         open_session(),
         close_session(),
         queued().prop_map(Body::Returned),
-        (0..9_u64, prop::collection::vec(choice(), 0..4))
-            .prop_map(|(below, choices)| Body::Choose(log::Choose { below, choices })),
+        choose(),
         subscribe(),
         unsubscribe(),
         enqueue(),

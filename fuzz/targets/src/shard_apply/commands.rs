@@ -320,15 +320,24 @@ fn region_command(input: &mut Unstructured<'_>, state: &ShardState) -> Result<Bo
 fn choose(input: &mut Unstructured<'_>) -> Result<log::Choose> {
     Ok(log::Choose {
         below: few(input, 16)?,
-        choices: several(input, |input| {
-            Ok(log::Choice {
-                offset: few(input, 32)?,
-                group: input.choose(&["$share/g/t", "$share/h/t"])?.to_string(),
-                client_id: client(input)?,
-                session_epoch: few(input, 16)?,
-                ..Default::default()
+        choices: several(input, choice)?,
+        run: maybe(input, |input| {
+            Ok(log::ChoiceRun {
+                members: several(input, choice)?,
+                offsets: several(input, |input| few(input, 32))?,
+                chosen: several(input, |input| Ok(few(input, 4)? as u32))?,
             })
         })?,
+    })
+}
+
+fn choice(input: &mut Unstructured<'_>) -> Result<log::Choice> {
+    Ok(log::Choice {
+        offset: few(input, 32)?,
+        group: input.choose(&["$share/g/t", "$share/h/t"])?.to_string(),
+        client_id: client(input)?,
+        session_epoch: few(input, 16)?,
+        ..Default::default()
     })
 }
 

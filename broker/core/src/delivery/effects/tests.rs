@@ -26,7 +26,7 @@ fn effects() -> ShardEffects {
     let state = ShardState::restore("hel", FenceCatalog::default(), &nothing);
     let registry = Arc::new(Registry::default());
     let dispatch = Arc::new(Dispatch {
-        peers: Peers::new(Transport::alone(NodeId(1))),
+        peers: Peers::new(Transport::alone(NodeId(1)), 1),
         subscriptions: Subscriptions::default(),
         limits: MailboxLimits {
             messages_max: 10,
@@ -41,7 +41,8 @@ fn effects() -> ShardEffects {
     });
     ShardEffects {
         shard: ShardIndex(0),
-        tail: Arc::new(EventTail::new(Offset(0))),
+        tail: Arc::new(EventTail::new(Arc::default())),
+        relayed: Arc::default(),
         dispatch: Arc::clone(&dispatch),
         registry: Arc::clone(&registry),
         routes: SessionRoutes {

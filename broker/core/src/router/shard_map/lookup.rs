@@ -120,6 +120,12 @@ impl ShardMap {
         region.map_or_else(|| self.by_hash(&[client_id]), |region| region.shard)
     }
 
+    /// Whether new sessions may begin in `shard`.
+    #[must_use]
+    pub fn takes_sessions(&self, shard: ShardIndex) -> bool {
+        self.client_region.is_some() || self.defaults.contains(&shard.at())
+    }
+
     /// Returns former home shards, latest first, where the client may have a session that began
     /// before its region got its own shard.
     #[must_use]

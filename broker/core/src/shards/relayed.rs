@@ -1,0 +1,123 @@
+//! Keeps fixes that are in no log behind the logged ones, on a node that does not lead the shard.
+//!
+//! `leader ─► **relayed** ─► dispatch`. The leader sends such a fix directly, so it may arrive
+//! before this replica has applied an earlier fix of the same device. It comes with the offset of
+//! the leader's next event, and waits here for the events below that offset.
+
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
+
+use meridian_shard::Offset;
+use parking_lot::Mutex;
+
+use crate::router::RoutedMessage;
+
+/// Longest wait for the log. A replica that lags further delivers such fixes out of order.
+const WAIT_TIMEOUT: Duration = Duration::from_millis(100);
+/// Maximum number of fixes that wait. Above it, the oldest one is delivered.
+const WAITING_MAX: usize = 10_000;
+
+/// The fixes of one shard that wait. Messages are delivered under the lock, to keep their order.
+#[derive(Debug, Default)]
+pub struct RelayedFixes(Mutex<RelayedQueue>);
+
+#[derive(Debug, Default)]
+struct RelayedQueue {
+    /// The events below this offset are delivered.
+    delivered: Option<Offset>,
+    /// Each fix with the offset that it waits for, and the end of its wait.
+    waiting: VecDeque<(Offset, Instant, RoutedMessage)>,
+    has_timer: bool,
+}
+
+impl RelayedQueue {
+    fn release(&mut self, now: Option<Instant>, deliver: impl Fn(&RoutedMessage)) {
+        while let Some((behind, until, message)) = self.waiting.front()
+            && (*behind <= self.delivered.unwrap_or(Offset(0))
+                || now.is_some_and(|now| now >= *until)
+                || self.waiting.len() > WAITING_MAX)
+        {
+            deliver(message);
+            self.waiting.pop_front();
+        }
+    }
+}
+
+impl RelayedFixes {
+    /// Takes a fix that follows the events below `behind`. Returns the time at which the caller
+    /// must call [`RelayedFixes::expire`], unless another caller does that.
+    pub(crate) fn add(
+        &self,
+        (message, behind): (RoutedMessage, Offset),
+        now: Instant,
+        deliver: impl Fn(&RoutedMessage),
+    ) -> Option<Instant> {
+        let mut queue = self.0.lock();
+        queue
+            .waiting
+            .push_back((behind, now + WAIT_TIMEOUT, message));
+        queue.release(Some(now), deliver);
+        let needs_timer = !queue.waiting.is_empty() && !queue.has_timer;
+        queue.has_timer |= needs_timer;
+        needs_timer.then_some(now + WAIT_TIMEOUT)
+    }
+
+    /// Records that the events below `offset` are delivered.
+    pub(crate) fn reach(&self, offset: Offset, deliver: impl Fn(&RoutedMessage)) {
+        let mut queue = self.0.lock();
+        queue.delivered = queue.delivered.max(Some(offset));
+        queue.release(None, deliver);
+    }
+
+    /// Delivers the fixes that have waited too long. Returns the time for the next call, if any
+    /// fixes are left.
+    pub(crate) fn expire(&self, now: Instant, deliver: impl Fn(&RoutedMessage)) -> Option<Instant> {
+        let mut queue = self.0.lock();
+        queue.release(Some(now), deliver);
+        queue.has_timer = !queue.waiting.is_empty();
+        queue.waiting.front().map(|(_, until, _)| *until)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+
+    use meridian_shard::log;
+
+    use super::*;
+
+    fn fix(topic: &str, behind: u64) -> (RoutedMessage, Offset) {
+        let message = log::Message {
+            topic: topic.into(),
+            ..Default::default()
+        };
+        let message = RoutedMessage::from_message(&message).expect("a topic");
+        (message, Offset(behind))
+    }
+
+    #[test]
+    fn a_fix_waits_for_the_events_before_it_or_until_its_time_is_over() {
+        let (fixes, now) = (RelayedFixes::default(), Instant::now());
+        let delivered = RefCell::new(String::new());
+        let deliver = |it: &RoutedMessage| delivered.borrow_mut().push_str(it.topic.as_str());
+        fixes.reach(Offset(3), deliver);
+        assert_eq!(fixes.add(fix("a", 3), now, deliver), None);
+        assert_eq!(
+            fixes.add(fix("b", 4), now, deliver),
+            Some(now + WAIT_TIMEOUT)
+        );
+        let later = now + WAIT_TIMEOUT / 2;
+        assert_eq!(fixes.add(fix("c", 9), later, deliver), None);
+        assert_eq!(fixes.add(fix("d", 0), later, deliver), None);
+        assert_eq!(*delivered.borrow(), "a");
+        fixes.reach(Offset(4), deliver);
+        assert_eq!(
+            fixes.expire(now + WAIT_TIMEOUT, deliver),
+            Some(later + WAIT_TIMEOUT)
+        );
+        assert_eq!(*delivered.borrow(), "ab");
+        assert_eq!(fixes.expire(later + WAIT_TIMEOUT, deliver), None);
+        assert_eq!(*delivered.borrow(), "abcd");
+    }
+}
