@@ -1,8 +1,8 @@
 //! `meridian demo`: a cluster of nodes with fences of Helsinki, and a fleet that drives through
 //! them in a loop.
 
-use std::collections::BTreeMap;
-use std::io::{IsTerminal as _, Read as _};
+use std::io::IsTerminal as _;
+use std::iter::Peekable;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,12 +16,13 @@ use meridian_mqtt::packet::{QoS, Version};
 use super::CommandResult;
 use super::api::ApiArgs;
 use super::client::{ConnectOptions, MqttClient};
+use super::demo_journeys::{FENCES, JourneyStep, journeys};
 use super::demo_nodes::{DemoNodes, Ports};
 use super::terminal::{counted, write_output};
 
-const TRACE: &[u8] = include_bytes!("../../../testdata/geo/traces/helsinki_quick.csv.gz");
-const FENCES: &str = include_str!("../../../testdata/geo/fences/helsinki.geojson");
 const REGION: &str = "hel";
+/// Steps between two vehicles on the same journey.
+const STEPS_APART: usize = 37;
 
 #[derive(Debug, Args)]
 pub(super) struct DemoArgs {
@@ -33,7 +34,7 @@ pub(super) struct DemoArgs {
     #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     devices: u32,
     /// Speed of the replay: how many times faster than real time
-    #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=1000))]
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1000))]
     speed: u32,
     /// Directory of the demo's data; kept between runs
     #[arg(long, default_value = "./meridian-demo-data")]
@@ -52,19 +53,10 @@ pub(super) struct DemoArgs {
     cluster_port: u16,
 }
 
-/// One fix of a trace, without its absolute time.
-#[derive(Debug, Clone)]
-struct TraceRow {
-    /// Time since the trace's first fix.
-    after_ms: u64,
-    /// The rest of the JSON object.
-    fields: String,
-}
-
 pub(super) fn run(args: &DemoArgs) -> CommandResult {
     super::logging::log_to_stderr(false)?;
     super::serve::private_files();
-    let vehicles = read_trace()?;
+    let vehicles = Arc::new(journeys()?);
     let ports = Ports {
         mqtt: args.port,
         ws: args.ws_port,
@@ -124,8 +116,12 @@ fn introduce(args: &DemoArgs, fences: usize) {
         nodes => format!(" to {}", first + nodes - 1),
     };
     let data = args.data_dir.display();
+    let pace = match args.speed {
+        1 => "in real time".to_owned(),
+        speed => format!("{speed} times as fast"),
+    };
     print_stdout!(
-        "Meridian's demo: {nodes}, {fences}, and {vehicles} on recorded journeys through Helsinki at {speed} times their speed.\n\n\
+        "Meridian's demo: {nodes}, {fences}, and {vehicles} on recorded journeys through Helsinki, {pace}.\n\n\
          dashboard   http://127.0.0.1:{http}/\n\
          MQTT        mqtt://127.0.0.1:{port}{}\n\
          WebSocket   ws://127.0.0.1:{ws}/mqtt (ports {ws}{})\n\
@@ -145,7 +141,6 @@ fn introduce(args: &DemoArgs, fences: usize) {
         nodes = counted(args.nodes, "node"),
         fences = counted(fences, "fence"),
         vehicles = counted(args.devices, "vehicle"),
-        speed = args.speed,
     );
 }
 
@@ -163,49 +158,17 @@ fn put_fences(api: &ApiArgs) -> Result<usize, String> {
     Ok(known)
 }
 
-/// The trace's vehicles: device to rows in order.
-fn read_trace() -> Result<Arc<BTreeMap<String, Vec<TraceRow>>>, String> {
-    let mut text = String::new();
-    flate2::read::GzDecoder::new(TRACE)
-        .read_to_string(&mut text)
-        .map_err(|error| error.to_string())?;
-    let mut first: Option<u64> = None;
-    let mut vehicles: BTreeMap<String, Vec<TraceRow>> = BTreeMap::new();
-    for line in text.lines().skip(1) {
-        let cells: Vec<&str> = line.split(',').collect();
-        let [device, ts, lat, lon, rest @ ..] = &cells[..] else {
-            continue;
-        };
-        let Ok(ts) = ts.parse::<u64>() else { continue };
-        let start = *first.get_or_insert(ts);
-        let mut fields = format!(r#""lat":{lat},"lon":{lon}"#);
-        for (name, cell) in ["speed_mps", "course_deg", "accuracy_m"].iter().zip(rest) {
-            if !cell.is_empty() {
-                fields.push_str(&format!(r#","{name}":{cell}"#));
-            }
-        }
-        vehicles
-            .entry((*device).to_owned())
-            .or_default()
-            .push(TraceRow {
-                after_ms: ts.saturating_sub(start),
-                fields,
-            });
-    }
-    Ok(Arc::new(vehicles))
-}
-
 /// Drives one vehicle, for ever: sends its fixes at their time, with the current timestamp.
 async fn drive(
     number: u32,
-    vehicles: Arc<BTreeMap<String, Vec<TraceRow>>>,
+    vehicles: Arc<Vec<(String, Vec<JourneyStep>)>>,
     speed: u32,
     ports: Vec<u16>,
     published: Arc<AtomicU64>,
 ) {
     let index = number as usize % vehicles.len().max(1);
     let round = number as usize / vehicles.len().max(1);
-    let Some((name, rows)) = vehicles.iter().nth(index) else {
+    let Some((name, journey)) = vehicles.get(index) else {
         return;
     };
     let device = if round == 0 {
@@ -231,9 +194,11 @@ async fn drive(
     };
     let topic = format!("gps/{REGION}/{device}/position");
     tokio::time::sleep(Duration::from_millis(137 * u64::from(number) % 10_000)).await;
+    // After a lost connection, the vehicle goes on from its place.
+    let mut steps = journey.iter().cycle().skip(round * STEPS_APART).peekable();
     for port in ports.into_iter().cycle() {
         options.port = port;
-        let outcome = drive_once(&options, &topic, rows, speed, &published).await;
+        let outcome = drive_once(&options, &topic, &mut steps, speed, &published).await;
         if let Err(error) = outcome {
             tracing::warn!(device, error, "A vehicle lost its connection; reconnecting");
             tokio::time::sleep(Duration::from_secs(1)).await;
@@ -241,20 +206,22 @@ async fn drive(
     }
 }
 
-async fn drive_once(
+async fn drive_once<'a>(
     options: &ConnectOptions,
     topic: &str,
-    rows: &[TraceRow],
+    steps: &mut Peekable<impl Iterator<Item = &'a JourneyStep>>,
     speed: u32,
     published: &AtomicU64,
 ) -> Result<(), String> {
     let mut client = MqttClient::connect(options).await?;
-    let first = rows.first().map_or(0, |row| row.after_ms);
-    let begun = tokio::time::Instant::now();
-    for row in rows {
-        let at = begun + Duration::from_millis((row.after_ms - first) / u64::from(speed));
-        client.meanwhile(tokio::time::sleep_until(at)).await?;
-        let payload = format!(r#"{{"ts":{},{}}}"#, wall_ms(), row.fields);
+    let mut due = tokio::time::Instant::now();
+    while let Some(JourneyStep { to, speed_mps, .. }) = steps.next() {
+        client.meanwhile(tokio::time::sleep_until(due)).await?;
+        due += Duration::from_millis(steps.peek().map_or(0, |next| next.takes_ms)) / speed;
+        // The speed is that of the recording, also in a faster replay.
+        let (ts, lat, lon) = (wall_ms(), to.lat_deg(), to.lon_deg());
+        let payload =
+            format!(r#"{{"ts":{ts},"lat":{lat},"lon":{lon},"speed_mps":{speed_mps:.1}}}"#);
         client
             .publish(topic, Bytes::from(payload), QoS::AtLeastOnce, false)
             .await?;

@@ -64,7 +64,7 @@ impl DemoNodes {
                 .env("MERIDIAN__LISTENERS__WS__BIND", on(ports.ws))
                 .env("MERIDIAN__LISTENERS__HTTP__BIND", on(ports.http))
                 .env("MERIDIAN__DASHBOARD__NODES", pages.join(","))
-                // Time is compressed, so the speeds in the trace are too high for the default.
+                // A vehicle jumps when the demo starts again, and races with `--speed`.
                 .env("MERIDIAN__GEO__MAX_SPEED", "off")
                 .env("MERIDIAN__SINKS__EVENTS__TYPE", "file")
                 .env(

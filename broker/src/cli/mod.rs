@@ -32,6 +32,7 @@ mod cluster;
 mod cluster_status;
 mod core_dumps;
 mod demo;
+mod demo_journeys;
 mod demo_nodes;
 mod device;
 mod format;
