@@ -14,7 +14,9 @@ use std::time::{Duration, Instant};
 
 use listeners::{ListenError, ListenerKeys, shared_limits, start_for_clients, start_http};
 use meridian_api::running_sinks::Sinks;
-use meridian_api::{self as admin, Api, ApiSessions, HttpServer, PageServers};
+use meridian_api::{
+    self as admin, AddressLookup, Api, ApiSessions, ArrivalSearches, HttpServer, PageServers,
+};
 use meridian_auth::certificates::ExpiryLog;
 use meridian_auth::peer::ListenerKind;
 use meridian_auth::tls::ListenerTlsError;
@@ -133,6 +135,7 @@ impl Server {
         let mut shown = config.shown(self.node.id);
         shown["dashboard"]["ws"] = page_servers.ws.clone().into();
         shown["dashboard"]["wss"] = page_servers.wss.clone().into();
+        shown["dashboard"]["addresses"] = config.addresses.is_some().into();
         let AuthPaths {
             users: users_file,
             acl: acl_file,
@@ -150,9 +153,12 @@ impl Server {
             push: config.push.clone(),
             config: shown,
             page_servers,
+            addresses: config.addresses.clone().map(AddressLookup::new),
+            arrival_searches: ArrivalSearches::default(),
             stopped: self.stop.subscribe(),
             sessions: ApiSessions::default(),
         });
+        self.node.spawn(admin::end_customer_links(Arc::clone(&api)));
         http.serve(admin::router(api));
     }
 

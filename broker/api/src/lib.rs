@@ -6,6 +6,7 @@
 //! `{"data":[…],"meta":{"cursor":…}}`; errors are RFC 9457 problem documents.
 
 mod access;
+mod addresses;
 mod alerts;
 mod dashboard;
 mod devices;
@@ -25,12 +26,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 pub use access::sessions::ApiSessions;
+pub use addresses::AddressLookup;
 use axum::extract::State;
 use axum::http::{HeaderValue, header};
 use axum::response::Response;
 use axum::routing::get;
 use axum::{Router, middleware};
 pub use dashboard::PageServers;
+pub use devices::links::{ArrivalSearches, end_customer_links};
 pub use graphql::schema_text as graphql_schema;
 use meridian_base::reload::Reloads;
 use meridian_base::secret::Secret;
@@ -75,6 +78,10 @@ pub struct Api {
     pub config: serde_json::Value,
     /// Servers that the dashboard connects to.
     pub page_servers: PageServers,
+    /// Finds street addresses, if the configuration has a server for them.
+    pub addresses: Option<Arc<AddressLookup>>,
+    /// Spares the links for customers most searches in the history.
+    pub arrival_searches: ArrivalSearches,
     /// Set when the server stops. Answers without an end then end.
     pub stopped: watch::Receiver<bool>,
     /// Begins and ends sessions of users.

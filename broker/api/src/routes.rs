@@ -12,12 +12,12 @@ use utoipa_axum::router::{OpenApiRouter, UtoipaMethodRouter};
 
 use crate::access::sign_in;
 use crate::alerts::{self, acknowledgements, push};
-use crate::devices::{self, forget, position_stream, positions, trips};
+use crate::devices::{self, forget, links, position_stream, positions, trips};
 use crate::http::request::Described;
 use crate::operate::{
     self, audit, backup, clients, cluster, health, problems, regions, sinks, trace,
 };
-use crate::{Api, fences, graphql, openapi, publish};
+use crate::{Api, addresses, fences, graphql, openapi, publish};
 
 type Routes = OpenApiRouter<Arc<Api>>;
 
@@ -28,9 +28,12 @@ macro_rules! tagged {
     };
 }
 
-/// The routes that need no credentials.
+/// The routes that need no user.
 pub(crate) fn open() -> Routes {
-    tagged! { "health": health::alive, health::ready, health::ready_in_order; }
+    tagged! {
+        "health": health::alive, health::ready, health::ready_in_order;
+        "customers": links::customer::view;
+    }
 }
 
 /// The routes that need a role; `permissions` names it.
@@ -40,6 +43,8 @@ pub(crate) fn guarded() -> Routes {
         "fences": fences::list, fences::replace, fences::add;
         "fences": fences::get, fences::put, fences::remove;
         "positions": positions::query, position_stream::follow, positions::get;
+        "positions": addresses::get;
+        "customers": links::list, links::add, links::revoke;
         "devices": devices::list, devices::get, devices::explain, devices::track, trips::list;
         "devices": devices::figures::list, forget::forget_silent, forget::forget;
         "alerts": alerts::list;
@@ -187,7 +192,8 @@ mod tests {
                 .filter_map(|parameter| parameter["name"].as_str())
                 .collect();
             assert_eq!(in_path, named, "{place}");
-            let is_open = ["/healthz", "/readyz", "/readyz/ordered"].contains(&path.as_str());
+            let open = ["/healthz", "/readyz", "/readyz/ordered", "/track/vehicle"];
+            let is_open = open.contains(&path.as_str());
             assert_eq!(operation["security"] == json!([]), is_open, "{place}");
             assert_eq!(
                 operation["x-role"].is_null(),

@@ -1,6 +1,8 @@
 //! `[dashboard]`: the web page of the HTTP listener.
 
-use meridian_settings::{Key, keys};
+use std::path::PathBuf;
+
+use meridian_settings::{Key, SettingsReader, keys};
 
 keys! {
     /// `[dashboard]`: the web page at `/` of the HTTP listener.
@@ -9,15 +11,37 @@ keys! {
         /// Addresses of the dashboards of all nodes, such as `http://10.0.0.1:18083`. When the node
         /// of an open page stops, the page continues on another one of them.
         nodes: Vec<String> = Key::list("URLs", &[]).each(node_address),
-        /// Address of the pictures of another map, such as
-        /// `https://tiles.example.com/{z}/{x}/{y}.png`, or of a file `.pmtiles`. The built-in map
-        /// has coasts, borders and towns, and needs no internet.
+        /// A PMTiles file [with streets](../guide/map.md), which the node serves. Without it or
+        /// `tiles`, the map has coasts, borders and towns.
+        map: Option<PathBuf> = Key::path(),
+        /// Address of the pictures of a tile server, such as
+        /// `https://tiles.example.com/{z}/{x}/{y}.png`, or of a file `.pmtiles` on a web server.
         tiles: Option<String> = Key::parsed("URL", tiles_address),
-        /// The text that the owner of `tiles` requires on the map.
+        /// The text that the owner of `tiles` or `map` requires on the map.
         tiles_credit: Option<String> = Key::text(),
         /// The page that this text links to, such as `https://www.openstreetmap.org/copyright`.
         tiles_credit_url: Option<String> = Key::parsed("URL", link),
+        /// Address at which customers reach the nodes, such as `https://track.example.com`.
+        /// [Links for customers](../guide/customer-links.md) begin with it.
+        customer_url: Option<String> = Key::parsed("URL", whole_origin),
     }
+}
+
+pub(super) fn read(reader: &mut SettingsReader) -> DashboardConfig {
+    let config = DashboardConfig::read(reader, "dashboard");
+    if config.map.is_some() && config.tiles.is_some() {
+        let detail = "and dashboard.tiles each name a map: remove one of them";
+        reader.mistake("dashboard.map", detail.to_owned());
+    }
+    config
+}
+
+/// An address without a path, because the page loads its files from the root.
+fn whole_origin(text: &str) -> Result<String, String> {
+    let origin = origin_of(text).filter(|origin| origin == text.trim_end_matches('/'));
+    origin.ok_or_else(|| {
+        format!("`{text}` is not an address without a path: write https://track.example.com")
+    })
 }
 
 fn node_address(text: &str) -> Result<String, String> {
@@ -38,7 +62,8 @@ fn tiles_address(text: &str) -> Result<String, String> {
     }
     Err(format!(
         "`{text}` is not an address of tiles: write https://tiles.example.com/{{z}}/{{x}}/{{y}}.png, \
-         or put a PMTiles file on a web server and write https://files.example.com/map.pmtiles"
+         or https://files.example.com/map.pmtiles for a file on a web server. A file on this machine \
+         belongs in dashboard.map"
     ))
 }
 

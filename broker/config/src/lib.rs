@@ -6,6 +6,7 @@
 //! few keys, are in this file.
 
 mod address;
+mod addresses;
 mod auth;
 mod auth_http;
 mod auth_tokens;
@@ -31,6 +32,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+pub use addresses::{AddressesConfig, Geocoder};
 pub use auth::AuthConfig;
 pub use auth_tokens::TokenKeys;
 pub use backup::read_backup_path;
@@ -80,6 +82,8 @@ pub struct Config {
     pub listeners: Listeners,
     /// `[dashboard]`
     pub dashboard: DashboardConfig,
+    /// `[addresses]`, if it names a server.
+    pub addresses: Option<AddressesConfig>,
     /// `[auth]`
     pub auth: AuthConfig,
     /// `[limits]`
@@ -289,7 +293,8 @@ fn read(reader: &mut SettingsReader, base: &Path) -> Config {
         durability: DurabilityConfig::read(reader, "durability"),
         backup: backup::read(reader),
         push: push::read(reader, &mut sinks),
-        dashboard: DashboardConfig::read(reader, "dashboard"),
+        dashboard: dashboard::read(reader),
+        addresses: addresses::read(reader),
         tracing: TracingConfig::read(reader, "tracing"),
         node,
         cluster,

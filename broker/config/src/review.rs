@@ -5,6 +5,7 @@
 //! set-up works with it.
 
 mod certificates;
+mod map_file;
 mod service_user;
 
 use std::net::{IpAddr, SocketAddr};
@@ -33,6 +34,7 @@ impl Review {
         let mut review = Review::default();
         review.empty_files(config);
         review.listener_certificates(config);
+        review.map_file(config);
         if let Some(cluster) = &config.cluster.options {
             review.node_certificate(cluster);
             review.own_address(cluster);

@@ -38,6 +38,8 @@ pub const SESSION_KEYS: &str = "session-keys-";
 pub const ENDED_SESSIONS: &str = "ended-sessions-";
 /// Prefix, by browser: its subscription to alerts, as JSON.
 pub const PUSH_SUBSCRIPTION: &str = "push-subscription-";
+/// Prefix, by link: a link that shows one device to a customer, as JSON.
+pub const CUSTOMER_LINK: &str = "customer-link-";
 /// Prefix, by alert: its acknowledgement, as JSON.
 pub const ACKNOWLEDGED: &str = "acknowledged-";
 

@@ -226,7 +226,8 @@ fn signed(claims: &str, secret: &[u8]) -> Vec<u8> {
     [claims.as_bytes(), &[0], secret].concat()
 }
 
-fn random<const N: usize>() -> [u8; N] {
+/// Bytes from the secure random generator of the system.
+pub(crate) fn random<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
     ring::rand::SecureRandom::fill(&SystemRandom::new(), &mut bytes)
         .expect("the system gives random bytes");

@@ -8,6 +8,7 @@
 //! `cargo build` needs no Node.js.
 
 mod files;
+mod map_file;
 mod policy;
 
 use std::io::Read as _;
@@ -43,9 +44,9 @@ impl PageFile {
     }
 }
 
-/// The files of the page.
+/// The files of the page, and its map.
 pub(super) fn routes() -> Router<Arc<Api>> {
-    let mut router = Router::new();
+    let mut router = Router::new().route("/map.pmtiles", get(map_file::serve));
     for file in files::FILES {
         let serve = move |State(api): ApiState, request: HeaderMap| async move {
             answer(file, &api.page_servers, &request)

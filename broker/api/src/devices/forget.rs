@@ -23,7 +23,7 @@ use meridian_shard::{DeviceTopics, QueueSearch, log};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::devices::{DeviceSelection, forget_feeds, key, matching, unknown};
+use crate::devices::{DeviceSelection, forget_feeds, key, links, matching, unknown};
 use crate::history::events;
 use crate::http::request::{Name, Parameters};
 use crate::http::shared_parameters::{DeviceInPath, RegionOfDevice};
@@ -298,6 +298,7 @@ async fn forget_all(
     // Once their state is deleted, a repeated request for silent devices does not find them. So all
     // nodes must answer before.
     erase_dead_letters(api, forgotten).await?;
+    links::remove_of_devices(&api.node, &forgotten.keys).await?;
     for shard in api.node.shards.iter() {
         forgotten
             .delete_states(shard, Forgotten::is_known_in)

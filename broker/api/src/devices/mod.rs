@@ -3,6 +3,7 @@
 pub(crate) mod figures;
 pub(crate) mod forget;
 pub(crate) mod forget_feeds;
+pub(crate) mod links;
 mod past_positions;
 pub(crate) mod position_stream;
 pub(crate) mod positions;

@@ -7,6 +7,7 @@ use super::*;
 /// Every section and every kind of sink, so that every key is read. The service of `auth.http` has
 /// no certificate, because the authorities of the system would be read each time.
 pub(super) const EVERYTHING: &str = "[node]\n[cluster]\n[sharding]\n[auth]\n[auth.http]\nurl = \"http://127.0.0.1/\"\n[limits]\n[durability]\n[geo]\n\
+    [addresses]\nurl = \"http://127.0.0.1/\"\n\
     [listeners.tcp]\n[listeners.ws]\n[listeners.http]\ncert = \"c\"\nkey = \"k\"\n[listeners.tls]\ncert = \"c\"\nkey = \"k\"\n\
     [listeners.wss]\ncert = \"c\"\nkey = \"k\"\n[listeners.http_ingest]\ncert = \"c\"\nkey = \"k\"\n\
     [listeners.quic]\ncert = \"c\"\nkey = \"k\"\n[listeners.coap]\n[listeners.coaps]\ncert = \"c\"\nkey = \"k\"\n[sinks.s]\ntype = \"file\"\npath = \"f\"\n\

@@ -1,0 +1,182 @@
+//! The street address of a position, from the server of `[addresses]`.
+//!
+//! `page ─► cache ─► **lookup** ─► Nominatim or Photon`. The node sends one request at a time, and
+//! only when a user asks. `geocoders` has the requests and answers of the two programs.
+
+mod cache;
+mod geocoders;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime};
+
+use axum::Json;
+use axum::extract::State;
+use meridian_config::AddressesConfig;
+use meridian_gateways::http::HttpProblem;
+use meridian_geo_engine::Coordinate;
+use meridian_sinks::http::retry_after;
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use crate::ApiState;
+use crate::http::request::Parameters;
+use cache::{AddressCache, AddressCell};
+
+/// How long a request waits for those before it.
+const TURN_TIMEOUT: Duration = Duration::from_secs(3);
+/// After a failure, the server gets no request for so long, unless it asks for more.
+const FAILURE_DELAY: Duration = Duration::from_secs(5);
+/// Largest answer of the server, bytes. An address needs about a thousand.
+const ANSWER_BYTES_MAX: u64 = 256 << 10;
+
+/// Finds addresses.
+pub struct AddressLookup {
+    config: AddressesConfig,
+    cache: parking_lot::Mutex<AddressCache>,
+    /// Locked during a request.
+    client: Arc<tokio::sync::Mutex<GeocoderClient>>,
+}
+
+struct GeocoderClient {
+    /// Created at the first request, because it reads the certificates of the system.
+    agent: Option<ureq::Agent>,
+    /// The earliest time of the next request.
+    next_at: Instant,
+    /// The reason if the last request has failed.
+    failure: Option<String>,
+}
+
+impl AddressLookup {
+    /// Connects to no server yet.
+    #[must_use]
+    pub fn new(config: AddressesConfig) -> Arc<Self> {
+        let client = GeocoderClient {
+            agent: None,
+            next_at: Instant::now(),
+            failure: None,
+        };
+        Arc::new(AddressLookup {
+            config,
+            cache: parking_lot::Mutex::default(),
+            client: Arc::new(tokio::sync::Mutex::new(client)),
+        })
+    }
+
+    fn cached(&self, cell: AddressCell) -> Option<Option<String>> {
+        self.cache.lock().get(cell, Instant::now())
+    }
+
+    async fn find(self: Arc<Self>, cell: AddressCell) -> Result<Option<String>, HttpProblem> {
+        if let Some(known) = self.cached(cell) {
+            return Ok(known);
+        }
+        let turn = tokio::time::timeout(TURN_TIMEOUT, Arc::clone(&self.client).lock_owned());
+        let mut client = turn.await.map_err(|_| {
+            HttpProblem::too_many("other requests wait for addresses (addresses.rate): try again")
+                .retry_after(TURN_TIMEOUT)
+        })?;
+        // The request before may have asked for the same place.
+        if let Some(known) = self.cached(cell) {
+            return Ok(known);
+        }
+        let pause = client.next_at.saturating_duration_since(Instant::now());
+        if let Some(failure) = client.failure.as_ref().filter(|_| !pause.is_zero()) {
+            return Err(unavailable(failure).retry_after(pause));
+        }
+        tokio::time::sleep(pause).await;
+        // The thread keeps the lock, also if the caller goes away.
+        let asked = tokio::task::spawn_blocking(move || self.ask(&mut client, cell)).await;
+        let found = asked.unwrap_or_else(|error| Err(error.to_string()));
+        found.map_err(|failure| unavailable(&failure))
+    }
+
+    /// Asks the server, and remembers its answer or its failure.
+    fn ask(
+        &self,
+        client: &mut GeocoderClient,
+        cell: AddressCell,
+    ) -> Result<Option<String>, String> {
+        let found = client.request(&self.config, cell);
+        match &found {
+            Ok(address) => {
+                let mut cache = self.cache.lock();
+                cache.insert(cell, address.clone(), Instant::now());
+            }
+            Err(error) => {
+                client.next_at = client.next_at.max(Instant::now() + FAILURE_DELAY);
+                if client.failure.is_none() {
+                    let server = self.config.target.place();
+                    tracing::warn!(server, error, "Could not look up an address");
+                }
+            }
+        }
+        client.failure = found.as_ref().err().cloned();
+        found
+    }
+}
+
+impl GeocoderClient {
+    fn request(
+        &mut self,
+        config: &AddressesConfig,
+        cell: AddressCell,
+    ) -> Result<Option<String>, String> {
+        let agent = match &mut self.agent {
+            Some(agent) => agent,
+            none => none.insert(config.target.agent(config.timeout, 1)?),
+        };
+        self.next_at = Instant::now() + Duration::from_micros(1_000_000 / config.rate_per_s);
+        let answer = agent.get(geocoders::url(config, cell.centre())).call();
+        let mut answer = answer.map_err(|error| error.to_string())?;
+        if !answer.status().is_success() {
+            let pause = retry_after(answer.headers(), SystemTime::now());
+            self.next_at = self.next_at.max(Instant::now() + pause);
+            return Err(format!("it answers with the status {}", answer.status()));
+        }
+        let body = answer.body_mut().with_config().limit(ANSWER_BYTES_MAX);
+        let body = body.read_to_vec().map_err(|error| error.to_string())?;
+        geocoders::address(config.geocoder, &body)
+    }
+}
+
+fn unavailable(failure: &str) -> HttpProblem {
+    HttpProblem::unavailable(format!("the server of addresses.url has failed: {failure}"))
+}
+
+#[derive(Serialize, ToSchema)]
+#[schema(as = Address)]
+pub(crate) struct AddressAnswer {
+    /// Street, house number and town, in the local language; null if the server knows none.
+    #[schema(required)]
+    address: Option<String>,
+}
+
+/// The street address of a position.
+///
+/// The node asks the server of `addresses.url`, and keeps its answer for a day.
+#[utoipa::path(
+    get, path = "/api/v1/address", operation_id = "getAddress",
+    params(("near" = String, Query, description = "The position, as `lon,lat`")),
+    responses(
+        (status = 200, body = AddressAnswer, description = "The address"),
+        (status = 409), (status = 429), (status = 503),
+    ),
+)]
+pub(crate) async fn get(
+    State(api): ApiState,
+    parameters: Parameters,
+) -> Result<Json<AddressAnswer>, HttpProblem> {
+    let near = parameters.numbers::<2>("near")?;
+    let near = near.and_then(|[lon, lat]| Coordinate::from_degrees(lat, lon));
+    let near = near.ok_or_else(|| {
+        HttpProblem::invalid(
+            "near",
+            "must be a longitude and a latitude, such as 24.94,60.17",
+        )
+    })?;
+    let lookup = api.addresses.clone().ok_or_else(|| {
+        HttpProblem::conflict("the node looks up no addresses: an administrator sets addresses.url")
+    })?;
+    let address = lookup.find(AddressCell::around(near)).await?;
+    Ok(Json(AddressAnswer { address }))
+}
