@@ -14,6 +14,7 @@ const toNode: ProxyOptions = {
   // The node compares the origin of a change with its own address.
   headers: { origin: node },
 };
+const OF_NODE = ['/api', '/metrics', '/openapi.json', '/healthz', '/map.pmtiles', '/track/'];
 
 // The names have no hashes: the files are committed, and the node has a fixed route for each.
 export default defineConfig({
@@ -23,7 +24,7 @@ export default defineConfig({
     host: '127.0.0.1',
     // scripts/dashboard links the packages from a folder that all checkouts share.
     fs: { allow: ['.', realpathSync('node_modules')] },
-    proxy: { '/api': toNode, '/metrics': toNode, '/openapi.json': toNode, '/healthz': toNode },
+    proxy: Object.fromEntries(OF_NODE.map((path) => [path, toNode])),
   },
   build: {
     target: 'es2022',
@@ -31,8 +32,9 @@ export default defineConfig({
     modulePreload: { polyfill: false },
     chunkSizeWarningLimit: 1700,
     rollupOptions: {
+      input: { dashboard: 'index.html', track: 'track.html' },
       output: {
-        entryFileNames: 'dashboard.js',
+        entryFileNames: '[name].js',
         chunkFileNames: '[name].js',
         assetFileNames: ({ names }) =>
           names[0]?.endsWith('.css') ? 'dashboard.css' : '[name][extname]',

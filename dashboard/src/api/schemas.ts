@@ -2,6 +2,49 @@
 
 export interface components {
   schemas: {
+    Address: { address: string | null };
+    CustomerLink: {
+      id: string;
+      device: string;
+      region: string;
+      label: string | null;
+      fence: string | null;
+      by: string | null;
+      created: number;
+      until: number;
+      arrived: number | null;
+    };
+    NewCustomerLink: {
+      id: string;
+      device: string;
+      region: string;
+      label: string | null;
+      fence: string | null;
+      by: string | null;
+      created: number;
+      until: number;
+      arrived: number | null;
+      url: string;
+    };
+    CustomerView: {
+      label: string | null;
+      until: number;
+      has_destination: boolean;
+      arrived: number | null;
+      position?: {
+        ts: number;
+        lat: number;
+        lon: number;
+        course_deg: number | null;
+        is_parked: boolean;
+      };
+      map: {
+        map: boolean;
+        tiles: string | null;
+        tiles_credit: string | null;
+        tiles_credit_url: string | null;
+      };
+    };
     Acknowledged: {
       at_ms: number;
       by: string | null;

@@ -10,12 +10,16 @@ type Schemas = components['schemas'];
 type Optional<T, K extends keyof T> = Omit<T, K> & Partial<Pick<T, K>>;
 
 export type Acknowledged = Schemas['Acknowledged'];
+export type Address = Schemas['Address'];
 export type Client = Schemas['Client'];
 export type ClusterProblem = Schemas['ClusterProblem'];
+export type CustomerLink = Schemas['CustomerLink'];
+export type CustomerView = Schemas['CustomerView'];
 export type Device = Optional<Schemas['Device'], 'age_s' | 'throttled'>;
 export type ExplainedFix = Schemas['ExplainedFix'];
 export type FencesPut = Schemas['StoredFences'];
 export type Fix = Schemas['Fix'];
+export type NewCustomerLink = Schemas['NewCustomerLink'];
 export type Node = Optional<Schemas['Node'], Exclude<keyof Schemas['Node'], 'id' | 'up'>>;
 export type Position = Schemas['Position'];
 export type PushBrowser = Schemas['Browser'];
@@ -79,4 +83,8 @@ export interface DashboardConfig {
   tiles_credit: string | null;
   /** Missing on nodes of earlier releases. */
   tiles_credit_url?: string | null;
+  /** The file that the node serves as `/map.pmtiles`. */
+  map?: string | null;
+  /** Whether the node looks up addresses. */
+  addresses?: boolean;
 }

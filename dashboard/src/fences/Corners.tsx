@@ -16,7 +16,7 @@ import {
 
 interface Props {
   draft: Draft;
-  shape: Shape;
+  shape: Exclude<Shape, 'rectangle'>;
   onChange: (changes: Partial<Draft>) => void;
 }
 

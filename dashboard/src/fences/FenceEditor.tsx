@@ -35,7 +35,7 @@ export function FenceEditor({ initial, shape, isCarried = false }: Props) {
   const { t } = useWords();
   const [question, setQuestion] = useState<Question | null>(null);
   const editor = useDraft(initial, shape, isCarried);
-  const { draft, id, outcome, error, edit, save, close, canSave } = editor;
+  const { draft, id, proposed, outcome, error, edit, save, close, canSave } = editor;
   const mayEdit = useMay('dispatcher');
   const form = useNameFocus(draft.geometry !== null);
   const mistake = outcome?.mistake ?? null;
@@ -59,10 +59,21 @@ export function FenceEditor({ initial, shape, isCarried = false }: Props) {
         }}
       >
         <fieldset className="bare" disabled={!mayEdit}>
-          <Rules draft={draft} id={id} shape={shape} mistake={mistake} onChange={edit} />
+          <Rules
+            draft={draft}
+            id={id}
+            proposed={proposed}
+            shape={shape}
+            mistake={mistake}
+            onChange={edit}
+          />
         </fieldset>
         {shape !== 'other' && (
-          <Corners draft={draft} shape={shape} onChange={(changes) => edit(changes, true)} />
+          <Corners
+            draft={draft}
+            shape={shape === 'rectangle' ? 'polygon' : shape}
+            onChange={(changes) => edit(changes, true)}
+          />
         )}
         <Consequences outcome={outcome} />
         <ErrorText text={error} />

@@ -15,7 +15,7 @@ import { FileImport } from './FileImport';
 import { type Draft, type Shape, draftOf, idOf, nameOf, newDraft, shapeOf } from './draft';
 
 const ROW_PX = 52;
-const DRAWN = ['polygon', 'circle', 'corridor'] as const;
+const DRAWN = ['rectangle', 'circle', 'polygon', 'corridor'] as const;
 
 export function FencesPage() {
   const { session } = useShared();
@@ -62,6 +62,7 @@ function read(text: string): Draft | null {
 
 const ICONS: Record<Shape, 'polygon' | 'circle' | 'corridor' | 'fences'> = {
   polygon: 'polygon',
+  rectangle: 'polygon',
   circle: 'circle',
   corridor: 'corridor',
   other: 'fences',

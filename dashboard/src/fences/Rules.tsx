@@ -11,6 +11,8 @@ import type { Mistake } from './mistake';
 interface Props {
   draft: Draft;
   id: string;
+  /** The name that a new fence gets if its user types none. */
+  proposed: string;
   shape: Shape;
   mistake: Mistake | null;
   onChange: (changes: Partial<Draft>, isShown?: boolean) => void;
@@ -94,7 +96,7 @@ function NumberField({ label, factor, value, error, onChange }: NumberProps) {
   );
 }
 
-export function Rules({ draft, id, shape, mistake, onChange }: Props) {
+export function Rules({ draft, id, proposed, shape, mistake, onChange }: Props) {
   const { t, units } = useWords();
   const { properties } = draft;
   const errorOf = (property: string) =>
@@ -130,7 +132,8 @@ export function Rules({ draft, id, shape, mistake, onChange }: Props) {
           <input
             {...attributes}
             name="name"
-            required
+            required={!proposed}
+            placeholder={proposed}
             value={String(properties['name'] ?? '')}
             onChange={({ target }) => set('name', target.value)}
           />

@@ -6,7 +6,8 @@ import type { Geometry, Position } from 'geojson';
 import type { Fence } from '../api/types';
 import { flattenFence } from '../map/antimeridian';
 
-export type Shape = 'polygon' | 'circle' | 'corridor' | 'other';
+/** A rectangle is a way to draw a polygon. */
+export type Shape = 'polygon' | 'rectangle' | 'circle' | 'corridor' | 'other';
 
 export interface Draft {
   /** The stored fence, or null for a new one. */
@@ -57,6 +58,14 @@ export function slug(name: string, taken: ReadonlySet<string>): string {
   let id = base;
   for (let count = 2; taken.has(id); count += 1) id = `${base}-${count}`;
   return id;
+}
+
+/** A name for a new fence, such as "Fence 3", that no other one has. */
+export function proposedName(fences: Fence[], nameWith: (number: string) => string): string {
+  const taken = new Set(fences.map(nameOf));
+  let number = 1;
+  while (taken.has(nameWith(String(number)))) number += 1;
+  return nameWith(String(number));
 }
 
 /** The hours of a fence. */

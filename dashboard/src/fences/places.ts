@@ -2,7 +2,7 @@
 
 import type { Geometry, Position } from 'geojson';
 
-import type { Fence } from '../api/types';
+import type { Fence, Trip } from '../api/types';
 import { type Box, boxOfFence, distanceM } from '../geo/geo';
 import { flattenFence } from '../map/antimeridian';
 import { idOf, nameOf } from './draft';
@@ -85,5 +85,15 @@ export const isInFence = (place: Place, id: string, fences: Fence[]): boolean =>
 
 export const coordinates = ({ lat, lon }: Place): string => `${lat.toFixed(5)}, ${lon.toFixed(5)}`;
 
-export const nameOrCoordinates = (place: Place, fences: Fence[]): string =>
-  placeName(place, fences) ?? coordinates(place);
+/** The street address of a place; null if it is not known. */
+export type AddressOf = (place: Place) => string | null;
+
+/** The name of the fence around a place, or else its address, or else its coordinates. */
+export const nameOrCoordinates = (place: Place, fences: Fence[], addressOf?: AddressOf): string =>
+  placeName(place, fences) ?? addressOf?.(place) ?? coordinates(place);
+
+/** The ends of trips that no fence names. */
+export const unnamedEnds = (trips: Trip[], fences: Fence[]): Place[] =>
+  trips
+    .flatMap(({ start, end }) => (end ? [start, end] : [start]))
+    .filter((place) => placeName(place, fences) === null);

@@ -9,7 +9,7 @@ import { useWords } from '../settings';
 import { messageOf } from '../ui/messages';
 import { useValue } from '../ui/observable';
 import { otherChange } from './conflict';
-import { BUFFER_M, type Draft, type Shape, idOf, slug, toFence } from './draft';
+import { BUFFER_M, type Draft, type Shape, idOf, proposedName, slug, toFence } from './draft';
 import { type Outcome, bodyOf, put } from './trial';
 import { useDrawing } from './useDrawing';
 
@@ -31,8 +31,13 @@ export function useDraft(initial: Draft, shape: Shape, isCarried: boolean) {
   const show = useDrawing(initial, shape, onDrawn);
   const fences = useValue(session.fences);
   const taken = useMemo(() => new Set(fences.map(idOf)), [fences]);
+  const proposed = useMemo(
+    () => (draft.id ? '' : proposedName(fences, (number) => t('fence.proposed', { number }))),
+    [draft.id, fences, t],
+  );
+  const name = draft.properties['name'] || proposed;
   // A new fence gets its id from its name.
-  const id = draft.id || slug(String(draft.properties['name'] ?? ''), taken);
+  const id = draft.id || slug(String(name), taken);
   const isChanged = isCarried || draft !== opened;
   const outcome = useTrial(draft, id, isChanged);
   useUnsaved(isChanged ? draft : null);
@@ -51,7 +56,7 @@ export function useDraft(initial: Draft, shape: Shape, isCarried: boolean) {
     setSaving(true);
     setError('');
     try {
-      const wanted = toFence({ ...draft, id });
+      const wanted = toFence({ ...draft, id, properties: { ...draft.properties, name } });
       const other = await otherChange(draft.stored, wanted);
       if (other) {
         // The next attempt replaces what the user now knows of. A new fence, which has no id of its
@@ -68,8 +73,18 @@ export function useDraft(initial: Draft, shape: Shape, isCarried: boolean) {
       setSaving(false);
     }
   };
-  const canSave = Boolean(draft.geometry && draft.properties['name']) && isChanged && !isSaving;
-  return { draft, id, outcome, error, edit, save, close, canSave: canSave && !outcome?.mistake };
+  const canSave = Boolean(draft.geometry && name) && isChanged && !isSaving;
+  return {
+    draft,
+    id,
+    proposed,
+    outcome,
+    error,
+    edit,
+    save,
+    close,
+    canSave: canSave && !outcome?.mistake,
+  };
 }
 
 /** A drawn shape in the draft. A new corridor needs a width. */

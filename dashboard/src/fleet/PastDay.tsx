@@ -4,6 +4,7 @@
 
 import { useCallback, useEffect, useMemo, useRef, useState } from 'react';
 
+import { NearAddress } from '../addresses/NearAddress';
 import type { Fix, Trip } from '../api/types';
 import { useShared } from '../context';
 import { boxAround } from '../geo/geo';
@@ -59,6 +60,7 @@ export function PastDay({ vehicle, asked }: { vehicle: Vehicle; asked: Moment })
     <>
       <DayAndTime date={date} clockTime={clockTimeOf(atMs, zone)} onChange={goTo} />
       <Answer fix={fix} atMs={atMs} isFailed={Boolean(error)} />
+      {fix && <NearAddress place={fix} />}
       <ErrorText text={error} />
       <Timeline
         key={date}

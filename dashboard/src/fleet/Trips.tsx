@@ -1,7 +1,9 @@
 // Trips with their places. Each one leads to its way on the map.
 
+import { useAddresses } from '../addresses/useAddresses';
 import type { Trip } from '../api/types';
 import { useShared } from '../context';
+import { unnamedEnds } from '../fences/places';
 import { useWords } from '../settings';
 import { CompleteSince } from '../ui/CompleteSince';
 import { useValue } from '../ui/observable';
@@ -25,10 +27,11 @@ export function Trips({ vehicleKey, trips, none, dayMs, chosen, onChoose }: Prop
   const { session } = useShared();
   const { t, format } = useWords();
   const fences = useValue(session.fences);
+  const { addressOf } = useAddresses(unnamedEnds(trips?.data ?? [], fences));
   if (!trips) return null;
   const words = (trip: Trip) => (
     <>
-      <b>{wayInWords(trip, fences, t)}</b>
+      <b>{wayInWords(trip, fences, t, addressOf)}</b>
       <span className="quiet">{tripInWords(trip, t, format, dayMs)}</span>
     </>
   );

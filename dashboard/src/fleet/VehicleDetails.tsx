@@ -2,11 +2,13 @@
 
 import { type ReactNode, useCallback, useEffect, useRef, useState } from 'react';
 
+import { NearAddress } from '../addresses/NearAddress';
 import { call, segment } from '../api/client';
 import type { ExplainedFix, Page } from '../api/types';
 import { HOUR_MS, useAlertsCompleteSince } from '../alerts/earlier';
 import { sentence } from '../alerts/words';
 import { useShared } from '../context';
+import { CustomerLinks } from '../customer/CustomerLinks';
 import { boxAround } from '../geo/geo';
 import { DAY_MS, EARLIEST_DATE, addDays, clockTimeOf, dateOf, momentOf } from '../i18n/calendar';
 import { link, useRoute } from '../route';
@@ -95,7 +97,9 @@ function Present({ vehicle }: { vehicle: Vehicle }) {
           {text}
         </p>
       ))}
+      <NearAddress place={vehicle.fix} />
       <MapTools vehicle={vehicle} />
+      <CustomerLinks vehicle={vehicle} />
       <Section title={t('earlier.title')}>
         <div className="tools">
           <a className="button" href={pastLink(vehicle.key, now)}>

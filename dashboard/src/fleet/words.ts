@@ -2,7 +2,7 @@
 
 import type { ExplainedFix, Fence, Fix, Trip } from '../api/types';
 import { idOf, nameOf } from '../fences/draft';
-import { coordinates, nameOrCoordinates, placeName } from '../fences/places';
+import { type AddressOf, coordinates, nameOrCoordinates, placeName } from '../fences/places';
 import type { Format } from '../i18n/format';
 import type { Translate } from '../i18n/text';
 import { type Vehicle, statusOf } from './vehicle';
@@ -104,10 +104,15 @@ export function tripInWords(trip: Trip, t: Translate, format: Format, dayMs?: nu
 }
 
 /** Such as "Depot North to Espoo". */
-export function wayInWords({ start, end }: Trip, fences: Fence[], t: Translate): string {
-  const from = nameOrCoordinates(start, fences);
+export function wayInWords(
+  { start, end }: Trip,
+  fences: Fence[],
+  t: Translate,
+  addressOf?: AddressOf,
+): string {
+  const from = nameOrCoordinates(start, fences, addressOf);
   if (!end) return t('trip.from', { from });
-  return t('trip.way', { from, to: nameOrCoordinates(end, fences) });
+  return t('trip.way', { from, to: nameOrCoordinates(end, fences, addressOf) });
 }
 
 /** Where a vehicle was at a time, by its last position up to then. */

@@ -77,6 +77,8 @@ export const de: Record<keyof typeof en, string> = {
     'Dieser Browser kann die Karte nicht zeichnen, weil ihm WebGL fehlt. Die Listen funktionieren auch so.',
   'map.tiles.silent':
     'Die Straßen fehlen: {host} antwortet nicht oder sendet den Header Access-Control-Allow-Origin nicht. Informieren Sie Ihren Administrator.',
+  'map.tiles.file':
+    'Die Straßen fehlen: Der Knoten kann seine Karte nicht senden. Bitten Sie Ihren Administrator, „meridian config check“ auszuführen.',
   'map.tiles.status':
     'Die Straßen fehlen: {host} antwortet mit dem Status {status}. Bitten Sie Ihren Administrator, dashboard.tiles zu prüfen.',
   'map.tiles.content':
@@ -140,6 +142,41 @@ export const de: Record<keyof typeof en, string> = {
   'vehicle.noFixes':
     'Die Knoten kennen seit ihrem letzten Start keine Positionen dieses Fahrzeugs.',
   'vehicle.raw': 'Für Entwickler',
+  'address.near': 'Nahe {address}',
+  'address.waiting': '{count} {count|Adresse wird|Adressen werden} noch gesucht.',
+  'address.note': 'Bis zu {count} Orte haben eine Adresse, mit Daten © OpenStreetMap.',
+  'share.title': 'Link für Kunden',
+  'share.about':
+    'Der Link zeigt ohne Anmeldung, wo dieses Fahrzeug gerade ist. Er zeigt kein anderes Fahrzeug und keine frühere Position.',
+  'share.label': 'Titel, den der Kunde sieht',
+  'share.hours': 'Gültig für',
+  'share.fence': 'Früher beenden bei Ankunft in',
+  'share.noFence': 'Keine Zone',
+  'share.create': 'Link erstellen',
+  'share.url': 'Link zum Versenden',
+  'share.once': 'Kopieren Sie ihn jetzt. Er kann nicht noch einmal angezeigt werden.',
+  'share.copy': 'Kopieren',
+  'share.copied': 'Der Link ist kopiert.',
+  'share.notCopied':
+    'Der Browser lässt diese Seite nicht kopieren. Der Link ist markiert: Kopieren Sie ihn selbst.',
+  'share.existing': 'Links dieses Fahrzeugs',
+  'share.until': 'Er gilt bis {time}.',
+  'share.untilFence': 'Er gilt bis {time} oder bis zur Ankunft in {fence}.',
+  'share.by': 'Erstellt von {user}.',
+  'share.revoke': 'Widerrufen',
+  'customer.title': 'Wo ist das Fahrzeug?',
+  'customer.map': 'Karte mit dem Fahrzeug',
+  'customer.noMap': 'Dieser Browser kann die Karte nicht zeichnen.',
+  'customer.moving': 'Das Fahrzeug ist unterwegs.',
+  'customer.parked': 'Das Fahrzeug steht.',
+  'customer.silent': 'Das Fahrzeug hat sich seit einer Weile nicht gemeldet.',
+  'customer.hidden': 'Die Position des Fahrzeugs ist gerade nicht verfügbar.',
+  'customer.arrived': 'Das Fahrzeug ist angekommen ({time}).',
+  'customer.ended': 'Dieser Link gilt nicht mehr. Bitten Sie den Absender um einen neuen.',
+  'customer.cutOff': 'Es besteht keine Verbindung. Die Seite versucht es erneut.',
+  'customer.position': 'Letzte Position ({time}): {place}',
+  'customer.until': 'Dieser Link gilt bis {time}.',
+  'customer.untilArrival': 'Dieser Link gilt bis zur Ankunft des Fahrzeugs, längstens bis {time}.',
   'earlier.trips': 'Fahrten dieses Tages',
   'earlier.noTrips': 'An diesem Tag gab es keine Fahrt.',
   'earlier.title': 'Wo war es früher?',
@@ -363,6 +400,7 @@ export const de: Record<keyof typeof en, string> = {
   'app.continue': 'Weiter',
 
   'shape.polygon': 'Fläche',
+  'shape.rectangle': 'Rechteck',
   'shape.circle': 'Kreis',
   'shape.corridor': 'Korridor',
   'fence.import': 'Datei',
@@ -371,6 +409,8 @@ export const de: Record<keyof typeof en, string> = {
   'fence.missing': 'Die Zone {fence} gibt es nicht. Vielleicht wurde sie entfernt.',
   'fence.back': 'Zurück zu allen Zonen',
   'fence.new.polygon': 'Neue Fläche',
+  'fence.new.rectangle': 'Neues Rechteck',
+  'fence.proposed': 'Zone {number}',
   'fence.new.circle': 'Neuer Kreis',
   'fence.new.corridor': 'Neuer Korridor',
   'fence.new.other': 'Neue Zone',
@@ -387,7 +427,8 @@ export const de: Record<keyof typeof en, string> = {
   'fence.leave.stay': 'Weiter bearbeiten',
   'draw.polygon':
     'Klicken Sie für jede Ecke auf die Karte. Ein zweiter Klick auf die letzte Ecke schließt ab. Strg+Z nimmt eine Ecke zurück.',
-  'draw.circle': 'Klicken Sie auf der Karte auf den Mittelpunkt und dann auf den Rand.',
+  'draw.circle': 'Ziehen Sie auf der Karte vom Mittelpunkt zum Rand.',
+  'draw.rectangle': 'Ziehen Sie auf der Karte von einer Ecke zur gegenüberliegenden.',
   'draw.corridor':
     'Klicken Sie entlang des Wegs auf die Karte. Ein zweiter Klick auf den letzten Punkt schließt ab. Strg+Z nimmt einen Punkt zurück.',
   'operations.role': 'Nur Benutzer mit der Rolle operator oder admin sehen diese Seite.',

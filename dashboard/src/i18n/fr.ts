@@ -77,6 +77,8 @@ export const fr: Record<keyof typeof en, string> = {
     'Ce navigateur ne peut pas dessiner la carte, car il n’a pas WebGL. Les listes fonctionnent sans elle.',
   'map.tiles.silent':
     'Les rues manquent\u00a0: {host} ne répond pas, ou n’envoie pas l’en-tête Access-Control-Allow-Origin. Prévenez votre administrateur.',
+  'map.tiles.file':
+    'Les rues manquent\u00a0: le nœud ne peut pas envoyer sa carte. Demandez à votre administrateur d’exécuter «\u00a0meridian config check\u00a0».',
   'map.tiles.status':
     'Les rues manquent\u00a0: {host} répond avec le statut {status}. Demandez à votre administrateur de vérifier dashboard.tiles.',
   'map.tiles.content':
@@ -141,6 +143,42 @@ export const fr: Record<keyof typeof en, string> = {
   'vehicle.noFixes':
     'Les nœuds n’ont gardé aucune position de ce véhicule depuis leur dernier démarrage.',
   'vehicle.raw': 'Pour les développeurs',
+  'address.near': 'Près de {address}',
+  'address.waiting': '{count} {count|adresse est|adresses sont} encore en cours de recherche.',
+  'address.note': 'Jusqu’à {count} lieux ont une adresse, avec des données © OpenStreetMap.',
+  'share.title': 'Lien pour un client',
+  'share.about':
+    'Le lien montre où se trouve ce véhicule en ce moment, sans connexion. Il ne montre ni autre véhicule ni position antérieure.',
+  'share.label': 'Titre que voit le client',
+  'share.hours': 'Valable pendant',
+  'share.fence': 'Terminer plus tôt à l’arrivée dans',
+  'share.noFence': 'Aucune zone',
+  'share.create': 'Créer le lien',
+  'share.url': 'Lien à envoyer',
+  'share.once': 'Copiez-le maintenant. Il ne pourra plus être affiché.',
+  'share.copy': 'Copier',
+  'share.copied': 'Le lien est copié.',
+  'share.notCopied':
+    'Le navigateur ne laisse pas cette page copier. Le lien est sélectionné\u00a0: copiez-le vous-même.',
+  'share.existing': 'Liens de ce véhicule',
+  'share.until': 'Fin\u00a0: {time}.',
+  'share.untilFence': 'Fin\u00a0: {time}, ou à l’arrivée dans {fence}.',
+  'share.by': 'Créé par {user}.',
+  'share.revoke': 'Révoquer',
+  'customer.title': 'Où est le véhicule\u00a0?',
+  'customer.map': 'Carte avec le véhicule',
+  'customer.noMap': 'Ce navigateur ne peut pas dessiner la carte.',
+  'customer.moving': 'Le véhicule est en route.',
+  'customer.parked': 'Le véhicule est à l’arrêt.',
+  'customer.silent': 'Le véhicule n’a pas envoyé sa position depuis un moment.',
+  'customer.hidden': 'La position du véhicule n’est pas disponible pour le moment.',
+  'customer.arrived': 'Le véhicule est arrivé ({time}).',
+  'customer.ended': 'Ce lien n’est plus valable. Demandez-en un nouveau à son expéditeur.',
+  'customer.cutOff': 'Il n’y a pas de connexion. La page réessaie.',
+  'customer.position': 'Dernière position ({time})\u00a0: {place}',
+  'customer.until': 'Fin de ce lien\u00a0: {time}.',
+  'customer.untilArrival':
+    'Ce lien fonctionne jusqu’à l’arrivée du véhicule (au plus tard\u00a0: {time}).',
   'earlier.trips': 'Trajets de ce jour',
   'earlier.noTrips': 'Il n’y a eu aucun trajet ce jour-là.',
   'earlier.title': 'Où était-il plus tôt\u00a0?',
@@ -366,6 +404,7 @@ export const fr: Record<keyof typeof en, string> = {
   'app.continue': 'Continuer',
 
   'shape.polygon': 'Surface',
+  'shape.rectangle': 'Rectangle',
   'shape.circle': 'Cercle',
   'shape.corridor': 'Couloir',
   'fence.import': 'Fichier',
@@ -374,6 +413,8 @@ export const fr: Record<keyof typeof en, string> = {
   'fence.missing': 'La zone {fence} n’existe pas. Elle a peut-être été supprimée.',
   'fence.back': 'Retour à toutes les zones',
   'fence.new.polygon': 'Nouvelle surface',
+  'fence.new.rectangle': 'Nouveau rectangle',
+  'fence.proposed': 'Zone {number}',
   'fence.new.circle': 'Nouveau cercle',
   'fence.new.corridor': 'Nouveau couloir',
   'fence.new.other': 'Nouvelle zone',
@@ -390,7 +431,8 @@ export const fr: Record<keyof typeof en, string> = {
   'fence.leave.stay': 'Continuer à modifier',
   'draw.polygon':
     'Cliquez sur la carte pour chaque sommet. Cliquez de nouveau sur le dernier pour terminer. Ctrl+Z annule un sommet.',
-  'draw.circle': 'Cliquez sur la carte pour le centre, puis pour le bord.',
+  'draw.circle': 'Faites glisser sur la carte du centre vers le bord.',
+  'draw.rectangle': 'Faites glisser sur la carte d’un coin au coin opposé.',
   'draw.corridor':
     'Cliquez sur la carte le long du chemin. Cliquez de nouveau sur le dernier point pour terminer. Ctrl+Z annule un point.',
   'operations.role': 'Seuls les utilisateurs ayant le rôle operator ou admin voient cette page.',

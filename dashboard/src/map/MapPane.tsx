@@ -3,14 +3,13 @@
 import { useEffect, useRef } from 'react';
 
 import type { Reach } from '../api/failover';
-import type { Config } from '../api/types';
 import { useShared } from '../context';
 import { boxOfAll } from '../fleet/fleet';
 import { go, hasMap, link, useRoute } from '../route';
 import { settings, useWords } from '../settings';
 import { useValue } from '../ui/observable';
-import { MapController, type Options } from './controller';
-import type { Tiles } from './style';
+import { Credit, tilesOf } from './Credit';
+import { type MapController, type Options, createMap } from './controller';
 import type { Theme } from './theme';
 import { tileFailure } from './tiles';
 
@@ -19,21 +18,6 @@ interface Props {
   reach: Reach;
   /** Null for a browser without WebGL, too. */
   onChange: (map: MapController | null) => void;
-}
-
-function tilesOf(config: Config | null): Tiles | null {
-  const { tiles, tiles_credit } = config?.dashboard ?? {};
-  return tiles ? { url: tiles, credit: tiles_credit ?? '' } : null;
-}
-
-/** Creates the map; null if the browser cannot draw it. */
-function create(options: Options): MapController | null {
-  try {
-    return new MapController(options);
-  } catch (problem) {
-    console.warn('The map cannot be drawn:', problem);
-    return null;
-  }
 }
 
 export function MapPane({ theme, reach, onChange }: Props) {
@@ -49,17 +33,15 @@ export function MapPane({ theme, reach, onChange }: Props) {
   const options = useRef<Omit<Options, 'container'>>(null);
   useEffect(() => {
     const texts = { map: t('map.label'), zoomIn: t('map.zoomIn'), zoomOut: t('map.zoomOut') };
-    options.current = { theme, units, texts, tiles: tilesOf(config) };
+    options.current = { theme, units, texts, tiles: tilesOf(config?.dashboard) };
   });
   useEffect(() => {
     if (!canStart) return;
-    const created = create({ container: container.current!, ...options.current! });
+    const created = createMap({ container: container.current!, ...options.current! });
     onChange(created);
     if (!created) return;
     session.follow(() => created.box());
     created.map.on('moveend', session.viewMoved);
-    // For programs that take pictures of the page.
-    created.onComplete = () => container.current?.parentElement?.setAttribute('data-ready', '');
     created.map.on('click', ({ point }) => {
       if (created.isDrawing) return;
       void created.pick(point).then((picked) => {
@@ -77,7 +59,7 @@ export function MapPane({ theme, reach, onChange }: Props) {
   return (
     <div className="map" hidden={!hasMap(page)}>
       <div ref={container} className="canvas" />
-      <Credit config={config} />
+      <Credit source={config?.dashboard} />
       <TileProblem />
       {isMapMissing && <p className="no-map">{t('map.missing')}</p>}
     </div>
@@ -87,31 +69,16 @@ export function MapPane({ theme, reach, onChange }: Props) {
 function TileProblem() {
   const { t } = useWords();
   const failure = useValue(tileFailure);
+  const isOwnFile = Boolean(useValue(useShared().session.config)?.dashboard?.map);
   if (!failure) return null;
   const { host, reason } = failure;
+  // The page says by itself when its node does not answer.
+  if (isOwnFile && reason === 'silent') return null;
+  const kind = isOwnFile ? 'file' : typeof reason === 'number' ? 'status' : reason;
   return (
     <p className="banner bad tiles" role="alert">
-      {t(`map.tiles.${typeof reason === 'number' ? 'status' : reason}`, { host, status: reason })}
+      {t(`map.tiles.${kind}`, { host, status: reason })}
     </p>
-  );
-}
-
-/** The owners of the map's data. */
-function Credit({ config }: { config: Config | null }) {
-  const tiles = tilesOf(config);
-  const credit = tiles?.credit ?? 'GeoNames';
-  const url = tiles && config?.dashboard?.tiles_credit_url;
-  return (
-    <small className="credit">
-      {credit && url ? (
-        <a href={url} target="_blank" rel="noreferrer">
-          {credit}
-        </a>
-      ) : (
-        credit
-      )}
-      {credit && ' · '}Natural Earth
-    </small>
   );
 }
 

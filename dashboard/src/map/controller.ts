@@ -80,8 +80,6 @@ export class MapController {
   private vehicleOf: (key: string) => Vehicle | undefined = () => undefined;
   /** Whether a click belongs to the page that draws, and not to vehicles and fences. */
   isDrawing = false;
-  /** Called when coasts and names are there. */
-  onComplete: () => void = () => undefined;
   /** Fulfilled when the map can be drawn on. */
   readonly ready: Promise<void>;
   /** Draws the streets of a file in a theme. Null without such a file. */
@@ -142,7 +140,8 @@ export class MapController {
     // The map is useful without the names, too.
     this.put('places', await names.catch(() => NOTHING));
     await this.refine();
-    this.onComplete();
+    // For programs that take pictures of the page.
+    this.map.getContainer().parentElement?.setAttribute('data-ready', '');
   }
 
   private async refine(): Promise<void> {
@@ -204,6 +203,11 @@ export class MapController {
   /** Marks a vehicle, and no other one. */
   choose(vehicle: string | null): void {
     this.vehicles.choose(vehicle);
+  }
+
+  /** Shows one vehicle without a name, on a map that has no fleet. */
+  showOnly(at: Position, look: { icon: string; course: number }): void {
+    this.put('chosen', collection([pointAt(at, { ...look, name: '' })]));
   }
 
   /** Hides the present vehicles until the returned function is called. */
@@ -365,6 +369,16 @@ export class MapController {
   remove(): void {
     this.vehicles.stop();
     this.map.remove();
+  }
+}
+
+/** Null if the browser cannot draw a map. */
+export function createMap(options: Options): MapController | null {
+  try {
+    return new MapController(options);
+  } catch (problem) {
+    console.warn('The map cannot be drawn:', problem);
+    return null;
   }
 }
 

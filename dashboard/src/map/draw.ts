@@ -11,6 +11,7 @@ import {
   TerraDrawLineStringMode,
   TerraDrawModeUndoRedo,
   TerraDrawPolygonMode,
+  TerraDrawRectangleMode,
   TerraDrawSelectMode,
   TerraDrawUndoRedoKeyboardShortcuts,
 } from 'terra-draw';
@@ -21,7 +22,12 @@ import { circleRing, distanceM } from '../geo/geo';
 import { wrap } from './antimeridian';
 import { PALETTES, type Theme } from './theme';
 
-const MODES = { polygon: 'polygon', circle: 'circle', corridor: 'linestring' } as const;
+const MODES = {
+  polygon: 'polygon',
+  rectangle: 'rectangle',
+  circle: 'circle',
+  corridor: 'linestring',
+} as const;
 type Drawn = keyof typeof MODES;
 /** Decimals of a degree that terra-draw accepts: about a centimetre. */
 const DECIMALS = 7;
@@ -87,6 +93,11 @@ export class Drawing {
 
   private select(id: string | number): void {
     if (!this.draw.enabled || !this.draw.hasFeature(id)) return;
+    if (this.shape === 'rectangle') {
+      // From now on, each corner moves by itself.
+      this.edit('polygon', this.draw.getSnapshotFeature(id)!.geometry, 0);
+      return;
+    }
     this.draw.setMode('select');
     this.draw.selectFeature(id);
   }
@@ -99,8 +110,9 @@ export class Drawing {
   }
 
   /** Shows a geometry with handles for its corners. */
-  edit(shape: Shape, geometry: Geometry, radiusM: number): void {
-    if (shape === 'other') return;
+  edit(drawn: Shape, geometry: Geometry, radiusM: number): void {
+    if (drawn === 'other') return;
+    const shape = drawn === 'rectangle' ? 'polygon' : drawn;
     this.shape = shape;
     const round = ([lon, lat]: Position) => [
       Number(lon!.toFixed(DECIMALS)),
@@ -156,6 +168,7 @@ function modes({ chosen, outline }: (typeof PALETTES)[Theme]) {
       keyEvents,
       styles: { ...area, closingPointColor: color, closingPointOutlineColor: edge },
     }),
+    new TerraDrawRectangleMode({ styles: area, drawInteraction: 'click-move-or-drag' }),
     new TerraDrawCircleMode({ styles: area, drawInteraction: 'click-move-or-drag' }),
     new TerraDrawLineStringMode({
       keyEvents,

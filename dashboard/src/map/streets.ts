@@ -5,8 +5,9 @@ import { layers, namedFlavor } from '@protomaps/basemaps';
 import { type LayerSpecification, type Map as MapLibre, addProtocol } from 'maplibre-gl';
 import { PMTiles, Protocol, TileType } from 'pmtiles';
 
+import { ownerOfFile } from './Credit';
 import { FONT, rasterLayer } from './style';
-import type { Theme } from './theme';
+import { PALETTES, type Theme } from './theme';
 import { failureOf, tileFailure } from './tiles';
 
 const SOURCE = 'tiles';
@@ -31,8 +32,21 @@ function vectorLayers(theme: Theme): LayerSpecification[] {
         'text-font': FONT,
         'text-field': `{${field}}`,
       };
-      return { ...layer, id, layout };
+      // The colours of Protomaps have too little contrast for names.
+      const { place, halo } = PALETTES[theme];
+      const paint = { 'text-color': place, 'text-halo-color': halo, 'text-halo-width': 1.4 };
+      return { ...layer, id, layout, paint };
     });
+}
+
+/** The attribution of a file is HTML. The page takes only its text and its first link. */
+async function readOwner(archive: PMTiles): Promise<void> {
+  const { attribution } = (await archive.getMetadata()) as { attribution?: unknown };
+  if (typeof attribution !== 'string') return;
+  const { body } = new DOMParser().parseFromString(attribution, 'text/html');
+  const name = body.textContent.trim();
+  const url = body.querySelector('a[href^="https://"]')?.getAttribute('href') ?? null;
+  if (name) ownerOfFile.set({ name, url });
 }
 
 /** Adds the file to a map. Returns a function that draws it in a theme; null after a failure. */
@@ -56,6 +70,7 @@ export async function addStreets(
   });
   const header = await archive.getHeader().catch(fail);
   if (!header) return null;
+  readOwner(archive).catch(fail);
   const isVector = header.tileType === TileType.Mvt;
   const source = { url: `pmtiles://${url}` };
   map.addSource(

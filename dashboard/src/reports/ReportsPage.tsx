@@ -19,6 +19,7 @@ import { ReportTable } from './ReportTable';
 import { type Reading, TooLarge, type VehicleHistory, readHistories, readTracks } from './read';
 import { type ReportRequest, queryOfRequest, requestOf } from './request';
 import { type Table, tableOf } from './tables';
+import { useReportAddresses } from './useReportAddresses';
 
 /** A report of more vehicles waits for a click, because each vehicle costs the node a call. */
 const AT_ONCE_MAX = 200;
@@ -66,13 +67,18 @@ function Report({ request }: { request: ReportRequest }) {
   });
   const { histories, share, problem, isWaiting, begin } = useHistories(request, subject);
   const fences = useValue(session.fences);
+  const scope = useMemo(
+    () => ({ span: subject.span, zone, fence, fences }),
+    [subject, zone, fence, fences],
+  );
+  const { addressOf, waiting, note } = useReportAddresses(name, histories?.data, scope);
   const table = useMemo(
-    () => histories && tableOf(name, histories.data, { span: subject.span, zone, fence, fences }),
-    [histories, name, subject, zone, fence, fences],
+    () => histories && tableOf(name, histories.data, { ...scope, addressOf }),
+    [histories, name, scope, addressOf],
   );
   const days = from === to ? format.day(from) : `${format.day(from)} – ${format.day(to)}`;
   const title = `${t(`report.${name}`)}, ${days}`;
-  const notes = useNotes(request, subject, histories?.completeSinceMs ?? null);
+  const notes = useNotes(request, subject, histories?.completeSinceMs ?? null).concat(note ?? []);
   const isEmpty = table?.rows.length === 0 && histories?.completeSinceMs === null;
   return (
     <section>
@@ -86,6 +92,7 @@ function Report({ request }: { request: ReportRequest }) {
       <p role="status">
         {table && (isEmpty ? t('report.empty') : t('report.rows', { count: table.rows.length }))}
         {!table && !isWaiting && t('loading')}
+        {waiting > 0 && ` – ${t('address.waiting', { count: waiting })}`}
       </p>
       {!table && !isWaiting && <progress aria-label={t('loading')} value={share} />}
       <ErrorText text={problem ? failureOf(problem, t) : undefined} />

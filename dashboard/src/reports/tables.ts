@@ -2,7 +2,7 @@
 // second and milliseconds; the page and the files choose their units.
 
 import type { Alert, Fence, Trip } from '../api/types';
-import { type Place, isInFence, nameOrCoordinates } from '../fences/places';
+import { type AddressOf, type Place, isInFence, nameOrCoordinates } from '../fences/places';
 import { pastLink } from '../fleet/replay';
 import { type Span, dateOf } from '../i18n/calendar';
 import type { Key } from '../i18n/text';
@@ -35,6 +35,7 @@ export interface Scope {
   /** Id of a fence, or empty. */
   fence: string;
   fences: Fence[];
+  addressOf?: AddressOf;
 }
 
 const columns = (measures: Partial<Record<Key, Measure>>): Column[] =>
@@ -49,7 +50,7 @@ const fenceName = ({ fence }: Alert) => (fence ? fence.name || fence.id : null);
 const durationOf = ({ start, end }: Trip) => end && end.ts - start.ts;
 
 /** A trip belongs to the period in which it begins, so that no two reports count it. */
-const tripsIn = (trips: Trip[], scope: Scope) =>
+export const tripsIn = (trips: Trip[], scope: Scope) =>
   trips.filter(
     ({ start, end }) => isDuring(start.ts, scope) && (isThere(start, scope) || isThere(end, scope)),
   );
@@ -57,7 +58,9 @@ const tripsIn = (trips: Trip[], scope: Scope) =>
 function tripRows({ key, trips }: VehicleHistory, scope: Scope): Row[] {
   return tripsIn(trips, scope).map((trip) => {
     const { start, end, distance_m } = trip;
-    const [from, to] = [start, end].map((at) => at && nameOrCoordinates(at, scope.fences));
+    const [from, to] = [start, end].map(
+      (at) => at && nameOrCoordinates(at, scope.fences, scope.addressOf),
+    );
     return {
       values: [key, start.ts, from!, end && end.ts, to ?? null, durationOf(trip), distance_m],
       link: pastLink(key, start.ts, true),
@@ -72,7 +75,7 @@ function stopRows({ key, trips }: VehicleHistory, scope: Scope): Row[] {
     const movedMs = end.ts + (stop_s ?? 0) * 1000;
     const leftMs =
       trips[at + 1]?.start.ts ?? (movedMs > withNextDay(scope.span).untilMs ? movedMs : null);
-    const place = nameOrCoordinates(end, scope.fences);
+    const place = nameOrCoordinates(end, scope.fences, scope.addressOf);
     const values = [key, place, end.ts, leftMs, leftMs && leftMs - end.ts];
     return [{ values, link: pastLink(key, end.ts) }];
   });
