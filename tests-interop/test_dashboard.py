@@ -7,7 +7,6 @@ import json
 import os
 import re
 import signal
-import struct
 import subprocess
 import time
 import urllib.error
@@ -19,6 +18,7 @@ from pathlib import Path
 import pytest
 from conftest import Broker, free_port
 from playwright.sync_api import expect
+from pmtiles_file import file_of_streets
 
 NAME = "Truck <img src=x onerror=alert(1)>"
 TOKEN = "0123456789abcdef"
@@ -448,25 +448,6 @@ tiles_credit_url = "{home}/healthz"
         broker.kill()
 
 
-def file_of_streets():
-    """Returns a PMTiles file whose only tile, the whole world, has one motorway across it."""
-    def field(number, content):
-        return bytes([number << 3 | 2, len(content)]) + content
-
-    # Vector Tile 2.1: a line from (0, 32) to (64, 32), in a tile of the extent 64.
-    line = field(2, b"\0\0") + b"\x18\x02" + field(4, bytes([9, 0, 64, 10, 128, 1, 0]))
-    tile = field(3, b"\x78\x02" + field(1, b"roads") + field(2, line) + field(3, b"kind")
-                 + field(4, field(1, b"highway")) + b"\x28\x40")
-    directory = bytes([1, 0, 1, len(tile), 1])
-    # The tile lies behind the bytes that a reader takes together with the header.
-    tile_at = 20_000
-    sections = [127, len(directory), 132, 2, 0, 0, tile_at, len(tile), 1, 1, 1]
-    world = [-1_800_000_000, -850_000_000, 1_800_000_000, 850_000_000]
-    header = struct.pack("<7sB11Q6B4iB2i", b"PMTiles", 3, *sections, 1, 1, 1, 1, 0, 0, *world,
-                         0, 0, 0)
-    return (header + directory + b"{}").ljust(tile_at, b"\0") + tile
-
-
 def test_the_map_reads_parts_of_one_file_of_streets(tmp_path, open_page):
     broker = Broker(tmp_path, *(free_port() for _ in range(5)))
     home = f"http://127.0.0.1:{broker.http}"
@@ -606,8 +587,7 @@ def demo(tmp_path_factory):
     http = three_ports()
     ports = [f"--port={three_ports()}", f"--ws-port={three_ports()}",
              f"--cluster-port={three_ports()}", f"--http-port={http}"]
-    command = [os.environ["MERIDIAN_BIN"], "demo", "--devices=24", "--speed=2",
-               f"--data-dir={folder}", *ports]
+    command = [os.environ["MERIDIAN_BIN"], "demo", "--devices=24", f"--data-dir={folder}", *ports]
     with open(folder / "output", "w") as output:
         process = subprocess.Popen(command, stdout=output, stderr=output)
     deadline = time.monotonic() + 120
@@ -617,6 +597,16 @@ def demo(tmp_path_factory):
     yield http, folder
     process.send_signal(signal.SIGINT)
     process.wait(timeout=120)
+
+
+def test_the_vehicles_of_the_demo_soon_cross_fences_at_real_speeds(demo):
+    http, _ = demo
+    first_entries(http, "alerts?type=geofenceExit")
+    alerts = first_entries(http, "alerts")
+    left = next(alert for alert in alerts if alert["type"] == "geofenceExit")
+    assert left["ts"] - alerts[0]["ts"] < 60_000
+    speeds = [device["position"]["speed_mps"] for device in first_entries(http, "devices")]
+    assert 3 < max(speeds) < 34
 
 
 def test_the_documentation_has_pictures_of_a_running_demo(demo, open_page, tmp_path):

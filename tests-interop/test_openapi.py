@@ -48,9 +48,9 @@ class Api:
             for method, operation in item.items()
         }
 
-    def open(self, method, path, body=None):
+    def open(self, method, path, body=None, token=TOKEN):
         data = None if body is None else json.dumps(body).encode()
-        headers = {"Authorization": f"Bearer {TOKEN}"}
+        headers = {"Authorization": f"Bearer {token}"}
         request = urllib.request.Request(self.url + path, data, headers, method=method.upper())
         try:
             return urllib.request.urlopen(request, timeout=60)
@@ -61,12 +61,12 @@ class Api:
         schema = strict(content["schema"]) | {"components": self.components}
         Draft202012Validator(schema).validate(value)
 
-    def __call__(self, name, *in_path, query="", body=None, status=range(200, 300)):
+    def __call__(self, name, *in_path, query="", body=None, status=range(200, 300), token=TOKEN):
         method, path, operation = self.operations[name]
         if body is not None:
             self.validate(body, operation["requestBody"]["content"]["application/json"])
         path = re.sub(r"\{\w+\}", "{}", path).format(*in_path)
-        with self.open(method, f"{path}?{query}", body) as answer:
+        with self.open(method, f"{path}?{query}", body, token) as answer:
             assert answer.status in status, answer.read()
             self.called.add(name)
             described = operation["responses"][str(answer.status)]
@@ -133,6 +133,9 @@ def call_for_devices(api):
     assert api("getTrips", "bus")["data"]
     assert api("getDevice", "bus")["position"]["attrs"] == {"door": "open"}
     api("getPosition", "bus")
+    api("getAddress", query="near=24.95,60.16", status=[409])
+    link = api("addCustomerLink", body={"device": "bus", "until": int(time.time() + 3600) * 1000})
+    assert api("getCustomerView", token=link["url"].split("#")[1])["position"]
     assert api("findPositions", query="near=60.16,24.95")["meta"]["hint"]
     api("followPositions", query="fence=yard")
     (entered,) = api("listAlerts", query="type=geofenceEnter")["data"]
@@ -190,6 +193,7 @@ def test_each_answer_has_exactly_the_members_of_its_description(api):
     call_for_devices(api)
     call_for_operators(api)
     need_parameters = ("findPositions", "followPositions", "listFigures", "traceClient")
+    need_parameters += ("getAddress", "getCustomerView")
     for name, (method, path, _) in api.operations.items():
         if method == "get" and "{" not in path and name not in need_parameters:
             api(name)
