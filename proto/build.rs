@@ -16,8 +16,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .btree_map(["."])
         // Few messages have publisher rules. A box keeps the others small.
         .boxed(".meridian.log.v1.Message.publisher_rules")
-        // No entry in a log has this field. A box keeps them small.
+        // No entry in a log has these fields. A box keeps them small.
         .boxed(".meridian.log.v1.MetaEntry.replaces")
+        .boxed(".meridian.v1.Alert.vehicle")
         // Most sinks send none of these. A box keeps their events small.
         .boxed(".meridian.sink.v1.Event.correction")
         .boxed(".meridian.sink.v1.Event.figures")

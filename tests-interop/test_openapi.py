@@ -49,7 +49,7 @@ class Api:
         }
 
     def open(self, method, path, body=None, token=TOKEN):
-        data = None if body is None else json.dumps(body).encode()
+        data = body if body is None or isinstance(body, bytes) else json.dumps(body).encode()
         headers = {"Authorization": f"Bearer {token}"}
         request = urllib.request.Request(self.url + path, data, headers, method=method.upper())
         try:
@@ -63,7 +63,7 @@ class Api:
 
     def __call__(self, name, *in_path, query="", body=None, status=range(200, 300), token=TOKEN):
         method, path, operation = self.operations[name]
-        if body is not None:
+        if isinstance(body, dict):
             self.validate(body, operation["requestBody"]["content"]["application/json"])
         path = re.sub(r"\{\w+\}", "{}", path).format(*in_path)
         with self.open(method, f"{path}?{query}", body, token) as answer:
@@ -162,6 +162,19 @@ def call_for_devices(api):
     assert api("queryGraphql", body={"query": '{ device(id: "van") { device } }'})["errors"]
 
 
+def call_for_vehicles(api):
+    description = {"name": "Bus 1", "plate": "A-1", "group": "North", "driver": "Day shift",
+                   "icon": "bus", "notes": "New tyres"}
+    api("putVehicle", "bus", query="region=hel", body=description)
+    assert api("getVehicle", "bus")["region"] == "hel"
+    assert api("getDevice", "bus")["vehicle"] == description
+    assert api("listAlerts", query="group=North")["data"][0]["vehicle"]["plate"] == "A-1"
+    assert api("importVehicles", body=b"device,colour\nspare,red\n")["added"] == 1
+    api("removeVehicle", "spare")
+    api("sendCommand", "bus", body={"name": "ring"})
+    assert api("listCommands", "bus")["data"]
+
+
 def call_for_operators(api):
     publish = ["mosquitto_pub", "-h", "127.0.0.1", "-p", str(api.broker.tcp), "-i", "c", "-c"]
     subprocess.run([*publish, "-t", "a", "-m", "b", "-q", "1"], check=True)
@@ -192,6 +205,7 @@ def call_for_operators(api):
 def test_each_answer_has_exactly_the_members_of_its_description(api):
     call_for_devices(api)
     call_for_operators(api)
+    call_for_vehicles(api)
     need_parameters = ("findPositions", "followPositions", "listFigures", "traceClient")
     need_parameters += ("getAddress", "getCustomerView")
     for name, (method, path, _) in api.operations.items():

@@ -104,6 +104,7 @@ impl Server {
             .get_or_init(|| Arc::clone(&certificates));
         node.spawn(expiry_log.run(certificates));
         let sinks = Arc::new(Sinks::start(config, &node));
+        admin::start_tasks(&node);
         let (stop, stopped) = watch::channel(false);
         let sources = watched(config, &keys, &node);
         let problems = node.cluster.problems.clone();

@@ -25,7 +25,8 @@ use fields::{Fields, number_of};
 pub use place::check_place;
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
-pub(crate) use text::{from_utf16, is_long_integer};
+pub use text::from_utf16;
+pub(crate) use text::is_long_integer;
 use text::{quote_numbers, text_of};
 
 use crate::coordinate::Coordinate;

@@ -9,6 +9,7 @@ use crate::corridor::Stretch;
 use crate::distance::Surroundings;
 use crate::fix::Fix;
 use crate::glob;
+use crate::group_members::GroupMembers;
 use crate::polygon::Polygon;
 use crate::schedule::FenceSchedule;
 use crate::speed_rule::SpeedRule;
@@ -22,6 +23,7 @@ pub struct Fence {
     pub(crate) parts: Vec<FencePart>,
     pub(crate) regions: Vec<String>,
     pub(crate) devices: Vec<String>,
+    pub(crate) group_members: Option<Box<GroupMembers>>,
     pub(crate) dwell_ms: Option<i64>,
     pub(crate) min_samples: u32,
     pub(crate) hysteresis_m: f64,
@@ -107,11 +109,18 @@ impl Fence {
         &self.regions
     }
 
-    /// Whether the fence applies to a device: its region is listed (or none is), and a pattern
-    /// matches it (or there is none).
+    /// The groups of vehicles that the fence applies to, if it names some.
+    #[must_use]
+    pub fn group_members(&self) -> Option<&GroupMembers> {
+        self.group_members.as_deref()
+    }
+
+    /// Whether the fence applies to a device: its region is listed (or none is), it is in one of
+    /// the groups (or there is none), and a pattern matches it (or there is none).
     #[must_use]
     pub fn concerns(&self, region: &str, device: &str) -> bool {
         self.applies_in(region)
+            && (self.group_members()).is_none_or(|members| members.has(region, device))
             && (self.devices.is_empty()
                 || self
                     .devices

@@ -64,6 +64,7 @@ pub(crate) const PROPERTIES: &[FenceProperty] = &[
     property!("name", Form::Other("text")),
     property!("regions", Form::Other("a list of regions"), regions = strings()),
     property!("devices", Form::Other("a list of patterns"), devices = strings()),
+    property!("vehicle_groups", Form::Other("a list of groups")),
     property!("radius_m", METRES),
     property!("buffer_m", METRES),
     property!("dwell_s", SECONDS, dwell_ms = milliseconds(1e9)),

@@ -16,6 +16,7 @@ use crate::corridor::Stretch;
 use crate::fence::{Fence, FencePart};
 use crate::fence_error::{FENCE_ID_BYTES_MAX, FenceError, FenceFault, Result, collect_all};
 use crate::fence_properties::{Given, read_properties};
+use crate::group_members::GroupMembers;
 use crate::polygon::Polygon;
 use crate::ring::{Edge, RING_VERTICES_MAX, Ring, RingError, first_crossing};
 
@@ -96,6 +97,7 @@ impl Fence {
             name: name.into(),
             rev,
             min_samples: 1,
+            group_members: GroupMembers::of_feature(&feature)?.map(Box::new),
             ..Fence::default()
         };
         read_properties(&mut fence, properties, extended)?;

@@ -34,6 +34,7 @@ mod fence_zones;
 mod fix;
 mod geojson;
 mod glob;
+mod group_members;
 mod json_members;
 mod kml;
 mod movement;
@@ -61,7 +62,7 @@ pub use coordinate::{Coordinate, UNITS_PER_DEGREE};
 pub use corridor::Stretch;
 pub use decode::{
     ALARM_BYTES_MAX, ATTRS_BYTES_MAX, DecodeError, FIXES_MAX, FieldMap, FixError, FixFault,
-    MappedFix, check_fix, check_place, decode_json, decode_mapped, parse_json,
+    MappedFix, check_fix, check_place, decode_json, decode_mapped, from_utf16, parse_json,
 };
 pub use device::StateError;
 pub use device_key::device_name;
@@ -81,6 +82,7 @@ pub use fence_zones::with_offsets;
 pub use fix::Fix;
 pub use geojson::{FENCE_VERTICES_MAX, split_collection};
 pub use glob::matches as glob_matches;
+pub use group_members::{GROUP_MEMBERS, GroupMembers};
 pub use json_members::JsonMembers;
 pub use movement::{RejectReason, STOP_AFTER_MS, STOP_RADIUS_M, Settings, StopRules};
 pub use polygon::Polygon;

@@ -81,6 +81,7 @@ async fn every_field_is_written_to_its_column() {
             "dwell_ms": null, "limit_mps": null, "value_mps": null, "reason": null,
             "received": "2025-11-24T16:00:00.132+00:00", "event_id": "s-2", "shard": "s", "offset": 2,
             "trip_started_ts": null, "trip_m": null,
+            "vehicle_name": null, "vehicle_plate": null, "vehicle_group": null, "vehicle_driver": null,
         })
     );
 }

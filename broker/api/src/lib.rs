@@ -90,6 +90,12 @@ pub struct Api {
 
 type ApiState = State<Arc<Api>>;
 
+/// Starts the work that follows from requests, which a node does also without an HTTP listener.
+pub fn start_tasks(node: &Arc<Node>) {
+    node.spawn(devices::commands::fate::record_receipts(Arc::clone(node)));
+    node.spawn(fences::groups::keep_updated(Arc::clone(node)));
+}
+
 /// The routes while the node starts: alive, and not ready. Each answer closes its connection, so
 /// that the next request finds all routes.
 fn starting(startup: Arc<Startup>) -> Router {

@@ -12,7 +12,7 @@ use utoipa_axum::router::{OpenApiRouter, UtoipaMethodRouter};
 
 use crate::access::sign_in;
 use crate::alerts::{self, acknowledgements, push};
-use crate::devices::{self, forget, links, position_stream, positions, trips};
+use crate::devices::{self, commands, forget, links, position_stream, positions, trips, vehicles};
 use crate::http::request::Described;
 use crate::operate::{
     self, audit, backup, clients, cluster, health, problems, regions, sinks, trace,
@@ -47,6 +47,9 @@ pub(crate) fn guarded() -> Routes {
         "customers": links::list, links::add, links::revoke;
         "devices": devices::list, devices::get, devices::explain, devices::track, trips::list;
         "devices": devices::figures::list, forget::forget_silent, forget::forget;
+        "devices": commands::list, commands::send;
+        "vehicles": vehicles::list, vehicles::get, vehicles::put, vehicles::remove;
+        "vehicles": vehicles::files::import, vehicles::files::export;
         "alerts": alerts::list;
         "alerts": acknowledgements::list, acknowledgements::add, acknowledgements::remove;
         "graphql": graphql::open, graphql::answer;

@@ -72,6 +72,7 @@ impl Sinks {
             let sink = make_sink(name, sink, &folder, &cursors, node);
             let scope = sink.destination_scope();
             let source = ShardEvents::new(Arc::clone(shards), scope);
+            let source = source.with_vehicles(node.vehicles().clone());
             let pipeline = Pipeline::start_any(name, sink, Arc::new(source), options);
             (scope, pipeline)
         };

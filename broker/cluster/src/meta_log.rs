@@ -123,7 +123,7 @@ impl MetaLog {
 
     /// Waits until this node's copy of the meta group has all entries that the leader had at the
     /// call. Returns whether it has.
-    pub(super) async fn catch_up(&self) -> bool {
+    pub async fn catch_up(&self) -> bool {
         let group = &self.group;
         let Some(leader) = group.status().leader else {
             return false;

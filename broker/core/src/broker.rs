@@ -23,6 +23,7 @@ use meridian_proto::NodeId;
 use meridian_shard::Reply;
 
 use crate::areas::Areas;
+use crate::command_receipts::CommandReceipts;
 use crate::decision::{Decision, PublicationFacts, PublicationRefusal, PublicationTarget, decide};
 use crate::delivery::Dispatch;
 use crate::limits::LimitsConfig;
@@ -89,6 +90,8 @@ pub struct Broker {
     pub connection_ids: ConnectionIds,
     /// Traces of clients, for operators.
     pub client_traces: Arc<ClientTraces>,
+    /// Signs that commands have reached their devices.
+    pub command_receipts: CommandReceipts,
 }
 
 impl Broker {

@@ -22,6 +22,7 @@ use meridian_core::limits::LimitsConfig;
 use meridian_core::router::Sharding;
 use meridian_core::session::SharedStrategy;
 use meridian_core::shards::{Shard, Shards};
+use meridian_core::vehicles::CurrentVehicles;
 use meridian_mqtt::reason::ReasonCode;
 use meridian_proto::NodeId;
 use meridian_shard::log;
@@ -128,6 +129,12 @@ pub struct RunIdentity {
 }
 
 impl Node {
+    /// The vehicles of the devices.
+    #[must_use]
+    pub fn vehicles(&self) -> &CurrentVehicles {
+        &self.broker.dispatch.subscriptions.vehicles
+    }
+
     /// Runs a task until the node stops.
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.tasks.spawn(task);

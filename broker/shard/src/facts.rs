@@ -36,6 +36,8 @@ pub const COPIED_LOG: &str = "copied-log-";
 pub const SESSION_KEYS: &str = "session-keys-";
 /// Prefix, by node: the sessions of the HTTP API that were ended on it, as numbers.
 pub const ENDED_SESSIONS: &str = "ended-sessions-";
+/// Prefix, by the key of a device, `/` and an id: a command and its fate, as JSON.
+pub const COMMAND: &str = "command-";
 /// Prefix, by browser: its subscription to alerts, as JSON.
 pub const PUSH_SUBSCRIPTION: &str = "push-subscription-";
 /// Prefix, by link: a link that shows one device to a customer, as JSON.
@@ -151,10 +153,18 @@ impl ClusterFacts {
 
     /// The values of all facts whose keys begin with `prefix`.
     pub fn below<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a [u8]> {
+        self.entries_below(prefix).map(|(_, value)| value)
+    }
+
+    /// The same with their keys, by key.
+    pub fn entries_below<'a>(
+        &'a self,
+        prefix: &'a str,
+    ) -> impl Iterator<Item = (&'a str, &'a [u8])> {
         let from = (Bound::Included(prefix), Bound::Unbounded);
         let facts = self.0.range::<str, _>(from);
         let facts = facts.take_while(move |(key, _)| key.starts_with(prefix));
-        facts.map(|(_, value)| value.as_slice())
+        facts.map(|(key, value)| (key.as_str(), value.as_slice()))
     }
 
     /// The JSON of all facts whose keys begin with `prefix`, as far as this release can read it.

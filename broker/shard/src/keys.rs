@@ -27,6 +27,9 @@ pub(crate) const CHOICE_RUN: &[u8] = b"e/";
 pub(crate) const SUBSCRIPTION: &[u8] = b"u/";
 /// In the meta group: the fences that each revision has replaced.
 pub(crate) const FENCE_VERSION: &[u8] = b"v/";
+/// In the meta group: the vehicles by the keys of their devices, and the number of their changes.
+pub(crate) const VEHICLE: &[u8] = b"b/";
+pub(crate) const VEHICLES_REVISION: &[u8] = b"b#";
 /// The rows of `history/keys.rs`, and a record for each of their days.
 pub(crate) const HISTORY: &[u8] = b"x";
 pub(crate) const HISTORY_DAY: &[u8] = b"y/";

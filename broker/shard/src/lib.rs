@@ -45,6 +45,7 @@ mod shard;
 pub mod standby;
 mod store;
 mod topic_pattern;
+pub mod vehicles;
 
 pub use admission::{Admission, AdmittedFixes, FixVerdict, Judged, NewFixes};
 pub use convert::{

@@ -18,6 +18,7 @@ use crate::old_facts::{self, OldFacts, fact_in};
 use crate::part::{covers, is_whole, left_of, region_of, upper_half, whole};
 use crate::prepared_fences::PreparedFences;
 use crate::store::{Reads, Writes};
+use crate::vehicles::Vehicles;
 use crate::{keys, log};
 
 /// The name of the group with the members, the fences and the list of shards.
@@ -82,6 +83,7 @@ pub struct MetaState {
     facts_are_moved: bool,
     /// Kept from log format 6 on, which begins with the move of the facts.
     fence_versions: FenceVersions,
+    vehicles: Vehicles,
     /// The latest changes of the fences. A shard that misses only these need not get all fences.
     recent: VecDeque<Arc<log::PutFences>>,
 }
@@ -117,6 +119,7 @@ impl MetaState {
             old_facts,
             facts_are_moved: record.facts_are_moved,
             fence_versions: FenceVersions::restore(store),
+            vehicles: Vehicles::restore(store),
             recent: VecDeque::new(),
         }
     }
@@ -155,6 +158,13 @@ impl MetaState {
                 move_facts: true, ..
             } => {
                 self.move_facts(writes);
+                return MetaReply::Done;
+            }
+            log::MetaEntry {
+                change_vehicles: Some(changes),
+                ..
+            } => {
+                self.vehicles.apply(changes, writes);
                 return MetaReply::Done;
             }
             log::MetaEntry {
@@ -512,6 +522,18 @@ impl MetaState {
     #[must_use]
     pub fn facts(&self) -> &ClusterFacts {
         &self.facts
+    }
+
+    /// The descriptions of the vehicles.
+    #[must_use]
+    pub fn vehicles(&self) -> &Vehicles {
+        &self.vehicles
+    }
+
+    /// Takes the vehicles that [`Vehicles::apply`] has made of those of this state, so that the
+    /// state is not locked during a large change.
+    pub fn replace_vehicles(&mut self, vehicles: Vehicles) {
+        self.vehicles = vehicles;
     }
 
     /// The former versions of the fences.

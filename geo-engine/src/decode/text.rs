@@ -16,7 +16,7 @@ pub(super) fn text_of(payload: &[u8]) -> Cow<'_, str> {
 
 /// Decodes UTF-16 with a byte order mark, or without one if the text begins like JSON or XML.
 /// `None` for any other text.
-pub(crate) fn from_utf16(text: &[u8]) -> Option<String> {
+pub fn from_utf16(text: &[u8]) -> Option<String> {
     let (pairs, is_big_endian) = match text {
         [0xff, 0xfe, pairs @ ..] => (pairs, false),
         [0xfe, 0xff, pairs @ ..] => (pairs, true),

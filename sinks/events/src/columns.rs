@@ -5,7 +5,9 @@
 
 use bytes::Bytes;
 use meridian_proto::sink::v1::{Message, UserProperty};
-use meridian_proto::v1::{Alert, Correction, EnrichedPosition, FenceRef, Figures, Position};
+use meridian_proto::v1::{
+    Alert, Correction, EnrichedPosition, FenceRef, Figures, Position, VehicleRef,
+};
 
 /// The column `schema` of an enriched position.
 pub const POSITION_SCHEMA: &str = "meridian.position.v1";
@@ -98,6 +100,8 @@ column_types! {
     Fix(&'a Position),
     /// An object with the columns of [`FenceRef`].
     Fence(&'a FenceRef),
+    /// An object with the columns of [`VehicleRef`].
+    Vehicle(&'a VehicleRef),
     /// An object with the columns of [`Alert`]. A table has it as one JSON value.
     Alert(&'a Alert),
 }
@@ -109,6 +113,7 @@ impl ColumnType {
         match self {
             ColumnType::Fix => Position::COLUMNS,
             ColumnType::Fence => FenceRef::COLUMNS,
+            ColumnType::Vehicle => VehicleRef::COLUMNS,
             _ => &[],
         }
     }
@@ -210,6 +215,17 @@ columns! { FenceRef as fence:
     "rev": Required Count = fence.rev;
 }
 
+columns! { VehicleRef as vehicle:
+    /// Name of the vehicle
+    "name": Optional Text = vehicle.name.as_deref();
+    /// Its number plate
+    "plate": Optional Text = vehicle.plate.as_deref();
+    /// Its group
+    "group": Optional Text = vehicle.group.as_deref();
+    /// Its driver
+    "driver": Optional Text = vehicle.driver.as_deref();
+}
+
 columns! { Alert as alert:
     /// Always `meridian.alert.v1`
     "schema": Required Text = ALERT_SCHEMA;
@@ -247,6 +263,8 @@ columns! { Alert as alert:
     "trip_started_ts": Optional Time = alert.trip_started_ts_ms;
     /// In `deviceStopped`: length of that trip, metres
     "trip_m": Optional Number = alert.trip_m;
+    /// The vehicle, as it is described when the alert is sent
+    "vehicle": Optional Vehicle = alert.vehicle.as_deref();
 }
 
 columns! { Correction as correction:

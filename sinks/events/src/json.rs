@@ -54,8 +54,11 @@ pub fn of_value(value: ColumnValue<'_>) -> Vec<u8> {
 fn write_object(out: &mut Vec<u8>, object: &impl Columns) {
     let start = out.len();
     write_members(out, object);
-    // Each object has a required column, and the brace replaces the comma before the first one.
-    out[start] = b'{';
+    match out.get_mut(start) {
+        // The brace replaces the comma before the first column.
+        Some(comma) => *comma = b'{',
+        None => out.push(b'{'),
+    }
     out.push(b'}');
 }
 
@@ -132,6 +135,7 @@ fn write_value(out: &mut Vec<u8>, value: ColumnValue<'_>) {
         ColumnValue::Bytes(bytes) | ColumnValue::Payload(bytes) => write_base64(out, bytes),
         ColumnValue::Fix(fix) => write_object(out, fix),
         ColumnValue::Fence(fence) => write_object(out, fence),
+        ColumnValue::Vehicle(vehicle) => write_object(out, vehicle),
         ColumnValue::Alert(alert) => write_alert(out, alert),
         ColumnValue::Properties(properties) => {
             out.push(b'[');

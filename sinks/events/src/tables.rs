@@ -29,7 +29,8 @@ pub static ALERT_ROWS: LazyLock<EventTable<Alert>> = LazyLock::new(|| {
     EventTable::new(
         "time=ts device region type fence_id fence_name fence_rev lat=position_lat lon=position_lon
          previous_time=previous_ts previous_lat previous_lon dwell_ms limit_mps value_mps reason
-         received=received_ts event_id shard offset trip_started_ts trip_m",
+         received=received_ts event_id shard offset trip_started_ts trip_m vehicle_name
+         vehicle_plate vehicle_group vehicle_driver",
     )
 });
 
@@ -90,7 +91,7 @@ const PAYLOAD_FORMS: [(&str, ColumnType); 3] = [
     ("_text", ColumnType::Text),
 ];
 
-/// A choice of the columns of `T`. No column of a table is a fix, a fence or a payload.
+/// A choice of the columns of `T`. No column of a table is a fix, a fence, a vehicle or a payload.
 pub struct EventTable<T> {
     columns: Vec<Column>,
     /// For each column of `T` and each of its parts, the index in `columns`, if it was chosen.
@@ -140,6 +141,7 @@ impl<T: Columns> EventTable<T> {
             match value {
                 ColumnValue::Fix(fix) => fix.visit(put),
                 ColumnValue::Fence(fence) => fence.visit(put),
+                ColumnValue::Vehicle(vehicle) => vehicle.visit(put),
                 ColumnValue::Payload(bytes) => {
                     put(0, ColumnValue::Bytes(bytes));
                     // The other forms cost a parse of the payload.

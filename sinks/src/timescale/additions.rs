@@ -1,4 +1,5 @@
-//! The additions to the tables of the first migration: trips in `alerts`, `corrections`, `figures`.
+//! The additions to the tables of the first migration: trips and vehicles in `alerts`,
+//! `corrections`, `figures`.
 //!
 //! They are no migration for two reasons. Sinks of release 56a3658 stop at a migration that they do
 //! not know, and must continue during an upgrade. And a user that may only insert rows must
@@ -9,12 +10,15 @@ use meridian_events::columns::Column;
 use tokio_postgres::{Error, Transaction};
 
 use super::failure::error_text;
-use super::rows::{ALERTS, ALERTS_WITHOUT_TRIPS, CORRECTIONS, FIGURES, Table};
+use super::rows::{ALERTS, CORRECTIONS, FIGURES, FIRST_ALERTS, Table};
 use super::schema::LOCK;
 use crate::sink::Content;
 
-const TRIPS_SQL: &str = "alter table alerts add column if not exists trip_started_ts timestamptz, \
-                         add column if not exists trip_m double precision;";
+const ALERT_COLUMNS_SQL: &str = "alter table alerts \
+    add column if not exists trip_started_ts timestamptz, \
+    add column if not exists trip_m double precision, \
+    add column if not exists vehicle_name text, add column if not exists vehicle_plate text, \
+    add column if not exists vehicle_group text, add column if not exists vehicle_driver text;";
 
 /// Whether logical replication allows a delete in `alerts`, which has no primary key.
 const ALLOWS_DELETE: &str = "(select relreplident in ('f', 'i') \
@@ -29,7 +33,7 @@ const LOCK_WAIT_MS: u32 = 500;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Addition {
-    Trips,
+    AlertColumns,
     Corrections,
     Figures,
 }
@@ -47,19 +51,19 @@ enum SchemaRemedy {
 
 /// Returns what each addition requires: a condition in SQL, and the remedy if it does not hold.
 fn requirements() -> Vec<(Addition, String, SchemaRemedy)> {
-    use Addition::{Corrections, Figures, Trips};
+    use Addition::{AlertColumns, Corrections, Figures};
     use SchemaRemedy::{Advise, Create, Grant};
-    let trips = &ALERTS.columns()[ALERTS_WITHOUT_TRIPS.columns().len()..];
+    let added = &ALERTS.columns()[FIRST_ALERTS.columns().len()..];
     let may_insert = "has_column_privilege(attrelid, attnum, 'insert')";
     let mut all = vec![
         (
-            Trips,
-            has_columns("alerts", trips, "true"),
-            Create(TRIPS_SQL),
+            AlertColumns,
+            has_columns("alerts", added, "true"),
+            Create(ALERT_COLUMNS_SQL),
         ),
         (
-            Trips,
-            has_columns("alerts", trips, may_insert),
+            AlertColumns,
+            has_columns("alerts", added, may_insert),
             Grant("insert on alerts"),
         ),
     ];
@@ -157,9 +161,9 @@ impl Additions {
             let savepoint = work.transaction().await?;
             match savepoint.batch_execute(&sql).await {
                 Ok(()) => savepoint.commit().await?,
-                // The sink would skip events, although the next attempt can succeed. Trips are
+                // The sink would skip events, although the next attempt can succeed. Columns are
                 // different: a long query of `alerts` must not delay all events.
-                Err(error) if addition != Addition::Trips && is_temporary(&error) => {
+                Err(error) if addition != Addition::AlertColumns && is_temporary(&error) => {
                     return Err(error);
                 }
                 Err(error) => {
@@ -195,10 +199,10 @@ impl Additions {
 
     /// The table of alerts, with the columns that the sink can write.
     pub(super) fn alerts(&self) -> Table {
-        if self.has(Addition::Trips) {
+        if self.has(Addition::AlertColumns) {
             ALERTS
         } else {
-            ALERTS_WITHOUT_TRIPS
+            FIRST_ALERTS
         }
     }
 
@@ -213,7 +217,7 @@ impl Additions {
     /// Says what is not stored, and ends with the statements that change that.
     pub(super) fn notice(&self) -> Option<String> {
         let names = [
-            (Addition::Trips, "the trips of alerts"),
+            (Addition::AlertColumns, "the trips and vehicles of alerts"),
             (Addition::Corrections, "corrections"),
             (Addition::Figures, "figures"),
         ];

@@ -54,7 +54,7 @@ pub(super) const ALERTS: Table = Table {
 };
 
 /// `alerts` as the first migration creates it.
-pub(super) const ALERTS_WITHOUT_TRIPS: Table = Table {
+pub(super) const FIRST_ALERTS: Table = Table {
     name: "alerts",
     columns: || &ALERT_ROWS.columns()[..20],
 };
@@ -87,6 +87,7 @@ pub(super) fn sql_type(column: &Column) -> Type {
         | ColumnType::Properties
         | ColumnType::Fix
         | ColumnType::Fence
+        | ColumnType::Vehicle
         | ColumnType::Alert => Type::JSONB,
     }
 }
@@ -281,7 +282,10 @@ impl ToSql for SqlValue<'_> {
                 }
                 out.put_slice(&json::of_value(ColumnValue::Alert(&alert)));
             }
-            ColumnValue::Properties(_) | ColumnValue::Fix(_) | ColumnValue::Fence(_) => {
+            ColumnValue::Properties(_)
+            | ColumnValue::Fix(_)
+            | ColumnValue::Fence(_)
+            | ColumnValue::Vehicle(_) => {
                 out.put_slice(&json::of_value(self.0));
             }
         }

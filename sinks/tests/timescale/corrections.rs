@@ -292,7 +292,7 @@ async fn a_user_that_may_only_insert_continues_and_the_notice_has_the_remedy() {
     );
     let notice = writer.sink.notice().unwrap();
     assert!(
-        notice.contains("not the trips of alerts, corrections, figures"),
+        notice.contains("not the trips and vehicles of alerts, corrections, figures"),
         "{notice}"
     );
     postgres.query(notice.split_once("has run: ").unwrap().1);

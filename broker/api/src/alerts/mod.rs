@@ -7,8 +7,10 @@ use async_graphql::InputObject;
 use axum::Json;
 use axum::extract::State;
 use meridian_auth::VisibleRegions;
+use meridian_core::vehicles::CurrentVehicles;
 use meridian_gateways::http::HttpProblem;
 use meridian_geo_engine::AlertKind;
+use meridian_node::node::Node;
 use meridian_proto::v1;
 use meridian_shard::log;
 use serde::Serialize;
@@ -30,6 +32,8 @@ use crate::{Api, ApiState, history};
 pub(crate) struct AlertFilter {
     /// Only alerts of this device.
     device: Option<String>,
+    /// Only alerts of the vehicles that are in this group now.
+    group: Option<String>,
     /// Only alerts of this region.
     region: Option<String>,
     /// Only alerts of this fence, by its id.
@@ -55,13 +59,16 @@ pub(crate) struct AlertSelection {
     region: Option<String>,
     fence: Option<String>,
     kind: Option<String>,
+    group: Option<String>,
+    vehicles: CurrentVehicles,
     /// The regions that the caller sees.
     regions: VisibleRegions,
 }
 
 impl AlertSelection {
-    /// Reads `device`, `region`, `fence` and `type`. `regions`: those that the caller sees.
+    /// Reads `device`, `group`, `region`, `fence` and `type`. The caller sees `regions`.
     pub(crate) fn read(
+        node: &Node,
         parameters: &Parameters,
         regions: &VisibleRegions,
     ) -> Result<Self, HttpProblem> {
@@ -80,6 +87,8 @@ impl AlertSelection {
             region: given("region"),
             fence: given("fence"),
             kind,
+            group: given("group"),
+            vehicles: node.vehicles().clone(),
             regions: regions.clone(),
         })
     }
@@ -94,6 +103,15 @@ impl AlertSelection {
             && is(&self.region, &alert.region)
             && is(&self.kind, &alert.r#type)
             && is(&self.fence, fence)
+            && self.group.as_ref().is_none_or(|group| {
+                let vehicle = self.vehicles.of(&alert.region, &alert.device);
+                vehicle.is_some_and(|vehicle| vehicle.group.as_ref() == Some(group))
+            })
+    }
+
+    /// The JSON of an alert with its vehicle.
+    pub(crate) fn json(&self, alert: &v1::Alert) -> Option<Value> {
+        alert_json(&self.vehicles.add_to(alert))
     }
 }
 
@@ -124,7 +142,7 @@ pub(crate) async fn find(
     limit: usize,
 ) -> Result<Paged<Value>, HttpProblem> {
     let limit = parameters.limit(limit)?;
-    let filter = AlertSelection::read(parameters, regions)?;
+    let filter = AlertSelection::read(&api.node, parameters, regions)?;
     let wanted = parameters.boolean("acknowledged")?;
     let known = acknowledgements::by_event(&api.node.cluster.meta.lock());
     let rows = match &filter.device {
@@ -144,7 +162,7 @@ pub(crate) async fn find(
         if !filter.has(alert) || wanted.is_some_and(|wanted| wanted != acknowledged.is_some()) {
             return None;
         }
-        let mut shown = alert_json(alert)?;
+        let mut shown = filter.json(alert)?;
         shown["acknowledged"] = json!(acknowledged.map(|one| one.answer()));
         Some((alert.ts_ms, shown))
     };

@@ -23,7 +23,9 @@ use meridian_shard::{DeviceTopics, QueueSearch, log};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::devices::{DeviceSelection, forget_feeds, key, links, matching, unknown};
+use crate::devices::{
+    DeviceSelection, commands, forget_feeds, key, links, matching, unknown, vehicles,
+};
 use crate::history::events;
 use crate::http::request::{Name, Parameters};
 use crate::http::shared_parameters::{DeviceInPath, RegionOfDevice};
@@ -158,9 +160,9 @@ pub(crate) struct DeletedDevices {
 
 /// Delete a device.
 ///
-/// This deletes its state, its retained messages, its history, its events, and their copies in the
-/// queues of sessions and in dead letters. All nodes must answer. Data that sinks have written
-/// stay.
+/// This deletes its state, its vehicle, the fates of its commands, its retained messages, its
+/// history, its events, and their copies in the queues of sessions and in dead letters. All nodes
+/// must answer. Data that sinks have written stay.
 #[utoipa::path(
     delete, path = "/api/v1/devices/{device}", operation_id = "forgetDevice",
     params(DeviceInPath, RegionOfDevice),
@@ -181,9 +183,10 @@ pub(crate) async fn forget(
     if has_data(&api, &forgotten).await? {
         return forget_all(&api, &forgotten).await;
     }
-    match erase_dead_letters(&api, &forgotten).await? {
-        0 => Err(unknown(&device)),
-        _ => Ok(Json(DeletedDevices {
+    let letters = erase_dead_letters(&api, &forgotten).await?;
+    match erase_in_meta_group(&api.node, &forgotten).await? || letters > 0 {
+        false => Err(unknown(&device)),
+        true => Ok(Json(DeletedDevices {
             devices: 1,
             events: 0,
         })),
@@ -238,7 +241,7 @@ pub(crate) async fn forget_silent(
 
 /// Data that this node's replicas do not have yet would not be found.
 async fn catch_up(api: &Api) -> Result<(), HttpProblem> {
-    if api.node.broker.tracking.catch_up_all().await {
+    if api.node.broker.tracking.catch_up_all().await && api.node.cluster.meta.catch_up().await {
         return Ok(());
     }
     Err(HttpProblem::unavailable(
@@ -285,6 +288,12 @@ async fn erase_dead_letters(api: &Api, forgotten: &Forgotten) -> Result<u64, Htt
     })
 }
 
+/// Deletes the commands and the vehicles of the devices. Returns whether there was a vehicle.
+async fn erase_in_meta_group(node: &Node, forgotten: &Forgotten) -> Result<bool, HttpProblem> {
+    commands::erase(node, &forgotten.keys).await?;
+    vehicles::store::erase(node, &forgotten.keys).await
+}
+
 async fn forget_all(
     api: &Api,
     forgotten: &Arc<Forgotten>,
@@ -299,6 +308,7 @@ async fn forget_all(
     // nodes must answer before.
     erase_dead_letters(api, forgotten).await?;
     links::remove_of_devices(&api.node, &forgotten.keys).await?;
+    erase_in_meta_group(&api.node, forgotten).await?;
     for shard in api.node.shards.iter() {
         forgotten
             .delete_states(shard, Forgotten::is_known_in)

@@ -1,5 +1,6 @@
 //! The API for devices: their state, why their fixes were accepted or not, and their tracks.
 
+pub(crate) mod commands;
 pub(crate) mod figures;
 pub(crate) mod forget;
 pub(crate) mod forget_feeds;
@@ -8,6 +9,7 @@ mod past_positions;
 pub(crate) mod position_stream;
 pub(crate) mod positions;
 pub(crate) mod trips;
+pub(crate) mod vehicles;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,6 +23,7 @@ use meridian_base::clock::wall_ms;
 use meridian_base::runtime;
 use meridian_core::geo::ExplainedFix;
 use meridian_core::shards::Shard;
+use meridian_core::vehicles::CurrentVehicles;
 use meridian_gateways::http::HttpProblem;
 use meridian_geo_engine::{DeviceView, device_name};
 use meridian_node::node::Node;
@@ -32,6 +35,8 @@ use serde_json::Value;
 use utoipa::openapi::ObjectBuilder;
 use utoipa::{IntoParams, ToSchema};
 
+use self::vehicles::fields::VehicleDescription;
+use self::vehicles::{is_found_by, is_in_group};
 use crate::access::caller::Caller;
 use crate::history::schemas::{FixAnswer, ReportedPosition, page_of_texts, position_text};
 use crate::history::stored::{StoredEvents, keys_of};
@@ -84,6 +89,9 @@ pub(crate) struct DeviceAnswer {
     /// Whether the device has to wait before it publishes again (`limits.device_rate`).
     throttled: bool,
     position: FixAnswer,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    vehicle: Option<VehicleDescription>,
 }
 
 pub(crate) type DevicePage = Paged<DeviceAnswer>;
@@ -107,8 +115,10 @@ fn states() -> ObjectBuilder {
 #[into_params(parameter_in = Query)]
 #[graphql(rename_fields = "snake_case")]
 pub(crate) struct DeviceFilter {
-    /// Only devices whose id contains this text.
+    /// Only devices whose id, name, plate, group or driver contains this text.
     q: Option<String>,
+    /// Only devices whose vehicle is in this group.
+    group: Option<String>,
     /// Only devices of this region.
     region: Option<String>,
     /// Only devices in this fence.
@@ -135,6 +145,8 @@ pub(crate) struct TrackFilter {
 #[derive(Default)]
 pub(crate) struct DeviceSelection {
     text: String,
+    group: Option<String>,
+    vehicles: CurrentVehicles,
     region: Option<String>,
     fence: Option<String>,
     state: Option<String>,
@@ -143,8 +155,9 @@ pub(crate) struct DeviceSelection {
 }
 
 impl DeviceSelection {
-    /// Reads `q`, `region`, `fence` and `state`. `regions`: those that the caller sees.
+    /// Reads the parameters of [`DeviceFilter`]. `regions`: those that the caller sees.
     pub(crate) fn read(
+        node: &Node,
         parameters: &Parameters,
         regions: &VisibleRegions,
     ) -> Result<Self, HttpProblem> {
@@ -158,6 +171,8 @@ impl DeviceSelection {
         }
         Ok(DeviceSelection {
             text: given("q").unwrap_or_default().to_lowercase(),
+            group: given("group"),
+            vehicles: node.vehicles().clone(),
             region: given("region"),
             fence: given("fence"),
             state: given("state"),
@@ -168,7 +183,9 @@ impl DeviceSelection {
     pub(crate) fn has(&self, name: &str, device: &DeviceView) -> bool {
         let is_state =
             |wanted: &str| wanted == device.presence.as_str() || wanted == motion(device);
-        name.to_lowercase().contains(&self.text)
+        let vehicle = self.vehicles.of(&device.region, name);
+        is_found_by(&self.text, name, vehicle.as_deref())
+            && is_in_group(self.group.as_deref(), vehicle.as_deref())
             && self.regions.has(&device.region)
             && self
                 .region
@@ -203,7 +220,7 @@ pub(crate) async fn find(
     parameters: &Parameters,
 ) -> Result<DevicePage, HttpProblem> {
     let limit = parameters.limit(LIMIT)?;
-    let filter = DeviceSelection::read(parameters, regions)?;
+    let filter = DeviceSelection::read(&api.node, parameters, regions)?;
     let after = parameters.get("cursor").unwrap_or_default();
     Ok(page(api, &filter, after, limit).await)
 }
@@ -434,6 +451,7 @@ pub(crate) fn shown(api: &Api, key: &str, device: &DeviceView, now_ms: i64) -> D
     let heard_ms = device.heard_ms.unwrap_or(device.last.ts_ms);
     let rates = &api.node.broker.device_rates;
     let throttled = rates.ready(device_name(key), runtime::now()).is_some();
+    let vehicle = api.node.vehicles().of(&device.region, device_name(key));
     DeviceAnswer {
         device: device_name(key).to_owned(),
         region: device.region.clone(),
@@ -446,5 +464,6 @@ pub(crate) fn shown(api: &Api, key: &str, device: &DeviceView, now_ms: i64) -> D
         odometer_m: Some(device.odometer_m),
         throttled,
         position: FixAnswer::from(&device.last),
+        vehicle: vehicle.as_deref().map(VehicleDescription::from),
     }
 }

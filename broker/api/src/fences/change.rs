@@ -89,7 +89,7 @@ fn check(
         None => (Some(fences.revision), "the list of fences".to_owned()),
     };
     condition.check(current, &what)?;
-    check_size(fences, wanted)
+    check_change_size(fences, wanted)
 }
 
 /// Refuses a change of fences that apply to regions which the caller does not see.
@@ -119,9 +119,16 @@ fn check_regions(
 }
 
 /// Refuses a change that makes the fences too large. Fences can always be removed.
-fn check_size(fences: &FenceStore, change: &log::PutFences) -> Result<(), HttpProblem> {
-    let bytes = fences.bytes_after(change);
-    if bytes <= ALL_BYTES_MAX || change.upserts.is_empty() {
+fn check_change_size(fences: &FenceStore, change: &log::PutFences) -> Result<(), HttpProblem> {
+    match change.upserts.is_empty() {
+        true => Ok(()),
+        false => check_size(fences.bytes_after(change)),
+    }
+}
+
+/// Refuses this size of all fences if it is too large.
+pub(super) fn check_size(bytes: usize) -> Result<(), HttpProblem> {
+    if bytes <= ALL_BYTES_MAX {
         return Ok(());
     }
     Err(HttpProblem::too_large(
@@ -176,11 +183,11 @@ mod tests {
             upserts: vec![large],
             ..Default::default()
         };
-        let refused = check_size(&FenceStore::default(), &change).unwrap_err();
+        let refused = check_change_size(&FenceStore::default(), &change).unwrap_err();
         assert_eq!(
             refused.into_response().status(),
             StatusCode::PAYLOAD_TOO_LARGE
         );
-        assert!(check_size(&FenceStore::default(), &log::PutFences::default()).is_ok());
+        assert!(check_change_size(&FenceStore::default(), &log::PutFences::default()).is_ok());
     }
 }

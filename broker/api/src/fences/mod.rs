@@ -1,9 +1,11 @@
 //! The routes of fences, as GeoJSON in and out.
 //!
 //! `visible` selects the fences of a caller. `reading` makes records of a body, and `change` checks
-//! and stores them. `trial` and `rehearsal` only show their effect.
+//! and stores them. `trial` and `rehearsal` only show their effect. `groups` adds the members of
+//! groups of vehicles.
 
 mod change;
+pub(crate) mod groups;
 pub(crate) mod own_properties;
 mod reading;
 mod rehearsal;
@@ -206,10 +208,11 @@ pub(crate) async fn store(
     let stored = api.node.cluster.meta.lock().fences().clone();
     let is_new = stored.get(id).is_none();
     let (record, mut warnings) = long_work(body.len(), || read_one(id, body, &stored))?;
-    let wanted = log::PutFences {
+    let mut wanted = log::PutFences {
         upserts: vec![record],
         ..Default::default()
     };
+    warnings.extend(groups::add_members(&api.node, &mut wanted).await?);
     warnings.extend(swapped_fences(api, regions, &wanted));
     let revision = change(api, regions, wanted, condition, Some(id)).await?;
     Ok(StoredFence {

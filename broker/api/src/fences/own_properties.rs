@@ -12,7 +12,9 @@
 
 use std::borrow::Cow;
 
-use meridian_geo_engine::{Fence, JsonMembers, change_features, extended_properties};
+use meridian_geo_engine::{
+    Fence, GROUP_MEMBERS, JsonMembers, change_features, extended_properties,
+};
 use meridian_shard::{FenceStore, log};
 use serde_json::{Map, Value, json};
 
@@ -164,14 +166,16 @@ fn has_same_area(text: &str, stored: &str) -> bool {
 
 /// A stored Feature as its author gave it.
 pub(crate) fn as_given(feature_json: &str) -> Cow<'_, str> {
-    if !feature_json.contains(ASIDE) {
+    if !feature_json.contains(ASIDE) && !feature_json.contains(GROUP_MEMBERS) {
         return Cow::Borrowed(feature_json);
     }
     let restored = JsonMembers::read(feature_json)
         .ok()
         .and_then(|mut feature| {
+            let has_members = feature.get(GROUP_MEMBERS).is_some();
+            feature.remove(GROUP_MEMBERS);
             let is_restored = restore(&mut feature);
-            is_restored.then(|| feature.to_string())
+            (is_restored || has_members).then(|| feature.to_string())
         });
     restored.map_or(Cow::Borrowed(feature_json), Cow::Owned)
 }

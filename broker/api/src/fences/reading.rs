@@ -12,6 +12,7 @@ use meridian_geo_engine::{
 use meridian_shard::{FenceStore, log};
 use serde_json::{Map, Value, json};
 
+use super::groups;
 use super::own_properties::{self, set_aside};
 use crate::Api;
 use crate::http::request;
@@ -87,7 +88,10 @@ pub(super) async fn read_change(
         Ok::<_, HttpProblem>((wanted, warnings))
     });
     let read = read.await;
-    read.map_err(|error| HttpProblem::unavailable(error.to_string()))?
+    let (mut wanted, mut warnings) =
+        read.map_err(|error| HttpProblem::unavailable(error.to_string()))??;
+    warnings.extend(groups::add_members(&api.node, &mut wanted).await?);
+    Ok((wanted, warnings))
 }
 
 /// Ids and texts of a collection's Features. The original text is stored, so it is split and not

@@ -12,6 +12,7 @@ use super::{
 };
 use crate::alerts::{AlertFilter, AlertPage};
 use crate::devices::positions::{PositionFilter, PositionPage};
+use crate::devices::vehicles::{self, VehicleAnswer, VehicleFilter, VehiclePage};
 use crate::devices::{
     self, DeviceAnswer, DeviceFilter, DevicePage, TrackFilter, TrackPage, positions,
 };
@@ -66,6 +67,33 @@ impl Query {
         let parameters = parameters(&Value::Null, &json!({ "region": region }));
         let regions = caller(ctx).regions();
         let found = devices::find_one(api(ctx), regions, &id, &parameters);
+        found.map(Some).map_err(refused)
+    }
+
+    /// Descriptions of vehicles, by device
+    #[graphql(complexity = "log_complexity(limit, child_complexity)")]
+    async fn vehicles(
+        &self,
+        ctx: &Context<'_>,
+        filter: Option<VehicleFilter>,
+        limit: Option<i32>,
+        cursor: Option<String>,
+    ) -> Result<Option<VehiclePage>> {
+        let parameters = parameters(&filter, &json!({ "limit": limit, "cursor": cursor }));
+        let found = vehicles::find(api(ctx), caller(ctx).regions(), &parameters).await;
+        found.map(Some).map_err(refused)
+    }
+
+    /// The description of one vehicle
+    #[graphql(complexity = "DEVICE_COMPLEXITY + child_complexity")]
+    async fn vehicle(
+        &self,
+        ctx: &Context<'_>,
+        device: String,
+        region: Option<String>,
+    ) -> Result<Option<VehicleAnswer>> {
+        let parameters = parameters(&Value::Null, &json!({ "region": region }));
+        let found = vehicles::find_one(&api(ctx).node, caller(ctx).regions(), &device, &parameters);
         found.map(Some).map_err(refused)
     }
 

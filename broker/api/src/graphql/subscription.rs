@@ -10,7 +10,7 @@ use super::socket::take_place;
 use super::types::FenceChange;
 use super::{api, caller, device_changes, fence_changes, parameters, refused, typed};
 use crate::devices::DeviceAnswer;
-use crate::history::schemas::{AlertAnswer, ReportedPosition, alert_json, position_json};
+use crate::history::schemas::{AlertAnswer, ReportedPosition, position_json};
 use crate::{alerts, devices};
 
 pub(super) struct SubscriptionRoot;
@@ -56,14 +56,18 @@ impl SubscriptionRoot {
         region: Option<String>,
         fence: Option<String>,
         #[graphql(name = "type")] kind: Option<String>,
+        group: Option<String>,
     ) -> Result<BoxStream<'static, Result<AlertAnswer>>> {
         let place = take_place()?;
-        let others = json!({ "device": device, "region": region, "fence": fence, "type": kind });
+        let others = json!({
+            "device": device, "region": region, "fence": fence, "type": kind, "group": group,
+        });
         let parameters = parameters(&Value::Null, &others);
         let filter =
-            alerts::AlertSelection::read(&parameters, caller(ctx).regions()).map_err(refused)?;
+            alerts::AlertSelection::read(&api(ctx).node, &parameters, caller(ctx).regions())
+                .map_err(refused)?;
         let pick = move |event: &Body| match event {
-            Body::Alert(alert) if filter.has(alert) => Some(typed(alert_json(alert))),
+            Body::Alert(alert) if filter.has(alert) => Some(typed(filter.json(alert))),
             _ => None,
         };
         Ok(follow(api(ctx), place, pick))
@@ -77,12 +81,15 @@ impl SubscriptionRoot {
         region: Option<String>,
         fence: Option<String>,
         state: Option<String>,
+        group: Option<String>,
     ) -> Result<BoxStream<'static, Result<DeviceAnswer>>> {
         let place = take_place()?;
-        let others = json!({ "q": q, "region": region, "fence": fence, "state": state });
+        let others =
+            json!({ "q": q, "region": region, "fence": fence, "state": state, "group": group });
         let parameters = parameters(&Value::Null, &others);
         let filter =
-            devices::DeviceSelection::read(&parameters, caller(ctx).regions()).map_err(refused)?;
+            devices::DeviceSelection::read(&api(ctx).node, &parameters, caller(ctx).regions())
+                .map_err(refused)?;
         Ok(device_changes::follow(api(ctx), place, filter))
     }
 

@@ -6,12 +6,14 @@ use serde_json::Value;
 
 use crate::devices::DeviceAnswer;
 use crate::devices::positions::PositionAnswer;
+use crate::devices::vehicles::VehicleAnswer;
 use crate::history::schemas::{AlertAnswer, ReportedPosition};
 use crate::http::answer::{Long, PageMeta, Paged};
 
 #[Object(
     concrete(name = "PositionPage", params(PositionAnswer)),
     concrete(name = "DevicePage", params(DeviceAnswer)),
+    concrete(name = "VehiclePage", params(VehicleAnswer)),
     concrete(name = "Track", params(ReportedPosition)),
     concrete(name = "AlertPage", params(AlertAnswer)),
     concrete(name = "FencePage", params(VersionedFence))

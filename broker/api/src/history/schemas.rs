@@ -144,6 +144,9 @@ pub(crate) struct AlertAnswer {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     trip_m: Option<f64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    vehicle: Option<AlertVehicle>,
     /// Time at which the broker received the fix, epoch milliseconds.
     #[schema(value_type = i64)]
     received_ts: Long,
@@ -159,6 +162,23 @@ struct AlertFence {
     name: String,
     #[schema(value_type = i64)]
     rev: Long,
+}
+
+/// The vehicle of an alert, as it is described now.
+#[derive(Debug, Serialize, Deserialize, ToSchema, SimpleObject)]
+struct AlertVehicle {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    name: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    plate: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    group: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    driver: Option<String>,
 }
 
 /// The acknowledgement of an alert by a dispatcher.
@@ -300,6 +320,12 @@ mod tests {
             dwell_ms: Some(1),
             trip_started_ts_ms: Some(1),
             trip_m: number,
+            vehicle: Some(Box::new(v1::VehicleRef {
+                name: Some(text()),
+                plate: Some(text()),
+                group: Some(text()),
+                driver: Some(text()),
+            })),
             limit_mps: number,
             value_mps: number,
             reason: Some(text()),

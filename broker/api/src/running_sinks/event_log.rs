@@ -13,6 +13,7 @@ use meridian_base::clock::wall_ms;
 use meridian_core::router::topic;
 use meridian_core::shards::{Exports, Shard, Shards};
 use meridian_core::spans;
+use meridian_core::vehicles::CurrentVehicles;
 use meridian_proto::sink::v1::{Message, UserProperty};
 use meridian_shard::{Offset, event_id, log, only_clears};
 use meridian_sinks::{
@@ -31,13 +32,24 @@ const MESSAGE_BYTES_MAX: usize = 16 << 20;
 pub(crate) struct ShardEvents {
     shards: Arc<Shards>,
     scope: DestinationScope,
+    vehicles: CurrentVehicles,
 }
 
 impl ShardEvents {
     /// Event logs for a sink with this kind of destination.
     #[must_use]
     pub(crate) fn new(shards: Arc<Shards>, scope: DestinationScope) -> Self {
-        ShardEvents { shards, scope }
+        ShardEvents {
+            shards,
+            scope,
+            vehicles: CurrentVehicles::default(),
+        }
+    }
+
+    /// Adds these vehicles to the alerts that a sink reads.
+    #[must_use]
+    pub(crate) fn with_vehicles(self, vehicles: CurrentVehicles) -> Self {
+        ShardEvents { vehicles, ..self }
     }
 
     /// Calls `visit` for the next records from offset `from` on, without copying them. Returns the
@@ -123,7 +135,7 @@ impl EventSource for ShardEvents {
             next = last.next().0;
             left -= events.len();
             for (Offset(offset), event) in events {
-                let Some(content) = content(shard, offset, &event, topics) else {
+                let Some(content) = content(shard, offset, &event, topics, &self.vehicles) else {
                     continue;
                 };
                 if let Content::Message(message) = &content {
@@ -206,14 +218,17 @@ fn content(
     offset: u64,
     event: &log::Event,
     topics: &[TopicSelector],
+    vehicles: &CurrentVehicles,
 ) -> Option<Content> {
     match event.body.as_ref()? {
         log::event::Body::Position(position) => {
             Some(Content::Event(Event::Position(position.clone())))
         }
-        log::event::Body::Alert(alert) => Some(Content::Event(Event::Alert(alert.clone()))),
+        log::event::Body::Alert(alert) => {
+            Some(Content::Event(Event::Alert(vehicles.add_to(alert))))
+        }
         log::event::Body::Correction(correction) => {
-            Some(Content::Correction((**correction).clone()))
+            Some(Content::Correction(vehicles.add_to_correction(correction)))
         }
         log::event::Body::Figures(figures) => Some(Content::Figures(figures.clone())),
         log::event::Body::Message(message) => selected(shard, offset, message, topics),

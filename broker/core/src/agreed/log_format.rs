@@ -53,7 +53,7 @@ impl LogFormat {
 
     /// Makes sure that the log may hold entries that only this release can read. Returns false
     /// while a member of release 56a3658 is there, or cannot be asked.
-    pub(crate) async fn may_write_newest(&self) -> bool {
+    pub async fn may_write_newest(&self) -> bool {
         // The nodes of a simulation are of one release.
         let Some(storage) = &self.storage else {
             return true;

@@ -24,6 +24,7 @@ use super::shared::SharedStrategy;
 use crate::router::{
     RoutedMessage, ShardIndex, alert_topic, correction_topic, figures_topic, position_topic, topic,
 };
+use crate::vehicles::CurrentVehicles;
 
 /// The group of recipients to select.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -126,6 +127,8 @@ pub struct Subscriptions {
     shared: SharedStrategy,
     /// For each home shard, the revision up to which its sessions' subscriptions are in `tree`.
     known: watch::Sender<Vec<u64>>,
+    /// Added to the alerts for subscribers.
+    pub vehicles: CurrentVehicles,
 }
 
 impl Subscriptions {
@@ -211,6 +214,9 @@ impl Subscriptions {
         let body = event.body.as_ref();
         let wanted = body.map(|body| self.wanted_encodings(body));
         let wanted = wanted.unwrap_or_default();
+        let body = body.filter(|_| wanted.plain || wanted.protobuf);
+        let with_vehicle = body.and_then(|body| self.vehicles.add_to_event(body));
+        let body = with_vehicle.as_ref().or(body);
         let plain = body.filter(|_| wanted.plain).and_then(encode);
         let in_protobuf = body.filter(|_| wanted.protobuf);
         let in_protobuf = in_protobuf.and_then(RoutedMessage::event_in_protobuf);

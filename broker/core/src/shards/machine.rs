@@ -16,6 +16,7 @@ use tokio::sync::watch;
 use super::proposal::CommandRefusal;
 use super::unapplied::Unapplied;
 use crate::spans;
+use crate::vehicles::CurrentVehicles;
 
 /// Receives the effects of each applied batch, in log order, before any waiter is answered.
 pub trait EffectSink: Send + Sync + 'static {
@@ -153,6 +154,7 @@ pub struct MetaMachine {
     state: Arc<Mutex<MetaState>>,
     catalog: FenceCatalog,
     changed: watch::Sender<u64>,
+    vehicles: CurrentVehicles,
 }
 
 impl MetaMachine {
@@ -167,11 +169,28 @@ impl MetaMachine {
             state,
             catalog,
             changed,
+            vehicles: CurrentVehicles::default(),
         }
     }
 
-    /// Applies an entry. The state is not locked during the long work on fences.
+    /// Keeps `vehicles` equal to those of the state.
+    #[must_use]
+    pub fn updating(self, vehicles: CurrentVehicles) -> Self {
+        MetaMachine { vehicles, ..self }
+    }
+
+    /// Applies an entry. The state is not locked during the long work on fences and vehicles.
     fn apply_one(&self, mut entry: log::MetaEntry, store: &mut Store<'_>) -> MetaReply {
+        if let Some(changes) = &entry.change_vehicles {
+            let mut vehicles = self.state.lock().vehicles().clone();
+            // The change copies the index of all vehicles.
+            long_work(changes.encoded_len() + vehicles.count(), || {
+                vehicles.apply(changes, store);
+                self.state.lock().replace_vehicles(vehicles.clone());
+                self.vehicles.replace(vehicles);
+            });
+            return MetaReply::Done;
+        }
         let Some(put) = entry.put_fences.take() else {
             return self.state.lock().apply(&entry, store);
         };
@@ -207,6 +226,7 @@ impl StateMachine for MetaMachine {
 
     fn restore(&mut self, reader: &StateReader) {
         let restored = MetaState::restore(&StateSource(reader), self.catalog.clone());
+        self.vehicles.replace(restored.vehicles().clone());
         // The former state may have many fences, which are freed when it is unlocked.
         let _former = std::mem::replace(&mut *self.state.lock(), restored);
         self.changed.send_modify(|count| *count += 1);

@@ -13,7 +13,7 @@ use meridian_core::geo::Encoding;
 use meridian_events::json::{ALERT_SCHEMA, POSITION_SCHEMA};
 use meridian_mqtt::packet::{Connect, Publish, PublishProperties};
 use meridian_mqtt::text::Text;
-use meridian_proto::v1::{Alert, EnrichedPosition, FenceRef, Position};
+use meridian_proto::v1::{Alert, EnrichedPosition, FenceRef, Position, VehicleRef};
 use prost::Message as _;
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -151,7 +151,16 @@ struct AlertFields {
     reason: Option<String>,
     trip_started_ts: Option<i64>,
     trip_m: Option<f64>,
+    vehicle: Option<VehicleFields>,
     received_ts: i64,
+}
+
+#[derive(Deserialize)]
+struct VehicleFields {
+    name: Option<String>,
+    plate: Option<String>,
+    group: Option<String>,
+    driver: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -208,6 +217,12 @@ impl From<AlertFields> for Alert {
             name: fence.name,
             rev: fence.rev,
         };
+        let vehicle = |vehicle: VehicleFields| VehicleRef {
+            name: vehicle.name,
+            plate: vehicle.plate,
+            group: vehicle.group,
+            driver: vehicle.driver,
+        };
         Alert {
             event_id: alert.event_id,
             r#type: alert.r#type,
@@ -225,6 +240,7 @@ impl From<AlertFields> for Alert {
             reason: alert.reason,
             trip_started_ts_ms: alert.trip_started_ts,
             trip_m: alert.trip_m,
+            vehicle: alert.vehicle.map(vehicle).map(Box::new),
             received_ts_ms: alert.received_ts,
         }
     }
@@ -304,6 +320,10 @@ mod tests {
             position: Some(fix()),
             dwell_ms: Some(60_000),
             reason: Some("moved".to_owned()),
+            vehicle: Some(Box::new(VehicleRef {
+                plate: Some("ABC-123".to_owned()),
+                ..Default::default()
+            })),
             received_ts_ms: 6,
             ..Default::default()
         };

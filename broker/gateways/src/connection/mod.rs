@@ -14,10 +14,12 @@
 //! | `publish`, `releases`, `devices` | publications of the client |
 //! | `subscribe`, `retained`, `areas` | retained messages and areas of its subscriptions |
 //! | `queue`, `groups` | messages for the client that wait for an acknowledgement |
+//! | `commands` | commands of the HTTP API whose PUBACK is reported |
 
 mod alarm;
 mod areas;
 mod closing;
+mod commands;
 mod connect;
 mod conversation;
 mod crossing;
@@ -334,6 +336,11 @@ impl<S: ClientStream> Connection<S> {
         match next {
             Ok(Some(packet)) => {
                 counts.add(&packet);
+                if let Some(key) = self.packets.commands.acknowledged_by(&packet)
+                    && let Some((scope, _)) = conversation.parts()
+                {
+                    commands::report(&scope, &key);
+                }
                 let now = runtime::now();
                 if matches!(packet, Packet::Publish(_)) {
                     let bytes = before - input.len();

@@ -13,6 +13,7 @@ use meridian_mqtt::packet::{Connect, Packet, Version};
 use meridian_mqtt::session::Session;
 use tokio::io::ReadBuf;
 
+use super::commands::SentCommands;
 use super::encoding;
 use super::stream::{self, ClientStream};
 
@@ -39,6 +40,7 @@ pub(super) struct PacketStream<S> {
     pub(super) output: BytesMut,
     /// The last packets to the client.
     sent: SentPackets,
+    pub(super) commands: SentCommands,
 }
 
 impl<S: ClientStream> PacketStream<S> {
@@ -54,6 +56,7 @@ impl<S: ClientStream> PacketStream<S> {
             input: BytesMut::new(),
             output: BytesMut::new(),
             sent: SentPackets::default(),
+            commands: SentCommands::default(),
         }
     }
 
@@ -149,6 +152,8 @@ impl<S: ClientStream> PacketStream<S> {
 
     /// Encodes a packet of `session`, which learns if it is too large for the client.
     pub(super) fn send(&mut self, packet: &Packet, session: &mut Session) {
+        // Before the packet loses its properties for a client of MQTT 3.1.1.
+        self.commands.sent(packet);
         let adapted = match packet {
             Packet::Publish(publish) if self.wants_protobuf => {
                 encoding::in_protobuf(publish).map(Packet::Publish)

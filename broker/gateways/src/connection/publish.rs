@@ -200,6 +200,10 @@ impl Publishing<'_> {
         if let (true, Some((_, device))) = (is_authorized, facts.input) {
             self.rates.published_about(device, broker);
         }
+        if is_authorized {
+            let receipts = &broker.command_receipts;
+            receipts.note_publication(&message.topic, &message.payload, message.received_ms);
+        }
         match decide(&facts, || self.destination(map, &publication)) {
             Decision::Refuse(refusal) => self.refuse_publication(&publication, refusal),
             Decision::SendAgain => self.scope.disconnect_unavailable(),

@@ -133,16 +133,15 @@ pub(super) fn base(
 
 impl MetaGroup {
     /// Opens the group, and restores its state.
-    pub(super) async fn open(
-        backend: &GroupBackend,
-        shared: &ShardContext,
-    ) -> Result<Self, OpenGroupError> {
+    pub(super) async fn open(backend: &GroupBackend, base: &Base) -> Result<Self, OpenGroupError> {
+        let shared = &base.shared;
         let catalog = shared.catalog.clone();
         // Filled by the machine's `restore`.
         let nothing = MemoryStore::default();
         let state = Arc::new(Mutex::new(MetaState::restore(&nothing, catalog.clone())));
         let changed = watch::channel(0).0;
         let machine = MetaMachine::new(Arc::clone(&state), catalog, changed.clone());
+        let machine = machine.updating(base.dispatch.subscriptions.vehicles.clone());
         let (group, _) = backend
             .open(META_GROUP, backend.group_init(), machine, &shared.transport)
             .await?;
@@ -273,6 +272,7 @@ fn broker(options: NodeOptions, cluster: &Member) -> Broker {
         memory,
         connection_ids: ConnectionIds::default(),
         client_traces: Arc::clone(&cluster.clients.traces),
+        command_receipts: Default::default(),
     }
 }
 

@@ -138,7 +138,7 @@ impl Node {
         let identity_file = options.identity_file.take();
         let (stop, stopped) = watch::channel(false);
         let (base, inboxes) = base(&options, identity.boot, transport, stopped.clone());
-        let meta = MetaGroup::open(&backend, &base.shared).await?;
+        let meta = MetaGroup::open(&backend, &base).await?;
         let parts = Parts { base, meta, stop };
         let node = Arc::new(Node::new(options, identity.incarnation, backend, parts));
         let cluster = &node.cluster;

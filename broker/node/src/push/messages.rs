@@ -23,8 +23,9 @@ const NAME_CHARS_MAX: usize = 100;
 
 /// An alert, and the time until which it is worth a message.
 pub(super) struct Raised {
-    /// Its device is in lower case.
-    record: EventRecord,
+    /// A copy for each name of the vehicle, with that name in lower case as its device.
+    records: Vec<EventRecord>,
+    region: String,
     content: Value,
     until: Instant,
 }
@@ -32,24 +33,24 @@ pub(super) struct Raised {
 impl Raised {
     /// Returns `None` for events that are no alerts.
     pub(super) fn new(record: &EventRecord, until: Instant) -> Option<Self> {
-        let mut record = record.clone();
-        let Event::Alert(alert) = &mut record.event else {
+        let Event::Alert(alert) = &record.event else {
             return None;
         };
-        let content = content(alert);
-        alert.device = alert.device.to_lowercase();
+        let vehicle = alert.vehicle.iter();
+        let names = vehicle.flat_map(|one| [&one.name, &one.plate, &one.group, &one.driver]);
+        let named = |name: &String| EventRecord {
+            event: Event::Alert(Alert {
+                device: name.to_lowercase(),
+                ..alert.clone()
+            }),
+            ..record.clone()
+        };
         Some(Raised {
-            record,
-            content,
+            records: names.flatten().chain([&alert.device]).map(named).collect(),
+            region: alert.region.clone(),
+            content: content(alert),
             until,
         })
-    }
-
-    fn region(&self) -> &str {
-        match &self.record.event {
-            Event::Alert(alert) => &alert.region,
-            Event::Position(position) => &position.region,
-        }
     }
 }
 
@@ -86,9 +87,9 @@ impl BrowserFilter {
     /// that the user sees now.
     pub(super) fn messages(&self, alerts: &[Raised], regions: &VisibleRegions) -> Vec<PushMessage> {
         let is_wanted = |alert: &&Raised| {
-            regions.has(alert.region())
-                && self.subscription.regions.has(alert.region())
-                && self.filter.passes(&alert.record)
+            regions.has(&alert.region)
+                && self.subscription.regions.has(&alert.region)
+                && alert.records.iter().any(|one| self.filter.passes(one))
         };
         let wanted: Vec<&Raised> = alerts.iter().filter(is_wanted).collect();
         let last = wanted.iter().map(|alert| alert.until).max();
@@ -120,7 +121,7 @@ fn content(alert: &Alert) -> Value {
     let short = |name: &str| name.chars().take(NAME_CHARS_MAX).collect::<String>();
     let fence = alert.fence.as_ref();
     let battery_pct = alert.position.as_ref().and_then(|fix| fix.battery_pct);
-    let described = json!({
+    let mut described = json!({
         "event_id": alert.event_id, "type": alert.r#type, "ts": alert.ts_ms,
         "device": short(&alert.device), "region": short(&alert.region),
         "fence": fence.map(|fence| json!({ "id": short(&fence.id), "name": short(&fence.name) })),
@@ -128,6 +129,9 @@ fn content(alert: &Alert) -> Value {
         "limit_mps": alert.limit_mps, "value_mps": alert.value_mps,
         "position": { "battery_pct": battery_pct },
     });
+    if let Some(name) = alert.vehicle.as_ref().and_then(|one| one.name.as_deref()) {
+        described["vehicle"] = json!({ "name": short(name) });
+    }
     match described.to_string().len() {
         ..=ALERT_BYTES_MAX => json!({ "alert": described }),
         _ => json!({ "count": 1 }),
@@ -193,6 +197,26 @@ mod tests {
             devices(&VisibleRegions::only(["hel".to_owned()])),
             ["Truck 7"]
         );
+    }
+
+    #[test]
+    fn a_filter_finds_a_vehicle_by_its_group_and_the_message_has_its_name() {
+        let mut wanted = subscription("https://a.example/1", None);
+        wanted.devices = vec!["*north*".to_owned()];
+        let unnamed = raised("a", "hel", "yard");
+        let mut record = unnamed.records[0].clone();
+        if let Event::Alert(alert) = &mut record.event {
+            let vehicle = alert.vehicle.get_or_insert_default();
+            (vehicle.name, vehicle.group) = (Some("Van 7".to_owned()), Some("North".to_owned()));
+        }
+        let alerts = [unnamed, Raised::new(&record, Instant::now()).unwrap()];
+        let texts = texts(
+            &BrowserFilter::new(wanted),
+            &alerts,
+            &VisibleRegions::default(),
+        );
+        assert_eq!(texts.len(), 1);
+        assert_eq!(texts[0]["alert"]["vehicle"]["name"], "Van 7");
     }
 
     #[test]

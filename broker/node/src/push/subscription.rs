@@ -29,7 +29,7 @@ pub struct PushSubscription {
     pub keys: BrowserKeys,
     /// Types of alerts.
     pub types: Vec<String>,
-    /// Patterns of devices, regardless of case.
+    /// Patterns of devices, or of names, plates, groups and drivers, regardless of case.
     pub devices: Vec<String>,
     /// Ids of fences.
     pub fences: Vec<String>,

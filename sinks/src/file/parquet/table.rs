@@ -42,6 +42,7 @@ fn declaration(column: &Column) -> String {
         | ColumnType::Properties
         | ColumnType::Fix
         | ColumnType::Fence
+        | ColumnType::Vehicle
         | ColumnType::Alert => {
             format!("optional binary {name} (JSON);")
         }
@@ -84,6 +85,7 @@ impl ColumnChunk {
             ColumnValue::Properties(_)
             | ColumnValue::Fix(_)
             | ColumnValue::Fence(_)
+            | ColumnValue::Vehicle(_)
             | ColumnValue::Alert(_) => {
                 self.binaries.push(json::of_value(value).into());
             }

@@ -1,0 +1,122 @@
+//! Writes the receipts of this node's connections into the records of their commands.
+//!
+//! `connection ─► receipts ─► **fate** ─► meta group`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use meridian_base::runtime;
+use meridian_core::command_receipts::CommandReceipt;
+use meridian_core::shards::CommandRefusal;
+use meridian_node::node::Node;
+use meridian_shard::facts::{self, ClusterFacts};
+use meridian_shard::{MetaState, device_key, log};
+
+use super::record::{CommandRecord, prefix};
+
+/// Pause while the meta group has no leader.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// Records receipts until the node stops. Without a leader they wait, in their order.
+pub(crate) async fn record_receipts(node: Arc<Node>) {
+    loop {
+        let receipts = node.broker.command_receipts.take().await;
+        // The command may have been sent through another node a moment ago.
+        while !node.cluster.meta.catch_up().await {
+            runtime::sleep(RETRY_DELAY).await;
+        }
+        for receipt in &receipts {
+            while let Err(error) = record(&node, receipt).await {
+                tracing::debug!(%error, "Could not record the fate of a command yet");
+                runtime::sleep(RETRY_DELAY).await;
+            }
+        }
+    }
+}
+
+async fn record(node: &Node, receipt: &CommandReceipt) -> Result<(), CommandRefusal> {
+    let by_region = node.cluster.agreed.settings().shards.devices_by_region;
+    let plan = |meta: &MetaState| change(meta.facts(), receipt, by_region).ok_or(());
+    // The inner error says that the receipt changes nothing.
+    node.cluster.meta.update(plan).await.map(drop)
+}
+
+/// The entry that records a receipt; `None` if it is no news about a known command.
+fn change(
+    known: &ClusterFacts,
+    receipt: &CommandReceipt,
+    by_region: bool,
+) -> Option<log::MetaEntry> {
+    match receipt {
+        CommandReceipt::Acknowledged {
+            key,
+            client_id,
+            user,
+            filters,
+            at_ms,
+        } => {
+            let mut command: CommandRecord = known.json(key)?;
+            let names = [Some(client_id.as_str()), user.as_deref()];
+            if command.delivered_ts.is_some() || !command.is_device(names, filters) {
+                return None;
+            }
+            command.delivered_ts = Some(*at_ms);
+            Some(facts::put_json(key, &command))
+        }
+        CommandReceipt::Answered {
+            region,
+            device,
+            command: named,
+            payload,
+            at_ms,
+        } => {
+            let prefix = prefix(&device_key(region, device, by_region));
+            let commands: Vec<CommandRecord> = known.json_below(&prefix);
+            let mut command = answered(commands, named)?;
+            command.answered_ts = Some(*at_ms);
+            command.answer = Some(String::from_utf8_lossy(payload).into_owned());
+            Some(facts::put_json(
+                &format!("{prefix}{}", command.id),
+                &command,
+            ))
+        }
+    }
+}
+
+/// The command that an answer is for, unless it has one: the command with this id, or the newest
+/// one with this name. A repeated answer therefore never counts for an older command.
+fn answered(commands: Vec<CommandRecord>, named: &str) -> Option<CommandRecord> {
+    let is_named = |command: &CommandRecord| command.id == named || command.name == named;
+    let found = commands.into_iter().rfind(is_named);
+    found.filter(|command| command.answered_ts.is_none())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_answer_is_for_the_command_with_its_id_or_the_newest_with_its_name() {
+        let command = |id: &str, name: &str, answered_ts| CommandRecord {
+            id: id.to_owned(),
+            name: name.to_owned(),
+            answered_ts,
+            ..CommandRecord::default()
+        };
+        let commands = vec![
+            command("1", "lock", None),
+            command("2", "lock", None),
+            command("3", "ring", None),
+            command("4", "ring", Some(5)),
+        ];
+        for (named, expected) in [
+            ("1", Some("1")),
+            ("lock", Some("2")),
+            ("ring", None),
+            ("x", None),
+        ] {
+            let found = answered(commands.clone(), named).map(|command| command.id);
+            assert_eq!(found.as_deref(), expected, "{named}");
+        }
+    }
+}

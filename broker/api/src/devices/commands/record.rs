@@ -1,0 +1,164 @@
+//! A command as the meta group keeps it, and its fate.
+
+use meridian_mqtt::topic::{TopicFilter, TopicName};
+use meridian_shard::facts::{self, ClusterFacts};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// Commands that are kept of one device, and of all devices. A new one displaces the oldest.
+pub(super) const OF_DEVICE_MAX: usize = 20;
+const COMMANDS_MAX: usize = 10_000;
+
+/// A command. Times are epoch milliseconds.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub(crate) struct CommandRecord {
+    /// Later commands have higher ids.
+    pub(super) id: String,
+    pub(super) device: String,
+    pub(super) region: String,
+    pub(super) name: String,
+    pub(super) payload: String,
+    /// The user that sent it; null if the API asked for no sign-in.
+    #[schema(required)]
+    pub(super) by: Option<String>,
+    pub(super) sent_ts: i64,
+    pub(super) expires_ts: i64,
+    /// Whether a persistent session subscribed to its topic when it was sent. Without one, only a
+    /// device that was connected at that time gets it.
+    pub(super) has_session: bool,
+    /// Time of the PUBACK of the device.
+    #[schema(required)]
+    pub(super) delivered_ts: Option<i64>,
+    #[schema(required)]
+    pub(super) answered_ts: Option<i64>,
+    /// The first 1,000 bytes of the answer, as UTF-8.
+    #[schema(required)]
+    pub(super) answer: Option<String>,
+}
+
+/// The fate of a command.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum CommandState {
+    Queued,
+    Delivered,
+    Answered,
+    Expired,
+}
+
+impl CommandRecord {
+    pub(super) fn state(&self, now_ms: i64) -> CommandState {
+        match (self.answered_ts, self.delivered_ts) {
+            (Some(_), _) => CommandState::Answered,
+            (None, Some(_)) => CommandState::Delivered,
+            (None, None) if now_ms >= self.expires_ts => CommandState::Expired,
+            (None, None) => CommandState::Queued,
+        }
+    }
+
+    pub(super) fn topic(&self) -> String {
+        format!("cmd/{}/{}/{}", self.region, self.device, self.name)
+    }
+
+    /// Whether a client is the device: it has its name, or has subscribed with its name. A program
+    /// that watches `cmd/#` acknowledges commands, too.
+    pub(super) fn is_device(&self, names: [Option<&str>; 2], filters: &[TopicFilter]) -> bool {
+        let topic: Option<TopicName> = meridian_core::router::topic(&self.topic());
+        let names_device = |filter: &TopicFilter| {
+            filter.levels().nth(2) == Some(self.device.as_str())
+                && topic.as_ref().is_some_and(|topic| filter.matches(topic))
+        };
+        names.contains(&Some(self.device.as_str())) || filters.iter().any(names_device)
+    }
+}
+
+/// The beginning of the keys of all commands to the device with this key.
+pub(super) fn prefix(device_key: &str) -> String {
+    format!("{}{device_key}/", facts::COMMAND)
+}
+
+/// The key of the device, and the id, in the key of a command.
+pub(super) fn split(key: &str) -> Option<(&str, &str)> {
+    key.strip_prefix(facts::COMMAND)?.rsplit_once('/')
+}
+
+/// The keys of the commands that a new one to this device displaces.
+pub(super) fn displaced(known: &ClusterFacts, device_key: &str) -> Vec<String> {
+    let prefix = prefix(device_key);
+    let own: Vec<&str> = known.entries_below(&prefix).map(|(key, _)| key).collect();
+    let all = || known.entries_below(facts::COMMAND).map(|(key, _)| key);
+    let (mut keys, max) = match own.len() >= OF_DEVICE_MAX {
+        true => (own, OF_DEVICE_MAX),
+        false => (all().collect(), COMMANDS_MAX),
+    };
+    // Nodes that add some at the same time can exceed a limit.
+    let excess = (keys.len() + 1).saturating_sub(max);
+    if excess > 0 {
+        keys.select_nth_unstable_by_key(excess - 1, |key| split(key).map(|(_, id)| id));
+    }
+    keys[..excess].iter().map(|key| (*key).to_owned()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use meridian_shard::{MemoryStore, MetaState};
+
+    use super::*;
+
+    fn lock() -> CommandRecord {
+        CommandRecord {
+            device: "van".to_owned(),
+            region: "hel".to_owned(),
+            name: "lock".to_owned(),
+            expires_ts: 10,
+            ..CommandRecord::default()
+        }
+    }
+
+    #[test]
+    fn a_command_expires_only_without_a_sign_of_the_device() {
+        for (delivered_ts, answered_ts, now_ms, expected) in [
+            (None, None, 9, CommandState::Queued),
+            (None, None, 10, CommandState::Expired),
+            (Some(11), None, 20, CommandState::Delivered),
+            (None, Some(11), 20, CommandState::Answered),
+        ] {
+            let command = CommandRecord {
+                delivered_ts,
+                answered_ts,
+                ..lock()
+            };
+            assert_eq!(command.state(now_ms), expected);
+        }
+    }
+
+    #[test]
+    fn a_client_that_watches_all_commands_is_not_the_device() {
+        for (client_id, filter, expected) in [
+            ("van", "cmd/#", true),
+            ("modem-1", "cmd/+/van/#", true),
+            ("office", "cmd/#", false),
+            ("office", "gps/hel/van/#", false),
+        ] {
+            let filters = [filter.parse().unwrap()];
+            let is_device = lock().is_device([Some(client_id), None], &filters);
+            assert_eq!(is_device, expected, "{client_id} {filter}");
+        }
+    }
+
+    #[test]
+    fn a_new_command_displaces_the_oldest_of_its_device_or_of_all() {
+        let (mut meta, mut store) = (MetaState::default(), MemoryStore::default());
+        for number in 0..COMMANDS_MAX {
+            let device = 499 - number / OF_DEVICE_MAX;
+            let key = format!("{}{number:05}", prefix(&format!("van-{device}")));
+            assert!(number > 30 || displaced(meta.facts(), "new").is_empty());
+            meta.apply(&facts::put(&key, Vec::new()), &mut store);
+        }
+        assert_eq!(
+            displaced(meta.facts(), "van-498"),
+            ["command-van-498/00020"]
+        );
+        assert_eq!(displaced(meta.facts(), "new"), ["command-van-499/00000"]);
+    }
+}

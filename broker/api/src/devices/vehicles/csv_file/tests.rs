@@ -1,0 +1,87 @@
+use super::*;
+
+fn names(bytes: &[u8]) -> Vec<(usize, String, String)> {
+    let file = read(bytes, 100);
+    assert_eq!(file.mistakes, []);
+    let row = |row: VehicleRow| (row.line, row.device, row.values.name.unwrap_or_default());
+    file.rows.into_iter().map(row).collect()
+}
+
+#[test]
+fn each_way_to_save_a_table_gives_the_same_vehicle() {
+    let tabs = "\u{feff}device\tname\r\n007\tMüller’s, \"big\"; €\r\n";
+    let utf16: Vec<u8> = tabs.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let forms: [(usize, &[u8]); 6] = [
+        (
+            2,
+            "device,name\n007,\"Müller’s, \"\"big\"\"; €\"".as_bytes(),
+        ),
+        (
+            2,
+            b"Ger\xe4t;Name\r\n007;\"M\xfcller\x92s, \"\"big\"\"; \x80\"\r\n;\r\n",
+        ),
+        (2, &utf16),
+        (
+            3,
+            "\u{feff}sep=|\rName | Device ID\rMüller’s, \"big\"; €|=\"007\"\r".as_bytes(),
+        ),
+        (
+            6,
+            "Our fleet\n\nID\tNom\n\n\n007\tMüller’s, \"big\"; €\n".as_bytes(),
+        ),
+        (
+            2,
+            "id|imei|name|\n1|007|Müller’s, \"big\"; €|\nid|imei|name|\n".as_bytes(),
+        ),
+    ];
+    for (line, bytes) in forms {
+        let expected = (line, "007".to_owned(), "Müller’s, \"big\"; €".to_owned());
+        assert_eq!(names(bytes), [expected], "{}", decode(bytes));
+    }
+}
+
+#[test]
+fn all_mistakes_are_named_with_their_lines() {
+    let text =
+        "device,icon,notes\na,car,\"two\nlines\"\n\n,lorry\n3.5E+14\nb,van,x,y\nc,,\"open\nd";
+    let file = read(text.as_bytes(), 100);
+    let found = file
+        .mistakes
+        .iter()
+        .map(|one| (one.line, one.fault.clone()));
+    let expected = [
+        (5, VehicleFault::Empty),
+        (5, VehicleFault::UnknownIcon),
+        (6, VehicleFault::RoundedNumber),
+        (7, VehicleFault::TooManyCells),
+        (8, VehicleFault::OpenQuote),
+    ];
+    assert_eq!(found.collect::<Vec<_>>(), expected);
+    for (text, fault) in [
+        ("", VehicleFault::NoHeader),
+        ("a,Van 1\n", VehicleFault::NoHeader),
+        ("device,name,Nombre\n", VehicleFault::RepeatedColumn),
+    ] {
+        assert_eq!(read(text.as_bytes(), 100).mistakes[0].fault, fault);
+    }
+}
+
+#[test]
+fn an_exported_file_has_no_formula_and_is_read_back_unchanged() {
+    let vehicle = Vehicle {
+        name: Some("=1+1".to_owned()),
+        plate: Some("'-A".to_owned()),
+        driver: Some("+358 40; \"x\"".to_owned()),
+        notes: Some("one\ntwo".to_owned()),
+        ..Vehicle::default()
+    };
+    for separator in *b",;" {
+        let bytes = write([("-7", &vehicle)].into_iter(), separator).unwrap();
+        assert!(decode(&bytes).contains("'=1+1"));
+        let file = read(&bytes, 100);
+        assert_eq!(
+            (&*file.rows[0].device, &file.rows[0].values),
+            ("-7", &vehicle)
+        );
+    }
+}

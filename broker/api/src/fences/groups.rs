@@ -1,0 +1,286 @@
+//! Keeps the members of groups in the fences that have `vehicle_groups`.
+//!
+//! `vehicles, fence ─► **members** ─► stored fence ─► shards`. When a vehicle joins or leaves a
+//! group, each fence of that group gets a new revision, like after any other change.
+
+use std::borrow::Cow;
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use meridian_base::runtime;
+use meridian_gateways::http::HttpProblem;
+use meridian_geo_engine::{GROUP_MEMBERS, GroupMembers, JsonMembers};
+use meridian_node::node::Node;
+use meridian_raft::long_work;
+use meridian_shard::vehicles::Vehicles;
+use meridian_shard::{FenceStore, log};
+use serde_json::json;
+
+use super::change::check_size;
+
+const PROPERTY: &str = "vehicle_groups";
+/// How often an update is tried while other changes of the fences come first.
+const ATTEMPTS_MAX: u32 = 20;
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+/// How often the leader of the meta group looks for fences that a request has left outdated.
+const REPAIR_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Refuses a change that nodes of release 56a3658 would apply in another way.
+pub(crate) async fn require_newest_format(node: &Node) -> Result<(), HttpProblem> {
+    if node.broker.tracking.log_format.may_write_newest().await {
+        return Ok(());
+    }
+    Err(HttpProblem::unavailable(
+        "vehicles and their groups need the newest release on all nodes, so nothing was changed: \
+         try again when all nodes are upgraded and running",
+    ))
+}
+
+/// Waits for the newest vehicles, before a change that follows from them.
+pub(crate) async fn catch_up(node: &Node) -> Result<(), HttpProblem> {
+    if node.cluster.meta.catch_up().await {
+        return Ok(());
+    }
+    Err(HttpProblem::unavailable(
+        "the meta group has no leader, so nothing was changed: try again when \
+         `meridian cluster status` reports no problem",
+    ))
+}
+
+/// The keys of the devices, by group.
+struct DevicesByGroup<'a>(HashMap<&'a str, Vec<&'a str>>);
+
+impl<'a> DevicesByGroup<'a> {
+    fn new(vehicles: &'a Vehicles) -> Self {
+        let mut by_group: HashMap<&str, Vec<&str>> = HashMap::new();
+        for (key, vehicle) in vehicles.after("") {
+            if let Some(group) = &vehicle.group {
+                by_group.entry(group).or_default().push(key);
+            }
+        }
+        DevicesByGroup(by_group)
+    }
+
+    fn members(&self, groups: Vec<String>) -> GroupMembers {
+        let keys = groups.iter().filter_map(|group| self.0.get(group.as_str()));
+        let mut devices: Vec<String> = keys.flatten().map(|key| (*key).to_owned()).collect();
+        devices.sort_unstable();
+        devices.dedup();
+        GroupMembers { groups, devices }
+    }
+}
+
+/// A Feature with these members, or without any.
+fn with_members<'a>(feature_json: &'a str, members: Option<&GroupMembers>) -> Cow<'a, str> {
+    let Ok(mut feature) = JsonMembers::read(feature_json) else {
+        return Cow::Borrowed(feature_json);
+    };
+    match members {
+        Some(members) => feature.set(GROUP_MEMBERS, json!(members).to_string()),
+        None if feature.get(GROUP_MEMBERS).is_some() => feature.remove(GROUP_MEMBERS),
+        None => return Cow::Borrowed(feature_json),
+    }
+    Cow::Owned(feature.to_string())
+}
+
+/// The groups that a valid Feature names.
+fn groups_of(record: &log::FenceRecord) -> Result<Vec<String>, HttpProblem> {
+    let feature = JsonMembers::read(&record.feature_json).ok();
+    let properties = feature.as_ref().and_then(|one| one.get("properties"));
+    let properties = properties.and_then(|text| JsonMembers::read(text).ok());
+    let groups = properties.as_ref().and_then(|all| all.get(PROPERTY));
+    let groups: Option<Vec<String>> =
+        serde_json::from_str(groups.unwrap_or("null")).map_err(|_| {
+            let detail = format!(
+                "fence {:?}: {PROPERTY} must be an array of strings",
+                record.id
+            );
+            HttpProblem::invalid(format!("/properties/{PROPERTY}"), detail)
+        })?;
+    Ok(groups.unwrap_or_default())
+}
+
+/// Writes the members of their groups into the fences of a request. Returns a warning for each
+/// group without vehicles.
+pub(super) async fn add_members(
+    node: &Node,
+    wanted: &mut log::PutFences,
+) -> Result<Vec<String>, HttpProblem> {
+    let may_have_groups = |record: &log::FenceRecord| {
+        record.feature_json.contains(PROPERTY) || record.feature_json.contains(GROUP_MEMBERS)
+    };
+    if !wanted.upserts.iter().any(may_have_groups) {
+        return Ok(Vec::new());
+    }
+    require_newest_format(node).await?;
+    catch_up(node).await?;
+    let vehicles = node.cluster.meta.lock().vehicles().clone();
+    long_work(usize::MAX, || {
+        let by_group = DevicesByGroup::new(&vehicles);
+        let (mut empty, mut bytes) = (Vec::new(), 0);
+        for record in wanted.upserts.iter_mut().filter(|one| may_have_groups(one)) {
+            let groups = groups_of(record)?;
+            let unknown = groups
+                .iter()
+                .filter(|one| !by_group.0.contains_key(one.as_str()));
+            empty.extend(unknown.cloned());
+            let members = (!groups.is_empty()).then(|| by_group.members(groups));
+            record.feature_json = with_members(&record.feature_json, members.as_ref()).into_owned();
+            bytes += record.feature_json.len();
+            check_size(bytes)?;
+        }
+        empty.sort_unstable();
+        empty.dedup();
+        let warning = |group| format!("{PROPERTY}: no vehicle is in the group {group:?}");
+        Ok(empty.iter().map(warning).collect())
+    })
+}
+
+/// The change that gives each fence the present members of its groups; `None` if all have them.
+fn outdated(
+    fences: &FenceStore,
+    vehicles: &Vehicles,
+) -> Result<Option<log::PutFences>, HttpProblem> {
+    let all = fences.records().zip(fences.iter());
+    let mut of_groups = all
+        .filter_map(|(record, fence)| Some((record, fence.group_members()?)))
+        .peekable();
+    if of_groups.peek().is_none() {
+        return Ok(None);
+    }
+    let by_group = DevicesByGroup::new(vehicles);
+    let (mut upserts, mut bytes) = (Vec::new(), fences.bytes());
+    for (record, stored) in of_groups {
+        let present = by_group.members(stored.groups.clone());
+        if present != *stored {
+            let feature_json = with_members(&record.feature_json, Some(&present)).into_owned();
+            bytes = bytes + feature_json.len() - record.feature_json.len();
+            if feature_json.len() > record.feature_json.len() {
+                check_size(bytes)?;
+            }
+            upserts.push(log::FenceRecord {
+                id: record.id.clone(),
+                feature_json,
+                rev: 0,
+                extended: record.extended,
+            });
+        }
+    }
+    Ok((!upserts.is_empty()).then(|| log::PutFences {
+        upserts,
+        // Without effect if the fences change before.
+        revision: fences.revision + 1,
+        ..Default::default()
+    }))
+}
+
+/// Gives each fence the present members of its groups. Returns when all shards have them.
+pub(crate) async fn update(node: &Node) -> Result<(), HttpProblem> {
+    let failed = |reason: &str| {
+        HttpProblem::unavailable(format!(
+            "the vehicles are stored, but the fences of their groups have the former members: \
+             {reason}. The cluster tries again by itself"
+        ))
+    };
+    for _ in 0..ATTEMPTS_MAX {
+        let (fences, vehicles) = {
+            let meta = node.cluster.meta.lock();
+            (meta.fences().clone(), meta.vehicles().clone())
+        };
+        let change = runtime::blocking(move || outdated(&fences, &vehicles)).await;
+        let change = change
+            .map_err(|problem| failed(problem.to_json()["detail"].as_str().unwrap_or_default()))?;
+        let Some(change) = change else {
+            return Ok(());
+        };
+        let changed = node.cluster.groups.change_fences(change).await;
+        if changed
+            .map_err(|error| failed(&error.to_string()))?
+            .is_some()
+        {
+            return Ok(());
+        }
+        runtime::sleep(RETRY_DELAY).await;
+    }
+    Err(failed("other changes of the fences came first each time"))
+}
+
+/// Updates the fences while this node leads the meta group. A node may fail between a change of
+/// the vehicles and that of the fences, and two requests may overtake each other.
+pub(crate) async fn keep_updated(node: Arc<Node>) {
+    let revisions = || {
+        let meta = node.cluster.meta.lock();
+        (meta.fences().revision, meta.vehicles().revision())
+    };
+    let (mut checked, mut warned) = (None, None);
+    loop {
+        let before = revisions();
+        runtime::sleep(REPAIR_INTERVAL).await;
+        // A change that was just made is still in the hands of its request.
+        let is_due = checked != Some(before) && revisions().1 == before.1;
+        if !is_due || !node.cluster.meta.group().is_leader() {
+            continue;
+        }
+        match update(&node).await {
+            Ok(()) => checked = Some(before),
+            Err(problem) if warned.replace(before) != Some(before) => {
+                let error = &problem.to_json()["detail"];
+                tracing::warn!(%error, "Could not update the members of groups in fences");
+            }
+            // It is in the log already.
+            Err(_) => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use meridian_shard::vehicles::{Vehicle, change};
+    use meridian_shard::{MemoryStore, MetaState};
+
+    use super::*;
+    use crate::fences::own_properties::as_given;
+
+    #[test]
+    fn a_fence_follows_its_group_and_is_given_back_without_the_members() {
+        let (mut meta, mut store) = (MetaState::default(), MemoryStore::default());
+        let feature = json!({
+            "type": "Feature", "id": "yard", "properties": { "radius_m": 5, PROPERTY: ["North"] },
+            "geometry": { "type": "Point", "coordinates": [25, 60] },
+        });
+        let nobody = DevicesByGroup(HashMap::new()).members(vec!["North".to_owned()]);
+        let record = log::FenceRecord {
+            id: "yard".to_owned(),
+            feature_json: with_members(&feature.to_string(), Some(&nobody)).into_owned(),
+            ..Default::default()
+        };
+        let put = |put_fences| log::MetaEntry {
+            put_fences,
+            ..Default::default()
+        };
+        let first = log::PutFences {
+            upserts: vec![record],
+            ..Default::default()
+        };
+        meta.apply(&put(Some(first)), &mut store);
+        for (group, is_member) in [("North", true), ("South", false)] {
+            let vehicle = Vehicle {
+                group: Some(group.to_owned()),
+                ..Vehicle::default()
+            };
+            let changes = vec![change("van".to_owned(), Some(&vehicle))];
+            let entry = log::MetaEntry {
+                change_vehicles: Some(log::ChangeVehicles { changes }),
+                ..Default::default()
+            };
+            meta.apply(&entry, &mut store);
+            let update = outdated(meta.fences(), meta.vehicles()).unwrap();
+            meta.apply(&put(update), &mut store);
+            assert_eq!(outdated(meta.fences(), meta.vehicles()).unwrap(), None);
+            let (record, fence) = meta.fences().get("yard").unwrap();
+            assert_eq!(fence.concerns("hel", "van"), is_member);
+            assert_eq!(as_given(&record.feature_json), feature.to_string());
+        }
+    }
+}

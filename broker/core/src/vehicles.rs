@@ -1,0 +1,66 @@
+//! This node's vehicles, for the alerts that leave it.
+//!
+//! `meta group ─► **current vehicles** ─► subscribers, sinks, API`. The event log has no vehicles:
+//! the replicas of a shard would see different ones. An alert gets its vehicle when it is read.
+
+use std::sync::Arc;
+
+use meridian_proto::v1;
+use meridian_shard::log::event::Body;
+use meridian_shard::vehicles::{Vehicle, Vehicles};
+use parking_lot::RwLock;
+
+/// The vehicles of the meta group, behind a lock of their own. No other lock is taken while it is
+/// held, so callers may have a shard locked.
+#[derive(Debug, Clone, Default)]
+pub struct CurrentVehicles(Arc<RwLock<Vehicles>>);
+
+impl CurrentVehicles {
+    pub(crate) fn replace(&self, vehicles: Vehicles) {
+        // Freed after the lock is released.
+        let _former = std::mem::replace(&mut *self.0.write(), vehicles);
+    }
+
+    /// All vehicles, as they are now.
+    #[must_use]
+    pub fn all(&self) -> Vehicles {
+        self.0.read().clone()
+    }
+
+    /// The vehicle of a device.
+    #[must_use]
+    pub fn of(&self, region: &str, device: &str) -> Option<Arc<Vehicle>> {
+        self.0.read().of(region, device)
+    }
+
+    /// A copy of an alert with its vehicle.
+    #[must_use]
+    pub fn add_to(&self, alert: &v1::Alert) -> v1::Alert {
+        let vehicle = self.of(&alert.region, &alert.device);
+        v1::Alert {
+            vehicle: vehicle.and_then(|vehicle| vehicle.in_alert()).map(Box::new),
+            ..alert.clone()
+        }
+    }
+
+    /// A copy of a correction whose right alert has its vehicle.
+    #[must_use]
+    pub fn add_to_correction(&self, correction: &v1::Correction) -> v1::Correction {
+        v1::Correction {
+            alert: correction.alert.as_ref().map(|alert| self.add_to(alert)),
+            ..correction.clone()
+        }
+    }
+
+    /// A copy of an event with its vehicle; `None` for the kinds of events that have none.
+    pub(crate) fn add_to_event(&self, event: &Body) -> Option<Body> {
+        match event {
+            Body::Alert(alert) => Some(Body::Alert(self.add_to(alert))),
+            Body::Correction(correction) => {
+                let correction = self.add_to_correction(correction);
+                Some(Body::Correction(Box::new(correction)))
+            }
+            _ => None,
+        }
+    }
+}
