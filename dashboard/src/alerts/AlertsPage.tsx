@@ -103,7 +103,9 @@ function Chosen({ alert }: { alert: Alert }) {
       <p className="lead">{sentence(alert, t, format)}</p>
       <p className="quiet">{format.time(alert.ts)}</p>
       <p className="links">
-        <a href={link('fleet', key)}>{t('alerts.vehicle', { device: alert.device })}</a>
+        <a href={link('fleet', key)}>
+          {t('alerts.vehicle', { device: alert.vehicle?.name ?? alert.device })}
+        </a>
         <a href={pastLink(key, alert.ts)}>{t('alerts.replay')}</a>
         {alert.fence && (
           <a href={link('fences', alert.fence.id)}>

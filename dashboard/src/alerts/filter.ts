@@ -4,7 +4,7 @@
 import type { Alert } from '../api/types';
 
 export interface Filter {
-  /** Part of the name of the vehicle. */
+  /** Part of the id, the name, the plate, the group or the driver of the vehicle. */
   device: string;
   /** Id of a fence, or empty. */
   fence: string;
@@ -21,8 +21,10 @@ export const RANGES_H = [1, 6, 24, 168] as const;
 
 /** Whether an alert passes, whatever its time. */
 export function passes(alert: Alert, filter: Filter): boolean {
+  const names = [alert.device, ...Object.values(alert.vehicle ?? {})];
+  const wanted = filter.device.trim().toLowerCase();
   return (
-    alert.device.toLowerCase().includes(filter.device.trim().toLowerCase()) &&
+    names.some((name) => name.toLowerCase().includes(wanted)) &&
     (!filter.fence || alert.fence?.id === filter.fence) &&
     (!filter.types.length || filter.types.includes(alert.type))
   );

@@ -40,7 +40,7 @@ const isKnown = (type: string): type is Type =>
 export function sentence(alert: Alert, t: Translate, format: Format): string {
   const fence = alert.fence ? alert.fence.name || alert.fence.id : '';
   const values = {
-    device: alert.device,
+    device: alert.vehicle?.name ?? alert.device,
     fence,
     reason: alert.reason ?? '',
     duration: format.duration(alert.dwell_ms ?? 0),

@@ -16,6 +16,8 @@ export class Refused extends Error {
     readonly status: number,
     detail: string,
     readonly field?: string,
+    /** The whole problem document. */
+    readonly document: object = {},
   ) {
     super(detail);
   }
@@ -56,6 +58,19 @@ export async function call<T>(path: string, options: Options = {}): Promise<T> {
   return response.json() as Promise<T>;
 }
 
+/** The file at `path` below /api/v1. */
+export async function download(path: string): Promise<Blob> {
+  return (await send(`/api/v1/${path}`, {})).blob();
+}
+
+/** The ETag of `path` below /api/v1; null if it has none. */
+export async function versionOf(path: string): Promise<string | null> {
+  const response = await send(`/api/v1/${path}`, {});
+  // An unread body would keep its connection.
+  await response.text();
+  return response.headers.get('ETag');
+}
+
 /** The metrics of the node, as text. */
 export async function metrics(): Promise<string> {
   return (await send('/metrics', {})).text();
@@ -89,7 +104,8 @@ async function send(url: string, options: Options): Promise<Response> {
   tell(true);
   if (response.ok) return response;
   const problem = (await response.json().catch(() => ({}))) as { detail?: string; field?: string };
-  throw new Refused(response.status, problem.detail ?? response.statusText, problem.field);
+  const detail = problem.detail ?? response.statusText;
+  throw new Refused(response.status, detail, problem.field, problem);
 }
 
 /**

@@ -45,6 +45,46 @@ export interface components {
         tiles_credit_url: string | null;
       };
     };
+    AlertVehicle: { name?: string; plate?: string; group?: string; driver?: string };
+    VehicleDescription: {
+      name?: string;
+      plate?: string;
+      group?: string;
+      driver?: string;
+      icon?: string;
+      notes?: string;
+    };
+    Vehicle: {
+      device: string;
+      region?: string;
+      name?: string;
+      plate?: string;
+      group?: string;
+      driver?: string;
+      icon?: string;
+      notes?: string;
+    };
+    ImportedVehicles: {
+      added: number;
+      changed: number;
+      unchanged: number;
+      ignored_columns: string[];
+    };
+    Command: {
+      id: string;
+      device: string;
+      region: string;
+      name: string;
+      payload: string;
+      by: string | null;
+      sent_ts: number;
+      expires_ts: number;
+      has_session: boolean;
+      delivered_ts: number | null;
+      answered_ts: number | null;
+      answer: string | null;
+      state: 'queued' | 'delivered' | 'answered' | 'expired';
+    };
     Acknowledged: {
       at_ms: number;
       by: string | null;
@@ -392,6 +432,7 @@ export interface components {
       schema: 'meridian.alert.v1';
       shard: string;
       trip_m?: number;
+      vehicle?: components['schemas']['AlertVehicle'];
       trip_started_ts?: number;
       ts: number;
       type: string;

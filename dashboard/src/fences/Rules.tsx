@@ -5,6 +5,7 @@ import { type ReactNode, useId } from 'react';
 import { MEASURES, type Units } from '../i18n/format';
 import type { Translate } from '../i18n/text';
 import { useWords } from '../settings';
+import { FenceGroups } from './FenceGroups';
 import { BUFFER_M, type Draft, RADIUS_M, type Schedule, type Shape, zoneOf } from './draft';
 import type { Mistake } from './mistake';
 
@@ -187,6 +188,10 @@ function Lists({ draft: { properties }, errorOf, set }: ListsProps) {
   );
   return (
     <>
+      <FenceGroups
+        value={properties['vehicle_groups']}
+        onChange={(groups) => set('vehicle_groups', groups)}
+      />
       {text('devices', t('rule.devices'), t('rule.devices.hint'))}
       {text('regions', t('rule.regions'), t('rule.regions.hint'))}
       <Field

@@ -5,6 +5,7 @@ import { useState } from 'react';
 import { call } from '../api/client';
 import { useMay } from '../api/user';
 import { useShared } from '../context';
+import { link } from '../route';
 import { useWords } from '../settings';
 import { SearchField } from '../ui/SearchField';
 import { WhyMissing } from './WhyMissing';
@@ -51,6 +52,7 @@ export function FirstVehicle() {
           {error}
         </p>
       )}
+      <a href={link('fleet', null, 'file')}>{t('table.title')}</a>
       <SearchField label={t('first.missing')} value={missing} onChange={setMissing} />
       <WhyMissing name={missing} />
       <p className="quiet">

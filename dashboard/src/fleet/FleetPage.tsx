@@ -2,6 +2,7 @@
 
 import { memo, useEffect, useMemo, useState } from 'react';
 
+import type { DescribedVehicle } from '../api/types';
 import { useShared } from '../context';
 import { idOf, nameOf } from '../fences/draft';
 import { go, link, useRoute } from '../route';
@@ -12,11 +13,15 @@ import { StatusMark } from '../ui/StatusMark';
 import { VirtualList } from '../ui/VirtualList';
 import { useNow } from '../ui/clock';
 import { useValue } from '../ui/observable';
+import { DescribeButton } from '../vehicles/About';
+import { GroupSelect } from '../vehicles/GroupSelect';
+import { VehicleFiles } from '../vehicles/VehicleFiles';
+import { VehicleIcon } from '../vehicles/VehicleIcon';
 import { FirstVehicle } from './FirstVehicle';
 import { VehicleDetails } from './VehicleDetails';
 import { WhyMissing } from './WhyMissing';
 import { type Snapshot, boxOfAll, search } from './fleet';
-import { type Status, type Vehicle, statusOf } from './vehicle';
+import { type Status, type Vehicle, labelOf, statusOf } from './vehicle';
 import { fenceNames, shortly } from './words';
 
 const ROW_PX = 56;
@@ -32,47 +37,66 @@ export function FleetPage() {
     map?.choose(marked);
     return () => map?.choose(null);
   }, [map, marked]);
-  if (snapshot.isLoaded && !snapshot.keys.length && !item) return <FirstVehicle />;
+  if (query.has('file')) return <VehicleFiles />;
+  const isEmpty = !snapshot.keys.length && !snapshot.silent.length;
+  if (snapshot.isLoaded && isEmpty && !item) return <FirstVehicle />;
   if (item && (chosen || snapshot.isLoaded)) {
-    return <VehicleDetails key={item} name={item} vehicle={chosen} />;
+    return (
+      <VehicleDetails
+        key={item}
+        name={item}
+        vehicle={chosen}
+        description={snapshot.descriptions.get(item)}
+      />
+    );
   }
-  return <VehicleList snapshot={snapshot} fence={query.get('fence')} />;
+  return (
+    <VehicleList snapshot={snapshot} fence={query.get('fence')} group={query.get('group') ?? ''} />
+  );
 }
 
-/** With the id of a `fence`, only the vehicles inside. */
-function VehicleList({ snapshot, fence }: { snapshot: Snapshot; fence: string | null }) {
-  const { session, map } = useShared();
+interface ListProps {
+  snapshot: Snapshot;
+  /** With the id of a fence, only the vehicles inside. */
+  fence: string | null;
+  /** Empty for all groups. */
+  group: string;
+}
+
+function VehicleList({ snapshot, fence, group }: ListProps) {
+  const { session } = useShared();
   const { t } = useWords();
   const hasMore = useValue(session.hasMoreVehicles);
   const [text, setText] = useState('');
   const [status, setStatus] = useState<Status | null>(null);
   const fences = useValue(session.fences);
   const found = useMemo(() => {
-    const keys = search(snapshot, text, status, fences);
-    return fence ? keys.filter((key) => snapshot.vehicles.get(key)?.fences.includes(fence)) : keys;
-  }, [snapshot, text, status, fences, fence]);
+    const { keys, silent, vehicles, descriptions } = snapshot;
+    return search({ ...snapshot, keys: keys.concat(silent) }, text, status, fences).filter(
+      (key) =>
+        (!fence || vehicles.get(key)?.fences.includes(fence)) &&
+        (!group || descriptions.get(key)?.group === group),
+    );
+  }, [snapshot, text, status, fences, fence, group]);
   const open = (key: string) => go(link('fleet', key));
+  const chooseGroup = (chosen: string) => {
+    const query = new URLSearchParams({
+      ...(fence && { fence }),
+      ...(chosen && { group: chosen }),
+    });
+    go(link('fleet', null, query.toString()), { replace: true });
+  };
   return (
     <>
       <div className="panel-top">
-        <div className="title">
-          <h1>{t('page.fleet')}</h1>
-          <button
-            type="button"
-            className="plain"
-            title={t('fleet.showAll')}
-            aria-label={t('fleet.showAll')}
-            onClick={() => map?.fit(boxOfAll(snapshot.vehicles))}
-          >
-            <Icon name="all" />
-          </button>
-        </div>
+        <ListTitle snapshot={snapshot} />
         <SearchField
           label={t('fleet.search')}
           value={text}
           onChange={setText}
           onEnter={() => found.length === 1 && open(found[0]!)}
         />
+        <GroupSelect value={group} none={t('group.all')} onChange={chooseGroup} />
         {fence && <OnlyInFence id={fence} />}
         <StatusFilter counts={snapshot.counts} status={status} onChange={setStatus} />
         <p className="quiet" role="status">
@@ -89,9 +113,39 @@ function VehicleList({ snapshot, fence }: { snapshot: Snapshot; fence: string | 
         chosen={null}
         onChoose={open}
       >
-        {(key) => <Row vehicle={snapshot.vehicles.get(key)} />}
+        {(key) => (
+          <Row vehicle={snapshot.vehicles.get(key)} description={snapshot.descriptions.get(key)} />
+        )}
       </VirtualList>
     </>
+  );
+}
+
+function ListTitle({ snapshot }: { snapshot: Snapshot }) {
+  const { map } = useShared();
+  const { t } = useWords();
+  return (
+    <div className="title">
+      <h1>{t('page.fleet')}</h1>
+      <DescribeButton of={null} />
+      <a
+        className="plain"
+        href={link('fleet', null, 'file')}
+        title={t('table.title')}
+        aria-label={t('table.title')}
+      >
+        <Icon name="table" />
+      </a>
+      <button
+        type="button"
+        className="plain"
+        title={t('fleet.showAll')}
+        aria-label={t('fleet.showAll')}
+        onClick={() => map?.fit(boxOfAll(snapshot.vehicles))}
+      >
+        <Icon name="all" />
+      </button>
+    </div>
   );
 }
 
@@ -132,21 +186,29 @@ function StatusFilter({ counts, status, onChange }: StatusFilterProps) {
   );
 }
 
+interface RowProps {
+  vehicle: Vehicle | undefined;
+  description: DescribedVehicle | undefined;
+}
+
 /** Drawn again only if its own vehicle has changed. */
-const Row = memo(function Row({ vehicle }: { vehicle: Vehicle | undefined }) {
+const Row = memo(function Row({ vehicle, description }: RowProps) {
   const { session } = useShared();
   const { t, format } = useWords();
   const now = useNow();
   const fences = useValue(session.fences);
-  if (!vehicle) return null;
-  const places = fenceNames(vehicle, fences).slice(0, 2);
+  if (!vehicle && !description) return null;
+  const state = vehicle
+    ? [shortly(vehicle, t, format, now), ...fenceNames(vehicle, fences).slice(0, 2)]
+    : [t('about.silent')];
   return (
     <>
-      <StatusMark status={statusOf(vehicle)} label />
+      <StatusMark status={vehicle ? statusOf(vehicle) : 'offline'} label />
       <span className="row-text">
-        <b>{vehicle.device}</b>
-        <span className="quiet">{[shortly(vehicle, t, format, now), ...places].join(' · ')}</span>
+        <b>{vehicle ? labelOf(vehicle) : (description?.name ?? description?.device)}</b>
+        <span className="quiet">{[description?.plate, ...state].filter(Boolean).join(' · ')}</span>
       </span>
+      <VehicleIcon icon={description?.icon} />
     </>
   );
 });

@@ -4,7 +4,7 @@ import { type ReactNode, useCallback, useEffect, useRef, useState } from 'react'
 
 import { NearAddress } from '../addresses/NearAddress';
 import { call, segment } from '../api/client';
-import type { ExplainedFix, Page } from '../api/types';
+import type { DescribedVehicle, ExplainedFix, Page } from '../api/types';
 import { HOUR_MS, useAlertsCompleteSince } from '../alerts/earlier';
 import { sentence } from '../alerts/words';
 import { useShared } from '../context';
@@ -19,6 +19,9 @@ import { StatusMark } from '../ui/StatusMark';
 import { useNow } from '../ui/clock';
 import { ErrorText, NodeWords } from '../ui/messages';
 import { useValue } from '../ui/observable';
+import { About, DescribeButton } from '../vehicles/About';
+import { Commands } from '../vehicles/Commands';
+import { VehicleIcon } from '../vehicles/VehicleIcon';
 import { type Moment, PastDay } from './PastDay';
 import { Trips } from './Trips';
 import { lastHours, pathOf, readTrips, usePast } from './past';
@@ -30,20 +33,30 @@ import { factsOf, resultInWords, sentences } from './words';
 const NEAR_ZOOM = 12;
 const ALERTS_SHOWN = 5;
 
-export function VehicleDetails({ name, vehicle }: { name: string; vehicle: Vehicle | undefined }) {
+interface Props {
+  name: string;
+  vehicle: Vehicle | undefined;
+  description: DescribedVehicle | undefined;
+}
+
+export function VehicleDetails({ name, vehicle, description }: Props) {
   const { t } = useWords();
   const asked = momentIn(useRoute().query);
   const back = t(asked ? 'earlier.back' : 'fleet.back');
+  const named = vehicle ?? description;
   return (
     <div className="details">
       <div className="title">
         <a className="plain" href={link('fleet', asked && name)} aria-label={back} title={back}>
           <Icon name="back" />
         </a>
-        <h1>{vehicle?.device ?? name}</h1>
+        <VehicleIcon icon={description?.icon} />
+        <h1>{description?.name ?? vehicle?.device ?? name}</h1>
         {vehicle && !asked && <StatusMark status={statusOf(vehicle)} label />}
+        {!asked && named && <DescribeButton of={named} description={description} />}
       </div>
       {vehicle ? <Known vehicle={vehicle} asked={asked} /> : <Unknown name={name} />}
+      {!vehicle && <About description={description} />}
     </div>
   );
 }
@@ -98,6 +111,7 @@ function Present({ vehicle }: { vehicle: Vehicle }) {
         </p>
       ))}
       <NearAddress place={vehicle.fix} />
+      <About description={vehicle.description} />
       <MapTools vehicle={vehicle} />
       <CustomerLinks vehicle={vehicle} />
       <Section title={t('earlier.title')}>
@@ -112,6 +126,7 @@ function Present({ vehicle }: { vehicle: Vehicle }) {
       </Section>
       <Facts vehicle={vehicle} />
       <LastAlerts vehicle={vehicle} />
+      <Commands vehicle={vehicle} />
       <LastTrips vehicle={vehicle} />
       <Explained path={pathOf(vehicle, 'explain')} />
       <Raw vehicle={vehicle} />

@@ -3,13 +3,14 @@
 //
 // positions, alerts ─► **fleet** ─► map (changed vehicles), lists (snapshots)
 
-import type { Alert, Device, EnrichedPosition, Fence } from '../api/types';
+import type { Alert, DescribedVehicle, Device, EnrichedPosition, Fence } from '../api/types';
 import { idOf, nameOf } from '../fences/draft';
 import { type Box, boxAround } from '../geo/geo';
 import { Observable } from '../ui/observable';
 import {
   type Status,
   type Vehicle,
+  describes,
   fromDevice,
   keyOf,
   statusOf,
@@ -25,6 +26,11 @@ export interface Snapshot {
   counts: Record<Status, number>;
   /** Sorted by name. Changes only when vehicles come or go. */
   keys: readonly string[];
+  /** By key. */
+  descriptions: ReadonlyMap<string, DescribedVehicle>;
+  /** Keys of the described vehicles that have no position, sorted by name. */
+  silent: readonly string[];
+  groups: readonly string[];
   isLoaded: boolean;
 }
 
@@ -32,6 +38,9 @@ const EMPTY: Snapshot = {
   vehicles: new Map(),
   counts: { moving: 0, parked: 0, offline: 0 },
   keys: [],
+  descriptions: new Map(),
+  silent: [],
+  groups: [],
   isLoaded: false,
 };
 
@@ -39,7 +48,7 @@ export class Fleet {
   readonly snapshot = new Observable<Snapshot>(EMPTY);
   private readonly vehicles = new Map<string, Vehicle>();
   private readonly counts = { ...EMPTY.counts };
-  private keys: string[] = [];
+  private descriptions = EMPTY.descriptions;
   private areKeysOld = false;
   private changed: string[] = [];
   private readonly listeners = new Set<(keys: string[]) => void>();
@@ -76,6 +85,15 @@ export class Fleet {
     this.publish(true);
   }
 
+  /** Takes the descriptions of all vehicles. */
+  describe(descriptions: ReadonlyMap<string, DescribedVehicle>): void {
+    this.descriptions = descriptions;
+    for (const vehicle of this.vehicles.values()) this.put(vehicle);
+    this.areKeysOld = true;
+    this.tell();
+    this.publish();
+  }
+
   addPositions(positions: EnrichedPosition[]): void {
     for (const position of positions) {
       const known = this.vehicles.get(keyOf(position, this.isByRegion));
@@ -92,7 +110,9 @@ export class Fleet {
     this.tell();
   }
 
-  private put(vehicle: Vehicle): void {
+  private put(given: Vehicle): void {
+    const description = this.descriptions.get(given.key);
+    const vehicle = given.description === description ? given : { ...given, description };
     const known = this.vehicles.get(vehicle.key);
     if (known === vehicle) return;
     if (known) this.counts[statusOf(known)] -= 1;
@@ -121,22 +141,36 @@ export class Fleet {
   private publish(isLoaded = this.snapshot.get().isLoaded): void {
     clearTimeout(this.timer);
     this.timer = undefined;
-    if (this.areKeysOld) {
-      const byName = new Intl.Collator(undefined, { numeric: true });
-      this.keys = [...this.vehicles.keys()].sort(byName.compare);
-      this.areKeysOld = false;
-    }
-    const { vehicles, keys } = this;
-    this.snapshot.set({ vehicles, counts: { ...this.counts }, keys, isLoaded });
+    const { vehicles, descriptions } = this;
+    const { keys, silent, groups } = this.areKeysOld ? this.sorted() : this.snapshot.get();
+    this.areKeysOld = false;
+    const counts = { ...this.counts };
+    this.snapshot.set({ vehicles, counts, keys, descriptions, silent, groups, isLoaded });
+  }
+
+  private sorted(): Pick<Snapshot, 'keys' | 'silent' | 'groups'> {
+    const { vehicles, descriptions } = this;
+    const { compare } = new Intl.Collator(undefined, { numeric: true });
+    const byName = (keys: string[]) =>
+      keys
+        .map((key) => ({ key, name: descriptions.get(key)?.name ?? key }))
+        .sort((a, b) => compare(a.name, b.name))
+        .map(({ key }) => key);
+    const groups = new Set([...descriptions.values()].flatMap(({ group }) => group ?? []));
+    return {
+      keys: byName([...vehicles.keys()]),
+      silent: byName([...descriptions.keys()].filter((key) => !vehicles.has(key))),
+      groups: [...groups].sort(compare),
+    };
   }
 }
 
 export const boxOfAll = (vehicles: ReadonlyMap<string, Vehicle>): Box | null =>
   boxAround([...vehicles.values()].map(({ fix }) => [fix.lon, fix.lat]));
 
-/** The vehicles whose name, or the name of a fence around them, contains `text`. */
+/** The vehicles whose id or description, or the name of a fence around them, contains `text`. */
 export function search(
-  { vehicles, keys }: Snapshot,
+  { vehicles, keys, descriptions }: Snapshot,
   text: string,
   status: Status | null,
   fences: Fence[] = [],
@@ -147,7 +181,8 @@ export function search(
   const found = new Set(fences.filter((fence) => has(nameOf(fence))).map(idOf));
   return keys.filter((key) => {
     const vehicle = vehicles.get(key);
-    if (!vehicle || (status && statusOf(vehicle) !== status)) return false;
-    return has(key) || vehicle.fences.some((id) => found.has(id));
+    if (status && (!vehicle || statusOf(vehicle) !== status)) return false;
+    if (has(key) || describes(descriptions.get(key), wanted)) return true;
+    return vehicle?.fences.some((id) => found.has(id));
   });
 }

@@ -2,7 +2,14 @@
 //
 // devices, positions, alerts ─► **vehicle** ─► fleet ─► map, list, details
 
-import type { Alert, Device, EnrichedPosition, Fix } from '../api/types';
+import type {
+  Alert,
+  DescribedVehicle,
+  Description,
+  Device,
+  EnrichedPosition,
+  Fix,
+} from '../api/types';
 import { bearingDeg, distanceM } from '../geo/geo';
 
 /** Below this distance, the direction between two fixes is mostly their error. */
@@ -27,10 +34,26 @@ export interface Vehicle {
   odometerM: number;
   fences: string[];
   fix: Fix;
+  description?: DescribedVehicle | undefined;
 }
 
 export const statusOf = (vehicle: Vehicle): Status =>
   !vehicle.isOnline ? 'offline' : vehicle.isMoving ? 'moving' : 'parked';
+
+/** The name that people use. */
+export const labelOf = ({ device, description }: Vehicle) => description?.name ?? device;
+
+/** Whether a description contains `wanted`, which is in lower case. */
+export function describes(description: Description | undefined, wanted: string): boolean {
+  if (!description) return false;
+  const { name, plate, group, driver } = description;
+  // People write the same plate with spaces, with hyphens, and without both.
+  const plain = (text: string) => text.replace(/[\s-]/g, '');
+  return (
+    [name, group, driver].some((text) => text?.toLowerCase().includes(wanted)) ||
+    (plate !== undefined && plain(plate.toLowerCase()).includes(plain(wanted) || wanted))
+  );
+}
 
 /** The key of a device. `isByRegion`: devices of two regions may have the same name. */
 export const keyOf = (of: { device: string; region: string }, isByRegion: boolean) =>

@@ -6,7 +6,7 @@
 
 import type { Feature } from 'geojson';
 
-import { type Vehicle, statusOf } from '../fleet/vehicle';
+import { type Vehicle, labelOf, statusOf } from '../fleet/vehicle';
 
 /** A part of a map may take this long to be drawn before the next difference is sent anyway. */
 const DRAWING_MAX_MS = 2000;
@@ -40,6 +40,7 @@ export interface Target {
 }
 
 interface Look {
+  name: string;
   lon: number;
   lat: number;
   icon: string;
@@ -51,6 +52,7 @@ function lookOf(vehicle: Vehicle): Look {
   const status = statusOf(vehicle);
   const isMoving = status === 'moving';
   return {
+    name: labelOf(vehicle),
     lon: fix.lon,
     lat: fix.lat,
     icon: isMoving && courseDeg === null ? 'moving-anywhere' : status,
@@ -58,9 +60,9 @@ function lookOf(vehicle: Vehicle): Look {
   };
 }
 
-const featureOf = ({ key, device }: Vehicle, { lon, lat, icon, course }: Look): Feature => ({
+const featureOf = ({ key }: Vehicle, { name, lon, lat, icon, course }: Look): Feature => ({
   type: 'Feature',
-  properties: { key, name: device, icon, course },
+  properties: { key, name, icon, course },
   geometry: { type: 'Point', coordinates: [lon, lat] },
 });
 
@@ -189,5 +191,5 @@ function isSame(a: Look, b: Look, stepDeg: number): boolean {
   // The map shows a degree of latitude larger, the farther it is from the equator.
   const stepLat = stepDeg * Math.cos((b.lat * Math.PI) / 180);
   const isNear = Math.abs(a.lon - b.lon) <= stepDeg && Math.abs(a.lat - b.lat) <= stepLat;
-  return isNear && a.icon === b.icon && a.course === b.course;
+  return isNear && a.name === b.name && a.icon === b.icon && a.course === b.course;
 }

@@ -12,6 +12,7 @@ import { Icon } from '../ui/Icon';
 import { SearchField } from '../ui/SearchField';
 import { useNow } from '../ui/clock';
 import { useValue } from '../ui/observable';
+import { GroupSelect } from '../vehicles/GroupSelect';
 import { PERIODS, type PeriodName, REPORTS, type ReportRequest, daysOf } from './request';
 
 /** Vehicles that are offered at once. The search finds the others. */
@@ -42,6 +43,11 @@ export function Choices({ request, onChange }: Props) {
       </div>
       <div className="fields">
         <Days request={request} onChange={onChange} />
+        <GroupSelect
+          value={request.group}
+          none={t('group.all')}
+          onChange={(group) => onChange({ group, vehicles: [] })}
+        />
         <label className="field">
           {t('report.fence')}
           <select
@@ -57,7 +63,11 @@ export function Choices({ request, onChange }: Props) {
           </select>
         </label>
       </div>
-      <Vehicles chosen={request.vehicles} onChange={(vehicles) => onChange({ vehicles })} />
+      <Vehicles
+        chosen={request.vehicles}
+        onChange={(vehicles) => onChange({ vehicles, group: '' })}
+        group={request.group}
+      />
     </div>
   );
 }
@@ -105,12 +115,19 @@ function Days({ request: { from, to }, onChange }: Props) {
   );
 }
 
-function Vehicles({ chosen, onChange }: { chosen: string[]; onChange: (keys: string[]) => void }) {
+interface VehiclesProps {
+  chosen: string[];
+  group: string;
+  onChange: (keys: string[]) => void;
+}
+
+function Vehicles({ chosen, group, onChange }: VehiclesProps) {
   const { session } = useShared();
   const { t } = useWords();
   const id = useId();
   const [text, setText] = useState('');
-  const found = search(useValue(session.fleet.snapshot), text, null);
+  const snapshot = useValue(session.fleet.snapshot);
+  const found = search(snapshot, text, null);
   const offered = found.slice(0, OFFERED_MAX);
   const toggle = (key: string) =>
     onChange(chosen.includes(key) ? chosen.filter((one) => one !== key) : [...chosen, key]);
@@ -127,7 +144,7 @@ function Vehicles({ chosen, onChange }: { chosen: string[]; onChange: (keys: str
         <button
           type="button"
           className="chip"
-          aria-pressed={!chosen.length}
+          aria-pressed={!chosen.length && !group}
           onClick={() => onChange([])}
         >
           {t('report.all')}
@@ -140,7 +157,8 @@ function Vehicles({ chosen, onChange }: { chosen: string[]; onChange: (keys: str
             aria-pressed={chosen.includes(key)}
             onClick={() => toggle(key)}
           >
-            {chosen.includes(key) && <Icon name="good" size={16} />} {key}
+            {chosen.includes(key) && <Icon name="good" size={16} />}{' '}
+            {snapshot.descriptions.get(key)?.name ?? key}
           </button>
         ))}
         {found.length > OFFERED_MAX && (

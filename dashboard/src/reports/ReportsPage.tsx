@@ -14,17 +14,17 @@ import { Icon } from '../ui/Icon';
 import { useNow } from '../ui/clock';
 import { ErrorText, messageOf } from '../ui/messages';
 import { useValue } from '../ui/observable';
+import { save } from '../ui/save';
 import { Choices } from './Choices';
 import { ReportTable } from './ReportTable';
 import { type Reading, TooLarge, type VehicleHistory, readHistories, readTracks } from './read';
 import { type ReportRequest, queryOfRequest, requestOf } from './request';
 import { type Table, tableOf } from './tables';
 import { useReportAddresses } from './useReportAddresses';
+import { byGroup, withDescriptions } from './vehicles';
 
 /** A report of more vehicles waits for a click, because each vehicle costs the node a call. */
 const AT_ONCE_MAX = 200;
-/** The browser reads a file after the click that saves it has returned. */
-const SAVE_TIMEOUT_MS = 60_000;
 
 type Subject = Pick<Reading, 'vehicles' | 'span'>;
 
@@ -34,14 +34,16 @@ export function ReportsPage() {
   const { query } = useRoute();
   const today = dateOf(useNow(), zone);
   const request = useMemo(() => requestOf(query, today), [query, today]);
-  const { isLoaded } = useValue(session.fleet.snapshot);
+  const { isLoaded, groups } = useValue(session.fleet.snapshot);
+  // The groups may come later than the vehicles.
+  const key = `${queryOfRequest(request)} ${zone} ${groups.includes(request.group)}`;
   const change = (changes: Partial<ReportRequest>) =>
     go(link('reports', null, queryOfRequest({ ...request, ...changes })), { replace: true });
   return (
     <div className="wide reports">
       <h1>{t('page.reports')}</h1>
       <Choices request={request} onChange={change} />
-      {isLoaded && <Report key={`${queryOfRequest(request)} ${zone}`} request={request} />}
+      {isLoaded && <Report key={key} request={request} />}
     </div>
   );
 }
@@ -58,8 +60,10 @@ function Report({ request }: { request: ReportRequest }) {
   const { name, fence, from, to } = request;
   // The vehicles of this moment: the report is not read again for each new vehicle.
   const [subject] = useState<Subject>(() => {
-    const { keys, vehicles } = session.fleet.snapshot.get();
-    const wanted = request.vehicles.length ? request.vehicles : keys;
+    const { keys, vehicles, descriptions } = session.fleet.snapshot.get();
+    const wanted = (request.vehicles.length ? request.vehicles : keys).filter(
+      (key) => !request.group || descriptions.get(key)?.group === request.group,
+    );
     return {
       vehicles: wanted.flatMap((key) => vehicles.get(key) ?? []),
       span: spanOf(from, to, zone),
@@ -72,10 +76,13 @@ function Report({ request }: { request: ReportRequest }) {
     [subject, zone, fence, fences],
   );
   const { addressOf, waiting, note } = useReportAddresses(name, histories?.data, scope);
-  const table = useMemo(
-    () => histories && tableOf(name, histories.data, { ...scope, addressOf }),
-    [histories, name, scope, addressOf],
-  );
+  const { descriptions } = useValue(session.fleet.snapshot);
+  const table = useMemo(() => {
+    if (!histories) return undefined;
+    const plain = tableOf(name, histories.data, { ...scope, addressOf });
+    if (name === 'groups') return byGroup(plain, descriptions, t('group.none'));
+    return withDescriptions(plain, descriptions);
+  }, [histories, name, scope, addressOf, descriptions, t]);
   const days = from === to ? format.day(from) : `${format.day(from)} – ${format.day(to)}`;
   const title = `${t(`report.${name}`)}, ${days}`;
   const notes = useNotes(request, subject, histories?.completeSinceMs ?? null).concat(note ?? []);
@@ -114,12 +121,15 @@ function useNotes(request: ReportRequest, { vehicles }: Subject, completeSinceMs
   const { t, format, zone } = useWords();
   const fence = useValue(session.fences).find((one) => idOf(one) === request.fence);
   const hasMore = useValue(session.hasMoreVehicles);
+  const { descriptions } = useValue(session.fleet.snapshot);
+  const names = request.vehicles.map((key) => descriptions.get(key)?.name ?? key);
+  const ofAll = hasMore ? 'report.ofFirst' : request.group ? 'report.ofGroup' : 'report.ofAll';
   const unknown = request.vehicles.filter((key) => !vehicles.some((one) => one.key === key));
   return [
     completeSinceMs !== null && t('history.since', { time: format.dateAndTime(completeSinceMs) }),
     request.vehicles.length
-      ? t('report.ofSome', { names: request.vehicles.join(', ') })
-      : t(hasMore ? 'report.ofFirst' : 'report.ofAll', { count: vehicles.length }),
+      ? t('report.ofSome', { names: names.join(', ') })
+      : t(ofAll, { count: vehicles.length, group: request.group }),
     unknown.length > 0 && t('report.unknown', { names: unknown.join(', ') }),
     request.fence && t('report.inFence', { fence: fence ? nameOf(fence) : request.fence }),
     t(`report.${request.name}.rule`),
@@ -151,14 +161,6 @@ function useHistories({ name, fence }: ReportRequest, subject: Subject) {
     setWaiting(false);
   };
   return { histories, share, problem, isWaiting, begin };
-}
-
-function save(file: Blob, name: string): void {
-  const anchor = document.createElement('a');
-  anchor.href = URL.createObjectURL(file);
-  anchor.download = name;
-  anchor.click();
-  setTimeout(() => URL.revokeObjectURL(anchor.href), SAVE_TIMEOUT_MS);
 }
 
 interface OutputsProps {

@@ -79,6 +79,7 @@ it('an address gives a valid request, whatever it has', () => {
   expect(request).toEqual({
     name: 'trips',
     vehicles: ['a,b', 'c'],
+    group: '',
     fence: '',
     from: '2026-01-01',
     to: '2027-01-03',

@@ -3,13 +3,15 @@
 
 import { addDays, isDate } from '../i18n/calendar';
 
-export const REPORTS = ['trips', 'stops', 'distance', 'visits', 'speeding'] as const;
+export const REPORTS = ['trips', 'stops', 'distance', 'visits', 'speeding', 'groups'] as const;
 export type ReportName = (typeof REPORTS)[number];
 
 export interface ReportRequest {
   name: ReportName;
   /** Keys of vehicles; empty for all. */
   vehicles: string[];
+  /** Only the vehicles of this group; empty for all. */
+  group: string;
   /** Id of a fence, or empty. */
   fence: string;
   /** The first and the last day. */
@@ -41,15 +43,17 @@ export function requestOf(query: URLSearchParams, today: string): ReportRequest 
   return {
     name: REPORTS.find((name) => name === query.get('report')) ?? 'trips',
     vehicles: [...new Set(query.getAll('vehicle'))],
+    group: query.get('group') ?? '',
     fence: query.get('fence') ?? '',
     from,
     to,
   };
 }
 
-export function queryOfRequest({ name, vehicles, fence, from, to }: ReportRequest): string {
+export function queryOfRequest({ name, vehicles, group, fence, from, to }: ReportRequest): string {
   const query = new URLSearchParams({ report: name, from, to });
   for (const key of vehicles) query.append('vehicle', key);
+  if (group) query.set('group', group);
   if (fence) query.set('fence', fence);
   return query.toString();
 }

@@ -140,7 +140,10 @@ function speedingRows({ key, alerts }: VehicleHistory, { fences }: Scope): Row[]
 
 type RowsOf = (history: VehicleHistory, scope: Scope) => Row[];
 
-const TABLES: Record<ReportName, [RowsOf, Column[]]> = {
+/** The report by group has the sums of the distances. */
+type OfVehicles = Exclude<ReportName, 'groups'>;
+
+const TABLES: Record<OfVehicles, [RowsOf, Column[]]> = {
   trips: [
     tripRows,
     columns({
@@ -192,7 +195,7 @@ const TABLES: Record<ReportName, [RowsOf, Column[]]> = {
 };
 
 export function tableOf(name: ReportName, histories: VehicleHistory[], scope: Scope): Table {
-  const [rowsOf, columns] = TABLES[name];
+  const [rowsOf, columns] = TABLES[name === 'groups' ? 'distance' : name];
   return { columns, rows: histories.flatMap((history) => rowsOf(history, scope)) };
 }
 

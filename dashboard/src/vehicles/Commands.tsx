@@ -1,0 +1,167 @@
+// Commands to one vehicle: a form that sends one, and the fates of the last ones.
+
+import { type FormEvent, useEffect, useId, useState } from 'react';
+
+import { call } from '../api/client';
+import type { Command, Page } from '../api/types';
+import { useMay } from '../api/user';
+import { type Named, pathOf } from '../fleet/past';
+import { useWords } from '../settings';
+import { Icon, type IconName } from '../ui/Icon';
+import { ErrorText, NodeWords, messageOf } from '../ui/messages';
+
+const POLL_MS = 2000;
+const EXPIRIES_S = [60, 600, 3600, 86_400, 604_800];
+const USUAL_EXPIRY_S = 3600;
+const NAME_MAX = 64;
+const PAYLOAD_MAX = 1000;
+
+const MARKS: Record<Command['state'], IconName> = {
+  queued: 'pause',
+  delivered: 'next',
+  answered: 'good',
+  expired: 'warning',
+};
+
+/** Asks for the commands while their section is open. */
+export function Commands({ vehicle }: { vehicle: Named }) {
+  const { t } = useWords();
+  const [isOpen, setOpen] = useState(false);
+  return (
+    <details onToggle={(event) => setOpen(event.currentTarget.open)}>
+      <summary>{t('command.title')}</summary>
+      {isOpen && <OpenCommands path={pathOf(vehicle, 'commands')} />}
+    </details>
+  );
+}
+
+function OpenCommands({ path }: { path: string }) {
+  const { t } = useWords();
+  const maySend = useMay('dispatcher');
+  const [commands, setCommands] = useState<Command[]>();
+  const [error, setError] = useState<string>();
+  const [sentCount, setSentCount] = useState(0);
+  useEffect(() => {
+    const stop = new AbortController();
+    const { signal } = stop;
+    const poll = async () => {
+      while (!signal.aborted) {
+        try {
+          setCommands((await call<Page<Command>>(path, { signal })).data);
+          setError(undefined);
+        } catch (problem) {
+          if (!signal.aborted) setError(messageOf(problem));
+        }
+        await new Promise((done) => setTimeout(done, POLL_MS));
+      }
+    };
+    void poll();
+    return () => stop.abort();
+  }, [path, sentCount]);
+  const names = [...new Set(commands?.map(({ name }) => name))];
+  return (
+    <section>
+      {maySend && (
+        <CommandForm path={path} names={names} onSent={() => setSentCount(sentCount + 1)} />
+      )}
+      <ErrorText text={error} />
+      {commands?.length === 0 && <p className="quiet">{t('command.none')}</p>}
+      <ul className="lines commands" aria-live="polite">
+        {commands?.map((command) => (
+          <Fate key={command.id} command={command} />
+        ))}
+      </ul>
+    </section>
+  );
+}
+
+interface FormProps {
+  path: string;
+  /** Names of earlier commands, as suggestions. */
+  names: string[];
+  onSent: () => void;
+}
+
+function CommandForm({ path, names, onSent }: FormProps) {
+  const { t, format } = useWords();
+  const namesId = useId();
+  const [isBusy, setBusy] = useState(false);
+  const [error, setError] = useState<string>();
+  const send = async (event: FormEvent<HTMLFormElement>) => {
+    event.preventDefault();
+    // The button stays enabled, and so keeps the focus.
+    if (isBusy) return;
+    const form = event.currentTarget;
+    const { name, payload, expiry } = Object.fromEntries(new FormData(form));
+    const body = { name: String(name).trim(), payload, expires_in_s: Number(expiry) };
+    setBusy(true);
+    setError(undefined);
+    try {
+      await call(path, { method: 'POST', body });
+      form.reset();
+    } catch (problem) {
+      setError(messageOf(problem));
+    }
+    setBusy(false);
+    onSent();
+  };
+  return (
+    <form onSubmit={(event) => void send(event)}>
+      <div className="fields">
+        <label className="field">
+          {t('command.name')}
+          <input name="name" required maxLength={NAME_MAX} pattern="[^\/+#]+" list={namesId} />
+        </label>
+        <label className="field">
+          {t('command.expiry')}
+          <select name="expiry" defaultValue={USUAL_EXPIRY_S}>
+            {EXPIRIES_S.map((seconds) => (
+              <option key={seconds} value={seconds}>
+                {format.duration(1000 * seconds)}
+              </option>
+            ))}
+          </select>
+        </label>
+      </div>
+      <datalist id={namesId}>
+        {names.map((name) => (
+          <option key={name} value={name} />
+        ))}
+      </datalist>
+      <label className="field">
+        {t('command.payload')}
+        <textarea name="payload" rows={2} maxLength={PAYLOAD_MAX} />
+      </label>
+      <p>
+        <button type="submit" className="primary" aria-disabled={isBusy}>
+          {t('command.send')}
+        </button>
+      </p>
+      <ErrorText text={error && t('command.failed')} />
+      <NodeWords texts={error ? [error] : []} />
+    </form>
+  );
+}
+
+function Fate({ command }: { command: Command }) {
+  const { t, format } = useWords();
+  const { state, by, answer } = command;
+  const time = format.time(command.answered_ts ?? command.delivered_ts ?? command.expires_ts);
+  const sent = { time: format.time(command.sent_ts), user: by ?? '' };
+  return (
+    <li>
+      <Icon name={MARKS[state]} size={18} />
+      <div>
+        <p>
+          <b>{command.name}</b> {command.payload}
+        </p>
+        <p>
+          {t(`command.${state}`, { time })}
+          {state === 'queued' && !command.has_session && ` ${t('command.noSession')}`}
+        </p>
+        {answer && <pre>{answer}</pre>}
+        <p className="quiet">{t(by ? 'command.sentBy' : 'command.sent', sent)}</p>
+      </div>
+    </li>
+  );
+}

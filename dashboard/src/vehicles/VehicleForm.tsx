@@ -1,0 +1,141 @@
+// A dialog that adds a vehicle, or changes its description.
+
+import { type FormEvent, useId, useState } from 'react';
+
+import type { DescribedVehicle } from '../api/types';
+import { user } from '../api/user';
+import { useShared } from '../context';
+import { useWords } from '../settings';
+import { Dialog } from '../ui/Dialog';
+import { ErrorText, NodeWords, messageOf } from '../ui/messages';
+import { useValue } from '../ui/observable';
+import { type DeviceName, ICONS, storeDescription } from './descriptions';
+
+/** The limits of the node, characters. */
+const LENGTHS = { name: 100, plate: 32, group: 100, driver: 100 } as const;
+const ID_MAX = 128;
+const NOTES_MAX = 1000;
+
+interface Props {
+  /** Null for a new vehicle. */
+  of: DeviceName | null;
+  description?: DescribedVehicle | undefined;
+  onClose: () => void;
+  onStored?: (key: string) => void;
+}
+
+export function VehicleForm({ of, description, onClose, onStored }: Props) {
+  const { session } = useShared();
+  const { t } = useWords();
+  const [isBusy, setBusy] = useState(false);
+  const [error, setError] = useState<{ text: string; detail: string[] }>();
+  const store = async (name: DeviceName, body: Record<string, string> | null) => {
+    setBusy(true);
+    try {
+      const key = await storeDescription(session.fleet, name, body);
+      onClose();
+      onStored?.(key);
+    } catch (problem) {
+      setError({ text: t('about.failed'), detail: [messageOf(problem)] });
+      setBusy(false);
+    }
+  };
+  const submit = (event: FormEvent<HTMLFormElement>) => {
+    event.preventDefault();
+    const fields = Object.fromEntries(new FormData(event.currentTarget)) as Record<string, string>;
+    const { device = '', region = '', ...body } = fields;
+    const name = of ?? { device: device.trim(), region: region.trim() };
+    const { descriptions } = session.fleet.snapshot.get();
+    const isKnown = [name.device, `${name.region}/${name.device}`].some((key) =>
+      descriptions.has(key),
+    );
+    if (!of && isKnown) setError({ text: t('about.exists', { device: name.device }), detail: [] });
+    else void store(name, body);
+  };
+  return (
+    <Dialog title={of ? t('about.of', { device: of.device }) : t('about.add')} onClose={onClose}>
+      <form onSubmit={submit}>
+        {!of && <DeviceFields />}
+        <DescriptionFields description={description} />
+        <ErrorText text={error?.text} />
+        <NodeWords texts={error?.detail ?? []} />
+        <footer>
+          {of && description && (
+            <button type="button" disabled={isBusy} onClick={() => void store(of, null)}>
+              {t('about.remove')}
+            </button>
+          )}
+          <button type="submit" className="primary" disabled={isBusy}>
+            {t('fence.save')}
+          </button>
+        </footer>
+      </form>
+    </Dialog>
+  );
+}
+
+function DeviceFields() {
+  const { session } = useShared();
+  const { t } = useWords();
+  const regions = useValue(user)?.regions;
+  const level = { required: true, maxLength: ID_MAX, pattern: '[^\\/+#]+', autoComplete: 'off' };
+  return (
+    <div className="fields">
+      <label className="field">
+        {t('about.device')}
+        <input name="device" {...level} />
+      </label>
+      {(session.fleet.isByRegion || regions) && (
+        <label className="field">
+          {t('about.region')}
+          <input name="region" defaultValue={regions?.[0]} {...level} />
+        </label>
+      )}
+    </div>
+  );
+}
+
+function DescriptionFields({ description }: Pick<Props, 'description'>) {
+  const { session } = useShared();
+  const { t } = useWords();
+  const groupsId = useId();
+  const { groups } = useValue(session.fleet.snapshot);
+  return (
+    <>
+      <div className="fields">
+        {(['name', 'plate', 'group', 'driver'] as const).map((field) => (
+          <label key={field} className="field">
+            {t(`about.${field}`)}
+            <input
+              name={field}
+              defaultValue={description?.[field]}
+              maxLength={LENGTHS[field]}
+              list={field === 'group' ? groupsId : undefined}
+              autoComplete="off"
+            />
+          </label>
+        ))}
+        <label className="field">
+          {t('about.icon')}
+          <select name="icon" defaultValue={description?.icon}>
+            <option value="">{t('icon.none')}</option>
+            {ICONS.map((icon) => (
+              <option key={icon} value={icon}>
+                {t(`icon.${icon}`)}
+              </option>
+            ))}
+          </select>
+        </label>
+      </div>
+      <datalist id={groupsId}>
+        {groups.map((group) => (
+          <option key={group} value={group} />
+        ))}
+      </datalist>
+      <label className="field">
+        {t('about.notes')}
+        <textarea name="notes" rows={3} maxLength={NOTES_MAX} defaultValue={description?.notes} />
+      </label>
+    </>
+  );
+}

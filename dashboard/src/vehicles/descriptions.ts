@@ -1,0 +1,74 @@
+// The descriptions of the vehicles: their names, plates, groups and drivers.
+//
+// HTTP API ─► **descriptions** ─► fleet ─► list, map, details, reports
+
+import { Refused, Unreachable, call, list, segment, versionOf } from '../api/client';
+import type { DescribedVehicle, Description } from '../api/types';
+import type { Fleet } from '../fleet/fleet';
+import { keyOf } from '../fleet/vehicle';
+
+export const ICONS = [
+  'car',
+  'van',
+  'truck',
+  'bus',
+  'motorcycle',
+  'bicycle',
+  'tractor',
+  'boat',
+  'person',
+] as const;
+
+const CHECK_MS = 10_000;
+/** For a user with regions, the node cannot tell whether the list has changed. */
+const READ_AGAIN_MS = 120_000;
+/** A change waits for the fences of its groups. */
+export const CHANGE_TIMEOUT_MS = 60_000;
+
+/** A device, with its region if the node needs one. */
+export type DeviceName = Pick<DescribedVehicle, 'device' | 'region'>;
+
+const keyIn = (fleet: Fleet, { device, region = '' }: DeviceName) =>
+  keyOf({ device, region }, fleet.isByRegion);
+
+const pathOf = ({ device, region }: DeviceName) =>
+  `vehicles/${segment(device)}${region ? `?region=${segment(region)}` : ''}`;
+
+export async function readDescriptions(fleet: Fleet): Promise<void> {
+  const { data } = await list<DescribedVehicle>('vehicles');
+  fleet.describe(new Map(data.map((one) => [keyIn(fleet, one), one])));
+}
+
+/** Keeps the descriptions of a fleet current, until `signal` ends that. */
+export async function followDescriptions(fleet: Fleet, signal: AbortSignal): Promise<void> {
+  let known: string | null = null;
+  while (!signal.aborted) {
+    try {
+      const clockVersion = String(Math.floor(Date.now() / READ_AGAIN_MS));
+      const version = (await versionOf('vehicles?limit=1')) ?? clockVersion;
+      if (version !== known) await readDescriptions(fleet);
+      known = version;
+    } catch (error) {
+      // The session reports a node that refuses or does not answer. An earlier release has no list.
+      if (!(error instanceof Refused || error instanceof Unreachable)) console.error(error);
+    }
+    await new Promise((done) => setTimeout(done, CHECK_MS));
+  }
+}
+
+/** Stores a description; null removes it. Returns the key of the vehicle. */
+export async function storeDescription(
+  fleet: Fleet,
+  name: DeviceName,
+  body: Description | null,
+): Promise<string> {
+  const change = body ? ({ method: 'PUT', body } as const) : ({ method: 'DELETE' } as const);
+  const options = { ...change, timeoutMs: CHANGE_TIMEOUT_MS };
+  const stored = await call<DescribedVehicle | undefined>(pathOf(name), options);
+  const key = keyIn(fleet, name);
+  const all = new Map(fleet.snapshot.get().descriptions);
+  if (stored) all.set(key, stored);
+  else all.delete(key);
+  fleet.describe(all);
+  return key;
+}

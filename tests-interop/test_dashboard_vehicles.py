@@ -1,0 +1,109 @@
+"""Vehicles, groups and commands in a real browser.
+
+MERIDIAN_PICTURES names the folder for the pictures. Without it, they go to a temporary one.
+"""
+
+import os
+import re
+from collections.abc import Callable
+from datetime import date, timedelta
+from pathlib import Path
+
+from conftest import Broker
+from fleet_api import WAIT_S, done, drive, get, until, yard
+from playwright.sync_api import Page, expect
+from test_paho import Peer
+
+OpenPage = Callable[..., Page]
+
+
+def picture(page: Page, node: Broker, name: str) -> None:
+    page.screenshot(path=Path(os.environ.get("MERIDIAN_PICTURES", node.folder)) / f"{name}.png")
+
+
+def import_file(page: Page, text: str) -> None:
+    file = {"name": "fleet.csv", "mimeType": "text/csv", "buffer": text.encode("cp1252")}
+    page.get_by_label("Import a CSV file").set_input_files(file)
+
+
+def test_a_vehicle_is_described_and_commanded(own_broker: Broker, open_page: OpenPage) -> None:
+    node = own_broker
+    done(node, "PUT", "fences/yard", yard(name="Yard"))
+    for device in "t-17", "t-18":
+        drive(node, device, 60.01, seconds_ago=100)
+        drive(node, device, 60)
+    tracker = Peer(node, "t-17", "5.0")
+    tracker.subscribe("cmd/hel/t-17/#", 1)
+    page = open_page(f"http://127.0.0.1:{node.http}/#/fleet/t-17")
+    page.get_by_role("button", name="Edit the vehicle").click()
+    form = page.get_by_role("dialog")
+    for label, value in ("Name", "Van 7"), ("Number plate", "ABC-123"), ("Group", "North"):
+        form.get_by_label(label).fill(value)
+    form.get_by_label("Icon").select_option("van")
+    picture(page, node, "vehicle-form")
+    form.get_by_role("button", name="Save").click()
+    expect(page.get_by_role("heading", name="Van 7")).to_be_visible()
+
+    page.get_by_text("Commands", exact=True).click()
+    page.get_by_label("Command", exact=True).fill("lock")
+    page.get_by_role("button", name="Send").click()
+    command = tracker.message(WAIT_S)
+    expect(page.get_by_text("Delivered:")).to_be_visible()
+    tracker.publish(command.properties.ResponseTopic, "all doors locked", 1)
+    expect(page.get_by_text("all doors locked")).to_be_visible()
+    page.get_by_text("all doors locked").scroll_into_view_if_needed()
+    picture(page, node, "vehicle-commands")
+    tracker.leave()
+
+    page.get_by_role("link", name="North").click()
+    expect(page.get_by_role("listbox").get_by_role("option")).to_have_text([re.compile("Van 7")])
+    picture(page, node, "vehicle-list")
+    page.reload()
+    page.get_by_role("navigation").get_by_role("link", name="Alerts").click()
+    expect(page.get_by_role("option", name="Van 7 entered Yard")).to_be_visible()
+
+    days = f"from={date.today() - timedelta(days=1)}&to={date.today() + timedelta(days=1)}"
+    page.goto(f"http://127.0.0.1:{node.http}/#/reports?{days}")
+    page.get_by_role("button", name="By group").click()
+    expect(page.get_by_role("rowheader")).to_have_text(["Without a group", "North", "Total"])
+    picture(page, node, "vehicle-report")
+    page.get_by_role("button", name="Visits").click()
+    page.get_by_role("combobox", name="Group").select_option("North")
+    expect(page.get_by_role("rowheader")).to_have_text(["Van 7", "Total"])
+
+    page.goto(f"http://127.0.0.1:{node.http}/#/fences/yard")
+    page.get_by_text("More rules").click()
+    page.get_by_role("combobox", name="Group").select_option("North")
+    expect(page.get_by_text("t-18").last).to_be_visible()
+    picture(page, node, "vehicle-fence")
+    page.get_by_role("button", name="Save").click()
+    until(lambda: get(node, "devices/t-18")["fences"] == [])
+    assert get(node, "devices/t-17")["fences"] == ["yard"]
+
+
+def test_50000_vehicles_are_imported_and_found(own_broker: Broker, open_page: OpenPage) -> None:
+    page = open_page(f"http://127.0.0.1:{own_broker.http}/#/fleet")
+    page.get_by_role("link", name="Import and export").click()
+    import_file(page, "device;icon\na;lorry\n;van\n")
+    expect(page.get_by_role("listitem").filter(has_text="Line")).to_have_text(
+        [re.compile("Line 2, column icon: “lorry”"), "Line 3, column device: The cell is empty."])
+    picture(page, own_broker, "vehicle-import")
+    lines = [f"t{at};Kühlwagen {at};K-{at};Depot {at % 50}" for at in range(50_000)]
+    import_file(page, "\r\n".join(["device;name;plate;group", *lines]))
+    expect(page.get_by_text("New: 50,000, changed: 0")).to_be_visible()
+    with page.expect_download() as download:
+        page.get_by_role("button", name="Export all as CSV").click()
+    assert download.value.path().read_text().count("Kühlwagen") == len(lines)
+
+    page.get_by_role("link", name="Back to all vehicles").click()
+    expect(page.get_by_text("50,000 vehicles")).to_be_visible()
+    page.get_by_label("Find a vehicle or a fence").fill("k 49999")
+    page.get_by_role("option", name="Kühlwagen 49999").click()
+    expect(page.get_by_role("link", name="Depot 49")).to_be_visible()
+
+    page.get_by_role("link", name="Back to all vehicles").click()
+    page.get_by_role("button", name="Add a vehicle").click()
+    page.get_by_label("Id of the device").fill("spare")
+    page.get_by_label("Name").fill("Spare van")
+    page.get_by_role("button", name="Save").click()
+    expect(page.get_by_role("heading", name="Spare van")).to_be_visible()
