@@ -1,4 +1,4 @@
-//! Decoding of bytes from another node, for the targets in `fuzz/`. Not used elsewhere.
+//! Decoding of bytes from another node or from the disk, for the targets in `fuzz/` only.
 
 use std::io;
 use std::path::Path;
@@ -13,6 +13,7 @@ use meridian_proto::raft::v1::group_response::Body as Response;
 use tokio::io::AsyncRead;
 
 use crate::codec::{self, messages};
+use crate::stored_log::LogReader as _;
 use crate::transport::frame::{self, FRAME_BYTES_MAX, FrameReader};
 use crate::transport::{NodeIdentity, hello};
 use crate::versions::Versions;
@@ -41,6 +42,27 @@ pub fn write(frame: &v1::Frame) -> Bytes {
 /// The first fault in the file.
 pub fn verify_snapshot(path: &Path) -> io::Result<v1::Applied> {
     crate::replica::snapshot::verify(path)
+}
+
+/// The group, the index and the value of each entry.
+pub type LogEntries = Vec<(String, u64, Bytes)>;
+
+/// Reads the log files in `folder` as a start does. `None` if they are refused.
+///
+/// # Panics
+/// If an entry of accepted files cannot be read.
+#[must_use]
+pub fn read_log_files(folder: &Path) -> Option<LogEntries> {
+    let files = crate::log_files::recover(folder).ok()?.files;
+    let mut entries = Vec::new();
+    for group in files.groups().expect("they are in memory") {
+        let read = files.entries(&group, 0..u64::MAX, usize::MAX, &mut |entry| {
+            entries.push((group.clone(), entry.index, entry.value));
+            Ok(true)
+        });
+        read.expect("the files were accepted");
+    }
+    Some(entries)
 }
 
 async fn read(

@@ -7,7 +7,8 @@
 //! Each node has one [`Transport`], which carries the messages of all groups and those of the
 //! application.
 //!
-//! Layers, from the top: `offline`, `group`, `replica`, `storage` and `transport`, `database`.
+//! Layers, from the top: `offline`, `group`, `replica`, `storage` and `transport`, `database`,
+//! `log_files`.
 #![forbid(unsafe_code)]
 
 mod attachment;
@@ -16,6 +17,7 @@ mod database;
 #[doc(hidden)]
 pub mod fuzzing;
 mod group;
+mod log_files;
 mod long_work;
 mod offline;
 mod propose_error;
@@ -25,8 +27,10 @@ mod runtime;
 pub mod stand_in;
 mod state_machine;
 mod storage;
+mod stored_log;
 mod transport;
 mod versions;
+mod watermark;
 
 pub use attachment::Attachment;
 pub use database::cluster_id::{ClusterId, NamedCluster};

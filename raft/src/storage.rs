@@ -1,9 +1,10 @@
-//! A node's store: one RocksDB with the logs, votes and states of all groups.
+//! A node's store: log files with the logs and votes of all groups, and one RocksDB with their
+//! states.
 //!
-//! Keys start with the group's name. Raft logs and votes go through the write-ahead log and are
-//! flushed before any acknowledgement. States and events skip it and are flushed together with
-//! their applied index (atomic flush): the Raft log restores the changes that a crash takes from
-//! them. So the Raft log is purged only up to the last flushed state.
+//! Raft logs and votes are flushed before any acknowledgement. States and events skip the
+//! write-ahead log of RocksDB, and are flushed together with their applied index (atomic flush):
+//! the Raft log restores the changes that a crash takes from them. So the Raft log is purged only
+//! up to the last flushed state.
 
 pub(crate) mod damage;
 mod lineage;
@@ -18,7 +19,7 @@ use std::thread::{self, JoinHandle};
 
 pub use open::StorageOptions;
 pub use ownership::GroupInit;
-use rocksdb::{Direction, FlushOptions, IteratorMode, WriteOptions};
+use rocksdb::{Direction, FlushOptions, IteratorMode};
 pub use state::{StateReader, StateWrites};
 
 use crate::database::collected::StateWriter;
@@ -36,6 +37,7 @@ pub struct Storage {
     pub(crate) queue: WriteQueue,
     space: Space,
     flush_times: FlushTimes,
+    fsync: bool,
     boot: u64,
     versions: Versions,
     _state_writer: Arc<StateWriter>,
@@ -106,9 +108,7 @@ impl Storage {
     /// Marks these data as unusable for ever, and ends the process as a failed write does. Called
     /// when the data differ from those of other nodes.
     pub fn mark_diverged(&self, reason: &str) {
-        let mut synced = WriteOptions::default();
-        synced.set_sync(true);
-        if let Err(error) = self.inner.db.put_opt(DIVERGED_KEY, reason, &synced) {
+        if let Err(error) = self.inner.put_record(DIVERGED_KEY, reason.as_bytes()) {
             tracing::error!(%error, "Could not mark the data directory as diverged");
         }
         self.inner.failed(reason);
@@ -120,7 +120,7 @@ impl Storage {
     /// [`OpenError::Engine`].
     pub fn has_group(&self, group: &str) -> Result<bool, OpenError> {
         let own = prefix(group);
-        for column in [Family::Meta, Family::Log, Family::State] {
+        for column in [Family::Meta, Family::State] {
             let from = IteratorMode::From(&own, Direction::Forward);
             let mut rows = self.inner.db.iterator_cf(&self.inner.column(column), from);
             let first = rows.next().transpose();
@@ -129,7 +129,9 @@ impl Storage {
                 return Ok(true);
             }
         }
-        Ok(false)
+        let groups = self.inner.read_logs(|logs| logs.groups());
+        let groups = groups.map_err(|error| self.engine(&error))?;
+        Ok(groups.iter().any(|name| name == group))
     }
 
     pub(crate) fn engine(&self, error: &dyn ToString) -> OpenError {
@@ -167,6 +169,10 @@ impl Storage {
     /// Flushes all states, each with its applied index.
     pub(crate) fn flush_states(&self) -> std::io::Result<()> {
         self.inner.write_all_collected()?;
+        // A state on disk must not be ahead of the vote under which it was applied.
+        if !self.fsync {
+            self.inner.flush_log_files()?;
+        }
         // The default column holds the store's own records. Without its flush, a few of them would
         // keep old log files alive.
         let names = ["default"].iter().chain(&COLUMNS);

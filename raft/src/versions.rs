@@ -13,7 +13,7 @@ use std::sync::{Arc, Weak};
 
 use meridian_proto::NodeId;
 use parking_lot::Mutex;
-use rocksdb::{DB, WriteOptions};
+use rocksdb::DB;
 
 use crate::database::Database;
 use crate::database::cluster_id::{self, ClusterId};
@@ -149,11 +149,8 @@ pub(crate) fn held(store: &DB) -> Result<u32, String> {
 pub(crate) fn note(store: &Database, version: u32) -> Result<(), String> {
     let held = held(&store.db)?;
     if held < version {
-        let mut synced = WriteOptions::default();
-        synced.set_sync(true);
-        (store.db)
-            .put_opt(VERSION_KEY, version.to_be_bytes(), &synced)
-            .map_err(|error| error.to_string())?;
+        let written = store.put_record(VERSION_KEY, &version.to_be_bytes());
+        written.map_err(|error| error.to_string())?;
     }
     store.version.fetch_max(held.max(version), Ordering::AcqRel);
     Ok(())

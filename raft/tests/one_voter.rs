@@ -51,6 +51,17 @@ impl StateMachine for Chain {
     }
 }
 
+/// A place of the log: the version that the store writes, and the extension of the files.
+type LogPlace = (u32, &'static str);
+const IN_FILES: LogPlace = (meridian_raft::NEWEST_VERSION, "raft");
+const IN_ROCKSDB: LogPlace = (5, "log");
+
+fn new_store(path: &Path, (version, _): LogPlace) -> Storage {
+    let storage = Storage::open(path, StorageOptions::default()).expect("opens");
+    storage.versions().raise(version).expect("recorded");
+    storage
+}
+
 async fn open(storage: &Storage, flush_after_entries: u64) -> Group<Chain> {
     let options = GroupOptions {
         flush_after_entries,
@@ -95,7 +106,7 @@ async fn purged(group: &Group<Chain>) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn acknowledged_commands_of_100_proposers_survive_a_restart() {
     let folder = tempfile::tempdir().expect("a folder");
-    let storage = Storage::open(folder.path(), StorageOptions::default()).expect("opens");
+    let storage = new_store(folder.path(), IN_FILES);
     let started = Instant::now();
     // One flush per 3,000 entries: the log is purged during the test, and its end is replayed.
     let group = open(&storage, 3000).await;
@@ -152,7 +163,7 @@ async fn acknowledged_commands_of_100_proposers_survive_a_restart() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn entries_that_were_flushed_before_a_kill_are_purged_at_the_next_start() {
     let folder = tempfile::tempdir().expect("a folder");
-    let storage = Storage::open(folder.path(), StorageOptions::default()).expect("opens");
+    let storage = new_store(folder.path(), IN_FILES);
     let group = open(&storage, 1_000_000).await;
     for _ in 0..200 {
         group.propose(Bytes::new()).await.expect("applied");
@@ -185,7 +196,7 @@ async fn entries_that_are_applied_again_at_a_start_count_towards_the_next_flush(
         }
     };
     let folder = tempfile::tempdir().expect("a folder");
-    let storage = Storage::open(folder.path(), StorageOptions::default()).expect("opens");
+    let storage = new_store(folder.path(), IN_FILES);
     let group = open_with(&storage, &options).await;
     write(&group).await;
     let killed = copied(folder.path());
@@ -211,8 +222,13 @@ async fn a_second_process_is_refused_clearly() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_log_that_lost_flushed_entries_is_not_continued() {
+    lose_flushed_entries(IN_FILES).await;
+    lose_flushed_entries(IN_ROCKSDB).await;
+}
+
+async fn lose_flushed_entries(place: LogPlace) {
     let folder = tempfile::tempdir().expect("a folder");
-    let storage = Storage::open(folder.path(), StorageOptions::default()).expect("opens");
+    let storage = new_store(folder.path(), place);
     let group = open(&storage, 1_000_000).await;
     for number in 0..200_u32 {
         let payload = Bytes::copy_from_slice(&number.to_be_bytes());
@@ -224,7 +240,7 @@ async fn a_log_that_lost_flushed_entries_is_not_continued() {
     let logs = |folder: &Path| {
         let files = fs::read_dir(folder).expect("listed").flatten();
         let logs = files.map(|file| file.path());
-        let logs = logs.filter(|path| path.extension().is_some_and(|end| end == "log"));
+        let logs = logs.filter(|path| path.extension().is_some_and(|end| end == place.1));
         logs.max_by_key(|path| fs::metadata(path).expect("there").len())
             .expect("a log")
     };
@@ -322,8 +338,13 @@ fn reopened(open: impl Fn() -> Result<Storage, OpenError>) -> Storage {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_damaged_log_is_refused_by_its_name_and_left_alone() {
+    damage_a_command(IN_FILES).await;
+    damage_a_command(IN_ROCKSDB).await;
+}
+
+async fn damage_a_command(place: LogPlace) {
     let folder = tempfile::tempdir().expect("a folder");
-    let storage = Storage::open(folder.path(), StorageOptions::default()).expect("opens");
+    let storage = new_store(folder.path(), place);
     let group = open(&storage, 3000).await;
     for number in 0..50u8 {
         let proposed = group.propose(Bytes::from(vec![number; 200])).await;
@@ -335,7 +356,7 @@ async fn a_damaged_log_is_refused_by_its_name_and_left_alone() {
     let files = std::fs::read_dir(damaged.path()).expect("listed");
     let paths = files.map(|file| file.expect("readable").path());
     let log = paths
-        .filter(|path| path.extension().is_some_and(|end| end == "log"))
+        .filter(|path| path.extension().is_some_and(|end| end == place.1))
         .max()
         .expect("a log");
     let mut bytes = std::fs::read(&log).expect("readable");
@@ -354,7 +375,7 @@ async fn a_damaged_log_is_refused_by_its_name_and_left_alone() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_damaged_table_is_refused_by_its_name_if_the_store_cannot_be_opened_with_it() {
     let folder = tempfile::tempdir().expect("a folder");
-    let storage = Storage::open(folder.path(), StorageOptions::default()).expect("opens");
+    let storage = new_store(folder.path(), IN_FILES);
     let group = open(&storage, 100).await;
     for number in 0..150u8 {
         let proposed = group.propose(Bytes::from(vec![number; 20])).await;
@@ -405,7 +426,7 @@ fn compact_events(folder: &Path) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn damage_that_only_a_fingerprint_comes_to_read_is_a_failure() {
     let folder = tempfile::tempdir().expect("a folder");
-    let storage = Storage::open(folder.path(), StorageOptions::default()).expect("opens");
+    let storage = new_store(folder.path(), IN_FILES);
     let group = open(&storage, 1000).await;
     for number in 0..1500_u32 {
         let payload: Vec<u8> = (0..200)
@@ -482,7 +503,7 @@ async fn flushed_with_copy(storage: &Storage, uncopied_bytes_max: u64) -> Group<
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_log_is_purged_only_as_far_as_its_copy_reaches() {
     let folder = tempfile::tempdir().expect("a folder");
-    let storage = Storage::open(folder.path(), StorageOptions::default()).expect("opens");
+    let storage = new_store(folder.path(), IN_FILES);
     let group = flushed_with_copy(&storage, 1 << 30).await;
     let copy = group.log_copy().expect("the options ask for it");
     copy.keep_from(40);
@@ -501,7 +522,7 @@ async fn the_log_is_purged_only_as_far_as_its_copy_reaches() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_copy_that_stands_still_does_not_keep_more_than_its_limit() {
     let folder = tempfile::tempdir().expect("a folder");
-    let storage = Storage::open(folder.path(), StorageOptions::default()).expect("opens");
+    let storage = new_store(folder.path(), IN_FILES);
     let group = flushed_with_copy(&storage, 100_000).await;
     purged(&group).await;
     assert!(group.status().purged_index >= 80);

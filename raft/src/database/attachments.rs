@@ -6,7 +6,8 @@
 //!
 //! The logs and the states have a copy each, because they reach the disk at different times. The
 //! writes of attachments to one column must not overlap: the thread of the writer makes those of
-//! the logs, and [`Database::write_state`] takes a lock.
+//! the logs, and [`Database::write_state`] takes a lock. Log files keep the attachments of their
+//! entries themselves.
 
 use std::collections::{BTreeSet, HashMap};
 use std::io;
@@ -18,6 +19,7 @@ use rocksdb::{Direction, IteratorMode, Snapshot, WriteBatch, WriteOptions};
 use super::{Database, Family};
 use crate::attachment::Attachment;
 use crate::long_work::in_place;
+use crate::stored_log::ReadAttachment;
 
 // No name of a group has the byte 0xff, so these keys follow those of all groups. The first of them
 // has no NUL, which ends each search for groups.
@@ -45,9 +47,19 @@ impl Attachments {
         known.insert(attachment.id.clone(), Arc::downgrade(&attachment));
         attachment
     }
+
+    /// The attachment of a log entry: from memory if another entry has it there, or from `read`.
+    pub(crate) fn load(&self, id: &str, read: ReadAttachment<'_>) -> io::Result<Arc<Attachment>> {
+        let known = self.in_memory.lock().get(id).and_then(Weak::upgrade);
+        if let Some(known) = known {
+            return Ok(known);
+        }
+        let (id, bytes) = (id.to_owned(), read(id)?);
+        Ok(self.share(Arc::new(Attachment { id, bytes })))
+    }
 }
 
-fn content_key(id: &[u8]) -> Vec<u8> {
+pub(super) fn content_key(id: &[u8]) -> Vec<u8> {
     [CONTENT, id].concat()
 }
 
@@ -154,28 +166,6 @@ impl Database {
                 self.failed(&reason);
                 io::Error::new(io::ErrorKind::InvalidData, reason)
             })
-    }
-
-    /// The attachment of a log entry, from memory if another entry has it there.
-    pub(crate) fn attached_to_log(
-        &self,
-        moment: &Snapshot<'_>,
-        id: &str,
-    ) -> io::Result<Arc<Attachment>> {
-        let known = self
-            .attachments
-            .in_memory
-            .lock()
-            .get(id)
-            .and_then(Weak::upgrade);
-        if let Some(known) = known {
-            return Ok(known);
-        }
-        let attachment = Attachment {
-            id: id.to_owned(),
-            bytes: self.attached(moment, Family::Log, id.as_bytes())?.into(),
-        };
-        Ok(self.attachments.share(Arc::new(attachment)))
     }
 
     /// The first key from `from` on, if it begins with `prefix`.

@@ -8,9 +8,9 @@ use rustix::process::{Resource, getrlimit};
 /// The column families.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Family {
-    /// Log entries, by group and index.
+    /// Log entries, by group and index. Empty once the logs have moved to log files.
     Log,
-    /// Votes, commit and purge marks, by group.
+    /// Installations and deletions of groups. Also their votes and marks, until the logs move.
     Meta,
     /// Applied states, by group.
     State,

@@ -4,8 +4,7 @@ use std::path::PathBuf;
 
 use meridian_proto::NodeId;
 
-use super::FORMAT_NAME;
-use crate::database::watermark::NAME;
+use super::{FORMAT_WITH_LOG_FILES, FORMAT_WITH_LOG_TABLES};
 
 /// Reason why a store could not be opened. The data were not changed.
 #[derive(Debug, thiserror::Error)]
@@ -23,7 +22,8 @@ pub enum OpenError {
     },
     /// The data have a newer or foreign format.
     #[error(
-        "{path} has data of the format {found:?}, but this release reads only {FORMAT_NAME:?}; the data were not changed"
+        "{path} has data of the format {found:?}, but this release reads only {FORMAT_WITH_LOG_TABLES:?} and \
+         {FORMAT_WITH_LOG_FILES:?}; the data were not changed"
     )]
     Format {
         /// The data directory.
@@ -56,22 +56,35 @@ pub enum OpenError {
         /// The node that tried to open them.
         asked: NodeId,
     },
-    /// The write-ahead log ends before a position that was already flushed.
+    /// A log ends before a position that was already flushed.
     #[error(
         "{path} has lost data: its log ({logs}) ends at change {reached}, but was flushed up to {mark}. A file was \
          truncated or damaged, or the disk does not keep flushed data. If other nodes have a majority, remove this node \
          (`meridian cluster evict`), and start a new one with a new number and an empty data directory. To continue with \
-         the remaining data, although acknowledged messages are missing, delete the file {NAME}"
+         the remaining data, although acknowledged messages are missing, delete the file {watermark}"
     )]
     Lost {
         /// The data directory.
         path: PathBuf,
-        /// The files of the write-ahead log.
+        /// The files that may be damaged.
         logs: String,
         /// The position up to which the log was flushed.
         mark: u64,
         /// The position at which the log ends now.
         reached: u64,
+        /// The name of the file with the mark.
+        watermark: &'static str,
+    },
+    /// A log file is damaged or missing.
+    #[error(
+        "{path} has lost data: {reason}. Restore that file; or, if other nodes have a majority, remove this node \
+         (`meridian cluster evict`), and start a new one with a new number and an empty data directory"
+    )]
+    Damaged {
+        /// The data directory.
+        path: PathBuf,
+        /// The damage, with the name of the file.
+        reason: String,
     },
     /// A group's log has a gap.
     #[error(

@@ -8,6 +8,8 @@ pub(crate) const ATTACHED: u8 = b'v';
 /// Sorts before [`USER`], so that a snapshot begins with it.
 pub(crate) const TERM_STARTS: u8 = b't';
 const INSTALLING: &[u8] = b"installing";
+/// The key of the name of the store's format.
+pub(crate) const FORMAT_KEY: &[u8] = b"\0format";
 
 /// The key prefix of a group. A NUL ends the name, so that no group's prefix is the start of
 /// another's.

@@ -12,14 +12,16 @@ mod error;
 pub(crate) mod event_blocks;
 pub(crate) mod flush_times;
 pub(crate) mod keys;
+pub(crate) mod log_move;
+pub(crate) mod log_tables;
 mod lost_directory;
 mod open_count;
 pub(crate) mod reclaim;
 pub(crate) mod space;
 pub(crate) mod succession;
-pub(crate) mod watermark;
 pub(crate) mod writer;
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
@@ -31,19 +33,29 @@ pub(crate) use column_families::{
 };
 use directory_lock::DirectoryLock;
 pub use error::OpenError;
+use log_tables::LogTables;
 use open_count::OpenStore;
 pub use open_count::all_closed;
+use parking_lot::{Mutex, RwLock};
 use reclaim::Reclaiming;
 use rocksdb::{ColumnFamilyRef, DB, WriteBatch, WriteOptions};
 use succession::Successor;
 
+use crate::log_files::LogFiles;
 use crate::long_work::in_place;
+use crate::stored_log::LogReader;
+use crate::watermark::Watermark;
 
 /// The reason why these data must not be used any more.
 pub(crate) const DIVERGED_KEY: &[u8] = b"\0distrusted";
 
-/// The format of the data on disk. A node refuses any other format and leaves it untouched.
-pub(crate) const FORMAT_NAME: &str = "meridian-store-1";
+/// The format of a store whose logs are in RocksDB.
+pub(crate) const FORMAT_WITH_LOG_TABLES: &str = "meridian-store-1";
+/// The format of a store with log files. A node refuses all other formats and leaves them
+/// untouched.
+pub(crate) const FORMAT_WITH_LOG_FILES: &str = "meridian-store-2";
+/// The file with the flushed position of the write-ahead log of RocksDB.
+pub(crate) const WATERMARK: &str = "watermark";
 
 /// From this size on, a write and its flush may take tens of milliseconds.
 const LONG_WRITE_BYTES: usize = 4 << 20;
@@ -51,6 +63,10 @@ const LONG_WRITE_BYTES: usize = 4 << 20;
 /// An open RocksDB in a data directory.
 pub(crate) struct Database {
     pub(crate) db: DB,
+    /// Set once the logs are in log files. A reader of the tables holds the lock while it reads.
+    pub(crate) log_files: RwLock<Option<Arc<LogFiles>>>,
+    /// Not set without fsync: data may be lost then.
+    pub(crate) watermark: Mutex<Option<Watermark>>,
     /// Number of long writes in progress.
     long_writes: AtomicUsize,
     /// The data directory.
@@ -77,6 +93,8 @@ impl Database {
     ) -> Self {
         Database {
             db,
+            log_files: RwLock::new(None),
+            watermark: Mutex::new(None),
             long_writes: AtomicUsize::new(0),
             path: path.to_owned(),
             on_failure,
@@ -109,15 +127,58 @@ impl Database {
         written
     }
 
+    /// Writes `batch` through the write-ahead log, and marks that in the watermark.
+    pub(crate) fn write_logged(&self, batch: WriteBatch, sync: bool) -> io::Result<()> {
+        if batch.is_empty() {
+            return Ok(());
+        }
+        let mut options = WriteOptions::default();
+        options.set_sync(sync);
+        let watermark = self.watermark.lock();
+        let before = self.db.latest_sequence_number();
+        self.write(batch, &options).map_err(io::Error::other)?;
+        // States are written at the same time, so the exact sequence number of this batch is
+        // unknown. It is above `before`.
+        (watermark.as_ref()).map_or(Ok(()), |mark| mark.reached(before + 1))
+    }
+
+    /// Sets a record of the store itself. Returns when it is on disk.
+    pub(crate) fn put_record(&self, key: &[u8], value: &[u8]) -> io::Result<()> {
+        let mut batch = WriteBatch::default();
+        batch.put(key, value);
+        self.write_logged(batch, true)
+    }
+
+    /// Calls `read` with the logs, wherever they are. `read` must not call this function.
+    pub(crate) fn read_logs<T>(&self, read: impl FnOnce(&dyn LogReader) -> T) -> T {
+        match &*self.log_files.read() {
+            Some(files) => read(&**files),
+            None => read(&LogTables(&self.db)),
+        }
+    }
+
+    /// Flushes the log files, which have unflushed frames if the store runs without fsync. A
+    /// failure ends the process.
+    pub(crate) fn flush_log_files(&self) -> io::Result<()> {
+        let files = self.log_files.read().clone();
+        let flushed = files.map_or(Ok(()), |files| files.flush());
+        flushed.inspect_err(|error| {
+            self.failed(&format!("the Raft log could not be written: {error}"))
+        })
+    }
+
     /// Reports a failure of the store, which ends the process.
     pub(crate) fn failed(&self, reason: &str) {
         (self.on_failure)(reason);
     }
 
     /// Reports data that cannot be read, which ends the process: damage does not go away, so other
-    /// nodes must not count on this one. The error of RocksDB names the file.
-    pub(crate) fn unreadable(&self, error: rocksdb::Error) -> std::io::Error {
+    /// nodes must not count on this one. The error names the file.
+    pub(crate) fn unreadable(
+        &self,
+        error: impl std::error::Error + Send + Sync + 'static,
+    ) -> io::Error {
         self.failed(&format!("could not read {}: {error}", self.path.display()));
-        std::io::Error::other(error)
+        io::Error::other(error)
     }
 }

@@ -122,7 +122,7 @@ impl Space {
                 is_lost: AtomicBool::new(false),
             }),
         };
-        space.update();
+        space.measure_free();
         Ok(space)
     }
 
@@ -212,7 +212,7 @@ impl Space {
                     if space.notice_loss() {
                         return keep_files(&store);
                     }
-                    space.update();
+                    space.measure_free();
                     std::thread::sleep(POLL_INTERVAL);
                 }
             })?;
@@ -225,11 +225,11 @@ impl Space {
     /// It measures each time. Another program can fill the disk within milliseconds, and a write
     /// that relied on an older measurement would then end the process.
     pub(crate) fn wait_for_room(&self, bytes: u64) -> Result<(), NoRoom> {
-        // The bytes are written twice: into the log and into the tables.
+        // The bytes are written twice: into the log, and as state into the tables.
         let needed = self.floor().saturating_add(bytes.saturating_mul(2));
         let mut waits = false;
         // The volume of a lost directory is not measured any more.
-        while self.update() < needed && !self.is_lost() {
+        while self.measure_free() < needed && !self.is_lost() {
             if self.shared.closing.load(Ordering::Acquire) {
                 return Err(NoRoom);
             }
@@ -268,7 +268,7 @@ impl Space {
     }
 
     /// Measures the volume, updates the level, and returns the free bytes.
-    fn update(&self) -> u64 {
+    pub(crate) fn measure_free(&self) -> u64 {
         let shared = &self.shared;
         if self.is_lost() {
             return self.free();

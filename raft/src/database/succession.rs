@@ -153,7 +153,7 @@ pub(crate) fn set_successor(store: &Database, new: Successor) -> Result<(), Stri
         return Ok(());
     }
     let id = new.id().map(|id| id.to_string()).unwrap_or_default();
-    let written = store.db.put_opt(SUCCESSOR_KEY, id, &synced());
+    let written = store.put_record(SUCCESSOR_KEY, id.as_bytes());
     // The node stops serving even if its disk takes no more writes.
     store.successor.send_replace(Some(new));
     written.map_err(|error| error.to_string())

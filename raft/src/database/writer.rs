@@ -1,4 +1,4 @@
-//! The single thread that writes the Raft logs of all groups: many appends, one batch, one flush.
+//! The single thread that writes the Raft logs of all groups: many appends, one write, one flush.
 //!
 //! `append, vote, truncate, purge ─► **writer** ─► disk ─► done`. Submissions complete in order.
 //! Those that come during a flush share the next one, so a lone append does not wait, and a busy
@@ -13,15 +13,16 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use openraft::storage::IOFlushed;
-use rocksdb::{ColumnFamilyRef, WriteBatch, WriteOptions};
+use rocksdb::{WriteBatch, WriteOptions};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::codec::Types;
-use crate::database::attachments::Held;
 use crate::database::flush_times::FlushTimes;
+use crate::database::log_move::move_logs;
 use crate::database::space::Space;
-use crate::database::watermark::Watermark;
-use crate::database::{Database, Family};
+use crate::database::{Database, Family, log_tables};
+use crate::log_files::{AppendOptions, CompactionRoom, LogAppender};
+use crate::stored_log::LogChange;
 
 /// Maximum of queued submissions. Further callers wait.
 const WAITING_MAX: usize = 4096;
@@ -32,15 +33,20 @@ const BATCH_MAX: usize = 1024;
 const BATCH_DELAY: Duration = Duration::from_micros(200);
 /// A batch is closed at this number of bytes.
 const BATCH_BYTES_MAX: usize = 16 << 20;
+/// Bytes that the compaction of the log files may copy between two rounds, at least.
+const COMPACTION_STEP_BYTES: usize = 1 << 20;
+/// The largest logs that move to log files while the node runs, such as those of a new cluster.
+/// All nodes switch at the same moment, and no acknowledgement leaves during the move.
+const RUNNING_MOVE_BYTES_MAX: u64 = 8 << 20;
 
-/// A change in one column.
+/// A change in one column, or in the log of a group.
 pub(crate) enum ColumnChange {
     Put(Family, Vec<u8>, Vec<u8>),
-    /// Stores the attachment of a log entry that is put in the same submission.
-    Attach(Held),
     Delete(Family, Vec<u8>),
     /// Deletes from the first key to before the second.
     DeleteRange(Family, Vec<u8>, Vec<u8>),
+    /// Reaches the disk with the other changes of its submission, or after them.
+    Log(Arc<str>, LogChange),
 }
 
 /// The callback of a submission.
@@ -56,72 +62,155 @@ pub(crate) struct WriteSubmission {
 
 pub(crate) type WriteQueue = mpsc::Sender<WriteSubmission>;
 
-/// Starts the thread. It ends when all senders are dropped.
-pub(crate) fn start(
-    store: Arc<Database>,
-    space: Space,
-    flush_times: FlushTimes,
-    fsync: bool,
-    on_failure: Arc<dyn Fn(&str) + Send + Sync>,
-) -> io::Result<(WriteQueue, JoinHandle<()>)> {
-    let (queue, mut submissions) = mpsc::channel::<WriteSubmission>(WAITING_MAX);
-    // Without fsync, data may be lost, so there must be no mark.
-    let watermark = fsync
-        .then(|| Watermark::start(&store.path, Arc::clone(&on_failure)))
-        .transpose()?;
-    let thread = std::thread::Builder::new()
-        .name("raft-writer".into())
-        .spawn(move || {
-            let flushes = metrics::counter!("meridian_raft_flushes_total");
-            let flush_seconds = metrics::histogram!("meridian_raft_flush_seconds");
-            let mut busy = false;
-            while let Some(first) = submissions.blocking_recv() {
-                let mut round = vec![first];
-                let mut bytes = size(&round[0]);
-                if busy {
-                    std::thread::sleep(BATCH_DELAY);
+/// Where the logs are written.
+pub(crate) enum LogTarget {
+    Files(LogAppender),
+    /// RocksDB, until the function says that the logs may move.
+    TablesUntil(Box<dyn Fn() -> bool + Send>),
+    /// RocksDB, until the next start.
+    Tables,
+}
+
+/// The state of the thread.
+pub(crate) struct Writer {
+    pub(crate) store: Arc<Database>,
+    pub(crate) space: Space,
+    pub(crate) flush_times: FlushTimes,
+    pub(crate) options: AppendOptions,
+    pub(crate) target: LogTarget,
+}
+
+impl Writer {
+    /// Starts the thread. It ends when all senders are dropped.
+    pub(crate) fn start(self) -> io::Result<(WriteQueue, JoinHandle<()>)> {
+        let (queue, submissions) = mpsc::channel(WAITING_MAX);
+        let thread = std::thread::Builder::new().name("raft-writer".into());
+        Ok((queue, thread.spawn(move || self.run(submissions))?))
+    }
+
+    fn run(mut self, mut submissions: mpsc::Receiver<WriteSubmission>) {
+        let flushes = metrics::counter!("meridian_raft_flushes_total");
+        let flush_seconds = metrics::histogram!("meridian_raft_flush_seconds");
+        let (mut busy, mut bytes) = (false, 0);
+        loop {
+            if let Err(error) = self.compact(&submissions, bytes) {
+                return self.report(&error);
+            }
+            let Some(first) = submissions.blocking_recv() else {
+                return;
+            };
+            bytes = size(&first);
+            let mut round = vec![first];
+            if busy {
+                std::thread::sleep(BATCH_DELAY);
+            }
+            while round.len() < BATCH_MAX && bytes < BATCH_BYTES_MAX {
+                let Ok(next) = submissions.try_recv() else {
+                    break;
+                };
+                bytes += size(&next);
+                round.push(next);
+            }
+            busy = round.len() > 1;
+            if let Err(error) = self.space.wait_for_room(bytes as u64) {
+                return fail(round, &error.to_string());
+            }
+            let written = self.move_logs_if_due().and_then(|()| {
+                self.flush_times.begin();
+                self.write(&round)
+            });
+            if let Err(error) = written {
+                self.report(&error);
+                return fail(round, &error.to_string());
+            }
+            self.flush_times.end(&flush_seconds);
+            flushes.increment(1);
+            complete(round);
+        }
+    }
+
+    fn report(&self, error: &io::Error) {
+        let reason = format!("the Raft log could not be written: {error}");
+        self.store.failed(&reason);
+    }
+
+    fn move_logs_if_due(&mut self) -> io::Result<()> {
+        if matches!(&self.target, LogTarget::TablesUntil(may_move) if may_move()) {
+            let bytes_max = RUNNING_MOVE_BYTES_MAX;
+            let moved = move_logs(&self.store, &self.space, &self.options, bytes_max)?;
+            self.target = moved.map_or(LogTarget::Tables, LogTarget::Files);
+        }
+        Ok(())
+    }
+
+    /// Frees log files until a submission waits. Makes at least one step, which may copy twice the
+    /// bytes of the last round, so that it keeps up under full load.
+    fn compact(
+        &mut self,
+        submissions: &mpsc::Receiver<WriteSubmission>,
+        round_bytes: usize,
+    ) -> io::Result<()> {
+        while let LogTarget::Files(appender) = &mut self.target
+            && appender.wants_compaction()
+        {
+            appender.compact(CompactionRoom {
+                free_bytes: (self.space.measure_free()).saturating_sub(self.space.floor()),
+                is_tight: self.space.is_tight(),
+                step_bytes: COMPACTION_STEP_BYTES.max(2 * round_bytes),
+            })?;
+            if !submissions.is_empty() || submissions.is_closed() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    fn write(&mut self, round: &[WriteSubmission]) -> io::Result<()> {
+        let store = &*self.store;
+        let (mut batch, mut of_logs) = (None::<WriteBatch>, Vec::new());
+        for change in round.iter().flat_map(|submission| &submission.changes) {
+            match change {
+                ColumnChange::Log(group, change) => of_logs.push((&**group, change)),
+                ColumnChange::Put(column, key, value) => {
+                    (batch.get_or_insert_default()).put_cf(&store.column(*column), key, value);
                 }
-                while round.len() < BATCH_MAX && bytes < BATCH_BYTES_MAX {
-                    let Ok(next) = submissions.try_recv() else {
-                        break;
-                    };
-                    bytes += size(&next);
-                    round.push(next);
+                ColumnChange::Delete(column, key) => {
+                    (batch.get_or_insert_default()).delete_cf(&store.column(*column), key);
                 }
-                busy = round.len() > 1;
-                if let Err(error) = space.wait_for_room(bytes as u64) {
-                    fail(round, &error.to_string());
-                    return;
-                }
-                let before = store.db.latest_sequence_number();
-                flush_times.begin();
-                if let Err(error) = write(&store, &round, fsync) {
-                    on_failure(&format!("the Raft log could not be written: {error}"));
-                    fail(round, error.as_ref());
-                    return;
-                }
-                flush_times.end(&flush_seconds);
-                flushes.increment(1);
-                // States are written at the same time, so the exact sequence number of this batch
-                // is unknown. It is above `before`.
-                let marked = (watermark.as_ref()).map_or(Ok(()), |mark| mark.reached(before + 1));
-                if let Err(error) = marked {
-                    on_failure(&format!("the watermark could not be written: {error}"));
-                    fail(round, &error.to_string());
-                    return;
-                }
-                for submission in round {
-                    match submission.done {
-                        WriteCallback::Flushed(callback) => callback.io_completed(Ok(())),
-                        WriteCallback::Notify(sender) => {
-                            // The caller may have stopped waiting; the change is still valid.
-                            let _receiver_dropped = sender.send(());
-                        }
-                    }
+                ColumnChange::DeleteRange(column, from, to) => {
+                    let batch = batch.get_or_insert_default();
+                    batch.delete_range_cf(&store.column(*column), from, to);
                 }
             }
-        })?;
-    Ok((queue, thread))
+        }
+        if let LogTarget::Files(appender) = &mut self.target {
+            // Also without fsync: the log must not reach the disk before these rare changes.
+            batch.map_or(Ok(()), |batch| store.write_logged(batch, true))?;
+            return appender.append(of_logs);
+        }
+        let mut batch = batch.unwrap_or_default();
+        let sweeps = log_tables::add_to_batch(store, &mut batch, of_logs);
+        let sweeps = sweeps.map_err(io::Error::other)?;
+        store.write_logged(batch, self.options.fsync)?;
+        if sweeps {
+            let mut options = WriteOptions::default();
+            options.set_sync(self.options.fsync);
+            (store.sweep(Family::Log, &options)).map_err(io::Error::other)?;
+        }
+        Ok(())
+    }
+}
+
+fn complete(round: Vec<WriteSubmission>) {
+    for submission in round {
+        match submission.done {
+            WriteCallback::Flushed(callback) => callback.io_completed(Ok(())),
+            WriteCallback::Notify(sender) => {
+                // The caller may have stopped waiting; the change is still valid.
+                let _receiver_dropped = sender.send(());
+            }
+        }
+    }
 }
 
 /// Reports the failure to the waiting callers. For a [`WriteCallback::Notify`], the caller finds
@@ -134,42 +223,12 @@ fn fail(round: Vec<WriteSubmission>, reason: &str) {
     }
 }
 
-fn write(store: &Database, round: &[WriteSubmission], fsync: bool) -> Result<(), rocksdb::Error> {
-    let mut batch = WriteBatch::default();
-    let (mut held, mut sweeps) = (Vec::new(), false);
-    for change in round.iter().flat_map(|submission| &submission.changes) {
-        match change {
-            ColumnChange::Attach(attachment) => held.push(attachment),
-            ColumnChange::Put(column, key, value) => {
-                batch.put_cf(&column_of(store, *column), key, value)
-            }
-            ColumnChange::Delete(column, key) => batch.delete_cf(&column_of(store, *column), key),
-            ColumnChange::DeleteRange(column, from, to) => {
-                sweeps |= *column == Family::Log;
-                batch.delete_range_cf(&column_of(store, *column), from, to)
-            }
-        }
-    }
-    store.attach(&mut batch, Family::Log, held)?;
-    let mut options = WriteOptions::default();
-    options.set_sync(fsync);
-    store.write(batch, &options)?;
-    match sweeps {
-        true => store.sweep(Family::Log, &options),
-        false => Ok(()),
-    }
-}
-
-fn column_of(store: &Database, column: Family) -> ColumnFamilyRef<'_> {
-    store.column(column)
-}
-
 fn size(submission: &WriteSubmission) -> usize {
     let change = |change: &ColumnChange| match change {
         ColumnChange::Put(_, key, value) => key.len() + value.len(),
-        ColumnChange::Attach((key, attachment)) => key.len() + attachment.bytes.len(),
         ColumnChange::Delete(_, key) => key.len(),
         ColumnChange::DeleteRange(_, from, to) => from.len() + to.len(),
+        ColumnChange::Log(group, change) => group.len() + change.bytes(),
     };
     submission.changes.iter().map(change).sum()
 }

@@ -5,6 +5,7 @@ use crate::database::writer::ColumnChange;
 use crate::database::{Family, OpenError};
 use crate::replica::snapshot;
 use crate::storage::Storage;
+use crate::stored_log::LogChange;
 
 impl Storage {
     /// Deletes all data of `group`, which must be stopped, and notes that the group must never be
@@ -18,11 +19,13 @@ impl Storage {
         // Otherwise the last changes would be written after the deletion.
         self.write_collected(group)?;
         let (from, to) = (prefix(group), prefix_end(group));
-        // All in one batch: a log without its state, or the reverse, would look like damage.
-        let columns = [Family::Log, Family::Meta, Family::State, Family::Events];
+        // A log without its state would look like damage, so the note is in the batch that deletes
+        // the state. If a crash leaves the log, the next start deletes it.
+        let columns = [Family::Meta, Family::State, Family::Events];
         let delete = |column| ColumnChange::DeleteRange(column, from.clone(), to.clone());
         let deleted = ColumnChange::Put(Family::Meta, deleted_key(group), Vec::new());
-        let changes = columns.map(delete).into_iter().chain([deleted]);
+        let log = ColumnChange::Log(group.into(), LogChange::Delete);
+        let changes = columns.map(delete).into_iter().chain([deleted, log]);
         self.write_blocking(changes.collect())?;
         snapshot::remove_files(self, group)
     }

@@ -14,19 +14,15 @@ use openraft::impls::BasicNode;
 use openraft::impls::leader_id_adv::LeaderId;
 use openraft::storage::{RaftLogReader as _, RaftLogStorage as _};
 use openraft::{LogId, Membership, Vote};
-use rocksdb::IteratorMode;
 use tokio::task::spawn_blocking;
 
 use crate::codec::{ConsensusEntry, Id, ProposedPayload};
-use crate::database::Family;
 use crate::database::cluster_id::ClusterId;
 use crate::replica::log_store::LogStore;
 use crate::replica::machine::read_applied;
 use crate::replica::snapshot;
 use crate::storage::{GroupInit, Storage};
-
-/// The end of the key of each group's vote.
-const VOTE: &[u8] = b"\0vote";
+use crate::stored_log::Mark;
 
 /// A group in the store of a stopped node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -113,15 +109,14 @@ pub async fn recover_as_only_member(
 
 /// Names of the groups that have a vote in this store.
 fn names(storage: &Storage) -> io::Result<Vec<String>> {
-    let column = storage.inner.column(Family::Meta);
-    let mut names = Vec::new();
-    for row in (storage.inner.db).iterator_cf(&column, IteratorMode::Start) {
-        let (key, _) = row.map_err(|error| storage.inner.unreadable(error))?;
-        if let Some(name) = key.strip_suffix(VOTE) {
-            names.push(String::from_utf8_lossy(name).into_owned());
+    let names = storage.inner.read_logs(|logs| {
+        let mut names = Vec::new();
+        for name in logs.groups()? {
+            names.extend(logs.mark(&name, Mark::Vote)?.map(|_| name));
         }
-    }
-    Ok(names)
+        io::Result::Ok(names)
+    });
+    names.map_err(|error| storage.inner.unreadable(error))
 }
 
 /// Completes a snapshot that the node was installing when it ended. The group continues behind the

@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 
-use bytes::Bytes;
 use meridian_proto::NodeId;
 use meridian_proto::raft::v1;
 use openraft::entry::EntryPayload;
@@ -14,11 +13,23 @@ use prost::Message as _;
 use rocksdb::{DB, Direction, InfoLogger, IteratorMode, LogLevel};
 
 use crate::codec::{ConsensusEntry, ProposedPayload, applied_from_disk, entry_from_disk};
-use crate::database::keys::{applied_key, numbered, prefix, prefix_end, user_prefix};
-use crate::database::{Family, column_of, columns, database_options, directory_lock};
+use crate::database::keys::{FORMAT_KEY, applied_key, user_prefix};
+use crate::database::log_tables::LogTables;
+use crate::database::{
+    FORMAT_WITH_LOG_FILES, Family, column_of, columns, database_options, directory_lock,
+};
+use crate::log_files::{self, LogFiles};
+use crate::stored_log::LogReader;
+
+/// How often the log files are read. A running node may append to them or free one meanwhile, which
+/// looks like damage.
+const ATTEMPTS: usize = 5;
 
 /// The states of all groups in a data directory.
-pub struct StoredStates(DB);
+pub struct StoredStates {
+    db: DB,
+    log_files: Option<LogFiles>,
+}
 
 type KeyAndValue = (Box<[u8]>, Box<[u8]>);
 
@@ -27,6 +38,14 @@ type KeyAndValue = (Box<[u8]>, Box<[u8]>);
 pub fn is_of_4864ffe(path: &Path) -> bool {
     // Later releases lock this file, and leave it there.
     path.join("CURRENT").exists() && !path.join(directory_lock::NAME).exists()
+}
+
+fn read_log_files(path: &Path) -> io::Result<LogFiles> {
+    let mut read = log_files::recover(path);
+    for _ in 1..ATTEMPTS {
+        read = read.or_else(|_| log_files::recover(path));
+    }
+    Ok(read.map_err(io::Error::other)?.files)
 }
 
 impl StoredStates {
@@ -43,9 +62,19 @@ impl StoredStates {
         // Otherwise RocksDB creates a log file, which the user of the node may be unable to
         // replace.
         options.set_info_logger(InfoLogger::new_callback_logger(LogLevel::Fatal, |_, _| {}));
-        DB::open_cf_descriptors_read_only(&options, path, columns(), false)
-            .map(StoredStates)
-            .map_err(io::Error::other)
+        let db = DB::open_cf_descriptors_read_only(&options, path, columns(), false);
+        let db = db.map_err(io::Error::other)?;
+        let format = db.get(FORMAT_KEY).map_err(io::Error::other)?;
+        let has_files = format.is_some_and(|format| format == FORMAT_WITH_LOG_FILES.as_bytes());
+        let log_files = has_files.then(|| read_log_files(path)).transpose()?;
+        Ok(StoredStates { db, log_files })
+    }
+
+    fn read_logs<T>(&self, read: impl FnOnce(&dyn LogReader) -> T) -> T {
+        match &self.log_files {
+            Some(files) => read(files),
+            None => read(&LogTables(&self.db)),
+        }
     }
 
     /// The names of the groups that have a log.
@@ -53,21 +82,7 @@ impl StoredStates {
     /// # Errors
     /// The error of RocksDB.
     pub fn groups(&self) -> io::Result<Vec<String>> {
-        let mut groups = Vec::new();
-        let mut behind = Vec::new();
-        loop {
-            let next = self.rows(Family::Log, &behind).next().transpose()?;
-            let name_of = |key: &[u8]| {
-                let end = key.iter().position(|byte| *byte == 0)?;
-                Some(String::from_utf8_lossy(&key[..end]).into_owned())
-            };
-            let group = next.and_then(|(key, _)| name_of(&key));
-            let Some(group) = group.filter(|group| !group.is_empty()) else {
-                return Ok(groups);
-            };
-            behind = prefix_end(&group);
-            groups.push(group);
-        }
+        self.read_logs(|logs| logs.groups())
     }
 
     /// Calls `visit` with each key of a group that starts with `start` and its value, in key order.
@@ -121,8 +136,8 @@ impl StoredStates {
     }
 
     fn applied(&self, group: &str) -> io::Result<v1::Applied> {
-        let state = column_of(&self.0, Family::State);
-        let applied = self.0.get_cf(&state, applied_key(group));
+        let state = column_of(&self.db, Family::State);
+        let applied = self.db.get_cf(&state, applied_key(group));
         let applied = applied.map_err(io::Error::other)?.unwrap_or_default();
         v1::Applied::decode(&applied[..]).map_err(io::Error::other)
     }
@@ -130,21 +145,20 @@ impl StoredStates {
     /// Calls `visit` with each entry in the log of a group that its state does not have yet.
     fn unapplied(&self, group: &str, visit: &mut dyn FnMut(ConsensusEntry)) -> io::Result<()> {
         let next = self.applied(group)?.last.map_or(0, |last| last.index + 1);
-        let own = prefix(group);
-        for row in self.rows(Family::Log, &numbered(&own, next)) {
-            let (key, value) = row?;
-            if !key.starts_with(&own) {
-                break;
-            }
-            let entry = v1::Entry::decode(Bytes::from(value)).map_err(io::Error::other)?;
-            visit(entry_from_disk(entry)?);
-        }
-        Ok(())
+        self.read_logs(|logs| {
+            logs.entries(group, next..u64::MAX, usize::MAX, &mut |stored| {
+                let entry = v1::Entry::decode(stored.value).map_err(io::Error::other)?;
+                visit(entry_from_disk(entry)?);
+                Ok(true)
+            })
+        })
     }
 
     fn rows(&self, column: Family, from: &[u8]) -> impl Iterator<Item = io::Result<KeyAndValue>> {
-        let column = column_of(&self.0, column);
-        let rows = (self.0).iterator_cf(&column, IteratorMode::From(from, Direction::Forward));
+        let column = column_of(&self.db, column);
+        let rows = self
+            .db
+            .iterator_cf(&column, IteratorMode::From(from, Direction::Forward));
         rows.map(|row| row.map_err(io::Error::other))
     }
 }

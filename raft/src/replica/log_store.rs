@@ -17,16 +17,14 @@ use openraft::entry::{EntryPayload, RaftEntry};
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{OptionalSend, RaftLogReader};
 use prost::Message as _;
-use rocksdb::{Direction, IteratorMode};
 use tokio::sync::oneshot;
 
 use crate::attachment::Attachment;
 use crate::codec::{self, ConsensusEntry, Id, ProposedPayload, Types};
-use crate::database::Family;
-use crate::database::keys::{numbered, prefix};
 use crate::database::writer::{ColumnChange, WriteCallback, WriteSubmission};
 use crate::long_work::long_copy;
 use crate::storage::Storage;
+use crate::stored_log::{LogChange, LogReader, Mark};
 
 /// Maximum of cached entries. They are usually read soon after they are written.
 const CACHED_MAX: usize = 2048;
@@ -35,15 +33,11 @@ const CACHED_BYTES_MAX: usize = 32 << 20;
 /// Maximum of command bytes in one message to a follower.
 const MESSAGE_BYTES_MAX: usize = 4 << 20;
 
-const VOTE: &[u8] = b"vote";
-const COMMITTED: &[u8] = b"committed";
-const PURGED: &[u8] = b"purged";
-
 /// The log of one group.
 #[derive(Clone)]
 pub(crate) struct LogStore {
     storage: Storage,
-    prefix: Vec<u8>,
+    group: Arc<str>,
     shared: Arc<Mutex<LogStoreState>>,
     /// The last entry of the newest flush of the states, which may not have ended.
     flushing: tokio::sync::watch::Sender<Option<Id>>,
@@ -68,26 +62,19 @@ impl LogStore {
     pub(crate) fn open(storage: &Storage, group: &str) -> io::Result<Self> {
         let store = LogStore {
             storage: storage.clone(),
-            prefix: prefix(group),
+            group: group.into(),
             shared: Arc::new(Mutex::new(LogStoreState::default())),
             flushing: Default::default(),
         };
-        let purged = store
-            .meta(PURGED)?
-            .map(v1::LogId::decode)
-            .transpose()
-            .map_err(io::Error::other)?;
-        let purged = purged.as_ref().map(codec::id_from_disk);
-        let column = storage.inner.column(Family::Log);
-        let behind = numbered(&store.prefix, u64::MAX);
-        let mut rows = storage
-            .inner
-            .db
-            .iterator_cf(&column, IteratorMode::From(&behind, Direction::Reverse));
-        let last = match rows.next().transpose().map_err(io::Error::other)? {
-            Some((key, value)) if key.starts_with(&store.prefix) => Some(decode(&value)?.log_id()),
-            _ => None,
-        };
+        let purged = store.stored_id(Mark::Purged)?;
+        let mut last = None;
+        store.read(|logs| {
+            let from = logs.last_index(group)?.unwrap_or(0);
+            logs.entries(group, from..u64::MAX, 0, &mut |stored| {
+                last = Some(decode(stored.value)?.log_id());
+                Ok(false)
+            })
+        })?;
         let vote = store.stored_vote()?;
         {
             let mut shared = store.shared();
@@ -106,7 +93,7 @@ impl LogStore {
     /// The change that stores the commit mark, if the mark has moved since the last such change.
     fn take_commit_mark(&self) -> Option<ColumnChange> {
         let committed = self.shared().committed.take()?;
-        Some(self.put_meta(COMMITTED, codec::id_to_disk(&committed).encode_to_vec()))
+        Some(self.change(mark(Mark::Committed, &codec::id_to_disk(&committed))))
     }
 
     /// The last entry.
@@ -132,17 +119,9 @@ impl LogStore {
         self.shared().bytes_since_snapshot = bytes;
     }
 
-    /// Estimates the disk space of the entries from `index` on. Entries that were appended since
-    /// the last flush of the states may not count.
+    /// Estimates the disk space of the entries from `index` on.
     pub(crate) fn bytes_from(&self, index: u64) -> u64 {
-        let from = numbered(&self.prefix, index);
-        let to = numbered(&self.prefix, u64::MAX);
-        let inner = &self.storage.inner;
-        let sizes = (inner.db).get_approximate_sizes_cf(
-            &inner.column(Family::Log),
-            &[rocksdb::Range::new(&from, &to)],
-        );
-        sizes.iter().sum()
+        (self.storage.inner).read_logs(|logs| logs.bytes_from(&self.group, index))
     }
 
     /// Notes that the state up to `last` is being flushed, or was installed.
@@ -164,18 +143,26 @@ impl LogStore {
         self.shared.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn meta(&self, name: &[u8]) -> io::Result<Option<Bytes>> {
-        let key = [&self.prefix, name].concat();
-        let found = self
-            .storage
-            .inner
-            .db
-            .get_cf(&self.storage.inner.column(Family::Meta), key);
-        Ok(found.map_err(io::Error::other)?.map(Bytes::from))
+    /// Reads from the disk. A failure ends the process.
+    fn read<T>(&self, read: impl FnOnce(&dyn LogReader) -> io::Result<T>) -> io::Result<T> {
+        let store = &self.storage.inner;
+        store
+            .read_logs(read)
+            .map_err(|error| store.unreadable(error))
+    }
+
+    fn stored_id(&self, mark: Mark) -> io::Result<Option<Id>> {
+        let id = self.read(|logs| logs.mark(&self.group, mark))?;
+        let id = id.map(v1::LogId::decode).transpose();
+        Ok(id
+            .map_err(io::Error::other)?
+            .as_ref()
+            .map(codec::id_from_disk))
     }
 
     fn stored_vote(&self) -> io::Result<Option<VoteOf<Types>>> {
-        let vote = self.meta(VOTE)?.map(v1::Vote::decode).transpose();
+        let vote = self.read(|logs| logs.mark(&self.group, Mark::Vote))?;
+        let vote = vote.map(v1::Vote::decode).transpose();
         let vote = vote.map_err(io::Error::other)?;
         Ok(vote.as_ref().map(codec::vote_from_disk))
     }
@@ -196,16 +183,8 @@ impl LogStore {
             .map_err(|_| io::Error::other("the store has failed"))
     }
 
-    fn put_meta(&self, name: &[u8], value: Vec<u8>) -> ColumnChange {
-        ColumnChange::Put(Family::Meta, [&self.prefix, name].concat(), value)
-    }
-
-    fn delete_entries(&self, from: u64, before: u64) -> ColumnChange {
-        ColumnChange::DeleteRange(
-            Family::Log,
-            numbered(&self.prefix, from),
-            numbered(&self.prefix, before),
-        )
+    fn change(&self, change: LogChange) -> ColumnChange {
+        ColumnChange::Log(Arc::clone(&self.group), change)
     }
 }
 
@@ -216,12 +195,9 @@ impl LogStore {
         entries: Vec<ConsensusEntry>,
         vote: &VoteOf<Types>,
     ) -> io::Result<()> {
-        let mut changes = vec![self.put_meta(VOTE, codec::vote_to_disk(vote).encode_to_vec())];
-        for entry in &entries {
-            let value = codec::entry_to_disk(entry).encode_to_vec();
-            let key = numbered(&self.prefix, entry.log_id().index());
-            changes.push(ColumnChange::Put(Family::Log, key, value));
-        }
+        let vote = mark(Mark::Vote, &codec::vote_to_disk(vote));
+        let changes = entries.iter().map(encode).chain([vote]);
+        let changes = changes.map(|change| self.change(change)).collect();
         self.submit_and_wait(changes).await
     }
 
@@ -245,38 +221,28 @@ impl LogStore {
             (cached, end)
         };
         let on_disk_end = cached.first().map_or(end, |entry| entry.log_id().index());
-        let mut entries = Vec::new();
+        let mut entries: Vec<ConsensusEntry> = Vec::new();
         let mut bytes = 0;
         let mut fits = |entry: &ConsensusEntry, is_first: bool| {
             bytes += payload_bytes(entry);
             is_first || bytes <= bytes_max
         };
         if start < on_disk_end {
-            let column = self.storage.inner.column(Family::Log);
-            let from = numbered(&self.prefix, start);
-            let mode = IteratorMode::From(&from, Direction::Forward);
-            // The attachment of an entry may be deleted after a purge or a truncation.
-            let moment = self.storage.inner.db.snapshot();
-            for row in moment.iterator_cf(&column, mode) {
-                let (key, value) = row.map_err(|error| self.storage.inner.unreadable(error))?;
-                let Some(Ok(index)) = key.strip_prefix(&self.prefix[..]).map(<[u8; 8]>::try_from)
-                else {
-                    break;
-                };
-                if u64::from_be_bytes(index) >= on_disk_end {
-                    break;
-                }
-                let mut entry = decode(&value)?;
-                if let Some(attachment) = attachment_of(&mut entry) {
-                    *attachment = self
-                        .storage
-                        .inner
-                        .attached_to_log(&moment, &attachment.id)?;
-                }
-                if !fits(&entry, entries.is_empty()) {
-                    return Ok(entries);
-                }
-                entries.push(entry);
+            self.read(|logs| {
+                logs.entries(&self.group, start..on_disk_end, bytes_max, &mut |stored| {
+                    let mut entry = decode(stored.value)?;
+                    if let Some(attachment) = attachment_of(&mut entry) {
+                        let known = &self.storage.inner.attachments;
+                        *attachment = known.load(&attachment.id, stored.attachment)?;
+                    }
+                    let has_room = fits(&entry, entries.is_empty());
+                    entries.extend(has_room.then_some(entry));
+                    Ok(has_room)
+                })
+            })?;
+            // The cached entries would not follow without a gap.
+            if (entries.last()).is_some_and(|last| last.log_id().index() + 1 < on_disk_end) {
+                return Ok(entries);
             }
         }
         for entry in cached {
@@ -296,14 +262,12 @@ pub(crate) fn records_behind(group: &str, last: &v1::LogId) -> Vec<ColumnChange>
         node: last.node,
         committed: true,
     };
-    let put = |name: &[u8], value| {
-        let key = [&prefix(group)[..], name].concat();
-        ColumnChange::Put(Family::Meta, key, value)
-    };
-    vec![
-        put(VOTE, vote.encode_to_vec()),
-        put(PURGED, last.encode_to_vec()),
-    ]
+    let marks = [mark(Mark::Vote, &vote), mark(Mark::Purged, last)];
+    Vec::from(marks.map(|change| ColumnChange::Log(group.into(), change)))
+}
+
+fn mark(mark: Mark, value: &impl prost::Message) -> LogChange {
+    LogChange::Mark(mark, value.encode_to_vec().into())
 }
 
 impl RaftLogReader<Types> for LogStore {
@@ -355,10 +319,8 @@ impl RaftLogStorage<Types> for LogStore {
 
     async fn save_vote(&mut self, vote: &VoteOf<Types>) -> Result<(), io::Error> {
         self.shared().vote = Some(*vote);
-        self.submit_and_wait(vec![
-            self.put_meta(VOTE, codec::vote_to_disk(vote).encode_to_vec()),
-        ])
-        .await
+        let change = self.change(mark(Mark::Vote, &codec::vote_to_disk(vote)));
+        self.submit_and_wait(vec![change]).await
     }
 
     /// Keeps the commit mark for the next append. For most groups, it is a hint for the next start,
@@ -375,15 +337,11 @@ impl RaftLogStorage<Types> for LogStore {
     }
 
     async fn read_committed(&mut self) -> Result<Option<Id>, io::Error> {
-        let committed = self
-            .meta(COMMITTED)?
-            .map(v1::LogId::decode)
-            .transpose()
-            .map_err(io::Error::other)?;
+        let committed = self.stored_id(Mark::Committed)?;
         let last = self.shared().last;
         // The mark may have reached the disk in another flush than the entries, but never before
         // them.
-        Ok(committed.as_ref().map(codec::id_from_disk).min(last))
+        Ok(committed.min(last))
     }
 
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<Types>) -> Result<(), io::Error>
@@ -391,23 +349,20 @@ impl RaftLogStorage<Types> for LogStore {
         I: IntoIterator<Item = ConsensusEntry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let entries: Vec<ConsensusEntry> = entries.into_iter().collect();
+        let mut entries: Vec<ConsensusEntry> = entries.into_iter().collect();
+        for attachment in entries.iter_mut().filter_map(attachment_of) {
+            *attachment = self.storage.inner.attachments.share(Arc::clone(attachment));
+        }
         let bytes: usize = entries.iter().map(payload_bytes).sum();
-        let values: Vec<Vec<u8>> = long_copy(bytes, || entries.iter().map(encode).collect());
-        let mut changes = Vec::new();
+        let encoded: Vec<LogChange> = long_copy(bytes, || entries.iter().map(encode).collect());
+        let mut changes = Vec::with_capacity(entries.len() + 1);
         {
             let mut shared = self.shared();
-            for (mut entry, value) in entries.into_iter().zip(values) {
+            shared.cached_bytes += bytes;
+            for (entry, change) in entries.into_iter().zip(encoded) {
                 let id = entry.log_id();
-                let key = numbered(&self.prefix, id.index());
-                if let Some(attachment) = attachment_of(&mut entry) {
-                    *attachment = self.storage.inner.attachments.share(Arc::clone(attachment));
-                    shared.bytes_since_snapshot += attachment.bytes.len() as u64;
-                    changes.push(ColumnChange::Attach((key.clone(), Arc::clone(attachment))));
-                }
-                shared.cached_bytes += payload_bytes(&entry);
-                shared.bytes_since_snapshot += value.len() as u64;
-                changes.push(ColumnChange::Put(Family::Log, key, value));
+                shared.bytes_since_snapshot += change.bytes() as u64;
+                changes.push(self.change(change));
                 shared.cache.insert(id.index(), entry);
                 shared.last = Some(id);
             }
@@ -426,8 +381,8 @@ impl RaftLogStorage<Types> for LogStore {
             // Truncating after the end must not move the end.
             shared.last = shared.last.min(last);
         }
-        self.submit_and_wait(vec![self.delete_entries(from, u64::MAX)])
-            .await
+        let removal = self.change(LogChange::Remove(from..u64::MAX));
+        self.submit_and_wait(vec![removal]).await
     }
 
     async fn purge(&mut self, upto: Id) -> Result<(), io::Error> {
@@ -438,9 +393,9 @@ impl RaftLogStorage<Types> for LogStore {
             shared.cache = shared.cache.split_off(&(upto.index() + 1));
             shared.cached_bytes = shared.cache.values().map(payload_bytes).sum();
         }
-        let mark = self.put_meta(PURGED, codec::id_to_disk(&upto).encode_to_vec());
-        self.submit_and_wait(vec![mark, self.delete_entries(0, upto.index() + 1)])
-            .await
+        let purged = self.change(mark(Mark::Purged, &codec::id_to_disk(&upto)));
+        let removal = self.change(LogChange::Remove(0..upto.index() + 1));
+        self.submit_and_wait(vec![purged, removal]).await
     }
 }
 
@@ -476,16 +431,23 @@ fn attachment_of(entry: &mut ConsensusEntry) -> Option<&mut Arc<Attachment>> {
     }
 }
 
-/// The row of an entry, which has only the id of its attachment.
-fn encode(entry: &ConsensusEntry) -> Vec<u8> {
-    let mut entry = codec::entry_to_disk(entry);
-    if let Some(v1::entry::Payload::Attached(attached)) = &mut entry.payload {
+/// The change that stores an entry. Its value has only the id of its attachment.
+fn encode(entry: &ConsensusEntry) -> LogChange {
+    let mut stored = codec::entry_to_disk(entry);
+    if let Some(v1::entry::Payload::Attached(attached)) = &mut stored.payload {
         attached.attachment = Bytes::new();
     }
-    entry.encode_to_vec()
+    let attachment = match &entry.payload {
+        EntryPayload::Normal(ProposedPayload::Attached(_, held)) => Some(Arc::clone(held)),
+        _ => None,
+    };
+    LogChange::Entry {
+        index: entry.log_id().index(),
+        value: stored.encode_to_vec().into(),
+        attachment,
+    }
 }
 
-fn decode(value: &[u8]) -> io::Result<ConsensusEntry> {
-    let entry = v1::Entry::decode(Bytes::copy_from_slice(value)).map_err(io::Error::other)?;
-    codec::entry_from_disk(entry)
+fn decode(value: Bytes) -> io::Result<ConsensusEntry> {
+    codec::entry_from_disk(v1::Entry::decode(value).map_err(io::Error::other)?)
 }

@@ -11,6 +11,7 @@ use openraft::{OptionalSend, Snapshot, StorageError};
 use tempfile::TempDir;
 
 use crate::codec::{Id, Types};
+use crate::database::log_move::LOG_FILES_VERSION;
 use crate::replica::fingerprint::Fingerprints;
 use crate::replica::log_store::LogStore;
 use crate::replica::machine::{Flusher, Machine};
@@ -121,7 +122,8 @@ impl RaftStateMachine<Types> for TransferredSnapshots {
     }
 }
 
-struct Builder;
+/// Builds stores that write this version.
+struct Builder(u32);
 
 impl StoreBuilder<Types, LogStore, TransferredSnapshots, TempDir> for Builder {
     async fn build(
@@ -129,6 +131,7 @@ impl StoreBuilder<Types, LogStore, TransferredSnapshots, TempDir> for Builder {
     ) -> Result<(TempDir, LogStore, TransferredSnapshots), StorageError<Types>> {
         let folder = tempfile::tempdir().expect("a folder");
         let storage = Storage::open(folder.path(), StorageOptions::default()).expect("opens");
+        storage.versions().raise(self.0).expect("a known version");
         let log = LogStore::open(&storage, GROUP).expect("opens");
         let machine = Machine::open(
             Box::new(EmptyStateMachine),
@@ -143,6 +146,13 @@ impl StoreBuilder<Types, LogStore, TransferredSnapshots, TempDir> for Builder {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_store_keeps_to_what_openraft_demands() {
-    Suite::test_all(Builder).await.expect("all of it");
+async fn log_files_keep_to_what_openraft_demands() {
+    let builder = Builder(LOG_FILES_VERSION);
+    Suite::test_all(builder).await.expect("all of it");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn log_tables_keep_to_what_openraft_demands() {
+    let builder = Builder(LOG_FILES_VERSION - 1);
+    Suite::test_all(builder).await.expect("all of it");
 }

@@ -4,10 +4,11 @@ use std::path::Path;
 
 use meridian_proto::raft::v1;
 use prost::Message as _;
-use rocksdb::{DB, DBRecoveryMode, Direction, ErrorKind, IteratorMode};
+use rocksdb::{DB, DBRecoveryMode, ErrorKind};
 
-use crate::database::keys::{applied_key, installation_mark, numbered, prefix, prefix_end};
+use crate::database::keys::{applied_key, deleted_key, installation_mark};
 use crate::database::{Family, column_of, columns, database_options};
+use crate::stored_log::{LogReader, Mark};
 
 /// Opens the store in `path` read-only, up to the first gap in its write-ahead log. Returns `None`
 /// if it cannot be opened for a reason other than damage: the real opening gives the better error.
@@ -30,46 +31,40 @@ pub(crate) fn read_only(path: &Path) -> Result<Option<DB>, rocksdb::Error> {
 }
 
 /// Finds an entry that a group has not applied and that is missing from its log, although later
-/// entries are there. If the end of the manifest is lost, RocksDB takes it for an older manifest
-/// and deletes the tables that it does not name.
+/// entries are there or were purged. If the end of the manifest is lost, RocksDB takes it for an
+/// older manifest and deletes the tables that it does not name.
 ///
 /// While a snapshot is being installed, the state may be empty. The group gets it from the file
 /// when it is opened, so its log may begin anywhere.
 ///
 /// # Errors
-/// The error of RocksDB, if a row cannot be read.
-pub(crate) fn missing_entry(store: &DB) -> Result<Option<String>, Box<dyn std::error::Error>> {
-    let [log, meta, state] =
-        [Family::Log, Family::Meta, Family::State].map(|column| column_of(store, column));
-    let from = |key: &[u8]| store.iterator_cf(&log, IteratorMode::From(key, Direction::Forward));
-    let mut behind = Vec::new();
-    while let Some((key, _)) = from(&behind).next().transpose()? {
-        let Some(end) = key.iter().position(|byte| *byte == 0) else {
-            break;
-        };
-        let group = std::str::from_utf8(&key[..end])?;
-        let applied = store.get_cf(&state, applied_key(group))?;
+/// A row or an entry cannot be read.
+pub(crate) fn missing_entry(
+    store: &DB,
+    logs: &dyn LogReader,
+) -> Result<Option<String>, Box<dyn std::error::Error>> {
+    let [meta, state] = [Family::Meta, Family::State].map(|column| column_of(store, column));
+    for group in logs.groups()? {
+        if store.get_cf(&meta, deleted_key(&group))?.is_some() {
+            continue;
+        }
+        let applied = store.get_cf(&state, applied_key(&group))?;
         let applied = applied.map(|bytes| v1::Applied::decode(&bytes[..]));
         let applied = applied.transpose()?.and_then(|applied| applied.last);
-        let first = match applied {
-            Some(last) => last.index + 1,
-            None if store.get_cf(&meta, installation_mark(group))?.is_some() => {
-                let begins = key[end + 1..].first_chunk();
-                begins.map_or(0, |index| u64::from_be_bytes(*index))
-            }
-            None => 0,
-        };
-        let own = prefix(group);
-        for (next, row) in (first..).zip(from(&numbered(&own, first))) {
-            let (key, _) = row?;
-            let Some(index) = key.strip_prefix(&own[..]) else {
-                break;
-            };
-            if index != next.to_be_bytes() {
-                return Ok(Some(format!("entry {next} of {group}")));
-            }
+        let first = applied.map_or(0, |last| last.index + 1);
+        let is_installing = store.get_cf(&meta, installation_mark(&group))?.is_some();
+        let purged = logs.mark(&group, Mark::Purged)?.map(v1::LogId::decode);
+        let is_purged = purged.transpose()?.is_some_and(|id| id.index >= first);
+        let mut missing = (is_purged && !is_installing).then_some(first);
+        let mut next = (!is_installing).then_some(first);
+        logs.entries(&group, first..u64::MAX, usize::MAX, &mut |entry| {
+            missing = missing.or(next.filter(|next| *next != entry.index));
+            next = Some(entry.index + 1);
+            Ok(missing.is_none())
+        })?;
+        if let Some(missing) = missing {
+            return Ok(Some(format!("entry {missing} of {group}")));
         }
-        behind = prefix_end(group);
     }
     Ok(None)
 }
@@ -94,7 +89,10 @@ pub(crate) fn unnamed_files(path: &Path, message: &str) -> String {
                 manifest(path)
             );
         }
-        return format!(", in the write-ahead log ({})", log_files(path).join(", "));
+        return format!(
+            ", in the write-ahead log ({})",
+            write_ahead_logs(path).join(", ")
+        );
     }
     match &damaged_tables(path)[..] {
         [] => String::new(),
@@ -120,7 +118,7 @@ fn damaged_tables(path: &Path) -> Vec<String> {
 }
 
 /// Names of the write-ahead log files in `path`.
-pub(crate) fn log_files(path: &Path) -> Vec<String> {
+pub(crate) fn write_ahead_logs(path: &Path) -> Vec<String> {
     files(path, ".log")
 }
 
@@ -140,6 +138,7 @@ mod tests {
 
     use super::*;
     use crate::database::Family;
+    use crate::database::keys::{numbered, prefix};
     use crate::database::writer::ColumnChange;
     use crate::storage::{Storage, StorageOptions};
 
@@ -254,7 +253,7 @@ mod tests {
         flushed.expect("flushed");
         put(Family::Meta, 4);
         drop(storage);
-        let logs = log_files(path);
+        let logs = write_ahead_logs(path);
         assert_eq!(logs.len(), 2, "{logs:?}");
         let older = path.join(&logs[0]);
         let mut bytes = std::fs::read(&older).expect("readable");

@@ -1,20 +1,27 @@
 //! Opens a store, after it was checked that its data are complete and belong to this node.
 
+use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use rocksdb::{DB, WriteOptions};
+use rocksdb::DB;
 
 use super::{Storage, WriterThread};
 use crate::database::collected::StateWriter;
 use crate::database::directory_lock::DirectoryLock;
 use crate::database::flush_times::FlushTimes;
+use crate::database::keys::deleted_key;
+use crate::database::log_move::{LOG_FILES_VERSION, free_moved_rows, move_logs};
 use crate::database::space::{Measure, Space, Volume};
-use crate::database::{Database, OpenError, columns, database_options, writer};
+use crate::database::writer::{LogTarget, Writer};
+use crate::database::{Database, Family, OpenError, WATERMARK, columns, database_options};
+use crate::log_files::{AppendOptions, LogAppender, Recovered};
 use crate::storage::open_checks::{self, engine_error};
+use crate::stored_log::{LogChange, LogReader as _};
 use crate::versions::{self, Versions};
+use crate::watermark::Watermark;
 
 /// The number of the last run of the node.
 const BOOT_KEY: &[u8] = b"\0boot";
@@ -67,22 +74,10 @@ impl Storage {
         versions: Versions,
     ) -> Result<Storage, OpenError> {
         let engine = |error: &dyn ToString| engine_error(path, error);
-        // Client data must be readable only by the user that runs the node.
-        let mut folder = std::fs::DirBuilder::new();
-        folder.recursive(true).mode(0o700);
-        folder.create(path).map_err(|error| engine(&error))?;
-        let space =
-            Space::new(path, options.min_free, options.measure).map_err(|error| engine(&error))?;
-        if space.free() < space.floor() {
-            return Err(OpenError::Full {
-                path: path.to_owned(),
-                free: space.free(),
-                needed: space.floor(),
-            });
-        }
+        let space = create_directory(path, &options)?;
         let lock = DirectoryLock::acquire(path)?;
         let is_new = !path.join("CURRENT").exists();
-        open_checks::check_files(path, is_new, &versions)?;
+        let recovered = open_checks::check_files(path, is_new, &versions)?;
         let db = DB::open_cf_descriptors(&database_options(), path, columns())
             .map_err(|error| engine(&error))?;
         let inner = Arc::new(Database::new(
@@ -91,38 +86,121 @@ impl Storage {
             lock,
             Arc::clone(&options.on_failure),
         ));
-        open_checks::check_format(&inner, is_new, options.fsync)?;
+        open_checks::check_format(&inner, is_new, recovered.is_some(), options.fsync)?;
         open_checks::check_not_diverged(&inner)?;
+        if options.fsync {
+            let on_failure = Arc::clone(&options.on_failure);
+            let watermark = Watermark::start(&path.join(WATERMARK), on_failure);
+            *inner.watermark.lock() = Some(watermark.map_err(|error| engine(&error))?);
+        }
         versions::note(&inner, versions.written()).map_err(|error| engine(&error))?;
         let held = versions::held(&inner.db).map_err(|error| engine(&error))?;
         let boot = next_boot(&inner).map_err(|error| engine(&error))?;
         space
             .keep_measuring(&inner)
             .map_err(|error| engine(&error))?;
+        let versions = versions.stored_in(Arc::downgrade(&inner), held);
         let flush_times = FlushTimes::default();
-        let (queue, thread) = writer::start(
-            Arc::clone(&inner),
-            space.clone(),
-            flush_times.clone(),
-            options.fsync,
-            options.on_failure,
-        )
-        .map_err(|error| engine(&error))?;
+        let options = append_options(&space, options.fsync, options.on_failure);
+        let target = log_target(&inner, &space, &options, &versions, recovered);
+        let writer = Writer {
+            store: Arc::clone(&inner),
+            space: space.clone(),
+            flush_times: flush_times.clone(),
+            options: options.clone(),
+            target: target.map_err(|error| engine(&error))?,
+        };
+        let (queue, thread) = writer.start().map_err(|error| engine(&error))?;
         let writer = Arc::new(WriterThread {
             space: space.clone(),
             thread: Some(thread),
         });
         Ok(Storage {
-            versions: versions.stored_in(Arc::downgrade(&inner), held),
+            versions,
             _state_writer: Arc::new(StateWriter::start(&inner).map_err(|error| engine(&error))?),
             inner,
             queue,
             space,
             flush_times,
+            fsync: options.fsync,
             boot,
             _writer: writer,
         })
     }
+}
+
+/// Creates the data directory if it is missing, and checks that its volume has room.
+fn create_directory(path: &Path, options: &StorageOptions) -> Result<Space, OpenError> {
+    let engine = |error: io::Error| engine_error(path, &error);
+    // Client data must be readable only by the user that runs the node.
+    let mut folder = std::fs::DirBuilder::new();
+    folder.recursive(true).mode(0o700);
+    folder.create(path).map_err(engine)?;
+    let measure = Arc::clone(&options.measure);
+    let space = Space::new(path, options.min_free, measure).map_err(engine)?;
+    if space.free() < space.floor() {
+        return Err(OpenError::Full {
+            path: path.to_owned(),
+            free: space.free(),
+            needed: space.floor(),
+        });
+    }
+    Ok(space)
+}
+
+fn append_options(
+    space: &Space,
+    fsync: bool,
+    on_failure: Arc<dyn Fn(&str) + Send + Sync>,
+) -> AppendOptions {
+    let watched = space.clone();
+    AppendOptions {
+        fsync,
+        // Space is freed file by file, so a small volume needs small files.
+        file_bytes: (space.total() / 256).clamp(1 << 20, 64 << 20),
+        is_lost: Arc::new(move || watched.notice_loss()),
+        on_failure,
+    }
+}
+
+/// Continues the log files. Without them, moves the logs there if the way back to a release without
+/// log files is closed.
+fn log_target(
+    store: &Database,
+    space: &Space,
+    options: &AppendOptions,
+    versions: &Versions,
+    recovered: Option<Recovered>,
+) -> io::Result<LogTarget> {
+    let versions = versions.clone();
+    let may_move = move || versions.written() >= LOG_FILES_VERSION;
+    let appender = match recovered {
+        Some(recovered) => Some(resume(store, options.clone(), recovered)?),
+        None if may_move() => move_logs(store, space, options, u64::MAX)?,
+        None => return Ok(LogTarget::TablesUntil(Box::new(may_move))),
+    };
+    let Some(appender) = appender else {
+        return Ok(LogTarget::Tables);
+    };
+    free_moved_rows(store);
+    Ok(LogTarget::Files(appender))
+}
+
+/// Continues the log files, and completes interrupted deletions of groups.
+fn resume(
+    store: &Database,
+    options: AppendOptions,
+    recovered: Recovered,
+) -> io::Result<LogAppender> {
+    let mut appender = LogAppender::resume(&store.path, options, recovered)?;
+    for group in appender.files().groups()? {
+        let deleted = (store.db).get_cf(&store.column(Family::Meta), deleted_key(&group));
+        if deleted.map_err(io::Error::other)?.is_some() {
+            appender.append([(&*group, &LogChange::Delete)])?;
+        }
+    }
+    *store.log_files.write() = Some(Arc::clone(appender.files()));
+    Ok(appender)
 }
 
 fn next_boot(inner: &Database) -> Result<u64, String> {
@@ -135,11 +213,10 @@ fn next_boot(inner: &Database) -> Result<u64, String> {
     };
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
     let boot = now.map_or(0, |now| now.as_secs()).max(last + 1);
-    let mut synced = WriteOptions::default();
-    synced.set_sync(true);
-    inner
-        .db
-        .put_opt(BOOT_KEY, boot.to_be_bytes(), &synced)
-        .map_err(|error| error.to_string())?;
+    let written = inner.put_record(BOOT_KEY, &boot.to_be_bytes());
+    written.map_err(|error| error.to_string())?;
     Ok(boot)
 }
+
+#[cfg(test)]
+mod tests;

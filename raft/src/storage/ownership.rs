@@ -2,7 +2,6 @@
 //! regions of its configuration.
 
 use meridian_proto::NodeId;
-use rocksdb::WriteOptions;
 
 use crate::database::OpenError;
 use crate::database::cluster_id::{self, CLUSTER_KEY, ClusterId};
@@ -165,9 +164,7 @@ impl Storage {
     }
 
     pub(crate) fn set_record(&self, key: &[u8], value: &[u8]) -> Result<(), OpenError> {
-        let mut synced = WriteOptions::default();
-        synced.set_sync(true);
-        let written = self.inner.db.put_opt(key, value, &synced);
+        let written = self.inner.put_record(key, value);
         written.map_err(|error| self.engine(&error))
     }
 }

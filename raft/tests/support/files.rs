@@ -43,8 +43,8 @@ fn copy_folder(from: &Path, to: &Path) -> bool {
         listed => listed.expect("listed"),
     };
     let mut listed: Vec<_> = listed.map(|file| file.expect("readable")).collect();
-    // The watermark is copied before the log, which grows meanwhile.
-    listed.sort_by_key(|file| file.file_name() != "watermark");
+    // The watermarks are copied before the logs, which grow meanwhile.
+    listed.sort_by_key(|file| !file.file_name().to_string_lossy().ends_with("watermark"));
     for file in listed {
         let target = to.join(file.file_name());
         if file.path().is_dir() {

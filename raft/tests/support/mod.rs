@@ -260,7 +260,11 @@ impl Cluster {
         let folder = self.folders[&id].path();
         // Tasks of a node that was stopped may hold its store for a moment.
         meridian_raft::wait_until_free(folder, Duration::from_secs(30)).expect("is closed");
-        Storage::open(folder, options).expect("opens")
+        let storage = Storage::open(folder, options).expect("opens");
+        // The newest version has the logs in log files.
+        let raised = storage.versions().raise(meridian_raft::NEWEST_VERSION);
+        raised.expect("recorded");
+        storage
     }
 
     /// Sets the free bytes of the node's disk.

@@ -1,8 +1,9 @@
-//! Records the flushed position of the write-ahead log in a separate file. A log that ends before
-//! that position has lost acknowledged data.
+//! Records the flushed position of a log in a separate file. A log that ends before that position
+//! has lost acknowledged data. The log files have a watermark, and so has the write-ahead log of
+//! RocksDB.
 //!
-//! `writer ─► **watermark** ─► the next start`. RocksDB drops a torn record at the end of its log.
-//! That is right after a kill, but wrong after damage. Each flush of the log is marked before it is
+//! `writer ─► **watermark** ─► the next start`. A torn record at the end of a log is dropped. That
+//! is right after a kill, but wrong after damage. Each flush of the log is marked before it is
 //! acknowledged. The mark itself is flushed at most every 100 ms, and no acknowledgement waits for
 //! that: after a kill the mark covers all acknowledged data, after a power cut all but the end.
 
@@ -13,10 +14,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{SyncSender, sync_channel};
+use std::thread::JoinHandle;
 use std::time::Duration;
 
-/// The name of the file.
-pub(crate) const NAME: &str = "watermark";
 /// Interval between two flushes.
 const FLUSH_INTERVAL: Duration = Duration::from_millis(100);
 /// Each mark has its own sector, so that a damaged one does not affect the others.
@@ -30,31 +30,46 @@ pub(crate) struct Watermark {
     file: Arc<File>,
     latest: Arc<AtomicU64>,
     wake: SyncSender<()>,
+    // Comes after `wake`: the thread ends when that is dropped.
+    _thread: FlushThread,
+}
+
+/// Waits for the end of the thread when it is dropped, so that a closed store changes no file.
+struct FlushThread(Option<JoinHandle<()>>);
+
+impl Drop for FlushThread {
+    fn drop(&mut self) {
+        if let Some(thread) = self.0.take() {
+            thread.thread().unpark();
+            // Only the report of a failure can panic there.
+            let _reported = thread.join();
+        }
+    }
 }
 
 impl Watermark {
-    /// Continues the file in `folder`. Calls `on_failure` if the file cannot be written.
+    /// Continues the file `path`. Calls `on_failure` if the file cannot be written.
     pub(crate) fn start(
-        folder: &Path,
+        path: &Path,
         on_failure: Arc<dyn Fn(&str) + Send + Sync>,
     ) -> io::Result<Watermark> {
         let file = OpenOptions::new()
             .write(true)
             .create(true)
             .truncate(false)
-            .open(folder.join(NAME))?;
+            .open(path)?;
         for slot in file.metadata()?.len() / SLOT_BYTES..SLOTS {
             // The slots are written, not only reserved, so that a mark can be written on a full
             // disk.
             file.write_all_at(&[0; SLOT_BYTES as usize], slot * SLOT_BYTES)?;
         }
         file.sync_all()?;
-        File::open(folder)?.sync_all()?;
+        File::open(path.parent().unwrap_or(path))?.sync_all()?;
         let file = Arc::new(file);
         let latest = Arc::new(AtomicU64::new(0));
         let (wake, woken) = sync_channel(1);
         let (shared, flushed) = (Arc::clone(&latest), Arc::clone(&file));
-        std::thread::Builder::new()
+        let thread = std::thread::Builder::new()
             .name("watermark".to_owned())
             .spawn(move || {
                 let mut slot = 0;
@@ -68,10 +83,15 @@ impl Watermark {
                         return;
                     }
                     slot = 1 - slot;
-                    std::thread::sleep(FLUSH_INTERVAL);
+                    std::thread::park_timeout(FLUSH_INTERVAL);
                 }
             })?;
-        Ok(Watermark { file, latest, wake })
+        Ok(Watermark {
+            file,
+            latest,
+            wake,
+            _thread: FlushThread(Some(thread)),
+        })
     }
 
     /// Marks the log as flushed up to `sequence`. The mark survives a kill of the process as soon
@@ -89,13 +109,12 @@ impl Watermark {
     }
 }
 
-/// The last mark in `folder`; 0 if there is none.
+/// The last mark in the file `path`; 0 if there is none.
 ///
 /// # Errors
 /// The file cannot be read, or none of its marks is whole.
-pub(crate) fn read(folder: &Path) -> io::Result<u64> {
-    let path = folder.join(NAME);
-    let bytes = match std::fs::read(&path) {
+pub(crate) fn read(path: &Path) -> io::Result<u64> {
+    let bytes = match std::fs::read(path) {
         Ok(bytes) => bytes,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(0),
         Err(error) => return Err(error),
@@ -134,11 +153,8 @@ fn decode(bytes: [u8; 12]) -> Option<u64> {
 mod tests {
     use super::*;
 
-    fn write(folder: &Path, slot: u64, bytes: &[u8]) {
-        let file = OpenOptions::new()
-            .write(true)
-            .open(folder.join(NAME))
-            .expect("there");
+    fn write(path: &Path, slot: u64, bytes: &[u8]) {
+        let file = OpenOptions::new().write(true).open(path).expect("there");
         file.write_all_at(bytes, slot * SLOT_BYTES)
             .expect("written");
     }
@@ -146,14 +162,15 @@ mod tests {
     #[test]
     fn the_last_whole_mark_counts() {
         let folder = tempfile::tempdir().expect("a folder");
-        assert_eq!(read(folder.path()).expect("none"), 0);
-        let watermark = Watermark::start(folder.path(), Arc::new(|reason| panic!("{reason}")));
+        let path = folder.path().join("watermark");
+        assert_eq!(read(&path).expect("none"), 0);
+        let watermark = Watermark::start(&path, Arc::new(|reason| panic!("{reason}")));
         let watermark = watermark.expect("starts");
-        assert_eq!(read(folder.path()).expect("empty"), 0);
+        assert_eq!(read(&path).expect("empty"), 0);
         watermark.reached(500).expect("written");
-        assert_eq!(read(folder.path()).expect("at once"), 500);
+        assert_eq!(read(&path).expect("at once"), 500);
         let is_flushed = |mark: u64| {
-            let kept = std::fs::read(folder.path().join(NAME)).expect("there");
+            let kept = std::fs::read(&path).expect("there");
             let flushed = &kept[..(NEWEST * SLOT_BYTES) as usize];
             flushed.windows(8).any(|bytes| bytes == mark.to_be_bytes())
         };
@@ -164,32 +181,33 @@ mod tests {
             }
         }
         drop(watermark);
-        let kept = std::fs::read(folder.path().join(NAME)).expect("there");
+        let kept = std::fs::read(&path).expect("there");
         let slots: Vec<u64> = (0..SLOTS).collect();
         for whole in &slots {
-            std::fs::write(folder.path().join(NAME), &kept).expect("written");
+            std::fs::write(&path, &kept).expect("written");
             for slot in slots.iter().filter(|slot| *slot != whole) {
-                write(folder.path(), *slot, &[0xff; 12]);
+                write(&path, *slot, &[0xff; 12]);
             }
-            let left = read(folder.path()).expect("one is whole");
+            let left = read(&path).expect("one is whole");
             assert!(left == 500 || left == 700, "{left}");
         }
         for slot in slots {
-            write(folder.path(), slot, &[0xff; 12]);
+            write(&path, slot, &[0xff; 12]);
         }
-        assert!(read(folder.path()).is_err());
+        assert!(read(&path).is_err());
     }
 
     #[test]
     fn a_file_with_two_slots_is_continued() {
         let folder = tempfile::tempdir().expect("a folder");
+        let path = folder.path().join("watermark");
         let mut bytes = vec![0; 2 * SLOT_BYTES as usize];
         bytes[..12].copy_from_slice(&encode(500));
-        std::fs::write(folder.path().join(NAME), bytes).expect("written");
-        let watermark = Watermark::start(folder.path(), Arc::new(|reason| panic!("{reason}")));
+        std::fs::write(&path, bytes).expect("written");
+        let watermark = Watermark::start(&path, Arc::new(|reason| panic!("{reason}")));
         let watermark = watermark.expect("starts");
-        assert_eq!(read(folder.path()).expect("whole"), 500);
+        assert_eq!(read(&path).expect("whole"), 500);
         watermark.reached(501).expect("written");
-        assert_eq!(read(folder.path()).expect("whole"), 501);
+        assert_eq!(read(&path).expect("whole"), 501);
     }
 }

@@ -1,0 +1,292 @@
+//! Appends frames to the newest log file, and begins the next file when it is full.
+//!
+//! After an error, the content of the disk is unknown, and the appender must not be used again.
+
+use std::collections::BTreeSet;
+use std::fs::{File, OpenOptions};
+use std::io;
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use super::LogFiles;
+use super::compaction::{Compaction, CompactionRoom, Step};
+use super::format::{
+    FRAME_HEAD_BYTES, HEADER_BYTES, Header, LogRecord, NewFrame, SPARE, WATERMARK, file_name,
+};
+use super::index::{LogFile, placed};
+use super::recovery::{Recovered, file_numbers};
+use crate::stored_log::LogChange;
+use crate::watermark::Watermark;
+
+/// Options of a [`LogAppender`].
+#[derive(Clone)]
+pub(crate) struct AppendOptions {
+    /// Whether each frame is flushed.
+    pub(crate) fsync: bool,
+    /// The length from which a file is full. Files grow as they are written.
+    pub(crate) file_bytes: u64,
+    /// Whether the folder was deleted or replaced. No file is created or removed then.
+    pub(crate) is_lost: Arc<dyn Fn() -> bool + Send + Sync>,
+    /// Called if the thread of the watermark fails.
+    pub(crate) on_failure: Arc<dyn Fn(&str) + Send + Sync>,
+}
+
+/// The only writer of the log files in a folder.
+pub(crate) struct LogAppender {
+    folder: PathBuf,
+    options: AppendOptions,
+    files: Arc<LogFiles>,
+    newest: NewestFile,
+    next_frame: u64,
+    watermark: Option<Watermark>,
+    compaction: Compaction,
+}
+
+struct NewestFile {
+    header: Header,
+    file: Arc<File>,
+    /// The offset of the next frame.
+    end: u64,
+}
+
+impl LogAppender {
+    /// Begins an empty log, in place of the files that an interrupted attempt has left. The log
+    /// can be replaced in this way until [`LogAppender::start_watermark`].
+    pub(crate) fn create(folder: &Path, options: AppendOptions) -> io::Result<Self> {
+        if folder.join(WATERMARK).try_exists()? {
+            return Err(io::Error::other("the directory has log files in use"));
+        }
+        for number in file_numbers(folder)? {
+            std::fs::remove_file(folder.join(file_name(number)))?;
+        }
+        let index = Default::default();
+        Self::begin(folder, options, LogFiles { index }, Header::new(1, 1))
+    }
+
+    /// Continues the log in a new file, so that nothing is ever written behind a torn frame.
+    pub(crate) fn resume(
+        folder: &Path,
+        options: AppendOptions,
+        recovered: Recovered,
+    ) -> io::Result<Self> {
+        let newest = folder.join(file_name(recovered.newest_file));
+        let newest = OpenOptions::new().write(true).open(newest)?;
+        // After a failed flush, Linux keeps the frame in its cache, but does not try to write it
+        // again.
+        if let Some((offset, frame)) = &recovered.last_frame {
+            newest.write_all_at(frame, *offset)?;
+        }
+        newest.sync_data()?;
+        // The spare file may have got its name just before a kill, and is overwritten next.
+        File::open(folder)?.sync_all()?;
+        let header = Header::new(recovered.newest_file + 1, recovered.next_frame);
+        let mut appender = Self::begin(folder, options, recovered.files, header)?;
+        appender.start_watermark()?;
+        Ok(appender)
+    }
+
+    fn begin(
+        folder: &Path,
+        options: AppendOptions,
+        files: LogFiles,
+        header: Header,
+    ) -> io::Result<Self> {
+        let newest = begin_file(folder, &options, &files, header)?;
+        let mut compaction = Compaction::default();
+        compaction.consider_files_before(header.file);
+        Ok(LogAppender {
+            folder: folder.to_owned(),
+            options,
+            files: Arc::new(files),
+            newest,
+            next_frame: header.first_frame,
+            watermark: None,
+            compaction,
+        })
+    }
+
+    /// Marks the frames so far, which must be flushed, and from now on each flushed frame.
+    pub(crate) fn start_watermark(&mut self) -> io::Result<()> {
+        let on_failure = Arc::clone(&self.options.on_failure);
+        let watermark = Watermark::start(&self.folder.join(WATERMARK), on_failure)?;
+        watermark.reached(self.next_frame - 1)?;
+        self.watermark = Some(watermark);
+        Ok(())
+    }
+
+    pub(crate) fn files(&self) -> &Arc<LogFiles> {
+        &self.files
+    }
+
+    /// Writes changes of the logs of groups. A crash leaves all of them or none.
+    pub(crate) fn append<'a>(
+        &mut self,
+        changes: impl IntoIterator<Item = (&'a str, &'a LogChange)>,
+    ) -> io::Result<()> {
+        let (mut frame, mut attached) = (NewFrame::new(), BTreeSet::new());
+        let mut has_removed = false;
+        for (group, change) in changes {
+            match change {
+                LogChange::Entry {
+                    index,
+                    value,
+                    attachment,
+                } => {
+                    frame.push(LogRecord::Entry(group, *index, value));
+                    let Some(attachment) = attachment else {
+                        continue;
+                    };
+                    let id = attachment.id.as_str();
+                    frame.push(LogRecord::Holds(group, *index, id));
+                    if !self.files.index.read().attachments.contains_key(id) && attached.insert(id)
+                    {
+                        frame.push(LogRecord::Attachment(id, &attachment.bytes));
+                    }
+                }
+                LogChange::Mark(mark, value) => frame.push(LogRecord::Mark(group, *mark, value)),
+                LogChange::Remove(indexes) => frame.push(LogRecord::Remove(group, indexes.clone())),
+                LogChange::Delete => frame.push(LogRecord::Delete(group)),
+            }
+            has_removed |= matches!(change, LogChange::Remove(_) | LogChange::Delete);
+        }
+        let file_before = self.newest.header.file;
+        self.write(frame)?;
+        let newest = self.newest.header.file;
+        if has_removed || newest != file_before {
+            self.compaction.consider_files_before(newest);
+        }
+        Ok(())
+    }
+
+    fn write(&mut self, frame: NewFrame) -> io::Result<()> {
+        let records_bytes = frame.records_bytes();
+        if records_bytes == 0 {
+            return Ok(());
+        }
+        if self.newest.end >= self.options.file_bytes && !(self.options.is_lost)() {
+            self.begin_next_file()?;
+        }
+        let NewestFile { header, file, end } = &mut self.newest;
+        let bytes = frame.seal(header, self.next_frame);
+        file.write_all_at(&bytes, *end)?;
+        if self.options.fsync {
+            file.sync_data()?;
+            if let Some(watermark) = &self.watermark {
+                watermark.reached(self.next_frame)?;
+            }
+        }
+        let records = &bytes[FRAME_HEAD_BYTES..][..records_bytes];
+        let records = placed(header.file, *end, records).expect("they were just encoded");
+        self.files.index.write().apply(records);
+        *end += bytes.len() as u64;
+        self.next_frame += 1;
+        Ok(())
+    }
+
+    fn begin_next_file(&mut self) -> io::Result<()> {
+        self.flush_unflushed()?;
+        let number = self.newest.header.file;
+        let bytes = self.newest.file.metadata()?.len();
+        let mut index = self.files.index.write();
+        (index.files.entry(number)).and_modify(|full| full.bytes = bytes);
+        drop(index);
+        let header = Header::new(number + 1, self.next_frame);
+        self.newest = begin_file(&self.folder, &self.options, &self.files, header)?;
+        Ok(())
+    }
+
+    fn flush_unflushed(&self) -> io::Result<()> {
+        match self.options.fsync {
+            true => Ok(()),
+            false => self.newest.file.sync_data(),
+        }
+    }
+
+    /// Whether [`LogAppender::compact`] may have work.
+    pub(crate) fn wants_compaction(&self) -> bool {
+        self.compaction.is_wanted()
+    }
+
+    /// Makes one step towards freeing the oldest file, if that is due.
+    pub(crate) fn compact(&mut self, room: CompactionRoom) -> io::Result<()> {
+        if (self.options.is_lost)() {
+            self.compaction = Compaction::default();
+            return Ok(());
+        }
+        if room.is_tight {
+            remove_if_present(&self.folder.join(SPARE))?;
+        }
+        let sizes = (self.options.file_bytes, self.newest.end);
+        let step = self
+            .compaction
+            .step(&self.files.index.read(), sizes, room)?;
+        match step {
+            Step::Nothing => Ok(()),
+            Step::Copy(frame) => self.write(frame),
+            Step::Free(frame, number) => {
+                self.write(frame)?;
+                self.flush_unflushed()?;
+                self.free(number, room)
+            }
+        }
+    }
+
+    /// Deletes a file that is not needed, or keeps it as the spare file. A flush of a file that
+    /// has its length already need not change the metadata of the file system.
+    fn free(&mut self, number: u64, room: CompactionRoom) -> io::Result<()> {
+        let mut index = self.files.index.write();
+        index.attachments.retain(|_, place| place.file != number);
+        let freed = index.files.remove(&number).expect("the oldest file");
+        drop(index);
+        let full = self.options.file_bytes;
+        let (path, spare) = (self.folder.join(file_name(number)), self.folder.join(SPARE));
+        let is_reused = self.options.fsync
+            && !room.is_tight
+            && (full..=full + full / 4).contains(&freed.bytes)
+            // Otherwise another thread still reads it.
+            && Arc::strong_count(&freed.file) == 1
+            && !spare.try_exists()?;
+        match is_reused {
+            true => std::fs::rename(path, spare)?,
+            false => std::fs::remove_file(path)?,
+        }
+        // Files must vanish in order: a gap between two of them is damage.
+        File::open(&self.folder)?.sync_all()
+    }
+}
+
+/// Makes the spare file, or a new one, the newest file.
+fn begin_file(
+    folder: &Path,
+    options: &AppendOptions,
+    files: &LogFiles,
+    header: Header,
+) -> io::Result<NewestFile> {
+    let spare = folder.join(SPARE);
+    let mut open = OpenOptions::new();
+    // Without flushes, overwritten pages reach the disk in any order, which would look like damage.
+    open.read(true)
+        .write(true)
+        .create(true)
+        .truncate(!options.fsync);
+    let file = Arc::new(open.open(&spare)?);
+    file.write_all_at(&header.encode(), 0)?;
+    file.sync_data()?;
+    std::fs::rename(spare, folder.join(file_name(header.file)))?;
+    File::open(folder)?.sync_all()?;
+    let shared = LogFile {
+        file: Arc::clone(&file),
+        bytes: 0,
+    };
+    files.index.write().files.insert(header.file, shared);
+    let end = HEADER_BYTES as u64;
+    Ok(NewestFile { header, file, end })
+}
+
+fn remove_if_present(path: &Path) -> io::Result<()> {
+    match std::fs::remove_file(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
+}

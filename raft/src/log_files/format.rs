@@ -1,0 +1,219 @@
+//! The names and the bytes of log files. Numbers are little-endian.
+//!
+//! ```text
+//! file   = header, frames, bytes of an earlier use of the file
+//! header = "MRDNLOG1", number of the file (8), of its first frame (8), salt (8), CRC-32 (4)
+//! frame  = salt (8), number (8), length of the records (8), records, CRC-32 (4)
+//! record = kind (1), number (8), length of the name (4), of the value (4), name, value
+//! ```
+//!
+//! Each use of a file has a new random salt. So neither a frame of an earlier use nor a payload
+//! that a client has shaped like a frame is taken for a frame.
+
+use std::io::BufRead as _;
+use std::ops::Range;
+
+use bytes::{Buf as _, BufMut as _};
+
+use crate::random::random;
+use crate::stored_log::Mark;
+
+/// The file with the number of the last flushed frame.
+pub(crate) const WATERMARK: &str = "raft.watermark";
+/// The file that becomes the next log file. It has no data.
+pub(super) const SPARE: &str = "raft.spare";
+const EXTENSION: &str = ".raft";
+
+const MAGIC: &[u8; 8] = b"MRDNLOG1";
+pub(super) const HEADER_BYTES: usize = 36;
+/// Bytes of a frame before its records.
+pub(super) const FRAME_HEAD_BYTES: usize = 24;
+/// Bytes of a record beside its name and its value.
+pub(super) const RECORD_HEAD_BYTES: usize = 17;
+/// The first byte of each salt. It is rare in payloads, so the search for frames is fast.
+const SALT_START: u8 = 0xf7;
+
+pub(super) fn file_name(number: u64) -> String {
+    format!("{number:06}{EXTENSION}")
+}
+
+/// The number of the log file with this name, if it is one.
+pub(super) fn file_number(name: &str) -> Option<u64> {
+    let number = name.strip_suffix(EXTENSION)?.parse().ok()?;
+    (file_name(number) == name).then_some(number)
+}
+
+/// The beginning of a file.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Header {
+    pub(super) file: u64,
+    /// Frames are numbered without gaps, across all files.
+    pub(super) first_frame: u64,
+    salt: u64,
+}
+
+/// A frame with the right checksum.
+pub(super) struct ValidFrame<'a> {
+    pub(super) number: u64,
+    pub(super) records: &'a [u8],
+    /// The length of the whole frame.
+    pub(super) length: usize,
+}
+
+impl Header {
+    pub(super) fn new(file: u64, first_frame: u64) -> Self {
+        Header {
+            file,
+            first_frame,
+            salt: (random() << 8) | u64::from(SALT_START),
+        }
+    }
+
+    pub(super) fn encode(&self) -> Vec<u8> {
+        let mut bytes = MAGIC.to_vec();
+        for number in [self.file, self.first_frame, self.salt] {
+            bytes.put_u64_le(number);
+        }
+        append_checksum(&mut bytes);
+        bytes
+    }
+
+    pub(super) fn decode(bytes: &[u8]) -> Option<Header> {
+        let mut fields = checked(bytes, HEADER_BYTES - 4)?.strip_prefix(MAGIC)?;
+        Some(Header {
+            file: fields.get_u64_le(),
+            first_frame: fields.get_u64_le(),
+            salt: fields.get_u64_le(),
+        })
+    }
+
+    /// The frame of this file with which `bytes` begin, if they do.
+    pub(super) fn frame<'a>(&self, bytes: &'a [u8]) -> Option<ValidFrame<'a>> {
+        let mut head = bytes.get(..FRAME_HEAD_BYTES)?;
+        if head.get_u64_le() != self.salt {
+            return None;
+        }
+        let number = head.get_u64_le();
+        let records_bytes = usize::try_from(head.get_u64_le()).ok()?;
+        let content = checked(bytes, records_bytes.checked_add(FRAME_HEAD_BYTES)?)?;
+        Some(ValidFrame {
+            number,
+            records: &content[FRAME_HEAD_BYTES..],
+            length: content.len() + 4,
+        })
+    }
+
+    /// Whether a frame of this file begins anywhere in `bytes`.
+    pub(super) fn has_frame(&self, bytes: &[u8]) -> bool {
+        let mut rest = bytes;
+        while rest.skip_until(SALT_START).is_ok_and(|skipped| skipped > 0) {
+            if self.frame(&bytes[bytes.len() - rest.len() - 1..]).is_some() {
+                return true;
+            }
+        }
+        false
+    }
+}
+
+fn append_checksum(bytes: &mut Vec<u8>) {
+    let checksum = crc32fast::hash(bytes);
+    bytes.put_u32_le(checksum);
+}
+
+/// The first `length` bytes, if their checksum follows them.
+fn checked(bytes: &[u8], length: usize) -> Option<&[u8]> {
+    let (content, mut rest) = bytes.split_at_checked(length)?;
+    (rest.try_get_u32_le().ok()? == crc32fast::hash(content)).then_some(content)
+}
+
+/// A part of a frame. The first field of most is the name of a group.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum LogRecord<'a> {
+    /// The entry with this index.
+    Entry(&'a str, u64, &'a [u8]),
+    /// The id of the attachment of the entry with this index. Follows the entry.
+    Holds(&'a str, u64, &'a str),
+    /// The id and the content of an attachment.
+    Attachment(&'a str, &'a [u8]),
+    Mark(&'a str, Mark, &'a [u8]),
+    Remove(&'a str, Range<u64>),
+    Delete(&'a str),
+    /// The files before this one are not needed any more.
+    FirstFile(u64),
+}
+
+impl<'a> LogRecord<'a> {
+    /// Takes a record from the beginning of `bytes`. Returns it with its value, which are the last
+    /// bytes that it took.
+    pub(super) fn take(bytes: &mut &'a [u8]) -> Option<(LogRecord<'a>, &'a [u8])> {
+        let (mut head, rest) = bytes.split_at_checked(RECORD_HEAD_BYTES)?;
+        let (kind, number) = (head.get_u8(), head.get_u64_le());
+        let (name, rest) = rest.split_at_checked(head.get_u32_le() as usize)?;
+        let (value, rest) = rest.split_at_checked(head.get_u32_le() as usize)?;
+        let name = str::from_utf8(name).ok()?;
+        let record = match kind {
+            1 => LogRecord::Entry(name, number, value),
+            2 => LogRecord::Holds(name, number, str::from_utf8(value).ok()?),
+            3 => LogRecord::Attachment(name, value),
+            4 => LogRecord::Mark(name, *Mark::ALL.get(usize::try_from(number).ok()?)?, value),
+            5 => LogRecord::Remove(name, number..u64::from_le_bytes(value.try_into().ok()?)),
+            6 => LogRecord::Delete(name),
+            7 => LogRecord::FirstFile(number),
+            _ => return None,
+        };
+        *bytes = rest;
+        Some((record, value))
+    }
+}
+
+/// The records of the next frame.
+pub(super) struct NewFrame(Vec<u8>);
+
+impl NewFrame {
+    pub(super) fn new() -> Self {
+        let mut bytes = Vec::with_capacity(4096);
+        bytes.resize(FRAME_HEAD_BYTES, 0);
+        NewFrame(bytes)
+    }
+
+    /// The length of the records so far.
+    pub(super) fn records_bytes(&self) -> usize {
+        self.0.len() - FRAME_HEAD_BYTES
+    }
+
+    pub(super) fn push(&mut self, record: LogRecord<'_>) {
+        match record {
+            LogRecord::Entry(group, index, value) => self.put(1, group, index, value),
+            LogRecord::Holds(group, index, id) => self.put(2, group, index, id.as_bytes()),
+            LogRecord::Attachment(id, value) => self.put(3, id, 0, value),
+            LogRecord::Mark(group, mark, value) => self.put(4, group, mark as u64, value),
+            LogRecord::Remove(group, range) => {
+                self.put(5, group, range.start, &range.end.to_le_bytes());
+            }
+            LogRecord::Delete(group) => self.put(6, group, 0, &[]),
+            LogRecord::FirstFile(number) => self.put(7, "", number, &[]),
+        }
+    }
+
+    fn put(&mut self, kind: u8, name: &str, number: u64, value: &[u8]) {
+        self.0.put_u8(kind);
+        self.0.put_u64_le(number);
+        for length in [name.len(), value.len()] {
+            let length = u32::try_from(length).expect("a message between nodes is far smaller");
+            self.0.put_u32_le(length);
+        }
+        self.0.extend_from_slice(name.as_bytes());
+        self.0.extend_from_slice(value);
+    }
+
+    /// The bytes of the frame `number` in the file with `header`.
+    pub(super) fn seal(mut self, header: &Header, number: u64) -> Vec<u8> {
+        let fields = [header.salt, number, self.records_bytes() as u64];
+        let mut head = &mut self.0[..FRAME_HEAD_BYTES];
+        for field in fields {
+            head.put_u64_le(field);
+        }
+        append_checksum(&mut self.0);
+        self.0
+    }
+}

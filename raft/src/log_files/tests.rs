@@ -1,0 +1,289 @@
+//! Compares the log files with a model, under random changes, restarts and power cuts.
+
+mod damage;
+mod freeing;
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::Path;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tempfile::TempDir;
+
+use super::format::{HEADER_BYTES, SPARE, file_name};
+use super::recovery::file_numbers;
+use super::{AppendOptions, CompactionRoom, LogAppender, WATERMARK, recover};
+use crate::attachment::Attachment;
+use crate::stored_log::{LogChange, LogReader, Mark};
+
+const FILE_BYTES: u64 = 2000;
+const AMPLE: CompactionRoom = CompactionRoom {
+    free_bytes: u64::MAX,
+    is_tight: false,
+    step_bytes: 300,
+};
+
+/// The entries of a group, each with the content of its attachment, and its marks.
+type ModelLog = (BTreeMap<u64, (Bytes, Option<Bytes>)>, BTreeMap<Mark, Bytes>);
+type Model = BTreeMap<String, ModelLog>;
+/// The content of each file in a folder.
+type Image = BTreeMap<String, Vec<u8>>;
+
+struct Random(u64);
+
+impl Random {
+    fn below(&mut self, end: u64) -> u64 {
+        self.0 = (self.0.wrapping_mul(0x5851_f42d_4c95_7f2d)).wrapping_add(0x1405_7b7e_f767_814f);
+        (self.0 >> 33) % end
+    }
+
+    fn bytes(&mut self, length_max: u64) -> Vec<u8> {
+        let length = self.below(length_max);
+        (0..length).map(|_| self.below(256) as u8).collect()
+    }
+}
+
+/// An entry whose first byte is the number of its attachment, or 0 for none.
+fn entry(index: u64, attachment: u8, payload: &[u8]) -> LogChange {
+    let content = vec![attachment; 70 * usize::from(attachment)];
+    LogChange::Entry {
+        index,
+        value: [&[attachment][..], payload].concat().into(),
+        attachment: (attachment > 0).then(|| Arc::new(Attachment::new(content.into()))),
+    }
+}
+
+fn options(fsync: bool) -> AppendOptions {
+    AppendOptions {
+        fsync,
+        file_bytes: FILE_BYTES,
+        is_lost: Arc::new(|| false),
+        on_failure: Arc::new(|reason| panic!("{reason}")),
+    }
+}
+
+fn content(logs: &dyn LogReader) -> Model {
+    let mut model = Model::new();
+    for group in logs.groups().unwrap() {
+        let (entries, marks) = model.entry(group.clone()).or_default();
+        let read = logs.entries(&group, 0..u64::MAX, usize::MAX, &mut |stored| {
+            let attachment = (stored.value[0] > 0).then(|| (stored.attachment)("any"));
+            entries.insert(stored.index, (stored.value, attachment.transpose()?));
+            Ok(true)
+        });
+        read.unwrap();
+        for mark in Mark::ALL {
+            marks.extend(logs.mark(&group, mark).unwrap().map(|value| (mark, value)));
+        }
+        let last = entries.keys().next_back().copied();
+        assert_eq!(logs.last_index(&group).unwrap(), last);
+        let from = last.unwrap_or(0).saturating_sub(3);
+        let bytes: usize = entries
+            .range(from..)
+            .map(|(_, (value, _))| value.len())
+            .sum();
+        assert_eq!(logs.bytes_from(&group, from), bytes as u64);
+    }
+    model
+}
+
+fn image_of(folder: &Path) -> Image {
+    let files = fs::read_dir(folder).unwrap().map(Result::unwrap);
+    let name = |file: &fs::DirEntry| file.file_name().into_string().unwrap();
+    (files.map(|file| (name(&file), fs::read(file.path()).unwrap()))).collect()
+}
+
+fn folder_with(image: &Image) -> TempDir {
+    let folder = tempfile::tempdir().unwrap();
+    for (name, bytes) in image {
+        fs::write(folder.path().join(name), bytes).unwrap();
+    }
+    folder
+}
+
+/// Log files, and the content that they must have.
+struct Subject {
+    appender: LogAppender,
+    options: AppendOptions,
+    model: Model,
+    folder: TempDir,
+}
+
+impl Subject {
+    fn new(options: AppendOptions) -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        let mut appender = LogAppender::create(folder.path(), options.clone()).unwrap();
+        appender.start_watermark().unwrap();
+        Subject {
+            appender,
+            options,
+            model: Model::new(),
+            folder,
+        }
+    }
+
+    /// Starts on the files that a crash has left. They must have one of the `allowed` contents.
+    fn start_on(image: &Image, options: AppendOptions, allowed: &[&Model]) -> Self {
+        let folder = folder_with(image);
+        let recovered = recover(folder.path()).unwrap();
+        let model = content(&recovered.files);
+        assert!(allowed.contains(&&model), "{model:?}");
+        Subject {
+            appender: LogAppender::resume(folder.path(), options.clone(), recovered).unwrap(),
+            options,
+            model,
+            folder,
+        }
+    }
+
+    fn restart(&mut self) {
+        *self = Subject::start_on(&self.image(), self.options.clone(), &[&self.model]);
+    }
+
+    fn image(&self) -> Image {
+        image_of(self.folder.path())
+    }
+
+    fn file_numbers(&self) -> Vec<u64> {
+        file_numbers(self.folder.path()).unwrap()
+    }
+
+    fn append(&mut self, changes: &[(&str, LogChange)]) {
+        let borrowed = changes.iter().map(|(group, change)| (*group, change));
+        self.appender.append(borrowed).unwrap();
+        for (group, change) in changes.iter().cloned() {
+            let log = self.model.entry(group.to_owned()).or_default();
+            match change {
+                LogChange::Entry {
+                    index,
+                    value,
+                    attachment,
+                } => drop(
+                    log.0
+                        .insert(index, (value, attachment.map(|it| it.bytes.clone()))),
+                ),
+                LogChange::Mark(mark, value) => drop(log.1.insert(mark, value)),
+                LogChange::Remove(indexes) => log.0.retain(|index, _| !indexes.contains(index)),
+                LogChange::Delete => *log = ModelLog::default(),
+            }
+        }
+        self.model.retain(|_, log| *log != ModelLog::default());
+    }
+
+    fn compact_fully(&mut self, room: CompactionRoom) {
+        for _ in 0..10_000 {
+            if !self.appender.wants_compaction() {
+                return;
+            }
+            self.appender.compact(room).unwrap();
+        }
+        panic!("the compaction does not end");
+    }
+
+    /// Writes at most one frame: a step of the compaction, or a round of random changes.
+    fn step(&mut self, random: &mut Random) {
+        if self.appender.wants_compaction() && random.below(2) == 0 {
+            let is_tight = random.below(20) == 0;
+            return self
+                .appender
+                .compact(CompactionRoom { is_tight, ..AMPLE })
+                .unwrap();
+        }
+        let changes: Vec<_> = (0..=random.below(4)).map(|_| self.change(random)).collect();
+        self.append(&changes);
+    }
+
+    fn change(&self, random: &mut Random) -> (&'static str, LogChange) {
+        let group = match random.below(30) {
+            0 => "idle",
+            1..10 => "hel",
+            _ => "hel-2",
+        };
+        let last = self.model.get(group).and_then(|log| log.0.keys().last());
+        let next = last.map_or(0, |last| last + 1);
+        let change = match random.below(100) {
+            0 => LogChange::Delete,
+            1..10 => LogChange::Remove(0..next.saturating_sub(random.below(8))),
+            10..15 => LogChange::Remove(next.saturating_sub(random.below(8))..u64::MAX),
+            15..25 => LogChange::Mark(Mark::ALL[random.below(3) as usize], random.bytes(9).into()),
+            25..32 => entry(next, 1 + random.below(4) as u8, &random.bytes(20)),
+            _ => entry(next, 0, &random.bytes(120)),
+        };
+        (group, change)
+    }
+
+    fn check(&self) {
+        assert_eq!(content(&**self.appender.files()), self.model);
+        let recovered = recover(self.folder.path()).unwrap();
+        assert_eq!(content(&recovered.files), self.model, "after a kill");
+    }
+}
+
+#[test]
+fn after_each_write_the_files_equal_the_model_also_after_a_kill() {
+    for seed in 0..8 {
+        let (mut subject, mut random) = (Subject::new(options(seed % 4 > 0)), Random(seed));
+        for _ in 0..600 {
+            subject.step(&mut random);
+            subject.check();
+            if random.below(60) == 0 {
+                subject.restart();
+            }
+        }
+        let files = subject.file_numbers();
+        assert!(files[0] > 20 && files.len() < 20, "seed {seed}: {files:?}");
+    }
+}
+
+/// The files after a power cut during the write that has turned `before` into `after`: any of its
+/// sectors are old, and no file was removed yet. Also returns whether the write replaced old bytes.
+fn torn(before: &Image, after: &Image, newest: &str, random: &mut Random) -> (Image, bool) {
+    let mut image = before.clone();
+    let old = image.remove(newest).or_else(|| image.remove(SPARE));
+    let (old, mut new) = (old.unwrap_or_default(), after[newest].clone());
+    let overwrites = old.len() == new.len() && old != new;
+    for start in (HEADER_BYTES..new.len()).step_by(64) {
+        if random.below(4) == 0 {
+            for (at, byte) in new.iter_mut().enumerate().skip(start).take(64) {
+                *byte = old.get(at).copied().unwrap_or(0);
+            }
+        }
+    }
+    if new.len() > old.len().max(HEADER_BYTES) && random.below(2) == 0 {
+        let kept = old.len().max(HEADER_BYTES);
+        new.truncate(kept + random.below((new.len() - kept) as u64) as usize);
+    }
+    image.insert(newest.to_owned(), new);
+    (image, overwrites)
+}
+
+#[test]
+fn a_power_cut_takes_at_most_the_frame_that_was_being_written_also_in_a_reused_file() {
+    let mut in_reused_files = 0;
+    for seed in 100..104 {
+        let (mut subject, mut random) = (Subject::new(options(true)), Random(seed));
+        for _ in 0..500 {
+            let (before, model) = (subject.image(), subject.model.clone());
+            subject.step(&mut random);
+            let newest = file_name(*subject.file_numbers().last().unwrap());
+            let (image, overwrites) = torn(&before, &subject.image(), &newest, &mut random);
+            in_reused_files += usize::from(overwrites);
+            let started = Subject::start_on(&image, options(true), &[&model, &subject.model]);
+            started.check();
+            if random.below(40) == 0 {
+                subject = started;
+            }
+        }
+    }
+    assert!(in_reused_files > 100, "{in_reused_files}");
+}
+
+#[test]
+fn files_in_use_are_never_replaced_by_a_new_log() {
+    let mut subject = Subject::new(options(true));
+    subject.append(&[("hel", entry(0, 0, b"kept"))]);
+    assert!(subject.image().contains_key(WATERMARK));
+    assert!(LogAppender::create(subject.folder.path(), options(true)).is_err());
+    subject.check();
+}
