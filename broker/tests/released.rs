@@ -47,6 +47,8 @@ fn opens_whole(stored: &str) {
             // The changes of the first start must be readable, too.
             let moved = "The facts of the cluster have the new log format";
             node.until("the facts to be moved", || node.log().contains(moved));
+            let moved = "Moved the Raft log from RocksDB to log files";
+            node.until("the log to be moved", || node.log().contains(moved));
             node.kill_and_restart();
         }
         let fences = node.get("fences");

@@ -10,9 +10,11 @@ use crate::unsynced::lengths;
 /// The kinds of files that are damaged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// The engine's write-ahead log: votes and entries.
+    /// The log files: votes and entries.
     Log,
-    /// Its sorted tables: flushed entries, states, events.
+    /// The engine's write-ahead log: the records of the node itself.
+    WriteAheadLog,
+    /// The engine's sorted tables: states and events.
     Table,
     /// The engine's manifest, which lists its files.
     Manifest,
@@ -22,7 +24,8 @@ impl Kind {
     fn of(path: &Path) -> Option<Kind> {
         let name = path.file_name()?.to_str()?;
         match path.extension().and_then(|end| end.to_str()) {
-            Some("log") => Some(Kind::Log),
+            Some("raft") => Some(Kind::Log),
+            Some("log") => Some(Kind::WriteAheadLog),
             Some("sst") => Some(Kind::Table),
             _ => name.starts_with("MANIFEST").then_some(Kind::Manifest),
         }
@@ -118,6 +121,7 @@ mod tests {
     fn one_file_of_the_kind_is_damaged_and_the_others_are_unchanged() {
         let folder = tempfile::tempdir().expect("a folder");
         for name in [
+            "000001.raft",
             "000004.log",
             "000005.sst",
             "MANIFEST-000001",
@@ -127,9 +131,10 @@ mod tests {
             fs::write(folder.path().join(name), [7; 100]).expect("a file");
         }
         let whole = content(folder.path()).expect("files");
-        assert_eq!(whole.len(), 4, "the diary is no data");
+        assert_eq!(whole.len(), 5, "the diary is no data");
         for (kind, name) in [
-            (Kind::Log, "000004.log"),
+            (Kind::Log, "000001.raft"),
+            (Kind::WriteAheadLog, "000004.log"),
             (Kind::Table, "000005.sst"),
             (Kind::Manifest, "MANIFEST-000001"),
         ] {
@@ -148,7 +153,7 @@ mod tests {
                 fs::write(&damaged_file.path, &whole[&damaged_file.path]).expect("a file");
             }
         }
-        fs::remove_file(folder.path().join("000004.log")).expect("a file");
+        fs::remove_file(folder.path().join("000001.raft")).expect("a file");
         assert!(
             damage_file(folder.path(), Kind::Log, &mut Random::new(1))
                 .expect("a damaged file")

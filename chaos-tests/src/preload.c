@@ -3,7 +3,8 @@
  *
  * Disk: records in a ledger which data would survive a power cut, so that a campaign can remove the
  * rest after a kill. The ledger has the length that each file had when a successful sync of it
- * began, and the names that were created, renamed and removed since the last sync of their folder.
+ * began, the parts of reused log files that were overwritten since, and the names that were
+ * created, renamed and removed since the last sync of their folder.
  * A campaign controls the faults through a shared page of numbers: the n-th sync or write fails,
  * syncs are slow, or no space is left.
  *
@@ -103,12 +104,16 @@ static int named(int file, char *path) {
     return is_data(path) || ((size_t)length == data_length - 1 && strncmp(path, data, data_length - 1) == 0);
 }
 
+static int has_extension(const char *path, const char *extension) {
+    const char *end = strrchr(path, '.');
+    return end && strcmp(end, extension) == 0;
+}
+
 static int is_target(const char *path) {
     const char *name = strrchr(path, '/');
-    const char *end = strrchr(path, '.');
     switch (get(FAIL_IN_FILES)) {
-        case 0: return end && strcmp(end, ".log") == 0;
-        case 1: return end && strcmp(end, ".sst") == 0;
+        case 0: return has_extension(path, ".raft") || has_extension(path, ".log");
+        case 1: return has_extension(path, ".sst");
         default: return name && strncmp(name, "/MANIFEST", 9) == 0;
     }
 }
@@ -169,9 +174,21 @@ ssize_t write(int file, const void *bytes, size_t length) {
     return syscall(SYS_write, file, bytes, length);
 }
 
+/* Records a write that replaces other bytes in a log file. */
+static void note_overwrite(int file, const void *bytes, size_t length, off64_t at) {
+    char path[PATH_MAX];
+    if (!named(file, path) || !has_extension(path, ".raft")) return;
+    void *old = malloc(length + 1);
+    if (!old) _exit(70);
+    long found = syscall(SYS_pread64, file, old, length, at);
+    if (found > 0 && memcmp(old, bytes, (size_t)found) != 0) note("o %lld %ld %s\n", (long long)at, found, path);
+    free(old);
+}
+
 ssize_t pwrite64(int file, const void *bytes, size_t length, off64_t at) {
     int error = refused(file);
     if (error) { errno = error; return -1; }
+    note_overwrite(file, bytes, length, at);
     return syscall(SYS_pwrite64, file, bytes, length, at);
 }
 

@@ -42,7 +42,7 @@ const SLOTS: u64 = Slot::ClockRead as u64 + 1;
 /// The files whose calls fail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Target {
-    /// The engine's write-ahead log: votes and entries.
+    /// The log files with votes and entries, and the engine's write-ahead log.
     Log,
     /// The engine's sorted tables.
     Tables,

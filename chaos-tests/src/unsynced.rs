@@ -3,12 +3,13 @@
 //! `kill -9, then ledger ─► **plan** ─► files truncated, names restored`. The model is strict. A
 //! file keeps the content that it had when a successful sync of it began. The rest may be lost,
 //! completely or from some byte on. A created, renamed or removed name is durable only after a sync
-//! of its folder that began later; until then the change may be undone. Bytes that were overwritten
-//! in place are not restored (the engine only appends), and changes to folders themselves are not
-//! undone.
+//! of its folder that began later; until then the change may be undone. Unsynced bytes that have
+//! replaced others in a reused log file become zeros. Other bytes that were overwritten in place
+//! are not restored (the engine only appends), and changes to folders themselves are not undone.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use crate::random::Random;
@@ -59,6 +60,9 @@ impl Change {
 #[derive(Debug, Default)]
 struct Plan {
     lengths: Lengths,
+    /// Offset and length of each overwritten part of a log file since its last sync. One thread
+    /// writes and syncs these files, and renames only synced ones.
+    overwritten: BTreeMap<PathBuf, Vec<(u64, u64)>>,
     /// Changes of names that are not durable, in order.
     changes: Vec<Change>,
 }
@@ -69,7 +73,7 @@ impl Plan {
         let mut reading = Reading {
             plan: Plan {
                 lengths: start.clone(),
-                changes: Vec::new(),
+                ..Plan::default()
             },
             saved_links,
             open: VecDeque::new(),
@@ -140,9 +144,18 @@ impl Plan {
     }
 
     /// Truncates each file to its durable length, or with `torn` to a random length between that
-    /// and the current one. Returns the number of removed bytes.
+    /// and the current one. Erases overwritten parts likewise. Returns the number of removed bytes.
     fn cut(&self, torn: &mut Option<Random>) -> io::Result<u64> {
         let mut gone = 0;
+        for (path, parts) in &self.overwritten {
+            let file = std::fs::OpenOptions::new().write(true).open(path)?;
+            for (offset, length) in parts {
+                let spared = torn.as_mut().map_or(0, |random| random.below(length + 1));
+                let zeros = vec![0; usize::try_from(length - spared).map_err(io::Error::other)?];
+                file.write_all_at(&zeros, offset + spared)?;
+                gone += length - spared;
+            }
+        }
         for (path, durable) in &self.lengths {
             let Ok(file) = std::fs::OpenOptions::new().write(true).open(path) else {
                 continue;
@@ -183,6 +196,13 @@ impl Reading<'_> {
                 let length: u64 = length.parse().ok()?;
                 let known = self.plan.lengths.entry(path.into()).or_default();
                 *known = length.max(*known);
+                self.plan.overwritten.remove(Path::new(path));
+            }
+            "o" => {
+                let (offset, rest) = rest.split_once(' ')?;
+                let (length, path) = rest.split_once(' ')?;
+                let parts = self.plan.overwritten.entry(path.into()).or_default();
+                parts.push((offset.parse().ok()?, length.parse().ok()?));
             }
             "t" => {
                 self.plan.lengths.insert(rest.into(), 0);

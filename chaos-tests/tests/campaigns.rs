@@ -85,7 +85,7 @@ campaigns! { campaign:
     failing_disk "failing-disk --rounds 2"
     slow_disk "slow-disk --rounds 1"
     clocks "clocks --rounds 1"
-    damage "damage --rounds 1"
+    damage "damage --rounds 2"
     members "members --rounds 3"
     positions "positions --rounds 2"
     region "region --rounds 1"

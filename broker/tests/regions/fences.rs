@@ -42,14 +42,14 @@ pub(crate) fn entered(broker: &Broker, region: &str, device: &str) -> Value {
     alerts()["data"][0]["fence"]["id"].clone()
 }
 
-/// Bytes in the tables of the store.
-fn table_bytes(folder: &Path) -> u64 {
+/// Bytes in the tables and the log files of the store.
+fn stored_bytes(folder: &Path) -> u64 {
     let files = std::fs::read_dir(folder)
         .unwrap()
         .map(|file| file.unwrap().path());
     let bytes = |path: std::path::PathBuf| match path.extension() {
-        _ if path.is_dir() => table_bytes(&path),
-        Some(kind) if kind == "sst" => path.metadata().unwrap().len(),
+        _ if path.is_dir() => stored_bytes(&path),
+        Some(kind) if kind == "sst" || kind == "raft" => path.metadata().unwrap().len(),
         _ => 0,
     };
     files.map(bytes).sum()
@@ -63,7 +63,7 @@ fn a_large_change_is_stored_once_for_all_regions() {
     node.terminate();
     assert!(node.wait_until_stopped().success());
     // Log and state of the meta group, and one log and one state for all shards.
-    let stored = table_bytes(node.folder.path());
+    let stored = stored_bytes(node.folder.path());
     assert!(
         (1_000_000..5 * sent).contains(&stored),
         "{stored} bytes for {sent}"

@@ -19,6 +19,14 @@ use crate::report::Report;
 use crate::scene::{Scene, Work, blocking};
 
 const NODES: usize = 3;
+/// The files that are damaged, in turn.
+const KINDS: [Kind; 5] = [
+    Kind::Log,
+    Kind::WriteAheadLog,
+    Kind::Table,
+    Kind::Log,
+    Kind::Manifest,
+];
 /// Time limit for a damaged node to refuse or recover.
 const REACTION_MAX: Duration = Duration::from_secs(60);
 /// Number of retained messages. Every node must always serve them as they were published.
@@ -44,13 +52,14 @@ pub(super) async fn run(options: &Options, report: &mut Report) -> Result<(), St
     let mut scene = Scene::start(options.setup(NODES, None), &work).await?;
     retain_messages(&scene).await?;
     let (mut refused, mut healed) = (0, 0);
-    for _ in 0..options.rounds {
+    for (round, _) in (0..options.rounds).enumerate() {
         tokio::time::sleep(Duration::from_secs(2)).await;
         let victim = usize::try_from(random.below(NODES as u64)).unwrap_or(0);
         scene.cluster.kill(&[victim])?;
-        let kind = random.choose(&[Kind::Log, Kind::Log, Kind::Table, Kind::Manifest]);
+        let kind = KINDS[round % KINDS.len()];
         let data = scene.cluster.node(victim).data();
         let Some(damage) = Damage::new(data, kind, &mut random).map_err(describe)? else {
+            report.none("nodes without log files", u64::from(kind == Kind::Log));
             scene.cluster.restart(&[victim])?;
             blocking(|| scene.cluster.wait_for_all_replicas(&[0, 1, 2]))?;
             finish_round(

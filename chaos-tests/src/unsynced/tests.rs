@@ -114,6 +114,28 @@ fn after_a_power_cut_the_folder_is_what_was_synced() {
 }
 
 #[test]
+fn unsynced_bytes_in_a_reused_log_file_are_erased() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let data = folder.path().join("data");
+    std::fs::create_dir(&data).expect("a folder");
+    let file = data.join("000001.raft");
+    std::fs::write(&file, "aaaaaa").expect("a file");
+    let start = lengths(&data).expect("files");
+    let shim = Shim::build().expect("a compiler");
+    let faults = Faults::new(&shim, folder.path(), &data).expect("a page");
+    // The second write repeats bytes that are durable already.
+    let script = "import os, sys; f = os.open(sys.argv[1], os.O_RDWR); os.pwrite(f, b'bb', 0); \
+                  os.fdatasync(f); os.pwrite(f, b'bb', 0); os.pwrite(f, b'cccc', 4)";
+    let mut python = Command::new("python3");
+    python.args(["-c", script]).arg(&file);
+    let status = python.envs(faults.environment()).status();
+    assert!(status.expect("python3").success());
+    let taken = cut_power(&faults, &start, Severity::Bytes).expect("a ledger");
+    assert_eq!(std::fs::read(&file).expect("a file"), b"bbaa\0\0");
+    assert_eq!(taken.bytes, 4);
+}
+
+#[test]
 fn the_sync_whose_turn_it_is_fails_and_a_full_disk_takes_nothing() {
     let folder = tempfile::tempdir().expect("a folder");
     let data = folder.path().join("data");
@@ -128,15 +150,15 @@ fn the_sync_whose_turn_it_is_fails_and_a_full_disk_takes_nothing() {
             .envs(faults.environment());
         shell.output().expect("a shell")
     };
-    let sync = "for n in 1 2 3; do sync -d $1/1.log || echo $n; done";
-    std::fs::write(data.join("1.log"), "x").expect("a file");
+    let sync = "for n in 1 2 3; do sync -d $1/1.raft || echo $n; done";
+    std::fs::write(data.join("1.raft"), "x").expect("a file");
     faults
         .fail(Slot::FailSyncIn, crate::shim::Target::Log, 2)
         .expect("a page");
     assert_eq!(run(sync).stdout, b"2\n");
     assert_eq!(faults.get(Slot::Failed).expect("a page"), 1);
     faults.set(Slot::Full, 1).expect("a page");
-    let more = "dd if=/dev/zero of=$1/1.log oflag=append conv=notrunc bs=1 count=1";
+    let more = "dd if=/dev/zero of=$1/1.raft oflag=append conv=notrunc bs=1 count=1";
     let full = run(more);
     assert!(String::from_utf8_lossy(&full.stderr).contains("No space left"));
     faults.set(Slot::Full, 0).expect("a page");

@@ -12,6 +12,7 @@ pub mod mqtt_codec;
 pub mod mqtt_session;
 pub mod mqtt_topics;
 pub mod raft_frames;
+pub mod raft_log;
 pub mod raft_snapshot;
 pub mod settings;
 pub mod shard_apply;

@@ -10,7 +10,7 @@ use std::hint::black_box;
 use exploration::Target;
 use meridian_fuzz_targets::{
     access_rules, coap_exchange, geo_fence, geo_fix, heap, mqtt_codec, mqtt_session, mqtt_topics,
-    raft_frames, raft_snapshot, settings, shard_apply, websocket,
+    raft_frames, raft_log, raft_snapshot, settings, shard_apply, websocket,
 };
 
 #[test]
@@ -97,6 +97,17 @@ fn raft_frames_are_the_same_however_the_stream_is_cut() {
         run: raft_frames::run,
         dictionary: None,
         generated_inputs: 60_000,
+    }
+    .explore();
+}
+
+#[test]
+fn raft_log_files_lose_at_most_a_torn_end() {
+    Target {
+        name: "raft_log",
+        run: raft_log::run,
+        dictionary: None,
+        generated_inputs: 5_000,
     }
     .explore();
 }
