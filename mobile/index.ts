@@ -1,7 +1,5 @@
 import { registerRootComponent } from 'expo';
 
 import { App } from './src/App';
-import { restore } from './src/account';
 
-restore();
 registerRootComponent(App);
