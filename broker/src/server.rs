@@ -30,6 +30,7 @@ use meridian_core::spans;
 use meridian_gateways::listener::Listener;
 use meridian_node::backup::{AuthPaths, BackupSchedule};
 use meridian_node::node::Node;
+use meridian_node::notifications::Channels;
 use meridian_proto::NodeId;
 use meridian_raft::wait_until_free;
 use metrics_exporter_prometheus::PrometheusHandle;
@@ -70,6 +71,7 @@ pub struct Server {
     http: Option<HttpServer>,
     sinks: Arc<Sinks>,
     schedule: Option<Arc<BackupSchedule>>,
+    notifications: Option<Arc<Channels>>,
     upkeep: JoinHandle<()>,
     watcher: JoinHandle<()>,
     stop: watch::Sender<bool>,
@@ -116,6 +118,8 @@ impl Server {
         let server = Server {
             upkeep: tokio::spawn(keep_up(metrics.clone(), memory)),
             listeners: start_for_clients(config, &keys, &limits, &node.broker)?,
+            notifications: (config.notifications.clone())
+                .map(|options| admin::start_notifications(&node, options)),
             watcher,
             node,
             http,
@@ -152,6 +156,7 @@ impl Server {
             acl_file,
             schedule: self.schedule.clone(),
             push: config.push.clone(),
+            notifications: self.notifications.clone(),
             config: shown,
             page_servers,
             addresses: config.addresses.clone().map(AddressLookup::new),

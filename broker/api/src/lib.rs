@@ -15,9 +15,11 @@ mod graphql;
 mod history;
 mod http;
 mod located;
+mod notifications;
 mod openapi;
 mod operate;
 mod publish;
+mod reports;
 mod routes;
 pub mod running_sinks;
 mod server;
@@ -41,6 +43,7 @@ use meridian_base::startup::Startup;
 use meridian_gateways::http::{HttpProblem, read_small_body};
 use meridian_node::backup::BackupSchedule;
 use meridian_node::node::Node;
+use meridian_node::notifications::{Channels, NotificationOptions};
 use meridian_node::push::PushOptions;
 use metrics_exporter_prometheus::PrometheusHandle;
 pub use operate::problems::{ClusterProblem, find_problems};
@@ -74,6 +77,8 @@ pub struct Api {
     pub schedule: Option<Arc<BackupSchedule>>,
     /// Notifications of browsers, if the configuration has them.
     pub push: Option<Arc<PushOptions>>,
+    /// The channels of rules and reports, if the configuration has them.
+    pub notifications: Option<Arc<Channels>>,
     /// The configuration, without secrets.
     pub config: serde_json::Value,
     /// Servers that the dashboard connects to.
@@ -94,6 +99,14 @@ type ApiState = State<Arc<Api>>;
 pub fn start_tasks(node: &Arc<Node>) {
     node.spawn(devices::commands::fate::record_receipts(Arc::clone(node)));
     node.spawn(fences::groups::keep_updated(Arc::clone(node)));
+}
+
+/// Starts the tasks that send the messages of rules and the reports, also on a node without an API.
+pub fn start_notifications(node: &Arc<Node>, options: Arc<NotificationOptions>) -> Arc<Channels> {
+    let channels = Arc::new(Channels::new(options));
+    meridian_node::notifications::start(node, Arc::clone(&channels));
+    reports::start(node, Arc::clone(&channels));
+    channels
 }
 
 /// The routes while the node starts: alive, and not ready. Each answer closes its connection, so

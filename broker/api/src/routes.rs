@@ -14,10 +14,12 @@ use crate::access::sign_in;
 use crate::alerts::{self, acknowledgements, push};
 use crate::devices::{self, commands, forget, links, position_stream, positions, trips, vehicles};
 use crate::http::request::Described;
+use crate::notifications::{self, rules};
 use crate::operate::{
     self, audit, backup, clients, cluster, health, problems, regions, sinks, trace,
 };
 use crate::{Api, addresses, fences, graphql, openapi, publish};
+use crate::reports::routes as schedules;
 
 type Routes = OpenApiRouter<Arc<Api>>;
 
@@ -52,6 +54,9 @@ pub(crate) fn guarded() -> Routes {
         "vehicles": vehicles::files::import, vehicles::files::export;
         "alerts": alerts::list;
         "alerts": acknowledgements::list, acknowledgements::add, acknowledgements::remove;
+        "alerts": acknowledgements::add_many, notifications::channels;
+        "alerts": rules::list, rules::put, rules::remove, rules::test;
+        "reports": schedules::list, schedules::put, schedules::remove, schedules::test;
         "graphql": graphql::open, graphql::answer;
         "push": push::key, push::list, push::subscribe, push::unsubscribe;
         "operate": operate::nodes, cluster::change_node, cluster::rebalance, cluster::promote;

@@ -22,6 +22,7 @@ use meridian_config::{Config, SinkConfig, SinkKind};
 use meridian_core::dead_letters::{DEAD_LETTERS, SINKS_FOLDER};
 use meridian_core::shards::Shards;
 use meridian_node::node::Node;
+use meridian_node::notifications::NotificationSink;
 use meridian_node::push::PushSink;
 use meridian_shard::Offset;
 use meridian_sinks::file::{BucketSink, FileSink};
@@ -213,6 +214,7 @@ fn make_sink(
         SinkKind::Grpc(receiver) => GrpcSink::new(*receiver, cursors(), dead_letters).into(),
         SinkKind::Kafka(cluster) => KafkaSink::new(*cluster, dead_letters).into(),
         SinkKind::Mqtt(remote) => MqttSink::new(*remote, cursors(), dead_letters).into(),
+        SinkKind::Notifications => AnySink::new(NotificationSink::new(Arc::clone(node), cursors())),
         SinkKind::Push(options) => {
             AnySink::new(PushSink::new(options, Arc::clone(node), cursors()))
         }

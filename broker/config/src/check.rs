@@ -231,6 +231,10 @@ impl Findings<'_> {
         if let Some(push) = &config.push {
             self.readable_file("push.key_file", &push.key_file);
         }
+        let mail = config.notifications.iter().flat_map(|of| &of.mail);
+        for login in mail.flat_map(|mail| &mail.login) {
+            self.readable_file("notifications.mail.password_file", &login.password_file);
+        }
     }
 
     /// The key of the backups. Their folder may be mounted later.

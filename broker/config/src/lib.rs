@@ -21,6 +21,7 @@ mod history;
 mod listeners;
 mod node;
 mod node_options;
+mod notifications;
 mod push;
 mod review;
 mod secrets;
@@ -50,6 +51,7 @@ use meridian_core::limits::LimitsConfig;
 use meridian_core::router::Sharding;
 use meridian_core::session::SharedStrategy;
 use meridian_node::backup::ScheduleOptions;
+use meridian_node::notifications::NotificationOptions;
 use meridian_node::push::PushOptions;
 use meridian_proto::NodeId;
 use meridian_settings::{Key, SettingsReader, keys};
@@ -102,6 +104,8 @@ pub struct Config {
     pub backup: Option<ScheduleOptions>,
     /// `[push]`
     pub push: Option<Arc<PushOptions>>,
+    /// `[notifications]`
+    pub notifications: Option<Arc<NotificationOptions>>,
     /// `[sinks.NAME]`
     pub sinks: BTreeMap<String, SinkConfig>,
     /// Unsafe settings, by key; found by [`Config::load_checked`].
@@ -295,6 +299,7 @@ fn read(reader: &mut SettingsReader, base: &Path) -> Config {
         push: push::read(reader, &mut sinks),
         dashboard: dashboard::read(reader),
         addresses: addresses::read(reader),
+        notifications: None,
         tracing: TracingConfig::read(reader, "tracing"),
         node,
         cluster,
@@ -308,6 +313,7 @@ fn read(reader: &mut SettingsReader, base: &Path) -> Config {
         undecided: Undecided::new(reader),
         keys: Value::Null,
     };
+    config.notifications = notifications::read(reader, config.push.clone(), &mut config.sinks);
     config.auth.check(reader);
     config.history.check(reader);
     if let Some(backup) = &mut config.backup {

@@ -84,6 +84,8 @@ pub enum SinkKind {
     Kafka(Box<KafkaOptions>),
     /// `mqtt`: messages of another MQTT broker.
     Mqtt(Box<MqttOptions>),
+    /// Alerts for the rules. The section `[notifications]` adds this sink.
+    Notifications,
     /// Notifications of browsers. The section `[push]` adds this sink.
     Push(Arc<PushOptions>),
     /// `redis`: last positions in Redis or Valkey.

@@ -42,6 +42,16 @@ pub const COMMAND: &str = "command-";
 pub const PUSH_SUBSCRIPTION: &str = "push-subscription-";
 /// Prefix, by link: a link that shows one device to a customer, as JSON.
 pub const CUSTOMER_LINK: &str = "customer-link-";
+/// Prefix, by id: a rule that tells people of alerts, as JSON.
+pub const ALERT_RULE: &str = "alert-rule-";
+/// Prefix, by batch: alerts that rules have selected, as JSON.
+pub const PENDING_ALERTS: &str = "pending-alerts-";
+/// Prefix, by rule: the alerts that its recipients have not got yet, as JSON.
+pub const RULE_BACKLOG: &str = "rule-backlog-";
+/// Prefix, by id: the schedule of a report by mail, as JSON.
+pub const REPORT_SCHEDULE: &str = "report-schedule-";
+/// Prefix, by schedule: the last report that each recipient has got, as JSON.
+pub const REPORTS_SENT: &str = "reports-sent-";
 /// Prefix, by alert: its acknowledgement, as JSON.
 pub const ACKNOWLEDGED: &str = "acknowledged-";
 

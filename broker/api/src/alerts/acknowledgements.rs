@@ -3,16 +3,17 @@
 //! They are facts in the meta group, which every node has. A new one displaces one whose alert has
 //! left the event log. At the limit, it displaces the oldest one, whose alert is then open again.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::io;
 use std::sync::Arc;
 
-use axum::Json;
+use axum::body::Body;
 use axum::extract::State;
 use axum::http::StatusCode;
+use axum::{Extension, Json};
 use meridian_base::clock::wall_ms;
-use meridian_gateways::http::HttpProblem;
+use meridian_gateways::http::{HttpProblem, read_body};
 use meridian_node::node::Node;
 use meridian_proto::v1;
 use meridian_shard::{MetaState, Offset, facts, log};
@@ -21,15 +22,22 @@ use tokio::sync::Mutex;
 use utoipa::ToSchema;
 
 use crate::access::caller::Caller;
+use crate::access::recording::AuditedObject;
 use crate::history::schemas::Acknowledged;
 use crate::history::{events, stored};
 use crate::http::answer::{Long, Paged};
 use crate::http::request::{self, LIMIT_MAX, Name, Parameters};
 use crate::http::shared_parameters::Paging;
+use crate::notifications::saved::change;
 use crate::{Api, ApiState};
 
 /// Number of acknowledgements.
 const ACKNOWLEDGEMENTS_MAX: usize = 4000;
+/// Alerts of one request, and its size.
+const IDS_MAX: usize = 1000;
+const BODY_BYTES_MAX: usize = 256 << 10;
+/// Changes of the meta group that one request has under way.
+const CHANGES_MAX: usize = 50;
 /// Characters that are kept of a user name.
 const NAME_CHARS_MAX: usize = 100;
 
@@ -56,6 +64,13 @@ impl Acknowledgement {
         Acknowledged {
             by: self.by.clone(),
             at_ms: Long(self.at_ms),
+        }
+    }
+
+    fn entry(&self) -> AcknowledgedAlert {
+        AcknowledgedAlert {
+            event_id: self.event_id.clone(),
+            acknowledged: self.answer(),
         }
     }
 
@@ -122,13 +137,7 @@ pub(crate) async fn list(
     let since_ms = events::since(&parameters)?;
     let mut found = all(&api.node.cluster.meta.lock());
     found.retain(|one| one.ts >= since_ms && caller.regions().has(&one.region));
-    let entries = found.iter().map(|one| {
-        let entry = AcknowledgedAlert {
-            event_id: one.event_id.clone(),
-            acknowledged: one.answer(),
-        };
-        (one.place_in_list(), entry)
-    });
+    let entries = found.iter().map(|one| (one.place_in_list(), one.entry()));
     request::page(&parameters, entries.collect()).map(Json)
 }
 
@@ -147,30 +156,106 @@ pub(crate) async fn add(
     caller: Caller,
     Name(id): Name,
 ) -> Result<Json<Acknowledged>, HttpProblem> {
-    let alert = find(&api, id.clone()).await?;
-    let alert = alert.filter(|alert| caller.regions().has(&alert.region));
-    let alert = alert.ok_or_else(|| {
+    let mut done = acknowledge(&api, &caller, [id.clone()].into()).await?;
+    let done = done.pop().ok_or_else(|| {
         HttpProblem::not_found(format!("the event log has no alert {id}, or no longer"))
     })?;
+    Ok(Json(done.answer()))
+}
+
+/// The alerts to acknowledge.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct AlertIds {
+    /// At most 1000.
+    event_ids: Vec<String>,
+}
+
+/// The acknowledgements of the alerts of a request, which may be earlier ones.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct AcknowledgedAlerts {
+    data: Vec<AcknowledgedAlert>,
+}
+
+/// Acknowledge many alerts for all users.
+///
+/// The answer leaves out the alerts that do not exist, or no longer. After a failure, some of the
+/// alerts may be acknowledged: repeat the request.
+#[utoipa::path(
+    post, path = "/api/v1/alerts/acknowledged", operation_id = "acknowledgeAlerts",
+    request_body = AlertIds,
+    responses(
+        (status = 200, body = AcknowledgedAlerts, description = "The acknowledgements"),
+        (status = 503),
+    ),
+)]
+pub(crate) async fn add_many(
+    State(api): ApiState,
+    caller: Caller,
+    body: Body,
+) -> Result<(Extension<AuditedObject>, Json<AcknowledgedAlerts>), HttpProblem> {
+    let AlertIds { event_ids } = request::object(&read_body(body, BODY_BYTES_MAX).await?)?;
+    if event_ids.len() > IDS_MAX {
+        let detail =
+            format!("must have at most {IDS_MAX} ids: send further ones in another request");
+        return Err(HttpProblem::invalid("/event_ids", detail));
+    }
+    let done = acknowledge(&api, &caller, event_ids.into_iter().collect()).await?;
+    let object = AuditedObject(format!("{} alerts", done.len()));
+    let data = done.iter().map(Acknowledgement::entry).collect();
+    Ok((Extension(object), Json(AcknowledgedAlerts { data })))
+}
+
+/// Acknowledges those of the alerts that the caller sees, and returns their acknowledgements.
+async fn acknowledge(
+    api: &Api,
+    caller: &Caller,
+    ids: BTreeSet<String>,
+) -> Result<Vec<Acknowledgement>, HttpProblem> {
+    let mut alerts = Vec::new();
+    for id in ids {
+        let alert = find(api, id).await?;
+        alerts.extend(alert.filter(|alert| caller.regions().has(&alert.region)));
+    }
     let _one_at_a_time = ONE_AT_A_TIME.lock().await;
-    let known = all(&api.node.cluster.meta.lock());
-    if let Some(earlier) = known.iter().find(|one| one.event_id == id) {
-        return Ok(Json(earlier.answer()));
+    let mut known = by_event(&api.node.cluster.meta.lock());
+    let (mut done, mut entries) = (Vec::new(), Vec::new());
+    let count = known.len();
+    for alert in alerts {
+        let user = caller.user.as_deref();
+        done.push(known.remove(&alert.event_id).unwrap_or_else(|| {
+            let new = Acknowledgement {
+                place: hash(&alert.event_id),
+                event_id: alert.event_id,
+                region: alert.region,
+                ts: alert.ts_ms,
+                by: user.map(|name| name.chars().take(NAME_CHARS_MAX).collect()),
+                at_ms: wall_ms(),
+            };
+            entries.push(facts::put_json(&new.key(), &new));
+            new
+        }));
     }
-    let user = caller.user.as_deref();
-    let new = Acknowledgement {
-        place: hash(&id),
-        event_id: id,
-        region: alert.region,
-        ts: alert.ts_ms,
-        by: user.map(|name| name.chars().take(NAME_CHARS_MAX).collect()),
-        at_ms: wall_ms(),
-    };
-    for old in displaced(known, |one| one.is_logged(&api.node)) {
-        change(&api, facts::delete(&old.key())).await?;
+    if !entries.is_empty() {
+        let (others, added) = (known.into_values().collect(), entries.len());
+        let old = displaced(others, (count, added), |one| one.is_logged(&api.node));
+        change_all(
+            api,
+            old.iter().map(|one| facts::delete(&one.key())).collect(),
+        )
+        .await?;
+        change_all(api, entries).await?;
     }
-    change(&api, facts::put_json(&new.key(), &new)).await?;
-    Ok(Json(new.answer()))
+    Ok(done)
+}
+
+/// Makes several changes at a time, so that they share flushes of the log.
+async fn change_all(api: &Api, entries: Vec<log::MetaEntry>) -> Result<(), HttpProblem> {
+    for part in entries.chunks(CHANGES_MAX) {
+        let changes = part.iter().map(|entry| change(api, entry.clone()));
+        futures::future::try_join_all(changes).await?;
+    }
+    Ok(())
 }
 
 /// Open an acknowledged alert again.
@@ -199,15 +284,6 @@ pub(crate) async fn remove(
         change(&api, facts::delete(&key)).await?;
     }
     Ok(StatusCode::NO_CONTENT)
-}
-
-async fn change(api: &Api, fact: log::MetaEntry) -> Result<(), HttpProblem> {
-    let changed = api.node.cluster.meta.change_fact(fact).await;
-    changed.map_err(|error| {
-        HttpProblem::unavailable(format!(
-            "the cluster could not save it ({error}): try again"
-        ))
-    })
 }
 
 /// The shard and the offset in the id of an event.
@@ -254,17 +330,18 @@ fn hash(event_id: &str) -> u64 {
     hasher.finish()
 }
 
-/// The acknowledgements that a new one displaces.
+/// Those of `others` that new acknowledgements displace. `count` are there, and `added` are new.
 fn displaced(
-    mut known: Vec<Acknowledgement>,
+    mut others: Vec<Acknowledgement>,
+    (count, added): (usize, usize),
     is_logged: impl Fn(&Acknowledgement) -> bool,
 ) -> Vec<Acknowledgement> {
-    known.sort_by_cached_key(|one| (is_logged(one), one.at_ms));
-    let has_outdated = known.first().is_some_and(|first| !is_logged(first));
+    others.sort_by_cached_key(|one| (is_logged(one), one.at_ms));
+    let outdated = others.iter().take(added).filter(|one| !is_logged(one));
     // Nodes that add some at the same time can exceed the limit.
-    let excess = (known.len() + 1).saturating_sub(ACKNOWLEDGEMENTS_MAX);
-    known.truncate(excess.max(usize::from(has_outdated)));
-    known
+    let excess = (count + added).saturating_sub(ACKNOWLEDGEMENTS_MAX);
+    others.truncate(excess.max(outdated.count()));
+    others
 }
 
 #[cfg(test)]
@@ -297,8 +374,9 @@ mod tests {
     #[test]
     fn a_new_acknowledgement_displaces_an_outdated_one_or_at_the_limit_the_oldest() {
         let displaced = |count, outdated| -> Vec<u64> {
-            let known = (0..count).rev().map(acknowledged).collect();
-            let displaced = displaced(known, |one| Some(one.place) != outdated);
+            let known: Vec<_> = (0..count).rev().map(acknowledged).collect();
+            let counts = (known.len(), 1);
+            let displaced = displaced(known, counts, |one| Some(one.place) != outdated);
             displaced.iter().map(|one| one.place).collect()
         };
         assert_eq!(displaced(3999, None), [0; 0]);

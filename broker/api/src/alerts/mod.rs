@@ -11,6 +11,7 @@ use meridian_core::vehicles::CurrentVehicles;
 use meridian_gateways::http::HttpProblem;
 use meridian_geo_engine::AlertKind;
 use meridian_node::node::Node;
+use meridian_node::places::PlaceFences;
 use meridian_proto::v1;
 use meridian_shard::log;
 use serde::Serialize;
@@ -145,6 +146,7 @@ pub(crate) async fn find(
     let filter = AlertSelection::read(&api.node, parameters, regions)?;
     let wanted = parameters.boolean("acknowledged")?;
     let known = acknowledgements::by_event(&api.node.cluster.meta.lock());
+    let places = PlaceFences::new(api.node.cluster.meta.lock().fences().clone());
     let rows = match &filter.device {
         Some(device) => {
             StoredEvents::AlertsOfDevices(keys_of(&api.node, device, filter.region.as_deref()))
@@ -160,6 +162,9 @@ pub(crate) async fn find(
         };
         let acknowledged = known.get(&alert.event_id);
         if !filter.has(alert) || wanted.is_some_and(|wanted| wanted != acknowledged.is_some()) {
+            return None;
+        }
+        if wanted == Some(false) && places.is_visit(alert) {
             return None;
         }
         let mut shown = filter.json(alert)?;

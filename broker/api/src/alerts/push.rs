@@ -42,6 +42,9 @@ struct Wanted {
     /// Ids of fences; empty for all alerts, also those without a fence.
     #[serde(default)]
     fences: Vec<String>,
+    /// Only the messages of rules that name the user, and no alerts by the lists above.
+    #[serde(default)]
+    only_rules: bool,
     /// Language of the notifications. Default: `en`.
     language: Option<String>,
     #[serde(default)]
@@ -131,6 +134,7 @@ pub(crate) async fn subscribe(
         types: wanted.types,
         devices: wanted.devices,
         fences: wanted.fences,
+        only_rules: wanted.only_rules,
         language: wanted.language.unwrap_or_else(|| "en".to_owned()),
         units: wanted.units,
         is_listed,

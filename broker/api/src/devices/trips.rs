@@ -38,11 +38,11 @@ enum TripStep {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, ToSchema)]
-struct Moment {
+pub(crate) struct Moment {
     /// Epoch milliseconds.
-    ts: i64,
-    lat: f64,
-    lon: f64,
+    pub(crate) ts: i64,
+    pub(crate) lat: f64,
+    pub(crate) lon: f64,
 }
 
 type TripPage = Paged<Trip>;
@@ -50,14 +50,14 @@ type TripPage = Paged<Trip>;
 /// The way of a device between two stops.
 #[derive(Debug, Clone, PartialEq, Serialize, ToSchema)]
 pub(crate) struct Trip {
-    start: Moment,
+    pub(crate) start: Moment,
     /// Place of arrival; null while the device moves.
     #[schema(required)]
-    end: Option<Moment>,
-    distance_m: f64,
+    pub(crate) end: Option<Moment>,
+    pub(crate) distance_m: f64,
     /// Duration of the stop after the trip; null until the device moves again.
     #[schema(required)]
-    stop_s: Option<i64>,
+    pub(crate) stop_s: Option<i64>,
 }
 
 /// Trips of the device between two stops.
@@ -98,11 +98,8 @@ pub(crate) async fn list(
     };
     let mut trips: Vec<Trip> = if stored::is_complete(&api.node) {
         let of_each = move |history: &HistoryReader<'_>| {
-            let steps =
-                |key| stored_steps(&history.of_device(key), since_ms..=until_ms, &is_wanted);
-            keys.iter()
-                .flat_map(|key| trips(steps(key).into_iter()))
-                .collect()
+            let of = |key: &String| stored_trips(history, key, since_ms..=until_ms, &is_wanted);
+            keys.iter().flat_map(of).collect()
         };
         stored::read(&api.node, of_each).await?
     } else {
@@ -122,6 +119,17 @@ pub(crate) async fn list(
     let mut page = Paged::new(trips, cursor);
     page.meta.log_since = Some(stored::complete_since_ms(&api.node).map(Long));
     Ok(Json(page))
+}
+
+/// The trips of the device with this key that begin in `times`, and maybe one later trip.
+/// `is_wanted` selects the regions.
+pub(crate) fn stored_trips(
+    history: &HistoryReader<'_>,
+    key: &str,
+    times: RangeInclusive<i64>,
+    is_wanted: &dyn Fn(&str) -> bool,
+) -> Vec<Trip> {
+    trips(stored_steps(&history.of_device(key), times, is_wanted).into_iter())
 }
 
 /// The steps of the trips that begin in `times`, from the history.

@@ -11,7 +11,7 @@ mod reading;
 mod rehearsal;
 pub(crate) mod schemas;
 pub(crate) mod trial;
-mod visible;
+pub(crate) mod visible;
 
 use std::borrow::Cow;
 use std::sync::Arc;

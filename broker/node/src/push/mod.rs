@@ -5,6 +5,7 @@
 //! the shard, and the next leader continues. The subscriptions are in the meta group, which every
 //! node has.
 
+mod direct;
 mod encryption;
 mod endpoint;
 mod key;
@@ -18,6 +19,7 @@ mod subscription;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+pub(crate) use direct::UserBrowsers;
 pub use encryption::BrowserKeys;
 pub use endpoint::{Endpoint, PushHost};
 pub use key::PushKey;

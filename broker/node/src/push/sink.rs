@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use meridian_base::clock::wall_ms;
 use meridian_sinks::{
-    Confirmed, CursorStore, Cursors, DestinationScope, EventRecord, Sink, SinkError,
+    Confirmed, CursorStore, Cursors, DestinationScope, Event, EventRecord, Sink, SinkError,
 };
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
@@ -14,7 +14,9 @@ use super::PushOptions;
 use super::messages::{BrowserFilter, PushMessage, Raised};
 use super::sender::{PushSender, count};
 use super::subscription::subscriptions;
+use crate::alert_log;
 use crate::node::Node;
+use crate::places::PlaceFences;
 
 /// How long an alert is worth a message.
 const ALERT_LIFETIME: Duration = Duration::from_secs(60 * 60);
@@ -64,7 +66,8 @@ impl PushSink {
         // The sending end lives as long as the node.
         if self.changed.has_changed().unwrap_or(true) {
             self.changed.mark_unchanged();
-            let known = subscriptions(&self.node.cluster.meta.lock());
+            let mut known = subscriptions(&self.node.cluster.meta.lock());
+            known.retain(|browser| !browser.only_rules);
             self.browsers = known.into_iter().map(BrowserFilter::new).collect();
         }
     }
@@ -72,11 +75,12 @@ impl PushSink {
     /// The messages for the alerts of a batch.
     fn messages(&self, batch: &[EventRecord]) -> Vec<PushMessage> {
         let now = Instant::now();
+        let places = PlaceFences::new(self.node.cluster.meta.lock().fences().clone());
         let raised = |record: &EventRecord| {
-            // The log's clock may differ from the one of this machine.
-            let now_ms = self.node.shards.named(&record.shard)?.leader.log_ms();
-            let age_ms = u64::try_from(now_ms - record.at_ms).unwrap_or_default();
-            let left = ALERT_LIFETIME.checked_sub(Duration::from_millis(age_ms))?;
+            if matches!(&record.event, Event::Alert(alert) if places.is_visit(alert)) {
+                return None;
+            }
+            let left = ALERT_LIFETIME.checked_sub(alert_log::age(&self.node, record)?)?;
             Raised::new(record, now + left)
         };
         let alerts: Vec<Raised> = batch.iter().filter_map(raised).collect();
@@ -95,17 +99,7 @@ impl Sink for PushSink {
     const DESTINATION_SCOPE: DestinationScope = DestinationScope::Shared;
 
     async fn open(&mut self, shards: &[String]) -> Result<Cursors, SinkError> {
-        let stored = self.cursors.read(shards)?;
-        let cursor = |name: &String| {
-            let known = stored.get(name).max(self.taken.get(name)).copied();
-            // A new sink has missed nothing.
-            let first = || {
-                let shard = self.node.shards.named(name);
-                shard.map_or(0, |shard| shard.state.lock().first_offset().0)
-            };
-            (name.clone(), known.unwrap_or_else(first))
-        };
-        Ok(shards.iter().map(cursor).collect())
+        alert_log::open(&self.node, &*self.cursors, &self.taken, shards)
     }
 
     async fn write(

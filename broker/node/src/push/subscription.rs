@@ -33,6 +33,9 @@ pub struct PushSubscription {
     pub devices: Vec<String>,
     /// Ids of fences.
     pub fences: Vec<String>,
+    /// Whether it gets only the messages of rules that name its user.
+    #[serde(default)]
+    pub only_rules: bool,
     /// Language and units of the messages.
     pub language: String,
     pub units: Units,
@@ -60,6 +63,8 @@ pub struct BrowserReport {
     devices: Vec<String>,
     /// Ids of fences; empty for all alerts, also those without a fence.
     fences: Vec<String>,
+    /// Whether it gets only the messages of rules that name its user.
+    only_rules: bool,
     /// Language of the notifications.
     language: String,
     units: Units,
@@ -102,6 +107,7 @@ impl PushSubscription {
             types: self.types.clone(),
             devices: self.devices.clone(),
             fences: self.fences.clone(),
+            only_rules: self.only_rules,
             language: self.language.clone(),
             units: self.units,
             renewed: 1000 * self.renewed_s,
@@ -205,6 +211,7 @@ pub(super) mod tests {
             types: Vec::new(),
             devices: Vec::new(),
             fences: Vec::new(),
+            only_rules: false,
             language: "en".to_owned(),
             units: Units::Metric,
             user: user.map(str::to_owned),

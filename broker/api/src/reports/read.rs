@@ -1,0 +1,133 @@
+//! Reads the trips or alerts of a report from the history, as the routes of the API do.
+
+use std::collections::{BTreeMap, HashMap};
+
+use meridian_auth::VisibleRegions;
+use meridian_gateways::http::HttpProblem;
+use meridian_geo_engine::{AlertKind, device_name};
+use meridian_node::node::Node;
+use meridian_node::notifications::{VehicleChoice, known_vehicle};
+use meridian_proto::v1::Alert;
+use meridian_shard::device_key;
+use meridian_shard::history::{AlertsOf, DAY_MS, EventPlace, HistoryReader};
+
+use super::schedule::{ReportKind, ReportPeriod, ReportSchedule};
+use super::tables::VehicleHistory;
+use crate::devices::{self, DeviceSelection, trips};
+use crate::history::stored;
+
+/// Trips or alerts of one report. Its attachment then has about 10 MB, the limit of many servers.
+const ENTRIES_MAX: usize = 100_000;
+
+/// The regions of a schedule.
+pub(super) fn regions_of(schedule: &ReportSchedule) -> VisibleRegions {
+    match schedule.regions.is_empty() {
+        true => VisibleRegions::default(),
+        false => VisibleRegions::only(schedule.regions.clone()),
+    }
+}
+
+/// The history of each vehicle of a schedule, by the key of the vehicle.
+pub(super) async fn histories(
+    node: &Node,
+    schedule: &ReportSchedule,
+    period: ReportPeriod,
+) -> Result<Vec<VehicleHistory>, String> {
+    let vehicles = vehicles(node, schedule).await;
+    let kinds = match schedule.report {
+        ReportKind::Visits => [AlertKind::GeofenceEnter, AlertKind::GeofenceExit],
+        ReportKind::Speeding => [AlertKind::DeviceOverspeed, AlertKind::DeviceOverspeedEnd],
+        _ => return with_trips(node, schedule.report, period, vehicles).await,
+    };
+    let by_region = node.cluster.agreed.settings().shards.devices_by_region;
+    let (fence, regions) = (schedule.fence.clone(), regions_of(schedule));
+    let read = move |history: &HistoryReader<'_>| {
+        let mut found: HashMap<String, Vec<Alert>> = HashMap::new();
+        let mut count = 0;
+        let of = match fence.as_str() {
+            "" => AlertsOf::Fleet,
+            id => AlertsOf::Fence(id),
+        };
+        let [from, to] = [period.since_ms, period.until_ms + 1].map(EventPlace::before);
+        history.alerts(of, &from..&to, false, &mut |alert| {
+            let key = device_key(&alert.region, &alert.device, by_region).into_owned();
+            let is_of_kind = kinds.iter().any(|kind| kind.as_str() == alert.r#type);
+            if is_of_kind && regions.has(&alert.region) && vehicles.contains_key(&key) {
+                found.entry(key).or_default().push(alert);
+                count += 1;
+            }
+            count <= ENTRIES_MAX
+        });
+        let with_alerts = |(key, vehicle): (String, VehicleHistory)| VehicleHistory {
+            alerts: found.remove(&key).unwrap_or_default(),
+            ..vehicle
+        };
+        check_count(count).map(|()| vehicles.into_iter().map(with_alerts).collect())
+    };
+    stored::read(node, read).await.map_err(unreadable)?
+}
+
+async fn vehicles(node: &Node, schedule: &ReportSchedule) -> BTreeMap<String, VehicleHistory> {
+    let choice = VehicleChoice {
+        devices: &schedule.devices,
+        groups: &schedule.groups,
+        regions: &schedule.regions,
+    };
+    let (all, mut chosen) = (DeviceSelection::default(), BTreeMap::new());
+    for shard in node.shards.iter() {
+        for (key, device) in devices::matching(shard, &all, "", usize::MAX).await {
+            let meta = node.cluster.meta.lock();
+            let vehicle = known_vehicle(&meta, &device.region, device_name(&key));
+            if choice.has(&vehicle) {
+                let history = VehicleHistory {
+                    name: vehicle.name.unwrap_or_else(|| key.clone()),
+                    region: vehicle.region,
+                    ..VehicleHistory::default()
+                };
+                chosen.insert(key, history);
+            }
+        }
+    }
+    chosen
+}
+
+async fn with_trips(
+    node: &Node,
+    kind: ReportKind,
+    period: ReportPeriod,
+    vehicles: BTreeMap<String, VehicleHistory>,
+) -> Result<Vec<VehicleHistory>, String> {
+    // The history cuts a trip at the start of the range, and the last stop ends with a later trip.
+    let later_ms = if kind == ReportKind::Stops { DAY_MS } else { 0 };
+    let (since_ms, until_ms) = (period.since_ms - DAY_MS, period.until_ms + later_ms);
+    let (mut histories, mut count) = (Vec::new(), 0);
+    for (key, mut vehicle) in vehicles {
+        let region = vehicle.region.clone();
+        let read = move |history: &HistoryReader<'_>| {
+            trips::stored_trips(history, &key, since_ms..=until_ms, &|its| its == region)
+        };
+        vehicle.trips = stored::read(node, read).await.map_err(unreadable)?;
+        vehicle.trips.retain(|trip| {
+            trip.start.ts <= until_ms && trip.end.is_none_or(|end| end.ts >= period.since_ms)
+        });
+        count += vehicle.trips.len();
+        check_count(count)?;
+        histories.push(vehicle);
+    }
+    Ok(histories)
+}
+
+/// A part of the entries would be a wrong report.
+fn check_count(count: usize) -> Result<(), String> {
+    match count {
+        ..=ENTRIES_MAX => Ok(()),
+        _ => Err(format!(
+            "the report has more than {ENTRIES_MAX} entries: choose fewer vehicles, or each day"
+        )),
+    }
+}
+
+fn unreadable(problem: HttpProblem) -> String {
+    let detail = &problem.to_json()["detail"];
+    detail.as_str().unwrap_or_default().to_owned()
+}

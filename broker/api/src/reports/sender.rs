@@ -1,0 +1,254 @@
+//! Sends the reports that are due while this node leads the meta group.
+//!
+//! The meta group has the last day that each recipient has got, so the next leader sends only the
+//! rest. A leader that dies between a mail and that record causes a second copy, which has the
+//! `Message-ID` of the first one.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use meridian_base::clock::wall_ms;
+use meridian_node::node::Node;
+use meridian_node::notifications::{
+    Channels, DeliveryFailure, FailureReports, OutgoingMail, RuleRecipient, SavedSettings, Wording,
+    count, retry_delay_ms, store_as_leader,
+};
+use meridian_shard::{MetaState, facts};
+use serde::{Deserialize, Serialize};
+
+use super::letter::ReportLetter;
+use super::places::PlaceNames;
+use super::read::{histories, regions_of};
+use super::schedule::{ReportPeriod, ReportSchedule};
+use super::tables::{ReportScope, ReportTable};
+use crate::history::stored;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The progress of a schedule.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct SentReports {
+    id: String,
+    /// Tells the schedule from an earlier one with the same id.
+    created_ms: i64,
+    /// By recipient, the last day of its last report, such as `2026-12-25`.
+    last_days: BTreeMap<String, String>,
+    /// By recipient, the cause of the failure of its last mail.
+    errors: BTreeMap<String, String>,
+    /// Rounds since the last one without a failure, and the time of the last of them.
+    attempts: u32,
+    attempt_ms: i64,
+}
+
+impl SentReports {
+    pub(super) fn of(meta: &MetaState, schedule: &SavedSettings<ReportSchedule>) -> Self {
+        let stored: Option<Self> = meta.facts().json(&Self::key(&schedule.id));
+        let stored = stored.filter(|stored| stored.created_ms == schedule.created_ms);
+        let mut sent = stored.unwrap_or_default();
+        (sent.id, sent.created_ms) = (schedule.id.clone(), schedule.created_ms);
+        let recipients = &schedule.settings.recipients;
+        sent.last_days.retain(|to, _| recipients.contains(to));
+        sent.errors.retain(|to, _| recipients.contains(to));
+        sent
+    }
+
+    fn key(id: &str) -> String {
+        format!("{}{id}", facts::REPORTS_SENT)
+    }
+
+    pub(super) fn failures(&self) -> Vec<DeliveryFailure> {
+        let failure = |(to, error): (&String, &String)| DeliveryFailure {
+            recipient: RuleRecipient::by_mail(to),
+            error: error.clone(),
+        };
+        self.errors.iter().map(failure).collect()
+    }
+
+    /// The oldest due period of each recipient that lacks one.
+    fn due(
+        &self,
+        saved: &SavedSettings<ReportSchedule>,
+        now_ms: i64,
+    ) -> Vec<(ReportPeriod, String)> {
+        let pause_ms = retry_delay_ms(self.attempts);
+        if self.attempts > 0 && (now_ms - self.attempt_ms).abs() < pause_ms {
+            return Vec::new();
+        }
+        let periods = saved.settings.due_periods(saved.saved_ms, now_ms);
+        let oldest = |to: &String| {
+            let lacks = |of: &&ReportPeriod| self.last_days.get(to) < Some(&of.last.to_string());
+            Some((*periods.iter().find(lacks)?, to.clone()))
+        };
+        let recipients = saved.settings.recipients.iter();
+        let mut due: Vec<_> = recipients.filter_map(oldest).collect();
+        due.sort();
+        due
+    }
+
+    /// Changes the record here and in the meta group.
+    async fn change(
+        &mut self,
+        (node, saved): (&Node, &SavedSettings<ReportSchedule>),
+        change: impl FnOnce(&mut Self),
+    ) -> Result<(), String> {
+        let before = self.clone();
+        change(self);
+        let is_unchanged = |meta: &MetaState| Self::of(meta, saved) == before;
+        store_as_leader(
+            node,
+            facts::put_json(&Self::key(&self.id), self),
+            is_unchanged,
+        )
+        .await
+    }
+}
+
+/// Runs the sender until the node stops.
+pub(crate) fn start(node: &Arc<Node>, channels: Arc<Channels>) {
+    node.spawn(run(Arc::clone(node), channels));
+}
+
+async fn run(node: Arc<Node>, channels: Arc<Channels>) {
+    let meta = &node.cluster.meta;
+    let mut problems = FailureReports::new("report_failed", &node);
+    loop {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let mut reasons = BTreeMap::new();
+        if meta.group().is_leader() {
+            let schedules = SavedSettings::<ReportSchedule>::all(&meta.lock());
+            for saved in &schedules {
+                let id = &saved.id;
+                let mut sent = SentReports::of(&meta.lock(), saved);
+                if let Err(error) = send_due(&node, &channels, saved, &mut sent).await {
+                    tracing::info!(schedule = id, error, "A report by mail continues later");
+                }
+                if let Some(error) = sent.errors.values().next() {
+                    let reason = format!("the report {id} was not delivered: {error}");
+                    reasons.insert(id.clone(), reason);
+                }
+            }
+            if let Err(error) = forget_removed(&node).await {
+                tracing::info!(error, "Could not delete the record of a removed report yet");
+            }
+        }
+        problems.replace(reasons);
+    }
+}
+
+async fn send_due(
+    node: &Node,
+    channels: &Channels,
+    saved: &SavedSettings<ReportSchedule>,
+    sent: &mut SentReports,
+) -> Result<(), String> {
+    let due = sent.due(saved, wall_ms());
+    if due.is_empty() {
+        return Ok(());
+    }
+    // First, so that no mail leaves while its result cannot be stored.
+    let begin = |sent: &mut SentReports| {
+        (sent.attempts, sent.attempt_ms) = (sent.attempts + 1, wall_ms());
+    };
+    sent.change((node, saved), begin).await?;
+    for of_period in due.chunk_by(|(a, _), (b, _)| a == b) {
+        let period = of_period[0].0;
+        let identity = Some(format!("{} {} {}", saved.id, saved.created_ms, period.last));
+        let mail = compose(node, &saved.settings, period).await;
+        let mail = mail.map(|mail| OutgoingMail { identity, ..mail });
+        for (_, to) in of_period {
+            let result = send(channels, &mail, to).await;
+            count("report", if result.is_ok() { "sent" } else { "failed" });
+            let record = |sent: &mut SentReports| {
+                match result {
+                    Ok(()) => {
+                        sent.last_days.insert(to.clone(), period.last.to_string());
+                        sent.errors.remove(to)
+                    }
+                    Err(error) => sent.errors.insert(to.clone(), error),
+                };
+                if sent.errors.is_empty() {
+                    sent.attempts = 0;
+                }
+            };
+            sent.change((node, saved), record).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Sends a report, or returns the reason why it could not be made.
+pub(super) async fn send(
+    channels: &Channels,
+    mail: &Result<OutgoingMail, String>,
+    to: &str,
+) -> Result<(), String> {
+    let mail = mail.as_ref().map_err(String::clone)?;
+    channels.options.mail()?.send(to, mail).await
+}
+
+async fn forget_removed(node: &Node) -> Result<(), String> {
+    let meta = &node.cluster.meta;
+    let records: Vec<SentReports> = meta.lock().facts().json_below(facts::REPORTS_SENT);
+    for SentReports { id, .. } in records {
+        let is_removed =
+            |meta: &MetaState| SavedSettings::<ReportSchedule>::get(meta, &id).is_none();
+        if is_removed(&meta.lock()) {
+            store_as_leader(node, facts::delete(&SentReports::key(&id)), is_removed).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Makes the mail of a period.
+pub(super) async fn compose(
+    node: &Node,
+    schedule: &ReportSchedule,
+    period: ReportPeriod,
+) -> Result<OutgoingMail, String> {
+    let histories = histories(node, schedule, period).await?;
+    let fences = node.cluster.meta.lock().fences().clone();
+    let complete_ms = stored::complete_since_ms(node).filter(|ms| *ms > period.since_ms);
+    let schedule = schedule.clone();
+    let write = move || {
+        let words = Wording::new(schedule.language, schedule.units, schedule.zone());
+        let places = PlaceNames::new(&fences, &regions_of(&schedule));
+        let scope = ReportScope {
+            period,
+            fence: &schedule.fence,
+            places: &places,
+            words: &words,
+        };
+        let table = ReportTable::new(schedule.report, &histories, &scope);
+        let (kind, first, last) = (schedule.report.as_str(), period.first, period.last);
+        let note = |key: &str, name: &str, value: &str| words.text(key, &[(name, value)]);
+        let fence = places.fence_name(&schedule.fence);
+        let notes = [
+            complete_ms.map(|ms| note("history.since", "time", &words.time(ms))),
+            Some(note(
+                "message.vehicles",
+                "count",
+                &histories.len().to_string(),
+            )),
+            (!fence.is_empty()).then(|| note("report.inFence", "fence", fence)),
+            Some(words.text(&format!("report.{kind}.rule"), &[])),
+            Some(words.zone_note()),
+            (table.rows.is_empty()).then(|| words.text("report.empty", &[])),
+        ];
+        let days = match first == last {
+            true => first.to_string(),
+            false => format!("{first} – {last}"),
+        };
+        let title = words.text(&format!("report.{kind}"), &[]);
+        let letter = ReportLetter {
+            title: format!("{} – {title}, {days}", schedule.name),
+            notes: notes.into_iter().flatten().collect(),
+            file_name: format!("{kind}_{first}_{last}.csv"),
+            table: &table,
+            words: &words,
+        };
+        letter.into_mail()
+    };
+    let written = tokio::task::spawn_blocking(write).await;
+    written.unwrap_or_else(|error| Err(error.to_string()))
+}

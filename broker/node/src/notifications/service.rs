@@ -1,0 +1,77 @@
+//! A service for SMS or chat, which takes each message as an HTTP request.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use meridian_base::request_headers::RequestHeader;
+use meridian_base::secret::Secret;
+use meridian_sinks::http::{HttpTarget, reason};
+use ureq::http::header;
+
+use super::template::BodyTemplate;
+
+/// Time limit of one request. The dashboard waits longer for the result of a test.
+const SEND_TIMEOUT: Duration = Duration::from_secs(20);
+/// Longest body of an answer that is read.
+const ANSWER_BYTES_MAX: u64 = 16 << 10;
+/// A part of the URL of this length may be a secret.
+const SECRET_BYTES_MIN: usize = 8;
+
+/// `[notifications.services.NAME]`
+#[derive(Debug)]
+pub struct MessageService {
+    pub name: String,
+    /// Chat services have their secret in the path.
+    pub target: Secret<HttpTarget>,
+    pub headers: Vec<RequestHeader>,
+    pub body: Secret<BodyTemplate>,
+    /// Longest value of `{{text}}`.
+    pub text_chars_max: usize,
+}
+
+impl MessageService {
+    /// Whether a recipient must have an address, such as a phone number.
+    pub fn needs_address(&self) -> bool {
+        self.body.expose().has("to")
+    }
+
+    pub(super) async fn send(
+        self: Arc<Self>,
+        to: &str,
+        subject: &str,
+        text: &str,
+    ) -> Result<(), String> {
+        let (name, body) = (
+            self.name.clone(),
+            self.body.expose().fill(to, subject, text),
+        );
+        let posted = tokio::task::spawn_blocking(move || self.post(&body)).await;
+        let posted = posted.unwrap_or_else(|error| Err(error.to_string()));
+        posted.map_err(|error| format!("the service {name}: {error}"))
+    }
+
+    fn post(&self, body: &str) -> Result<(), String> {
+        let target = self.target.expose();
+        let mut request = target.agent(SEND_TIMEOUT, 0)?.post(target.url());
+        request = request.header(header::CONTENT_TYPE, self.body.expose().content_type());
+        for (name, value) in &self.headers {
+            request = request.header(name, value.expose());
+        }
+        let mut response = request.send(body).map_err(|error| error.to_string())?;
+        let status = response.status();
+        if status.is_success() {
+            return Ok(());
+        }
+        // The status counts, also if the text cannot be read.
+        let text = response.body_mut().with_config().limit(ANSWER_BYTES_MAX);
+        let mut text = text.read_to_string().unwrap_or_default();
+        // Users read the error, and servers repeat the path of a request in theirs.
+        let parts = target.url().path_and_query().map_or("", |of| of.as_str());
+        for part in parts.split(['/', '?', '&', '=']) {
+            if part.len() >= SECRET_BYTES_MIN {
+                text = text.replace(part, "***");
+            }
+        }
+        Err(format!("answered {status}{}", reason(&text)))
+    }
+}
