@@ -20,6 +20,8 @@ export interface Settings {
   notify: boolean;
   /** The filter for these alerts, as in the address of the page. */
   notifyFor: string;
+  /** Whether the node sends this browser only the messages of rules. */
+  onlyRules: boolean;
 }
 
 const STORED = 'meridian.settings';
@@ -36,6 +38,7 @@ function read(): Settings {
     zone: '',
     notify: false,
     notifyFor: '',
+    onlyRules: false,
   };
   try {
     const stored = JSON.parse(localStorage.getItem(STORED) ?? '{}') as Partial<Settings>;

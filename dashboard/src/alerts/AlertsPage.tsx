@@ -8,6 +8,7 @@ import { useShared } from '../context';
 import { idOf, nameOf } from '../fences/draft';
 import { pastLink } from '../fleet/replay';
 import { keyOf } from '../fleet/vehicle';
+import { AlertRules } from '../notifications/AlertRules';
 import { go, link, useRoute } from '../route';
 import { change, settings, useWords } from '../settings';
 import { CompleteSince } from '../ui/CompleteSince';
@@ -61,6 +62,7 @@ export function AlertsPage() {
       <div className="panel-top">
         <div className="title">
           <h1>{t('page.alerts')}</h1>
+          <AlertRules />
           <NotifySwitch filter={filter} />
         </div>
         <NotifyHint />
@@ -243,12 +245,24 @@ function NotifySwitch({ filter }: { filter: Filter }) {
 /** Says how notifications come, or why they do not. */
 function NotifyHint() {
   const { t } = useWords();
-  const { notify, notifyFor } = useValue(settings);
+  const { notify, notifyFor, onlyRules } = useValue(settings);
   const state = useValue(notifyState);
   if (!state) return null;
   return (
-    <p className="quiet" role="status">
-      {t(`notify.${state}`)} {notify && notifyFor && t('notify.filtered')}
-    </p>
+    <>
+      <p className="quiet" role="status">
+        {t(`notify.${state}`)} {notify && notifyFor && t('notify.filtered')}
+      </p>
+      {state === 'closed' && (
+        <label className="check">
+          <input
+            type="checkbox"
+            checked={onlyRules}
+            onChange={({ target }) => change({ onlyRules: target.checked })}
+          />
+          {t('notify.onlyRules')}
+        </label>
+      )}
+    </>
   );
 }

@@ -47,7 +47,7 @@ export function unsubscribe(): Promise<void> {
   return change;
 }
 
-async function register({ language, units, notifyFor }: Settings): Promise<Reach> {
+async function register({ language, units, notifyFor, onlyRules }: Settings): Promise<Reach> {
   const { public_key: key } = await call<{ public_key: string | null }>('push');
   const push = await pushManager();
   if (!key || !push) return 'open';
@@ -63,8 +63,11 @@ async function register({ language, units, notifyFor }: Settings): Promise<Reach
   const isSame = Object.entries(wanted).every(
     ([name, value]) => String(browser?.[name as keyof typeof wanted]) === String(value),
   );
-  if (!browser || !isSame || Date.now() - browser.renewed > RENEW_MS) {
-    await call('push/subscriptions', { method: 'POST', body: { ...wanted, subscription } });
+  const hasSameSource = Boolean(browser?.only_rules) === onlyRules;
+  if (!browser || !isSame || !hasSameSource || Date.now() - browser.renewed > RENEW_MS) {
+    // A node of an earlier release refuses the member.
+    const body = { ...wanted, ...(onlyRules && { only_rules: true }), subscription };
+    await call('push/subscriptions', { method: 'POST', body });
   }
   return 'closed';
 }

@@ -9,10 +9,13 @@ import { link } from '../link';
 import { EVERYTHING, toQuery } from './filter';
 import { type Notice, noticeOf, noticeOfMany } from './notify';
 
-/** One alert, or the number of several. */
+/** One alert, the number of several, or the message of a rule. */
 export interface Pushed {
   alert?: Alert;
   count?: number;
+  /** The sentence of a rule, with the id of its alert if it has only one. */
+  title?: string;
+  event_id?: string | null;
   language: string;
   units: Units;
 }
@@ -20,9 +23,11 @@ export interface Pushed {
 /** The notification may be opened much later. The page then looks for its alert this far back. */
 const LOOK_BACK_H = 24;
 
-export function noticeOfPushed({ alert, count = 1, language, units }: Pushed): Notice {
+export function noticeOfPushed(pushed: Pushed): Notice {
+  const { alert, count = 1, title, event_id: id, language, units } = pushed;
   const words = wordsFor({ language: preferredLanguage([language]), units });
   const notice = alert ? noticeOf(alert, words) : noticeOfMany(count, words);
   const query = toQuery({ ...EVERYTHING, hours: LOOK_BACK_H });
+  if (title) return { title, tag: title, hash: link('alerts', id, query) };
   return { ...notice, hash: link('alerts', alert?.event_id, query) };
 }

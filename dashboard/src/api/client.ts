@@ -26,13 +26,6 @@ export class Refused extends Error {
 /** The node did not answer. */
 export class Unreachable extends Error {}
 
-let origin = '';
-
-/** Chooses the node, such as `http://10.0.0.1:18083`. Without it, the one that served the page. */
-export function setNode(chosen: string): void {
-  origin = chosen;
-}
-
 type Listener = (isReached: boolean) => void;
 const listeners = new Set<Listener>();
 
@@ -94,7 +87,7 @@ async function send(url: string, options: Options): Promise<Response> {
   }
   let response: Response;
   try {
-    response = await fetch(`${origin}${url}`, init);
+    response = await fetch(url, init);
   } catch (error) {
     // The page has given up the call itself: that says nothing about the node.
     if (signal?.aborted) throw error;

@@ -11,6 +11,8 @@ type Optional<T, K extends keyof T> = Omit<T, K> & Partial<Pick<T, K>>;
 
 export type Acknowledged = Schemas['Acknowledged'];
 export type Address = Schemas['Address'];
+export type AlertRule = Required<Schemas['AlertRule']>;
+export type Channels = Schemas['NotificationChannels'];
 export type Client = Schemas['Client'];
 export type ClusterProblem = Schemas['ClusterProblem'];
 export type Command = Schemas['Command'];
@@ -27,8 +29,11 @@ export type NewCustomerLink = Schemas['NewCustomerLink'];
 export type Node = Optional<Schemas['Node'], Exclude<keyof Schemas['Node'], 'id' | 'up'>>;
 export type Position = Schemas['Position'];
 export type PushBrowser = Schemas['Browser'];
+export type Recipient = Schemas['RuleRecipient'];
+export type ReportSchedule = Required<Schemas['ReportSchedule']>;
 export type Shard = Schemas['Shard'];
 export type Sink = Schemas['Sink'];
+export type TestMessage = Schemas['TestMessage'];
 export type Trial = Schemas['FenceTrial'];
 export type Trip = Schemas['Trip'];
 
@@ -36,6 +41,9 @@ export interface Page<T> {
   data: T[];
   meta: Schemas['Meta'];
 }
+
+/** A rule, or the schedule of a report. The node answers with all of their members. */
+export type Saved<T> = Omit<Schemas['SavedAlertRule'], 'settings'> & { settings: T };
 
 export type Alert = Optional<
   Omit<Schemas['Alert'], 'fence'>,

@@ -142,6 +142,14 @@ export function Rules({ draft, id, proposed, shape, mistake, onChange }: Props) 
       </Field>
       {shape === 'circle' && size('radius_m', RADIUS_M)}
       {shape === 'corridor' && size('buffer_m', BUFFER_M)}
+      <label className="check">
+        <input
+          type="checkbox"
+          checked={properties['place_only'] === true}
+          onChange={({ target }) => set('place_only', target.checked || undefined)}
+        />{' '}
+        {t('rule.placeOnly')}
+      </label>
       {number('dwell_s')}
       {number('speed_limit_mps')}
       <details>

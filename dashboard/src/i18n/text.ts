@@ -27,7 +27,7 @@ export function preferredLanguage(wanted: readonly string[]): Language {
 
 export function translator(language: Language): Translate {
   const number = new Intl.NumberFormat(language, { maximumFractionDigits: 1 });
-  // Each language has two forms. Phones lack Intl.PluralRules.
+  // Each language has two forms. The phone app lacks Intl.PluralRules.
   const isOne = (count: number) => (language === 'fr' ? count < 2 : count === 1);
   return (key, values = {}) =>
     TEXTS[language][key].replace(

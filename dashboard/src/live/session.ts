@@ -6,7 +6,6 @@
 // with the list of all vehicles.
 
 import { Refused, call, list, segment } from '../api/client';
-import { forAll } from '../api/parallel';
 import { readUser } from '../api/user';
 import type {
   Acknowledged,
@@ -29,6 +28,7 @@ import {
   correct,
   merge,
 } from '../alerts/alerts';
+import { withoutVisits } from '../alerts/visits';
 import { Fleet } from '../fleet/fleet';
 import { type Box, onGlobe } from '../geo/geo';
 import { Observable } from '../ui/observable';
@@ -56,6 +56,8 @@ const REFRESH_MS = 60_000;
 const REFRESH_VEHICLE_MS = 20;
 /** A fix may reach the node this much later than a newer one of another vehicle. */
 const DELAY_MAX_MS = 15_000;
+/** Alerts that one request acknowledges. */
+const ACKNOWLEDGED_AT_ONCE = 500;
 const FIRST_ALERTS_MS = 3_600_000;
 /** Time between two attempts to get events from the socket. */
 const CONNECT_AGAIN_MS = 30_000;
@@ -71,6 +73,7 @@ const acknowledgedPath = (id: string) => `alerts/${segment(id)}/acknowledged`;
 
 export class Session {
   readonly fleet = new Fleet();
+  /** The alerts for people: without the visits of fences that are only places. */
   readonly alerts = new Observable<Alert[]>([]);
   /** The node has deleted the alerts before this time. */
   readonly alertsLogSinceMs = new Observable<number | null>(null);
@@ -87,6 +90,8 @@ export class Session {
 
   private onNewAlerts: (alerts: Alert[]) => void = () => undefined;
   private viewport: () => Box = () => [-180, -90, 180, 90];
+  /** The alerts with those visits, because a fence may stop being only a place. */
+  private events: Alert[] = [];
   private isEnded = false;
   private isVisible = true;
   private refreshedAt = 0;
@@ -284,16 +289,21 @@ export class Session {
         ids.delete(id);
       }
     }
-    this.alerts.set(correct(this.alerts.get(), changes));
+    this.setEvents(correct(this.events, changes));
+  }
+
+  private setEvents(events: Alert[]): void {
+    this.events = events;
+    this.alerts.set(withoutVisits(events, this.fences.get()));
   }
 
   private takeAlerts(alerts: Alert[], areNew = true): void {
     const uncorrected = alerts.filter(({ event_id }) => !this.corrected.has(event_id));
-    const { all, added } = merge(this.alerts.get(), uncorrected);
+    const { all, added } = merge(this.events, uncorrected);
     if (!added.length) return;
     this.fleet.addAlerts(added);
-    this.alerts.set(all);
-    if (areNew) this.onNewAlerts(added);
+    this.setEvents(all);
+    if (areNew) this.onNewAlerts(withoutVisits(added, this.fences.get()));
   }
 
   private async turn(): Promise<void> {
@@ -303,6 +313,7 @@ export class Session {
     if (revision !== this.fencesRevision) {
       this.fences.set((await call<FenceCollection>('fences')).features);
       this.fencesRevision = revision;
+      this.setEvents(this.events);
     }
     if (isDue) await this.readVehicles();
     else if (this.link.get() !== 'live') await this.readViewport();
@@ -367,7 +378,7 @@ export class Session {
 
   /** Finds the corrections that no socket has brought, in the history. Also reads the new alerts. */
   private async compareAlerts(): Promise<void> {
-    const [known, untilMs] = [this.alerts.get(), Date.now()];
+    const [known, untilMs] = [this.events, Date.now()];
     const sinceMs = untilMs - this.alertsMs;
     this.mayLackCorrections = false;
     this.correctedMeanwhile.clear();
@@ -418,11 +429,18 @@ export class Session {
     onProgress: (done: number) => void,
   ): Promise<void> {
     const done: Record<string, Acknowledged> = {};
-    const put = async ({ event_id }: Alert) => {
-      done[event_id] = await call(acknowledgedPath(event_id), { method: 'PUT', signal });
-    };
     try {
-      await forAll(alerts, put, onProgress);
+      for (let at = 0; at < alerts.length; at += ACKNOWLEDGED_AT_ONCE) {
+        const part = alerts.slice(at, at + ACKNOWLEDGED_AT_ONCE);
+        const body = { event_ids: part.map(({ event_id }) => event_id) };
+        const options = { method: 'POST', body, signal, timeoutMs: 60_000 } as const;
+        const { data } = await call<Page<Acknowledged & { event_id: string }>>(
+          'alerts/acknowledged',
+          options,
+        );
+        Object.assign(done, byId(data));
+        onProgress(at + part.length);
+      }
     } finally {
       this.acknowledged.set({ ...this.acknowledged.get(), ...done });
       // A turn that is under way may bring an older list.
@@ -437,10 +455,10 @@ export class Session {
     this.alertsMs = Math.max(this.alertsMs, Date.now() - sinceMs);
     await this.readAcknowledged(signal);
     // They say nothing about the present state of the vehicles, which the page knows.
-    const known = this.alerts.get();
+    const known = this.events;
     // By their ids: the page may know an alert with another time, before or after a correction.
     const ids = new Set([...this.corrected, ...known.map(({ event_id }) => event_id)]);
-    this.alerts.set(
+    this.setEvents(
       merge(
         known,
         data.filter(({ event_id }) => !ids.has(event_id)),

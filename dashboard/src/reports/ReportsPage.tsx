@@ -8,6 +8,7 @@ import { idOf, nameOf } from '../fences/draft';
 import type { Entries } from '../fleet/past';
 import { dateOf, spanOf } from '../i18n/calendar';
 import type { Translate } from '../i18n/text';
+import { ReportMail } from '../notifications/ReportMail';
 import { go, link, useRoute } from '../route';
 import { useWords } from '../settings';
 import { Icon } from '../ui/Icon';
@@ -41,7 +42,10 @@ export function ReportsPage() {
     go(link('reports', null, queryOfRequest({ ...request, ...changes })), { replace: true });
   return (
     <div className="wide reports">
-      <h1>{t('page.reports')}</h1>
+      <div className="title">
+        <h1>{t('page.reports')}</h1>
+        <ReportMail shown={request} />
+      </div>
       <Choices request={request} onChange={change} />
       {isLoaded && <Report key={key} request={request} />}
     </div>

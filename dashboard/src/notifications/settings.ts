@@ -1,0 +1,63 @@
+// The settings of rules and of reports by mail, as the forms edit them.
+
+import type { AlertRule, Recipient, ReportSchedule } from '../api/types';
+import type { Format } from '../i18n/format';
+import type { Key, Translate } from '../i18n/text';
+import type { Words } from '../i18n/words';
+import type { ReportRequest } from '../reports/request';
+
+const common = ({ language, units, zone }: Words) => ({
+  name: '',
+  devices: [],
+  groups: [],
+  regions: [],
+  language,
+  units,
+  time_zone: zone,
+});
+
+export const newRule = (words: Words, first: Recipient): AlertRule => ({
+  ...common(words),
+  enabled: true,
+  types: [],
+  fences: [],
+  recipients: [first],
+  interval_s: 300,
+  quiet: null,
+  escalation: null,
+});
+
+/** A schedule for the report that the page shows. */
+export const newSchedule = (words: Words, shown: ReportRequest): ReportSchedule => ({
+  ...common(words),
+  name: words.t('page.reports'),
+  report: shown.name,
+  devices: shown.vehicles,
+  fence: shown.fence,
+  every: 'day',
+  at: '07:00',
+  recipients: [],
+});
+
+export const recipientInWords = ({ channel, service, to }: Recipient, t: Translate): string =>
+  [channel === 'browser' ? t('notice.browser') : service, to].filter(Boolean).join(': ');
+
+export function ruleInWords(rule: AlertRule, t: Translate, format: Format): string {
+  if (!rule.enabled) return t('notice.isOff');
+  const names = rule.recipients.map((one) => recipientInWords(one, t)).join(', ');
+  return t('notice.summary', { names, duration: format.duration(1000 * rule.interval_s) });
+}
+
+const FIELDS: Record<string, Key> = {
+  name: 'rule.name',
+  regions: 'rule.regions',
+  recipients: 'notice.recipients',
+  interval_s: 'notice.interval',
+  quiet: 'notice.quiet',
+  escalation: 'notice.escalation',
+  time_zone: 'settings.zone',
+  at: 'mail.at',
+};
+
+/** The label of the field at a JSON pointer of the node. */
+export const labelOf = (pointer = ''): Key | undefined => FIELDS[pointer.split('/')[1] ?? ''];
