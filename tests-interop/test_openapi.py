@@ -93,7 +93,7 @@ class Api:
 
 @pytest.fixture(scope="module")
 def api(tmp_path_factory):
-    """A node with a sink, backups and push, and a bus that has driven into a fence."""
+    """A node with a sink, backups, push and mail, and a bus that has driven into a fence."""
     folder = tmp_path_factory.mktemp("openapi")
     broker = configure(folder)
     (folder / "push.key").write_text("5a" * 32)
@@ -111,6 +111,10 @@ path = "backups"
 key_file = "push.key"
 contact = "mailto:ops@example.com"
 hosts = ["127.0.0.1:{free_port()}"]
+[notifications.mail]
+host = "127.0.0.1"
+port = {free_port()}
+from = "fleet@example.com"
 """)
     broker.start()
     try:
@@ -143,6 +147,7 @@ def call_for_devices(api):
     api("acknowledgeAlert", entered["event_id"])
     assert api("listAlerts", query="acknowledged=true&order=newest")["data"]
     assert api("listAcknowledgedAlerts")["data"]
+    assert api("acknowledgeAlerts", body={"event_ids": [entered["event_id"]]})["data"]
     api("reopenAlert", entered["event_id"])
     fix = json.dumps({"ts": int(time.time()), "lat": 61, "lon": 25})
     api("publish", body={"topic": "gps/hel/van/position", "payload": fix, "qos": 1})
@@ -202,10 +207,22 @@ def call_for_operators(api):
     api("subscribeBrowser", body={"subscription": subscription, "devices": ["none"]})
 
 
+def call_for_notifications(api):
+    recipients = [{"channel": "mail", "to": "desk@example.com"}]
+    api("putAlertRule", "a", body={
+        "name": "A", "types": ["alarm"], "recipients": recipients,
+        "quiet": {"from": "22:00", "to": "06:00"},
+        "escalation": {"after_s": 60, "recipients": recipients}})
+    api("putReportSchedule", "a", body={"name": "A", "recipients": ["desk@example.com"]})
+    for test in ("testAlertRule", "testReportSchedule"):
+        assert api(test, "a")["data"][0]["error"]
+
+
 def test_each_answer_has_exactly_the_members_of_its_description(api):
     call_for_devices(api)
     call_for_operators(api)
     call_for_vehicles(api)
+    call_for_notifications(api)
     need_parameters = ("findPositions", "followPositions", "listFigures", "traceClient")
     need_parameters += ("getAddress", "getCustomerView")
     for name, (method, path, _) in api.operations.items():
