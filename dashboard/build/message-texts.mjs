@@ -6,13 +6,13 @@ import { readFileSync } from 'node:fs';
 import process from 'node:process';
 import ts from 'typescript';
 
-const REPORTS = 'trips|stops|distance|visits|speeding';
+const REPORTS = 'trips|stops|distance|visits|speeding|groups';
 const COLUMNS =
   'vehicle|fence|day|time|place|departure|arrival|origin|destination|entered|left|duration|' +
-  'driving|length|limit|speed';
+  'vehicles|driving|length|limit|speed';
 const WANTED = [
   /^(alert|message)\./,
-  /^(unit\.(d|h|min|s)|zone\.note|history\.since)$/,
+  /^(unit\.(d|h|min|s)|zone\.note|history\.since|about\.(plate|group)|group\.none)$/,
   new RegExp(`^report\\.((${REPORTS})(\\.rule)?|${COLUMNS}|total|empty|inFence)$`),
 ];
 

@@ -33,6 +33,7 @@ export const newSchedule = (words: Words, shown: ReportRequest): ReportSchedule 
   name: words.t('page.reports'),
   report: shown.name,
   devices: shown.vehicles,
+  groups: shown.group ? [shown.group] : [],
   fence: shown.fence,
   every: 'day',
   at: '07:00',

@@ -80,8 +80,8 @@ async fn vehicles(node: &Node, schedule: &ReportSchedule) -> BTreeMap<String, Ve
             let vehicle = known_vehicle(&meta, &device.region, device_name(&key));
             if choice.has(&vehicle) {
                 let history = VehicleHistory {
-                    name: vehicle.name.unwrap_or_else(|| key.clone()),
-                    region: vehicle.region,
+                    name: vehicle.name.clone().unwrap_or_else(|| key.clone()),
+                    known: vehicle,
                     ..VehicleHistory::default()
                 };
                 chosen.insert(key, history);
@@ -102,7 +102,7 @@ async fn with_trips(
     let (since_ms, until_ms) = (period.since_ms - DAY_MS, period.until_ms + later_ms);
     let (mut histories, mut count) = (Vec::new(), 0);
     for (key, mut vehicle) in vehicles {
-        let region = vehicle.region.clone();
+        let region = vehicle.known.region.clone();
         let read = move |history: &HistoryReader<'_>| {
             trips::stored_trips(history, &key, since_ms..=until_ms, &|its| its == region)
         };

@@ -50,6 +50,7 @@ pub(crate) enum ReportKind {
     Distance,
     Visits,
     Speeding,
+    Groups,
 }
 
 /// `day`: each day, about the day before. `week`: each Monday, about the week before.
@@ -112,6 +113,7 @@ impl ReportKind {
             ReportKind::Distance => "distance",
             ReportKind::Visits => "visits",
             ReportKind::Speeding => "speeding",
+            ReportKind::Groups => "groups",
         }
     }
 }

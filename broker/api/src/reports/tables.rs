@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use meridian_geo_engine::AlertKind;
-use meridian_node::notifications::Wording;
+use meridian_node::notifications::{KnownVehicle, Wording};
 use meridian_proto::v1::Alert;
 use meridian_shard::history::DAY_MS;
 
@@ -16,7 +16,7 @@ use crate::devices::trips::{Moment, Trip};
 #[derive(Default)]
 pub(super) struct VehicleHistory {
     pub(super) name: String,
-    pub(super) region: String,
+    pub(super) known: KnownVehicle,
     pub(super) trips: Vec<Trip>,
     pub(super) alerts: Vec<Alert>,
 }
@@ -46,6 +46,8 @@ pub(super) struct ReportTable {
     pub(super) rows: Vec<Vec<ReportCell>>,
 }
 
+type VehicleRows<'a> = (&'a VehicleHistory, Vec<Vec<ReportCell>>);
+
 pub(super) struct ReportScope<'a> {
     pub(super) period: ReportPeriod,
     /// Id of a fence, or empty.
@@ -73,6 +75,12 @@ fn columns(kind: ReportKind) -> &'static [(&'static str, ColumnMeasure)] {
         ],
         ReportKind::Distance => &[
             ("report.day", Text),
+            ("report.trips", Count),
+            ("report.driving", Duration),
+            ("report.length", Distance),
+        ],
+        ReportKind::Groups => &[
+            ("report.vehicles", Count),
             ("report.trips", Count),
             ("report.driving", Duration),
             ("report.length", Distance),
@@ -111,22 +119,24 @@ fn duration_ms(trip: &Trip) -> Option<i64> {
 
 impl ReportTable {
     pub(super) fn new(kind: ReportKind, all: &[VehicleHistory], scope: &ReportScope<'_>) -> Self {
-        let mut rows = Vec::new();
-        for vehicle in all {
-            let own = match kind {
-                ReportKind::Trips => scope.trip_rows(&vehicle.trips),
-                ReportKind::Stops => scope.stop_rows(&vehicle.trips),
-                ReportKind::Distance => scope.distance_rows(&vehicle.trips),
-                ReportKind::Visits => visit_rows(&vehicle.alerts),
-                ReportKind::Speeding => scope.speeding_rows(&vehicle.alerts),
-            };
-            for mut row in own {
-                row.insert(0, text(vehicle.name.clone()));
-                rows.push(row);
-            }
-        }
+        let rows_of = |vehicle: &VehicleHistory| match kind {
+            ReportKind::Trips => scope.trip_rows(&vehicle.trips),
+            ReportKind::Stops => scope.stop_rows(&vehicle.trips),
+            ReportKind::Distance | ReportKind::Groups => scope.distance_rows(&vehicle.trips),
+            ReportKind::Visits => visit_rows(&vehicle.alerts),
+            ReportKind::Speeding => scope.speeding_rows(&vehicle.alerts),
+        };
+        let mut found: Vec<VehicleRows<'_>> = all.iter().map(|one| (one, rows_of(one))).collect();
+        found.retain(|(_, rows)| !rows.is_empty());
+        let (first_titles, rows) = match kind {
+            ReportKind::Groups => (vec!["about.group"], by_group(&found, scope.words)),
+            _ => with_vehicles(found),
+        };
+        let first = first_titles
+            .into_iter()
+            .map(|key| (key, ColumnMeasure::Text));
         ReportTable {
-            columns: [&[("report.vehicle", ColumnMeasure::Text)], columns(kind)].concat(),
+            columns: first.chain(columns(kind).iter().copied()).collect(),
             rows,
         }
     }
@@ -143,6 +153,50 @@ impl ReportTable {
         };
         self.columns.iter().enumerate().map(total).collect()
     }
+}
+
+/// Begins each row with the name of its vehicle, and with the plate and the group if any vehicle has
+/// one. Also returns the titles of these columns.
+fn with_vehicles(found: Vec<VehicleRows<'_>>) -> (Vec<&'static str>, Vec<Vec<ReportCell>>) {
+    let titles = ["report.vehicle", "about.plate", "about.group"];
+    let cells = |of: &VehicleHistory| {
+        let (plate, group) = (of.known.plate.clone(), of.known.group.clone());
+        [text(of.name.clone()), text(plate), text(group)]
+    };
+    let is_known = |at: usize| (found.iter()).any(|(of, _)| cells(of)[at] != ReportCell::Unknown);
+    let shown: Vec<usize> = (0..3).filter(|at| *at == 0 || is_known(*at)).collect();
+    let mut rows = Vec::new();
+    for (vehicle, own) in found {
+        let cells = cells(vehicle);
+        let first = shown.iter().map(|at| cells[*at].clone());
+        rows.extend(
+            own.into_iter()
+                .map(|row| first.clone().chain(row).collect()),
+        );
+    }
+    (shown.iter().map(|at| titles[*at]).collect(), rows)
+}
+
+/// The number of vehicles of each group, and the sums of their rows of distances.
+fn by_group(found: &[VehicleRows<'_>], words: &Wording) -> Vec<Vec<ReportCell>> {
+    let mut groups: BTreeMap<Option<String>, [f64; 4]> = BTreeMap::new();
+    for (vehicle, rows) in found {
+        let sums = groups.entry(vehicle.known.group.clone()).or_default();
+        // The number of vehicles takes the place of the day.
+        sums[0] += 1.0;
+        for (at, cell) in rows.iter().flat_map(|row| row.iter().enumerate()) {
+            if let ReportCell::Number(value) = cell {
+                sums[at] += value;
+            }
+        }
+    }
+    let row = |(group, sums): (Option<String>, [f64; 4])| {
+        let name = text(group.unwrap_or_else(|| words.text("group.none", &[])));
+        std::iter::once(name)
+            .chain(sums.map(ReportCell::Number))
+            .collect()
+    };
+    groups.into_iter().map(row).collect()
 }
 
 impl ReportScope<'_> {

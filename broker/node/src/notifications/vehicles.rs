@@ -3,22 +3,25 @@
 use meridian_geo_engine::glob_matches;
 use meridian_shard::MetaState;
 
-/// A device with the name and the group by which people know it.
+/// A device with the name, the plate and the group by which people know it.
 #[derive(Debug, Clone, Default)]
 pub struct KnownVehicle {
     pub region: String,
     pub device: String,
     pub name: Option<String>,
+    pub plate: Option<String>,
     pub group: Option<String>,
 }
 
 /// Looks up a device. Rules and reports get names and groups only from here.
-pub fn known_vehicle(_meta: &MetaState, region: &str, device: &str) -> KnownVehicle {
+pub fn known_vehicle(meta: &MetaState, region: &str, device: &str) -> KnownVehicle {
+    let described = meta.vehicles().of(region, device).unwrap_or_default();
     KnownVehicle {
         region: region.to_owned(),
         device: device.to_owned(),
-        name: None,
-        group: None,
+        name: described.name.clone(),
+        plate: described.plate.clone(),
+        group: described.group.clone(),
     }
 }
 
@@ -62,6 +65,7 @@ mod tests {
             region: "hel".to_owned(),
             device: "3520".to_owned(),
             name: Some("Truck 7".to_owned()),
+            plate: None,
             group: Some("North".to_owned()),
         };
         for (lists, expected) in [
