@@ -64,7 +64,7 @@ pub(crate) type WriteQueue = mpsc::Sender<WriteSubmission>;
 
 /// Where the logs are written.
 pub(crate) enum LogTarget {
-    Files(LogAppender),
+    Files(Box<LogAppender>),
     /// RocksDB, until the function says that the logs may move.
     TablesUntil(Box<dyn Fn() -> bool + Send>),
     /// RocksDB, until the next start.
@@ -138,7 +138,9 @@ impl Writer {
         if matches!(&self.target, LogTarget::TablesUntil(may_move) if may_move()) {
             let bytes_max = RUNNING_MOVE_BYTES_MAX;
             let moved = move_logs(&self.store, &self.space, &self.options, bytes_max)?;
-            self.target = moved.map_or(LogTarget::Tables, LogTarget::Files);
+            self.target = moved
+                .map(Box::new)
+                .map_or(LogTarget::Tables, LogTarget::Files);
         }
         Ok(())
     }

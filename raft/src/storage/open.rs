@@ -183,7 +183,7 @@ fn log_target(
         return Ok(LogTarget::Tables);
     };
     free_moved_rows(store);
-    Ok(LogTarget::Files(appender))
+    Ok(LogTarget::Files(Box::new(appender)))
 }
 
 /// Continues the log files, and completes interrupted deletions of groups.
