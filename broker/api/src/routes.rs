@@ -18,8 +18,8 @@ use crate::notifications::{self, rules};
 use crate::operate::{
     self, audit, backup, clients, cluster, health, problems, regions, sinks, trace,
 };
-use crate::{Api, addresses, fences, graphql, openapi, publish};
 use crate::reports::routes as schedules;
+use crate::{Api, addresses, fences, graphql, openapi, publish};
 
 type Routes = OpenApiRouter<Arc<Api>>;
 

@@ -72,6 +72,17 @@ fn a_queue_is_a_shared_subscription() {
     assert!(got.contains(&'a') && got.contains(&'b'), "{got:?}");
 }
 
+#[test]
+fn a_queue_with_one_level_gets_its_messages() {
+    let broker = broker();
+    let ports = [broker.mqtt];
+    let mut stage = Stage::new(&ports, Version::V5, unique("level"));
+    let group = GROUP_OF_TWO.replace("HOW", "stays");
+    stage.plays(&group.replace("$share/g/@/t", "$queue/@"));
+    stage.plays("d publishes '@' 1 \"m\"");
+    receiving_member(&mut stage, &['a', 'b'], 0x32);
+}
+
 /// Proves [MQTT-4.8.2-6].
 #[test]
 fn a_message_that_its_group_member_refuses_goes_to_no_other_member() {

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use meridian_mqtt::packet::QoS;
-use meridian_mqtt::topic::PROTOBUF;
+use meridian_mqtt::topic::{PROTOBUF, TopicFilter};
 use meridian_shard::{Offset, log};
 use tokio::sync::watch;
 
@@ -239,8 +239,8 @@ pub(super) fn items(
         }
     };
     let item = |choice: Arc<log::Choice>| {
-        // The pattern follows `$share` and the share name.
-        let in_protobuf = choice.group.splitn(3, '/').nth(2)?.starts_with(PROTOBUF);
+        let group: TopicFilter = choice.group.parse().ok()?;
+        let in_protobuf = group.pattern().starts_with(PROTOBUF);
         let mut messages = messages.iter();
         let message =
             messages.find(|message| message.topic.starts_with(PROTOBUF) == in_protobuf)?;

@@ -68,19 +68,20 @@ impl Peers {
     }
 
     /// Sends a message that is in no log to the other nodes that may have subscribers for it, other
-    /// than shared ones. All nodes get `seen`.
+    /// than shared ones. All nodes get the fixes in `seen`.
     pub fn live(&self, message: &RoutedMessage, seen: Option<v1::Seen>) {
         let others = self.others();
         if others.is_empty() {
             return;
         }
         let (level, now) = (Levels::of_topic(&message.topic), runtime::now());
+        let has_fixes = seen.as_ref().is_some_and(|seen| !seen.fixes.is_empty());
         let (mut whole, mut only_seen) = (None, None);
         for node in others.iter() {
             let is_wanted = self.other_interests.wants(*node, level, now);
             let notice = match is_wanted {
                 true => &mut whole,
-                false if seen.is_some() => &mut only_seen,
+                false if has_fixes => &mut only_seen,
                 false => continue,
             };
             let notice = notice.get_or_insert_with(|| {

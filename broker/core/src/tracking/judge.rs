@@ -98,8 +98,10 @@ impl Tracking {
                 Some((log::command::Body::Fixes(fixes), Some(key)))
             }
             Judgement::Unchanged(fixes) => {
-                // Tells the other nodes about a device whose fixes are in no log.
-                let seen = (!fixes.is_empty()).then(|| v1::Seen {
+                // Tells the other nodes about a device whose fixes are in no log. Without fixes,
+                // it still keeps the message behind the earlier ones.
+                let is_alone = self.dispatch.peers.others().is_empty();
+                let seen = (!is_alone).then(|| v1::Seen {
                     shard: self.shards.get(index).name.clone(),
                     device: self.device_key(region, device).into_owned(),
                     region: region.to_owned(),
