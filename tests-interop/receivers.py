@@ -142,7 +142,7 @@ class Post(NamedTuple):
 
 
 class WebServer(http.server.ThreadingHTTPServer):
-    """Keeps each POST. Refuses the paths that begin with /broken, and repeats them."""
+    """Keeps each POST. Refuses the paths that begin with /broken, and repeats the request."""
 
     def __init__(self) -> None:
         super().__init__(("127.0.0.1", free_port()), Handler)
@@ -160,7 +160,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
         body = self.rfile.read(int(self.headers["Content-Length"]))
         headers = {name.lower(): value for name, value in self.headers.items()}
         self.server.posts.append(Post(self.path, headers, body))
-        answer = f"this is {self.path}".encode()
+        answer = f"{self.path} {headers.get('authorization')} ".encode() + body
         self.send_response(500 if self.path.startswith("/broken") else 201)
         self.send_header("Content-Length", str(len(answer)))
         self.end_headers()

@@ -83,7 +83,8 @@ body = "To={{{{to}}}}&Body={{{{subject}}}}"
 headers = {{ Authorization = "Bearer hunter2" }}
 [notifications.services.broken]
 url = "http://{web.host}/broken/hunter2hunter2"
-body = '"{{{{text}}}}"'
+body = '["key-hunter2", "{{{{text}}}}"]'
+headers = {{ Authorization = "Bearer hunter2-token" }}
 """) as (only,):
         yield only
 
@@ -152,6 +153,16 @@ def test_an_alert_reaches_each_channel_in_the_language_of_its_recipient(
     change(node, "DELETE", f"push/subscriptions/{browser['id']}")
 
 
+def test_a_rule_selects_by_group_and_uses_the_name_of_the_vehicle(
+        node: Broker, smtp: MailServer) -> None:
+    change(node, "PUT", "vehicles/3520", {"name": "Courier 1", "group": "North"})
+    put_rule(node, "north", devices=[], groups=["North"], recipients=by_mail("north@example.com"))
+    ring(node, "3519")
+    ring(node, "3520")
+    (mail,) = until(lambda: smtp.to("north@example.com"))
+    assert mail["Subject"] == "Courier 1 raised an alarm: sos"
+
+
 def test_200_alerts_of_quiet_hours_are_one_mail_and_are_acknowledged_with_one_request(
         node: Broker, smtp: MailServer) -> None:
     now = datetime.datetime.now(datetime.UTC)
@@ -213,7 +224,7 @@ def test_a_failure_is_a_problem_without_secrets_until_the_rule_is_corrected(
     assert len(smtp.to("working@example.com")) == 2
     assert node.metric('meridian_notifications_total{channel="service",result="failed"}') >= 1
     shown = [node.get(f"/api/v1/{path}") for path in ("alert-rules", "problems", "config")]
-    assert all("answered 500" in str(answer) for answer in shown[:2])
+    assert "answered 500" in str(shown[0]) and "the rule broken" in str(shown[1])
     assert "hunter2" not in str(shown) + (node.folder / "log").read_text()
     put_rule(node, "broken", recipients=working)
     until(lambda: "notification_failed" not in problems(node))
@@ -274,6 +285,7 @@ def test_a_dispatcher_of_a_region_has_rules_only_for_it(tmp_path: pathlib.Path) 
 def test_a_killed_leader_loses_no_notification(tmp_path: pathlib.Path) -> None:
     with mail_server(tmp_path / "smtp") as smtp, cluster(tmp_path, 3, smtp.config) as nodes:
         put_rule(nodes[1], "van", recipients=by_mail("desk@example.com"))
+        until(lambda: all(node.get("/api/v1/alert-rules")["data"] for node in nodes))
         smtp.refused.add("desk@example.com")
         names = [f"van-{number:02}" for number in range(30)]
 

@@ -14,11 +14,20 @@ import pytest
 from playwright.sync_api import Page, expect
 from receivers import call, change, cluster, kill_leader, mail_server, problems, text_of, until
 from test_dashboard import first_entries, send, wait_for_history
-from test_dashboard_reports import FENCES, FORMULA, TRACKS, WEEK, download, moment_ms, trips_of
+from test_dashboard_reports import (
+    FENCES,
+    FORMULA,
+    TRACKS,
+    WEEK,
+    download,
+    moment_ms,
+    rows_of,
+    trips_of,
+)
 
 DAY_MS = 86_400_000
 REPORTS = {"trips": "Trips", "stops": "Stops", "distance": "Distances", "visits": "Visits",
-           "speeding": "Speeding"}
+           "speeding": "Speeding", "groups": "By group"}
 
 
 def noon() -> datetime.datetime:
@@ -54,6 +63,8 @@ def test_each_report_by_mail_equals_the_file_of_the_page(
         send(node, "van-1", json.dumps(tracks["van-1"][0]._asdict()))
         wait_for_history(node, "van-1")
         change(node, "POST", "fences", {"type": "FeatureCollection", "features": FENCES})
+        change(node, "PUT", "vehicles/van-1", {"name": "Courier", "plate": "A-1", "group": "North"})
+        change(node, "PUT", "vehicles/van-2", {"group": "North"})
         for name, track in tracks.items():
             send(node, name, json.dumps([fix._asdict() for fix in track]))
         for name, track in tracks.items():
@@ -78,15 +89,13 @@ def test_each_report_by_mail_equals_the_file_of_the_page(
         assert first["Subject"] == f"Reports – Trips, {yesterday}"
         assert FORMULA in text_of(first) and FORMULA not in text_of(first, "html")
         (tmp_path / "mail.html").write_text(text_of(first, "html"), encoding="utf-8")
-        total = page.locator("tfoot")
-        expect(total).to_contain_text("km")
-        kilometres = float(text_of(first).split()[-2])
-        assert f"{kilometres:,.0f} km" in total.inner_text() or kilometres % 1 == 0.5
+        kilometres = sum(float(row["Distance (km)"]) for row in rows_of(page, "Trips"))
+        assert float(text_of(first).split()[-2]) == pytest.approx(kilometres, abs=0.1)
 
         (saved,) = node.get("/api/v1/report-schedules")["data"]
         path = f"report-schedules/{saved['id']}"
-        visited = first_entries(node.http, f"alerts?type=deviceOverspeed&since={yesterday}T12:00:00Z")
-        for fence in ("", visited[0]["fence"]["id"]):
+        *_, too_fast = first_entries(node.http, "alerts?type=deviceOverspeed&device=van-1")
+        for fence in ("", too_fast["fence"]["id"]):
             page.get_by_role("combobox", name="Fence").select_option(fence)
             for report, title in REPORTS.items():
                 change(node, "PUT", path, saved["settings"] | {"report": report, "fence": fence})
@@ -96,7 +105,7 @@ def test_each_report_by_mail_equals_the_file_of_the_page(
                 of_mail = cells(attachment.get_content().encode())
                 # The last digit may be rounded differently.
                 assert of_mail == pytest.approx(cells(download(page, title, "CSV")), abs=0.0011)
-                assert fence or len(of_mail) > 20, report
+                assert fence or len(of_mail) > 10, report
 
 
 def test_a_report_is_sent_once_although_the_leader_dies(tmp_path: pathlib.Path) -> None:

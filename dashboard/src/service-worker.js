@@ -63,8 +63,11 @@ self.addEventListener('message', (event) => {
 });
 
 self.addEventListener('push', (event) => {
-  const { title, tag, hash } = noticeOfPushed(event.data.json());
-  const options = { tag, icon: '/icon-192.png', data: { hash } };
+  const pushed = event.data.json();
+  const { title, tag, hash } = noticeOfPushed(pushed);
+  // The same sentence of a rule is a new alert, which must sound again.
+  const again = pushed.title && { renotify: true };
+  const options = { tag, icon: '/icon-192.png', data: { hash }, ...again };
   event.waitUntil(self.registration.showNotification(title, options));
 });
 

@@ -74,6 +74,12 @@ pub(crate) async fn put<T: SavedKind>(
         let detail = format!("must be at most {ID_BYTES_MAX} letters, digits, - and _");
         return Err(HttpProblem::invalid("id", detail));
     }
+    // In the older format of the log, each deleted batch of alerts would leave a record behind.
+    if !api.node.cluster.meta.lock().facts_are_moved() {
+        let detail =
+            "rules and reports by mail begin when all nodes run this release: try again then";
+        return Err(HttpProblem::unavailable(detail));
+    }
     let known = SavedSettings::<T>::all(&api.node.cluster.meta.lock());
     let saved_ms = wall_ms();
     let created_ms = match known.iter().find(|known| known.id == id) {

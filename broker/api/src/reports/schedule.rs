@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 /// After a failure, the reports of so many periods are still sent.
-const PERIODS_MAX: i32 = 7;
+pub(super) const PERIODS_MAX: i32 = 7;
 
 /// Sends a report by mail. An empty list sets no condition.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
@@ -62,7 +62,7 @@ pub(crate) enum ReportRhythm {
 }
 
 /// The days of one report.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct ReportPeriod {
     pub(super) first: Date,
     pub(super) last: Date,
@@ -71,6 +71,13 @@ pub(super) struct ReportPeriod {
     pub(super) until_ms: i64,
     /// Time of its mail.
     pub(super) due_ms: i64,
+}
+
+impl ReportPeriod {
+    /// Such as `2026-12-14_2026-12-20`.
+    pub(super) fn name(self) -> String {
+        format!("{}_{}", self.first, self.last)
+    }
 }
 
 impl Default for ReportSchedule {

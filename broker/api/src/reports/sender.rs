@@ -1,30 +1,33 @@
 //! Sends the reports that are due while this node leads the meta group.
 //!
-//! The meta group has the last day that each recipient has got, so the next leader sends only the
+//! The meta group has the periods that each recipient has got, so the next leader sends only the
 //! rest. A leader that dies between a mail and that record causes a second copy, which has the
 //! `Message-ID` of the first one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_base::clock::wall_ms;
 use meridian_node::node::Node;
 use meridian_node::notifications::{
-    Channels, DeliveryFailure, FailureReports, OutgoingMail, RuleRecipient, SavedSettings, Wording,
-    count, retry_delay_ms, store_as_leader,
+    Channels, DeliveryFailure, FailureReports, OutgoingMail, RuleRecipient, SavedKind as _,
+    SavedSettings, Wording, count, retry_delay_ms, store_as_leader,
 };
+use meridian_shard::history::HOUR_MS;
 use meridian_shard::{MetaState, facts};
 use serde::{Deserialize, Serialize};
 
 use super::letter::ReportLetter;
 use super::places::PlaceNames;
 use super::read::{histories, regions_of};
-use super::schedule::{ReportPeriod, ReportSchedule};
+use super::schedule::{PERIODS_MAX, ReportPeriod, ReportSchedule};
 use super::tables::{ReportScope, ReportTable};
 use crate::history::stored;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// After so many failed rounds, there is one an hour: each reads the history of the whole fleet.
+const QUICK_ATTEMPTS_MAX: u32 = 10;
 
 /// The progress of a schedule.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -32,8 +35,8 @@ pub(super) struct SentReports {
     id: String,
     /// Tells the schedule from an earlier one with the same id.
     created_ms: i64,
-    /// By recipient, the last day of its last report, such as `2026-12-25`.
-    last_days: BTreeMap<String, String>,
+    /// By recipient, the names of the last periods whose reports it has got, oldest first.
+    periods: BTreeMap<String, Vec<String>>,
     /// By recipient, the cause of the failure of its last mail.
     errors: BTreeMap<String, String>,
     /// Rounds since the last one without a failure, and the time of the last of them.
@@ -48,7 +51,7 @@ impl SentReports {
         let mut sent = stored.unwrap_or_default();
         (sent.id, sent.created_ms) = (schedule.id.clone(), schedule.created_ms);
         let recipients = &schedule.settings.recipients;
-        sent.last_days.retain(|to, _| recipients.contains(to));
+        sent.periods.retain(|to, _| recipients.contains(to));
         sent.errors.retain(|to, _| recipients.contains(to));
         sent
     }
@@ -65,25 +68,42 @@ impl SentReports {
         self.errors.iter().map(failure).collect()
     }
 
-    /// The oldest due period of each recipient that lacks one.
+    /// The due periods, each with the recipients that lack it.
     fn due(
         &self,
         saved: &SavedSettings<ReportSchedule>,
         now_ms: i64,
-    ) -> Vec<(ReportPeriod, String)> {
-        let pause_ms = retry_delay_ms(self.attempts);
-        if self.attempts > 0 && (now_ms - self.attempt_ms).abs() < pause_ms {
-            return Vec::new();
-        }
-        let periods = saved.settings.due_periods(saved.saved_ms, now_ms);
-        let oldest = |to: &String| {
-            let lacks = |of: &&ReportPeriod| self.last_days.get(to) < Some(&of.last.to_string());
-            Some((*periods.iter().find(lacks)?, to.clone()))
+    ) -> Vec<(ReportPeriod, Vec<String>)> {
+        let pause_ms = match self.attempts {
+            0 => 0,
+            count @ ..=QUICK_ATTEMPTS_MAX => retry_delay_ms(count),
+            _ => HOUR_MS,
         };
-        let recipients = saved.settings.recipients.iter();
-        let mut due: Vec<_> = recipients.filter_map(oldest).collect();
-        due.sort();
+        let is_pausing = (now_ms - self.attempt_ms).abs() < pause_ms;
+        let mut due = Vec::new();
+        for period in saved.settings.due_periods(saved.saved_ms, now_ms) {
+            let mut lacking = saved.settings.recipients.clone();
+            lacking.retain(|to| {
+                !(self.periods.get(to)).is_some_and(|got| got.contains(&period.name()))
+            });
+            due.extend((!lacking.is_empty()).then_some((period, lacking)));
+        }
+        // A new report does not wait because of an earlier failure.
+        if is_pausing
+            && due
+                .iter()
+                .all(|(period, _)| period.due_ms <= self.attempt_ms)
+        {
+            due.clear();
+        }
         due
+    }
+
+    fn add(&mut self, to: &str, period: ReportPeriod) {
+        let got = self.periods.entry(to.to_owned()).or_default();
+        got.push(period.name());
+        got.sort();
+        got.drain(..got.len().saturating_sub(PERIODS_MAX as usize));
     }
 
     /// Changes the record here and in the meta group.
@@ -111,10 +131,10 @@ pub(crate) fn start(node: &Arc<Node>, channels: Arc<Channels>) {
 
 async fn run(node: Arc<Node>, channels: Arc<Channels>) {
     let meta = &node.cluster.meta;
-    let mut problems = FailureReports::new("report_failed", &node);
+    let mut problems = FailureReports::new("report_failed", ReportSchedule::NOUN, &node);
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
-        let mut reasons = BTreeMap::new();
+        let mut failing = Vec::new();
         if meta.group().is_leader() {
             let schedules = SavedSettings::<ReportSchedule>::all(&meta.lock());
             for saved in &schedules {
@@ -123,16 +143,13 @@ async fn run(node: Arc<Node>, channels: Arc<Channels>) {
                 if let Err(error) = send_due(&node, &channels, saved, &mut sent).await {
                     tracing::info!(schedule = id, error, "A report by mail continues later");
                 }
-                if let Some(error) = sent.errors.values().next() {
-                    let reason = format!("the report {id} was not delivered: {error}");
-                    reasons.insert(id.clone(), reason);
-                }
+                failing.extend((!sent.errors.is_empty()).then(|| id.clone()));
             }
             if let Err(error) = forget_removed(&node).await {
                 tracing::info!(error, "Could not delete the record of a removed report yet");
             }
         }
-        problems.replace(reasons);
+        problems.replace(failing);
     }
 }
 
@@ -151,28 +168,35 @@ async fn send_due(
         (sent.attempts, sent.attempt_ms) = (sent.attempts + 1, wall_ms());
     };
     sent.change((node, saved), begin).await?;
-    for of_period in due.chunk_by(|(a, _), (b, _)| a == b) {
-        let period = of_period[0].0;
-        let identity = Some(format!("{} {} {}", saved.id, saved.created_ms, period.last));
+    let mut failed = BTreeSet::new();
+    for (period, recipients) in due {
+        let identity = Some(format!(
+            "{} {} {}",
+            saved.id,
+            saved.created_ms,
+            period.name()
+        ));
         let mail = compose(node, &saved.settings, period).await;
         let mail = mail.map(|mail| OutgoingMail { identity, ..mail });
-        for (_, to) in of_period {
-            let result = send(channels, &mail, to).await;
+        for to in recipients {
+            let result = send(channels, &mail, &to).await;
             count("report", if result.is_ok() { "sent" } else { "failed" });
-            let record = |sent: &mut SentReports| {
-                match result {
-                    Ok(()) => {
-                        sent.last_days.insert(to.clone(), period.last.to_string());
-                        sent.errors.remove(to)
-                    }
-                    Err(error) => sent.errors.insert(to.clone(), error),
-                };
-                if sent.errors.is_empty() {
-                    sent.attempts = 0;
+            if let Err(error) = &result {
+                tracing::warn!(schedule = saved.id, error, "A report was not delivered");
+                failed.insert(to.clone());
+            }
+            let record = |sent: &mut SentReports| match result {
+                Ok(()) => {
+                    sent.add(&to, period);
+                    (sent.errors).retain(|known, _| *known != to || failed.contains(&to));
                 }
+                Err(error) => drop(sent.errors.insert(to, error)),
             };
             sent.change((node, saved), record).await?;
         }
+    }
+    if failed.is_empty() {
+        sent.change((node, saved), |sent| sent.attempts = 0).await?;
     }
     Ok(())
 }
@@ -243,7 +267,7 @@ pub(super) async fn compose(
         let letter = ReportLetter {
             title: format!("{} – {title}, {days}", schedule.name),
             notes: notes.into_iter().flatten().collect(),
-            file_name: format!("{kind}_{first}_{last}.csv"),
+            file_name: format!("{kind}_{}.csv", period.name()),
             table: &table,
             words: &words,
         };

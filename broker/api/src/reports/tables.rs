@@ -155,8 +155,8 @@ impl ReportTable {
     }
 }
 
-/// Begins each row with the name of its vehicle, and with the plate and the group if any vehicle has
-/// one. Also returns the titles of these columns.
+/// Begins each row with the name of its vehicle, and with the plate and the group if any vehicle
+/// has one. Also returns the titles of these columns.
 fn with_vehicles(found: Vec<VehicleRows<'_>>) -> (Vec<&'static str>, Vec<Vec<ReportCell>>) {
     let titles = ["report.vehicle", "about.plate", "about.group"];
     let cells = |of: &VehicleHistory| {

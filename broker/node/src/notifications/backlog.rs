@@ -73,7 +73,9 @@ struct RecipientProgress {
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 struct SendAttempts {
     count: u32,
+    /// The time of the first one, and `total` at that time.
     first_ms: i64,
+    first_total: u64,
     last_ms: i64,
 }
 
@@ -147,11 +149,19 @@ impl RuleBacklog {
         }
         let quiet = rule.quiet.as_ref();
         let is_quiet = quiet.is_some_and(|quiet| quiet.has(now_ms, &rule.zone()));
-        self.escalate(rule, is_acknowledged, Some(now_ms).filter(|_| !is_quiet));
+        let interval_ms = 1000 * i64::from(rule.interval_s);
+        // An alert may still be acknowledged while the message about it has to wait.
+        let mut further = self.escalated.recipients.iter();
+        let may_escalate = !is_quiet && further.any(|one| one.may_send(interval_ms, now_ms));
+        self.escalate(rule, is_acknowledged, may_escalate.then_some(now_ms));
         if is_quiet {
+            // Quiet hours do not count as a time of failures.
+            let all = self.first.recipients.iter_mut();
+            for progress in all.chain(&mut self.escalated.recipients) {
+                progress.attempts = None;
+            }
             return Vec::new();
         }
-        let interval_ms = 1000 * i64::from(rule.interval_s);
         let mut due = self.first.begin(false, interval_ms, now_ms);
         if !due.is_empty() {
             for watched in &mut self.watched {
@@ -162,7 +172,7 @@ impl RuleBacklog {
         due
     }
 
-    /// Passes on the alerts that are still open. `now_ms` is `None` during quiet hours.
+    /// Passes on the alerts that are still open. `now_ms` is `None` while no message may leave.
     fn escalate(
         &mut self,
         rule: &AlertRule,
@@ -199,13 +209,19 @@ impl RuleBacklog {
         let mut name = if result.is_ok() { "sent" } else { "failed" };
         let mut recipients = audience.recipients.iter_mut();
         if let Some(progress) = recipients.find(|one| one.recipient == message.recipient) {
-            let failing_ms = progress.attempts.map_or(0, |of| now_ms - of.first_ms);
-            if result.is_err() && failing_ms >= FAILING_MS_MAX {
-                name = "expired";
-            }
-            if name != "failed" {
-                progress.told = message.total;
-                (progress.told_ms, progress.attempts) = (Some(now_ms), None);
+            let expired = (progress.attempts).filter(|of| now_ms - of.first_ms >= FAILING_MS_MAX);
+            let told = match (&result, expired) {
+                (Ok(()), _) => Some(message.total),
+                (Err(_), None) => None,
+                // Later alerts get a day of their own.
+                (Err(_), Some(attempts)) => {
+                    name = "expired";
+                    Some(attempts.first_total)
+                }
+            };
+            if let Some(told) = told {
+                (progress.told, progress.told_ms) = (told, Some(now_ms));
+                progress.attempts = None;
             }
             progress.error = result.err();
         }
@@ -228,15 +244,29 @@ impl RuleBacklog {
     }
 }
 
+impl RecipientProgress {
+    fn may_send(&self, interval_ms: i64, now_ms: i64) -> bool {
+        // A time in the far future is that of a wrong clock, and stops no message.
+        let is_over = |since_ms: i64, pause_ms: i64| (now_ms - since_ms).abs() >= pause_ms;
+        match self.attempts {
+            Some(of) => is_over(of.last_ms, retry_delay_ms(of.count)),
+            None => self.told_ms.is_none_or(|ms| is_over(ms, interval_ms)),
+        }
+    }
+}
+
 impl RecipientGroup {
-    /// Follows a change of the recipients. A new one gets no earlier alerts.
+    /// Follows a change of the recipients. A new one gets earlier alerts only if it replaces one
+    /// that lacks them, such as a wrong address.
     fn follow(&mut self, recipients: &[RuleRecipient]) {
+        let removed = (self.recipients.iter()).filter(|one| !recipients.contains(&one.recipient));
+        let told = removed.map(|one| one.told).min().unwrap_or(self.total);
         let progress = |recipient: &RuleRecipient| {
             let mut known = self.recipients.iter();
             let known = known.find(|known| known.recipient == *recipient).cloned();
             known.unwrap_or_else(|| RecipientProgress {
                 recipient: recipient.clone(),
-                told: self.total,
+                told,
                 told_ms: None,
                 attempts: None,
                 error: None,
@@ -255,21 +285,16 @@ impl RecipientGroup {
 
     /// Begins an attempt for each recipient that has alerts and need not wait.
     fn begin(&mut self, is_escalation: bool, interval_ms: i64, now_ms: i64) -> Vec<DueMessage> {
-        // A time in the far future is that of a wrong clock, and stops no message.
-        let is_over = |since_ms: i64, pause_ms: i64| (now_ms - since_ms).abs() >= pause_ms;
         let mut due = Vec::new();
         for progress in &mut self.recipients {
             let (count, attempts) = (self.total - progress.told, progress.attempts);
-            let may_send = match attempts {
-                Some(of) => is_over(of.last_ms, retry_delay_ms(of.count)),
-                None => progress.told_ms.is_none_or(|ms| is_over(ms, interval_ms)),
-            };
-            if count == 0 || !may_send {
+            if count == 0 || !progress.may_send(interval_ms, now_ms) {
                 continue;
             }
             progress.attempts = Some(SendAttempts {
                 count: attempts.map_or(1, |of| of.count + 1),
                 first_ms: attempts.map_or(now_ms, |of| of.first_ms),
+                first_total: attempts.map_or(self.total, |of| of.first_total),
                 last_ms: now_ms,
             });
             let earlier = self.newest.len().saturating_sub(count as usize);

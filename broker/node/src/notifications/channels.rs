@@ -91,7 +91,11 @@ impl Channels {
         };
         match due.recipient.channel {
             Channel::Mail => {
-                let parts = (&rule.id, rule.created_ms, due.is_escalation, due.total);
+                let last = due
+                    .listed
+                    .last()
+                    .map(|alert| (&alert.event_id, alert.ts_ms));
+                let parts = (&rule.id, due.is_escalation, due.count, last);
                 let mail = OutgoingMail {
                     identity: (due.count > 0).then(|| format!("{parts:?}")),
                     subject: message.subject(),
@@ -126,7 +130,9 @@ fn for_browser(
     regions: &VisibleRegions,
 ) -> Option<Value> {
     let mut seen = due.clone();
-    if due.count > 0 && regions.names().is_some() {
+    let sees_all = regions.names().is_none()
+        || (!rule.regions.is_empty() && rule.regions.iter().all(|region| regions.has(region)));
+    if due.count > 0 && !sees_all {
         seen.listed.retain(|alert| regions.has(&alert.region));
         seen.count = Some(seen.listed.len() as u64).filter(|count| *count > 0)?;
     }

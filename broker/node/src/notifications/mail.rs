@@ -15,6 +15,8 @@ use tokio::sync::Semaphore;
 
 /// Time limit of one mail, and the further time for each megabyte of an attachment.
 const SEND_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long a mail waits for a connection, so that a server that hangs holds up no rule for long.
+const TURN_TIMEOUT: Duration = Duration::from_secs(30);
 /// Simultaneous connections. Providers refuse more than a few.
 const CONNECTIONS_MAX: usize = 3;
 
@@ -124,12 +126,9 @@ impl MailServer {
         let transport = transport.build::<Tokio1Executor>();
         let megabytes = mail.csv.as_ref().map_or(0, |(_, csv)| csv.len() >> 20);
         let limit = SEND_TIMEOUT * (1 + megabytes as u32);
-        // The wait for a connection counts, so that a server that hangs holds up no rule for long.
-        let send = async {
-            let _connection = self.connections.acquire().await;
-            transport.send(message).await
-        };
-        let error = match tokio::time::timeout(limit, send).await {
+        let turn = tokio::time::timeout(TURN_TIMEOUT, self.connections.acquire()).await;
+        let _connection = turn.map_err(|_| format!("too many mails wait for {}", self.host))?;
+        let error = match tokio::time::timeout(limit, transport.send(message)).await {
             Ok(Ok(_)) => return Ok(()),
             Ok(Err(error)) => error.to_string(),
             Err(_) => format!("no answer within {limit:?}"),

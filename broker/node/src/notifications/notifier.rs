@@ -5,7 +5,7 @@
 //! afterwards. A leader that dies in between causes a second message, and never a lost one.
 
 use std::cell::LazyCell;
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ use super::backlog::{DueMessage, RuleBacklog};
 use super::channels::{Channels, begin_at_zero, count};
 use super::pending::{PendingAlert, PendingBatch};
 use super::rule::AlertRule;
-use super::saved::SavedSettings;
+use super::saved::{SavedKind as _, SavedSettings};
 use crate::node::Node;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -34,7 +34,7 @@ pub fn start(node: &Arc<Node>, channels: Arc<Channels>) {
 async fn run(node: Arc<Node>, channels: Arc<Channels>) {
     let mut tasks = JoinSet::new();
     let mut running: HashMap<String, AbortHandle> = HashMap::new();
-    let mut problems = FailureReports::new("notification_failed", &node);
+    let mut problems = FailureReports::new("notification_failed", AlertRule::NOUN, &node);
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
         while let Some(ended) = tasks.try_join_next() {
@@ -46,11 +46,11 @@ async fn run(node: Arc<Node>, channels: Arc<Channels>) {
         }
         running.retain(|_, task| !task.is_finished());
         if !node.cluster.meta.group().is_leader() {
-            problems.replace(BTreeMap::new());
+            problems.replace(Vec::new());
             continue;
         }
         let state = NotifierState::read(&node.cluster.meta.lock());
-        problems.replace(state.failures());
+        problems.replace(state.failing_ids());
         for id in state.ids_with_work(wall_ms()) {
             running.entry(id.clone()).or_insert_with(|| {
                 tasks.spawn(advance(Arc::clone(&node), Arc::clone(&channels), id))
@@ -115,14 +115,9 @@ impl NotifierState {
         keys.chain(ids.map(|id| RuleBacklog::key(id))).collect()
     }
 
-    fn failures(&self) -> BTreeMap<String, String> {
-        let failure = |(rule, backlog): &(SavedSettings<AlertRule>, RuleBacklog)| {
-            let first = backlog.failures().into_iter().next()?;
-            let (id, error) = (&rule.id, first.error);
-            let reason = format!("a message of the rule {id} was not delivered: {error}");
-            Some((id.clone(), reason))
-        };
-        self.rules.iter().filter_map(failure).collect()
+    fn failing_ids(&self) -> Vec<String> {
+        let failing = (self.rules.iter()).filter(|(_, backlog)| !backlog.failures().is_empty());
+        failing.map(|(rule, _)| rule.id.clone()).collect()
     }
 }
 
@@ -154,6 +149,9 @@ async fn advance(node: Arc<Node>, channels: Arc<Channels>, id: String) -> Result
     let sends = due.iter().map(|due| channels.send(&node, &rule, due));
     let results = futures::future::join_all(sends).await;
     for (message, result) in due.iter().zip(results) {
+        if let Err(error) = &result {
+            tracing::warn!(rule = id, error, "A message about alerts was not delivered");
+        }
         let result = backlog.record(message, result, wall_ms());
         count(message.recipient.channel.as_str(), result);
     }
@@ -210,32 +208,36 @@ pub async fn store_as_leader(
     change(node, entry).await
 }
 
-/// Shows failed messages as problems of this node.
+/// Shows failed messages as problems of this node. All users read those, so they have no cause,
+/// which may name a recipient.
 pub struct FailureReports {
     code: &'static str,
+    noun: &'static str,
     problems: Problems,
     reported: Vec<String>,
 }
 
 impl FailureReports {
-    pub fn new(code: &'static str, node: &Node) -> Self {
+    pub fn new(code: &'static str, noun: &'static str, node: &Node) -> Self {
         FailureReports {
             code,
+            noun,
             problems: node.cluster.problems.clone(),
             reported: Vec::new(),
         }
     }
 
-    /// Reports these reasons, by the id of their rule or schedule, and resolves all others.
-    pub fn replace(&mut self, reasons: BTreeMap<String, String>) {
-        for id in self.reported.iter().filter(|id| !reasons.contains_key(*id)) {
+    /// Reports the rules or schedules with these ids, and resolves all others.
+    pub fn replace(&mut self, ids: Vec<String>) {
+        for id in self.reported.iter().filter(|id| !ids.contains(id)) {
             self.problems.resolve(self.code, id);
         }
-        self.reported = reasons.keys().cloned().collect();
-        for (id, reason) in reasons {
-            let next_step = "correct the recipient in the dashboard, or the section \
-                `notifications` of the configuration; the node tries again by itself";
-            (self.problems).report(self.code, &id, reason, next_step.to_owned());
+        for id in &ids {
+            let reason = format!("a message of the {} {id} was not delivered", self.noun);
+            let next_step = "read the cause in the dashboard or in the log, and correct the \
+                recipient or the section `notifications`; the node tries again by itself";
+            (self.problems).report(self.code, id, reason, next_step.to_owned());
         }
+        self.reported = ids;
     }
 }

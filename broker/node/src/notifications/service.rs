@@ -14,7 +14,7 @@ use super::template::BodyTemplate;
 const SEND_TIMEOUT: Duration = Duration::from_secs(20);
 /// Longest body of an answer that is read.
 const ANSWER_BYTES_MAX: u64 = 16 << 10;
-/// A part of the URL of this length may be a secret.
+/// A word of the request of this length may be a secret.
 const SECRET_BYTES_MIN: usize = 8;
 
 /// `[notifications.services.NAME]`
@@ -41,9 +41,10 @@ impl MessageService {
         subject: &str,
         text: &str,
     ) -> Result<(), String> {
+        let (subject, text) = (without_markup(subject), without_markup(text));
         let (name, body) = (
             self.name.clone(),
-            self.body.expose().fill(to, subject, text),
+            self.body.expose().fill(to, &subject, &text),
         );
         let posted = tokio::task::spawn_blocking(move || self.post(&body)).await;
         let posted = posted.unwrap_or_else(|error| Err(error.to_string()));
@@ -64,14 +65,26 @@ impl MessageService {
         }
         // The status counts, also if the text cannot be read.
         let text = response.body_mut().with_config().limit(ANSWER_BYTES_MAX);
-        let mut text = text.read_to_string().unwrap_or_default();
-        // Users read the error, and servers repeat the path of a request in theirs.
-        let parts = target.url().path_and_query().map_or("", |of| of.as_str());
-        for part in parts.split(['/', '?', '&', '=']) {
-            if part.len() >= SECRET_BYTES_MIN {
-                text = text.replace(part, "***");
-            }
-        }
+        let text = self.without_secrets(&text.read_to_string().unwrap_or_default());
         Err(format!("answered {status}{}", reason(&text)))
     }
+
+    /// Users read the answer, and servers repeat parts of a request in their errors.
+    fn without_secrets(&self, answer: &str) -> String {
+        let body = self.body.expose().fill("", "", "");
+        let mut secrets = format!("{} {body} ", self.target.expose().url());
+        for (_, value) in &self.headers {
+            secrets += &String::from_utf8_lossy(value.expose().as_bytes());
+            secrets.push(' ');
+        }
+        let words = secrets.split(|c: char| !c.is_alphanumeric() && !"-_.".contains(c));
+        let words = words.filter(|word| word.len() >= SECRET_BYTES_MIN);
+        words.fold(answer.to_owned(), |text, word| text.replace(word, "***"))
+    }
+}
+
+/// Devices choose their names and alarms. Chat services would read `<…>` as a link, and `@all` as a
+/// call of all members.
+fn without_markup(text: &str) -> String {
+    text.replace('<', "‹").replace('>', "›").replace('@', "＠")
 }

@@ -110,13 +110,34 @@ fn a_failing_recipient_delays_no_other_and_catches_up() {
 }
 
 #[test]
-fn a_message_is_given_up_after_a_day() {
+fn only_the_alerts_that_have_failed_for_a_day_are_given_up() {
     let mut scene = scene(&["desk"]);
     scene.unreachable = "desk";
     assert_eq!(scene.at(0, 0..1), "desk 1");
-    assert_eq!(scene.at(86_400, 0..0), "desk 1");
-    assert_eq!(scene.at(90_000, 0..0), "");
-    assert_eq!(scene.backlog.failures().len(), 1);
+    assert_eq!(scene.at(86_400, 1..3), "desk 3");
+    assert_eq!(scene.at(90_000, 0..0), "desk 2");
+}
+
+#[test]
+fn a_corrected_address_gets_the_alerts_that_have_failed() {
+    let mut scene = scene(&["dask"]);
+    scene.unreachable = "dask";
+    assert_eq!(scene.at(0, 0..2), "dask 2");
+    scene.rule.recipients = vec![RuleRecipient::by_mail("desk")];
+    assert_eq!(scene.at(1, 0..0), "desk 2");
+    scene.rule.recipients.push(RuleRecipient::by_mail("yard"));
+    assert_eq!(scene.at(900, 0..0), "");
+}
+
+#[test]
+fn an_alert_that_is_acknowledged_during_the_pause_of_the_escalation_is_left_out() {
+    let mut scene = scene(&["desk"]).escalating(60);
+    assert_eq!(scene.at(0, 0..1), "desk 1");
+    assert_eq!(scene.at(200, 1..2), "chief 1");
+    assert_eq!(scene.at(300, 0..0), "desk 1");
+    assert_eq!(scene.at(400, 0..0), "");
+    scene.acknowledged = vec!["hel-1"];
+    assert_eq!(scene.at(500, 0..0), "");
 }
 
 #[test]
