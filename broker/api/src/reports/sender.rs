@@ -35,7 +35,7 @@ pub(super) struct SentReports {
     id: String,
     /// Tells the schedule from an earlier one with the same id.
     created_ms: i64,
-    /// By recipient, the names of the last periods whose reports it has got, oldest first.
+    /// By recipient, the names of the last periods whose reports it has got.
     periods: BTreeMap<String, Vec<String>>,
     /// By recipient, the cause of the failure of its last mail.
     errors: BTreeMap<String, String>,
@@ -102,8 +102,8 @@ impl SentReports {
     fn add(&mut self, to: &str, period: ReportPeriod) {
         let got = self.periods.entry(to.to_owned()).or_default();
         got.push(period.name());
-        got.sort();
-        got.drain(..got.len().saturating_sub(PERIODS_MAX as usize));
+        // Older reports may follow a newer one, which must stay as long as it is due.
+        got.drain(..got.len().saturating_sub(2 * PERIODS_MAX as usize));
     }
 
     /// Changes the record here and in the meta group.
