@@ -37,7 +37,7 @@ pub struct Storage {
     pub(crate) queue: WriteQueue,
     space: Space,
     flush_times: FlushTimes,
-    fsync: bool,
+    pub(crate) fsync: bool,
     boot: u64,
     versions: Versions,
     _state_writer: Arc<StateWriter>,

@@ -24,7 +24,7 @@ fn delete(broker: &Broker, path: &str) -> (u16, String) {
     (answer.status().as_u16(), body)
 }
 
-/// Number of rows that a stopped node still has of a shard.
+/// Number of rows that a stopped node still has of a shard. Its log counts as one row.
 fn rows_of(broker: &Broker, shard: &str) -> usize {
     let data = broker.folder.path().join("data");
     let options = rocksdb::Options::default();
@@ -37,7 +37,9 @@ fn rows_of(broker: &Broker, shard: &str) -> usize {
         let keys = rows.map(|row| row.unwrap().0);
         keys.filter(|key| key.starts_with(&own)).count()
     };
-    columns.iter().map(rows).sum()
+    let logs = meridian_raft::StoredStates::open(&data).unwrap();
+    let has_log = logs.groups().unwrap().iter().any(|group| group == shard);
+    columns.iter().map(rows).sum::<usize>() + usize::from(has_log)
 }
 
 fn stop_all(cluster: &mut Cluster) {

@@ -35,8 +35,13 @@ pub(crate) fn move_logs(
     options: &AppendOptions,
     bytes_max: u64,
 ) -> io::Result<Option<LogAppender>> {
+    if space.notice_loss() {
+        return Ok(None);
+    }
+    // The files of an interrupted move may take the space that this one needs.
+    LogAppender::remove_unused(&store.path)?;
     let bytes = table_bytes(store) + property(store, "rocksdb.cur-size-all-mem-tables");
-    let has_room = bytes + space.min_free() / 2 <= space.measure_free() && !space.notice_loss();
+    let has_room = bytes + space.min_free() / 2 <= space.measure_free();
     if bytes > bytes_max || !has_room {
         tracing::info!(
             bytes,

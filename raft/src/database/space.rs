@@ -198,14 +198,20 @@ impl Space {
         self.shared.min_free / 8
     }
 
-    /// Starts a thread that measures the volume while the store is open.
-    pub(crate) fn keep_measuring(&self, store: &Arc<Database>) -> io::Result<()> {
+    /// Starts a thread that measures the volume while the store is open. It calls `on_tight` each
+    /// time that the space becomes [tight](Space::is_tight).
+    pub(crate) fn keep_measuring(
+        &self,
+        store: &Arc<Database>,
+        on_tight: impl Fn() + Send + 'static,
+    ) -> io::Result<()> {
         let directory = OpenDirectory::of(&store.path)?;
         self.shared.directory.get_or_init(|| directory);
         let (space, store) = (self.clone(), Arc::downgrade(store));
         std::thread::Builder::new()
             .name("disk-space".to_owned())
             .spawn(move || {
+                let mut was_tight = false;
                 while let Some(unwritten) = unwritten(&store) {
                     let shared = &space.shared;
                     shared.unwritten.store(unwritten, Ordering::Relaxed);
@@ -213,6 +219,11 @@ impl Space {
                         return keep_files(&store);
                     }
                     space.measure_free();
+                    let is_tight = space.is_tight();
+                    if is_tight && !was_tight {
+                        on_tight();
+                    }
+                    was_tight = is_tight;
                     std::thread::sleep(POLL_INTERVAL);
                 }
             })?;

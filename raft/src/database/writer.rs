@@ -56,6 +56,7 @@ pub(crate) enum WriteCallback {
 }
 
 pub(crate) struct WriteSubmission {
+    /// Without any, the writer only looks for log files to free.
     pub(crate) changes: Vec<ColumnChange>,
     pub(crate) done: WriteCallback,
 }
@@ -112,6 +113,15 @@ impl Writer {
                 round.push(next);
             }
             busy = round.len() > 1;
+            if let LogTarget::Files(appender) = &mut self.target
+                && round.iter().any(|submission| submission.changes.is_empty())
+            {
+                appender.consider_compaction();
+            }
+            if bytes == 0 {
+                complete(round);
+                continue;
+            }
             if let Err(error) = self.space.wait_for_room(bytes as u64) {
                 return fail(round, &error.to_string());
             }
@@ -200,6 +210,17 @@ impl Writer {
             (store.sweep(Family::Log, &options)).map_err(io::Error::other)?;
         }
         Ok(())
+    }
+}
+
+/// A function that makes the writer look for log files to free. It does not keep the writer alive.
+pub(crate) fn compaction_trigger(queue: &WriteQueue) -> impl Fn() + Send + use<> {
+    let queue = queue.downgrade();
+    move || {
+        let (changes, done) = (Vec::new(), WriteCallback::Notify(oneshot::channel().0));
+        // A writer with a full queue looks at its next purge or file.
+        let _busy = (queue.upgrade())
+            .map(|queue| queue.try_send(WriteSubmission { changes, done }).is_err());
     }
 }
 

@@ -54,14 +54,20 @@ impl LogAppender {
     /// Begins an empty log, in place of the files that an interrupted attempt has left. The log
     /// can be replaced in this way until [`LogAppender::start_watermark`].
     pub(crate) fn create(folder: &Path, options: AppendOptions) -> io::Result<Self> {
+        Self::remove_unused(folder)?;
+        let index = Default::default();
+        Self::begin(folder, options, LogFiles { index }, Header::new(1, 1))
+    }
+
+    /// Removes the files of a log that was created, but never used.
+    pub(crate) fn remove_unused(folder: &Path) -> io::Result<()> {
         if folder.join(WATERMARK).try_exists()? {
             return Err(io::Error::other("the directory has log files in use"));
         }
         for number in file_numbers(folder)? {
             std::fs::remove_file(folder.join(file_name(number)))?;
         }
-        let index = Default::default();
-        Self::begin(folder, options, LogFiles { index }, Header::new(1, 1))
+        Ok(())
     }
 
     /// Continues the log in a new file, so that nothing is ever written behind a torn frame.
@@ -125,7 +131,7 @@ impl LogAppender {
         changes: impl IntoIterator<Item = (&'a str, &'a LogChange)>,
     ) -> io::Result<()> {
         let (mut frame, mut attached) = (NewFrame::new(), BTreeSet::new());
-        let mut has_removed = false;
+        let (mut has_removed, mut has_truncated) = (false, false);
         for (group, change) in changes {
             match change {
                 LogChange::Entry {
@@ -149,12 +155,16 @@ impl LogAppender {
                 LogChange::Delete => frame.push(LogRecord::Delete(group)),
             }
             has_removed |= matches!(change, LogChange::Remove(_) | LogChange::Delete);
+            has_truncated |= matches!(change, LogChange::Remove(range) if range.end == u64::MAX);
         }
         let file_before = self.newest.header.file;
         self.write(frame)?;
-        let newest = self.newest.header.file;
-        if has_removed || newest != file_before {
-            self.compaction.consider_files_before(newest);
+        // Otherwise a power cut could bring the entries back beside a state that has others.
+        if has_truncated {
+            self.flush_unflushed()?;
+        }
+        if has_removed || self.newest.header.file != file_before {
+            self.consider_compaction();
         }
         Ok(())
     }
@@ -201,6 +211,12 @@ impl LogAppender {
             true => Ok(()),
             false => self.newest.file.sync_data(),
         }
+    }
+
+    /// Makes [`LogAppender::compact`] look for files to free.
+    pub(crate) fn consider_compaction(&mut self) {
+        self.compaction
+            .consider_files_before(self.newest.header.file);
     }
 
     /// Whether [`LogAppender::compact`] may have work.

@@ -269,10 +269,12 @@ fn a_power_cut_takes_at_most_the_frame_that_was_being_written_also_in_a_reused_f
             let newest = file_name(*subject.file_numbers().last().unwrap());
             let (image, overwrites) = torn(&before, &subject.image(), &newest, &mut random);
             in_reused_files += usize::from(overwrites);
-            let started = Subject::start_on(&image, options(true), &[&model, &subject.model]);
-            started.check();
+            let allowed = [&model, &subject.model];
+            let found = content(&recover(folder_with(&image).path()).unwrap().files);
+            assert!(allowed.contains(&&found), "seed {seed}: {found:?}");
             if random.below(40) == 0 {
-                subject = started;
+                subject = Subject::start_on(&image, options(true), &allowed);
+                subject.check();
             }
         }
     }

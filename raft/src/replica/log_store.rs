@@ -163,7 +163,19 @@ impl LogStore {
     fn stored_vote(&self) -> io::Result<Option<VoteOf<Types>>> {
         let vote = self.read(|logs| logs.mark(&self.group, Mark::Vote))?;
         let vote = vote.map(v1::Vote::decode).transpose();
-        let vote = vote.map_err(io::Error::other)?;
+        let mut vote = vote.map_err(io::Error::other)?;
+        // Without fsync, a power cut may leave a state that is newer than the vote.
+        if !self.storage.fsync
+            && let Some(applied) = self.storage.applied(&self.group)?
+            && let Some(last) = v1::Applied::decode(&applied[..])
+                .map_err(io::Error::other)?
+                .last
+            && vote
+                .as_ref()
+                .is_none_or(|vote| (vote.term, vote.node) < (last.term, last.node))
+        {
+            vote = Some(vote_for_leader_of(&last));
+        }
         Ok(vote.as_ref().map(codec::vote_from_disk))
     }
 
@@ -257,13 +269,17 @@ impl LogStore {
 
 /// The records of a log without entries that goes on behind entry `last`.
 pub(crate) fn records_behind(group: &str, last: &v1::LogId) -> Vec<ColumnChange> {
-    let vote = v1::Vote {
-        term: last.term,
-        node: last.node,
-        committed: true,
-    };
+    let vote = vote_for_leader_of(last);
     let marks = [mark(Mark::Vote, &vote), mark(Mark::Purged, last)];
     Vec::from(marks.map(|change| ColumnChange::Log(group.into(), change)))
+}
+
+fn vote_for_leader_of(entry: &v1::LogId) -> v1::Vote {
+    v1::Vote {
+        term: entry.term,
+        node: entry.node,
+        committed: true,
+    }
 }
 
 fn mark(mark: Mark, value: &impl prost::Message) -> LogChange {

@@ -15,7 +15,7 @@ use crate::database::flush_times::FlushTimes;
 use crate::database::keys::deleted_key;
 use crate::database::log_move::{LOG_FILES_VERSION, free_moved_rows, move_logs};
 use crate::database::space::{Measure, Space, Volume};
-use crate::database::writer::{LogTarget, Writer};
+use crate::database::writer::{LogTarget, Writer, compaction_trigger};
 use crate::database::{Database, Family, OpenError, WATERMARK, columns, database_options};
 use crate::log_files::{AppendOptions, LogAppender, Recovered};
 use crate::storage::open_checks::{self, engine_error};
@@ -96,9 +96,6 @@ impl Storage {
         versions::note(&inner, versions.written()).map_err(|error| engine(&error))?;
         let held = versions::held(&inner.db).map_err(|error| engine(&error))?;
         let boot = next_boot(&inner).map_err(|error| engine(&error))?;
-        space
-            .keep_measuring(&inner)
-            .map_err(|error| engine(&error))?;
         let versions = versions.stored_in(Arc::downgrade(&inner), held);
         let flush_times = FlushTimes::default();
         let options = append_options(&space, options.fsync, options.on_failure);
@@ -111,6 +108,8 @@ impl Storage {
             target: target.map_err(|error| engine(&error))?,
         };
         let (queue, thread) = writer.start().map_err(|error| engine(&error))?;
+        let measuring = space.keep_measuring(&inner, compaction_trigger(&queue));
+        measuring.map_err(|error| engine(&error))?;
         let writer = Arc::new(WriterThread {
             space: space.clone(),
             thread: Some(thread),

@@ -2,9 +2,12 @@
 
 use std::fs;
 use std::ops::Range;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use meridian_proto::raft::v1;
+use openraft::RaftLogReader as _;
 use openraft::entry::{EntryPayload, RaftEntry as _};
 use openraft::storage::{RaftLogStorage as _, RaftLogStorageExt as _};
 use prost::Message as _;
@@ -197,6 +200,26 @@ async fn an_interrupted_move_begins_again() {
 }
 
 #[tokio::test]
+async fn without_fsync_a_state_that_has_outlived_its_vote_brings_the_vote_back() {
+    let folder = tempfile::tempdir().unwrap();
+    let options = StorageOptions {
+        fsync: false,
+        ..StorageOptions::default()
+    };
+    let storage = Storage::open(folder.path(), options).unwrap();
+    let applied = v1::Applied {
+        last: Some(id(2)),
+        ..v1::Applied::default()
+    };
+    let writes = StateWrites::with_capacity(0);
+    writes
+        .commit(&storage, "hel", &applied.encode_to_vec())
+        .unwrap();
+    let vote = LogStore::open(&storage, "hel").unwrap().read_vote().await;
+    assert_eq!(vote.unwrap().map(|vote| vote.leader_id.term), Some(3));
+}
+
+#[tokio::test]
 async fn a_move_that_was_recorded_counts_without_its_watermark() {
     let folder = tempfile::tempdir().unwrap();
     drop(moved(folder.path()).await);
@@ -209,7 +232,11 @@ async fn a_move_that_was_recorded_counts_without_its_watermark() {
 async fn log_files_are_not_replaced_if_rocksdb_has_lost_the_record_of_the_move() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path();
-    drop(moved(path).await);
+    // Without states, closing writes no tables, and the record is the last one of its file.
+    let storage = open(path).unwrap();
+    storage.versions().raise(LOG_FILES_VERSION).unwrap();
+    append(&storage, 0..3, 100).await;
+    drop(storage);
     let before = fs::read(path.join("000001.raft")).unwrap();
     let name = write_ahead_logs(path).pop().unwrap();
     let log = fs::read(path.join(&name)).unwrap();
@@ -269,12 +296,17 @@ fn a_deletion_of_a_group_reaches_the_log_files_also_after_a_crash() {
 }
 
 #[tokio::test]
-async fn the_writer_frees_the_files_of_purged_entries() {
+async fn the_writer_frees_the_files_of_purged_entries_and_more_when_the_disk_fills_up() {
     let folder = tempfile::tempdir().unwrap();
     // The files of such a volume have 1 MiB.
-    let (total, free) = (256 << 20, 256 << 20);
+    let total = 256 << 20;
+    let free = Arc::new(AtomicU64::new(total));
+    let measured = Arc::clone(&free);
     let options = StorageOptions {
-        measure: Arc::new(move |_| Ok(Volume { total, free })),
+        measure: Arc::new(move |_| {
+            let free = measured.load(Ordering::Relaxed);
+            Ok(Volume { total, free })
+        }),
         ..StorageOptions::default()
     };
     let storage = Storage::open(folder.path(), options).unwrap();
@@ -288,8 +320,17 @@ async fn the_writer_frees_the_files_of_purged_entries() {
         appended.unwrap();
         busy.purge(codec::id_from_disk(&id(index))).await.unwrap();
     }
-    let files = fs::read_dir(folder.path()).unwrap().flatten();
-    let files = files.filter(|file| file.file_name().to_string_lossy().ends_with(".raft"));
-    assert!((1..=4).contains(&files.count()));
+    let count = || {
+        let files = fs::read_dir(folder.path()).unwrap().flatten();
+        let names = files.map(|file| file.file_name().into_string().unwrap());
+        (names.filter(|name| name.ends_with(".raft") || name == "raft.spare")).count()
+    };
+    assert!((2..=5).contains(&count()), "{}", count());
+    free.store(total / 4, Ordering::Relaxed);
+    let started = Instant::now();
+    while count() > 1 {
+        assert!(started.elapsed() < Duration::from_secs(60), "they stay");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
     assert_whole(&storage, 10, 100);
 }
