@@ -25,7 +25,7 @@ impl Mark {
 
 /// A change of one group's log.
 #[derive(Debug, Clone)]
-pub(crate) enum LogChange {
+pub(crate) enum LogUpdate {
     /// Stores an encoded entry, which has only the id of its attachment.
     Entry {
         index: u64,
@@ -39,15 +39,15 @@ pub(crate) enum LogChange {
     Delete,
 }
 
-impl LogChange {
+impl LogUpdate {
     /// The most bytes that the change writes, without keys and headers.
     pub(crate) fn bytes(&self) -> usize {
         match self {
-            LogChange::Entry {
+            LogUpdate::Entry {
                 value, attachment, ..
             } => value.len() + attachment.as_ref().map_or(0, |held| held.bytes.len()),
-            LogChange::Mark(_, value) => value.len(),
-            LogChange::Remove(_) | LogChange::Delete => 0,
+            LogUpdate::Mark(_, value) => value.len(),
+            LogUpdate::Remove(_) | LogUpdate::Delete => 0,
         }
     }
 }
@@ -55,7 +55,7 @@ impl LogChange {
 /// Reads the content of an entry's attachment, by its id.
 pub(crate) type ReadAttachment<'a> = &'a dyn Fn(&str) -> io::Result<Bytes>;
 
-/// An entry as [`LogChange::Entry`] has stored it.
+/// An entry as [`LogUpdate::Entry`] has stored it.
 pub(crate) struct StoredEntry<'a> {
     pub(crate) index: u64,
     pub(crate) value: Bytes,

@@ -18,7 +18,7 @@ use super::space::Space;
 use super::{Database, FORMAT_WITH_LOG_FILES, Family};
 use crate::attachment::Attachment;
 use crate::log_files::{AppendOptions, LogAppender};
-use crate::stored_log::{LogChange, LogReader, Mark, StoredEntry};
+use crate::stored_log::{LogReader, LogUpdate, Mark, StoredEntry};
 
 /// The first version whose stores no release without log files opens.
 pub(crate) const LOG_FILES_VERSION: u32 = 6;
@@ -56,7 +56,7 @@ pub(crate) fn move_logs(
     let mut batch = WriteBatch::default();
     batch.put(FORMAT_KEY, FORMAT_WITH_LOG_FILES);
     let groups = LogTables(&store.db).groups()?;
-    let deletions = groups.iter().map(|group| (&**group, &LogChange::Delete));
+    let deletions = groups.iter().map(|group| (&**group, &LogUpdate::Delete));
     log_tables::add_to_batch(store, &mut batch, deletions).map_err(io::Error::other)?;
     batch.delete_range_cf(&store.column(Family::Log), &[][..], &END[..]);
     store.write_logged(batch, true)?;
@@ -74,7 +74,7 @@ pub(crate) fn copy_logs(store: &Database, options: AppendOptions) -> io::Result<
     for group in groups.iter().map(String::as_str) {
         for mark in Mark::ALL {
             let value = tables.mark(group, mark)?;
-            changes.extend(value.map(|value| (group, LogChange::Mark(mark, value))));
+            changes.extend(value.map(|value| (group, LogUpdate::Mark(mark, value))));
         }
         tables.entries(group, 0..u64::MAX, usize::MAX, &mut |entry| {
             let change = change_of(entry)?;
@@ -92,7 +92,7 @@ pub(crate) fn copy_logs(store: &Database, options: AppendOptions) -> io::Result<
     Ok(appender)
 }
 
-fn change_of(stored: StoredEntry<'_>) -> io::Result<LogChange> {
+fn change_of(stored: StoredEntry<'_>) -> io::Result<LogUpdate> {
     let entry = v1::Entry::decode(stored.value.clone()).map_err(io::Error::other)?;
     let attachment = match entry.payload {
         Some(v1::entry::Payload::Attached(attached)) => Some(Arc::new(Attachment {
@@ -101,7 +101,7 @@ fn change_of(stored: StoredEntry<'_>) -> io::Result<LogChange> {
         })),
         _ => None,
     };
-    Ok(LogChange::Entry {
+    Ok(LogUpdate::Entry {
         index: stored.index,
         value: stored.value,
         attachment,

@@ -13,7 +13,7 @@ use rocksdb::{DB, Direction, IteratorMode, WriteBatch};
 use super::attachments::content_key;
 use super::keys::{numbered, prefix, prefix_end};
 use super::{Database, Family, column_of};
-use crate::stored_log::{LogChange, LogReader, Mark, StoredEntry, VisitEntry};
+use crate::stored_log::{LogReader, LogUpdate, Mark, StoredEntry, VisitEntry};
 
 /// Reads the logs in the column families [`Family::Log`] and [`Family::Meta`].
 pub(crate) struct LogTables<'a>(pub(crate) &'a DB);
@@ -43,14 +43,14 @@ fn index_of(key: &[u8], own: &[u8]) -> Option<u64> {
 pub(super) fn add_to_batch<'a>(
     store: &Database,
     batch: &mut WriteBatch,
-    changes: impl IntoIterator<Item = (&'a str, &'a LogChange)>,
+    changes: impl IntoIterator<Item = (&'a str, &'a LogUpdate)>,
 ) -> Result<bool, rocksdb::Error> {
     let (log, meta) = (store.column(Family::Log), store.column(Family::Meta));
     let (mut held, mut has_removed) = (Vec::new(), false);
     for (group, change) in changes {
         let key = |index: u64| numbered(&prefix(group), index);
         match change {
-            LogChange::Entry {
+            LogUpdate::Entry {
                 index,
                 value,
                 attachment,
@@ -58,18 +58,18 @@ pub(super) fn add_to_batch<'a>(
                 batch.put_cf(&log, key(*index), value);
                 held.extend(attachment.iter().map(|it| (key(*index), Arc::clone(it))));
             }
-            LogChange::Mark(mark, value) => batch.put_cf(&meta, mark_key(group, *mark), value),
-            LogChange::Remove(range) => {
+            LogUpdate::Mark(mark, value) => batch.put_cf(&meta, mark_key(group, *mark), value),
+            LogUpdate::Remove(range) => {
                 batch.delete_range_cf(&log, key(range.start), key(range.end));
             }
-            LogChange::Delete => {
+            LogUpdate::Delete => {
                 batch.delete_range_cf(&log, prefix(group), prefix_end(group));
                 for mark in Mark::ALL {
                     batch.delete_cf(&meta, mark_key(group, mark));
                 }
             }
         }
-        has_removed |= matches!(change, LogChange::Remove(_) | LogChange::Delete);
+        has_removed |= matches!(change, LogUpdate::Remove(_) | LogUpdate::Delete);
     }
     store.attach(batch, Family::Log, &held)?;
     Ok(has_removed)

@@ -22,7 +22,7 @@ use crate::database::log_move::move_logs;
 use crate::database::space::Space;
 use crate::database::{Database, Family, log_tables};
 use crate::log_files::{AppendOptions, CompactionRoom, LogAppender};
-use crate::stored_log::LogChange;
+use crate::stored_log::LogUpdate;
 
 /// Maximum of queued submissions. Further callers wait.
 const WAITING_MAX: usize = 4096;
@@ -46,7 +46,7 @@ pub(crate) enum ColumnChange {
     /// Deletes from the first key to before the second.
     DeleteRange(Family, Vec<u8>, Vec<u8>),
     /// Reaches the disk with the other changes of its submission, or after them.
-    Log(Arc<str>, LogChange),
+    Log(Arc<str>, LogUpdate),
 }
 
 /// The callback of a submission.

@@ -5,7 +5,7 @@ use crate::database::writer::ColumnChange;
 use crate::database::{Family, OpenError};
 use crate::replica::snapshot;
 use crate::storage::Storage;
-use crate::stored_log::LogChange;
+use crate::stored_log::LogUpdate;
 
 impl Storage {
     /// Deletes all data of `group`, which must be stopped, and notes that the group must never be
@@ -24,7 +24,7 @@ impl Storage {
         let columns = [Family::Meta, Family::State, Family::Events];
         let delete = |column| ColumnChange::DeleteRange(column, from.clone(), to.clone());
         let deleted = ColumnChange::Put(Family::Meta, deleted_key(group), Vec::new());
-        let log = ColumnChange::Log(group.into(), LogChange::Delete);
+        let log = ColumnChange::Log(group.into(), LogUpdate::Delete);
         let changes = columns.map(delete).into_iter().chain([deleted, log]);
         self.write_blocking(changes.collect())?;
         snapshot::remove_files(self, group)

@@ -10,13 +10,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::LogFiles;
-use super::compaction::{Compaction, CompactionRoom, Step};
+use super::compaction::{Compaction, CompactionRoom, CompactionStep};
 use super::format::{
     FRAME_HEAD_BYTES, HEADER_BYTES, Header, LogRecord, NewFrame, SPARE, WATERMARK, file_name,
 };
 use super::index::{LogFile, placed};
 use super::recovery::{Recovered, file_numbers};
-use crate::stored_log::LogChange;
+use crate::stored_log::LogUpdate;
 use crate::watermark::Watermark;
 
 /// Options of a [`LogAppender`].
@@ -128,13 +128,13 @@ impl LogAppender {
     /// Writes changes of the logs of groups. A crash leaves all of them or none.
     pub(crate) fn append<'a>(
         &mut self,
-        changes: impl IntoIterator<Item = (&'a str, &'a LogChange)>,
+        changes: impl IntoIterator<Item = (&'a str, &'a LogUpdate)>,
     ) -> io::Result<()> {
         let (mut frame, mut attached) = (NewFrame::new(), BTreeSet::new());
         let (mut has_removed, mut has_truncated) = (false, false);
         for (group, change) in changes {
             match change {
-                LogChange::Entry {
+                LogUpdate::Entry {
                     index,
                     value,
                     attachment,
@@ -150,12 +150,12 @@ impl LogAppender {
                         frame.push(LogRecord::Attachment(id, &attachment.bytes));
                     }
                 }
-                LogChange::Mark(mark, value) => frame.push(LogRecord::Mark(group, *mark, value)),
-                LogChange::Remove(indexes) => frame.push(LogRecord::Remove(group, indexes.clone())),
-                LogChange::Delete => frame.push(LogRecord::Delete(group)),
+                LogUpdate::Mark(mark, value) => frame.push(LogRecord::Mark(group, *mark, value)),
+                LogUpdate::Remove(indexes) => frame.push(LogRecord::Remove(group, indexes.clone())),
+                LogUpdate::Delete => frame.push(LogRecord::Delete(group)),
             }
-            has_removed |= matches!(change, LogChange::Remove(_) | LogChange::Delete);
-            has_truncated |= matches!(change, LogChange::Remove(range) if range.end == u64::MAX);
+            has_removed |= matches!(change, LogUpdate::Remove(_) | LogUpdate::Delete);
+            has_truncated |= matches!(change, LogUpdate::Remove(range) if range.end == u64::MAX);
         }
         let file_before = self.newest.header.file;
         self.write(frame)?;
@@ -238,9 +238,9 @@ impl LogAppender {
             .compaction
             .step(&self.files.index.read(), sizes, room)?;
         match step {
-            Step::Nothing => Ok(()),
-            Step::Copy(frame) => self.write(frame),
-            Step::Free(frame, number) => {
+            CompactionStep::Nothing => Ok(()),
+            CompactionStep::Copy(frame) => self.write(frame),
+            CompactionStep::Free(frame, number) => {
                 self.write(frame)?;
                 self.flush_unflushed()?;
                 self.free(number, room)

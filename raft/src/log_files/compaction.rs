@@ -25,7 +25,7 @@ pub(crate) struct CompactionRoom {
 }
 
 /// The next thing to do.
-pub(super) enum Step {
+pub(super) enum CompactionStep {
     Nothing,
     /// Append this frame.
     Copy(NewFrame),
@@ -58,13 +58,13 @@ impl Compaction {
         index: &Index,
         sizes: (u64, u64),
         room: CompactionRoom,
-    ) -> io::Result<Step> {
+    ) -> io::Result<CompactionStep> {
         let oldest = index.files.keys().next().copied();
         let oldest = oldest.filter(|oldest| Some(*oldest) < self.end_file);
         let oldest = oldest.filter(|_| self.uncopied.is_some() || is_due(index, sizes, room));
         let Some(oldest) = oldest else {
             *self = Compaction::default();
-            return Ok(Step::Nothing);
+            return Ok(CompactionStep::Nothing);
         };
         let uncopied = (self.uncopied).get_or_insert_with(|| entries_in(index, oldest));
         // Looked up in each step: a new entry may hold an attachment that had no holder before.
@@ -76,13 +76,13 @@ impl Compaction {
         let lengths = lengths.chain(attachments.iter().map(|(_, place)| place.length));
         if lengths.map(u64::from).sum::<u64>() >= room.free_bytes {
             *self = Compaction::default();
-            return Ok(Step::Nothing);
+            return Ok(CompactionStep::Nothing);
         }
         let mut frame = NewFrame::new();
         while let Some((group, number, _)) = uncopied.pop_front() {
             copy_entry(index, (&group, number), oldest, &mut frame)?;
             if frame.records_bytes() >= room.step_bytes {
-                return Ok(Step::Copy(frame));
+                return Ok(CompactionStep::Copy(frame));
             }
         }
         for (id, place) in attachments {
@@ -91,7 +91,7 @@ impl Compaction {
                 &OpenPlace::new(index, place).read()?,
             ));
             if frame.records_bytes() >= room.step_bytes {
-                return Ok(Step::Copy(frame));
+                return Ok(CompactionStep::Copy(frame));
             }
         }
         for (group, log) in &index.groups {
@@ -101,7 +101,7 @@ impl Compaction {
         }
         frame.push(LogRecord::FirstFile(oldest + 1));
         self.uncopied = None;
-        Ok(Step::Free(frame, oldest))
+        Ok(CompactionStep::Free(frame, oldest))
     }
 }
 

@@ -15,7 +15,7 @@ use crate::stored_log::Mark;
 
 /// Where the value of a record is.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Place {
+pub(super) struct ValuePlace {
     pub(super) file: u64,
     pub(super) offset: u64,
     pub(super) length: u32,
@@ -25,7 +25,7 @@ pub(super) struct Place {
 
 #[derive(Default)]
 pub(super) struct GroupLog {
-    pub(super) entries: BTreeMap<u64, Place>,
+    pub(super) entries: BTreeMap<u64, ValuePlace>,
     /// The sum of the lengths in `entries`.
     pub(super) bytes: u64,
     /// The id of the attachment of each entry that has one.
@@ -43,7 +43,7 @@ pub(super) struct LogFile {
 pub(super) struct Index {
     pub(super) groups: BTreeMap<Arc<str>, GroupLog>,
     /// By id. An attachment that no entry holds stays until its file is freed.
-    pub(super) attachments: BTreeMap<String, Place>,
+    pub(super) attachments: BTreeMap<String, ValuePlace>,
     pub(super) files: BTreeMap<u64, LogFile>,
     /// The highest [`LogRecord::FirstFile`].
     pub(super) first_file: u64,
@@ -54,12 +54,12 @@ pub(super) fn placed(
     file: u64,
     offset: u64,
     records: &[u8],
-) -> Option<Vec<(LogRecord<'_>, Place)>> {
+) -> Option<Vec<(LogRecord<'_>, ValuePlace)>> {
     let (mut rest, mut found) = (records, Vec::new());
     while !rest.is_empty() {
         let (record, value) = LogRecord::take(&mut rest)?;
         let before = FRAME_HEAD_BYTES + records.len() - rest.len() - value.len();
-        let place = Place {
+        let place = ValuePlace {
             file,
             offset: offset + before as u64,
             length: u32::try_from(value.len()).ok()?,
@@ -72,7 +72,7 @@ pub(super) fn placed(
 
 impl Index {
     /// Applies the records of a frame.
-    pub(super) fn apply(&mut self, records: Vec<(LogRecord<'_>, Place)>) {
+    pub(super) fn apply(&mut self, records: Vec<(LogRecord<'_>, ValuePlace)>) {
         for (record, place) in records {
             match record {
                 LogRecord::Entry(group, index, _) => self.group(group).insert(index, place),
@@ -115,7 +115,7 @@ impl Index {
     }
 
     /// The attachments that entries hold, with their places.
-    pub(super) fn held_places(&self) -> impl Iterator<Item = (&str, Place)> {
+    pub(super) fn held_places(&self) -> impl Iterator<Item = (&str, ValuePlace)> {
         let held = self.held().into_iter();
         held.filter_map(|id| Some((id, *self.attachments.get(id)?)))
     }
@@ -131,7 +131,7 @@ impl Index {
 }
 
 impl GroupLog {
-    fn insert(&mut self, index: u64, place: Place) {
+    fn insert(&mut self, index: u64, place: ValuePlace) {
         self.bytes += u64::from(place.length);
         if let Some(replaced) = self.entries.insert(index, place) {
             self.bytes -= u64::from(replaced.length);

@@ -20,7 +20,7 @@ pub(crate) use appender::{AppendOptions, LogAppender};
 use bytes::Bytes;
 pub(crate) use compaction::CompactionRoom;
 pub(crate) use format::WATERMARK;
-use index::{Index, Place};
+use index::{Index, ValuePlace};
 use parking_lot::RwLock;
 pub(crate) use recovery::{Recovered, RecoveryError, recover};
 
@@ -32,10 +32,10 @@ pub(crate) struct LogFiles {
 }
 
 /// A value in a file. The file is not used again as long as this exists.
-struct OpenPlace(Arc<File>, Place);
+struct OpenPlace(Arc<File>, ValuePlace);
 
 impl OpenPlace {
-    fn new(index: &Index, place: Place) -> Self {
+    fn new(index: &Index, place: ValuePlace) -> Self {
         OpenPlace(Arc::clone(&index.files[&place.file].file), place)
     }
 

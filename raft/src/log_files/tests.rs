@@ -15,7 +15,7 @@ use super::format::{HEADER_BYTES, SPARE, file_name};
 use super::recovery::file_numbers;
 use super::{AppendOptions, CompactionRoom, LogAppender, WATERMARK, recover};
 use crate::attachment::Attachment;
-use crate::stored_log::{LogChange, LogReader, Mark};
+use crate::stored_log::{LogReader, LogUpdate, Mark};
 
 const FILE_BYTES: u64 = 2000;
 const AMPLE: CompactionRoom = CompactionRoom {
@@ -45,9 +45,9 @@ impl Random {
 }
 
 /// An entry whose first byte is the number of its attachment, or 0 for none.
-fn entry(index: u64, attachment: u8, payload: &[u8]) -> LogChange {
+fn entry(index: u64, attachment: u8, payload: &[u8]) -> LogUpdate {
     let content = vec![attachment; 70 * usize::from(attachment)];
-    LogChange::Entry {
+    LogUpdate::Entry {
         index,
         value: [&[attachment][..], payload].concat().into(),
         attachment: (attachment > 0).then(|| Arc::new(Attachment::new(content.into()))),
@@ -149,13 +149,13 @@ impl Subject {
         file_numbers(self.folder.path()).unwrap()
     }
 
-    fn append(&mut self, changes: &[(&str, LogChange)]) {
+    fn append(&mut self, changes: &[(&str, LogUpdate)]) {
         let borrowed = changes.iter().map(|(group, change)| (*group, change));
         self.appender.append(borrowed).unwrap();
         for (group, change) in changes.iter().cloned() {
             let log = self.model.entry(group.to_owned()).or_default();
             match change {
-                LogChange::Entry {
+                LogUpdate::Entry {
                     index,
                     value,
                     attachment,
@@ -163,9 +163,9 @@ impl Subject {
                     log.0
                         .insert(index, (value, attachment.map(|it| it.bytes.clone()))),
                 ),
-                LogChange::Mark(mark, value) => drop(log.1.insert(mark, value)),
-                LogChange::Remove(indexes) => log.0.retain(|index, _| !indexes.contains(index)),
-                LogChange::Delete => *log = ModelLog::default(),
+                LogUpdate::Mark(mark, value) => drop(log.1.insert(mark, value)),
+                LogUpdate::Remove(indexes) => log.0.retain(|index, _| !indexes.contains(index)),
+                LogUpdate::Delete => *log = ModelLog::default(),
             }
         }
         self.model.retain(|_, log| *log != ModelLog::default());
@@ -194,7 +194,7 @@ impl Subject {
         self.append(&changes);
     }
 
-    fn change(&self, random: &mut Random) -> (&'static str, LogChange) {
+    fn change(&self, random: &mut Random) -> (&'static str, LogUpdate) {
         let group = match random.below(30) {
             0 => "idle",
             1..10 => "hel",
@@ -203,10 +203,10 @@ impl Subject {
         let last = self.model.get(group).and_then(|log| log.0.keys().last());
         let next = last.map_or(0, |last| last + 1);
         let change = match random.below(100) {
-            0 => LogChange::Delete,
-            1..10 => LogChange::Remove(0..next.saturating_sub(random.below(8))),
-            10..15 => LogChange::Remove(next.saturating_sub(random.below(8))..u64::MAX),
-            15..25 => LogChange::Mark(Mark::ALL[random.below(3) as usize], random.bytes(9).into()),
+            0 => LogUpdate::Delete,
+            1..10 => LogUpdate::Remove(0..next.saturating_sub(random.below(8))),
+            10..15 => LogUpdate::Remove(next.saturating_sub(random.below(8))..u64::MAX),
+            15..25 => LogUpdate::Mark(Mark::ALL[random.below(3) as usize], random.bytes(9).into()),
             25..32 => entry(next, 1 + random.below(4) as u8, &random.bytes(20)),
             _ => entry(next, 0, &random.bytes(120)),
         };

@@ -24,7 +24,7 @@ use crate::codec::{self, ConsensusEntry, Id, ProposedPayload, Types};
 use crate::database::writer::{ColumnChange, WriteCallback, WriteSubmission};
 use crate::long_work::long_copy;
 use crate::storage::Storage;
-use crate::stored_log::{LogChange, LogReader, Mark};
+use crate::stored_log::{LogReader, LogUpdate, Mark};
 
 /// Maximum of cached entries. They are usually read soon after they are written.
 const CACHED_MAX: usize = 2048;
@@ -195,7 +195,7 @@ impl LogStore {
             .map_err(|_| io::Error::other("the store has failed"))
     }
 
-    fn change(&self, change: LogChange) -> ColumnChange {
+    fn change(&self, change: LogUpdate) -> ColumnChange {
         ColumnChange::Log(Arc::clone(&self.group), change)
     }
 }
@@ -282,8 +282,8 @@ fn vote_for_leader_of(entry: &v1::LogId) -> v1::Vote {
     }
 }
 
-fn mark(mark: Mark, value: &impl prost::Message) -> LogChange {
-    LogChange::Mark(mark, value.encode_to_vec().into())
+fn mark(mark: Mark, value: &impl prost::Message) -> LogUpdate {
+    LogUpdate::Mark(mark, value.encode_to_vec().into())
 }
 
 impl RaftLogReader<Types> for LogStore {
@@ -370,7 +370,7 @@ impl RaftLogStorage<Types> for LogStore {
             *attachment = self.storage.inner.attachments.share(Arc::clone(attachment));
         }
         let bytes: usize = entries.iter().map(payload_bytes).sum();
-        let encoded: Vec<LogChange> = long_copy(bytes, || entries.iter().map(encode).collect());
+        let encoded: Vec<LogUpdate> = long_copy(bytes, || entries.iter().map(encode).collect());
         let mut changes = Vec::with_capacity(entries.len() + 1);
         {
             let mut shared = self.shared();
@@ -397,7 +397,7 @@ impl RaftLogStorage<Types> for LogStore {
             // Truncating after the end must not move the end.
             shared.last = shared.last.min(last);
         }
-        let removal = self.change(LogChange::Remove(from..u64::MAX));
+        let removal = self.change(LogUpdate::Remove(from..u64::MAX));
         self.submit_and_wait(vec![removal]).await
     }
 
@@ -410,7 +410,7 @@ impl RaftLogStorage<Types> for LogStore {
             shared.cached_bytes = shared.cache.values().map(payload_bytes).sum();
         }
         let purged = self.change(mark(Mark::Purged, &codec::id_to_disk(&upto)));
-        let removal = self.change(LogChange::Remove(0..upto.index() + 1));
+        let removal = self.change(LogUpdate::Remove(0..upto.index() + 1));
         self.submit_and_wait(vec![purged, removal]).await
     }
 }
@@ -448,7 +448,7 @@ fn attachment_of(entry: &mut ConsensusEntry) -> Option<&mut Arc<Attachment>> {
 }
 
 /// The change that stores an entry. Its value has only the id of its attachment.
-fn encode(entry: &ConsensusEntry) -> LogChange {
+fn encode(entry: &ConsensusEntry) -> LogUpdate {
     let mut stored = codec::entry_to_disk(entry);
     if let Some(v1::entry::Payload::Attached(attached)) = &mut stored.payload {
         attached.attachment = Bytes::new();
@@ -457,7 +457,7 @@ fn encode(entry: &ConsensusEntry) -> LogChange {
         EntryPayload::Normal(ProposedPayload::Attached(_, held)) => Some(Arc::clone(held)),
         _ => None,
     };
-    LogChange::Entry {
+    LogUpdate::Entry {
         index: entry.log_id().index(),
         value: stored.encode_to_vec().into(),
         attachment,

@@ -19,7 +19,7 @@ use crate::database::writer::{LogTarget, Writer, compaction_trigger};
 use crate::database::{Database, Family, OpenError, WATERMARK, columns, database_options};
 use crate::log_files::{AppendOptions, LogAppender, Recovered};
 use crate::storage::open_checks::{self, engine_error};
-use crate::stored_log::{LogChange, LogReader as _};
+use crate::stored_log::{LogReader as _, LogUpdate};
 use crate::versions::{self, Versions};
 use crate::watermark::Watermark;
 
@@ -195,7 +195,7 @@ fn resume(
     for group in appender.files().groups()? {
         let deleted = (store.db).get_cf(&store.column(Family::Meta), deleted_key(&group));
         if deleted.map_err(io::Error::other)?.is_some() {
-            appender.append([(&*group, &LogChange::Delete)])?;
+            appender.append([(&*group, &LogUpdate::Delete)])?;
         }
     }
     *store.log_files.write() = Some(Arc::clone(appender.files()));

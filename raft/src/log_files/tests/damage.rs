@@ -12,7 +12,7 @@ fn with_reused_file() -> (Image, Model) {
         if before.contains_key(SPARE) && !subject.image().contains_key(SPARE) {
             let newest = file_name(*subject.file_numbers().last().unwrap());
             if !before.contains_key(&newest) {
-                subject.append(&[("hel", LogChange::Mark(Mark::Vote, "last".into()))]);
+                subject.append(&[("hel", LogUpdate::Mark(Mark::Vote, "last".into()))]);
                 return (subject.image(), subject.model);
             }
         }
@@ -108,7 +108,7 @@ fn damage_after_the_start_is_neither_read_nor_copied() {
     let read = files.entries("idle", 0..1, 0, &mut |_| panic!("it was read"));
     assert!(read.unwrap_err().to_string().contains(&name));
     for index in 0..10 {
-        let purge = LogChange::Remove(0..index);
+        let purge = LogUpdate::Remove(0..index);
         subject.append(&[("hel", entry(index, 0, &[7; 1000])), ("hel", purge)]);
     }
     let copied = subject.appender.compact(AMPLE);

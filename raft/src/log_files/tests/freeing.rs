@@ -7,7 +7,7 @@ use super::*;
 /// Appends entries of a quarter of a file, and purges all but the last one.
 fn churn(subject: &mut Subject, indexes: std::ops::Range<u64>) {
     for index in indexes {
-        let purge = LogChange::Remove(0..index);
+        let purge = LogUpdate::Remove(0..index);
         subject.append(&[("hel", entry(index, 0, &[7; 450])), ("hel", purge)]);
     }
 }
@@ -21,7 +21,7 @@ fn stored_bytes(subject: &Subject) -> u64 {
 #[test]
 fn an_idle_group_keeps_its_entries_and_its_vote_but_no_old_file() {
     let mut subject = Subject::new(options(true));
-    let vote = LogChange::Mark(Mark::Vote, "vote".into());
+    let vote = LogUpdate::Mark(Mark::Vote, "vote".into());
     subject.append(&[("idle", vote), ("idle", entry(0, 2, b"old"))]);
     for index in 0..200 {
         churn(&mut subject, index..index + 1);
