@@ -59,7 +59,8 @@ def call(node: Broker, method: str, path: str, body: Any = None, user: str = "")
             answer = problem
         with answer:
             content = answer.read()
-        if answer.status != 503 or time.monotonic() > deadline:
+        may_repeat = answer.status == 503 and b"before you repeat" not in content
+        if not may_repeat or time.monotonic() > deadline:
             is_json = "json" in answer.headers.get_content_type()
             return answer.status, json.loads(content) if is_json else content
         time.sleep(0.2)

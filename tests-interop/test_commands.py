@@ -66,7 +66,6 @@ def test_a_command_waits_for_its_device_and_outlives_the_node_that_took_it(tmp_p
         assert send(nodes[0], "van", "lock")["has_session"]
         until(lambda: fates(nodes[0], "van") == {"ring": "expired", "lock": "queued"})
         nodes[0].kill()
-        # Each shard has a leader again when this returns.
         until(lambda: all(shard["leader"] in (2, 3) for shard in get(nodes[1], "shards")["data"]))
         device = Peer(nodes[1], "van", "3.1.1", clean=False)
         assert device.message(WAIT_S).topic == "cmd/hel/van/lock"

@@ -52,10 +52,11 @@ def test_a_file_of_a_spreadsheet_is_imported_whole_or_not_at_all(own_broker: Bro
 def test_a_fence_follows_its_group_and_alerts_have_the_vehicle(tmp_path: Path) -> None:
     with running(tmp_path, 1, '[sinks.log]\ntype = "file"\npath = "events.ndjson"\n') as [node]:
         done(node, "PUT", "vehicles/van", VAN | {"notes": "not for alerts"})
-        fence = yard(vehicle_groups=["North", "Nort"])
+        [warning] = done(node, "PUT", "fences/yard", yard(vehicle_groups="North"))["warnings"]
+        assert "without effect" in warning
+        fence = yard(vehicle_groups=["North", "Nort", "North"])
         [warning] = done(node, "PUT", "fences/yard", fence)["warnings"]
         assert '"Nort"' in warning and get(node, "fences/yard") == fence
-        assert call(node, "PUT", "fences/yard", yard(vehicle_groups="North"))[0] == 422
         live, stored = Peer(node, "live", "5.0"), Peer(node, "stored", "3.1.1", clean=False)
         for peer in live, stored:
             peer.subscribe("geo/+/+/alert/+/yard", 1)
@@ -156,7 +157,8 @@ def test_a_backup_has_vehicles_and_a_forgotten_device_loses_its_own(own_broker: 
     backups.mkdir()
     with open(node.folder / "meridian.toml", "a") as config:
         config.write('[backup]\npath = "backups"\n')
-    meridian(node, "backup", "create", "-c", "meridian.toml")
+    meridian(node, "backup", "create", "-c", "meridian.toml",
+             "--api", f"http://127.0.0.1:{node.http}")
     node.stop()
     shutil.rmtree(node.folder / "data")
     meridian(node, "backup", "restore", "-c", "meridian.toml")

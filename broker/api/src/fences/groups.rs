@@ -4,7 +4,7 @@
 //! group, each fence of that group gets a new revision, like after any other change.
 
 use std::borrow::Cow;
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,12 +14,15 @@ use meridian_geo_engine::{GROUP_MEMBERS, GroupMembers, JsonMembers};
 use meridian_node::node::Node;
 use meridian_raft::long_work;
 use meridian_shard::vehicles::Vehicles;
-use meridian_shard::{FenceStore, log};
+use meridian_shard::{FenceStore, MemoryStore, log};
+use prost::Message as _;
 use serde_json::json;
 
 use super::change::check_size;
 
 const PROPERTY: &str = "vehicle_groups";
+/// Warnings of one answer.
+const WARNINGS_MAX: usize = 20;
 /// How often an update is tried while other changes of the fences come first.
 const ATTEMPTS_MAX: u32 = 20;
 const RETRY_DELAY: Duration = Duration::from_millis(50);
@@ -32,8 +35,8 @@ pub(crate) async fn require_newest_format(node: &Node) -> Result<(), HttpProblem
         return Ok(());
     }
     Err(HttpProblem::unavailable(
-        "vehicles and their groups need the newest release on all nodes, so nothing was changed: \
-         try again when all nodes are upgraded and running",
+        "vehicles, groups and commands need the newest release on all nodes, so nothing was \
+         changed: try again when all nodes are upgraded and running",
     ))
 }
 
@@ -84,56 +87,80 @@ fn with_members<'a>(feature_json: &'a str, members: Option<&GroupMembers>) -> Co
     Cow::Owned(feature.to_string())
 }
 
-/// The groups that a valid Feature names.
-fn groups_of(record: &log::FenceRecord) -> Result<Vec<String>, HttpProblem> {
+/// The groups that a valid Feature names; `None` if its property is no array of strings.
+fn groups_of(record: &log::FenceRecord) -> Option<Vec<String>> {
     let feature = JsonMembers::read(&record.feature_json).ok();
     let properties = feature.as_ref().and_then(|one| one.get("properties"));
     let properties = properties.and_then(|text| JsonMembers::read(text).ok());
     let groups = properties.as_ref().and_then(|all| all.get(PROPERTY));
-    let groups: Option<Vec<String>> =
-        serde_json::from_str(groups.unwrap_or("null")).map_err(|_| {
-            let detail = format!(
-                "fence {:?}: {PROPERTY} must be an array of strings",
-                record.id
-            );
-            HttpProblem::invalid(format!("/properties/{PROPERTY}"), detail)
-        })?;
-    Ok(groups.unwrap_or_default())
+    let groups: Option<Vec<String>> = serde_json::from_str(groups.unwrap_or("null")).ok()?;
+    let mut groups = groups.unwrap_or_default();
+    groups.sort_unstable();
+    groups.dedup();
+    Some(groups)
 }
 
-/// Writes the members of their groups into the fences of a request. Returns a warning for each
-/// group without vehicles.
+/// Writes the members of their groups into the fences of a request. Returns warnings of groups
+/// without vehicles, and of values without effect.
 pub(super) async fn add_members(
     node: &Node,
     wanted: &mut log::PutFences,
 ) -> Result<Vec<String>, HttpProblem> {
-    let may_have_groups = |record: &log::FenceRecord| {
-        record.feature_json.contains(PROPERTY) || record.feature_json.contains(GROUP_MEMBERS)
-    };
-    if !wanted.upserts.iter().any(may_have_groups) {
-        return Ok(Vec::new());
-    }
-    require_newest_format(node).await?;
-    catch_up(node).await?;
-    let vehicles = node.cluster.meta.lock().vehicles().clone();
-    long_work(usize::MAX, || {
-        let by_group = DevicesByGroup::new(&vehicles);
-        let (mut empty, mut bytes) = (Vec::new(), 0);
-        for record in wanted.upserts.iter_mut().filter(|one| may_have_groups(one)) {
-            let groups = groups_of(record)?;
-            let unknown = groups
-                .iter()
-                .filter(|one| !by_group.0.contains_key(one.as_str()));
-            empty.extend(unknown.cloned());
-            let members = (!groups.is_empty()).then(|| by_group.members(groups));
-            record.feature_json = with_members(&record.feature_json, members.as_ref()).into_owned();
-            bytes += record.feature_json.len();
-            check_size(bytes)?;
+    let (mut of_groups, mut warnings) = (Vec::new(), BTreeSet::new());
+    let bytes = wanted.encoded_len();
+    long_work(bytes, || {
+        for record in &mut wanted.upserts {
+            let text = &record.feature_json;
+            if !text.contains(PROPERTY) && !text.contains(GROUP_MEMBERS) {
+                continue;
+            }
+            record.feature_json = with_members(text, None).into_owned();
+            match groups_of(record) {
+                Some(groups) if groups.is_empty() => {}
+                Some(groups) => of_groups.push((record, groups)),
+                // Earlier releases kept any value under this name.
+                None => _ = warnings.insert(format!(
+                    "fence {:?}: {PROPERTY} is kept without effect, because it is no array of strings",
+                    record.id
+                )),
+            }
         }
-        empty.sort_unstable();
-        empty.dedup();
-        let warning = |group| format!("{PROPERTY}: no vehicle is in the group {group:?}");
-        Ok(empty.iter().map(warning).collect())
+    });
+    if !of_groups.is_empty() {
+        require_newest_format(node).await?;
+        catch_up(node).await?;
+        let vehicles = node.cluster.meta.lock().vehicles().clone();
+        long_work(usize::MAX, || {
+            let (by_group, mut bytes) = (DevicesByGroup::new(&vehicles), 0);
+            for (record, groups) in of_groups {
+                let empty = groups
+                    .iter()
+                    .filter(|one| !by_group.0.contains_key(one.as_str()));
+                warnings.extend(empty.map(|one| format!("no vehicle is in the group {one:?}")));
+                let members = by_group.members(groups);
+                record.feature_json =
+                    with_members(&record.feature_json, Some(&members)).into_owned();
+                bytes += record.feature_json.len();
+                check_size(bytes)?;
+            }
+            Ok::<_, HttpProblem>(())
+        })?;
+    }
+    Ok(warnings.into_iter().take(WARNINGS_MAX).collect())
+}
+
+/// Refuses a change of the vehicles after which the fences of groups would be too large.
+pub(crate) fn check_room(node: &Node, changes: &log::ChangeVehicles) -> Result<(), HttpProblem> {
+    let (fences, mut vehicles) = {
+        let meta = node.cluster.meta.lock();
+        (meta.fences().clone(), meta.vehicles().clone())
+    };
+    if fences.iter().all(|fence| fence.group_members().is_none()) {
+        return Ok(());
+    }
+    long_work(usize::MAX, || {
+        vehicles.apply(changes, &mut MemoryStore::default());
+        outdated(&fences, &vehicles).map(drop)
     })
 }
 
@@ -236,8 +263,8 @@ pub(crate) async fn keep_updated(node: Arc<Node>) {
 
 #[cfg(test)]
 mod tests {
+    use meridian_shard::MetaState;
     use meridian_shard::vehicles::{Vehicle, change};
-    use meridian_shard::{MemoryStore, MetaState};
 
     use super::*;
     use crate::fences::own_properties::as_given;

@@ -152,7 +152,6 @@ impl<S: ClientStream> PacketStream<S> {
 
     /// Encodes a packet of `session`, which learns if it is too large for the client.
     pub(super) fn send(&mut self, packet: &Packet, session: &mut Session) {
-        // Before the packet loses its properties for a client of MQTT 3.1.1.
         self.commands.sent(packet);
         let adapted = match packet {
             Packet::Publish(publish) if self.wants_protobuf => {

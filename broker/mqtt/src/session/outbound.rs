@@ -538,9 +538,13 @@ impl WaitingPublish {
     }
 }
 
-/// Removes the fields that 3.1.1 does not have.
+/// Removes the fields that 3.1.1 does not have. Properties with Correlation Data stay, because the
+/// shell recognises its own requests by it. The encoder writes no properties for 3.1.1.
 fn strip(delivery: &mut Delivery) {
-    delivery.properties = PublishProperties::default();
+    let properties = delivery.properties.0.as_ref();
+    if properties.is_some_and(|properties| properties.correlation_data.is_none()) {
+        delivery.properties = PublishProperties::default();
+    }
     delivery.subscription_ids = Vec::new();
 }
 

@@ -16,6 +16,8 @@ use super::record::{CommandRecord, prefix};
 
 /// Pause while the meta group has no leader.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// The clock of the node that took a command may be ahead by this, milliseconds.
+const CLOCK_AHEAD_MAX_MS: i64 = 1000;
 
 /// Records receipts until the node stops. Without a leader they wait, in their order.
 pub(crate) async fn record_receipts(node: Arc<Node>) {
@@ -71,7 +73,9 @@ fn change(
             at_ms,
         } => {
             let prefix = prefix(&device_key(region, device, by_region));
-            let commands: Vec<CommandRecord> = known.json_below(&prefix);
+            let mut commands: Vec<CommandRecord> = known.json_below(&prefix);
+            // The command may have been sent again while this receipt waited.
+            commands.retain(|one| one.id == *named || one.sent_ts <= at_ms + CLOCK_AHEAD_MAX_MS);
             let mut command = answered(commands, named)?;
             command.answered_ts = Some(*at_ms);
             command.answer = Some(String::from_utf8_lossy(payload).into_owned());

@@ -30,6 +30,7 @@ use utoipa::ToSchema;
 
 use crate::access::caller::Caller;
 use crate::access::recording::AuditedObject;
+use crate::fences::groups::require_newest_format;
 use crate::http::answer::Paged;
 use crate::http::request::{self, Name, Parameters};
 use crate::http::shared_parameters::{DeviceInPath, RegionOfDevice};
@@ -118,6 +119,7 @@ pub(crate) async fn send(
     let new: NewCommand = request::object(&read_body(body, BODY_MAX).await?)?;
     let expiry_s = check(&new)?;
     let (device_key, region) = find_device(&api, caller.regions(), &device, &parameters)?;
+    require_newest_format(node).await?;
     let sent_ts = node.broker.dispatch.clocks.message_ms();
     let user = caller.user.as_deref();
     let mut command = CommandRecord {

@@ -15,6 +15,9 @@ use super::fields::{VehicleFault, VehicleField};
 const SEPARATORS: [u8; 4] = *b",;\t|";
 /// Lines that may come before the header, such as a title.
 const TITLE_LINES_MAX: usize = 20;
+/// A longer line is no header, bytes. It has room for all 16,384 columns of a sheet, if most are
+/// empty.
+const HEADER_BYTES_MAX: usize = 32 << 10;
 /// Characters of a value that a mistake repeats.
 const SHOWN_CHARS_MAX: usize = 40;
 /// A spreadsheet takes a cell for a formula if it begins with one of these.
@@ -87,8 +90,10 @@ pub(super) struct VehicleRow {
 /// The content of a file.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct VehicleFile {
-    /// The field of each column; `None` for an ignored column.
-    pub(super) columns: Vec<Option<VehicleField>>,
+    /// The columns that are fields, each with its index.
+    pub(super) columns: Vec<(usize, VehicleField)>,
+    /// Number of all columns.
+    width: usize,
     /// Titles of the ignored columns.
     pub(super) ignored: Vec<String>,
     pub(super) rows: Vec<VehicleRow>,
@@ -124,24 +129,26 @@ impl VehicleFile {
         let has_device = header
             .iter()
             .any(|title| field_named(title) == Some(VehicleField::Device));
-        for title in header {
+        self.width = header.len();
+        for (at, title) in header.iter().enumerate() {
             // Beside a column of devices, `id` is the number of the row in another program.
             let field = field_named(title);
             let field = field.or((!has_device && is_id(title)).then_some(VehicleField::Device));
-            if field.is_some() && self.columns.contains(&field) {
-                let fault = VehicleFault::RepeatedColumn;
-                (self.mistakes).push(LineMistake::new(line, field, title, fault));
+            match field {
+                Some(field) if self.columns.iter().any(|(_, known)| *known == field) => {
+                    let fault = VehicleFault::RepeatedColumn;
+                    (self.mistakes).push(LineMistake::new(line, Some(field), title, fault));
+                }
+                Some(field) => self.columns.push((at, field)),
+                None if title.trim().is_empty() => {}
+                None => self.ignored.push(title.trim().to_owned()),
             }
-            if field.is_none() && !title.trim().is_empty() {
-                self.ignored.push(title.trim().to_owned());
-            }
-            self.columns.push(field);
         }
     }
 
     /// `source`: the text of the row in the file.
     fn read_row(&mut self, line: usize, cells: &StringRecord, source: &str) {
-        let mut surplus = cells.iter().skip(self.columns.len());
+        let mut surplus = cells.iter().skip(self.width);
         let has_lines = cells.iter().any(|cell| cell.contains('\n'));
         let fault = if has_lines && source.matches('"').count() % 2 == 1 {
             Some(VehicleFault::OpenQuote)
@@ -152,8 +159,7 @@ impl VehicleFile {
             return self.mistakes.push(LineMistake::new(line, None, "", fault));
         }
         let (mut device, mut values) = (None, Vehicle::default());
-        for (at, field) in self.columns.iter().enumerate() {
-            let Some(field) = *field else { continue };
+        for &(at, field) in &self.columns {
             let cell = without_marks(cells.get(at).unwrap_or_default());
             match (field.read(cell), field.in_vehicle(&mut values)) {
                 (Ok(value), Some(place)) => *place = value,
@@ -187,6 +193,9 @@ fn decode(bytes: &[u8]) -> Cow<'_, str> {
 fn find_header(text: &str) -> Option<(usize, usize, u8)> {
     let mut begins = 0;
     for (at, line) in text.split_inclusive('\n').take(TITLE_LINES_MAX).enumerate() {
+        if line.len() > HEADER_BYTES_MAX {
+            return None;
+        }
         let width = |separator: u8| {
             let (_, titles, _) = records(line, separator, 1).next()?;
             let is_device =

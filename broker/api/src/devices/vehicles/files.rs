@@ -124,7 +124,7 @@ fn plan(
         let first_line = *lines.entry(key.clone()).or_insert(line);
         let former = known.get(&key).map(|vehicle| &**vehicle);
         let mut vehicle = former.cloned().unwrap_or_default();
-        for field in file.columns.iter().flatten() {
+        for (_, field) in &file.columns {
             let places = (
                 field.in_vehicle(&mut vehicle),
                 field.in_vehicle(&mut row.values),

@@ -246,7 +246,7 @@ fn key_and_region(
     device: &str,
     parameters: &Parameters,
 ) -> Result<(String, Option<String>), HttpProblem> {
-    checked(VehicleField::Device, device, "device".to_owned())?;
+    let device = checked(VehicleField::Device, device, "device".to_owned())?.unwrap_or_default();
     let region = parameters.get("region").unwrap_or_default();
     let region = checked(VehicleField::Region, region, "region".to_owned())?;
     let by_region = store::is_by_region(node);
@@ -254,7 +254,7 @@ fn key_and_region(
         let detail = "is required, because geo.device_scope is \"region\"";
         return Err(HttpProblem::invalid("region", detail));
     }
-    let key = device_key(region.as_deref().unwrap_or_default(), device, by_region);
+    let key = device_key(region.as_deref().unwrap_or_default(), &device, by_region);
     Ok((key.into_owned(), region))
 }
 

@@ -48,6 +48,7 @@ pub(super) async fn change(
 ) -> Result<(), HttpProblem> {
     let changes = log::ChangeVehicles { changes };
     check_limits(&all(node), &changes)?;
+    groups::check_room(node, &changes)?;
     groups::require_newest_format(node).await?;
     let entry = log::MetaEntry {
         change_vehicles: Some(changes),
