@@ -2,92 +2,12 @@
 
 export interface components {
   schemas: {
-    Address: { address: string | null };
-    CustomerLink: {
-      id: string;
-      device: string;
-      region: string;
-      label: string | null;
-      fence: string | null;
-      by: string | null;
-      created: number;
-      until: number;
-      arrived: number | null;
-    };
-    NewCustomerLink: {
-      id: string;
-      device: string;
-      region: string;
-      label: string | null;
-      fence: string | null;
-      by: string | null;
-      created: number;
-      until: number;
-      arrived: number | null;
-      url: string;
-    };
-    CustomerView: {
-      label: string | null;
-      until: number;
-      has_destination: boolean;
-      arrived: number | null;
-      position?: {
-        ts: number;
-        lat: number;
-        lon: number;
-        course_deg: number | null;
-        is_parked: boolean;
-      };
-      map: {
-        map: boolean;
-        tiles: string | null;
-        tiles_credit: string | null;
-        tiles_credit_url: string | null;
-      };
-    };
-    AlertVehicle: { name?: string; plate?: string; group?: string; driver?: string };
-    VehicleDescription: {
-      name?: string;
-      plate?: string;
-      group?: string;
-      driver?: string;
-      icon?: string;
-      notes?: string;
-    };
-    Vehicle: {
-      device: string;
-      region?: string;
-      name?: string;
-      plate?: string;
-      group?: string;
-      driver?: string;
-      icon?: string;
-      notes?: string;
-    };
-    ImportedVehicles: {
-      added: number;
-      changed: number;
-      unchanged: number;
-      ignored_columns: string[];
-    };
-    Command: {
-      id: string;
-      device: string;
-      region: string;
-      name: string;
-      payload: string;
-      by: string | null;
-      sent_ts: number;
-      expires_ts: number;
-      has_session: boolean;
-      delivered_ts: number | null;
-      answered_ts: number | null;
-      answer: string | null;
-      state: 'queued' | 'delivered' | 'answered' | 'expired';
-    };
     Acknowledged: {
       at_ms: number;
       by: string | null;
+    };
+    Address: {
+      address: string | null;
     };
     Client: {
       address?: string;
@@ -166,6 +86,72 @@ export interface components {
       reason?: string | null;
       wanted?: number | null;
     };
+    Command: {
+      answer: string | null;
+      answered_ts: number | null;
+      by: string | null;
+      delivered_ts: number | null;
+      device: string;
+      expires_ts: number;
+      has_session: boolean;
+      id: string;
+      name: string;
+      payload: string;
+      region: string;
+      sent_ts: number;
+      state: components['schemas']['CommandState'];
+    };
+    CommandState: 'queued' | 'delivered' | 'answered' | 'expired';
+    CustomerLink: {
+      arrived: number | null;
+      by: string | null;
+      created: number;
+      device: string;
+      fence: string | null;
+      id: string;
+      label: string | null;
+      region: string;
+      until: number;
+    };
+    CustomerView: {
+      arrived: number | null;
+      has_destination: boolean;
+      label: string | null;
+      map: components['schemas']['CustomerMap'];
+      position?: components['schemas']['CustomerPosition'];
+      until: number;
+    };
+    CustomerMap: {
+      map: boolean;
+      tiles: string | null;
+      tiles_credit: string | null;
+      tiles_credit_url: string | null;
+    };
+    CustomerPosition: {
+      course_deg: number | null;
+      is_parked: boolean;
+      lat: number;
+      lon: number;
+      ts: number;
+    };
+    Vehicle: {
+      device: string;
+      driver?: string;
+      group?: string;
+      icon?: string;
+      name?: string;
+      notes?: string;
+      plate?: string;
+      region?: string;
+    };
+    VehicleDescription: {
+      driver?: string;
+      group?: string;
+      icon?: string;
+      name?: string;
+      notes?: string;
+      plate?: string;
+    };
     Device: {
       age_s: number;
       device: string;
@@ -178,6 +164,7 @@ export interface components {
       since: number;
       state: 'online' | 'offline' | 'inactive';
       throttled: boolean;
+      vehicle?: components['schemas']['VehicleDescription'];
     };
     Fix: {
       accuracy_m?: number;
@@ -233,6 +220,24 @@ export interface components {
       region: string;
       ts: number;
       type: string;
+    };
+    ImportedVehicles: {
+      added: number;
+      changed: number;
+      ignored_columns: string[];
+      unchanged: number;
+    };
+    NewCustomerLink: {
+      arrived: number | null;
+      by: string | null;
+      created: number;
+      device: string;
+      fence: string | null;
+      id: string;
+      label: string | null;
+      region: string;
+      until: number;
+      url: string;
     };
     Node: {
       accepted?: boolean;
@@ -334,6 +339,7 @@ export interface components {
       fences: string[];
       id: string;
       language: string;
+      only_rules: boolean;
       renewed: number;
       types: string[];
       units: components['schemas']['Units'];
@@ -432,16 +438,22 @@ export interface components {
       schema: 'meridian.alert.v1';
       shard: string;
       trip_m?: number;
-      vehicle?: components['schemas']['AlertVehicle'];
       trip_started_ts?: number;
       ts: number;
       type: string;
       value_mps?: number;
+      vehicle?: components['schemas']['AlertVehicle'];
     };
     AlertFence: {
       id: string;
       name: string;
       rev: number;
+    };
+    AlertVehicle: {
+      driver?: string;
+      group?: string;
+      name?: string;
+      plate?: string;
     };
     ReportedPosition: {
       accuracy_m?: number;
