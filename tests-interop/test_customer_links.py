@@ -1,6 +1,7 @@
 """Links for customers: what a token shows, when it ends, and all that it does not open."""
 
 import base64
+import hashlib
 import json
 import os
 import queue
@@ -112,12 +113,20 @@ def test_the_token_opens_no_other_route_and_no_mqtt_connection(node):
 
 def test_only_a_hash_of_the_token_is_stored(node):
     node.report("van-2", (0, 60.1, 24.9), token=ADMIN)
-    link_id, token = link_of(node, "van-2")
+
+    def stored():
+        logs = [path for name in ["log", "*.raft", "*.log"] for path in node.folder.rglob(name)]
+        return b"".join(path.read_bytes() for path in logs)
+
+    def token_with_readable_hash():
+        token = link_of(node, "van-2")[1]
+        return hashlib.sha256(token.encode()).hexdigest().encode() in stored() and token
+
+    # In its first seconds, a cluster writes facts as numbers, which a search would not find.
+    token = until(token_with_readable_hash)
+    assert token.encode() not in stored()
     for path in [LINKS, "/api/v1/audit"]:
         assert token not in json.dumps(node.call("GET", path, token=ADMIN)[1])
-    stored = b"".join(path.read_bytes() for path in node.folder.rglob("*.log"))
-    stored += (node.folder / "log").read_bytes()
-    assert f'"token_hash":"{link_id}'.encode() in stored and token.encode() not in stored
 
 
 def test_roles_and_regions_decide_and_the_audit_log_has_the_changes(node):
