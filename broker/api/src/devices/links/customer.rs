@@ -66,13 +66,17 @@ struct CustomerMap {
     responses(
         (status = 200, body = CustomerView, description = "The vehicle"),
         (status = 404, description = "The link has ended, was revoked, or has never existed"),
-        (status = 503, description = "The node cannot tell whether the vehicle has arrived"),
+        (status = 503, description = "The node cannot tell whether the link has ended"),
     ),
 )]
 pub(crate) async fn view(
     State(api): ApiState,
     request: HeaderMap,
 ) -> Result<Json<CustomerView>, HttpProblem> {
+    // A node without a leader would not learn that the link was revoked.
+    if api.node.cluster.meta.group().status().leader.is_none() {
+        return Err(HttpProblem::unavailable("try again later"));
+    }
     let header = request.get(header::AUTHORIZATION);
     let credentials = header.and_then(|header| RequestCredentials::read(header.to_str().ok()?));
     let link = credentials.and_then(|given| stored::by_token(&api.node, &given.password));

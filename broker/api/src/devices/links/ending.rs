@@ -1,8 +1,8 @@
 //! The end of a link: its device has entered the fence, or its time is over.
 //!
-//! Each request checks both, so a link ends at once on every node. The leader of the meta group
-//! also writes the arrivals into the links, because the history may be shorter than a link, and
-//! deletes the links whose time is over.
+//! Each request checks both, so a link ends at once on every node. Each node also writes the
+//! arrivals into the links, because the history may be shorter than a link, and deletes the links
+//! whose time is over. The leader alone would not do: it may have no API, or an earlier release.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -43,16 +43,14 @@ pub(super) async fn arrival_ms(
     let known = searches.lock().get(link.id()).copied();
     let entered_ms = match known {
         Some((searched_ms, found)) if searched_ms == fix_ms || found.is_some() => found,
-        _ => {
-            let found = first_entry_ms(api, link, fence).await?;
-            let id = link.id().to_owned();
-            searches.lock().insert(id, (fix_ms, found));
-            found
-        }
+        _ => first_entry_ms(api, link, fence).await?,
     };
     // A device also enters without a new fix, when the fence grows or a waiting time ends.
     let is_inside = device.fences.iter().any(|id| **id == **fence);
-    Ok(entered_ms.or(is_inside.then_some(fix_ms)))
+    let arrived_ms = entered_ms.or(is_inside.then_some(fix_ms));
+    let id = link.id().to_owned();
+    searches.lock().insert(id, (fix_ms, arrived_ms));
+    Ok(arrived_ms)
 }
 
 /// The time of the first alert since the link was made that has the device enter the fence.
@@ -88,15 +86,15 @@ async fn first_entry_ms(
     ))
 }
 
-/// Runs for ever, and ends links for customers while this node leads the meta group.
+/// Runs for ever, and ends the links for customers that are due.
 pub async fn end_customer_links(api: Arc<Api>) {
     loop {
         tokio::time::sleep(SWEEP_INTERVAL).await;
-        // Late positions may have added an arrival, without a newer fix.
-        api.arrival_searches.0.lock().clear();
-        if !api.node.cluster.meta.group().is_leader() {
-            continue;
-        }
+        // Late positions may have added an arrival without a newer fix, so only arrivals are kept.
+        let is_kept = |id: &String, (_, arrived_ms): &mut (i64, Option<i64>)| {
+            arrived_ms.is_some() && stored::by_id(&api.node, id).is_some()
+        };
+        api.arrival_searches.0.lock().retain(is_kept);
         for link in stored::all(&api.node) {
             if let Err(problem) = end_if_due(&api, &link).await {
                 let link = link.id();
@@ -122,10 +120,11 @@ async fn end_if_due(api: &Api, link: &StoredLink) -> Result<(), HttpProblem> {
         ..link.clone()
     };
     let key = link.key();
-    // A link that was revoked meanwhile stays deleted.
+    // Meanwhile, a user may have revoked the link, or another node may have ended it.
     let plan = |meta: &MetaState| {
-        let known = meta.facts().get(&key);
-        known.map(|_| facts::put_json(&key, &ended)).ok_or(())
+        let known: Option<StoredLink> = meta.facts().json(&key);
+        let open = known.filter(|known| known.arrived_ms.is_none());
+        open.map(|_| facts::put_json(&key, &ended)).ok_or(())
     };
     let saved = api.node.cluster.meta.update(plan).await.map(drop);
     saved.map_err(|error| HttpProblem::unavailable(error.to_string()))

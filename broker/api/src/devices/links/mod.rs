@@ -115,8 +115,8 @@ pub(crate) async fn list(
     let mut links = stored::all(&api.node);
     links.retain(|link| {
         now_ms < link.until_ms
-            && caller.regions().has(&link.region)
             && device.is_none_or(|device| device == device_name(&link.device_key))
+            && is_seen(&api, &caller, link)
     });
     let entries = links.into_iter().map(|link| {
         let place = format!("{:013}:{}", link.created_ms, link.id());
@@ -217,10 +217,22 @@ pub(crate) async fn revoke(
     caller: Caller,
     Name(id): Name,
 ) -> Result<(StatusCode, Extension<AuditedObject>), HttpProblem> {
-    let link = stored::by_id(&api.node, &id).filter(|link| caller.regions().has(&link.region));
+    // This node may not have a new link yet, and 404 would pass for its end.
+    if !api.node.cluster.meta.catch_up().await {
+        let detail = "this node cannot reach the leader of the cluster: try again";
+        return Err(HttpProblem::unavailable(detail));
+    }
+    let link = stored::by_id(&api.node, &id).filter(|link| is_seen(&api, &caller, link));
     let link = link.ok_or_else(|| HttpProblem::not_found(format!("no customer link {id}")))?;
     stored::remove(&api.node, &link).await?;
     Ok((StatusCode::NO_CONTENT, audited(&link)))
+}
+
+/// Whether the caller sees the region in which the link was made, or that of its device now.
+fn is_seen(api: &Api, caller: &Caller, link: &StoredLink) -> bool {
+    let is_there = |device: DeviceView| caller.regions().has(&device.region);
+    caller.regions().has(&link.region)
+        || devices::view(&api.node, &link.device_key).is_some_and(is_there)
 }
 
 fn audited(link: &StoredLink) -> Extension<AuditedObject> {
