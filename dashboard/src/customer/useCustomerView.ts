@@ -1,10 +1,12 @@
-// Asks the node for the vehicle of a link, again and again, until the link has ended.
+// Asks the node for the vehicle of a link, again and again, until the vehicle has arrived.
 
 import { useEffect, useState } from 'react';
 
 import type { CustomerView } from '../api/types';
 
 const POLL_MS = 5000;
+/** Another node behind the same address may know a link that one node calls unknown. */
+const POLL_ENDED_MS = 15_000;
 const ANSWER_TIMEOUT_MS = 15_000;
 
 export interface Watched {
@@ -16,10 +18,10 @@ export interface Watched {
 }
 
 /** Null if the link has ended. */
-async function read(token: string, stop: AbortSignal): Promise<CustomerView | null> {
+async function read(token: string): Promise<CustomerView | null> {
   const answer = await fetch('/track/vehicle', {
     headers: { Authorization: `Bearer ${token}` },
-    signal: AbortSignal.any([stop, AbortSignal.timeout(ANSWER_TIMEOUT_MS)]),
+    signal: AbortSignal.timeout(ANSWER_TIMEOUT_MS),
   });
   if (answer.status === 404) return null;
   if (!answer.ok) throw new Error(`the node answers with the status ${answer.status}`);
@@ -29,24 +31,23 @@ async function read(token: string, stop: AbortSignal): Promise<CustomerView | nu
 export function useCustomerView(token: string): Watched {
   const [watched, setWatched] = useState<Watched>({ view: null, hasEnded: false, isCutOff: false });
   useEffect(() => {
-    const stop = new AbortController();
-    let timer = 0;
+    let [isStopped, timer, pauseMs] = [false, 0, POLL_MS];
     const poll = async (isFirst: boolean) => {
       try {
         if (isFirst || !document.hidden) {
-          const view = await read(token, stop.signal);
+          const view = await read(token);
           setWatched({ view, hasEnded: view === null, isCutOff: false });
-          if (view === null || view.arrived !== null) return;
+          if (view && view.arrived !== null) return;
+          pauseMs = view ? POLL_MS : POLL_ENDED_MS;
         }
       } catch {
-        if (stop.signal.aborted) return;
-        setWatched((known) => ({ ...known, isCutOff: true }));
+        setWatched((known) => ({ ...known, isCutOff: !known.hasEnded }));
       }
-      timer = window.setTimeout(() => void poll(false), POLL_MS);
+      if (!isStopped) timer = window.setTimeout(() => void poll(false), pauseMs);
     };
     void poll(true);
     return () => {
-      stop.abort();
+      isStopped = true;
       clearTimeout(timer);
     };
   }, [token]);
