@@ -91,7 +91,8 @@ def test_an_address_is_one_line_and_is_asked_for_once(tmp_path, geocoder, progra
 
 
 def test_many_users_do_not_exceed_the_rate(tmp_path, geocoder):
-    with running(tmp_path, geocoder.section) as node, ThreadPoolExecutor(30) as users:
+    section = geocoder.section + 'timeout = "10s"'
+    with running(tmp_path, section) as node, ThreadPoolExecutor(30) as users:
         began = time.monotonic()
         answers = list(users.map(lambda step: address(node, 60 + step / 100), range(30)))
         assert len(geocoder.requests) <= 1 + time.monotonic() - began

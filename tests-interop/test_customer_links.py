@@ -136,14 +136,16 @@ def test_roles_and_regions_decide_and_the_audit_log_has_the_changes(node):
     assert ask(node, "van-3", oulu)[0] == 404
     link_id, token = link_of(node, "van-3", token=hel)
     assert node.call("GET", LINKS, token=oulu)[1]["data"] == []
+    assert node.call("DELETE", f"{LINKS}/{link_id}", token=oulu)[0] == 404
     [listed] = node.call("GET", f"{LINKS}?device=van-3", token=hel)[1]["data"]
     assert (listed["id"], listed["by"]) == (link_id, "hel")
 
     node.report("van-3", (0, 60.11, 24.9), token=ADMIN, region="oulu")
     until(lambda: node.call("GET", "/api/v1/devices/van-3", token=oulu)[0] == 200)
     assert "position" not in view(node, token)[1]
+    assert [link["id"] for link in node.call("GET", LINKS, token=oulu)[1]["data"]] == [link_id]
 
-    for user, expected in [(viewer, 403), (oulu, 404), (hel, 204), (hel, 404)]:
+    for user, expected in [(viewer, 403), (hel, 204), (hel, 404)]:
         assert node.call("DELETE", f"{LINKS}/{link_id}", token=user)[0] == expected
     assert view(node, token)[0] == 404
 
@@ -175,7 +177,8 @@ def test_a_link_ends_when_the_vehicle_has_driven_through_the_fence_unseen(node):
 
 def test_a_link_ends_at_its_time_and_with_its_device(node):
     node.report("van-5", (0, 60.1, 24.9), token=ADMIN)
-    link_id, token = link_of(node, "van-5", seconds=10)
+    link = until(lambda: (made := ask(node, "van-5", seconds=5))[0] == 201 and made[1])
+    link_id, token = link["id"], link["url"].split("#")[1]
     until(lambda: view(node, token)[0] == 404)
     assert link_id not in json.dumps(node.call("GET", LINKS, token=ADMIN)[1])
 

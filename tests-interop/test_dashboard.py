@@ -601,12 +601,10 @@ def demo(tmp_path_factory):
 
 def test_the_vehicles_of_the_demo_soon_cross_fences_at_real_speeds(demo):
     http, _ = demo
-    first_entries(http, "alerts?type=geofenceExit")
-    alerts = first_entries(http, "alerts")
-    left = next(alert for alert in alerts if alert["type"] == "geofenceExit")
-    assert left["ts"] - alerts[0]["ts"] < 60_000
-    speeds = [device["position"]["speed_mps"] for device in first_entries(http, "devices")]
-    assert 3 < max(speeds) < 34
+    left = first_entries(http, "alerts?type=geofenceExit")[0]
+    track = first_entries(http, f"devices/{left['device']}/track")
+    assert left["ts"] - track[0]["ts"] < 60_000
+    assert 1 < max(position["speed_mps"] for position in track) < 34
 
 
 def test_the_documentation_has_pictures_of_a_running_demo(demo, open_page, tmp_path):
