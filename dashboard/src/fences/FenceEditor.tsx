@@ -120,9 +120,9 @@ function Inside({ id }: { id: string }) {
       <a href={link('fleet', null, `fence=${segment(id)}`)}>
         <b>{t('fence.inside', { count: found.length })}</b>
       </a>
-      {found.slice(0, NAMES_MAX).map(({ key, device }) => (
+      {found.slice(0, NAMES_MAX).map(({ key, device, description }) => (
         <a key={key} href={link('fleet', key)}>
-          {device}
+          {description?.name ?? device}
         </a>
       ))}
       {found.length > NAMES_MAX && '…'}

@@ -149,7 +149,8 @@ function LastAlerts({ vehicle }: { vehicle: Vehicle }) {
         <ul className="lines">
           {own.map((alert) => (
             <li key={alert.event_id}>
-              <time>{format.time(alert.ts)}</time> {sentence(alert, t, format)}
+              <time>{format.time(alert.ts)}</time>{' '}
+              {sentence({ ...alert, vehicle: vehicle.description ?? {} }, t, format)}
             </li>
           ))}
         </ul>

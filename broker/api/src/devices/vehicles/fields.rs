@@ -190,6 +190,8 @@ impl VehicleField {
                 let icon = ICONS.iter().find(|icon| icon.eq_ignore_ascii_case(text));
                 Ok(Some((*icon.ok_or(VehicleFault::UnknownIcon)?).to_owned()))
             }
+            // Text that was copied from a web page would make a second group that looks the same.
+            Self::Group => Ok(Some(text.replace('\u{a0}', " "))),
             _ => Ok(Some(text.to_owned())),
         }
     }
@@ -202,7 +204,7 @@ fn is_rounded_number(text: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::VehicleField::{Device, Icon, Name, Notes, Plate};
+    use super::VehicleField::{Device, Group, Icon, Name, Notes, Plate};
     use super::*;
 
     #[test]
@@ -219,6 +221,7 @@ mod tests {
                 "a".repeat(33).as_str(),
                 Err(VehicleFault::TooLong { max: 32 }),
             ),
+            (Group, "Night\u{a0}shift", stored("Night shift")),
             (Icon, "Truck", stored("truck")),
             (Icon, "lorry", Err(VehicleFault::UnknownIcon)),
             (Device, "", Err(VehicleFault::Empty)),
