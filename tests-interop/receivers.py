@@ -189,7 +189,7 @@ def cluster(folder: pathlib.Path, count: int, config: str) -> Iterator[list[Brok
             (node.folder / "meridian.toml").write_text(f"""
 [node]
 id = {at + 1}
-data_dir = "data"
+data_dir = "{node.folder}/data"
 [listeners.ws]
 bind = "127.0.0.1:{node.ws}"
 [listeners.http]
