@@ -9,6 +9,49 @@ export interface components {
     Address: {
       address: string | null;
     };
+    AlertRule: {
+      devices: string[];
+      enabled: boolean;
+      escalation: components['schemas']['Escalation'] | null;
+      fences: string[];
+      groups: string[];
+      interval_s: number;
+      language: components['schemas']['MessageLanguage'];
+      name: string;
+      quiet: components['schemas']['QuietHours'] | null;
+      recipients: components['schemas']['RuleRecipient'][];
+      regions: string[];
+      time_zone: string;
+      types: string[];
+      units: components['schemas']['Units'];
+    };
+    Escalation: {
+      after_s: number;
+      recipients: components['schemas']['RuleRecipient'][];
+    };
+    RuleRecipient: {
+      channel: components['schemas']['Channel'];
+      service?: string;
+      to?: string;
+    };
+    Channel: 'mail' | 'browser' | 'service';
+    MessageLanguage: 'en' | 'de' | 'es' | 'fr';
+    QuietHours: {
+      days?: number[];
+      from: string;
+      to: string;
+    };
+    Units: 'metric' | 'imperial';
+    NotificationChannels: {
+      browser: boolean;
+      enabled: boolean;
+      mail: boolean;
+      services: components['schemas']['ServiceChannel'][];
+    };
+    ServiceChannel: {
+      name: string;
+      needs_address: boolean;
+    };
     Client: {
       address?: string;
       behind_ms: number | null;
@@ -344,7 +387,22 @@ export interface components {
       types: string[];
       units: components['schemas']['Units'];
     };
-    Units: 'metric' | 'imperial';
+    ReportSchedule: {
+      at: string;
+      devices: string[];
+      every: components['schemas']['ReportRhythm'];
+      fence: string;
+      groups: string[];
+      language: components['schemas']['MessageLanguage'];
+      name: string;
+      recipients: string[];
+      regions: string[];
+      report: components['schemas']['ReportKind'];
+      time_zone: string;
+      units: components['schemas']['Units'];
+    };
+    ReportRhythm: 'day' | 'week';
+    ReportKind: 'trips' | 'stops' | 'distance' | 'visits' | 'speeding' | 'groups';
     Shard: {
       applied_index: number;
       devices: number;
@@ -405,6 +463,10 @@ export interface components {
     };
     ReplayState: 'waiting' | 'running' | 'done' | 'stopped' | 'incomplete';
     SinkState: 'running' | 'retrying' | 'blocked' | 'paused';
+    TestMessage: {
+      error: string | null;
+      recipient: components['schemas']['RuleRecipient'];
+    };
     Trip: {
       distance_m: number;
       end: components['schemas']['Moment'] | null;
@@ -421,6 +483,15 @@ export interface components {
       hint?: string;
       log_since?: number | null;
       next?: string;
+    };
+    SavedAlertRule: {
+      failures: components['schemas']['DeliveryFailure'][];
+      id: string;
+      settings: components['schemas']['AlertRule'];
+    };
+    DeliveryFailure: {
+      error: string;
+      recipient: components['schemas']['RuleRecipient'];
     };
     Alert: {
       acknowledged?: components['schemas']['Acknowledged'] | null;

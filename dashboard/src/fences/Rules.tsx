@@ -150,7 +150,7 @@ export function Rules({ draft, id, proposed, shape, mistake, onChange }: Props) 
         />{' '}
         {t('rule.placeOnly')}
       </label>
-      {number('dwell_s')}
+      {properties['place_only'] !== true && number('dwell_s')}
       {number('speed_limit_mps')}
       <details>
         <summary>{t('rule.more')}</summary>

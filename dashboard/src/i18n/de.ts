@@ -404,7 +404,7 @@ export const de: Record<keyof typeof en, string> = {
   'mail.unavailable':
     'Dieser Server kann noch keine E-Mails senden. Ein Administrator ergänzt den Abschnitt [notifications.mail] in der Konfiguration.',
   'mail.test': 'Jetzt senden',
-  'mail.recipients': 'E-Mail-Adressen, durch Kommas getrennt',
+  'mail.recipients': 'Empfänger: E-Mail-Adressen, durch Kommas getrennt',
   'mail.every': 'Wie oft',
   'mail.at': 'Uhrzeit',
   'mail.day': 'Jeden Tag',

@@ -394,7 +394,7 @@ export const en = {
   'mail.unavailable':
     'This server cannot send mail yet. An administrator adds the section [notifications.mail] to its configuration.',
   'mail.test': 'Send now',
-  'mail.recipients': 'Mail addresses, with commas between',
+  'mail.recipients': 'Recipients: mail addresses, with commas between',
   'mail.every': 'How often',
   'mail.at': 'Time of day',
   'mail.day': 'Each day',

@@ -401,7 +401,7 @@ export const es: Record<keyof typeof en, string> = {
   'mail.unavailable':
     'Este servidor aún no puede enviar correo. Un administrador debe añadir la sección [notifications.mail] a la configuración.',
   'mail.test': 'Enviar ahora',
-  'mail.recipients': 'Direcciones de correo, separadas por comas',
+  'mail.recipients': 'Destinatarios: direcciones de correo, separadas por comas',
   'mail.every': 'Frecuencia',
   'mail.at': 'Hora del envío',
   'mail.day': 'Cada día',

@@ -405,7 +405,7 @@ export const fr: Record<keyof typeof en, string> = {
   'mail.unavailable':
     'Ce serveur ne peut pas encore envoyer de courriels. Un administrateur doit ajouter la section [notifications.mail] à la configuration.',
   'mail.test': 'Envoyer maintenant',
-  'mail.recipients': 'Adresses électroniques, séparées par des virgules',
+  'mail.recipients': 'Destinataires\u00a0: adresses électroniques, séparées par des virgules',
   'mail.every': 'Fréquence',
   'mail.at': 'Heure d’envoi',
   'mail.day': 'Chaque jour',
