@@ -16,7 +16,6 @@ use openraft::impls::leader_id_adv::LeaderId;
 use openraft::{LogId, Membership, StoredMembership, Vote};
 
 use crate::attachment::Attachment;
-use crate::runtime::Runtime;
 
 /// The content of a proposed entry.
 #[derive(Clone, PartialEq, Eq)]
@@ -62,7 +61,6 @@ openraft::declare_raft_types!(
         R = ApplyReply,
         NodeId = u64,
         Node = BasicNode,
-        AsyncRuntime = Runtime,
 );
 
 pub(crate) type ConsensusEntry = EntryOf<Types>;

@@ -28,17 +28,16 @@ use tokio::sync::watch;
 
 use crate::attachment::Attachment;
 use crate::codec::{ProposedPayload, Types};
-use crate::database::space::SpaceLevel;
+use crate::database::space::{Space, SpaceLevel};
 use crate::group::stand_in::GroupStandIn;
 use crate::propose_error::ProposeError;
-use crate::replica::backend::{ReplicaMachine, ReplicaSpace};
 use crate::replica::fingerprint::{FingerprintOf, Fingerprints};
 use crate::replica::forks::Forks;
 use crate::replica::log_copy::LogCopy;
+use crate::replica::machine::Machine;
 use crate::replica::members::{self, MembersProgress, TargetMembers};
 use crate::replica::status::{self, GroupStatus};
 use crate::replica::term_starts::Fork;
-use crate::runtime::{self, Instant};
 use crate::state_machine::{AnyReply, StateMachine};
 use crate::storage::{GroupInit, Storage};
 use crate::transport::Transport;
@@ -64,10 +63,10 @@ enum GroupImplementation {
 
 struct RaftGroup {
     name: Arc<str>,
-    raft: Raft<Types, ReplicaMachine>,
+    raft: Raft<Types, Machine>,
     transport: Transport,
     fingerprints: Fingerprints,
-    space: ReplicaSpace,
+    space: Space,
     log_copy: Option<LogCopy>,
     leader: watch::Receiver<Option<NodeId>>,
     /// See [`members::transfer_leader`].
@@ -93,16 +92,14 @@ impl<S> Deref for Group<S> {
 }
 
 impl<S> Group<S> {
-    /// Adds the type of the machine with which `group` was opened.
-    #[must_use]
-    pub fn of(group: AnyGroup) -> Self {
+    fn of(group: AnyGroup) -> Self {
         Group {
             group,
             machine: PhantomData,
         }
     }
 
-    /// The group `name`, implemented by a test.
+    /// The group `name`, implemented by a simulation.
     #[must_use]
     pub fn standing_in(name: &str, group: Arc<dyn GroupStandIn>) -> Self {
         Self::of(AnyGroup {
@@ -241,7 +238,7 @@ impl AnyGroup {
     /// [`ProposeError::Stopped`], or [`ProposeError::NotLeader`] after `timeout`.
     pub fn wait_until_leader(&self, timeout: Duration) -> BoxFuture<'_, Result<(), ProposeError>> {
         Box::pin(async move {
-            let until = Instant::now() + timeout;
+            let until = tokio::time::Instant::now() + timeout;
             let raft = &self.raft()?.raft;
             let own = *raft.node_id();
             let waited = raft
@@ -252,7 +249,7 @@ impl AnyGroup {
                 leader: self.status().leader,
             })?;
             // A leader that has not replayed its log would show an old state.
-            self.linearize(until - Instant::now()).await
+            self.linearize(until - tokio::time::Instant::now()).await
         })
     }
 
@@ -270,7 +267,7 @@ impl AnyGroup {
                 GroupImplementation::StandIn(group, _) => return group.linearize(timeout).await,
             };
             let current = raft.ensure_linearizable(ReadPolicy::ReadIndex);
-            match runtime::timeout(timeout, current).await {
+            match tokio::time::timeout(timeout, current).await {
                 Ok(Ok(_)) => Ok(()),
                 Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward)))) => {
                     Err(ProposeError::NotLeader {
@@ -296,7 +293,7 @@ impl AnyGroup {
     ) -> BoxFuture<'a, Result<(), ProposeError>> {
         Box::pin(async move {
             if let GroupImplementation::StandIn(..) = &self.backend {
-                // A stand-in has no members.
+                // The simulation sets the members.
                 return Ok(());
             }
             let members: BTreeMap<u64, BasicNode> = voters

@@ -25,16 +25,15 @@ use openraft::raft::{
 };
 
 use crate::codec::{Types, messages};
-use crate::replica::backend::ReplicaStore;
 use crate::replica::forks::Forks;
 use crate::replica::snapshot::{SnapshotData, SnapshotTargets};
-use crate::runtime;
+use crate::storage::Storage;
 use crate::transport::{Lane, Link, PendingAnswer, Transport};
 
 /// Creates the connections from this group to its members.
 pub(crate) struct Network {
     group: Arc<str>,
-    storage: ReplicaStore,
+    storage: Storage,
     transport: Transport,
     confirmed: AllConfirmed,
     forks: Forks,
@@ -44,7 +43,7 @@ pub(crate) struct Network {
 impl Network {
     pub(crate) fn new(
         group: &Arc<str>,
-        storage: &ReplicaStore,
+        storage: &Storage,
         transport: &Transport,
         forks: &Forks,
         targets: &SnapshotTargets,
@@ -82,7 +81,7 @@ impl RaftNetworkFactory<Types> for Network {
 /// A member of the group on another node.
 pub(crate) struct MemberClient {
     group: Arc<str>,
-    storage: ReplicaStore,
+    storage: Storage,
     target: u64,
     transport: Transport,
     confirmed: AllConfirmed,
@@ -154,7 +153,7 @@ impl MemberClient {
         answer: &mut PendingAnswer,
         within: Duration,
     ) -> Result<v1::group_response::Body, RPCError<Types>> {
-        let body = runtime::timeout(within, answer)
+        let body = tokio::time::timeout(within, answer)
             .await
             .map_err(|_| self.unreachable("no answer"))?
             .map_err(|_| self.unreachable("the connection was lost"))?;
@@ -277,7 +276,6 @@ impl RaftNetworkV2<Types> for MemberClient {
             .targets
             .begin(crate::random::random(), self.target, flushed);
         tokio::select! {
-            biased;
             sent = self.send_snapshot(&vote, &option) => {
                 match &sent {
                     Ok(_) => under_way.finish(),
@@ -311,7 +309,7 @@ mod tests {
 
     use super::*;
     use crate::codec;
-    use crate::storage::{Storage, StorageOptions};
+    use crate::storage::StorageOptions;
 
     /// openraft pauses after a failure only before it gives out the next append.
     #[tokio::test]
@@ -321,7 +319,7 @@ mod tests {
         let mut member = MemberClient {
             targets: SnapshotTargets::default(),
             group: "g".into(),
-            storage: ReplicaStore::Disk(storage),
+            storage,
             target: 2,
             transport: Transport::alone(NodeId(1)),
             confirmed: AllConfirmed::default(),

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use super::View;
+use crate::cluster::NODES;
 
 pub(super) fn check(view: &View<'_>, faults: &mut Vec<String>) {
     let history = view.history;
@@ -14,7 +15,7 @@ pub(super) fn check(view: &View<'_>, faults: &mut Vec<String>) {
         let Some(last) = acked.map(|one| one.number).max() else {
             continue;
         };
-        for &node in view.cluster.ids {
+        for node in NODES {
             let found = history
                 .retained
                 .iter()

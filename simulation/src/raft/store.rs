@@ -9,24 +9,28 @@ use parking_lot::Mutex;
 
 /// The state of a group on one node.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Store {
+pub struct Store {
     rows: MemoryStore,
     fingerprint: u64,
 }
 
 impl Store {
     /// The fingerprint, which is equal for equal contents.
-    pub(super) fn fingerprint(&self) -> u64 {
+    #[must_use]
+    pub fn fingerprint(&self) -> u64 {
         self.fingerprint
     }
 
     /// The rows of the store.
-    pub(super) fn rows(&self) -> &MemoryStore {
+    #[must_use]
+    pub fn rows(&self) -> &MemoryStore {
         &self.rows
     }
+}
 
+impl Store {
     /// Deletes the rows with the key prefix `prefix`.
-    pub(super) fn lose(&mut self, prefix: &[u8]) {
+    pub fn lose(&mut self, prefix: &[u8]) {
         self.rows.state.retain(|key, value| {
             let stays = !key.starts_with(prefix);
             if !stays {
@@ -49,7 +53,7 @@ fn hash(kind: u8, key: &[u8], value: &[u8]) -> u64 {
 
 /// A store with several readers and writers.
 #[derive(Clone, Default)]
-pub(super) struct Shared(pub(super) Arc<Mutex<Store>>);
+pub struct Shared(pub Arc<Mutex<Store>>);
 
 impl WritesStandIn for Shared {
     fn put(&mut self, key: &[u8], value: &[u8]) {

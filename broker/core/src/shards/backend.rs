@@ -1,7 +1,8 @@
-//! The data directory behind the Raft groups of a node, or a simulation in its place.
+//! The data directory and Raft behind the groups of a node, or a simulation in their place.
 
 use std::sync::Arc;
 
+use meridian_base::runtime;
 use meridian_raft::stand_in::NodeStandIn;
 use meridian_raft::{
     ClusterId, Group, GroupInit, GroupOptions, OpenError, OpenGroupError, StateMachine,
@@ -34,7 +35,7 @@ impl GroupBackend {
     pub fn group_init(&self) -> GroupInit {
         match self {
             GroupBackend::Disk { init, .. } => *init,
-            // Only a simulated node that founds a second cluster has no data.
+            // The groups of a simulation have their members already.
             GroupBackend::StandIn(_) => GroupInit::Bootstrap,
         }
     }
@@ -79,9 +80,10 @@ impl GroupBackend {
                 Ok((group, storage.reader(name)))
             }
             GroupBackend::StandIn(node) => {
-                let opening = node.open_group(name, Box::new(machine), transport, init);
-                let (group, state) = opening.await?;
-                Ok((Group::of(group), StateReader::standing_in(state)))
+                runtime::sleep(node.opening_takes()).await;
+                let (group, state) = node.open_group(name, Box::new(machine));
+                let group = Group::standing_in(name, group);
+                Ok((group, StateReader::standing_in(state)))
             }
         }
     }
