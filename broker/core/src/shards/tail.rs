@@ -212,7 +212,7 @@ mod tests {
             tail.push((0..200).map(|offset| (Offset(offset), Arc::clone(&event))));
             assert!(tail.read(Offset(190), 10).is_some());
         }
-        let bytes = tails.iter().map(|tail| tail.events.lock().bytes).sum();
+        let bytes: usize = tails.iter().map(|tail| tail.events.lock().bytes).sum();
         assert_eq!(memory.bytes.load(Ordering::Relaxed), bytes);
         assert!(bytes <= 2 * ALL_BYTES_MAX, "{bytes}");
     }
