@@ -122,6 +122,16 @@ export function Rules({ draft, id, proposed, shape, mistake, onChange }: Props) 
       onChange={(value) => set(key, value, true)}
     />
   );
+  const flag = (key: 'place_only' | 'announce', label: string) => (
+    <label className="check">
+      <input
+        type="checkbox"
+        checked={properties[key] === true}
+        onChange={({ target }) => set(key, target.checked || undefined)}
+      />{' '}
+      {label}
+    </label>
+  );
   return (
     <>
       <Field
@@ -142,28 +152,14 @@ export function Rules({ draft, id, proposed, shape, mistake, onChange }: Props) 
       </Field>
       {shape === 'circle' && size('radius_m', RADIUS_M)}
       {shape === 'corridor' && size('buffer_m', BUFFER_M)}
-      <label className="check">
-        <input
-          type="checkbox"
-          checked={properties['place_only'] === true}
-          onChange={({ target }) => set('place_only', target.checked || undefined)}
-        />{' '}
-        {t('rule.placeOnly')}
-      </label>
+      {flag('place_only', t('rule.placeOnly'))}
       {properties['place_only'] !== true && number('dwell_s')}
       {number('speed_limit_mps')}
       <details>
         <summary>{t('rule.more')}</summary>
         <Lists draft={draft} errorOf={errorOf} set={set} />
         {(['hysteresis_m', 'confirm_s', 'max_accuracy_m'] as const).map(number)}
-        <label className="check">
-          <input
-            type="checkbox"
-            checked={properties['announce'] === true}
-            onChange={({ target }) => set('announce', target.checked || undefined)}
-          />{' '}
-          {t('rule.announce')}
-        </label>
+        {flag('announce', t('rule.announce'))}
       </details>
     </>
   );
