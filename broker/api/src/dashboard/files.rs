@@ -10,6 +10,11 @@ pub(super) const FILES: &[PageFile] = &[
         gzipped: include_bytes!("built/browser.js.gz"),
     },
     PageFile {
+        path: "/controller.js",
+        kind: "text/javascript; charset=utf-8",
+        gzipped: include_bytes!("built/controller.js.gz"),
+    },
+    PageFile {
         path: "/countries-10m.json",
         kind: "application/json",
         gzipped: include_bytes!("built/countries-10m.json.gz"),
@@ -88,5 +93,15 @@ pub(super) const FILES: &[PageFile] = &[
         path: "/streets.js",
         kind: "text/javascript; charset=utf-8",
         gzipped: include_bytes!("built/streets.js.gz"),
+    },
+    PageFile {
+        path: "/track.html",
+        kind: "text/html; charset=utf-8",
+        gzipped: include_bytes!("built/track.html.gz"),
+    },
+    PageFile {
+        path: "/track.js",
+        kind: "text/javascript; charset=utf-8",
+        gzipped: include_bytes!("built/track.js.gz"),
     },
 ];
