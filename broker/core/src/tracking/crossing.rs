@@ -241,9 +241,12 @@ impl Tracking {
             if matches!(place, None | Some(DeviceLocation::Deleted)) && !is_fresh && !self.is_alone
             {
                 // Another node may have created the device a moment ago.
-                is_fresh = self.catch_up_all().await;
-                if !is_fresh && runtime::since(begun) > DEVICE_MOVE_TIMEOUT {
-                    return Err(CommandRefusal::Unavailable);
+                is_fresh = self.has_all_shards() && self.catch_up_all().await;
+                if !is_fresh {
+                    if runtime::since(begun) > DEVICE_MOVE_TIMEOUT {
+                        return Err(CommandRefusal::Unavailable);
+                    }
+                    runtime::sleep(RETRY_DELAY).await;
                 }
                 continue;
             }
@@ -311,6 +314,14 @@ impl Tracking {
             }
         }
         found.map(|(.., place)| place)
+    }
+
+    /// Whether this node has opened the shard of each region. After a crash it may learn of a
+    /// region from the log of the meta group, and open its shard while it serves.
+    fn has_all_shards(&self) -> bool {
+        let meta = self.meta.lock();
+        let mut regions = meta.regions();
+        regions.all(|region| self.shards.named(&region.name).is_some())
     }
 
     /// Whether a shard no longer accepts data of a device in a region.

@@ -31,6 +31,8 @@ pub use fence_changes::FenceAttachments;
 pub use fixes::run as run_fixes;
 use meridian_proto::NodeId;
 use meridian_raft::Transport;
+use meridian_shard::MetaState;
+use parking_lot::Mutex;
 pub use parts::{LargeMessages, may_need_parts};
 pub use redirect::run as run_redirects;
 pub use settings::run as run_settings;
@@ -53,6 +55,8 @@ pub struct Tracking {
     pub geo: GeoInputs,
     pub agreed: Arc<Agreed>,
     pub log_format: Arc<LogFormat>,
+    /// This node's replica of the meta group.
+    pub meta: Arc<Mutex<MetaState>>,
     /// Topics whose messages sinks get.
     pub sink_topics: Arc<SinkTopics>,
     /// Publishes that go to another shard than the one that received them.

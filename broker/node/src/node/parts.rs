@@ -176,6 +176,7 @@ fn tracking(
         geo: GeoInputs::new(options.inputs.clone(), options.device_regions.clone()),
         agreed: Arc::new(Agreed::new(options.shared_settings())),
         log_format: Arc::new(log_format),
+        meta: Arc::clone(&meta.state),
         sink_topics: Arc::new(SinkTopics::new(options.id, options.sink_topics.clone())),
         redirects: base.shared.redirects.clone(),
         freshness: Freshness::default(),
