@@ -13,6 +13,7 @@ use crate::defect::Defect;
 const META: &[u8] = b"m";
 const NAMES: &[u8] = b"o/";
 const CHOICES: &[u8] = b"g/";
+const CHOICE_RUNS: &[u8] = b"e/";
 /// Key prefix of the devices, and the first byte of the value of a released device.
 const DEVICES: &[u8] = b"d/";
 const RELEASED: u8 = 3;
@@ -23,13 +24,13 @@ pub(super) struct LossyStore(pub(super) Shared, pub(super) Defect);
 impl StateStandIn for LossyStore {
     fn scan(&self, prefix: &[u8], visit: &mut dyn FnMut(&[u8], &[u8])) {
         self.0.scan(prefix, &mut |key, value| {
-            let forgotten = match self.1 {
-                Defect::ForgetsNames => Some(NAMES),
-                Defect::ForgetsChoices => Some(CHOICES),
-                _ => None,
+            let forgotten: &[&[u8]] = match self.1 {
+                Defect::ForgetsNames => &[NAMES],
+                Defect::ForgetsChoices => &[CHOICES, CHOICE_RUNS],
+                _ => &[],
             };
             let is_released = key.starts_with(DEVICES) && value.first() == Some(&RELEASED);
-            if forgotten.is_some_and(|kind| key.starts_with(kind))
+            if forgotten.iter().any(|kind| key.starts_with(kind))
                 || self.1 == Defect::ForgetsReleased && is_released
             {
                 return;
