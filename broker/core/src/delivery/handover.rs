@@ -13,8 +13,8 @@
 //! arrives twice. A home that has no leader does not delay the others; it gets the rest from its
 //! own cursor once it accepts commands again.
 //!
-//! Most shards of regions never have a session. They are no homes, so the handover costs the same
-//! with any number of them.
+//! Most shards of regions never have a session. They are no homes, so a round of the handover does
+//! not visit them.
 //!
 //! Messages that a region published before it got its own shard come first: every home confirms
 //! them from the region's old shards before the handover of its own shard begins.
