@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use meridian_proto::NodeId;
 use meridian_raft::{
-    ExportCheck, GroupInit, OpenError, Restoration, Storage, StorageOptions, export,
-    recover_as_only_member, wait_until_free,
+    ExportCheck, GroupInit, OpenError, Restoration, Storage, export, recover_as_only_member,
+    wait_until_free,
 };
 use tokio::task::spawn_blocking;
 
-use crate::support::{Cluster, GROUP};
+use crate::support::{Cluster, GROUP, store_options};
 
 /// Fills the data directory of node 1 with the state in `file`.
 async fn restore(path: PathBuf, file: PathBuf) {
@@ -134,7 +134,7 @@ async fn a_damaged_file_is_found_and_leaves_the_directory_empty() {
 
 fn open(path: &Path) -> Result<Storage, OpenError> {
     wait_until_free(path, Duration::from_secs(10)).expect("closed");
-    Storage::open(path, StorageOptions::default())
+    Storage::open(path, store_options())
 }
 
 #[test]

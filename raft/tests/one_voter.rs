@@ -15,6 +15,7 @@ use meridian_raft::{
 };
 
 use crate::support::files::copied;
+use crate::support::store_options;
 
 /// Chains all commands into one number, which shows lost, repeated and swapped commands.
 #[derive(Default)]
@@ -57,7 +58,7 @@ const IN_FILES: LogPlace = (meridian_raft::NEWEST_VERSION, "raft");
 const IN_ROCKSDB: LogPlace = (5, "log");
 
 fn new_store(path: &Path, (version, _): LogPlace) -> Storage {
-    let storage = Storage::open(path, StorageOptions::default()).expect("opens");
+    let storage = Storage::open(path, store_options()).expect("opens");
     storage.versions().raise(version).expect("recorded");
     storage
 }
@@ -141,7 +142,7 @@ async fn acknowledged_commands_of_100_proposers_survive_a_restart() {
     drop(group);
     let crashed = copied(folder.path());
 
-    let storage = Storage::open(crashed.path(), StorageOptions::default()).expect("opens the copy");
+    let storage = Storage::open(crashed.path(), store_options()).expect("opens the copy");
     let group = open(&storage, 3000).await;
     let again = group.propose(Bytes::new()).await.expect("applied");
     assert_eq!(
@@ -174,7 +175,7 @@ async fn entries_that_were_flushed_before_a_kill_are_purged_at_the_next_start() 
     storage.close();
     let killed = copied(folder.path());
 
-    let storage = Storage::open(killed.path(), StorageOptions::default()).expect("opens");
+    let storage = Storage::open(killed.path(), store_options()).expect("opens");
     let group = open(&storage, 1_000_000).await;
     purged(&group).await;
     assert!((180..200).contains(&group.status().purged_index));
@@ -202,7 +203,7 @@ async fn entries_that_are_applied_again_at_a_start_count_towards_the_next_flush(
     let killed = copied(folder.path());
     group.shutdown().await;
 
-    let storage = Storage::open(killed.path(), StorageOptions::default()).expect("opens");
+    let storage = Storage::open(killed.path(), store_options()).expect("opens");
     let group = open_with(&storage, &options).await;
     write(&group).await;
     purged(&group).await;
@@ -212,8 +213,8 @@ async fn entries_that_are_applied_again_at_a_start_count_towards_the_next_flush(
 #[tokio::test]
 async fn a_second_process_is_refused_clearly() {
     let folder = tempfile::tempdir().expect("a folder");
-    let _first = Storage::open(folder.path(), StorageOptions::default()).expect("opens");
-    let second = Storage::open(folder.path(), StorageOptions::default()).err();
+    let _first = Storage::open(folder.path(), store_options()).expect("opens");
+    let second = Storage::open(folder.path(), store_options()).err();
     assert!(
         matches!(second, Some(OpenError::InUse { .. })),
         "{second:?}"
@@ -254,20 +255,20 @@ async fn lose_flushed_entries(place: LogPlace) {
         let copy = copied(killed.path());
         let log = logs(copy.path());
         fs::write(&log, damaged).expect("written");
-        match Storage::open(copy.path(), StorageOptions::default()).err() {
+        match Storage::open(copy.path(), store_options()).err() {
             Some(OpenError::Lost { mark, reached, .. }) => assert!(reached < mark),
             other => panic!("{} bytes: {other:?}", damaged.len()),
         }
         assert_eq!(fs::read(&log).expect("still there"), damaged, "untouched");
     }
-    let opened = Storage::open(killed.path(), StorageOptions::default());
+    let opened = Storage::open(killed.path(), store_options());
     assert!(opened.is_ok(), "{:?}", opened.err());
 }
 
 #[test]
 fn a_store_belongs_to_one_node_permanently() {
     let folder = tempfile::tempdir().expect("a folder");
-    let open = || Storage::open(folder.path(), StorageOptions::default());
+    let open = || Storage::open(folder.path(), store_options());
     let storage = open().expect("opens");
     let incarnation = storage.identify(NodeId(7)).expect("new");
     assert_eq!(storage.identify(NodeId(7)).expect("the same"), incarnation);
@@ -287,7 +288,7 @@ fn a_store_belongs_to_one_node_permanently() {
         "{refused}"
     );
     let elsewhere = tempfile::tempdir().expect("a folder");
-    let other = Storage::open(elsewhere.path(), StorageOptions::default()).expect("opens");
+    let other = Storage::open(elsewhere.path(), store_options()).expect("opens");
     assert_ne!(other.identify(NodeId(7)).expect("new"), incarnation);
 }
 
@@ -307,7 +308,7 @@ fn a_store_that_differs_from_the_others_is_not_opened_again() {
     drop(storage);
     let started = Instant::now();
     loop {
-        match Storage::open(folder.path(), StorageOptions::default()) {
+        match Storage::open(folder.path(), store_options()) {
             Err(OpenError::Diverged { reason, .. }) => {
                 assert_eq!(reason, "entry 5 of hel differs");
                 return;
@@ -364,7 +365,7 @@ async fn damage_a_command(place: LogPlace) {
     let at = bytes.windows(100).position(|window| window == [20; 100]);
     bytes[at.expect("a command") + 50] ^= 1;
     std::fs::write(&log, &bytes).expect("written");
-    let refused = Storage::open(damaged.path(), StorageOptions::default()).err();
+    let refused = Storage::open(damaged.path(), store_options()).err();
     let refused = refused.expect("damage is not believed").to_string();
     let name = log.file_name().expect("a name").to_string_lossy();
     assert!(refused.contains(&*name), "{refused}");
@@ -400,7 +401,7 @@ async fn a_damaged_table_is_refused_by_its_name_if_the_store_cannot_be_opened_wi
         let mut bytes = fs::read(table).expect("readable");
         bytes[at] ^= 8;
         fs::write(table, bytes).expect("written");
-        if let Err(refused) = Storage::open(damaged.path(), StorageOptions::default()) {
+        if let Err(refused) = Storage::open(damaged.path(), store_options()) {
             let refused = refused.to_string();
             let name = table.file_name().expect("a name").to_string_lossy();
             assert!(refused.contains(&*name), "byte {at}: {refused}");
@@ -455,7 +456,7 @@ async fn damage_that_only_a_fingerprint_comes_to_read_is_a_failure() {
     let reported = Arc::clone(&failures);
     let options = StorageOptions {
         on_failure: Arc::new(move |reason| reported.lock().unwrap().push(reason.to_owned())),
-        ..StorageOptions::default()
+        ..store_options()
     };
     let storage = Storage::open(damaged.path(), options).expect("opens");
     let group = open(&storage, 1_000_000).await;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use meridian_proto::NodeId;
 use meridian_raft::{OpenError, ProposeError, SpaceLevel, Storage, StorageOptions, Volume};
 
-use crate::support::{Cluster, MIN_FREE};
+use crate::support::{Cluster, MIN_FREE, store_options};
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -131,7 +131,7 @@ fn a_store_is_not_opened_without_room_and_nothing_is_written() {
                 free,
             })
         }),
-        ..StorageOptions::default()
+        ..store_options()
     };
     let refused = Storage::open(folder.path(), options(1 << 20)).err();
     assert!(

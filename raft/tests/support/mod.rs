@@ -33,6 +33,15 @@ pub const GROUP: &str = "shard-0";
 pub const DIVERGE: &str = "diverge";
 static APPLIED_HERE: AtomicU64 = AtomicU64::new(0);
 
+/// Options of a store whose failure is a panic with its reason, and not the end of the process.
+/// A test may end while its groups still flush. Its folders are then deleted under them.
+pub fn store_options() -> StorageOptions {
+    StorageOptions {
+        on_failure: Arc::new(|reason| panic!("the store failed: {reason}")),
+        ..StorageOptions::default()
+    }
+}
+
 /// Stores all commands in order, as state and as events.
 #[derive(Default)]
 pub struct Record {
@@ -254,8 +263,7 @@ impl Cluster {
                     free: free.load(Ordering::Relaxed),
                 })
             }),
-            fsync: true,
-            on_failure: Arc::new(|reason| panic!("the store failed: {reason}")),
+            ..store_options()
         };
         let folder = self.folders[&id].path();
         // Tasks of a node that was stopped may hold its store for a moment.
