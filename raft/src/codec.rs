@@ -16,6 +16,7 @@ use openraft::impls::leader_id_adv::LeaderId;
 use openraft::{LogId, Membership, StoredMembership, Vote};
 
 use crate::attachment::Attachment;
+use crate::runtime::Runtime;
 
 /// The content of a proposed entry.
 #[derive(Clone, PartialEq, Eq)]
@@ -61,6 +62,7 @@ openraft::declare_raft_types!(
         R = ApplyReply,
         NodeId = u64,
         Node = BasicNode,
+        AsyncRuntime = Runtime,
 );
 
 pub(crate) type ConsensusEntry = EntryOf<Types>;

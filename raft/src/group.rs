@@ -28,16 +28,17 @@ use tokio::sync::watch;
 
 use crate::attachment::Attachment;
 use crate::codec::{ProposedPayload, Types};
-use crate::database::space::{Space, SpaceLevel};
+use crate::database::space::SpaceLevel;
 use crate::group::stand_in::GroupStandIn;
 use crate::propose_error::ProposeError;
+use crate::replica::backend::{ReplicaMachine, ReplicaSpace};
 use crate::replica::fingerprint::{FingerprintOf, Fingerprints};
 use crate::replica::forks::Forks;
 use crate::replica::log_copy::LogCopy;
-use crate::replica::machine::Machine;
 use crate::replica::members::{self, MembersProgress, TargetMembers};
 use crate::replica::status::{self, GroupStatus};
 use crate::replica::term_starts::Fork;
+use crate::runtime::{self, Instant};
 use crate::state_machine::{AnyReply, StateMachine};
 use crate::storage::{GroupInit, Storage};
 use crate::transport::Transport;
@@ -63,10 +64,10 @@ enum GroupImplementation {
 
 struct RaftGroup {
     name: Arc<str>,
-    raft: Raft<Types, Machine>,
+    raft: Raft<Types, ReplicaMachine>,
     transport: Transport,
     fingerprints: Fingerprints,
-    space: Space,
+    space: ReplicaSpace,
     log_copy: Option<LogCopy>,
     leader: watch::Receiver<Option<NodeId>>,
     /// See [`members::transfer_leader`].
@@ -92,14 +93,16 @@ impl<S> Deref for Group<S> {
 }
 
 impl<S> Group<S> {
-    fn of(group: AnyGroup) -> Self {
+    /// Adds the type of the machine with which `group` was opened.
+    #[must_use]
+    pub fn of(group: AnyGroup) -> Self {
         Group {
             group,
             machine: PhantomData,
         }
     }
 
-    /// The group `name`, implemented by a simulation.
+    /// The group `name`, implemented by a test.
     #[must_use]
     pub fn standing_in(name: &str, group: Arc<dyn GroupStandIn>) -> Self {
         Self::of(AnyGroup {
@@ -238,7 +241,7 @@ impl AnyGroup {
     /// [`ProposeError::Stopped`], or [`ProposeError::NotLeader`] after `timeout`.
     pub fn wait_until_leader(&self, timeout: Duration) -> BoxFuture<'_, Result<(), ProposeError>> {
         Box::pin(async move {
-            let until = tokio::time::Instant::now() + timeout;
+            let until = Instant::now() + timeout;
             let raft = &self.raft()?.raft;
             let own = *raft.node_id();
             let waited = raft
@@ -249,7 +252,7 @@ impl AnyGroup {
                 leader: self.status().leader,
             })?;
             // A leader that has not replayed its log would show an old state.
-            self.linearize(until - tokio::time::Instant::now()).await
+            self.linearize(until - Instant::now()).await
         })
     }
 
@@ -267,7 +270,7 @@ impl AnyGroup {
                 GroupImplementation::StandIn(group, _) => return group.linearize(timeout).await,
             };
             let current = raft.ensure_linearizable(ReadPolicy::ReadIndex);
-            match tokio::time::timeout(timeout, current).await {
+            match runtime::timeout(timeout, current).await {
                 Ok(Ok(_)) => Ok(()),
                 Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward)))) => {
                     Err(ProposeError::NotLeader {
@@ -293,7 +296,7 @@ impl AnyGroup {
     ) -> BoxFuture<'a, Result<(), ProposeError>> {
         Box::pin(async move {
             if let GroupImplementation::StandIn(..) = &self.backend {
-                // The simulation sets the members.
+                // A stand-in has no members.
                 return Ok(());
             }
             let members: BTreeMap<u64, BasicNode> = voters

@@ -23,6 +23,7 @@ mod offline;
 mod propose_error;
 mod random;
 mod replica;
+mod runtime;
 pub mod stand_in;
 mod state_machine;
 mod storage;

@@ -1,4 +1,4 @@
-//! The nodes: real brokers on models, which can be started and crashed.
+//! The nodes: real brokers on simulated disks, which can be started and crashed.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use fastrand::Rng;
 use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use meridian_access::Access;
 use meridian_auth::Authenticator;
 use meridian_auth::peer::{ClientOrigin, ListenerKind};
@@ -20,9 +21,9 @@ use meridian_core::session::SharedStrategy;
 use meridian_gateways::connection;
 use meridian_node::node::{Node, NodeOptions, RunIdentity};
 use meridian_proto::NodeId;
-use meridian_raft::stand_in::{AnyMachine, GroupStandIn, NodeStandIn, StateStandIn};
-use meridian_raft::{ClusterId, Transport};
-use meridian_shard::log;
+use meridian_raft::stand_in::{AnyMachine, NodeStandIn, SimulatedGroup};
+use meridian_raft::{ClusterId, GroupInit, OpenGroupError, Transport};
+use meridian_shard::{META_GROUP, log};
 use parking_lot::Mutex;
 use prost::Message as _;
 
@@ -33,8 +34,10 @@ use crate::raft::{Disks, Group};
 use crate::sim::{CLIENTS, MS, Nanos, SECOND, Sim};
 use crate::stream::{Stream, Wire};
 
-/// The ids of the nodes.
-pub const NODES: [u64; 3] = [1, 2, 3];
+/// The ids of the nodes in most runs.
+pub const THREE_NODES: &[u64] = &[1, 2, 3];
+/// The ids of the nodes in the other runs. All of them vote.
+pub const FIVE_NODES: &[u64] = &[1, 2, 3, 4, 5];
 
 /// Regions that get their own shard during some runs: regions of topics, and regions of sessions by
 /// the prefix of the client id. A name with `#` is one half of the region before the `#`.
@@ -77,6 +80,8 @@ struct Running {
 
 /// The simulated cluster.
 pub struct Cluster {
+    /// The ids of the nodes.
+    pub ids: &'static [u64],
     /// Virtual time, and the random choices.
     pub sim: Arc<Sim>,
     /// The network between the nodes.
@@ -100,9 +105,9 @@ pub struct Cluster {
 impl Cluster {
     /// Creates the nodes without starting them.
     #[must_use]
-    pub fn new(sim: &Arc<Sim>, defect: Option<Defect>) -> Arc<Self> {
-        let network = Network::new(sim, &NODES, defect);
-        let disks = Arc::new(Disks::new(sim, &NODES));
+    pub fn new(sim: &Arc<Sim>, ids: &'static [u64], defect: Option<Defect>) -> Arc<Self> {
+        let network = Network::new(sim, ids, defect);
+        let disks = Arc::new(Disks::new(sim, ids));
         let mut rng = sim.rng("regions");
         let has_new = rng.bool();
         let is_new = |_: &&str| has_new && rng.bool();
@@ -131,24 +136,26 @@ impl Cluster {
             default_shards: 2,
             client_region: Some(client_region),
         };
-        let members = NODES.iter().map(|node| member(*node));
-        let noted = (defect != Some(Defect::LosesSettings)).then(|| settings().to_entry());
+        let members = ids.iter().map(|node| member(*node));
+        let noted = (defect != Some(Defect::LosesSettings)).then(|| settings(ids.len()).to_entry());
         let known: Vec<Bytes> = members
             .chain(noted)
             .map(|entry| entry.encode_to_vec().into())
             .collect();
         let mut files = sim.rng("files");
-        let careless = files.bool().then(|| NODES[files.usize(..NODES.len())]);
-        let group = |name: &str, initial_entries: &[Bytes]| {
-            let group = Group::new(name, sim, &network, &disks, &NODES, initial_entries, defect);
-            (name.to_owned(), group)
-        };
+        let careless = files.bool().then(|| ids[files.usize(..ids.len())]);
+        let group = |name: &str| (name.to_owned(), Group::new(name, sim, &disks, defect));
         let first = sharding.map();
-        let shards = first.names().iter().map(String::as_str);
-        let shards = shards.chain(new_regions.iter().copied());
-        let shards = shards.map(|name| group(name, &[]));
-        let groups = shards.chain([group("meta", &known)]).collect();
+        let first: Vec<&str> = first.names().iter().map(String::as_str).collect();
+        let names = first.iter().chain(&new_regions).chain(&[META_GROUP]);
+        let groups: BTreeMap<String, Arc<Group>> = names.map(|name| group(name)).collect();
+        // The brokers found the groups of new regions themselves.
+        for name in first {
+            groups[name].found(ids, &[]);
+        }
+        groups[META_GROUP].found(ids, &known);
         Arc::new(Cluster {
+            ids,
             sim: Arc::clone(sim),
             network,
             disks,
@@ -162,6 +169,16 @@ impl Cluster {
             founded_in_error: Mutex::default(),
             defect,
         })
+    }
+
+    /// One of the nodes, drawn from `rng`.
+    pub fn any_node(&self, rng: &mut Rng) -> u64 {
+        self.ids[rng.usize(..self.ids.len())]
+    }
+
+    /// The nodes except `node`.
+    pub fn others(&self, node: u64) -> impl Iterator<Item = u64> + use<> {
+        self.ids.iter().copied().filter(move |id| *id != node)
     }
 
     /// The Raft groups, by name.
@@ -256,10 +273,10 @@ impl Cluster {
             running.boot
         };
         let calls = Arc::new(Calls::default());
-        self.network.up(id, Arc::clone(&calls));
         let network = Arc::clone(&self.network);
         let transport =
             Transport::standing_in(NodeId(id), Arc::new(NodeTransport { node: id, network }));
+        self.network.up(id, Arc::clone(&calls), transport.clone());
         let mut rng = self.sim.rng(&format!("start {boot} of node {id}"));
         // Drawn for each start: some nodes are busy or have much data, so that each shard takes
         // long to open.
@@ -277,7 +294,7 @@ impl Cluster {
         };
         let starting = async move {
             if let Data::Missing { founds_at } = data {
-                let others: Vec<u64> = NODES.into_iter().filter(|other| *other != id).collect();
+                let others: Vec<u64> = cluster.others(id).collect();
                 let founding = wait_until_it_founds(id, &others, founds_at, &cluster.network);
                 cluster.found_second(id, founding.await);
             }
@@ -376,8 +393,8 @@ impl Cluster {
 
     /// Ends all nodes and clients, so that no reference cycle keeps them in memory.
     pub fn end(&self) {
-        for id in NODES {
-            self.crash(id);
+        for id in self.ids {
+            self.crash(*id);
         }
         self.sim.kill(CLIENTS);
         self.sim.clear();
@@ -385,7 +402,7 @@ impl Cluster {
 
     /// The settings in the file of a node that all nodes should share.
     fn file(&self, id: u64) -> SharedSettings {
-        let settings = settings();
+        let settings = settings(self.ids.len());
         if self.careless != Some(id) {
             return settings;
         }
@@ -471,7 +488,7 @@ fn input(pattern: &str) -> InputPattern {
 }
 
 /// The settings that all nodes share. The cluster has had them since it was founded.
-fn settings() -> SharedSettings {
+fn settings(replication: usize) -> SharedSettings {
     SharedSettings {
         shards: log::Settings {
             min_distance_m: 50.0,
@@ -493,7 +510,7 @@ fn settings() -> SharedSettings {
             driving: None,
         },
         inputs: vec![input("gps/{region}/{device}/position")],
-        replication: NODES.len(),
+        replication,
     }
 }
 
@@ -519,11 +536,6 @@ struct NodeGroups {
 }
 
 impl NodeStandIn for NodeGroups {
-    fn opening_takes(&self) -> Duration {
-        let (rng, longest) = &mut *self.opening.lock();
-        Duration::from_nanos(rng.u64(..*longest))
-    }
-
     fn cluster_id(&self) -> Option<ClusterId> {
         let cluster = self.cluster.upgrade()?;
         cluster.network.cluster_id(self.node)
@@ -535,15 +547,24 @@ impl NodeStandIn for NodeGroups {
         }
     }
 
-    fn open_group(
-        &self,
-        name: &str,
+    fn open_group<'a>(
+        &'a self,
+        name: &'a str,
         machine: Box<dyn AnyMachine>,
-    ) -> (Arc<dyn GroupStandIn>, Arc<dyn StateStandIn>) {
-        let cluster = self.cluster.upgrade().expect("it starts its nodes");
-        let group = &cluster.groups[name];
-        let state = group.open(self.node, machine);
-        (Arc::new(group.member(self.node)), Arc::new(state))
+        transport: &'a Transport,
+        init: GroupInit,
+    ) -> BoxFuture<'a, Result<SimulatedGroup, OpenGroupError>> {
+        async move {
+            let cluster = self.cluster.upgrade().expect("it starts its nodes");
+            let takes = {
+                let (rng, longest) = &mut *self.opening.lock();
+                rng.u64(..*longest)
+            };
+            cluster.sim.sleep(takes).await;
+            let group = &cluster.groups[name];
+            group.open(self.node, machine, transport, init).await
+        }
+        .boxed()
     }
 }
 

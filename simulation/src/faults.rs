@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use fastrand::Rng;
 
-use crate::cluster::{Cluster, NODES, Times, first_cluster};
+use crate::cluster::{Cluster, Times, first_cluster};
 use crate::history::Shared;
 use crate::sim::{Clock, MS, Nanos, SECOND};
 
@@ -22,15 +22,15 @@ fn has_wrong_clocks(cluster: &Cluster) -> bool {
     cluster.sim.rng("wrong clocks").u8(..3) == 0
 }
 
-/// The node with the wrong clock. The other two outvote it.
+/// The node with the wrong clock. The others outvote it.
 fn wrong_clock(cluster: &Cluster) -> u64 {
-    NODES[cluster.sim.rng("wrong clock").usize(..NODES.len())]
+    cluster.any_node(&mut cluster.sim.rng("wrong clock"))
 }
 
 /// Sets the clocks of each node.
 pub fn set_clocks(cluster: &Cluster) {
     let mut rng = cluster.sim.rng("clocks");
-    for node in NODES {
+    for &node in cluster.ids {
         let wrong = has_wrong_clocks(cluster) && node == wrong_clock(cluster);
         let clock = Clock {
             drift_ppm: rng.i64(-DRIFT_MAX_PPM..=DRIFT_MAX_PPM),
@@ -56,7 +56,7 @@ fn has_missing_volume(cluster: &Cluster) -> bool {
 /// cannot tell the clusters apart.
 pub fn set_cluster_ids(cluster: &Cluster) {
     let agrees = !has_missing_volume(cluster) && cluster.sim.rng("identity").bool();
-    for node in NODES {
+    for &node in cluster.ids {
         let id = (!agrees).then(first_cluster);
         cluster.network.set_cluster_id(node, id);
     }
@@ -70,11 +70,11 @@ pub async fn miss_volume(cluster: Arc<Cluster>, history: Shared, times: Times) {
         return;
     }
     let mut rng = cluster.sim.rng("volume");
-    let node = NODES[rng.usize(..NODES.len())];
+    let node = cluster.any_node(&mut rng);
     let from = rng.u64(times.faults_from..times.heal_from);
     let until = (from + rng.u64(3 * SECOND..8 * SECOND)).min(times.heal_from);
     cluster.sim.sleep_until(from).await;
-    for node in NODES {
+    for &node in cluster.ids {
         let disturbed = (node, from, until + 3 * SECOND);
         history.lock().disturbed.push(disturbed);
     }
@@ -83,7 +83,7 @@ pub async fn miss_volume(cluster: Arc<Cluster>, history: Shared, times: Times) {
         Some(founds_at) => Some(founds_at + SECOND),
         None => rng.bool().then_some(until),
     };
-    for other in NODES.into_iter().filter(|other| *other != node) {
+    for other in cluster.others(node) {
         // The others may still reach the node.
         if let Some(silent_until) = silent_until {
             cut(&cluster, node, other, silent_until);
@@ -111,7 +111,7 @@ pub async fn inject_faults(cluster: Arc<Cluster>, history: Shared, times: Times)
 pub fn heal(cluster: &Arc<Cluster>) {
     cluster.sim.record(|| "it heals".to_owned());
     cluster.network.restore_links();
-    for node in NODES {
+    for &node in cluster.ids {
         cluster.disks.slow(node, 0);
         cluster.mount(node);
         cluster.start(node);
@@ -119,11 +119,11 @@ pub fn heal(cluster: &Arc<Cluster>) {
 }
 
 fn one(cluster: &Arc<Cluster>, history: &Shared, rng: &mut Rng, times: Times) {
-    let node = NODES[rng.usize(..NODES.len())];
-    let other = NODES[rng.usize(..NODES.len())];
+    let node = cluster.any_node(rng);
+    let other = cluster.any_node(rng);
     let lasts = rng.u64(100 * MS..6 * SECOND);
     let until = (cluster.sim.now() + lasts).min(times.heal_from);
-    let others = || NODES.iter().filter(move |other| **other != node);
+    let others = || cluster.others(node);
     // Counts as disturbed until the other nodes hear the node again, and it has caught up.
     let disturbs = |node| {
         let now = cluster.sim.now();
@@ -136,7 +136,7 @@ fn one(cluster: &Arc<Cluster>, history: &Shared, rng: &mut Rng, times: Times) {
         (kind, _) => kind,
     };
     if kind < 15 {
-        NODES.into_iter().for_each(disturbs);
+        cluster.ids.iter().copied().for_each(disturbs);
     }
     cluster.sim.record(|| {
         let lasts_ms = until.saturating_sub(cluster.sim.now()) / MS;
@@ -145,24 +145,24 @@ fn one(cluster: &Arc<Cluster>, history: &Shared, rng: &mut Rng, times: Times) {
     match kind {
         0..=3 => crash(cluster, node, until),
         4 => {
-            for node in NODES {
+            for &node in cluster.ids {
                 crash(cluster, node, until);
             }
         }
         5..=7 => {
             for other in others() {
-                cut(cluster, node, *other, until);
-                cut(cluster, *other, node, until);
+                cut(cluster, node, other, until);
+                cut(cluster, other, node, until);
             }
         }
         8 => {
             for other in others() {
-                cut(cluster, node, *other, until);
+                cut(cluster, node, other, until);
             }
         }
         9 => {
             for other in others() {
-                cut(cluster, *other, node, until);
+                cut(cluster, other, node, until);
             }
         }
         10..=11 => {
@@ -181,7 +181,7 @@ fn one(cluster: &Arc<Cluster>, history: &Shared, rng: &mut Rng, times: Times) {
         _ => {
             for other in others() {
                 let slow = rng.u64(10 * MS..600 * MS);
-                cluster.network.slow(node, *other, slow);
+                cluster.network.slow(node, other, slow);
             }
         }
     }

@@ -1,12 +1,12 @@
 //! A whole cluster in one thread, from one seed: nodes, clients, and faults.
 //!
-//! The brokers are the real ones, from the bytes of a connection to `apply`. The layers below them
-//! (Raft, disks, the network between nodes, clocks, tasks) are models.
+//! The brokers and their Raft are the real ones, from the bytes of a connection to `apply`. The
+//! layers below them (disks, the network between nodes, clocks, tasks) are models.
 //! `docs/internals/simulation.md` lists the real parts and the models, and shows how to run more
 //! seeds.
 //!
 //! - `sim`: time, tasks and random choices. `network`: messages between nodes. `stream`:
-//!   connections of clients. `raft`: the log of a group on all nodes, and their disks. `cluster`:
+//!   connections of clients. `raft`: the data of a group on all nodes, and their disks. `cluster`:
 //!   the nodes. `newcomer`: a node without its data.
 //! - `clients`: models of clients. `workload`: the clients and operators of a run. `faults`: faults
 //!   and their times. `history`: the observations of the clients. `run`: one run from its seed to

@@ -1,6 +1,6 @@
 //! The network between nodes: one connection per pair and direction, as in the transport of `raft`.
 //!
-//! `Transport ─► **network** ─► the other node's Calls`. Messages on one connection arrive in
+//! `Transport ─► **network** ─► the other node's groups and Calls`. Messages on one connection arrive in
 //! order, late or not at all; different connections are independent. While a link is cut, its
 //! messages wait. After three seconds the connection is lost with all of its messages, and the
 //! outcome of pending requests is unknown. When two nodes connect, they compare their clusters with
@@ -17,8 +17,9 @@ use futures::future::BoxFuture;
 use meridian_base::runtime;
 use meridian_cluster::Calls;
 use meridian_proto::NodeId;
+use meridian_proto::raft::v1::{self, frame, group_request, group_response};
 use meridian_raft::stand_in::TransportStandIn;
-use meridian_raft::{ClusterId, Handler as _, NamedCluster, PeerStatus, RequestError};
+use meridian_raft::{ClusterId, Handler as _, NamedCluster, PeerStatus, RequestError, Transport};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
@@ -46,8 +47,8 @@ struct Link {
 }
 
 struct Peer {
-    calls: Option<Arc<Calls>>,
-    is_up: bool,
+    calls: Arc<Calls>,
+    transport: Transport,
 }
 
 /// The simulated network.
@@ -118,11 +119,10 @@ impl Network {
         }
     }
 
-    /// Called when the process of a node starts. `calls` answers the requests of other nodes.
-    pub fn up(self: &Arc<Self>, node: u64, calls: Arc<Calls>) {
-        let calls = Some(calls);
-        let is_up = true;
-        self.peers.lock().insert(node, Peer { calls, is_up });
+    /// Called when the process of a node starts. `calls` answers the requests of other nodes, and
+    /// `transport` the messages of their groups.
+    pub fn up(self: &Arc<Self>, node: u64, calls: Arc<Calls>, transport: Transport) {
+        self.peers.lock().insert(node, Peer { calls, transport });
         for (from, to) in self.directions(node) {
             self.dial(from, to);
         }
@@ -131,7 +131,10 @@ impl Network {
     /// Called when the process of a node ends. Messages that it has sent may still arrive; messages
     /// to it are lost.
     pub fn down(&self, node: u64) {
-        self.peers.lock().remove(&node);
+        let ended = self.peers.lock().remove(&node);
+        if let Some(ended) = ended {
+            ended.transport.end_simulated();
+        }
         self.hang_up(node);
     }
 
@@ -238,7 +241,7 @@ impl Network {
     }
 
     fn is_up(&self, node: u64) -> bool {
-        self.peers.lock().get(&node).is_some_and(|peer| peer.is_up)
+        self.peers.lock().contains_key(&node)
     }
 
     fn dial(self: &Arc<Self>, from: u64, to: u64) {
@@ -329,7 +332,40 @@ impl Network {
         self.peers
             .lock()
             .get(&node)
-            .and_then(|peer| peer.calls.clone())
+            .map(|peer| Arc::clone(&peer.calls))
+    }
+
+    /// Hands a message of a group on node `from` to the group on `node`, and sends its answer back.
+    fn answer_group(
+        self: Arc<Self>,
+        (from, node): (u64, u64),
+        request: frame::Body,
+        answered: oneshot::Sender<frame::Body>,
+    ) {
+        let peers = self.peers.lock();
+        let Some(transport) = peers.get(&node).map(|peer| peer.transport.clone()) else {
+            return;
+        };
+        drop(peers);
+        let sim = Arc::clone(&self.sim);
+        let mut answering = Box::pin(async move {
+            let answer = transport.answer_simulated(NodeId(from), request).await;
+            // The caller may have stopped waiting.
+            self.send(node, from, move |_| drop(answered.send(answer)));
+        });
+        // The first poll hands the message over, so that the group gets the messages in order.
+        if answering.as_mut().now_or_never().is_none() {
+            sim.spawn(node, answering);
+        }
+    }
+
+    /// Whether a defect acknowledges `request` in place of a follower that does not get it.
+    fn feigns_answer(&self, direction: (u64, u64), request: &frame::Body) -> bool {
+        let is_cut = |link: &Link| link.cut_since.is_some();
+        self.defect == Some(Defect::CommitsAlone)
+            && self.links.lock().get(&direction).is_some_and(is_cut)
+            && matches!(request, frame::Body::GroupRequest(request)
+                if matches!(request.body, Some(group_request::Body::Append(_))))
     }
 }
 
@@ -391,6 +427,23 @@ impl TransportStandIn for NodeTransport {
                 calls.notify(NodeId(own), body);
             }
         })
+    }
+
+    fn send_to_group(
+        &self,
+        NodeId(node): NodeId,
+        request: frame::Body,
+        answered: oneshot::Sender<frame::Body>,
+    ) -> bool {
+        let (direction, network) = ((self.node, node), Arc::clone(&self.network));
+        if network.feigns_answer(direction, &request) {
+            let body = Some(group_response::Body::Appended(true));
+            let answer = frame::Body::GroupResponse(v1::GroupResponse { body });
+            network.sim.after(MS, move |_| drop(answered.send(answer)));
+            return true;
+        }
+        let arrive = move |_: &Arc<Sim>| network.answer_group(direction, request, answered);
+        self.network.send(self.node, node, arrive)
     }
 
     fn peers(&self) -> Vec<PeerStatus> {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures::FutureExt as _;
 
 use crate::clients::{Environment, read_retained};
-use crate::cluster::{Cluster, NODES, Times};
+use crate::cluster::{Cluster, FIVE_NODES, THREE_NODES, Times};
 use crate::defect::Defect;
 use crate::history::{History, Shared};
 use crate::invariants::{self, View};
@@ -14,7 +14,10 @@ use crate::{faults, workload};
 
 /// Maximum number of steps. An ordinary run takes 30,000 to 100,000. Replicas that repeat the same
 /// messages without an end take hundreds of times as many, and never settle.
-const STEPS_MAX: u64 = 1_000_000;
+const STEPS_MAX: u64 = 5_000_000;
+
+/// One run in so many has five nodes. Such a run takes twice as long.
+const FIVE_NODES_ONE_IN: u8 = 8;
 
 /// The result of a run.
 #[derive(Debug)]
@@ -50,7 +53,9 @@ pub fn run(seed: u64, defect: Option<Defect>) -> Outcome {
         heal_from,
         end: heal_from + 90 * SECOND,
     };
-    let cluster = Cluster::new(&sim, defect);
+    let has_five = sim.rng("nodes").u8(..FIVE_NODES_ONE_IN) == 0;
+    let ids = if has_five { FIVE_NODES } else { THREE_NODES };
+    let cluster = Cluster::new(&sim, ids, defect);
     faults::set_clocks(&cluster);
     faults::set_cluster_ids(&cluster);
     let history = Shared::default();
@@ -59,7 +64,7 @@ pub fn run(seed: u64, defect: Option<Defect>) -> Outcome {
         history: Arc::clone(&history),
         times,
     };
-    for node in NODES {
+    for &node in ids {
         cluster.start(node);
     }
     sim.spawn(
@@ -88,11 +93,11 @@ pub fn run(seed: u64, defect: Option<Defect>) -> Outcome {
         read_retained(environment.clone(), "state/#".to_owned()).boxed(),
     );
     let read_until = sim.now() + 40 * SECOND;
-    let is_read = || history.lock().read_retained.len() == NODES.len();
+    let is_read = || history.lock().read_retained.len() == ids.len();
     while sim.now() < read_until && sim.steps() < STEPS_MAX && !is_read() {
         sim.run_until(sim.now() + SECOND, || false);
     }
-    NODES.iter().for_each(|node| cluster.check_states(*node));
+    ids.iter().for_each(|node| cluster.check_states(*node));
     let outcome = outcome(seed, &cluster, &history.lock(), settled);
     cluster.end();
     outcome
@@ -103,8 +108,8 @@ pub fn run(seed: u64, defect: Option<Defect>) -> Outcome {
 fn pass_second(cluster: &Cluster, end: Nanos) {
     let sim = &cluster.sim;
     sim.run_until(end.min(sim.now() + SECOND), || false);
-    let turn = usize::try_from(sim.now() / SECOND).unwrap_or(0) % NODES.len();
-    cluster.check_states(NODES[turn]);
+    let turn = usize::try_from(sim.now() / SECOND).unwrap_or(0) % cluster.ids.len();
+    cluster.check_states(cluster.ids[turn]);
 }
 
 /// Judges the run that has ended.

@@ -18,6 +18,7 @@ use std::time::{Duration, Instant};
 use fastrand::Rng;
 use futures::future::BoxFuture;
 use meridian_base::runtime;
+use meridian_raft::stand_in::{RuntimeStandIn, set_runtime};
 use parking_lot::Mutex;
 
 /// Nanoseconds of true time since the simulation began.
@@ -32,6 +33,9 @@ pub const EPOCH_MS: i64 = 1_764_000_000_000;
 
 /// The owner of tasks that belong to no node.
 pub const CLIENTS: u64 = 0;
+
+/// Maximum of polls at one instant. Tasks that never wait for a timer would stop the time.
+const POLLS_AT_ONCE_MAX: u64 = 200_000;
 
 type Run = Box<dyn FnOnce(&Arc<Sim>) + Send>;
 
@@ -360,8 +364,11 @@ impl Sim {
     /// step of time.
     pub fn run_until(self: &Arc<Self>, end: Nanos, mut done: impl FnMut() -> bool) {
         while self.now() < end {
+            let before = self.steps();
             while let Some(id) = self.choose() {
                 self.poll(id);
+                let polls = self.steps() - before;
+                assert!(polls < POLLS_AT_ONCE_MAX, "tasks wake each other for ever");
             }
             if done() {
                 return;
@@ -478,7 +485,9 @@ impl SimRuntime {
     /// Makes this thread use the simulated runtime until the returned guard is dropped.
     #[must_use]
     pub fn enter(sim: &Arc<Sim>) -> RuntimeGuard {
-        runtime::live_in(Some(Rc::new(SimRuntime(Arc::clone(sim)))));
+        let simulated = Rc::new(SimRuntime(Arc::clone(sim)));
+        runtime::live_in(Some(simulated.clone()));
+        set_runtime(Some(simulated));
         RuntimeGuard
     }
 
@@ -493,6 +502,7 @@ pub struct RuntimeGuard;
 impl Drop for RuntimeGuard {
     fn drop(&mut self) {
         runtime::live_in(None);
+        set_runtime(None);
     }
 }
 
@@ -516,5 +526,27 @@ impl runtime::World for SimRuntime {
 
     fn spawn(&self, task: BoxFuture<'static, ()>) {
         self.0.spawn(self.node(), task);
+    }
+}
+
+impl RuntimeStandIn for SimRuntime {
+    fn now(&self) -> Instant {
+        runtime::World::now(self)
+    }
+
+    fn origin(&self) -> Instant {
+        self.0.base
+    }
+
+    fn sleep_until(&self, at: Instant) -> BoxFuture<'static, ()> {
+        runtime::World::sleep_until(self, at)
+    }
+
+    fn spawn(&self, task: BoxFuture<'static, ()>) {
+        runtime::World::spawn(self, task);
+    }
+
+    fn random(&self) -> u64 {
+        self.0.choice.lock().u64(..)
     }
 }

@@ -8,7 +8,7 @@ use meridian_mqtt::packet::QoS;
 use meridian_shard::log;
 
 use crate::clients::{Claimant, Environment, Publisher, Subscriber, Traffic, WillClient};
-use crate::cluster::{Cluster, NODES, whole};
+use crate::cluster::{Cluster, whole};
 use crate::sim::{CLIENTS, EPOCH_MS, MS, SECOND};
 
 /// The fence that the device enters and leaves.
@@ -158,7 +158,7 @@ fn has_fences(cluster: &Cluster) -> bool {
             shards.all(|shard| shard.state.lock().fences().revision > 0)
         })
     };
-    NODES.iter().filter(|id| judges(id)).count() > NODES.len() / 2
+    cluster.ids.iter().filter(|id| judges(id)).count() > cluster.ids.len() / 2
 }
 
 async fn put_fences(environment: Environment) {
@@ -166,7 +166,7 @@ async fn put_fences(environment: Environment) {
     let padding = " ".repeat(20_000 * rng(&environment, "fences").usize(..2));
     let cluster = environment.cluster;
     loop {
-        for id in NODES {
+        for &id in cluster.ids {
             let Some(node) = cluster.node(id) else {
                 continue;
             };
@@ -201,7 +201,7 @@ async fn add_regions(environment: Environment, mut rng: Rng) {
     let cluster = environment.cluster;
     let knows = |region: &str| {
         let node = |id: u64| cluster.node(id);
-        let mut nodes = NODES.into_iter().filter_map(node);
+        let mut nodes = cluster.ids.iter().copied().filter_map(node);
         // A removed shard keeps its place.
         nodes.any(|node| node.shards.map().place_of(region).is_some())
     };
@@ -209,7 +209,7 @@ async fn add_regions(environment: Environment, mut rng: Rng) {
         let pause = rng.u64(..environment.times.heal_from / cluster.new_regions().len() as u64);
         cluster.sim.sleep(pause).await;
         while !knows(region) {
-            let id = NODES[rng.usize(..NODES.len())];
+            let id = cluster.any_node(&mut rng);
             if let Some(node) = cluster.node(id) {
                 // The task belongs to the node, so a crash ends it. The shards show whether it
                 // worked.
@@ -232,7 +232,11 @@ async fn add_regions(environment: Environment, mut rng: Rng) {
 async fn remove_region(environment: Environment, region: &'static str, mut rng: Rng) {
     let cluster = environment.cluster;
     let is_removed = || {
-        let mut nodes = NODES.into_iter().filter_map(|id| cluster.node(id));
+        let mut nodes = cluster
+            .ids
+            .iter()
+            .copied()
+            .filter_map(|id| cluster.node(id));
         nodes.any(|node| node.shards.map().has_removed(region))
     };
     cluster
@@ -240,7 +244,7 @@ async fn remove_region(environment: Environment, region: &'static str, mut rng: 
         .sleep(rng.u64(..environment.times.heal_from))
         .await;
     while !is_removed() {
-        let id = NODES[rng.usize(..NODES.len())];
+        let id = cluster.any_node(&mut rng);
         if let Some(node) = cluster.node(id) {
             // The task belongs to the node, so a crash ends it. The map shows whether it worked.
             let remove = async move {

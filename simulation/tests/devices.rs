@@ -9,7 +9,7 @@ use meridian_shard::log::{self, event};
 use meridian_simulation::clients::{
     Client, Environment, Publisher, Traffic, connect_packet, publish_packet,
 };
-use meridian_simulation::cluster::{Cluster, NODES, Times};
+use meridian_simulation::cluster::{Cluster, THREE_NODES, Times};
 use meridian_simulation::sim::{CLIENTS, EPOCH_MS, MS, SECOND, Sim, SimRuntime};
 use prost::Message as _;
 
@@ -47,7 +47,7 @@ fn number_of(reported: &EnrichedPosition) -> i64 {
 /// The positions that the shards of the first node have reported.
 fn positions(cluster: &Cluster) -> Vec<EnrichedPosition> {
     let shards = cluster.groups().values().flat_map(|group| group.events());
-    let records = shards.filter(|(node, _)| *node == NODES[0]);
+    let records = shards.filter(|(node, _)| *node == THREE_NODES[0]);
     let position = |record: Vec<u8>| match log::Event::decode(&record[..]).ok()?.body? {
         event::Body::Position(position) => Some(position),
         _ => None,
@@ -91,7 +91,7 @@ fn drive_along_border(seed: u64, count: u64) -> Vec<EnrichedPosition> {
         rng: sim.rng("truck"),
     };
     sim.spawn(CLIENTS, publisher.run(environment).boxed());
-    for id in NODES {
+    for &id in THREE_NODES {
         sim.spawn(id, pull_away(Arc::clone(&cluster), id).boxed());
     }
     let is_done = || {
@@ -135,12 +135,12 @@ async fn send_without_pause(environment: Environment, node: u64) {
 #[test]
 fn a_device_that_never_pauses_is_repaired_and_loses_no_fix() {
     // One of them leads the shard, and the others send the fixes there.
-    for id in NODES {
+    for &id in THREE_NODES {
         let sim = Sim::new(1);
         let _guard = SimRuntime::enter(&sim);
         let environment = environment(&sim);
         let cluster = Arc::clone(&environment.cluster);
-        for id in NODES {
+        for &id in THREE_NODES {
             cluster.disks.slow(id, 30 * MS);
         }
         sim.spawn(CLIENTS, send_without_pause(environment, id).boxed());

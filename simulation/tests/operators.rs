@@ -6,7 +6,7 @@ use futures::FutureExt as _;
 use meridian_cluster::Member;
 use meridian_proto::NodeId;
 use meridian_shard::log::ClusterNode;
-use meridian_simulation::cluster::{Cluster, NODES};
+use meridian_simulation::cluster::{Cluster, THREE_NODES};
 use meridian_simulation::sim::{SECOND, Sim, SimRuntime};
 use parking_lot::Mutex;
 
@@ -40,7 +40,7 @@ fn two_changes_of_a_member_at_the_same_time_are_both_kept() {
     assert_eq!(*made.lock(), 2);
     // The other replicas follow.
     sim.run_until(sim.now() + SECOND, || false);
-    for id in NODES {
+    for &id in THREE_NODES {
         let entry = member(&cluster, id).meta.lock().nodes()[&NodeId(2)].clone();
         assert!(entry.draining && entry.leaving, "node {id} has {entry:?}");
     }

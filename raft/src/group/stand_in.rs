@@ -1,4 +1,4 @@
-//! The interface through which a simulation replaces a group: see [`crate::stand_in`].
+//! The interface through which a test replaces a group with one that behaves as it needs.
 
 use std::time::Duration;
 
@@ -21,9 +21,6 @@ pub trait GroupStandIn: Send + Sync {
     fn leader_watch(&self) -> watch::Receiver<Option<NodeId>>;
     /// Same as [`crate::AnyGroup::status`].
     fn status(&self) -> GroupStatus;
-    /// Same as [`crate::AnyGroup::is_transferring`]. The groups of the simulation transfer no
-    /// leadership.
-    fn is_transferring(&self, _term: u64) -> bool {
-        false
-    }
+    /// Same as [`crate::AnyGroup::is_transferring`].
+    fn is_transferring(&self, term: u64) -> bool;
 }

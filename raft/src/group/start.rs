@@ -16,6 +16,7 @@ use tokio::task::spawn_blocking;
 use super::tasks::GroupTasks;
 use super::{AnyGroup, GroupImplementation, GroupOptions, RaftGroup};
 use crate::codec::Types;
+use crate::replica::backend::{ReplicaLog, ReplicaMachine, ReplicaStore};
 use crate::replica::fingerprint::Fingerprints;
 use crate::replica::first_election::FirstElection;
 use crate::replica::forks::Forks;
@@ -25,6 +26,9 @@ use crate::replica::network::Network;
 use crate::replica::rpc_handler::{GroupRpcHandler, LeaderChecks};
 use crate::replica::snapshot;
 use crate::replica::snapshot::SnapshotTargets;
+use crate::replica::stand_in::{
+    ReplicaStandIn, SimulatedLog, SimulatedMachine, SimulatedTransfers,
+};
 use crate::state_machine::AnyMachine;
 use crate::storage::{GroupInit, Storage};
 use crate::transport::Transport;
@@ -60,6 +64,14 @@ pub enum OpenGroupError {
     },
 }
 
+/// The data of a replica, ready for openraft.
+struct OpenReplica {
+    storage: ReplicaStore,
+    log: ReplicaLog,
+    machine: ReplicaMachine,
+    fingerprints: Fingerprints,
+}
+
 impl AnyGroup {
     pub(super) fn open<'a>(
         storage: &'a Storage,
@@ -70,10 +82,6 @@ impl AnyGroup {
         init: GroupInit,
     ) -> BoxFuture<'a, Result<Self, OpenGroupError>> {
         Box::pin(async move {
-            let failed = |error: &dyn ToString| OpenGroupError::Start {
-                group: name.to_owned(),
-                message: error.to_string(),
-            };
             let fingerprints = Fingerprints::default();
             let opened = open_stored(storage, name, machine, &fingerprints).await;
             let (log, machine) = opened.map_err(|source| OpenGroupError::Storage {
@@ -83,52 +91,100 @@ impl AnyGroup {
             if options.stores_each_commit {
                 log.store_each_commit();
             }
-            let name: Arc<str> = name.into();
-            let forks = Forks::new(Arc::clone(&name), machine.term_starts());
-            let targets = SnapshotTargets::default();
-            let network = || Network::new(&name, storage, transport, &forks, &targets);
-            let started = start_raft(&name, options, network(), log.clone(), machine).await;
-            let raft = started.map_err(|error| failed(&error))?;
-            let is_initialized = raft.is_initialized().await;
-            let is_initialized = is_initialized.map_err(|error| failed(&error))?;
-            let others = other_voters(&raft);
-            let voters = others.keys().copied().collect();
-            let checks = LeaderChecks {
-                log: log.clone(),
-                forks: forks.clone(),
-                first_election: FirstElection::new(transport.clone(), log.last(), voters),
+            let replica = OpenReplica {
+                storage: ReplicaStore::Disk(storage.clone()),
+                log: ReplicaLog::Disk(log),
+                machine: ReplicaMachine::Disk(Box::new(machine)),
+                fingerprints,
             };
-            raft.runtime_config().elect(others.is_empty());
-            // From here on, this node answers other members.
-            let handler =
-                GroupRpcHandler::new(&name, storage.clone(), raft.clone(), checks.clone());
-            transport.register(&name, Arc::new(handler));
-            let own = BasicNode::new(transport.advertise());
-            let result = initialize_or_elect(&raft, is_initialized, init, own).await;
-            result.map_err(|error| failed(&error))?;
-            let tasks = GroupTasks::default();
-            if !others.is_empty() {
-                let group = Arc::clone(&name);
-                let waiting = wait_to_elect(group, raft.clone(), network(), others, checks);
-                tasks.spawn(waiting);
-            }
-            let log_copy = tasks.start_purge((&raft, &log), storage.space(), targets, options);
-            let leader = tasks.start(&raft, log, storage.space(), options.flush_after_bytes);
-            Ok(AnyGroup {
-                backend: GroupImplementation::Raft(Arc::new(RaftGroup {
-                    name,
-                    raft,
-                    transport: transport.clone(),
-                    fingerprints,
-                    space: storage.space().clone(),
-                    log_copy,
-                    leader,
-                    transfer_term: AtomicU64::new(0),
-                    forks,
-                    members: tokio::sync::Mutex::new(()),
-                    tasks,
-                })),
-            })
+            Self::start(replica, name, options, transport, init).await
+        })
+    }
+
+    /// Like [`crate::Group::open`], with the log and the state in a simulation.
+    ///
+    /// # Errors
+    /// [`OpenGroupError`].
+    pub fn open_simulated<'a>(
+        replica: Arc<dyn ReplicaStandIn>,
+        name: &'a str,
+        options: &'a GroupOptions,
+        transport: &'a Transport,
+        init: GroupInit,
+    ) -> BoxFuture<'a, Result<Self, OpenGroupError>> {
+        Box::pin(async move {
+            let log = SimulatedLog::new(Arc::clone(&replica), options.stores_each_commit);
+            let machine = SimulatedMachine::open(Arc::clone(&replica), log.clone());
+            let machine = machine.map_err(|source| OpenGroupError::Storage {
+                group: name.to_owned(),
+                source,
+            })?;
+            let replica = OpenReplica {
+                storage: ReplicaStore::Simulated(SimulatedTransfers::new(replica)),
+                log: ReplicaLog::Simulated(log),
+                machine: ReplicaMachine::Simulated(Box::new(machine)),
+                fingerprints: Fingerprints::default(),
+            };
+            Self::start(replica, name, options, transport, init).await
+        })
+    }
+
+    async fn start(
+        replica: OpenReplica,
+        group: &str,
+        options: &GroupOptions,
+        transport: &Transport,
+        init: GroupInit,
+    ) -> Result<Self, OpenGroupError> {
+        let failed = |error: &dyn ToString| OpenGroupError::Start {
+            group: group.to_owned(),
+            message: error.to_string(),
+        };
+        let (storage, log, machine) = (replica.storage, replica.log, replica.machine);
+        let (name, space): (Arc<str>, _) = (group.into(), storage.space());
+        let forks = Forks::new(Arc::clone(&name), machine.term_starts());
+        let targets = SnapshotTargets::default();
+        let network = || Network::new(&name, &storage, transport, &forks, &targets);
+        let started = start_raft(&name, options, network(), log.clone(), machine).await;
+        let raft = started.map_err(|error| failed(&error))?;
+        let is_initialized = raft.is_initialized().await;
+        let is_initialized = is_initialized.map_err(|error| failed(&error))?;
+        let others = other_voters(&raft);
+        let voters = others.keys().copied().collect();
+        let checks = LeaderChecks {
+            log: log.clone(),
+            forks: forks.clone(),
+            first_election: FirstElection::new(transport.clone(), log.last(), voters),
+        };
+        raft.runtime_config().elect(others.is_empty());
+        // From here on, this node answers other members.
+        let handler = GroupRpcHandler::new(&name, storage.clone(), raft.clone(), checks.clone());
+        transport.register(&name, Arc::new(handler));
+        let own = BasicNode::new(transport.advertise());
+        let result = initialize_or_elect(&raft, is_initialized, init, own).await;
+        result.map_err(|error| failed(&error))?;
+        let tasks = GroupTasks::default();
+        if !others.is_empty() {
+            let group = Arc::clone(&name);
+            let waiting = wait_to_elect(group, raft.clone(), network(), others, checks);
+            tasks.spawn(waiting);
+        }
+        let log_copy = tasks.start_purge((&raft, &log), &space, targets, options);
+        let leader = tasks.start(&raft, log, &space, options.flush_after_bytes);
+        Ok(AnyGroup {
+            backend: GroupImplementation::Raft(Arc::new(RaftGroup {
+                name,
+                raft,
+                transport: transport.clone(),
+                fingerprints: replica.fingerprints,
+                space,
+                log_copy,
+                leader,
+                transfer_term: AtomicU64::new(0),
+                forks,
+                members: tokio::sync::Mutex::new(()),
+                tasks,
+            })),
         })
     }
 }
@@ -163,9 +219,9 @@ async fn start_raft(
     group: &str,
     options: &GroupOptions,
     network: Network,
-    log: LogStore,
-    machine: Machine,
-) -> Result<Raft<Types, Machine>, String> {
+    log: ReplicaLog,
+    machine: ReplicaMachine,
+) -> Result<Raft<Types, ReplicaMachine>, String> {
     let config = raft_config(group, options).validate();
     let config = Arc::new(config.map_err(|error| error.to_string())?);
     let flushed = (machine.flushed_index()).filter(|_| options.uncopied_bytes_max.is_none());
@@ -199,7 +255,7 @@ async fn open_stored(
 /// Creates a new group if `init` says so. The only voter of an existing group campaigns at once: it
 /// need not wait for others to campaign first.
 async fn initialize_or_elect(
-    raft: &Raft<Types, Machine>,
+    raft: &Raft<Types, ReplicaMachine>,
     is_initialized: bool,
     init: GroupInit,
     own: BasicNode,
@@ -217,7 +273,7 @@ async fn initialize_or_elect(
 }
 
 /// The other voters of the group, if this node votes.
-fn other_voters(raft: &Raft<Types, Machine>) -> BTreeMap<u64, BasicNode> {
+fn other_voters(raft: &Raft<Types, ReplicaMachine>) -> BTreeMap<u64, BasicNode> {
     let metrics = raft.metrics();
     let metrics = metrics.borrow_watched();
     let membership = metrics.membership_config.membership();
@@ -231,7 +287,7 @@ fn other_voters(raft: &Raft<Types, Machine>) -> BTreeMap<u64, BasicNode> {
 /// Permits elections as soon as this node may take part in the first one after its start.
 async fn wait_to_elect(
     group: Arc<str>,
-    raft: Raft<Types, Machine>,
+    raft: Raft<Types, ReplicaMachine>,
     mut network: Network,
     others: BTreeMap<u64, BasicNode>,
     checks: LeaderChecks,

@@ -1,6 +1,5 @@
 //! The tasks of a group: heartbeats, flushes of its states, and the leader that it follows.
 
-use std::sync::OnceLock;
 use std::time::Duration;
 
 use meridian_proto::NodeId;
@@ -12,12 +11,12 @@ use tokio_util::task::TaskTracker;
 
 use super::GroupOptions;
 use crate::codec::Types;
-use crate::database::space::{Space, SpaceLevel};
+use crate::database::space::SpaceLevel;
+use crate::replica::backend::{ReplicaLog, ReplicaMachine, ReplicaSpace};
 use crate::replica::log_copy::LogCopy;
-use crate::replica::log_store::LogStore;
-use crate::replica::machine::Machine;
 use crate::replica::purge::LogPurge;
 use crate::replica::snapshot::SnapshotTargets;
+use crate::runtime::{self, Instant};
 
 /// Interval at which a group checks whether its log has grown enough to be purged.
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
@@ -41,19 +40,21 @@ pub(super) struct GroupTasks {
 impl GroupTasks {
     pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         let stopped = self.stopped.clone();
-        self.tracker.spawn(stopped.run_until_cancelled_owned(task));
+        let task = stopped.run_until_cancelled_owned(task);
+        drop(runtime::spawn(self.tracker.track_future(task)));
     }
 
     /// Starts the task that purges the log. Returns the copy of the log, if the options ask for
     /// one.
     pub(super) fn start_purge(
         &self,
-        (raft, log): (&Raft<Types, Machine>, &LogStore),
-        space: &Space,
+        (raft, log): (&Raft<Types, ReplicaMachine>, &ReplicaLog),
+        space: &ReplicaSpace,
         targets: SnapshotTargets,
         options: &GroupOptions,
     ) -> Option<LogCopy> {
-        let copy = (options.uncopied_bytes_max).map(|bytes| LogCopy::new(log.clone(), bytes));
+        let copy = log.on_disk().zip(options.uncopied_bytes_max);
+        let copy = copy.map(|(log, bytes)| LogCopy::new(log.clone(), bytes));
         let purge = LogPurge {
             raft: raft.clone(),
             log: log.clone(),
@@ -70,9 +71,9 @@ impl GroupTasks {
     /// them follows.
     pub(super) fn start(
         &self,
-        raft: &Raft<Types, Machine>,
-        log: LogStore,
-        space: &Space,
+        raft: &Raft<Types, ReplicaMachine>,
+        log: ReplicaLog,
+        space: &ReplicaSpace,
         flush_after_bytes: u64,
     ) -> watch::Receiver<Option<NodeId>> {
         let (leader_sender, leader) = watch::channel(None);
@@ -86,9 +87,14 @@ impl GroupTasks {
 
 /// Flushes the states when the log has grown by bytes rather than by entries, or when the disk
 /// needs the space of the log.
-async fn upkeep(raft: Raft<Types, Machine>, log: LogStore, space: Space, flush_after_bytes: u64) {
+async fn upkeep(
+    raft: Raft<Types, ReplicaMachine>,
+    log: ReplicaLog,
+    space: ReplicaSpace,
+    flush_after_bytes: u64,
+) {
     loop {
-        tokio::time::sleep(UPKEEP_INTERVAL).await;
+        runtime::sleep(UPKEEP_INTERVAL).await;
         let flush_after_bytes = match space.level() {
             SpaceLevel::Ample if !space.is_tight() => flush_after_bytes,
             SpaceLevel::Ample => flush_after_bytes.min(TIGHT_FLUSH_BYTES),
@@ -108,12 +114,15 @@ async fn upkeep(raft: Raft<Types, Machine>, log: LogStore, space: Space, flush_a
 /// Sends the heartbeats while this node leads. openraft's own clock serves elections, which a
 /// leader does not start, so it stops meanwhile: with hundreds of idle groups its ticks are a large
 /// part of their cost.
-async fn send_heartbeats(raft: Raft<Types, Machine>, mut leader: watch::Receiver<Option<NodeId>>) {
+async fn send_heartbeats(
+    raft: Raft<Types, ReplicaMachine>,
+    mut leader: watch::Receiver<Option<NodeId>>,
+) {
     let own = Some(NodeId(*raft.node_id()));
     while leader.wait_for(|leader| *leader == own).await.is_ok() {
         raft.runtime_config().tick(false);
         while *leader.borrow() == own {
-            tokio::time::sleep_until(next_heartbeat()).await;
+            runtime::sleep_until(next_heartbeat()).await;
             if raft.trigger().heartbeat().await.is_err() {
                 return;
             }
@@ -123,14 +132,16 @@ async fn send_heartbeats(raft: Raft<Types, Machine>, mut leader: watch::Receiver
 }
 
 /// The time of the next heartbeat, which is the same for all groups of the process.
-fn next_heartbeat() -> tokio::time::Instant {
-    static FIRST: OnceLock<tokio::time::Instant> = OnceLock::new();
-    let first = *FIRST.get_or_init(tokio::time::Instant::now);
+fn next_heartbeat() -> Instant {
+    let first = runtime::origin();
     let passed = first.elapsed().as_nanos() / HEARTBEAT_INTERVAL.as_nanos();
     first + HEARTBEAT_INTERVAL * u32::try_from(passed + 1).unwrap_or(u32::MAX)
 }
 
-async fn watch_leader(raft: Raft<Types, Machine>, leader_sender: watch::Sender<Option<NodeId>>) {
+async fn watch_leader(
+    raft: Raft<Types, ReplicaMachine>,
+    leader_sender: watch::Sender<Option<NodeId>>,
+) {
     let mut metrics = raft.server_metrics();
     loop {
         let leader = metrics.borrow_watched().current_leader.map(NodeId);

@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use openraft::network::RPCOption;
 use openraft::network::v2::RaftNetworkV2 as _;
@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 
 use crate::codec::{Id, Types};
 use crate::replica::network::MemberClient;
+use crate::runtime::{self, Instant};
 use crate::transport::Transport;
 
 /// A voter that has not been heard counts as down after this time.
@@ -114,10 +115,11 @@ impl FirstElection {
         let requests = members.into_iter().map(|member| self.ask(member, question));
         let is_over = async {
             while !self.is_over(group) {
-                tokio::time::sleep(POLL_INTERVAL).await;
+                runtime::sleep(POLL_INTERVAL).await;
             }
         };
         tokio::select! {
+            biased;
             () = is_over => {}
             _ = futures::future::join_all(requests) => {}
         }
@@ -134,7 +136,7 @@ impl FirstElection {
                 // This node would refuse that voter as its leader, however new its log is.
                 self.record_answer(member.target(), None);
             }
-            tokio::time::sleep(ASK_INTERVAL).await;
+            runtime::sleep(ASK_INTERVAL).await;
         }
     }
 

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use meridian_proto::NodeId;
 use meridian_proto::raft::v1;
@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 
 use crate::codec::Types;
 use crate::replica::term_starts::{Fork, TermStarts};
+use crate::runtime::Instant;
 
 /// A node follows its leader for this time after an accepted message. The refusal of another leader
 /// meanwhile does not keep it from serving.

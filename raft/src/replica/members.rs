@@ -13,11 +13,12 @@ use meridian_proto::NodeId;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::error::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::impls::BasicNode;
-use openraft::{ChangeMembers, Instant as _, Raft, RaftMetrics};
+use openraft::{ChangeMembers, Raft, RaftMetrics};
 
 use crate::codec::Types;
 use crate::propose_error::ProposeError;
-use crate::replica::machine::Machine;
+use crate::replica::backend::ReplicaMachine;
+use crate::runtime::{self, Instant};
 
 /// Maximum lag, in entries, of a learner that may be promoted. It keeps the wait of the new
 /// majority short.
@@ -193,11 +194,11 @@ impl TargetMembers<'_> {
 /// The next step, confirmed by answers from the future voters that came after the step was chosen.
 /// Otherwise a node that stopped a moment ago would count as present.
 async fn next_confirmed(
-    raft: &Raft<Types, Machine>,
+    raft: &Raft<Types, ReplicaMachine>,
     target: &TargetMembers<'_>,
     metrics: &RaftMetrics<Types>,
 ) -> MembershipStep {
-    let chosen_at = tokio::time::Instant::now();
+    let chosen_at = Instant::now();
     let step = target.next(&MembershipView::of(metrics, SILENCE_TIMEOUT));
     if !matches!(
         step,
@@ -225,7 +226,7 @@ const STEPS_MAX: usize = 8;
 /// Takes the steps towards `target` that are possible now. `transfer_term` as in
 /// [`transfer_leader`].
 pub(crate) async fn change_members(
-    raft: &Raft<Types, Machine>,
+    raft: &Raft<Types, ReplicaMachine>,
     target: &TargetMembers<'_>,
     transfer_term: &AtomicU64,
 ) -> Result<MembersProgress, ProposeError> {
@@ -286,13 +287,13 @@ pub(crate) async fn change_members(
 
 /// Proposes one change of the members. Returns the reason if the change has to wait.
 async fn propose_change(
-    raft: &Raft<Types, Machine>,
+    raft: &Raft<Types, ReplicaMachine>,
     change: ChangeMembers<u64, BasicNode>,
 ) -> Result<Option<String>, ProposeError> {
     tracing::info!(group = %raft.config().cluster_name, ?change, "Changing the members of a group");
     let retain_as_learners = true;
     let changed = raft.change_membership(change, retain_as_learners);
-    let Ok(changed) = tokio::time::timeout(CHANGE_TIMEOUT, changed).await else {
+    let Ok(changed) = runtime::timeout(CHANGE_TIMEOUT, changed).await else {
         return Ok(Some("the change waits for a majority".to_owned()));
     };
     match changed {
@@ -324,12 +325,12 @@ const TRANSFER_RETRY_DELAY: Duration = Duration::from_millis(1500);
 /// successor may be elected at any moment, and openraft accepts no entries before the next
 /// election.
 pub(crate) async fn transfer_leader(
-    raft: &Raft<Types, Machine>,
+    raft: &Raft<Types, ReplicaMachine>,
     successor: u64,
     transfer_term: &AtomicU64,
 ) -> Result<(), ProposeError> {
     let own = *raft.node_id();
-    let until = tokio::time::Instant::now() + TRANSFER_TIMEOUT;
+    let until = Instant::now() + TRANSFER_TIMEOUT;
     if successor == own {
         return if raft.is_leader() {
             Ok(())
@@ -358,7 +359,7 @@ pub(crate) async fn transfer_leader(
             let mut voters = metrics.membership_config.membership().voter_ids();
             (voters.any(|id| id == successor), metrics.current_term)
         };
-        if !votes || tokio::time::Instant::now() >= until {
+        if !votes || Instant::now() >= until {
             return Err(ProposeError::Unknown);
         }
         transfer_term.store(term, Ordering::Release);

@@ -2,6 +2,7 @@
 //!
 //! `group ─► openraft ─► **replica** ─► storage, transport`.
 
+pub(crate) mod backend;
 pub(crate) mod fingerprint;
 pub(crate) mod first_election;
 pub(crate) mod forks;
@@ -13,6 +14,7 @@ pub(crate) mod network;
 pub(crate) mod purge;
 pub(crate) mod rpc_handler;
 pub(crate) mod snapshot;
+pub(crate) mod stand_in;
 pub(crate) mod status;
 #[cfg(test)]
 mod suite;

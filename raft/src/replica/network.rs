@@ -25,15 +25,16 @@ use openraft::raft::{
 };
 
 use crate::codec::{Types, messages};
+use crate::replica::backend::ReplicaStore;
 use crate::replica::forks::Forks;
 use crate::replica::snapshot::{SnapshotData, SnapshotTargets};
-use crate::storage::Storage;
+use crate::runtime;
 use crate::transport::{Lane, Link, PendingAnswer, Transport};
 
 /// Creates the connections from this group to its members.
 pub(crate) struct Network {
     group: Arc<str>,
-    storage: Storage,
+    storage: ReplicaStore,
     transport: Transport,
     confirmed: AllConfirmed,
     forks: Forks,
@@ -43,7 +44,7 @@ pub(crate) struct Network {
 impl Network {
     pub(crate) fn new(
         group: &Arc<str>,
-        storage: &Storage,
+        storage: &ReplicaStore,
         transport: &Transport,
         forks: &Forks,
         targets: &SnapshotTargets,
@@ -81,7 +82,7 @@ impl RaftNetworkFactory<Types> for Network {
 /// A member of the group on another node.
 pub(crate) struct MemberClient {
     group: Arc<str>,
-    storage: Storage,
+    storage: ReplicaStore,
     target: u64,
     transport: Transport,
     confirmed: AllConfirmed,
@@ -153,7 +154,7 @@ impl MemberClient {
         answer: &mut PendingAnswer,
         within: Duration,
     ) -> Result<v1::group_response::Body, RPCError<Types>> {
-        let body = tokio::time::timeout(within, answer)
+        let body = runtime::timeout(within, answer)
             .await
             .map_err(|_| self.unreachable("no answer"))?
             .map_err(|_| self.unreachable("the connection was lost"))?;
@@ -276,6 +277,7 @@ impl RaftNetworkV2<Types> for MemberClient {
             .targets
             .begin(crate::random::random(), self.target, flushed);
         tokio::select! {
+            biased;
             sent = self.send_snapshot(&vote, &option) => {
                 match &sent {
                     Ok(_) => under_way.finish(),
@@ -309,7 +311,7 @@ mod tests {
 
     use super::*;
     use crate::codec;
-    use crate::storage::StorageOptions;
+    use crate::storage::{Storage, StorageOptions};
 
     /// openraft pauses after a failure only before it gives out the next append.
     #[tokio::test]
@@ -319,7 +321,7 @@ mod tests {
         let mut member = MemberClient {
             targets: SnapshotTargets::default(),
             group: "g".into(),
-            storage,
+            storage: ReplicaStore::Disk(storage),
             target: 2,
             transport: Transport::alone(NodeId(1)),
             confirmed: AllConfirmed::default(),

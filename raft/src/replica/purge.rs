@@ -10,20 +10,19 @@ use openraft::Raft;
 use openraft::async_runtime::watch::WatchReceiver as _;
 
 use crate::codec::Types;
-use crate::database::space::Space;
+use crate::replica::backend::{ReplicaLog, ReplicaMachine, ReplicaSpace};
 use crate::replica::log_copy::LogCopy;
-use crate::replica::log_store::LogStore;
-use crate::replica::machine::Machine;
 use crate::replica::snapshot::SnapshotTargets;
+use crate::runtime;
 
 /// Interval between two checks while entries are kept for a copy or a member.
 const PURGE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// See the module.
 pub(crate) struct LogPurge {
-    pub(crate) raft: Raft<Types, Machine>,
-    pub(crate) log: LogStore,
-    pub(crate) space: Space,
+    pub(crate) raft: Raft<Types, ReplicaMachine>,
+    pub(crate) log: ReplicaLog,
+    pub(crate) space: ReplicaSpace,
     pub(crate) copy: Option<LogCopy>,
     pub(crate) targets: SnapshotTargets,
     /// See [`crate::GroupOptions::keep_entries`].
@@ -45,7 +44,7 @@ impl LogPurge {
                 return;
             }
             if upto.max(purged) < unneeded {
-                tokio::time::sleep(PURGE_INTERVAL).await;
+                runtime::sleep(PURGE_INTERVAL).await;
                 continue;
             }
             if flushes.changed().await.is_err() {

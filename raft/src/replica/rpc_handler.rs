@@ -16,13 +16,11 @@ use tokio::sync::Mutex;
 use crate::codec::{self, Types, messages};
 use crate::database::keys::TERM_STARTS;
 use crate::database::space::SpaceLevel;
+use crate::replica::backend::{ReplicaLog, ReplicaMachine, ReplicaStore};
 use crate::replica::first_election::FirstElection;
 use crate::replica::forks::Forks;
-use crate::replica::log_store::LogStore;
-use crate::replica::machine::Machine;
 use crate::replica::snapshot::{IncomingSnapshot, SnapshotData};
 use crate::replica::term_starts::TermStarts;
-use crate::storage::Storage;
 use crate::transport::RpcHandler;
 
 /// Answers the messages of one group.
@@ -32,8 +30,8 @@ pub(crate) struct GroupRpcHandler {
 
 struct RpcTarget {
     group: String,
-    storage: Storage,
-    raft: Raft<Types, Machine>,
+    storage: ReplicaStore,
+    raft: Raft<Types, ReplicaMachine>,
     checks: LeaderChecks,
     /// The snapshot that is arriving. The lock is fair, so the chunks keep their order.
     incoming: Mutex<Option<IncomingSnapshot>>,
@@ -43,7 +41,7 @@ struct RpcTarget {
 /// they run on older copies of their disks.
 #[derive(Clone)]
 pub(crate) struct LeaderChecks {
-    pub(crate) log: LogStore,
+    pub(crate) log: ReplicaLog,
     pub(crate) forks: Forks,
     pub(crate) first_election: FirstElection,
 }
@@ -51,8 +49,8 @@ pub(crate) struct LeaderChecks {
 impl GroupRpcHandler {
     pub(crate) fn new(
         group: &str,
-        storage: Storage,
-        raft: Raft<Types, Machine>,
+        storage: ReplicaStore,
+        raft: Raft<Types, ReplicaMachine>,
         checks: LeaderChecks,
     ) -> Self {
         let inner = RpcTarget {
@@ -220,7 +218,14 @@ impl RpcTarget {
             index = last.index,
             "Receiving a snapshot"
         );
-        let (path, group) = (self.storage.inner.path.clone(), self.group.clone());
+        let storage = match &self.storage {
+            ReplicaStore::Disk(storage) => storage,
+            ReplicaStore::Simulated(transfers) => {
+                transfers.begin(begin);
+                return Ok(Response::SnapshotReady(true));
+            }
+        };
+        let (path, group) = (storage.inner.path.clone(), self.group.clone());
         let created = move || IncomingSnapshot::create(&path, &group, begin);
         *incoming = Some(tokio::task::spawn_blocking(created).await??);
         Ok(Response::SnapshotReady(true))
@@ -228,6 +233,10 @@ impl RpcTarget {
 
     async fn chunk(&self, chunk: v1::SnapshotChunk) -> Result<Response, RpcFailure> {
         let mut incoming = self.incoming.lock().await;
+        if let ReplicaStore::Simulated(transfers) = &self.storage {
+            transfers.chunk(chunk)?;
+            return Ok(Response::SnapshotReady(true));
+        }
         let mut arriving = take(&mut incoming, chunk.snapshot)?;
         if chunk.number == 0 {
             let of_leader = leaders_in(&chunk, &arriving)?;
@@ -246,16 +255,22 @@ impl RpcTarget {
 
     async fn end(&self, end: v1::SnapshotEnd) -> Result<Response, RpcFailure> {
         let mut incoming = self.incoming.lock().await;
-        let arriving = take(&mut incoming, end.snapshot)?;
-        let vote = codec::vote_from_disk(&arriving.vote);
-        let (last_log_id, last_membership) = codec::applied_from_disk(&arriving.applied)?;
-        let received = tokio::task::spawn_blocking(move || arriving.finish(&end)).await??;
+        let (vote, applied, data) = if let ReplicaStore::Simulated(transfers) = &self.storage {
+            transfers.finish(&end)?
+        } else {
+            let arriving = take(&mut incoming, end.snapshot)?;
+            let (vote, applied) = (arriving.vote, arriving.applied.clone());
+            let received = tokio::task::spawn_blocking(move || arriving.finish(&end)).await??;
+            (vote, applied, SnapshotData::Received(received))
+        };
+        let vote = codec::vote_from_disk(&vote);
+        let (last_log_id, last_membership) = codec::applied_from_disk(&applied)?;
         let snapshot = Snapshot {
             meta: SnapshotMeta {
                 last_log_id,
                 last_membership,
             },
-            snapshot: SnapshotData::Received(received),
+            snapshot: data,
         };
         // openraft decides whether the snapshot is newer than the local state and comes from the
         // leader.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use meridian_proto::NodeId;
-use openraft::{Instant as _, RaftMetrics};
+use openraft::RaftMetrics;
 
 use crate::codec::Types;
 

@@ -7,6 +7,7 @@ use meridian_proto::NodeId;
 
 use super::peer::{Peer, PeerAddress};
 use super::{Link, Transport};
+use crate::runtime;
 
 /// The status of a peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -114,13 +115,18 @@ impl Transport {
 
     /// Whether a message from `node` has arrived within `lately`.
     pub(crate) fn has_received_from(&self, node: u64, lately: Duration) -> bool {
-        let is_recent = |heard: Instant| heard.elapsed() < lately;
+        let is_recent = |heard: Instant| runtime::Instant(heard).elapsed() < lately;
         let mut peers = self.peers().into_iter();
         peers.any(|peer| peer.node == NodeId(node) && peer.heard.is_some_and(is_recent))
     }
 
     /// The connection to a peer, if there is one or will be within `timeout`.
     pub(crate) async fn link(&self, node: u64, timeout: Duration) -> Option<Arc<Link>> {
+        if let Some(stand_in) = &self.shared.stand_in {
+            let stand_in = Arc::clone(stand_in);
+            let send = move |body, answer| stand_in.send_to_group(NodeId(node), body, answer);
+            return Some(Link::simulated(Box::new(send)));
+        }
         let peer = self.peer(node)?;
         tokio::time::timeout(timeout, peer.link_or_dialled())
             .await

@@ -131,7 +131,13 @@ pub(crate) struct Link {
     /// `None` once the connection has ended.
     answers: PendingAnswers,
     closed: CancellationToken,
+    /// In a simulation, it takes the requests in place of `outgoing`.
+    simulated: Option<SendSimulated>,
 }
+
+/// Sends a request with the channel for its answer. Returns false if there is no connection.
+type SendSimulated =
+    Box<dyn Fn(v1::frame::Body, oneshot::Sender<v1::frame::Body>) -> bool + Send + Sync>;
 
 /// A pending answer. Dropping it ends the wait.
 pub(crate) struct PendingAnswer {
@@ -175,6 +181,7 @@ impl Link {
             next_id: AtomicU64::new(1),
             answers: Mutex::new(Some(HashMap::new())),
             closed: CancellationToken::new(),
+            simulated: None,
         });
         let carried = Arc::clone(&link);
         let carry = async move {
@@ -192,6 +199,17 @@ impl Link {
         (link, carry)
     }
 
+    /// A connection of a simulation, for requests only.
+    pub(crate) fn simulated(send: SendSimulated) -> Arc<Link> {
+        Arc::new(Link {
+            outgoing: SendHalf::new().0,
+            next_id: AtomicU64::new(1),
+            answers: Mutex::new(None),
+            closed: CancellationToken::new(),
+            simulated: Some(send),
+        })
+    }
+
     pub(crate) fn is_open(&self) -> bool {
         self.answers.lock().is_some()
     }
@@ -207,6 +225,11 @@ impl Link {
         body: v1::frame::Body,
     ) -> Result<PendingAnswer, &'static str> {
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
+        if let Some(send) = &self.simulated {
+            let ((sender, receiver), link) = (oneshot::channel(), Arc::clone(self));
+            let answer = PendingAnswer { link, id, receiver };
+            return send(body, sender).then_some(answer).ok_or("not connected");
+        }
         let frame = v1::Frame {
             id,
             body: Some(body),

@@ -5,8 +5,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use meridian_proto::NodeId;
+use meridian_proto::raft::v1;
+use tokio::sync::oneshot;
 
-use super::{PeerStatus, RequestError};
+use super::{PeerStatus, RequestError, Transport};
 
 /// Replaces the transport to other nodes.
 pub trait TransportStandIn: Send + Sync {
@@ -21,4 +23,39 @@ pub trait TransportStandIn: Send + Sync {
     fn notify(&self, node: NodeId, body: Bytes) -> bool;
     /// Same as [`crate::Transport::peers`].
     fn peers(&self) -> Vec<PeerStatus>;
+    /// Sends a message of a group to [`Transport::answer_simulated`] of `node`, in order with
+    /// others to that node. Drops `answer` if the connection is lost. Returns false if there is no
+    /// connection.
+    fn send_to_group(
+        &self,
+        node: NodeId,
+        request: v1::frame::Body,
+        answer: oneshot::Sender<v1::frame::Body>,
+    ) -> bool;
+}
+
+impl Transport {
+    /// Answers a message of [`TransportStandIn::send_to_group`]. The first poll hands the message
+    /// to its group, so it must come before that of the next message.
+    pub fn answer_simulated(
+        &self,
+        from: NodeId,
+        request: v1::frame::Body,
+    ) -> BoxFuture<'static, v1::frame::Body> {
+        if let v1::frame::Body::GroupRequest(request) = request
+            && let Some(group) = self.shared.groups.read().get(&request.group)
+            && let Some(body) = request.body
+        {
+            let handled = group.handle(from.0, body);
+            return Box::pin(async { v1::frame::Body::GroupResponse(handled.await) });
+        }
+        let reason = "this node does not have the group".to_owned();
+        Box::pin(async { v1::frame::Body::Refused(v1::Refused { reason }) })
+    }
+
+    /// Forgets the groups of a simulated node that has crashed. They refer to this transport, and
+    /// would stay in memory.
+    pub fn end_simulated(&self) {
+        self.shared.groups.write().clear();
+    }
 }

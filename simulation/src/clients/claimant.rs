@@ -3,8 +3,8 @@
 use fastrand::Rng;
 use meridian_mqtt::packet::Packet;
 
+use super::Environment;
 use super::connection::{Client, Received, connect_packet};
-use super::{Environment, any_node};
 use crate::history::Claim;
 use crate::sim::{Nanos, SECOND};
 
@@ -40,7 +40,7 @@ impl Claimant {
     /// Returns whether it was connected.
     async fn claim(&mut self, environment: &Environment, until: Nanos) -> bool {
         let connect = connect_packet(&self.name, false, 100_000, None);
-        let node = any_node(&mut self.rng);
+        let node = environment.cluster.any_node(&mut self.rng);
         let Some((mut client, _)) = Client::open(environment, node, connect).await else {
             return false;
         };

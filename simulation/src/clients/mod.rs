@@ -17,7 +17,7 @@ pub use reader::read_retained;
 pub use subscriber::Subscriber;
 pub use will_client::WillClient;
 
-use crate::cluster::{Cluster, NODES, Times};
+use crate::cluster::{Cluster, Times};
 use crate::history::Shared;
 use crate::sim::{MS, Nanos, SECOND, Sim};
 
@@ -56,9 +56,4 @@ impl Environment {
     fn lifetime(&self, rng: &mut Rng) -> Nanos {
         self.now() + rng.u64(300 * MS..6 * SECOND)
     }
-}
-
-/// A random node.
-fn any_node(rng: &mut Rng) -> u64 {
-    NODES[rng.usize(..NODES.len())]
 }

@@ -6,8 +6,8 @@ use fastrand::Rng;
 use meridian_mqtt::packet::{Disconnect, Packet, PacketId, QoS};
 use meridian_mqtt::reason::ReasonCode;
 
+use super::Environment;
 use super::connection::{Client, Received, connect_packet, publish_packet};
-use super::{Environment, any_node};
 use crate::history::Published;
 use crate::sim::{MS, Nanos, SECOND};
 
@@ -81,7 +81,7 @@ impl Publisher {
         let mut had_session = false;
         while progress.sent < self.traffic.count || !progress.flights.is_empty() {
             let connect = connect_packet(&self.name, false, 100_000, None);
-            let node = any_node(&mut self.rng);
+            let node = environment.cluster.any_node(&mut self.rng);
             let Some((mut client, connack)) = Client::open(&environment, node, connect).await
             else {
                 environment.pause(&mut self.rng, SECOND).await;

@@ -5,12 +5,11 @@ use meridian_mqtt::packet::{Packet, QoS};
 use super::Environment;
 use super::connection::{Client, Received, connect_packet};
 use super::subscriber::arrival;
-use crate::cluster::NODES;
 use crate::sim::SECOND;
 
 /// Subscribes to `filter` at each node.
 pub async fn read_retained(environment: Environment, filter: String) {
-    for node in NODES {
+    for &node in environment.cluster.ids {
         loop {
             let connect = connect_packet(&format!("reader-{node}"), true, 0, None);
             let Some((mut client, _)) = Client::open(&environment, node, connect).await else {

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use fastrand::Rng;
 use meridian_mqtt::packet::{Packet, PacketId, Publish, QoS};
 
+use super::Environment;
 use super::connection::{Client, Received, connect_packet};
-use super::{Environment, any_node};
 use crate::history::{self, Arrival};
 use crate::sim::{MS, SECOND};
 
@@ -43,7 +43,7 @@ impl Subscriber {
         loop {
             let expiry_s = if self.persistent { 100_000 } else { 0 };
             let connect = connect_packet(&self.name, !self.persistent, expiry_s, None);
-            let node = any_node(&mut self.rng);
+            let node = environment.cluster.any_node(&mut self.rng);
             let Some((mut client, connack)) = Client::open(&environment, node, connect).await
             else {
                 environment.pause(&mut self.rng, SECOND).await;

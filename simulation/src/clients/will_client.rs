@@ -5,8 +5,8 @@ use fastrand::Rng;
 use meridian_mqtt::packet::{Disconnect, Packet, QoS, Will};
 use meridian_mqtt::reason::ReasonCode;
 
+use super::Environment;
 use super::connection::{Client, Received, connect_packet, topic};
-use super::{Environment, any_node};
 use crate::history::{self, WillEnd};
 use crate::sim::{MS, Nanos, SECOND};
 
@@ -46,7 +46,7 @@ impl WillClient {
                 properties: Default::default(),
             };
             let connect = connect_packet(&self.name, false, EXPIRY_S, Some(will));
-            let node = any_node(&mut self.rng);
+            let node = environment.cluster.any_node(&mut self.rng);
             let Some((mut client, connack)) = Client::open(&environment, node, connect).await
             else {
                 // The node may have accepted this connection or not, so its will proves nothing.

@@ -10,7 +10,6 @@ use meridian_shard::{Effect, FenceCatalog, MemoryStore, ShardState, fix_to_log, 
 use prost::Message as _;
 
 use super::View;
-use crate::cluster::NODES;
 use crate::workload::FENCE;
 
 const DEVICE: &str = "truck";
@@ -22,7 +21,9 @@ pub(super) fn check(view: &View<'_>, faults: &mut Vec<String>) {
         let mut shards = node.shards.iter();
         shards.all(|shard| shard.state.lock().fences().revision == 1)
     };
-    if !NODES
+    if !view
+        .cluster
+        .ids
         .iter()
         .filter_map(|id| view.cluster.node(*id))
         .all(|node| once(&node))

@@ -17,7 +17,7 @@ use meridian_mqtt::packet::QoS;
 use meridian_mqtt::topic::{TopicFilter, TopicName};
 use meridian_node::node::Node;
 
-use crate::cluster::{Cluster, NODES};
+use crate::cluster::Cluster;
 use crate::history::{History, Published, Subscriber};
 use crate::raft::ReplicaStatus;
 
@@ -86,7 +86,7 @@ fn unsettled(view: &View<'_>) -> Vec<String> {
     left.extend(missing.into_iter().take(3));
     there_is_one_cluster::check(view, &mut left);
     groups_left(view.cluster, &mut left);
-    for id in NODES {
+    for &id in view.cluster.ids {
         match view.cluster.node(id) {
             Some(node) => node_left(view.cluster, id, &node, &mut left),
             None => left.push(format!("node {id} does not serve")),
@@ -120,7 +120,7 @@ fn groups_left(cluster: &Cluster, left: &mut Vec<String>) {
         }
         let statuses = group.statuses();
         let leaders = statuses.iter().filter(|one| one.leads).count();
-        if leaders != 1 || statuses.len() < NODES.len() {
+        if leaders != 1 || statuses.len() < cluster.ids.len() {
             left.push(format!("{name} has {leaders} leaders: {statuses:?}"));
         }
         let last = statuses.iter().map(|one| one.last).max();

@@ -4,7 +4,6 @@
 use std::collections::BTreeSet;
 
 use super::View;
-use crate::cluster::NODES;
 
 pub(super) fn check(view: &View<'_>, faults: &mut Vec<String>) {
     let history = view.history;
@@ -15,7 +14,7 @@ pub(super) fn check(view: &View<'_>, faults: &mut Vec<String>) {
         let Some(last) = acked.map(|one| one.number).max() else {
             continue;
         };
-        for node in NODES {
+        for &node in view.cluster.ids {
             let found = history
                 .retained
                 .iter()

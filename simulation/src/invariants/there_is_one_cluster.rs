@@ -5,11 +5,10 @@ use meridian_raft::ClusterId;
 use meridian_shard::facts;
 
 use super::View;
-use crate::cluster::NODES;
 
 pub(super) fn check(view: &View<'_>, faults: &mut Vec<String>) {
     faults.extend(view.cluster.founded_in_error());
-    for id in NODES {
+    for &id in view.cluster.ids {
         let Some(node) = view.cluster.node(id) else {
             continue;
         };

@@ -43,6 +43,13 @@ impl Disks {
         disk.done
     }
 
+    /// Duration of writing the state of a group. The flushes of the log do not wait for it.
+    pub fn table_write_takes(&self, node: u64) -> Nanos {
+        let mut disks = self.0.lock();
+        let disk = disks.get_mut(&node);
+        disk.map_or(0, |disk| disk.slow + disk.rng.u64(MS / 10..20 * MS))
+    }
+
     /// Makes each flush take `slow` longer.
     pub fn slow(&self, node: u64, slow: Nanos) {
         if let Some(disk) = self.0.lock().get_mut(&node) {

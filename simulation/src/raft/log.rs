@@ -1,130 +1,76 @@
-//! The log of one replica: the purged position, the entries, and the flushed position.
+//! The log of one replica, in memory or as the disk has it.
 
-use std::collections::VecDeque;
+use std::collections::BTreeMap;
+use std::ops::Range;
 
-use bytes::Bytes;
+use meridian_proto::raft::v1;
+use meridian_raft::stand_in::{LogChange, LogMarks};
 
-/// A log entry. The first entry of a leader's term has no command.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Entry {
-    /// The term of the leader that made it.
-    pub term: u64,
-    /// The proposed command.
-    pub command: Option<Bytes>,
-}
-
-/// The log of a replica. The first entry of a group has index 1.
+/// The log of a replica. The first entry of a group has index 0.
 #[derive(Debug, Clone, Default)]
-pub struct Log {
-    /// The last entry that was purged, and its term.
-    purged: (u64, u64),
-    entries: VecDeque<Entry>,
-    durable: u64,
+pub(super) struct Log {
+    marks: LogMarks,
+    entries: BTreeMap<u64, v1::Entry>,
 }
 
 impl Log {
-    /// A log that starts with entry 1, with all `entries` on disk.
-    #[must_use]
-    pub fn with_entries(entries: Vec<Entry>) -> Self {
-        Log {
-            purged: (0, 0),
-            durable: entries.len() as u64,
-            entries: entries.into(),
+    /// The log of a group that node 1 has founded with the voters `nodes`, and led in term 1 for
+    /// `commands`. The next election has begun.
+    pub(super) fn founded(nodes: &[u64], commands: &[bytes::Bytes]) -> Self {
+        let address = |node: &u64| (*node, format!("node-{node}"));
+        let members = v1::entry::Payload::Membership(v1::Membership {
+            configs: vec![v1::Voters {
+                nodes: nodes.to_vec(),
+            }],
+            nodes: nodes.iter().map(address).collect(),
+        });
+        let commands = commands.iter().cloned().map(v1::entry::Payload::Command);
+        let mut log = Log::default();
+        for (index, payload) in (0..).zip([members].into_iter().chain(commands)) {
+            let (term, node) = (u64::from(index > 0), 1);
+            log.change(LogChange::Append(v1::Entry {
+                log_id: Some(v1::LogId { term, node, index }),
+                payload: Some(payload),
+            }));
         }
+        log.change(LogChange::Vote(v1::Vote {
+            term: 2,
+            node: 1,
+            committed: false,
+        }));
+        log
     }
 
-    /// The index of the last entry.
-    #[must_use]
-    pub fn last(&self) -> u64 {
-        self.purged.0 + self.entries.len() as u64
+    pub(super) fn marks(&self) -> LogMarks {
+        self.marks
     }
 
-    /// Index and term of the last entry.
-    #[must_use]
-    pub fn last_id(&self) -> (u64, u64) {
-        (self.last(), self.term(self.last()).unwrap_or(0))
+    pub(super) fn last_index(&self) -> Option<u64> {
+        self.marks.last.map(|last| last.index)
     }
 
-    /// The index of the last purged entry.
-    #[must_use]
-    pub fn purged(&self) -> u64 {
-        self.purged.0
+    pub(super) fn entries(&self, indexes: Range<u64>) -> Vec<v1::Entry> {
+        let entries = self.entries.range(indexes);
+        entries.map(|(_, entry)| entry.clone()).collect()
     }
 
-    /// The index of the last entry on disk.
-    #[must_use]
-    pub fn durable(&self) -> u64 {
-        self.durable
-    }
-
-    /// The term of entry `index`, if that is known.
-    #[must_use]
-    pub fn term(&self, index: u64) -> Option<u64> {
-        if index == self.purged.0 {
-            return Some(self.purged.1);
+    pub(super) fn change(&mut self, change: LogChange) {
+        match change {
+            LogChange::Append(entry) => {
+                let id = entry.log_id.expect("openraft gives each entry an id");
+                let next = self.last_index().map_or(0, |last| last + 1);
+                assert!(id.index <= next, "entry {id:?} leaves a gap behind {next}");
+                self.entries.insert(id.index, entry);
+            }
+            LogChange::Vote(vote) => self.marks.vote = Some(vote),
+            LogChange::Commit(id) => self.marks.committed = Some(id),
+            LogChange::Truncate(from) => drop(self.entries.split_off(&from)),
+            LogChange::Purge(upto) => {
+                self.entries = self.entries.split_off(&(upto.index + 1));
+                self.marks.purged = Some(upto);
+            }
         }
-        self.get(index).map(|entry| entry.term)
-    }
-
-    /// Entry `index`.
-    #[must_use]
-    pub fn get(&self, index: u64) -> Option<&Entry> {
-        let at = usize::try_from(index.checked_sub(self.purged.0 + 1)?).ok()?;
-        self.entries.get(at)
-    }
-
-    /// Up to `max` entries from `index` on.
-    #[must_use]
-    pub fn slice(&self, index: u64, max: usize) -> Vec<Entry> {
-        let skip = usize::try_from(index - self.purged.0 - 1).unwrap_or(usize::MAX);
-        self.entries.iter().skip(skip).take(max).cloned().collect()
-    }
-
-    /// Adds an entry; returns its index.
-    pub fn push(&mut self, entry: Entry) -> u64 {
-        self.entries.push_back(entry);
-        self.last()
-    }
-
-    /// Removes the entries from `index` on.
-    pub fn truncate(&mut self, index: u64) {
-        assert!(index > self.purged.0, "what is purged was committed");
-        let keep = usize::try_from(index - self.purged.0 - 1).unwrap_or(usize::MAX);
-        self.entries.truncate(keep);
-        self.durable = self.durable.min(self.last());
-    }
-
-    /// Marks the entries up to `index` as flushed.
-    pub fn flushed(&mut self, index: u64) {
-        self.durable = self.durable.max(index.min(self.last()));
-    }
-
-    /// Drops all entries that were not flushed, and the last `unflushed` of the others, except
-    /// those up to `kept`.
-    pub fn crash(&mut self, unflushed: u64, kept: u64) {
-        let durable = self.durable.saturating_sub(unflushed).max(kept);
-        self.truncate(durable.max(self.purged.0) + 1);
-    }
-
-    /// Purges the entries up to `index`.
-    pub fn purge(&mut self, index: u64) {
-        let Some(term) = self.term(index).filter(|_| index > self.purged.0) else {
-            return;
-        };
-        let gone = usize::try_from(index - self.purged.0).unwrap_or(usize::MAX);
-        self.entries.drain(..gone);
-        self.purged = (index, term);
-    }
-
-    /// Replaces the log by a snapshot up to `index`. Keeps later entries if the log contains the
-    /// snapshot's last entry.
-    pub fn replace(&mut self, index: u64, term: u64) {
-        if self.term(index) == Some(term) {
-            self.purge(index);
-        } else {
-            self.entries.clear();
-            self.purged = (index, term);
-        }
-        self.durable = self.durable.clamp(index, self.last());
+        let last = self.entries.last_key_value();
+        self.marks.last = last.map_or(self.marks.purged, |(_, entry)| entry.log_id);
     }
 }

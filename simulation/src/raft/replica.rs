@@ -1,356 +1,251 @@
-//! One replica of a group: the rules of Raft, as changes of its state and messages to send.
+//! The log and the state of one group on one running node, below openraft.
+//!
+//! `openraft ─► **replica** ─► disk`. Readers see each change at once. A change of the log reaches
+//! the disk with its flush, in order. The state reaches it only when Raft asks for that, and
+//! independently of the log: it may be older than the flushed log, or newer.
 
-mod election;
-mod follower;
-mod leader;
-
-use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use meridian_proto::NodeId;
-use meridian_raft::stand_in::{AnyMachine, AnyReply};
-use meridian_raft::{GroupStatus, ProposeError};
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use meridian_proto::raft::v1;
+use meridian_raft::stand_in::{
+    AnyMachine, AnyReply, LogChange, LogMarks, ReplicaStandIn, StatePosition,
+};
+use meridian_raft::{Committed, StateReader, StateWrites};
+use meridian_shard::log as records;
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use prost::Message as _;
 
-use super::log::{Entry, Log};
-use super::message::Message;
-use super::out::{Out, Reader, Waiter};
-use super::store::{Shared, Store};
+use super::Group;
+use super::log::Log;
+use super::lossy_store::LossyStore;
+use super::state::State;
+use super::store::Shared;
+use super::tampering::tamper;
 use crate::defect::Defect;
-use crate::sim::{Clock, MS, Nanos};
+use crate::sim::MS;
 
-/// Heartbeat interval of a leader.
-const HEARTBEAT: Nanos = 150 * MS;
-
-/// The role of a replica.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Role {
-    /// It follows a leader, or waits for one.
-    Follower,
-    /// It asks for pre-votes.
-    Canvasser,
-    /// It asks for votes.
-    Candidate,
-    /// It leads its term.
-    Leader,
-}
-
-struct Reading {
-    index: u64,
-    since: Nanos,
-    reader: Reader,
-}
-
-pub(super) struct Replica {
-    pub(super) node: u64,
-    peers: Vec<u64>,
-    // On disk.
-    pub(super) term: u64,
-    voted_for: Option<u64>,
+/// The data of a replica that survive a crash.
+#[derive(Default)]
+pub(super) struct Flushed {
     pub(super) log: Log,
-    flushed: (Store, u64),
-    // In memory.
-    pub(super) is_up: bool,
-    pub(super) life: u64,
-    pub(super) role: Role,
-    leader: Option<u64>,
-    leader_message_at: Option<Nanos>,
-    pub(super) campaigns_at: Nanos,
-    votes: BTreeSet<u64>,
-    /// Index up to which the log equals that of the current leader.
-    verified: u64,
-    next: BTreeMap<u64, u64>,
-    matched: BTreeMap<u64, u64>,
-    /// By peer: the time at which the last answered message was sent.
-    acked: BTreeMap<u64, Nanos>,
-    sent_at: Nanos,
-    /// The first entry of this leader's term.
-    first_own: u64,
-    pub(super) committed: u64,
-    pub(super) applied: u64,
-    pub(super) store: Shared,
-    pub(super) machine: Option<Box<dyn AnyMachine>>,
-    pub(super) is_applying: bool,
-    waiting: BTreeMap<u64, (u64, Waiter)>,
-    reading: Vec<Reading>,
-    leader_sender: watch::Sender<Option<NodeId>>,
-    defect: Option<Defect>,
+    pub(super) state: State,
+    /// Whether the node has begun these data by itself, as a second cluster.
+    pub(super) is_apart: bool,
 }
 
-/// The objects that a crash ends. They must be dropped without a lock.
-#[expect(dead_code, reason = "only dropped")]
-pub(super) struct CrashedState {
-    machine: Option<Box<dyn AnyMachine>>,
-    waiting: BTreeMap<u64, (u64, Waiter)>,
-    reading: Vec<Reading>,
-    leader_sender: watch::Sender<Option<NodeId>>,
+/// See the module.
+pub(super) struct Replica {
+    group: Arc<Group>,
+    node: u64,
+    flushed: Arc<Mutex<Flushed>>,
+    /// Set by a crash, which loses the flushes in progress.
+    has_crashed: Arc<AtomicBool>,
+    log: Mutex<Log>,
+    pub(super) store: Shared,
+    position: Mutex<StatePosition>,
+    machine: Mutex<Box<dyn AnyMachine>>,
 }
 
 impl Replica {
-    pub(super) fn new(
+    /// Reads the flushed data, and restores `machine` from them.
+    pub(super) fn open(
+        group: &Arc<Group>,
         node: u64,
-        nodes: &[u64],
-        initial_entries: Vec<Entry>,
-        defect: Option<Defect>,
+        flushed: Arc<Mutex<Flushed>>,
+        machine: Box<dyn AnyMachine>,
     ) -> Self {
-        Replica {
-            node,
-            peers: nodes.iter().copied().filter(|peer| *peer != node).collect(),
-            term: u64::from(!initial_entries.is_empty()),
-            voted_for: None,
-            log: Log::with_entries(initial_entries),
-            flushed: (Store::default(), 0),
-            is_up: false,
-            life: 0,
-            role: Role::Follower,
-            leader: None,
-            leader_message_at: None,
-            campaigns_at: 0,
-            votes: BTreeSet::new(),
-            verified: 0,
-            next: BTreeMap::new(),
-            matched: BTreeMap::new(),
-            acked: BTreeMap::new(),
-            sent_at: 0,
-            first_own: 0,
-            committed: 0,
-            applied: 0,
-            store: Shared::default(),
-            machine: None,
-            is_applying: false,
-            waiting: BTreeMap::new(),
-            reading: Vec::new(),
-            leader_sender: watch::channel(None).0,
-            defect,
-        }
-    }
-
-    /// Crashes the replica. A defective disk also loses up to `unflushed` entries that it had
-    /// acknowledged.
-    pub(super) fn crash(&mut self, unflushed: u64) -> CrashedState {
-        self.log.crash(unflushed, self.flushed.1);
-        self.store = Shared(Arc::new(Mutex::new(self.flushed.0.clone())));
-        self.applied = self.flushed.1;
-        self.committed = self.applied;
-        self.is_up = false;
-        self.role = Role::Follower;
-        self.leader = None;
-        self.leader_message_at = None;
-        self.verified = 0;
-        self.is_applying = false;
-        CrashedState {
-            machine: self.machine.take(),
-            waiting: std::mem::take(&mut self.waiting),
-            reading: std::mem::take(&mut self.reading),
-            leader_sender: std::mem::replace(&mut self.leader_sender, watch::channel(None).0),
-        }
-    }
-
-    /// Whether it leads a group without other members. Then its log is compared with no other.
-    pub(super) fn leads_alone(&self) -> bool {
-        self.peers.is_empty() && self.role == Role::Leader
-    }
-
-    fn majority(&self) -> usize {
-        self.peers.len().div_ceil(2) + 1
-    }
-
-    /// The latest time at which a message was sent that a majority has answered. This node counts
-    /// as one of them.
-    fn quorum_acked(&self, now: Nanos) -> Option<Nanos> {
-        let peers = self.peers.iter();
-        let mut acked: Vec<Nanos> = peers
-            .filter_map(|peer| self.acked.get(peer).copied())
-            .chain([now])
-            .collect();
-        acked.sort_unstable_by(|a, b| b.cmp(a));
-        acked.get(self.majority() - 1).copied()
-    }
-
-    pub(super) fn tick(&mut self, random_delay: Nanos, out: &mut Out) {
-        match self.role {
-            Role::Leader => {
-                if out.since(self.sent_at) >= HEARTBEAT {
-                    self.send_all(out);
-                }
-                self.serve_readers(out);
-            }
-            _ if out.now >= self.campaigns_at => self.campaign(random_delay, out),
-            _ => {}
-        }
-    }
-
-    pub(super) fn receive(
-        &mut self,
-        from: u64,
-        message: Message,
-        random_delay: Nanos,
-        out: &mut Out,
-    ) {
-        match message {
-            Message::Vote(ballot) => self.vote(from, &ballot, random_delay, out),
-            Message::Voted {
-                term,
-                granted,
-                canvass: true,
-            } => self.canvassed(from, term, granted, out),
-            Message::Voted { term, granted, .. } => self.voted(from, term, granted, out),
-            Message::Append {
-                term,
-                before,
-                entries,
-                committed,
-                sent,
-            } => {
-                if !self.accept_leader(from, term, random_delay, out) {
-                    return self.answer(from, Err(0), sent, out);
-                }
-                let result = self.take(before, entries, committed, out);
-                self.answer(from, result, sent, out);
-            }
-            Message::Snapshot {
-                term,
-                last,
-                store,
-                sent,
-            } => {
-                if !self.accept_leader(from, term, random_delay, out) {
-                    return self.answer(from, Err(0), sent, out);
-                }
-                if last.0 > self.committed {
-                    self.restore(last, *store, out);
-                }
-                self.verified = self.verified.max(self.committed.min(self.log.durable()));
-                self.answer(from, Ok(self.verified.min(self.log.durable())), sent, out);
-            }
-            Message::Appended { term, result, sent } => {
-                if term > self.term {
-                    self.follow(term, out);
-                } else if self.role == Role::Leader && term == self.term {
-                    self.acknowledged(from, result, sent, out);
-                }
-            }
-        }
-    }
-
-    /// Called when the log is on disk up to `index`.
-    pub(super) fn flushed(&mut self, index: u64, out: &mut Out) {
-        self.log.flushed(index);
-        match (self.role, self.leader) {
-            (Role::Leader, _) => self.advance(out),
-            (Role::Follower, Some(leader)) => {
-                let upto = self.verified.min(self.log.durable());
-                // `sent` is 0, because this answer does not prove that the leader was heard
-                // recently.
-                self.answer(leader, Ok(upto), 0, out);
-            }
-            _ => {}
-        }
-    }
-
-    pub(super) fn propose(&mut self, command: Bytes, waiter: Waiter, out: &mut Out) {
-        if self.role != Role::Leader || !self.is_up {
-            let leader = self.leader.map(NodeId);
-            out.answers
-                .push((waiter, Err(ProposeError::NotLeader { leader })));
-            return;
-        }
-        let index = self.log.push(Entry {
-            term: self.term,
-            command: Some(command),
-        });
-        self.waiting.insert(index, (self.term, waiter));
-        out.written = Some(index);
-        self.send_all(out);
-    }
-
-    pub(super) fn read(&mut self, reader: Reader, out: &mut Out) {
-        if self.role != Role::Leader || !self.is_up {
-            let leader = self.leader.map(NodeId);
-            out.read
-                .push((reader, Err(ProposeError::NotLeader { leader })));
-            return;
-        }
-        self.reading.push(Reading {
-            index: self.committed.max(self.first_own),
-            since: out.now,
-            reader,
-        });
-        self.send_all(out);
-    }
-
-    /// Answers linearizable reads, once a majority still follows this leader and all acknowledged
-    /// entries are applied.
-    pub(super) fn serve_readers(&mut self, out: &mut Out) {
-        if self.role != Role::Leader || self.reading.is_empty() {
-            return;
-        }
-        let acked = self.quorum_acked(out.now);
-        let applied = self.applied;
-        let is_served = |reading: &mut Reading| {
-            reading.index <= applied && acked.is_some_and(|acked| acked >= reading.since)
+        let (log, state) = {
+            let flushed = flushed.lock();
+            (flushed.log.clone(), flushed.state.clone())
         };
-        for reading in self.reading.extract_if(.., is_served) {
-            out.read.push((reading.reader, Ok(())));
+        let replica = Replica {
+            group: Arc::clone(group),
+            node,
+            flushed,
+            has_crashed: Arc::default(),
+            log: Mutex::new(log),
+            store: Shared::default(),
+            position: Mutex::default(),
+            machine: Mutex::new(machine),
+        };
+        replica.restore(state);
+        replica
+    }
+
+    pub(super) fn crash(&self) {
+        self.has_crashed.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn last_index(&self) -> Option<u64> {
+        self.log.lock().last_index()
+    }
+
+    pub(super) fn applied_index(&self) -> Option<u64> {
+        self.position.lock().applied.last.map(|last| last.index)
+    }
+
+    pub(super) fn is_apart(&self) -> bool {
+        self.flushed.lock().is_apart
+    }
+
+    fn state(&self) -> State {
+        State {
+            store: self.store.0.lock().clone(),
+            position: self.position(),
         }
     }
 
-    pub(super) fn applied(
-        &mut self,
-        index: u64,
-        term: u64,
-        reply: Option<AnyReply>,
-        out: &mut Out,
-    ) {
-        self.applied = index;
-        if let Some((of, waiter)) = self.waiting.remove(&index) {
-            let answer = reply.filter(|_| of == term).ok_or(ProposeError::Unknown);
-            out.answers.push((waiter, answer));
+    fn restore(&self, state: State) {
+        *self.store.0.lock() = state.store;
+        *self.position.lock() = state.position;
+        let reader = StateReader::standing_in(match self.group.defect {
+            Some(defect) => Arc::new(LossyStore(self.store.clone(), defect)),
+            None => Arc::new(self.store.clone()),
+        });
+        self.machine.lock().restore(&reader);
+    }
+
+    /// Records an election that this node has won, and lets a defect change its own new entries.
+    fn inspect(&self, change: &mut LogChange) {
+        let (group, node) = (&self.group, self.node);
+        match (change, group.defect) {
+            (LogChange::Vote(vote), _) if vote.committed && vote.node == node => {
+                let event = || format!("node {node} leads {} in term {}", group.name, vote.term);
+                group.sim.record(event);
+            }
+            (LogChange::Append(entry), Some(defect)) => {
+                let vote = self.marks().vote;
+                if vote.is_some_and(|vote| vote.committed && vote.node == node) {
+                    tamper(entry, &group.name, defect);
+                }
+            }
+            _ => {}
         }
     }
 
-    /// Flushes the state and the log. Purges all applied entries but the last `keep`.
-    pub(super) fn flush_state(&mut self, keep: u64) {
-        self.flushed = (self.store.0.lock().clone(), self.applied);
-        self.log.flushed(self.applied);
-        self.log.purge(self.applied.saturating_sub(keep));
-    }
-
-    pub(super) fn announce_leader(&self) {
-        let leader = self.leader.map(NodeId);
-        self.leader_sender
-            .send_if_modified(|known| std::mem::replace(known, leader) != leader);
-    }
-
-    pub(super) fn watch(&self) -> watch::Receiver<Option<NodeId>> {
-        self.leader_sender.subscribe()
-    }
-
-    pub(super) fn status(&self, now: Nanos, clock: Clock) -> GroupStatus {
-        let out = Out::new(now, clock);
-        let leads = self.role == Role::Leader;
-        let acked = self.quorum_acked(now).filter(|_| leads);
-        let members = self.peers.iter().copied().chain([self.node]);
-        let matched = self.matched.iter().filter(|_| leads);
-        GroupStatus {
-            leader: self.leader.map(NodeId),
-            term: self.term,
-            last_index: self.log.last(),
-            committed_index: self.committed,
-            applied_index: self.applied,
-            purged_index: self.log.purged(),
-            voters: members
-                .map(|node| (NodeId(node), format!("node-{node}")))
-                .collect(),
-            learners: BTreeMap::new(),
-            joint: false,
-            refused_leader: None,
-            quorum_acked: acked.map(|acked| std::time::Duration::from_nanos(out.since(acked))),
-            matched: matched
-                .map(|(peer, upto)| (NodeId(*peer), Some(*upto)))
-                .collect(),
+    /// Shows the entries from `first` on, which were just applied, to the observer of the group.
+    fn observe(&self, first: u64) {
+        let Some(last) = self.applied_index().filter(|_| !self.is_apart()) else {
+            return;
+        };
+        let mut observer = self.group.observer.lock();
+        for entry in self.entries(first..last + 1) {
+            if observer.applies(self.node, &entry) {
+                let event = || format!("{} {}", self.group.name, describe(&entry));
+                self.group.sim.record(event);
+            }
         }
+        observer.compare(self.node, last, self.store.0.lock().fingerprint());
+    }
+
+    /// Waits as long as the disk needs for tables, which it writes beside the log.
+    async fn write_tables(&self) {
+        let takes = self.group.disks.table_write_takes(self.node);
+        self.group.sim.sleep(takes).await;
+    }
+}
+
+impl ReplicaStandIn for Replica {
+    fn marks(&self) -> LogMarks {
+        self.log.lock().marks()
+    }
+
+    fn entries(&self, indexes: Range<u64>) -> Vec<v1::Entry> {
+        self.log.lock().entries(indexes)
+    }
+
+    fn write(&self, mut changes: Vec<LogChange>, done: Box<dyn FnOnce() + Send>) {
+        for change in &mut changes {
+            self.inspect(change);
+            self.log.lock().change(change.clone());
+        }
+        let (sim, node) = (&self.group.sim, self.node);
+        let (flushed, has_crashed) = (Arc::clone(&self.flushed), Arc::clone(&self.has_crashed));
+        sim.at(self.group.disks.flush(node, sim.now()), move |sim| {
+            if has_crashed.load(Ordering::Relaxed) {
+                return;
+            }
+            for change in changes {
+                flushed.lock().log.change(change);
+            }
+            sim.on_node(node, |_| done());
+        });
+    }
+
+    fn position(&self) -> StatePosition {
+        self.position.lock().clone()
+    }
+
+    fn apply(
+        &self,
+        commands: Vec<Committed>,
+        position: StatePosition,
+    ) -> BoxFuture<'_, Vec<AnyReply>> {
+        async move {
+            let group = &self.group;
+            let delay = group.rng.lock().u64(..MS / 2);
+            group.sim.sleep(delay).await;
+            let skips =
+                group.defect == Some(Defect::SkipsEntries) && group.rng.lock().u8(..50) == 0;
+            let commands = &commands[usize::from(skips && !commands.is_empty())..];
+            let mut writes = StateWrites::standing_in(Box::new(self.store.clone()));
+            let replies = match commands {
+                [] => Vec::new(),
+                _ => self.machine.lock().apply(commands, &mut writes),
+            };
+            let first = self.applied_index().map_or(0, |last| last + 1);
+            *self.position.lock() = position;
+            self.observe(first);
+            replies
+        }
+        .boxed()
+    }
+
+    fn flush_state(&self) -> BoxFuture<'_, ()> {
+        async {
+            self.write_tables().await;
+            self.flushed.lock().state = self.state();
+        }
+        .boxed()
+    }
+
+    fn export(&self) -> Bytes {
+        let mut state = self.state();
+        if self.group.defect == Some(Defect::LosesQueues) {
+            state.store.lose(b"q/");
+        }
+        state.encode()
+    }
+
+    fn install(&self, exported: Bytes) -> BoxFuture<'_, ()> {
+        async move {
+            self.write_tables().await;
+            let (group, node, state) = (&self.group, self.node, State::decode(exported));
+            let last = state.applied_index().unwrap_or_default();
+            let event = || format!("node {node} installs {} up to entry {last}", group.name);
+            group.sim.record(event);
+            self.flushed.lock().state = state.clone();
+            self.restore(state);
+            self.observe(last + 1);
+        }
+        .boxed()
+    }
+}
+
+/// An entry as text, for the events of the run.
+fn describe(entry: &v1::Entry) -> String {
+    let index = entry.log_id.unwrap_or_default().index;
+    match &entry.payload {
+        Some(v1::entry::Payload::Command(command)) => match records::Entry::decode(command.clone())
+        {
+            Ok(decoded) => format!("{index} {decoded:?}"),
+            Err(_) => format!("{index} -"),
+        },
+        other => format!("{index} {other:?}"),
     }
 }

@@ -9,28 +9,24 @@ use parking_lot::Mutex;
 
 /// The state of a group on one node.
 #[derive(Debug, Clone, Default)]
-pub struct Store {
+pub(super) struct Store {
     rows: MemoryStore,
     fingerprint: u64,
 }
 
 impl Store {
     /// The fingerprint, which is equal for equal contents.
-    #[must_use]
-    pub fn fingerprint(&self) -> u64 {
+    pub(super) fn fingerprint(&self) -> u64 {
         self.fingerprint
     }
 
     /// The rows of the store.
-    #[must_use]
-    pub fn rows(&self) -> &MemoryStore {
+    pub(super) fn rows(&self) -> &MemoryStore {
         &self.rows
     }
-}
 
-impl Store {
     /// Deletes the rows with the key prefix `prefix`.
-    pub fn lose(&mut self, prefix: &[u8]) {
+    pub(super) fn lose(&mut self, prefix: &[u8]) {
         self.rows.state.retain(|key, value| {
             let stays = !key.starts_with(prefix);
             if !stays {
@@ -53,7 +49,7 @@ fn hash(kind: u8, key: &[u8], value: &[u8]) -> u64 {
 
 /// A store with several readers and writers.
 #[derive(Clone, Default)]
-pub struct Shared(pub Arc<Mutex<Store>>);
+pub(super) struct Shared(pub(super) Arc<Mutex<Store>>);
 
 impl WritesStandIn for Shared {
     fn put(&mut self, key: &[u8], value: &[u8]) {

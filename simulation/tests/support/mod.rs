@@ -8,7 +8,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-use meridian_simulation::cluster::{Cluster, NODES};
+use meridian_simulation::cluster::{Cluster, THREE_NODES};
 use meridian_simulation::defect::Defect;
 use meridian_simulation::run;
 use meridian_simulation::sim::{Nanos, SECOND, Sim};
@@ -18,16 +18,16 @@ pub const WAIT_MAX: Nanos = 60 * SECOND;
 
 /// Starts a cluster. Returns when each node serves, and knows all nodes.
 pub fn start(sim: &Arc<Sim>) -> Arc<Cluster> {
-    let cluster = Cluster::new(sim, None);
-    for id in NODES {
+    let cluster = Cluster::new(sim, THREE_NODES, None);
+    for &id in THREE_NODES {
         cluster.start(id);
     }
     let knows_all = |id: &u64| {
         let node = cluster.node(*id);
-        node.is_some_and(|node| node.cluster.meta.lock().nodes().len() == NODES.len())
+        node.is_some_and(|node| node.cluster.meta.lock().nodes().len() == THREE_NODES.len())
     };
-    sim.run_until(WAIT_MAX, || NODES.iter().all(knows_all));
-    assert!(NODES.iter().all(knows_all), "a node has not started");
+    sim.run_until(WAIT_MAX, || THREE_NODES.iter().all(knows_all));
+    assert!(THREE_NODES.iter().all(knows_all), "a node has not started");
     cluster
 }
 

@@ -1,8 +1,7 @@
-//! The data directory and Raft behind the groups of a node, or a simulation in their place.
+//! The data directory behind the Raft groups of a node, or a simulation in its place.
 
 use std::sync::Arc;
 
-use meridian_base::runtime;
 use meridian_raft::stand_in::NodeStandIn;
 use meridian_raft::{
     ClusterId, Group, GroupInit, GroupOptions, OpenError, OpenGroupError, StateMachine,
@@ -35,7 +34,7 @@ impl GroupBackend {
     pub fn group_init(&self) -> GroupInit {
         match self {
             GroupBackend::Disk { init, .. } => *init,
-            // The groups of a simulation have their members already.
+            // Only a simulated node that founds a second cluster has no data.
             GroupBackend::StandIn(_) => GroupInit::Bootstrap,
         }
     }
@@ -80,10 +79,9 @@ impl GroupBackend {
                 Ok((group, storage.reader(name)))
             }
             GroupBackend::StandIn(node) => {
-                runtime::sleep(node.opening_takes()).await;
-                let (group, state) = node.open_group(name, Box::new(machine));
-                let group = Group::standing_in(name, group);
-                Ok((group, StateReader::standing_in(state)))
+                let opening = node.open_group(name, Box::new(machine), transport, init);
+                let (group, state) = opening.await?;
+                Ok((Group::of(group), StateReader::standing_in(state)))
             }
         }
     }

@@ -9,7 +9,6 @@ use parking_lot::Mutex;
 
 use super::MemberClient;
 use crate::codec::{Id, Types};
-use crate::replica::machine::read_applied;
 
 /// By member. Shared by all clients of the group's members.
 pub(super) type AllConfirmed = Arc<Mutex<BTreeMap<u64, ConfirmedLogEnd>>>;
@@ -62,7 +61,7 @@ impl MemberClient {
     }
 
     fn has_majority_without(&self, refuted: &BTreeSet<u64>) -> bool {
-        match read_applied(&self.storage, &self.group) {
+        match self.storage.applied(&self.group) {
             Ok((_, members)) => {
                 let mut configs = members.membership().get_joint_config().iter();
                 configs.all(|voters| 2 * voters.difference(refuted).count() > voters.len())

@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 use super::MemberClient;
 use crate::codec::{self, Types};
 use crate::random::random;
-use crate::replica::snapshot::{self, Piece};
+use crate::replica::snapshot::Piece;
 use crate::transport::{Lane, PendingAnswer};
 
 /// Maximum of unanswered snapshot chunks.
@@ -35,10 +35,8 @@ impl MemberClient {
         let link = self.link(option).await?;
         let snapshot = random();
         let (sender, mut pieces) = mpsc::channel(1);
-        let (storage, group) = (self.storage.clone(), Arc::clone(&self.group));
         // The producer ends when the receiver of its pieces is dropped.
-        let producer =
-            tokio::task::spawn_blocking(move || snapshot::produce(&storage, &group, &sender));
+        let producer = (self.storage).produce_snapshot(Arc::clone(&self.group), sender);
         let mut inflight = VecDeque::new();
         let mut install_timeout = INSTALL_TIMEOUT;
         while let Some(piece) = pieces.recv().await {
@@ -84,8 +82,8 @@ impl MemberClient {
             }
         }
         match producer.await {
-            Ok(Err(error)) => Err(self.unreachable(&error.to_string())),
-            _ => Err(self.unreachable("could not read the state")),
+            Err(error) => Err(self.unreachable(&error.to_string())),
+            Ok(()) => Err(self.unreachable("could not read the state")),
         }
     }
 

@@ -28,6 +28,8 @@ pub(crate) enum SnapshotData {
     Own,
     /// A complete and synced file from another node.
     Received(Received),
+    /// The state of another node in a simulation.
+    Simulated(bytes::Bytes),
 }
 
 /// A received file. Removed on drop, unless it is being installed.

@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use parking_lot::Mutex;
+
+use crate::runtime::Instant;
 
 /// A member that has its snapshot, and takes no entry for this time, is given up.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(60);

@@ -1,0 +1,92 @@
+//! The data of a replica: in the store of the node, or in a simulation.
+//!
+//! `group, openraft, network ─► **backend** ─► log store and machine, or their stand-ins`. These
+//! are enums and not type parameters, so that openraft is compiled once, and the simulation runs
+//! the very code of the binary.
+
+mod log;
+mod machine;
+
+use std::io;
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+pub(crate) use log::ReplicaLog;
+pub(crate) use machine::ReplicaMachine;
+use openraft::alias::StoredMembershipOf;
+use tokio::sync::mpsc;
+
+use crate::codec::{self, Id, Types};
+use crate::database::space::{Space, SpaceLevel};
+use crate::replica::machine::read_applied;
+use crate::replica::snapshot::{self, Piece};
+use crate::replica::stand_in::SimulatedTransfers;
+use crate::runtime;
+use crate::storage::Storage;
+
+/// The store of a replica, for the messages between members. Cheap to clone.
+#[derive(Clone)]
+pub(crate) enum ReplicaStore {
+    Disk(Storage),
+    Simulated(SimulatedTransfers),
+}
+
+impl ReplicaStore {
+    pub(crate) fn space(&self) -> ReplicaSpace {
+        match self {
+            ReplicaStore::Disk(storage) => ReplicaSpace(Some(storage.space().clone())),
+            ReplicaStore::Simulated(_) => ReplicaSpace(None),
+        }
+    }
+
+    /// The last applied entry of `group` and its members.
+    pub(crate) fn applied(
+        &self,
+        group: &str,
+    ) -> io::Result<(Option<Id>, StoredMembershipOf<Types>)> {
+        match self {
+            ReplicaStore::Disk(storage) => read_applied(storage, group),
+            ReplicaStore::Simulated(transfers) => {
+                codec::applied_from_disk(&transfers.replica.position().applied)
+            }
+        }
+    }
+
+    /// Starts to send the state of `group` to `pieces`, until their receiver is dropped. Returns
+    /// the outcome.
+    pub(crate) fn produce_snapshot(
+        &self,
+        group: Arc<str>,
+        pieces: mpsc::Sender<Piece>,
+    ) -> BoxFuture<'static, io::Result<()>> {
+        match self.clone() {
+            ReplicaStore::Disk(storage) => {
+                let produce = move || snapshot::produce(&storage, &group, &pieces);
+                let producer = tokio::task::spawn_blocking(produce);
+                Box::pin(async { producer.await.map_err(io::Error::other)? })
+            }
+            ReplicaStore::Simulated(transfers) => {
+                let producer = runtime::spawn(transfers.produce(pieces));
+                Box::pin(async { producer.await.map_err(io::Error::other) })
+            }
+        }
+    }
+}
+
+/// The free space of a replica's disk. A simulated disk never fills up.
+#[derive(Clone)]
+pub(crate) struct ReplicaSpace(Option<Space>);
+
+impl ReplicaSpace {
+    pub(crate) fn level(&self) -> SpaceLevel {
+        self.0.as_ref().map_or(SpaceLevel::Ample, Space::level)
+    }
+
+    pub(crate) fn is_tight(&self) -> bool {
+        self.0.as_ref().is_some_and(Space::is_tight)
+    }
+
+    pub(crate) fn is_lost(&self) -> bool {
+        self.0.as_ref().is_some_and(Space::is_lost)
+    }
+}
