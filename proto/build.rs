@@ -26,6 +26,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         // These are rare. Boxes keep all other events and commands small.
         .boxed(".meridian.log.v1.Event.body.correction")
         .boxed(".meridian.log.v1.Command.body.repair")
+        .boxed(".meridian.log.v1.MetaEntry.change_accounts")
         .boxed(".meridian.log.v1.ChangeHistory.archived")
         .compile_fds(descriptors)?;
     Ok(())
