@@ -17,6 +17,7 @@ mod token_keys;
 mod tokens;
 mod turns;
 mod users;
+mod verified;
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -37,6 +38,7 @@ pub use tokens::{Demands, GrantClaims, KeyAddress, KeyProvider, KeyRefresh, Toke
 use tokens::{Fetches, TokenError, ValidToken};
 use turns::HashTurns;
 pub use users::{UserRecord, Users, read_users, users_to_text};
+pub use verified::{SharedPassword, VerifiedPasswords};
 
 use crate::peer::AddressGroup;
 

@@ -82,6 +82,8 @@ const METRICS: &[(&str, MetricKind, &str)] = &[
     ("meridian_messages_redelivered_total", MetricKind::Counter, "Messages of shared subscriptions that were sent to another member, because the first one had disconnected."),
     ("meridian_messages_relayed_total", MetricKind::Counter, "Messages that are in no log and were sent to other nodes for their subscribers, once for each node."),
     ("meridian_messages_sent_total", MetricKind::Counter, "PUBLISH packets to clients, by QoS."),
+    ("meridian_password_checks_total", MetricKind::Counter, "Passwords of clients and of users of the HTTP API, by method: hashed, which is slow by design, or recognised as one that was right before on this node or another one."),
+    ("meridian_passwords_remembered", MetricKind::Gauge, "Users whose password this node recognises without hashing it."),
     ("meridian_positions_total", MetricKind::Counter, "Fixes, by result."),
     ("meridian_not_ready", MetricKind::Gauge, "1 for the reason why this node is not ready, as in /readyz: removed, newest_data, data_lost, leaving, draining, disk_full, standby, refused, one_way or no_leader."),
     ("meridian_notifications_total", MetricKind::Counter, "Messages of rules and reports, by channel (mail, browser, service or report) and result: sent, failed (it is tried again), or expired after a day of failures."),
@@ -175,6 +177,9 @@ fn begin_at_zero() {
     }
     for result in COMPARISONS {
         metrics::counter!("meridian_replicas_verified_total", "result" => result).increment(0);
+    }
+    for method in ["hashed", "recognised"] {
+        metrics::counter!("meridian_password_checks_total", "method" => method).increment(0);
     }
     for result in PUSHES {
         metrics::counter!("meridian_push_messages_total", "result" => result).increment(0);
