@@ -9,6 +9,7 @@ pub mod certificates;
 mod error;
 mod http;
 mod listener_kind;
+pub mod password;
 pub mod peer;
 mod roles;
 mod sign_in;
