@@ -145,6 +145,7 @@ impl Server {
             users: users_file,
             acl: acl_file,
         } = auth_paths(config);
+        let listener = config.listeners.get(ListenerKind::Api);
         let api = Arc::new(Api {
             node: Arc::clone(&self.node),
             sinks: Arc::clone(&self.sinks),
@@ -163,6 +164,10 @@ impl Server {
             arrival_searches: ArrivalSearches::default(),
             stopped: self.stop.subscribe(),
             sessions: ApiSessions::default(),
+            origins: listener
+                .map(|http| http.allowed_origins.clone())
+                .unwrap_or_default(),
+            account_turn: tokio::sync::Mutex::default(),
         });
         self.node.spawn(admin::end_customer_links(Arc::clone(&api)));
         http.serve(admin::router(api));

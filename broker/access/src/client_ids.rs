@@ -1,6 +1,7 @@
 //! Client ids that a user may connect with: the rules with `effect = "bind"`.
 
 use super::RuleClient;
+use super::index::starts;
 use super::names::NamePattern;
 
 /// Users and client ids that belong together.
@@ -28,6 +29,11 @@ impl Binding {
             reserved,
         }
     }
+
+    /// The beginnings of the names of its users, and of its client ids.
+    pub(super) fn starts(&self) -> (Vec<String>, Vec<String>) {
+        (starts(self.users.as_deref()), starts(Some(&self.reserved)))
+    }
 }
 
 /// Whether `client` may connect with its client id.
@@ -35,7 +41,10 @@ impl Binding {
 /// A user that a binding names has only the client ids of its bindings, and a client id that a
 /// binding names is for the users of its bindings only: otherwise any other user could connect with
 /// it first, and keep its owner out for as long as the session lasts.
-pub(super) fn may_connect(bindings: &[Binding], client: RuleClient<'_>) -> bool {
+pub(super) fn may_connect<'a>(
+    bindings: impl Iterator<Item = &'a Binding>,
+    client: RuleClient<'_>,
+) -> bool {
     let mut is_bound = false;
     for binding in bindings {
         let any = |patterns: &[NamePattern], name: &str| {

@@ -2,8 +2,9 @@
 
 use meridian_mqtt::topic::{TopicFilter, TopicName};
 
+use super::file::AccessRule;
 use super::rights::GEO;
-use super::{Access, OwnRules, RuleClient};
+use super::{Access, AccessRules, OwnRules, RuleClient};
 
 /// Number of allowing filters in an explanation.
 const ALLOWED_SHOWN: usize = 5;
@@ -46,23 +47,23 @@ impl Access {
         }
         let file = self.rules.read().clone();
         let own = client.own.map(OwnRules::rules);
-        if file.is_none() && own.is_none() {
+        let cluster = self.cluster.0.read();
+        if file.is_none() && own.is_none() && !cluster.is_enforced {
             return "without access rules, clients may not publish to geo/ (auth.publish_geo)"
                 .to_owned();
         }
         let mut forbidden: Option<String> = None;
         let mut allowed: Vec<String> = Vec::new();
-        // The names are those in messages about mistakes of the rules.
-        for (list, rules) in [("rule", file.as_deref()), ("rules", own)] {
-            let Some(rules) = rules else { continue };
-            rules.visit(client, publishes, &mut |at, denies, filter| {
+        let mut visit = |rule: &AccessRule, name: &dyn Fn() -> String| {
+            for filter in rule.filters(client, publishes) {
                 let reason = match filter {
-                    None if denies => Some(format!(
-                        "{list}[{at}] forbids all topics: a placeholder in it has no value for this client"
+                    None if rule.denies => Some(format!(
+                        "{} forbids all topics: a placeholder in it has no value for this client",
+                        name()
                     )),
-                    Some(filter) if denies => wanted
+                    Some(filter) if rule.denies => wanted
                         .is_met_by(&filter)
-                        .then(|| format!("{list}[{at}] forbids {}", filter.as_str())),
+                        .then(|| format!("{} forbids {}", name(), filter.as_str())),
                     Some(filter) => {
                         allowed.push(filter.as_str().to_owned());
                         None
@@ -70,7 +71,16 @@ impl Access {
                     None => None,
                 };
                 forbidden = forbidden.take().or(reason);
-            });
+            }
+        };
+        // The names are those in messages about mistakes of the rules.
+        for (list, rules) in [("rule", file.as_deref()), ("rules", own)] {
+            for rule in rules.into_iter().flat_map(AccessRules::about_topics) {
+                visit(rule, &|| format!("{list}[{}]", rule.at));
+            }
+        }
+        for (id, rule) in cluster.of(client) {
+            visit(rule, &|| format!("rule {id} of the cluster"));
         }
         forbidden.unwrap_or_else(|| not_allowed(&allowed, is_geo))
     }

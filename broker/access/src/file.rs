@@ -25,10 +25,11 @@ use std::path::{Path, PathBuf};
 
 use meridian_mqtt::topic::TopicFilter;
 use meridian_settings::toml_mistake;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
 use super::RuleClient;
-use super::client_ids::{self, Binding};
+use super::client_ids::Binding;
+use super::index::starts;
 use super::names::{NamePattern, client_patterns, user_patterns};
 use super::placeholder::{PlaceholderSegment, parts};
 use super::rights::{GEO, GrantedFilter};
@@ -66,10 +67,10 @@ pub struct AccessRules {
 }
 
 #[derive(Debug)]
-struct AccessRule {
+pub(super) struct AccessRule {
     /// Its place in the list of the file.
-    at: usize,
-    denies: bool,
+    pub(super) at: usize,
+    pub(super) denies: bool,
     /// `None`: all clients, also those without a proved user.
     users: Option<Vec<NamePattern>>,
     clients: Option<Vec<NamePattern>>,
@@ -77,33 +78,100 @@ struct AccessRule {
     subscribe: Vec<FilterTemplate>,
 }
 
+/// A valid rule of either kind.
+#[derive(Debug)]
+pub(super) enum CheckedRule {
+    Topics(AccessRule),
+    ClientIds(Binding),
+}
+
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct RulesFile {
     #[serde(default)]
-    rule: Vec<FileRule>,
+    rule: Vec<RuleText>,
 }
 
-#[derive(Deserialize)]
+/// A rule as it is written, before it is checked.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct FileRule {
+pub struct RuleText {
+    /// Its effect.
     #[serde(default)]
-    effect: RuleEffect,
-    users: Option<Vec<String>>,
-    clients: Option<Vec<String>>,
-    #[serde(default)]
-    publish: Vec<String>,
-    #[serde(default)]
-    subscribe: Vec<String>,
+    pub effect: RuleEffect,
+    /// Patterns of proved users; `None` for all clients.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub users: Option<Vec<String>>,
+    /// Patterns of client ids; `None` for all.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub clients: Option<Vec<String>>,
+    /// Topic filters for publishing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub publish: Vec<String>,
+    /// Topic filters for subscribing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub subscribe: Vec<String>,
 }
 
-#[derive(Deserialize, Default, Clone, Copy, PartialEq, Eq)]
+/// The effect of a rule.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-enum RuleEffect {
+pub enum RuleEffect {
+    /// It allows its topics.
     #[default]
     Allow,
+    /// It forbids its topics.
     Deny,
+    /// Its users and its client ids belong together.
     Bind,
+}
+
+/// The rules in the text of an access file, not checked yet.
+///
+/// # Errors
+/// Says what is wrong, and where.
+pub fn read_rules(content: &str) -> Result<Vec<RuleText>, String> {
+    let file: RulesFile =
+        toml::from_str(content).map_err(|error| toml_mistake(content, &error).to_string())?;
+    Ok(file.rule)
+}
+
+impl CheckedRule {
+    /// Checks the rule at the place `at` of its list. An error begins with its key.
+    pub(super) fn new(at: usize, rule: &RuleText) -> Result<Self, String> {
+        let users = rule.users.as_deref().map(user_patterns).transpose()?;
+        let clients = rule.clients.as_deref().map(client_patterns).transpose()?;
+        if rule.effect == RuleEffect::Bind {
+            let names_topics = !rule.publish.is_empty() || !rule.subscribe.is_empty();
+            let client_ids = clients.filter(|_| !names_topics).ok_or(
+                "effect: a rule with `bind` requires `clients`, and must not have `publish` or `subscribe`",
+            )?;
+            return Ok(CheckedRule::ClientIds(Binding::new(users, client_ids)));
+        }
+        Ok(CheckedRule::Topics(AccessRule {
+            at,
+            denies: rule.effect == RuleEffect::Deny,
+            users,
+            clients,
+            publish: templates("publish", &rule.publish)?,
+            subscribe: templates("subscribe", &rule.subscribe)?,
+        }))
+    }
+
+    /// Beginnings of user names, and of client ids. The rule concerns no client whose user and
+    /// client id both begin otherwise.
+    pub(super) fn starts(&self) -> (Vec<String>, Vec<String>) {
+        let rule = match self {
+            CheckedRule::ClientIds(binding) => return binding.starts(),
+            CheckedRule::Topics(rule) => rule,
+        };
+        // Both must match, so one of them is enough.
+        let users = starts(rule.users.as_deref());
+        match users.iter().any(String::is_empty) {
+            true => (Vec::new(), starts(rule.clients.as_deref())),
+            false => (users, Vec::new()),
+        }
+    }
 }
 
 impl AccessRules {
@@ -143,39 +211,17 @@ impl AccessRules {
     /// # Errors
     /// Says what is wrong, and where.
     pub fn parse(content: &str) -> Result<Self, String> {
-        let file: RulesFile =
-            toml::from_str(content).map_err(|error| toml_mistake(content, &error).to_string())?;
-        Self::from_list("rule", file.rule)
+        Self::from_list("rule", &read_rules(content)?)
     }
 
     /// Checks the rules of an access file. Error messages begin with `key`.
-    fn from_list(key: &str, list: Vec<FileRule>) -> Result<Self, String> {
+    fn from_list(key: &str, list: &[RuleText]) -> Result<Self, String> {
         let mut rules = AccessRules::default();
-        for (at, rule) in list.into_iter().enumerate() {
-            let place = |error| format!("{key}[{at}].{error}");
-            let users = rule.users.as_deref().map(user_patterns).transpose();
-            let users = users.map_err(place)?;
-            let clients = rule.clients.as_deref().map(client_patterns).transpose();
-            let clients = clients.map_err(place)?;
-            if rule.effect == RuleEffect::Bind {
-                let names_topics = !rule.publish.is_empty() || !rule.subscribe.is_empty();
-                let Some(client_ids) = clients.filter(|_| !names_topics) else {
-                    return Err(place(
-                        "effect: a rule with `bind` requires `clients`, and must not have `publish` or `subscribe`"
-                            .to_owned(),
-                    ));
-                };
-                rules.bindings.push(Binding::new(users, client_ids));
-                continue;
+        for (at, rule) in list.iter().enumerate() {
+            match CheckedRule::new(at, rule).map_err(|error| format!("{key}[{at}].{error}"))? {
+                CheckedRule::Topics(rule) => rules.list.push(rule),
+                CheckedRule::ClientIds(binding) => rules.bindings.push(binding),
             }
-            rules.list.push(AccessRule {
-                at,
-                denies: rule.effect == RuleEffect::Deny,
-                users,
-                clients,
-                publish: templates("publish", &rule.publish).map_err(place)?,
-                subscribe: templates("subscribe", &rule.subscribe).map_err(place)?,
-            });
         }
         Ok(rules)
     }
@@ -192,49 +238,12 @@ impl AccessRules {
         !self.bindings.is_empty()
     }
 
-    /// Whether `client` may connect with its client id.
-    pub(super) fn may_connect(&self, client: RuleClient<'_>) -> bool {
-        client_ids::may_connect(&self.bindings, client)
+    pub(super) fn bindings(&self) -> &[Binding] {
+        &self.bindings
     }
 
-    /// Calls `visit` with each filter that the rules give `client`, for publishing or else for
-    /// subscribing: the place of the rule, whether it forbids, and the filter. The filter is `None`
-    /// if a placeholder has no value for this client.
-    pub(super) fn visit(
-        &self,
-        client: RuleClient<'_>,
-        publishes: bool,
-        visit: &mut dyn FnMut(usize, bool, Option<TopicFilter>),
-    ) {
-        for rule in self.list.iter().filter(|rule| rule.concerns(client)) {
-            let templates = if publishes {
-                &rule.publish
-            } else {
-                &rule.subscribe
-            };
-            for template in templates {
-                visit(rule.at, rule.denies, template.fill(client));
-            }
-        }
-    }
-
-    /// Adds the filters that the rules give `client`.
-    pub(super) fn grant(&self, client: RuleClient<'_>, granted: &mut GrantedFilter) {
-        for rule in self.list.iter().filter(|rule| rule.concerns(client)) {
-            let GrantedFilter { publish, subscribe } = &mut *granted;
-            for (templates, grants) in [(&rule.publish, publish), (&rule.subscribe, subscribe)] {
-                for template in templates {
-                    match (template.fill(client), rule.denies) {
-                        (Some(filter), true) => grants.deny.push(filter),
-                        (Some(filter), false) => grants.allow.push(filter),
-                        // An allowing rule that cannot be filled in has no effect. For a forbidding
-                        // one, the forbidden topics are unknown, so everything is forbidden.
-                        (None, true) => grants.nothing = true,
-                        (None, false) => {}
-                    }
-                }
-            }
-        }
+    pub(super) fn about_topics(&self) -> &[AccessRule] {
+        &self.list
     }
 }
 
@@ -253,8 +262,9 @@ impl OwnRules {
     /// # Errors
     /// Says what is wrong, and where.
     pub fn read(value: &serde_json::Value) -> Result<Self, String> {
-        let list = Vec::deserialize(value).map_err(|error| format!("rules: {error}"))?;
-        let rules = AccessRules::from_list("rules", list)?;
+        let list = Vec::<RuleText>::deserialize(value);
+        let list = list.map_err(|error| format!("rules: {error}"))?;
+        let rules = AccessRules::from_list("rules", &list)?;
         if rules.bind_client_ids() {
             return Err("rules: `bind` is allowed only in the access file".to_owned());
         }
@@ -286,6 +296,41 @@ impl OwnRules {
 }
 
 impl AccessRule {
+    /// The filters that the rule gives `client`, for publishing or else for subscribing. A filter
+    /// is `None` if a placeholder has no value for this client.
+    pub(super) fn filters(
+        &self,
+        client: RuleClient<'_>,
+        publishes: bool,
+    ) -> Vec<Option<TopicFilter>> {
+        let templates = match publishes {
+            _ if !self.concerns(client) => return Vec::new(),
+            true => &self.publish,
+            false => &self.subscribe,
+        };
+        templates.iter().map(|one| one.fill(client)).collect()
+    }
+
+    /// Adds the filters that the rule gives `client`.
+    pub(super) fn grant(&self, client: RuleClient<'_>, granted: &mut GrantedFilter) {
+        if !self.concerns(client) {
+            return;
+        }
+        let GrantedFilter { publish, subscribe } = granted;
+        for (templates, grants) in [(&self.publish, publish), (&self.subscribe, subscribe)] {
+            for template in templates {
+                match (template.fill(client), self.denies) {
+                    (Some(filter), true) => grants.deny.push(filter),
+                    (Some(filter), false) => grants.allow.push(filter),
+                    // An allowing rule that cannot be filled in has no effect. For a forbidding
+                    // one, the forbidden topics are unknown, so everything is forbidden.
+                    (None, true) => grants.nothing = true,
+                    (None, false) => {}
+                }
+            }
+        }
+    }
+
     fn concerns(&self, client: RuleClient<'_>) -> bool {
         let fits = |pattern: &NamePattern, name: &str| {
             // In an allowing rule, a pattern with `*` does not match a name that could stand for

@@ -1,17 +1,18 @@
 //! Topics that a client may publish to and subscribe to.
 //!
-//! `CONNECT ─► **rights** ─► publish, subscribe, will, delivery`. The rules are in one file. The
-//! rights of a client follow from its client id, its user and its region. They are computed once
-//! for each connection, and again after each change of the file. Rules that come with a credential
-//! apply to this client as if they were in the file. Without any rules, all topics are open except
-//! the broker's own.
+//! `CONNECT ─► **rights** ─► publish, subscribe, will, delivery`. The rules are in a file, in the
+//! cluster, or come with a credential, and count as one list. The rights of a client follow from
+//! its client id, its user and its region. They are computed once for each connection, and again
+//! after each change of the rules. Without any rules, all topics are open except the broker's own.
 //!
 //! This crate knows no sockets and no sessions: `broker` identifies the client.
 #![forbid(unsafe_code)]
 
 mod client_ids;
+mod cluster;
 mod explain;
 mod file;
+mod index;
 mod names;
 mod placeholder;
 mod responses;
@@ -21,8 +22,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+pub use cluster::{ClusterRule, ClusterRules, RuleChanges};
 pub use explain::RequestedTopic;
-pub use file::{AccessRules, AclError, OwnRules};
+pub use file::{AccessRules, AclError, OwnRules, RuleEffect, RuleText, read_rules};
 use meridian_mqtt::topic::TopicName;
 use parking_lot::RwLock;
 pub use responses::ResponseTopics;
@@ -47,6 +49,7 @@ pub struct RuleClient<'a> {
 pub struct Access {
     /// `None` without a file.
     rules: RwLock<Option<Arc<AccessRules>>>,
+    cluster: Arc<ClusterRules>,
     /// Increases with each change.
     generation: AtomicU64,
     /// Rights of all clients if there is no file.
@@ -62,6 +65,7 @@ impl Access {
     pub fn new(rules: Option<Arc<AccessRules>>, publish_geo: bool) -> Self {
         Access {
             rules: RwLock::new(rules),
+            cluster: Arc::default(),
             generation: AtomicU64::new(0),
             open: Arc::new(Rights::open(publish_geo)),
             response_topics: ResponseTopics::default(),
@@ -83,7 +87,13 @@ impl Access {
         self.response_topics.of(client, rights)
     }
 
-    /// Replaces the rules. Connections compare [`Access::generation`].
+    /// The rules of the cluster. After a change of them, call [`Access::changed`].
+    #[must_use]
+    pub fn cluster(&self) -> &Arc<ClusterRules> {
+        &self.cluster
+    }
+
+    /// Replaces the rules of the file. Connections compare [`Access::generation`].
     pub fn replace(&self, rules: AccessRules) {
         *self.rules.write() = Some(Arc::new(rules));
         self.changed();
@@ -110,7 +120,7 @@ impl Access {
         self.generation.load(Ordering::Acquire)
     }
 
-    /// Whether there is any rule. A file without one allows nothing, and may be a mistake.
+    /// Whether the file has any rule. A file without one allows nothing, and may be a mistake.
     #[must_use]
     pub fn has_rules(&self) -> bool {
         let rules = self.rules.read();
@@ -120,8 +130,10 @@ impl Access {
     /// Whether `client` may connect with its client id.
     #[must_use]
     pub fn may_connect(&self, client: RuleClient<'_>) -> bool {
-        let rules = self.rules.read();
-        rules.as_ref().is_none_or(|rules| rules.may_connect(client))
+        let file = self.rules.read().clone();
+        let bindings = file.as_deref().map(AccessRules::bindings);
+        let cluster = self.cluster.0.read();
+        cluster.may_connect(bindings.unwrap_or_default(), client)
     }
 
     /// Returns the rights of `client`, and their generation.
@@ -131,13 +143,18 @@ impl Access {
         // once too often, and never once too seldom.
         let generation = self.generation();
         let rules = self.rules.read().clone();
-        if rules.is_none() && client.own.is_none() {
+        let cluster = self.cluster.0.read();
+        if rules.is_none() && client.own.is_none() && !cluster.is_enforced {
             return (Arc::clone(&self.open), generation);
         }
         let mut granted = GrantedFilter::default();
         let own = client.own.map(OwnRules::rules);
-        for rules in rules.as_deref().into_iter().chain(own) {
-            rules.grant(client, &mut granted);
+        let lists = rules.as_deref().into_iter().chain(own);
+        for rule in lists.flat_map(AccessRules::about_topics) {
+            rule.grant(client, &mut granted);
+        }
+        for (_, rule) in cluster.of(client) {
+            rule.grant(client, &mut granted);
         }
         (Arc::new(Rights::granted(granted)), generation)
     }

@@ -57,6 +57,16 @@ impl NamePattern {
         self.pieces.len() > 1
     }
 
+    /// The text with which all of its names begin.
+    pub(super) fn start(&self) -> String {
+        let parts = self.pieces.iter().take(1).flatten();
+        let texts = parts.map_while(|part| match part {
+            PlaceholderSegment::Text(text) => Some(text.as_str()),
+            PlaceholderSegment::Of(_) => None,
+        });
+        texts.collect()
+    }
+
     /// Replaces `%u` by the pattern `user`. The result matches the names for all of these users.
     pub(super) fn with_user(&self, user: &NamePattern) -> NamePattern {
         let mut pieces = Vec::new();

@@ -63,6 +63,8 @@ pub(super) fn parts(source: &str) -> Result<Vec<PlaceholderSegment>, String> {
         }
         rest = others;
     }
+    // A cluster keeps several of these for each device.
+    parts.shrink_to_fit();
     Ok(parts)
 }
 

@@ -11,9 +11,9 @@ fn rights(rules: &str, id: &str, user: Option<&str>) -> Rights {
         region: Some("us-east"),
         own: None,
     };
-    AccessRules::parse(rules)
-        .unwrap()
-        .grant(client, &mut granted);
+    for rule in AccessRules::parse(rules).unwrap().about_topics() {
+        rule.grant(client, &mut granted);
+    }
     Rights::granted(granted)
 }
 fn publishes(rights: &Rights, topic: &str) -> bool {

@@ -6,6 +6,7 @@
 //! `{"data":[…],"meta":{"cursor":…}}`; errors are RFC 9457 problem documents.
 
 mod access;
+mod accounts;
 mod addresses;
 mod alerts;
 mod dashboard;
@@ -41,6 +42,7 @@ use meridian_base::reload::Reloads;
 use meridian_base::secret::Secret;
 use meridian_base::startup::Startup;
 use meridian_gateways::http::{HttpProblem, read_small_body};
+use meridian_gateways::listener::AllowedOrigins;
 use meridian_node::backup::BackupSchedule;
 use meridian_node::node::Node;
 use meridian_node::notifications::{Channels, NotificationOptions};
@@ -91,6 +93,10 @@ pub struct Api {
     pub stopped: watch::Receiver<bool>,
     /// Begins and ends sessions of users.
     pub sessions: ApiSessions,
+    /// The pages of other origins that may call the API.
+    pub origins: AllowedOrigins,
+    /// Held during a change of the accounts, so that those of one node do not overtake each other.
+    pub account_turn: tokio::sync::Mutex<()>,
 }
 
 type ApiState = State<Arc<Api>>;
@@ -98,6 +104,7 @@ type ApiState = State<Arc<Api>>;
 /// Starts the work that follows from requests, which a node does also without an HTTP listener.
 pub fn start_tasks(node: &Arc<Node>) {
     node.spawn(devices::commands::fate::record_receipts(Arc::clone(node)));
+    node.spawn(accounts::rehash::replace_foreign_hashes(Arc::clone(node)));
     node.spawn(fences::groups::keep_updated(Arc::clone(node)));
 }
 
@@ -132,6 +139,7 @@ fn starting(startup: Arc<Startup>) -> Router {
 pub fn router(api: Arc<Api>) -> Router {
     let authorise = middleware::from_fn_with_state(Arc::clone(&api), guard::authorise);
     let admit_page = middleware::from_fn_with_state(Arc::clone(&api), guard::admit_page);
+    let protect = middleware::from_fn_with_state(Arc::clone(&api), guard::protect);
     Router::from(routes::guarded())
         .route_layer(authorise)
         .merge(dashboard::routes().route_layer(admit_page))
@@ -142,7 +150,7 @@ pub fn router(api: Arc<Api>) -> Router {
             )
         })
         .method_not_allowed_fallback(|| async { HttpProblem::method_not_allowed() })
-        .layer(middleware::from_fn(guard::protect))
+        .layer(protect)
         .layer(middleware::from_fn(read_small_body))
         .with_state(api)
 }

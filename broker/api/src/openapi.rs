@@ -65,7 +65,7 @@ fn require_path_parameters(operation: &mut Value) {
 
 /// Adds the errors that all routes of a kind have, and gives each error a problem document.
 fn add_errors(operation: &mut Value) {
-    let mut statuses = vec!["401", "403"];
+    let mut statuses = vec!["401", "403", "429"];
     let mut parameters = operation["parameters"].as_array().into_iter().flatten();
     if parameters.any(|parameter| parameter["in"] == "query") {
         statuses.extend(["400", "422"]);
@@ -143,7 +143,8 @@ fn add_general_parts(document: &mut Value) {
         "token": {
             "type": "http",
             "scheme": "bearer",
-            "description": "`[auth] api_token`, the token of a session (`POST /api/v1/session`), \
+            "description": "`[auth] api_token`, a named token (`POST /api/v1/tokens`), \
+                the token of a session (`POST /api/v1/session`), \
                 or a JSON Web Token with a role (`auth.jwt_role_claim`). While there is no \
                 `api_token` and no user with a role, no request needs credentials, and the API is \
                 available only on loopback, under the names localhost and loopback addresses.",

@@ -19,7 +19,7 @@ use crate::operate::{
     self, audit, backup, clients, cluster, health, problems, regions, sinks, trace,
 };
 use crate::reports::routes as schedules;
-use crate::{Api, addresses, fences, graphql, openapi, publish};
+use crate::{Api, accounts, addresses, fences, graphql, openapi, publish};
 
 type Routes = OpenApiRouter<Arc<Api>>;
 
@@ -68,6 +68,11 @@ pub(crate) fn guarded() -> Routes {
         "operate": sinks::replay, sinks::stop_replay;
         "operate": backup::schedule, backup::create, backup::stored;
         "operate": publish::publish, operate::config, operate::reload, audit::list;
+        "accounts": accounts::users::list, accounts::users::get, accounts::users::put;
+        "accounts": accounts::users::remove, accounts::import::import;
+        "accounts": accounts::rules::list, accounts::rules::get, accounts::rules::put;
+        "accounts": accounts::rules::remove;
+        "accounts": accounts::tokens::list, accounts::tokens::add, accounts::tokens::remove;
         "health": health::metrics, document;
     }
 }

@@ -9,10 +9,12 @@ pub enum LoginError {
     #[error("the client has sent no user name, and auth.allow_anonymous is false")]
     Anonymous,
     /// There is nothing to compare a password with.
-    #[error("no password can be right, because auth.users_file is not set")]
+    #[error(
+        "no password can be right, because auth.users_file is not set, and the cluster has no users"
+    )]
     NoUsers,
-    /// The users file has no such user.
-    #[error("auth.users_file has no user of this name")]
+    /// There is no such user.
+    #[error("auth.users_file has no user of this name, and neither has the cluster")]
     UnknownUser,
     /// The password of a user is wrong.
     #[error("the password is not that of this user")]
@@ -62,6 +64,9 @@ pub enum LoginError {
     /// The password was not verified in time.
     #[error("too many passwords were being verified until limits.connect_timeout")]
     Busy,
+    /// The node may lack users or rules.
+    #[error("this node has not caught up with the users and rules of the cluster yet")]
+    NotCurrent,
 }
 
 impl LoginError {
@@ -81,7 +86,9 @@ impl LoginError {
             | LoginError::Token(_)
             | LoginError::OtherSubject
             | LoginError::Expired => ReasonCode::BadUserNameOrPassword,
-            LoginError::NoAnswer | LoginError::NoKeys => ReasonCode::ServerUnavailable,
+            LoginError::NoAnswer | LoginError::NoKeys | LoginError::NotCurrent => {
+                ReasonCode::ServerUnavailable
+            }
             LoginError::Busy => ReasonCode::ServerBusy,
         }
     }

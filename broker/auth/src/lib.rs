@@ -5,10 +5,13 @@
 //! password. An unverified user name is no identity: rules for users do not apply to it, and it
 //! owns no session.
 
+mod accounts;
 pub mod certificates;
 mod error;
+mod foreign_hashes;
 mod http;
 mod listener_kind;
+mod named_tokens;
 pub mod password;
 pub mod peer;
 mod roles;
@@ -17,6 +20,7 @@ pub mod tls;
 mod token_keys;
 mod tokens;
 mod turns;
+mod user_check;
 mod users;
 mod verified;
 
@@ -25,13 +29,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, SystemTime};
 
+pub use accounts::{AccountChanges, ClusterAccounts, ClusterUser};
 use bytes::Bytes;
 pub use error::LoginError;
+pub use foreign_hashes::{ForeignHashes, ProvedPassword};
 use http::{AuthDecision, Question, ServiceGrant};
 pub use http::{HttpAuth, HttpOptions};
 use meridian_access::OwnRules;
 use meridian_mqtt::packet::Version;
 use meridian_mqtt::text::Text;
+pub use named_tokens::{NamedToken, TokenRecord};
 use parking_lot::RwLock;
 pub use roles::{Grant, Role, VisibleRegions};
 pub use sign_in::{ApiProof, ApiUser, SignInError};
@@ -41,10 +48,10 @@ use turns::HashTurns;
 pub use users::{UserRecord, Users, read_users, users_to_text};
 pub use verified::{SharedPassword, VerifiedPasswords};
 
-use crate::peer::AddressGroup;
-
 /// Longest time that a connection lasts on one credential.
 const CREDENTIAL_LIFETIME: Duration = Duration::from_secs(365 * 86_400);
+/// How long a client waits for a node that has not caught up with the meta group.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Credentials in CONNECT and in the TLS handshake.
 #[derive(Debug, Clone, Copy, Default)]
@@ -86,7 +93,7 @@ pub struct ClientIdentity {
 enum IdentityProof {
     #[default]
     None,
-    /// Password with this hash.
+    /// Password with this stamp: its hash, or its id.
     Password(Arc<str>),
     /// Certificate, checked in the TLS handshake.
     Certificate,
@@ -123,6 +130,9 @@ pub struct Authenticator {
     users: RwLock<Option<Arc<Users>>>,
     /// Whether an earlier version of the users file had a user with a role in the HTTP API.
     had_roles: AtomicBool,
+    cluster: Arc<ClusterAccounts>,
+    verified: Arc<VerifiedPasswords>,
+    foreign_hashes: ForeignHashes,
     /// Turns for verifying passwords.
     turns: HashTurns,
     /// `None` without a file or a provider of keys.
@@ -135,14 +145,17 @@ pub struct Authenticator {
 }
 
 impl Authenticator {
-    /// Creates the authentication. Without a users file, any user name is accepted unverified if
-    /// anonymous clients are allowed.
+    /// Creates the authentication. Without a users file, a user name that the cluster does not
+    /// know is accepted unverified if anonymous clients are allowed.
     #[must_use]
     pub fn new(allow_anonymous: bool, users: Option<Arc<Users>>) -> Self {
         Authenticator {
             allow_anonymous,
             users: RwLock::new(users),
             had_roles: AtomicBool::new(false),
+            cluster: Arc::default(),
+            verified: Arc::default(),
+            foreign_hashes: ForeignHashes::default(),
             turns: HashTurns::default(),
             tokens: RwLock::default(),
             fetches: OnceLock::new(),
@@ -204,6 +217,13 @@ impl Authenticator {
         mut credentials: Credentials<'_>,
         attempt: Attempt<'_>,
     ) -> Result<ClientIdentity, LoginError> {
+        // Any client may be subject to a rule that this node lacks.
+        if !self.cluster.is_current() {
+            let until = attempt.until.min(Instant::now() + CATCH_UP_TIMEOUT);
+            if !self.cluster.is_current_by(until).await {
+                return Err(LoginError::NotCurrent);
+            }
+        }
         if let (Some(named), Some(username)) = (credentials.certificate, credentials.username)
             && named != username
         {
@@ -235,20 +255,22 @@ impl Authenticator {
                 Err(LoginError::Anonymous)
             };
         };
-        let Some(users) = self.users.read().clone() else {
-            return if self.allow_anonymous {
-                // Without a users file, the user name is not verified.
-                Ok(ClientIdentity::default())
-            } else {
-                Err(LoginError::NoUsers)
-            };
-        };
+        let has_file = self.users.read().is_some();
+        if !has_file && self.cluster.user(username).is_none() {
+            // The first user of the cluster must not lock out clients that send any name.
+            if self.allow_anonymous {
+                return Ok(ClientIdentity::default());
+            }
+            if self.cluster.user_count() == 0 {
+                return Err(LoginError::NoUsers);
+            }
+        }
         let password = credentials.password.cloned().unwrap_or_default();
-        let hash = self.verify(&users, username, &password, &attempt).await?;
+        let user = self.verify(username, &password, (attempt.peer, attempt.until));
         Ok(ClientIdentity {
+            proof: IdentityProof::Password(Arc::clone(user.await?.stamp())),
             user: Some(username.detach()),
             rules: None,
-            proof: IdentityProof::Password(hash),
         })
     }
 
@@ -272,14 +294,11 @@ impl Authenticator {
             let verified = self.verify_token(tokens, token, attempt.until).await;
             return by_token(verified, Some(username)).map(|_| ());
         }
-        let users = self.users.read().clone();
-        match users.filter(|users| users.hash(username).is_some()) {
-            Some(users) => {
-                let verified = self.verify(&users, username, password, attempt);
-                verified.await.map(|_| ())
-            }
-            None => Ok(()),
+        if self.user(username).is_none() {
+            return Ok(());
         }
+        let verified = self.verify(username, password, (attempt.peer, attempt.until));
+        verified.await.map(|_| ())
     }
 
     /// Asks the operator's service. Returns `None` if there is none, or if it leaves the decision
@@ -312,27 +331,6 @@ impl Authenticator {
         Some((tokens, password))
     }
 
-    /// Verifies a password by the users file. Returns its hash.
-    async fn verify(
-        &self,
-        users: &Users,
-        username: &Text,
-        password: &Bytes,
-        attempt: &Attempt<'_>,
-    ) -> Result<Arc<str>, LoginError> {
-        if let Some(hash) = users.known(username, password) {
-            return Ok(hash);
-        }
-        let origin = AddressGroup::of(attempt.peer.ip());
-        let turn = self.turns.take(origin, attempt.until).await;
-        let turn = turn.ok_or(LoginError::Busy)?;
-        let hash = users.verify(username, password.clone(), turn).await;
-        hash.ok_or_else(|| match users.hash(username) {
-            Some(_) => LoginError::Password,
-            None => LoginError::UnknownUser,
-        })
-    }
-
     /// Returns the client id that `identity` is bound to, if it is bound.
     ///
     /// # Errors
@@ -363,9 +361,8 @@ impl Authenticator {
     #[must_use]
     pub fn holds(&self, identity: &ClientIdentity) -> bool {
         match (&identity.proof, &identity.user) {
-            (IdentityProof::Password(hash), Some(user)) => {
-                let users = self.users.read();
-                users.as_ref().is_some_and(|users| users.has(user, hash))
+            (IdentityProof::Password(stamp), Some(user)) => {
+                self.user(user).is_some_and(|user| user.stamp() == stamp)
             }
             (IdentityProof::Token(proved, _), _) => {
                 let tokens = self.tokens.read();

@@ -11,8 +11,7 @@ use std::time::{Instant, SystemTime};
 use bytes::Bytes;
 
 use super::tokens::{TokenError, ValidToken};
-use super::{Authenticator, Grant, TokenValidator};
-use crate::peer::AddressGroup;
+use super::{Authenticator, Grant, LoginError, TokenValidator};
 
 /// A proved user of the HTTP API.
 #[derive(Debug, Clone)]
@@ -28,7 +27,7 @@ pub struct ApiUser {
 /// Proof of a user of the HTTP API.
 #[derive(Debug, Clone)]
 pub enum ApiProof {
-    /// The password with this hash.
+    /// The password with this stamp, which changes with the password.
     Password(Arc<str>),
     /// A token.
     Token {
@@ -66,14 +65,24 @@ impl Authenticator {
         let tokens = self.tokens.read().clone();
         users.is_some_and(|users| users.has_grants())
             || self.had_roles.load(Ordering::Relaxed)
+            || self.cluster.requires_sign_in()
             || tokens.is_some_and(|tokens| tokens.demands().grants.role.is_some())
     }
 
-    /// The password hash and the grant of a user in the users file.
+    /// Whether the users file has an admin, or the token of a provider can make one.
+    #[must_use]
+    pub fn has_configured_admin(&self) -> bool {
+        let users = self.users.read().clone();
+        let tokens = self.tokens.read().clone();
+        users.is_some_and(|users| users.has_admin())
+            || tokens.is_some_and(|tokens| tokens.demands().grants.role.is_some())
+    }
+
+    /// The stamp of the password, and the grant of a user.
     #[must_use]
     pub fn api_user(&self, name: &str) -> Option<(Arc<str>, Option<Grant>)> {
-        let users = self.users.read().clone()?;
-        Some((users.hash(name)?, users.grant(name)))
+        let user = self.user(name)?;
+        Some((Arc::clone(user.stamp()), user.grant))
     }
 
     /// Whether tokens may still be signed with the key that has this fingerprint.
@@ -83,7 +92,7 @@ impl Authenticator {
         tokens.is_some_and(|tokens| tokens.has_key(fingerprint))
     }
 
-    /// Proves a user by the users file, or by a token in the place of the password. A bearer token
+    /// Proves a user by its password, or by a token in the place of the password. A bearer token
     /// has no user name. Waits until `until` for its turn.
     ///
     /// # Errors
@@ -95,28 +104,22 @@ impl Authenticator {
         peer: SocketAddr,
         until: Instant,
     ) -> Result<ApiUser, SignInError> {
-        let users = self.users.read().clone();
         let tokens = self.tokens.read().clone();
         if let Some(tokens) = tokens
             && TokenValidator::looks_like_one(&password)
         {
             return by_token(self.verify_token(tokens, &password, until).await, name);
         }
-        let (Some(users), Some(name)) = (users, name) else {
-            return Err(SignInError::Wrong);
-        };
-        let hash = match users.known(name, &password) {
-            Some(hash) => Some(hash),
-            None => {
-                let turn = self.turns.take(AddressGroup::of(peer.ip()), until).await;
-                let turn = turn.ok_or(SignInError::Busy)?;
-                users.verify(name, password, turn).await
-            }
-        };
+        let name = name.ok_or(SignInError::Wrong)?;
+        let user = self.verify(name, &password, (peer, until)).await;
+        let user = user.map_err(|error| match error {
+            LoginError::Busy => SignInError::Busy,
+            _ => SignInError::Wrong,
+        })?;
         Ok(ApiUser {
             name: name.to_owned(),
-            grant: users.grant(name),
-            proof: ApiProof::Password(hash.ok_or(SignInError::Wrong)?),
+            proof: ApiProof::Password(Arc::clone(user.stamp())),
+            grant: user.grant,
         })
     }
 }

@@ -3,6 +3,7 @@ use argon2::password_hash::PasswordHasher as _;
 use meridian_mqtt::reason::ReasonCode;
 
 use super::*;
+use crate::peer::AddressGroup;
 
 mod beside_certificate;
 
@@ -87,7 +88,7 @@ async fn password_checks_wait_for_a_turn_unless_the_password_was_verified_before
         assert_eq!(refused, LoginError::Busy, "{name}");
     }
     check(&auth, "anna", "right").await.unwrap();
-    // A new list remembers no verified passwords, even if it has the same users.
+    // A new hash is verified again, even if it is of the same password.
     auth.replace_users(users(&[("anna", "right")]));
     check(&auth, "anna", "right").await.unwrap_err();
     drop(taken);
@@ -103,6 +104,18 @@ async fn a_user_name_that_is_not_verified_is_no_identity() {
     // A users file without users is still a users file.
     let nobody = Authenticator::new(true, Some(Arc::default()));
     assert!(check(&nobody, "root", "x").await.is_err());
+}
+
+#[tokio::test]
+async fn a_node_that_has_not_caught_up_admits_no_client_and_calls_no_password_wrong() {
+    let auth = Authenticator::new(true, None);
+    auth.cluster().set_current(false);
+    let named = check(&auth, "anna", "right").await.unwrap_err();
+    let nameless = asked(&auth, Credentials::default()).await.unwrap_err();
+    assert_eq!(named.reason(), ReasonCode::ServerUnavailable);
+    assert_eq!(nameless, LoginError::NotCurrent);
+    auth.cluster().set_current(true);
+    asked(&auth, Credentials::default()).await.unwrap();
 }
 
 /// Attack S21.

@@ -1,23 +1,12 @@
 //! The users file: `[users.NAME] password = "$argon2id$…"`, as `meridian user add` writes it.
 //! `role` and `regions` give a user rights in the HTTP API.
-//!
-//! Verifying a password needs a turn (see `turns`). A password that was right before is recognised
-//! without one. Clients that reconnect therefore wait neither for each other nor for wrong guesses.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::Path;
 use std::sync::Arc;
 
-use argon2::Argon2;
-use argon2::password_hash::PasswordVerifier as _;
-use argon2::password_hash::phc::PasswordHash;
-use bytes::Bytes;
 use meridian_settings::parse_table;
-use parking_lot::Mutex;
-use ring::hmac;
-use ring::rand::SystemRandom;
 
-use super::turns::HashTurn;
 use super::{Grant, Role, VisibleRegions};
 
 /// One user of a users file.
@@ -35,25 +24,6 @@ pub struct Users {
     hashes: HashMap<Box<str>, Arc<str>>,
     /// Only of users with a role.
     grants: HashMap<Box<str>, Grant>,
-    proved: Arc<VerifiedPasswords>,
-}
-
-/// Passwords that were right, by user. They are kept as HMAC tags under a key that exists only in
-/// this process.
-#[derive(Debug)]
-struct VerifiedPasswords {
-    key: hmac::Key,
-    tags: Mutex<HashMap<Box<str>, hmac::Tag>>,
-}
-
-impl Default for VerifiedPasswords {
-    fn default() -> Self {
-        let key = hmac::Key::generate(hmac::HMAC_SHA256, &SystemRandom::new());
-        VerifiedPasswords {
-            key: key.expect("the system gives random bytes"),
-            tags: Mutex::default(),
-        }
-    }
 }
 
 /// The users of a users file, by name.
@@ -235,44 +205,14 @@ impl Users {
         self.hashes.get(name).cloned()
     }
 
-    /// Whether `name` still has this hash.
-    pub(super) fn has(&self, name: &str, hash: &str) -> bool {
-        self.hashes.get(name).is_some_and(|known| **known == *hash)
+    /// The hash of some user.
+    pub(super) fn any_hash(&self) -> Option<Arc<str>> {
+        self.hashes.values().next().cloned()
     }
 
-    /// Returns the hash of `name` if `password` was verified for it before.
-    pub(super) fn known(&self, name: &str, password: &[u8]) -> Option<Arc<str>> {
-        let tag = *self.proved.tags.lock().get(name)?;
-        hmac::verify(&self.proved.key, password, tag.as_ref()).ok()?;
-        self.hashes.get(name).cloned()
-    }
-
-    /// Returns the hash of `name` if `password` matches it.
-    pub(super) async fn verify(
-        &self,
-        name: &str,
-        password: Bytes,
-        turn: HashTurn,
-    ) -> Option<Arc<str>> {
-        let known = self.hashes.get(name);
-        // An unknown name costs as much as a wrong password.
-        let hash = known.or_else(|| self.hashes.values().next()).cloned()?;
-        let is_known = known.is_some();
-        let (tried, tag) = (Arc::clone(&hash), hmac::sign(&self.proved.key, &password));
-        // Costly by design, so not on a thread that serves connections.
-        let verified = tokio::task::spawn_blocking(move || {
-            let _turn = turn;
-            let hash = PasswordHash::new(&tried).ok();
-            hash.is_some_and(|hash| Argon2::default().verify_password(&password, &hash).is_ok())
-                && !password.is_empty()
-        })
-        .await
-        .unwrap_or(false);
-        if !(verified && is_known) {
-            return None;
-        }
-        self.proved.tags.lock().insert(name.into(), tag);
-        Some(hash)
+    /// Whether a user has the role admin.
+    pub(super) fn has_admin(&self) -> bool {
+        self.grants.values().any(|grant| grant.role == Role::Admin)
     }
 }
 

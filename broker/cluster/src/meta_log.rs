@@ -7,6 +7,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -49,6 +50,7 @@ pub struct MetaLog {
     clock: Mutex<LeaderClock>,
     /// Held by the leader while it makes a change that follows from a record.
     replacement_turn: tokio::sync::Mutex<()>,
+    has_caught_up: AtomicBool,
 }
 
 impl MetaLog {
@@ -61,6 +63,8 @@ impl MetaLog {
             peers: replicas.dispatch.peers.clone(),
             clock: Mutex::new(LeaderClock::new(Arc::clone(&replicas.shared.clocks), 0)),
             replacement_turn: tokio::sync::Mutex::default(),
+            // A simulation has no accounts, for which a node would wait.
+            has_caught_up: AtomicBool::new(replicas.backend.storage().is_none()),
         }
     }
 
@@ -151,6 +155,21 @@ impl MetaLog {
             runtime::sleep(Duration::from_millis(10)).await;
         }
         true
+    }
+
+    /// Waits until this node has caught up for the first time. `then` runs before the node reports
+    /// that.
+    pub async fn catch_up_after_start(&self, then: impl FnOnce()) {
+        while !self.catch_up().await {
+            runtime::sleep(RETRY_DELAY).await;
+        }
+        then();
+        self.has_caught_up.store(true, Ordering::Release);
+    }
+
+    /// Whether this node has caught up since its start.
+    pub(crate) fn has_caught_up(&self) -> bool {
+        self.has_caught_up.load(Ordering::Acquire)
     }
 
     /// Makes a change like [`MetaLog::change`]. If it sets or deletes a fact, waits until this

@@ -93,6 +93,17 @@ impl Readiness {
         meta.into_iter().chain(shards).chain(settled).collect()
     }
 
+    /// The groups that keep this node from taking clients: those that cannot serve, or else the
+    /// meta group until this node has its users and access rules.
+    #[must_use]
+    pub fn lacking_groups(&self) -> Vec<&str> {
+        let mut groups = self.waiting_for();
+        if groups.is_empty() && !self.groups.meta.has_caught_up() {
+            groups.push(META_GROUP);
+        }
+        groups
+    }
+
     /// The reason why this node is not ready; `None` if it is. Of several, the one that the next
     /// step depends on.
     #[must_use]
@@ -125,7 +136,11 @@ impl Readiness {
             // The region that keeps this node out is not lost, and needs no successor.
             return Some(self.kept_out().unwrap_or(NotReady::Standby { lag }));
         }
-        let groups: Vec<String> = self.waiting_for().into_iter().map(str::to_owned).collect();
+        let groups: Vec<String> = self
+            .lacking_groups()
+            .into_iter()
+            .map(str::to_owned)
+            .collect();
         (!groups.is_empty()).then(|| self.kept_out().unwrap_or(NotReady::NoLeader { groups }))
     }
 

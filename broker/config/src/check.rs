@@ -281,7 +281,8 @@ impl Findings<'_> {
             // Not a mistake: such a node can be used over HTTP alone.
             self.warn(
                 "auth.allow_anonymous",
-                "no MQTT client can connect: anonymous clients are refused, and no authentication is configured; set \
+                "no MQTT client can connect except users of the cluster: anonymous clients are refused, and no \
+                 authentication is configured; run `meridian user add NAME --cluster`, or set \
                  auth.users_file (`meridian user add NAME`), auth.jwt_keys, auth.http or listeners.tls.client_ca, or \
                  set allow_anonymous = true to accept all clients",
             );
@@ -374,7 +375,8 @@ impl Findings<'_> {
     /// there are users to tell apart.
     fn rights(&mut self, auth: &AuthConfig, has_users: bool) {
         if auth.acl_file.is_none() && auth.http.is_none() {
-            let detail = "is not set, so each client can read all positions and send commands to all devices: \
+            let detail = "is not set, so each client can read all positions and send commands to all devices \
+                        unless the cluster has rules (`meridian acl list`): \
                         write access rules (docs/guide/access-rules.md)";
             self.warn("auth.acl_file", detail);
         }
@@ -426,7 +428,8 @@ impl Findings<'_> {
             || tokens.is_some_and(|tokens| tokens.demands().grants.role.is_some());
         if token.is_none() && !gives_roles {
             let detail = format!(
-                "is not set, and no user has a role, so the HTTP API on {bind} serves only /healthz and /readyz"
+                "is not set, and no user has a role, so the HTTP API on {bind} serves only /healthz and /readyz \
+                 unless the cluster has users with roles"
             );
             self.warn("auth.api_token", detail);
         } else if tls.is_none() {

@@ -47,11 +47,12 @@ keys! {
         /// writes before any handshake. The address in it counts as the client's.
         proxy_protocol: bool =
             Key::boolean().or(false).only_if(kind != Api && !kind.has_datagrams()),
-        /// The web pages that may connect without credentials, `https://host` each, or `*`. Pages
-        /// of this machine are always allowed, and so are clients that are no web page.
+        /// Web pages, `https://host` each, or `*`. For `ws` and `wss`: those that may connect
+        /// without credentials, beside pages of this machine and clients that are no web page. For
+        /// `http`: those that may call the API from their own origin (CORS).
         allowed_origins: AllowedOrigins = Key::list("origins", &[])
             .collected(AllowedOrigins::add)
-            .only_if(matches!(kind, WebSocket | SecureWebSocket)),
+            .only_if(matches!(kind, WebSocket | SecureWebSocket | Api)),
         /// Its certificate, if it has one.
         tls: Option<ListenerTlsFiles> = Key::composed(|reader, section| read_tls(reader, section, kind))
             .only_if(!matches!(kind, Tcp | WebSocket | Coap)),

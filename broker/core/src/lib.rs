@@ -5,6 +5,7 @@
 // Most public fields are handles whose type says all, so a comment could only repeat their name.
 #![allow(missing_docs)]
 
+pub mod accounts;
 pub mod agreed;
 pub mod areas;
 pub mod bridge_state;

@@ -30,6 +30,9 @@ pub(crate) const FENCE_VERSION: &[u8] = b"v/";
 /// In the meta group: the vehicles by the keys of their devices, and the number of their changes.
 pub(crate) const VEHICLE: &[u8] = b"b/";
 pub(crate) const VEHICLES_REVISION: &[u8] = b"b#";
+/// In the meta group: users, tokens and access rules, and the number of their changes.
+pub(crate) const ACCOUNT: &[u8] = b"a/";
+pub(crate) const ACCOUNTS_REVISION: &[u8] = b"a#";
 /// The rows of `history/keys.rs`, and a record for each of their days.
 pub(crate) const HISTORY: &[u8] = b"x";
 pub(crate) const HISTORY_DAY: &[u8] = b"y/";

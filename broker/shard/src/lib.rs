@@ -10,6 +10,7 @@
 //! machine.
 #![forbid(unsafe_code)]
 
+pub mod accounts;
 mod admission;
 mod applied_batches;
 mod choices;

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use meridian_proto::NodeId;
 use prost::Message as _;
 
+use crate::accounts::AccountsRevision;
 use crate::facts::ClusterFacts;
 use crate::fence_versions::FenceVersions;
 use crate::fences::{FenceCatalog, FenceStore};
@@ -84,6 +85,8 @@ pub struct MetaState {
     /// Kept from log format 6 on, which begins with the move of the facts.
     fence_versions: FenceVersions,
     vehicles: Vehicles,
+    /// The revision of the users, tokens and access rules.
+    pub accounts: AccountsRevision,
     /// The latest changes of the fences. A shard that misses only these need not get all fences.
     recent: VecDeque<Arc<log::PutFences>>,
 }
@@ -120,6 +123,7 @@ impl MetaState {
             facts_are_moved: record.facts_are_moved,
             fence_versions: FenceVersions::restore(store),
             vehicles: Vehicles::restore(store),
+            accounts: AccountsRevision::restore(store),
             recent: VecDeque::new(),
         }
     }
@@ -167,6 +171,9 @@ impl MetaState {
                 self.vehicles.apply(changes, writes);
                 return MetaReply::Done;
             }
+            _ if let Some(change) = &entry.change_accounts => {
+                return self.change_accounts(change, writes);
+            }
             log::MetaEntry {
                 place: Some(placement),
                 ..
@@ -197,6 +204,13 @@ impl MetaState {
         };
         self.write_record(writes);
         reply
+    }
+
+    fn change_accounts(&mut self, change: &log::ChangeAccounts, to: &mut dyn Writes) -> MetaReply {
+        match self.accounts.apply(change, to) {
+            true => MetaReply::Done,
+            false => MetaReply::Overtaken,
+        }
     }
 
     /// Writes everything that has no record of its own.

@@ -28,8 +28,8 @@ pub(super) struct ApiArgs {
     /// Address of the node's HTTP API
     #[arg(long, default_value = "http://127.0.0.1:18083", env = "MERIDIAN_API", value_parser = api_url)]
     api: String,
-    /// Token for the API: auth.api_token, or a JSON Web Token. Other users of this machine can see
-    /// the arguments of a command, so prefer the environment variable
+    /// Token for the API: a named token, auth.api_token, or a JSON Web Token. Other users of this
+    /// machine can see the arguments of a command, so prefer the environment variable
     #[arg(long, env = "MERIDIAN_API_TOKEN", hide_env_values = true)]
     token: Option<String>,
     /// User name for the API, instead of a token. The password comes from the environment variable

@@ -7,7 +7,7 @@ use clap::Parser;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
 /// Options that all commands for a running node have. Each takes one value.
-const API_OPTIONS: [&str; 3] = ["--api", "--token", "--api-user"];
+pub(super) const API_OPTIONS: [&str; 3] = ["--api", "--token", "--api-user"];
 
 /// Parses `arguments`. An option for the API that is unknown in its place is tried at the end.
 pub(super) fn parse<P: Parser>(mut arguments: Vec<OsString>) -> Result<P, clap::Error> {
@@ -20,6 +20,15 @@ pub(super) fn parse<P: Parser>(mut arguments: Vec<OsString>) -> Result<P, clap::
         parsed = P::try_parse_from(&arguments);
     }
     parsed
+}
+
+/// Whether the command line itself, and not the environment, has one of these options.
+pub(super) fn has_option(names: &[&str]) -> bool {
+    let mut options = std::env::args_os().take_while(|argument| argument != "--");
+    options.any(|argument| {
+        let name = argument.to_str().and_then(|text| text.split('=').next());
+        name.is_some_and(|name| names.contains(&name))
+    })
 }
 
 /// The option for the API that `error` calls unknown.

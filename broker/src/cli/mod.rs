@@ -21,6 +21,7 @@ macro_rules! print_stderr {
     }};
 }
 
+mod acl;
 mod address;
 mod api;
 mod arguments;
@@ -30,6 +31,7 @@ mod client;
 mod clients;
 mod cluster;
 mod cluster_status;
+mod cluster_users;
 mod core_dumps;
 mod demo;
 mod demo_journeys;
@@ -53,6 +55,7 @@ mod shard;
 mod sinks;
 mod terminal;
 mod tls;
+mod tokens;
 mod top;
 mod trace;
 mod users;
@@ -116,9 +119,15 @@ enum Command {
     /// List regions, and add or remove the shard of a region
     #[command(subcommand)]
     Region(region::RegionCommand),
-    /// Add, list and remove users in a users file, and give them roles
+    /// Add, list and remove users in a users file or in the cluster, and give them roles
     #[command(subcommand)]
     User(users::UserCommand),
+    /// List, add, import and remove the access rules of the cluster
+    #[command(subcommand)]
+    Acl(acl::AclCommand),
+    /// Create, list and revoke tokens for programs that use the HTTP API
+    #[command(subcommand)]
+    Token(tokens::TokenCommand),
     /// List the last changes that were made through the HTTP API and these commands
     Audit(audit::AuditArgs),
     /// Publish a message
@@ -177,6 +186,8 @@ pub fn run() -> ExitCode {
         Command::Shard(command) => shard::run(command),
         Command::Region(command) => region::run(command),
         Command::User(command) => users::run(command),
+        Command::Acl(command) => acl::run(command),
+        Command::Token(command) => tokens::run(command),
         Command::Audit(args) => audit::run(&args),
         Command::Pub(args) => messages::publish(args),
         Command::Sub(args) => return ended(messages::subscribe(args)),

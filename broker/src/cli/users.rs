@@ -1,4 +1,4 @@
-//! `meridian user`: a users file with argon2id hashes.
+//! `meridian user`: a users file with argon2id hashes, or the users of the cluster.
 
 use std::collections::BTreeMap;
 use std::fs::Metadata;
@@ -6,14 +6,14 @@ use std::io::{ErrorKind, IsTerminal as _, Write as _};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 
-use argon2::Argon2;
-use argon2::password_hash::PasswordHasher as _;
-use clap::Subcommand;
-use meridian_auth::{Grant, UserRecord, VisibleRegions, read_users, users_to_text};
+use clap::{Args, Subcommand};
+use meridian_auth::{Grant, UserRecord, VisibleRegions, password, read_users, users_to_text};
 use meridian_settings::SettingsReader;
 
+use super::api::ApiArgs;
+use super::arguments::{API_OPTIONS, has_option};
 use super::terminal::printable;
-use super::{CommandResult, wrong_usage};
+use super::{CommandResult, cluster_users, wrong_usage};
 
 /// The file without `--file`, in the working directory.
 const DEFAULT_FILE: &str = "users.toml";
@@ -27,17 +27,21 @@ pub(super) enum UserCommand {
     Add {
         /// Name of the user
         name: String,
-        /// Path of the users file
-        #[arg(long, default_value = DEFAULT_FILE)]
-        file: PathBuf,
+        /// Also set its role in the HTTP API: viewer, dispatcher, operator, admin, or none
+        #[arg(long)]
+        role: Option<String>,
+        /// Region that the user sees; may be repeated. Default: all regions
+        #[arg(long = "region", value_name = "REGION", requires = "role")]
+        regions: Vec<String>,
+        #[command(flatten)]
+        place: UserPlace,
     },
     /// Remove a user
     Rm {
         /// Name of the user
         name: String,
-        /// Path of the users file
-        #[arg(long, default_value = DEFAULT_FILE)]
-        file: PathBuf,
+        #[command(flatten)]
+        place: UserPlace,
     },
     /// Show the role of a user in the HTTP API and the dashboard, or set it. A user without a role
     /// can use MQTT only. As soon as a user has a role, the HTTP API requires a sign-in
@@ -49,91 +53,172 @@ pub(super) enum UserCommand {
         /// Region that the user sees; may be repeated. Default: all regions
         #[arg(long = "region", value_name = "REGION", requires = "role")]
         regions: Vec<String>,
-        /// Path of the users file
-        #[arg(long, default_value = DEFAULT_FILE)]
-        file: PathBuf,
+        #[command(flatten)]
+        place: UserPlace,
     },
     /// List the names of all users
     List {
         /// Also show their roles in the HTTP API, and their regions
         #[arg(long)]
         roles: bool,
-        /// Path of the users file
-        #[arg(long, default_value = DEFAULT_FILE)]
-        file: PathBuf,
-        /// Print JSON
-        #[arg(long)]
-        json: bool,
+        #[command(flatten)]
+        place: UserPlace,
     },
+    /// Copy the users of a users file into the cluster, with their passwords and roles
+    Import {
+        /// Path of the users file
+        file: PathBuf,
+        #[command(flatten)]
+        api: ApiArgs,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(super) struct UserPlace {
+    /// Path of the users file
+    #[arg(long, default_value = DEFAULT_FILE)]
+    file: PathBuf,
+    /// The users of the cluster, through the HTTP API, instead of a file
+    #[arg(long, conflicts_with = "file")]
+    cluster: bool,
+    #[command(flatten)]
+    api: ApiArgs,
+}
+
+impl UserPlace {
+    /// The API, if the command is about the cluster. The environment does not decide that: scripts
+    /// that change a file may have `MERIDIAN_API` for other commands.
+    fn cluster(&self) -> Option<&ApiArgs> {
+        let is_cluster = self.cluster || has_option(&API_OPTIONS);
+        if is_cluster && has_option(&["--file"]) {
+            wrong_usage("--file changes a file, and calls no API: remove one of the options");
+        }
+        is_cluster.then_some(&self.api)
+    }
 }
 
 /// The users of a file, by name.
 type UsersFile = BTreeMap<String, UserRecord>;
 
 pub(super) fn run(command: UserCommand) -> CommandResult {
+    let grant = |role: Option<String>, regions| {
+        role.map(|role| read_grant(&role, regions).unwrap_or_else(|mistake| wrong_usage(&mistake)))
+    };
     match command {
-        UserCommand::Add { name, file } => {
-            let mut users = read(&file)?;
-            let password = read_password()?;
-            if password.is_empty() {
-                return Err("an empty password is refused: enter at least one character".into());
+        UserCommand::Add {
+            name,
+            role,
+            regions,
+            place,
+        } => add(&place, name, grant(role, regions)),
+        UserCommand::Rm { name, place } => {
+            if let Some(api) = place.cluster() {
+                return cluster_users::remove(api, &name);
             }
-            let hash = Argon2::default()
-                .hash_password(password.as_bytes())
-                .map_err(|error| error.to_string())?;
-            let hash = hash.to_string();
-            // A new password does not change the role.
-            let grant = users.get(&name).and_then(|known| known.grant.clone());
-            users.insert(name, UserRecord { hash, grant });
-            write(&file, &users)
-        }
-        UserCommand::Rm { name, file } => {
-            let mut users = read(&file)?;
-            users
-                .remove(&name)
-                .ok_or_else(|| format!("{} has no user {name}", file.display()))?;
-            write(&file, &users)
+            let mut users = read(&place.file)?;
+            let removed = users.remove(&name);
+            removed.ok_or_else(|| unknown(&place.file, &name))?;
+            write(&place.file, &users)
         }
         UserCommand::Role {
             name,
             role,
             regions,
-            file,
-        } => {
-            let mut users = read(&file)?;
-            let is_first = users.values().all(|user| user.grant.is_none());
-            let user = users.get_mut(&name);
-            let user = user.ok_or_else(|| format!("{} has no user {name}", file.display()))?;
-            let Some(role) = role else {
-                print_stdout!("{}", describe_grant(user.grant.as_ref()));
-                return Ok(());
+            place,
+        } => role_of(&place, &name, grant(role, regions)),
+        UserCommand::List { roles, place } => {
+            let grants = match place.cluster() {
+                Some(api) => cluster_users::grants(api)?,
+                None => {
+                    let users = read(&place.file)?.into_iter();
+                    users.map(|(name, user)| (name, user.grant)).collect()
+                }
             };
-            user.grant = read_grant(&role, regions).unwrap_or_else(|mistake| wrong_usage(&mistake));
-            let has_role = user.grant.is_some();
-            write(&file, &users)?;
-            if is_first && has_role {
-                print_stderr!(
-                    "meridian: nodes with this file now require a sign-in for the HTTP API, on loopback too"
-                );
+            match roles {
+                true => list_roles(&grants, place.api.json),
+                false => list_names(&grants, place.api.json),
             }
             Ok(())
         }
-        UserCommand::List { roles, file, json } => {
+        UserCommand::Import { file, api } => {
             let users = read(&file)?;
-            if roles {
-                list_roles(&users, json);
-                return Ok(());
+            if users.is_empty() {
+                return Err(format!("{} is missing, or has no users", file.display()));
             }
-            let names: Vec<&String> = users.keys().collect();
-            if json {
-                print_stdout!("{}", serde_json::json!(names));
-            } else {
-                names
-                    .iter()
-                    .for_each(|name| print_stdout!("{}", printable(name)));
-            }
-            Ok(())
+            cluster_users::import(&api, &users)
         }
+    }
+}
+
+fn unknown(file: &Path, name: &str) -> String {
+    format!("{} has no user {name}", file.display())
+}
+
+/// The outer `None` of `grant` keeps the role.
+fn add(place: &UserPlace, name: String, grant: Option<Option<Grant>>) -> CommandResult {
+    let new_password = || match read_password()? {
+        password if password.is_empty() => {
+            Err("an empty password is refused: enter at least one character".to_owned())
+        }
+        password => Ok(password),
+    };
+    if let Some(api) = place.cluster() {
+        return cluster_users::put(api, &name, Some(new_password()?), grant);
+    }
+    let mut users = read(&place.file)?;
+    let had_roles = has_roles(&users);
+    let hash = password::hash(new_password()?.as_bytes())?;
+    let grant = grant.unwrap_or_else(|| users.get(&name).and_then(|known| known.grant.clone()));
+    users.insert(name, UserRecord { hash, grant });
+    write_roles(&place.file, &users, had_roles)
+}
+
+/// Sets the role of a user, or prints it if `grant` is `None`.
+fn role_of(place: &UserPlace, name: &str, grant: Option<Option<Grant>>) -> CommandResult {
+    let print = |grant: Option<&Grant>| print_stdout!("{}", describe_grant(grant));
+    if let Some(api) = place.cluster() {
+        let known = cluster_users::grant(api, name)?;
+        if grant.is_some() {
+            return cluster_users::put(api, name, None, grant);
+        }
+        print(known.as_ref());
+        return Ok(());
+    }
+    let mut users = read(&place.file)?;
+    let had_roles = has_roles(&users);
+    let user = users.get_mut(name);
+    let user = user.ok_or_else(|| unknown(&place.file, name))?;
+    let Some(grant) = grant else {
+        print(user.grant.as_ref());
+        return Ok(());
+    };
+    user.grant = grant;
+    write_roles(&place.file, &users, had_roles)
+}
+
+fn has_roles(users: &UsersFile) -> bool {
+    users.values().any(|user| user.grant.is_some())
+}
+
+/// Writes the file, and says if it has got its first role.
+fn write_roles(file: &Path, users: &UsersFile, had_roles: bool) -> CommandResult {
+    write(file, users)?;
+    if !had_roles && has_roles(users) {
+        print_stderr!(
+            "meridian: nodes with this file now require a sign-in for the HTTP API, on loopback too"
+        );
+    }
+    Ok(())
+}
+
+fn list_names(users: &BTreeMap<String, Option<Grant>>, json: bool) {
+    let names: Vec<&String> = users.keys().collect();
+    if json {
+        print_stdout!("{}", serde_json::json!(names));
+        return;
+    }
+    for name in names {
+        print_stdout!("{}", printable(name));
     }
 }
 
@@ -166,10 +251,10 @@ fn describe_grant(grant: Option<&Grant>) -> String {
     }
 }
 
-fn list_roles(users: &UsersFile, json: bool) {
+fn list_roles(users: &BTreeMap<String, Option<Grant>>, json: bool) {
     if json {
-        let user = |(name, user): (&String, &UserRecord)| {
-            let grant = user.grant.as_ref();
+        let user = |(name, grant): (&String, &Option<Grant>)| {
+            let grant = grant.as_ref();
             serde_json::json!({
                 "user": name, "role": grant.map(|grant| grant.role),
                 "regions": grant.and_then(|grant| grant.regions.names()),
@@ -180,12 +265,8 @@ fn list_roles(users: &UsersFile, json: bool) {
         return;
     }
     print_stdout!("user\trole");
-    for (name, user) in users {
-        print_stdout!(
-            "{}\t{}",
-            printable(name),
-            describe_grant(user.grant.as_ref())
-        );
+    for (name, grant) in users {
+        print_stdout!("{}\t{}", printable(name), describe_grant(grant.as_ref()));
     }
 }
 

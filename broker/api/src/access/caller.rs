@@ -1,18 +1,20 @@
 //! The caller of the API: its user, its role and its regions.
 //!
-//! `request ─► guard ─► **caller** ─► handler`. A caller is proved by the API token, a session, a
-//! user name with its password, a JSON Web Token, or a client certificate. Without any way to prove
-//! one, all users of this machine are admins.
+//! `request ─► guard ─► **caller** ─► handler`. A caller is proved by the API token, a named token,
+//! a session, a user name with its password, a JSON Web Token, or a client certificate. Without any
+//! way to prove one, all users of this machine are admins.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::extract::FromRequestParts;
+use axum::http::StatusCode;
 use axum::http::request::Parts;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use meridian_auth::{ApiProof, ApiUser, Grant, Role, SignInError, VisibleRegions};
+use meridian_auth::{ApiProof, ApiUser, Grant, NamedToken, Role, SignInError, VisibleRegions};
+use meridian_base::clock::wall_ms;
 use meridian_base::secret::same;
 use meridian_gateways::http::HttpProblem;
 
@@ -27,7 +29,9 @@ const REAUTHENTICATION_INTERVAL: Duration = Duration::from_secs(10);
 /// Characters of a refused user name that are logged.
 const NAME_CHARS_MAX: usize = 128;
 /// The name of the user in the audit log that has the API token.
-const API_TOKEN: &str = "api_token";
+pub(crate) const API_TOKEN: &str = "api_token";
+/// The same before the name of a named token.
+pub(crate) const NAMED_TOKEN: &str = "token:";
 
 /// See the module. The handlers get it from the guard.
 #[derive(Debug, Clone)]
@@ -38,6 +42,8 @@ pub(crate) struct Caller {
     pub(crate) grant: Grant,
     /// The session, if the request has its token.
     pub(crate) session: Option<SessionClaims>,
+    /// The named token, if that is the proof.
+    pub(crate) token: Option<Arc<NamedToken>>,
 }
 
 /// How a request proves its caller. The handlers get it from the guard.
@@ -47,6 +53,8 @@ pub(crate) struct CallerProof {
     pub(crate) credentials: Option<RequestCredentials>,
     /// Whether the request names loopback as its host.
     pub(crate) is_local_name: bool,
+    /// Whether an operator needs the route for a node that does not reach its cluster.
+    pub(crate) is_for_repair: bool,
 }
 
 /// Credentials of a request.
@@ -70,7 +78,27 @@ pub(crate) struct AuthenticatedUser {
 
 impl CallerProof {
     /// Finds the caller.
+    ///
+    /// A node that has not caught up with the meta group may not know yet that the API was closed,
+    /// or a user removed. Then it admits callers that depend on this only to repair it.
     pub(crate) async fn caller(&self, api: &Api) -> Result<Caller, HttpProblem> {
+        let auth = &api.node.broker.auth;
+        if auth.cluster().is_current() {
+            return self.known_caller(api).await;
+        }
+        let caller = self.known_caller(api).await.map_err(not_known_yet)?;
+        let is_of_cluster =
+            |name: &str| auth.cluster().user(name).is_some() && !auth.is_in_file(name);
+        let is_doubtful =
+            caller.token.is_some() || caller.user.as_deref().is_none_or(is_of_cluster);
+        match is_doubtful && !self.is_for_repair {
+            true => Err(not_current()),
+            false => Ok(caller),
+        }
+    }
+
+    /// Finds the caller by the accounts that this node has.
+    async fn known_caller(&self, api: &Api) -> Result<Caller, HttpProblem> {
         match self.credentials.clone() {
             _ if !must_sign_in(api) && self.is_local_name => Ok(Caller::local()),
             _ if !must_sign_in(api) => Err(wrong_host()),
@@ -132,6 +160,7 @@ impl Caller {
             user: Some(user),
             grant,
             session: None,
+            token: None,
         }
     }
 
@@ -141,7 +170,20 @@ impl Caller {
             user: None,
             grant: everything(),
             session: None,
+            token: None,
         }
+    }
+
+    /// Counts a request against the rate of the caller's token.
+    pub(crate) fn take_request(&self) -> Result<(), HttpProblem> {
+        let Some(token) = &self.token else {
+            return Ok(());
+        };
+        token.take_request(Instant::now()).map_err(|wait| {
+            let (name, rate) = (&token.name, token.record.requests_per_s.unwrap_or_default());
+            let detail = format!("the rate of the token {name} is {rate}/s: wait, and try again");
+            HttpProblem::too_many(detail).retry_after(wait)
+        })
     }
 
     /// The regions that the caller sees.
@@ -175,12 +217,48 @@ pub(crate) fn wrong_host() -> HttpProblem {
     .at("Host")
 }
 
+fn not_current() -> HttpProblem {
+    HttpProblem::unavailable(
+        "this node has not caught up with the users and tokens of the cluster yet: ask another node, or see \
+         `meridian cluster status`",
+    )
+}
+
+/// The answer of a node that has not caught up: credentials that it refuses may be right.
+pub(crate) fn not_known_yet(problem: HttpProblem) -> HttpProblem {
+    match problem.status() {
+        StatusCode::UNAUTHORIZED => not_current(),
+        _ => problem,
+    }
+}
+
+/// Finds the program that has a named token.
+fn by_named_token(api: &Api, client: &ApiPeer, secret: &[u8]) -> Result<Caller, HttpProblem> {
+    let Some(token) = api.node.broker.auth.cluster().token_of(secret) else {
+        // The name in a damaged token might be a part of its secret.
+        log_refusal(api, client, Some(NAMED_TOKEN), SignInError::Wrong);
+        let detail = "the token is wrong, or was revoked";
+        return Err(HttpProblem::not_authenticated(detail));
+    };
+    if (token.record.expires_ms).is_some_and(|end_ms| end_ms <= wall_ms()) {
+        let detail = format!("the token {} has expired: create a new one", token.name);
+        return Err(HttpProblem::not_authenticated(detail));
+    }
+    let name = format!("{NAMED_TOKEN}{}", token.name);
+    let mut caller = Caller::new(name, token.record.grant.clone());
+    caller.token = Some(token);
+    Ok(caller)
+}
+
 /// Finds the caller that `credentials` prove.
 async fn find(
     api: &Api,
     client: &ApiPeer,
     credentials: RequestCredentials,
 ) -> Result<Caller, HttpProblem> {
+    if NamedToken::name_in(&credentials.password).is_some() {
+        return by_named_token(api, client, &credentials.password);
+    }
     if sessions::is_token(&credentials.password) {
         let session = sessions::read(&credentials.password);
         if let Some(key) = session.as_ref().and_then(|session| session.token_key()) {

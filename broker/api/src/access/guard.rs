@@ -9,7 +9,7 @@ use std::time::Duration;
 use axum::RequestExt as _;
 use axum::extract::{MatchedPath, RawPathParams, Request, State};
 use axum::http::uri::Authority;
-use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, Uri, header};
+use axum::http::{HeaderValue, Method, StatusCode, Uri, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use meridian_auth::Role;
@@ -19,7 +19,8 @@ use meridian_gateways::listener::is_loopback_name;
 use crate::Api;
 use crate::access::caller::{Caller, CallerProof, RequestCredentials, wrong_host};
 use crate::access::client::ApiPeer;
-use crate::access::permissions::permission;
+use crate::access::cors::{self, has_foreign_origin, opens_socket};
+use crate::access::permissions::{is_for_repair, permission};
 use crate::access::recording::Recording;
 
 /// Time limit of one request.
@@ -54,12 +55,14 @@ pub(crate) async fn authorise(
         client: Arc::clone(&client),
         credentials: credentials(&request),
         is_local_name: names_loopback(&request),
+        is_for_repair: is_for_repair(path.as_str()),
     };
-    if opens_socket(path.as_str(), &request) && proof.is_missing(&api) {
+    if opens_socket(&request) && proof.is_missing(&api) {
         request.extensions_mut().insert(proof);
         return next.run(request).await;
     }
-    let caller = match proof.caller(&api).await {
+    let caller = proof.caller(&api).await;
+    let caller = match caller.and_then(|caller| caller.take_request().map(|()| caller)) {
         Ok(caller) => caller,
         Err(problem) => return problem.into_response(),
     };
@@ -116,14 +119,6 @@ pub(crate) async fn change<T>(
     changed
 }
 
-/// Whether a request opens a WebSocket. A script of a page cannot add credentials to such a
-/// request, and sends them in the first message.
-fn opens_socket(path: &str, request: &Request) -> bool {
-    path == "/api/v1/graphql"
-        && *request.method() == Method::GET
-        && request.headers().contains_key(header::UPGRADE)
-}
-
 fn credentials(request: &Request) -> Option<RequestCredentials> {
     let header = request.headers().get(header::AUTHORIZATION)?;
     RequestCredentials::read(header.to_str().ok()?)
@@ -137,10 +132,10 @@ fn missing(role: Role, caller: &Caller) -> HttpProblem {
     ))
 }
 
-/// Whether a request only asks what a change of fences would do.
+/// Whether a request only asks what a change of fences or accounts would do.
 fn is_trial(path: &str, uri: &Uri) -> bool {
     let mut parameters = form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes());
-    path == "/api/v1/fences"
+    matches!(path, "/api/v1/fences" | "/api/v1/accounts")
         && parameters.any(|(name, value)| name == "dry_run" && value != "false")
 }
 
@@ -187,14 +182,18 @@ fn names_loopback(request: &Request) -> bool {
         && request.uri().authority().is_none_or(is_loopback_name)
 }
 
-/// Refuses requests of another origin's page, limits the time, and adds headers that restrict what
-/// browsers may do with an answer.
-pub(crate) async fn protect(request: Request, next: Next) -> Response {
+/// Refuses requests of another origin's page unless it is allowed, limits the time, and adds
+/// headers that restrict what browsers may do with an answer.
+pub(crate) async fn protect(State(api): State<Arc<Api>>, request: Request, next: Next) -> Response {
     // The request may also have a Content-Length header. A proxy in front of the broker could use
     // it and take the end of this request for the next one (RFC 9112 §6.1).
     let is_last = request.headers().contains_key(header::TRANSFER_ENCODING);
     let is_by_script = request.headers().contains_key(BY_SCRIPT);
-    let mut response = if is_foreign(&request) {
+    let origin = cors::allowed_origin(&api, request.headers());
+    let at_once = (origin.as_ref()).and_then(|_| cors::answer_at_once(&api, &request));
+    let mut response = if let Some(response) = at_once {
+        response
+    } else if origin.is_none() && is_foreign(&request) {
         HttpProblem::forbidden("cross-origin requests cannot change anything")
             .at("Origin")
             .into_response()
@@ -205,9 +204,10 @@ pub(crate) async fn protect(request: Request, next: Next) -> Response {
     };
     let is_refused = response.status() == StatusCode::UNAUTHORIZED;
     let headers = response.headers_mut();
-    if is_refused && is_by_script {
+    if is_refused && (is_by_script || origin.is_some()) {
         headers.insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
     }
+    cors::add_headers(&api, origin, headers);
     if is_last {
         headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
@@ -230,17 +230,6 @@ pub(crate) async fn protect(request: Request, next: Next) -> Response {
 fn is_foreign(request: &Request) -> bool {
     !matches!(*request.method(), Method::GET | Method::HEAD)
         && has_foreign_origin(request.headers())
-}
-
-/// Whether a page of another origin sends the request.
-pub(crate) fn has_foreign_origin(headers: &HeaderMap) -> bool {
-    let Some(origin) = headers.get(header::ORIGIN) else {
-        return false;
-    };
-    let host = headers.get(header::HOST);
-    let host = host.and_then(|host| host.to_str().ok()).unwrap_or("");
-    let origin = origin.to_str().ok().and_then(|o| o.split_once("://"));
-    origin.is_none_or(|(_, origin)| origin != host)
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 pub(crate) mod caller;
 pub(crate) mod client;
+pub(crate) mod cors;
 pub(crate) mod guard;
 pub(crate) mod permissions;
 pub(crate) mod recording;

@@ -107,9 +107,35 @@ pub(crate) const TABLE: &[(&str, &str, Option<Role>, &str)] = &[
     ("put",    "/api/v1/backup", ADMIN, "backup.note"),
     ("post",   "/api/v1/reload", OPERATOR, "files.reload"),
     ("get",    "/api/v1/audit", OPERATOR, ""),
+    ("get",    "/api/v1/users", ADMIN, ""),
+    ("get",    "/api/v1/users/{name}", ADMIN, ""),
+    ("put",    "/api/v1/users/{name}", ADMIN, "user.put"),
+    ("delete", "/api/v1/users/{name}", ADMIN, "user.remove"),
+    ("get",    "/api/v1/access-rules", ADMIN, ""),
+    ("get",    "/api/v1/access-rules/{id}", ADMIN, ""),
+    ("put",    "/api/v1/access-rules/{id}", ADMIN, "access_rule.put"),
+    ("delete", "/api/v1/access-rules/{id}", ADMIN, "access_rule.remove"),
+    ("post",   "/api/v1/accounts", ADMIN, "account.import"),
+    ("get",    "/api/v1/tokens", ADMIN, ""),
+    ("post",   "/api/v1/tokens", ADMIN, "token.add"),
+    ("delete", "/api/v1/tokens/{name}", ADMIN, "token.revoke"),
     ("get",    "/metrics", VIEWER, ""),
     ("get",    "/openapi.json", VIEWER, ""),
 ];
+
+/// Whether a route serves to find out why a node does not reach its cluster, or to repair that.
+pub(crate) fn is_for_repair(path: &str) -> bool {
+    const SUBJECTS: [&str; 9] = [
+        "session", "nodes", "cluster", "shards", "regions", "problems", "sinks", "clients",
+        "config",
+    ];
+    let subject = path
+        .strip_prefix("/api/v1/")
+        .map(|rest| rest.split('/').next());
+    subject
+        .flatten()
+        .is_none_or(|subject| SUBJECTS.contains(&subject))
+}
 
 /// The permission for a call of `path`, as the router names it.
 pub(crate) fn permission(method: &Method, path: &str) -> Permission {

@@ -51,7 +51,7 @@ pub(crate) struct SessionClaims {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Holder {
-    /// A user of the users file, whose role is looked up for each request.
+    /// A user of the users file or of the cluster, whose role is looked up for each request.
     User(String),
     /// The API token.
     ApiToken,

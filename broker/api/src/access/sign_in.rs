@@ -6,7 +6,7 @@ use axum::Json;
 use axum::extract::{Request, State};
 use axum::http::{StatusCode, header};
 use bytes::Bytes;
-use meridian_auth::{Role, VisibleRegions};
+use meridian_auth::{NamedToken, Role, VisibleRegions};
 use meridian_gateways::http::{HttpProblem, read_body};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -84,13 +84,23 @@ pub(crate) async fn begin(
     } else {
         credentials(request::object(&body)?)?
     };
+    if NamedToken::name_in(&credentials.password).is_some() {
+        return Err(HttpProblem::forbidden(
+            "a named token has no sessions: send it with each request, as `Authorization: Bearer TOKEN`",
+        ));
+    }
+    let is_current = api.node.broker.auth.cluster().is_current();
+    let proved = caller::prove(&api, &client, credentials).await;
     let AuthenticatedUser {
         caller,
         holder,
         secret,
         token_key,
         expires_s,
-    } = caller::prove(&api, &client, credentials).await?;
+    } = match is_current {
+        true => proved?,
+        false => proved.map_err(caller::not_known_yet)?,
+    };
     let expires_s = (now_s() + SESSION_S).min(expires_s.unwrap_or(u64::MAX));
     let begun = api
         .sessions

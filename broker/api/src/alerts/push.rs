@@ -102,7 +102,7 @@ pub(crate) async fn list(
 ///
 /// `push.hosts` must allow its push service. The browser gets the alerts of the regions that the
 /// user sees. An alert that is older than an hour is not sent. A subscription ends when the browser
-/// unsubscribes, and when its user loses the role. If the user is not in `auth.users_file`, it also
+/// unsubscribes, and when its user loses the role. If the user has no password here, it also
 /// ends 30 days after the last request.
 #[utoipa::path(
     post, path = "/api/v1/push/subscriptions", operation_id = "subscribeBrowser",
@@ -122,6 +122,11 @@ pub(crate) async fn subscribe(
             "the node sends no notifications: an administrator sets push.key_file, on all nodes";
         HttpProblem::conflict(detail)
     })?;
+    // The subscription would outlast the token.
+    if caller.token.is_some() {
+        let detail = "a named token cannot subscribe a browser: sign in as a user";
+        return Err(HttpProblem::forbidden(detail));
+    }
     let body = read_body(body, BODY_BYTES_MAX).await?;
     let wanted: Wanted = request::object(&body)?;
     check(&wanted, options)?;

@@ -11,7 +11,10 @@ use async_graphql::extensions::{
     Extension, ExtensionContext, ExtensionFactory, NextPrepareRequest, NextValidation,
 };
 use async_graphql::parser::types::{ExecutableDocument, Selection, SelectionSet};
-use async_graphql::{Name, Request, ServerError, ServerResult, ValidationResult};
+use async_graphql::{Name, Pos, Request, ServerError, ServerResult, ValidationResult};
+
+use super::refused;
+use crate::access::caller::Caller;
 
 /// Levels of a query. The queries with which tools read the schema have 15.
 const DEPTH_MAX: usize = 20;
@@ -19,6 +22,9 @@ const DEPTH_MAX: usize = 20;
 const COMPLEXITY_MAX: usize = 500_000;
 /// Levels of brackets in the text, and of fragments in each other. Each needs stack.
 const NESTING_MAX: usize = 128;
+
+/// The caller of a WebSocket. Each of its operations counts as a request.
+pub(super) struct SocketCaller(pub(super) Caller);
 
 /// Checks each request of a schema.
 pub(super) struct QueryLimits;
@@ -37,6 +43,10 @@ impl Extension for QueryLimits {
         mut request: Request,
         next: NextPrepareRequest<'_>,
     ) -> ServerResult<Request> {
+        if let Some(SocketCaller(caller)) = context.data_opt::<SocketCaller>() {
+            let taken = caller.take_request();
+            taken.map_err(|problem| refused(problem).into_server_error(Pos::default()))?;
+        }
         check_fields(written_fields(&request.query)?)?;
         check_fields(spread_fields(request.parsed_query()?)?)?;
         next.run(context, request).await

@@ -29,11 +29,12 @@ use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
 
+use super::limits::SocketCaller;
 use super::pings::Pings;
 use super::{BODY_MAX, SCHEMA, refused};
 use crate::Api;
-use crate::access::caller::{Caller, CallerProof, RequestCredentials};
-use crate::access::guard;
+use crate::access::caller::{Caller, CallerProof, RequestCredentials, must_sign_in};
+use crate::access::cors;
 
 /// The subprotocol.
 const PROTOCOL: &str = "graphql-transport-ws";
@@ -55,11 +56,14 @@ static SUBSCRIPTIONS: Semaphore = Semaphore::const_new(SUBSCRIPTIONS_MAX);
 /// Answers the handshake, and serves the WebSocket until the client leaves, its caller loses
 /// rights, or the node stops.
 pub(super) fn open(api: Arc<Api>, mut request: Request) -> Result<Response, HttpProblem> {
-    let accept = check(request.headers())?;
+    let accept = check(&api, request.headers())?;
     let Some(upgrade) = request.extensions_mut().remove::<OnUpgrade>() else {
         return Err(wrong(header::UPGRADE, "needs a connection of its own"));
     };
+    // The browser may have added credentials that are not those of the page.
+    let needs_credentials = cors::has_foreign_origin(request.headers()) && must_sign_in(&api);
     let caller = request.extensions_mut().remove::<Caller>();
+    let caller = caller.filter(|_| !needs_credentials);
     let proof = request.extensions_mut().remove::<CallerProof>();
     let unknown = match caller {
         Some(_) => None,
@@ -74,6 +78,7 @@ pub(super) fn open(api: Arc<Api>, mut request: Request) -> Result<Response, Http
     let opening = Opening {
         api: Arc::clone(&api),
         caller,
+        needs_credentials,
         proof: proof.ok_or_else(HttpProblem::unauthorised)?,
         begun,
         _unknown: unknown,
@@ -111,9 +116,9 @@ pub(super) fn open(api: Arc<Api>, mut request: Request) -> Result<Response, Http
 }
 
 /// Checks the handshake (RFC 6455 §4.2.1), and returns the proof that it was understood.
-fn check(headers: &HeaderMap) -> Result<HeaderValue, HttpProblem> {
+fn check(api: &Api, headers: &HeaderMap) -> Result<HeaderValue, HttpProblem> {
     // Browsers let any page open a WebSocket to any server, and read what comes from it.
-    if guard::has_foreign_origin(headers) {
+    if cors::has_foreign_origin(headers) && cors::allowed_origin(api, headers).is_none() {
         let detail = "a page of another origin cannot open a WebSocket here";
         return Err(HttpProblem::forbidden(detail).at("Origin"));
     }
@@ -151,6 +156,8 @@ struct Opening {
     api: Arc<Api>,
     /// `None` if the request has no credentials.
     caller: Option<Caller>,
+    /// Whether a client certificate does not count.
+    needs_credentials: bool,
     proof: CallerProof,
     /// Gets the proof of the caller, with its rights.
     begun: oneshot::Sender<(CallerProof, Grant)>,
@@ -166,6 +173,9 @@ impl Opening {
             Some(caller) => caller,
             None => {
                 self.proof.credentials = credentials(&payload);
+                if self.needs_credentials && self.proof.credentials.is_none() {
+                    return Err(refused(cors::token_required()));
+                }
                 self.proof.caller(&self.api).await.map_err(refused)?
             }
         };
@@ -174,6 +184,7 @@ impl Opening {
         data.insert(self.api);
         // If the WebSocket has ended meanwhile, nothing waits for it.
         let _unless_ended = self.begun.send((self.proof, caller.grant.clone()));
+        data.insert(SocketCaller(caller.clone()));
         data.insert(caller);
         Ok(data)
     }

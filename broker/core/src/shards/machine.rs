@@ -15,6 +15,7 @@ use tokio::sync::watch;
 
 use super::proposal::CommandRefusal;
 use super::unapplied::Unapplied;
+use crate::accounts::CurrentAccounts;
 use crate::spans;
 use crate::vehicles::CurrentVehicles;
 
@@ -155,6 +156,7 @@ pub struct MetaMachine {
     catalog: FenceCatalog,
     changed: watch::Sender<u64>,
     vehicles: CurrentVehicles,
+    accounts: CurrentAccounts,
 }
 
 impl MetaMachine {
@@ -170,6 +172,7 @@ impl MetaMachine {
             catalog,
             changed,
             vehicles: CurrentVehicles::default(),
+            accounts: CurrentAccounts::default(),
         }
     }
 
@@ -179,8 +182,28 @@ impl MetaMachine {
         MetaMachine { vehicles, ..self }
     }
 
+    /// Keeps `accounts` equal to those of the store.
+    #[must_use]
+    pub fn with_accounts(self, accounts: CurrentAccounts) -> Self {
+        MetaMachine { accounts, ..self }
+    }
+
+    /// The revision changes last: a reader that sees it also sees its records.
+    fn change_accounts(&self, change: &log::ChangeAccounts, store: &mut Store<'_>) -> MetaReply {
+        let mut revision = self.state.lock().accounts;
+        if !revision.apply(change, store) {
+            return MetaReply::Overtaken;
+        }
+        self.accounts.apply(change);
+        self.state.lock().accounts = revision;
+        MetaReply::Done
+    }
+
     /// Applies an entry. The state is not locked during the long work on fences and vehicles.
     fn apply_one(&self, mut entry: log::MetaEntry, store: &mut Store<'_>) -> MetaReply {
+        if let Some(change) = &entry.change_accounts {
+            return long_work(change.encoded_len(), || self.change_accounts(change, store));
+        }
         if let Some(changes) = &entry.change_vehicles {
             let mut vehicles = self.state.lock().vehicles().clone();
             // The change copies the index of all vehicles.
@@ -227,6 +250,7 @@ impl StateMachine for MetaMachine {
     fn restore(&mut self, reader: &StateReader) {
         let restored = MetaState::restore(&StateSource(reader), self.catalog.clone());
         self.vehicles.replace(restored.vehicles().clone());
+        self.accounts.restore(&StateSource(reader));
         // The former state may have many fences, which are freed when it is unlocked.
         let _former = std::mem::replace(&mut *self.state.lock(), restored);
         self.changed.send_modify(|count| *count += 1);

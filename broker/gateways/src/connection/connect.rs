@@ -69,6 +69,12 @@ async fn admit(
     if !context.has_valid_certificate(packets.stream.certificates()) {
         return Err(Refusal::Certificate.with(ReasonCode::NotAuthorized));
     }
+    // A node that was removed, or has a full disk, never learns the users. It can still name the
+    // nodes that know them.
+    if !broker.auth.cluster().is_current() && broker.references.redirects_clients() {
+        refer_to_another_server(conversation, &connect.client_id);
+        return Ok(());
+    }
     let (client_id, assigned) = log_in(connect, broker, context, rates).await?;
     if broker.references.redirects_clients() {
         refer_to_another_server(conversation, &client_id);

@@ -38,6 +38,25 @@ impl AllowedOrigins {
         Ok(())
     }
 
+    /// Whether no origin was added.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        !self.any && self.listed.is_empty()
+    }
+
+    /// Whether `*` was added.
+    #[must_use]
+    pub fn has_any(&self) -> bool {
+        self.any
+    }
+
+    /// Whether `origin` was added by its name.
+    #[must_use]
+    pub fn names(&self, origin: &str) -> bool {
+        let mut listed = self.listed.iter();
+        listed.any(|listed| listed.eq_ignore_ascii_case(origin))
+    }
+
     /// Whether `page` has to prove a user. With `is_local`, it has connected to a loopback address.
     /// The host name that it used then proves nothing, because a page can have its own name point
     /// to this machine (DNS rebinding).

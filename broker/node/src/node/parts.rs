@@ -12,6 +12,7 @@ use meridian_base::log_pace::LogPace;
 use meridian_base::memory::Memory;
 use meridian_base::throttle::SharedRates;
 use meridian_cluster::{Member, MemberOptions};
+use meridian_core::accounts::CurrentAccounts;
 use meridian_core::agreed::{Agreed, LogFormat, SinkTopics};
 use meridian_core::areas::{Areas, LocalPositions};
 use meridian_core::broker::Broker;
@@ -133,7 +134,11 @@ pub(super) fn base(
 
 impl MetaGroup {
     /// Opens the group, and restores its state.
-    pub(super) async fn open(backend: &GroupBackend, base: &Base) -> Result<Self, OpenGroupError> {
+    pub(super) async fn open(
+        backend: &GroupBackend,
+        base: &Base,
+        accounts: CurrentAccounts,
+    ) -> Result<Self, OpenGroupError> {
         let shared = &base.shared;
         let catalog = shared.catalog.clone();
         // Filled by the machine's `restore`.
@@ -142,6 +147,7 @@ impl MetaGroup {
         let changed = watch::channel(0).0;
         let machine = MetaMachine::new(Arc::clone(&state), catalog, changed.clone());
         let machine = machine.updating(base.dispatch.subscriptions.vehicles.clone());
+        let machine = machine.with_accounts(accounts);
         let (group, _) = backend
             .open(META_GROUP, backend.group_init(), machine, &shared.transport)
             .await?;

@@ -15,6 +15,7 @@ use meridian_cluster::{
     run_readiness, run_region_moves, run_regions, run_removal, run_seeds, run_standby, run_verify,
     run_vitals, watch_lease,
 };
+use meridian_core::accounts::CurrentAccounts;
 use meridian_core::areas;
 use meridian_core::delivery::{run_follow_ups, run_purge, run_redeliveries};
 use meridian_core::shards::GroupBackend;
@@ -138,7 +139,8 @@ impl Node {
         let identity_file = options.identity_file.take();
         let (stop, stopped) = watch::channel(false);
         let (base, inboxes) = base(&options, identity.boot, transport, stopped.clone());
-        let meta = MetaGroup::open(&backend, &base).await?;
+        let accounts = CurrentAccounts::of(&options.auth, &options.access);
+        let meta = MetaGroup::open(&backend, &base, accounts.clone()).await?;
         let parts = Parts { base, meta, stop };
         let node = Arc::new(Node::new(options, identity.incarnation, backend, parts));
         let cluster = &node.cluster;
@@ -146,6 +148,7 @@ impl Node {
         cluster.others.know_members();
         calls.serve(cluster);
         node.run_membership(&stopped);
+        node.run_accounts(accounts);
         let asked = node.ask_for_right_to_serve(identity_file)?;
         node.wait_for_map(startup).await?;
         adopt_settings(&cluster.meta, &cluster.tracking);
@@ -158,7 +161,12 @@ impl Node {
         // These publishes go from one shard to any other.
         if purges_retained {
             let (shards, access) = (Arc::clone(&node.shards), Arc::clone(&node.broker.access));
-            node.spawn(run_purge(shards, access, stopped.clone()));
+            let (accounts, stopped) = (Arc::clone(node.broker.auth.cluster()), stopped.clone());
+            node.spawn(async move {
+                // A rule that this node lacks may allow a message.
+                accounts.until_current().await;
+                run_purge(shards, access, stopped).await;
+            });
         }
         node.run_beside(inboxes, verify_every, &stopped);
         node.wait_for_right_to_serve(asked, startup).await?;
@@ -225,7 +233,7 @@ impl Node {
     async fn wait_until_served(&self, startup: &Startup) -> Result<(), StartError> {
         let (begun, cluster) = (runtime::now(), &self.cluster);
         loop {
-            let waiting = cluster.readiness.waiting_for();
+            let waiting = cluster.readiness.lacking_groups();
             // A removed node waits for nothing: it reports that it is removed, and refuses clients.
             // One whose data contradict those of the others waits for an operator, and says so.
             if cluster.membership.is_removed()
@@ -288,6 +296,21 @@ impl Node {
             self.spawn(run_removal(membership(), stopped.clone()));
             self.spawn(run_seeds(Arc::clone(&node.others), stopped.clone()));
         }
+    }
+
+    /// Keeps clients out until this node has the users and rules of the cluster, and then applies
+    /// their changes to connections. A simulation has none.
+    fn run_accounts(&self, accounts: CurrentAccounts) {
+        if self.cluster.groups.backend.storage().is_none() {
+            return;
+        }
+        let (cluster, broker) = (Arc::clone(&self.cluster), Arc::clone(&self.broker));
+        broker.auth.cluster().set_current(false);
+        self.spawn(async move {
+            let admit = || broker.auth.cluster().set_current(true);
+            cluster.meta.catch_up_after_start(admit).await;
+            accounts.follow(|| broker.rights_changed()).await;
+        });
     }
 
     /// Tasks for all shards together. Some carry work from one shard to any other.

@@ -41,7 +41,7 @@ pub struct PushSubscription {
     pub units: Units,
     /// The user; `None` if the API asked for no sign-in.
     pub user: Option<String>,
-    /// Whether the user was in the users file.
+    /// Whether the user was in the users file or in the cluster.
     pub is_listed: bool,
     /// The regions that the user saw.
     pub regions: VisibleRegions,

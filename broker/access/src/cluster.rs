@@ -1,0 +1,292 @@
+//! The access rules of the cluster. They have ids, and change one by one.
+//!
+//! `meta group ─► **cluster rules** ─► rights`. A fleet may have rules for each of its devices. So
+//! they have an index by user and by client id, and a client costs only the rules that may name it.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::sync::Arc;
+
+use parking_lot::RwLock;
+
+use super::RuleClient;
+use super::client_ids;
+use super::file::{AccessRule, CheckedRule, RuleEffect, RuleText};
+use super::index::NameIndex;
+
+/// Users times client ids of one rule that binds them. Each pair needs a pattern.
+const BOUND_PAIRS_MAX: usize = 10_000;
+
+/// A valid rule.
+#[derive(Debug)]
+pub struct ClusterRule {
+    /// Smaller than the [`RuleText`], which only lists need.
+    json: Box<str>,
+    checked: CheckedRule,
+}
+
+impl ClusterRule {
+    /// Checks a rule.
+    ///
+    /// # Errors
+    /// The key, and what is wrong with it.
+    pub fn new(text: &RuleText) -> Result<Self, String> {
+        let count = |names: &Option<Vec<String>>| names.as_ref().map_or(1, Vec::len);
+        let pairs = count(&text.users).saturating_mul(count(&text.clients));
+        if text.effect == RuleEffect::Bind && pairs > BOUND_PAIRS_MAX {
+            return Err(format!(
+                "clients: the rule binds more than {BOUND_PAIRS_MAX} pairs of a user and a client id: split it"
+            ));
+        }
+        let json = serde_json::to_string(text).map_err(|error| error.to_string())?;
+        Ok(ClusterRule {
+            json: json.into(),
+            checked: CheckedRule::new(0, text)?,
+        })
+    }
+
+    /// Reads the text that [`ClusterRule::json`] returned.
+    ///
+    /// # Errors
+    /// Says what is wrong.
+    pub fn parse(json: &[u8]) -> Result<Self, String> {
+        Self::new(&serde_json::from_slice(json).map_err(|error| error.to_string())?)
+    }
+
+    /// Stands in for a rule that cannot be read, which may have been any prohibition.
+    ///
+    /// # Panics
+    /// Never: the filters are valid.
+    #[must_use]
+    pub fn forbidding_all() -> Self {
+        let all = vec!["#".to_owned(), "$SYS/#".to_owned()];
+        let text = RuleText {
+            effect: RuleEffect::Deny,
+            publish: all.clone(),
+            subscribe: all,
+            ..RuleText::default()
+        };
+        Self::new(&text).expect("the filters are valid")
+    }
+
+    /// The [`RuleText`] as JSON. Equal rules have equal texts.
+    #[must_use]
+    pub fn json(&self) -> &str {
+        &self.json
+    }
+
+    /// Whether it allows or forbids topics, instead of binding client ids.
+    #[must_use]
+    pub fn is_about_topics(&self) -> bool {
+        matches!(self.checked, CheckedRule::Topics(_))
+    }
+}
+
+/// The rules with their indexes.
+#[derive(Debug, Default)]
+pub(super) struct IndexedRules {
+    by_id: BTreeMap<Arc<str>, Arc<ClusterRule>>,
+    by_user: NameIndex<ClusterRule>,
+    by_client: NameIndex<ClusterRule>,
+    /// Whether topics that no rule allows are forbidden.
+    pub(super) is_enforced: bool,
+}
+
+impl IndexedRules {
+    fn set(&mut self, id: Arc<str>, rule: Option<ClusterRule>) {
+        if let Some(former) = self.by_id.remove(&id) {
+            let (users, clients) = former.checked.starts();
+            for start in users {
+                self.by_user.remove(&start, &id);
+            }
+            for start in clients {
+                self.by_client.remove(&start, &id);
+            }
+        }
+        let Some(rule) = rule.map(Arc::new) else {
+            return;
+        };
+        let (users, clients) = rule.checked.starts();
+        for start in users {
+            self.by_user.insert(&start, &id, &rule);
+        }
+        for start in clients {
+            self.by_client.insert(&start, &id, &rule);
+        }
+        self.by_id.insert(id, rule);
+    }
+
+    /// The rules that may concern `client`, by id.
+    fn candidates(&self, client: RuleClient<'_>) -> BTreeMap<&str, &ClusterRule> {
+        let mut found = BTreeMap::new();
+        self.by_user
+            .find(client.user.unwrap_or_default(), &mut found);
+        self.by_client.find(client.id, &mut found);
+        found
+    }
+
+    /// The rules about topics that may concern `client`, with their ids.
+    pub(super) fn of(&self, client: RuleClient<'_>) -> Vec<(&str, &AccessRule)> {
+        let candidates = self.candidates(client).into_iter();
+        let of_topics = candidates.filter_map(|(id, rule)| match &rule.checked {
+            CheckedRule::Topics(rule) => Some((id, rule)),
+            CheckedRule::ClientIds(_) => None,
+        });
+        of_topics.collect()
+    }
+
+    /// Whether `client` may connect with its client id, by these bindings and those of the `file`.
+    pub(super) fn may_connect(&self, file: &[client_ids::Binding], client: RuleClient<'_>) -> bool {
+        let candidates = self.candidates(client).into_values();
+        let bindings = candidates.filter_map(|rule| match &rule.checked {
+            CheckedRule::ClientIds(binding) => Some(binding),
+            CheckedRule::Topics(_) => None,
+        });
+        client_ids::may_connect(file.iter().chain(bindings), client)
+    }
+}
+
+/// Rules that are set or deleted together.
+#[derive(Debug, Default)]
+pub struct RuleChanges {
+    /// By id; `None` deletes the rule.
+    pub rules: Vec<(Arc<str>, Option<ClusterRule>)>,
+    /// From now on, topics that no rule allows are forbidden.
+    pub enforces: bool,
+}
+
+impl RuleChanges {
+    fn make(self, rules: &mut IndexedRules) {
+        rules.is_enforced |= self.enforces;
+        for (id, rule) in self.rules {
+            rules.set(id, rule);
+        }
+    }
+}
+
+/// This node's copy of the rules of the cluster.
+#[derive(Debug, Default)]
+pub struct ClusterRules(pub(super) RwLock<IndexedRules>);
+
+impl ClusterRules {
+    /// Makes all changes at once.
+    pub fn change(&self, changes: RuleChanges) {
+        changes.make(&mut self.0.write());
+    }
+
+    /// Replaces all rules.
+    pub fn replace(&self, all: RuleChanges) {
+        let mut rules = IndexedRules::default();
+        all.make(&mut rules);
+        // Freed after the lock is released.
+        let _former = std::mem::replace(&mut *self.0.write(), rules);
+    }
+
+    /// Whether the cluster has ever had a rule about topics.
+    #[must_use]
+    pub fn is_enforced(&self) -> bool {
+        self.0.read().is_enforced
+    }
+
+    /// Number of rules.
+    #[must_use]
+    pub fn count(&self) -> usize {
+        self.0.read().by_id.len()
+    }
+
+    /// The rule with this id.
+    #[must_use]
+    pub fn get(&self, id: &str) -> Option<Arc<ClusterRule>> {
+        self.0.read().by_id.get(id).cloned()
+    }
+
+    /// The first `limit` rules behind the id `after` that are `wanted`, by id.
+    pub fn find(
+        &self,
+        after: &str,
+        limit: usize,
+        wanted: impl Fn(&str, &ClusterRule) -> bool,
+    ) -> Vec<(Arc<str>, Arc<ClusterRule>)> {
+        let rules = self.0.read();
+        let behind = (Bound::Excluded(after), Bound::Unbounded);
+        let found = rules.by_id.range::<str, _>(behind);
+        let found = found.filter(|(id, rule)| wanted(id, rule)).take(limit);
+        let found = found.map(|(id, rule)| (Arc::clone(id), Arc::clone(rule)));
+        found.collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use meridian_mqtt::topic::TopicName;
+
+    use super::*;
+    use crate::{Access, AccessRules, read_rules};
+
+    const RULES: &str = r##"
+        rule = [
+            { users = ["truck-1", "truck-10"], publish = ["a"] },
+            { users = ["truck-*"], publish = ["b"] },
+            { users = ["*-1"], publish = ["c"] },
+            { clients = ["%u-phone", "bus-7"], publish = ["d"] },
+            { users = ["*"], clients = ["bus-*"], publish = ["e"] },
+            { publish = ["f"] },
+            { effect = "deny", users = ["truck-10"], publish = ["b"] },
+            { effect = "bind", users = ["ann"], clients = ["%u-*"] },
+            { effect = "bind", users = ["truck-1*"], clients = ["bus-7"] },
+        ]"##;
+
+    fn client<'a>(id: &'a str, user: Option<&'a str>) -> RuleClient<'a> {
+        RuleClient {
+            id,
+            user,
+            region: None,
+            own: None,
+        }
+    }
+
+    fn in_cluster() -> Access {
+        let access = Access::new(None, false);
+        let texts = read_rules(RULES).unwrap();
+        let rules = texts.iter().enumerate();
+        let rules = rules.map(|(at, text)| (at.to_string().into(), ClusterRule::new(text).ok()));
+        access.cluster().change(RuleChanges {
+            rules: rules.collect(),
+            enforces: true,
+        });
+        access
+    }
+
+    #[test]
+    fn the_index_gives_the_same_answers_as_a_file_with_the_same_rules() {
+        let file = Access::new(Some(Arc::new(AccessRules::parse(RULES).unwrap())), false);
+        let cluster = in_cluster();
+        let users = ["truck-1", "truck-10", "truck-100", "ann", "äö-1", "t"].map(Some);
+        for user in users.into_iter().chain([None]) {
+            for id in ["ann-phone", "bus-7", "bus-70", "truck-1-phone", "ä"] {
+                let client = client(id, user);
+                let answers = |access: &Access| {
+                    let (rights, _) = access.rights(client);
+                    let topics = ["a", "b", "c", "d", "e", "f", "g"].map(TopicName::from_static);
+                    let allowed = topics.map(|topic| rights.may_publish(&topic));
+                    (access.may_connect(client), allowed)
+                };
+                assert_eq!(answers(&cluster), answers(&file), "{client:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn nothing_is_allowed_when_the_last_rule_is_removed() {
+        let access = in_cluster();
+        let all = access.cluster().find("", usize::MAX, |_, _| true);
+        access.cluster().change(RuleChanges {
+            rules: all.into_iter().map(|(id, _)| (id, None)).collect(),
+            enforces: false,
+        });
+        let client = client("bus-7", Some("truck-1"));
+        assert!(access.cluster().0.read().candidates(client).is_empty());
+        let (rights, _) = access.rights(client);
+        assert!(!rights.may_publish(&TopicName::from_static("f")));
+    }
+}

@@ -1,0 +1,64 @@
+//! Finds the values whose patterns may match a name, without a look at the others.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use super::names::NamePattern;
+
+/// Values by the text with which their patterns begin. Each value has an id.
+#[derive(Debug)]
+pub(super) struct NameIndex<T> {
+    by_start: HashMap<Box<str>, BTreeMap<Arc<str>, Arc<T>>>,
+    /// Number of the keys of `by_start` that have each length. Only these lengths are looked up.
+    lengths: BTreeMap<usize, usize>,
+}
+
+impl<T> Default for NameIndex<T> {
+    fn default() -> Self {
+        NameIndex {
+            by_start: HashMap::new(),
+            lengths: BTreeMap::new(),
+        }
+    }
+}
+
+/// The texts with which the names of `patterns` begin. `None` stands for all names.
+pub(super) fn starts(patterns: Option<&[NamePattern]>) -> Vec<String> {
+    match patterns {
+        Some(patterns) => patterns.iter().map(NamePattern::start).collect(),
+        None => vec![String::new()],
+    }
+}
+
+impl<T> NameIndex<T> {
+    pub(super) fn insert(&mut self, start: &str, id: &Arc<str>, value: &Arc<T>) {
+        let values = self.by_start.entry(start.into()).or_default();
+        if values.is_empty() {
+            *self.lengths.entry(start.len()).or_default() += 1;
+        }
+        values.insert(Arc::clone(id), Arc::clone(value));
+    }
+
+    pub(super) fn remove(&mut self, start: &str, id: &str) {
+        let Some(values) = self.by_start.get_mut(start) else {
+            return;
+        };
+        values.remove(id);
+        if !values.is_empty() {
+            return;
+        }
+        self.by_start.remove(start);
+        match self.lengths.get_mut(&start.len()) {
+            Some(count) if *count > 1 => *count -= 1,
+            _ => drop(self.lengths.remove(&start.len())),
+        }
+    }
+
+    /// Adds the values to `found` whose patterns begin as `name` does.
+    pub(super) fn find<'a>(&'a self, name: &str, found: &mut BTreeMap<&'a str, &'a T>) {
+        let lengths = self.lengths.range(..=name.len());
+        let starts = lengths.filter_map(|(length, _)| name.get(..*length));
+        let values = starts.filter_map(|start| self.by_start.get(start));
+        found.extend(values.flatten().map(|(id, value)| (&**id, &**value)));
+    }
+}

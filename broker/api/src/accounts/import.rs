@@ -1,0 +1,205 @@
+//! The route that takes many users and access rules at once.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::extract::State;
+use axum::{Extension, Json};
+use meridian_access::ClusterRule;
+use meridian_base::runtime;
+use meridian_gateways::http::{HttpProblem, read_body};
+use meridian_node::node::Node;
+use ring::digest::{SHA256, digest};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::fields::{self, ID_BYTES_MAX};
+use super::rules::{AccessRuleBody, DenyOthers};
+use super::store::{self, AccountPlan};
+use super::users::{WantedUser, read_grant, read_hash};
+use crate::ApiState;
+use crate::access::recording::AuditedObject;
+use crate::http::request::{self, Parameters};
+
+/// Largest body, bytes.
+const BODY_MAX: usize = 32 << 20;
+/// The set of rules that name none.
+const DEFAULT_SET: &str = "import";
+/// Hexadecimal digits of the hash of a rule in its id.
+const ID_DIGITS: usize = 24;
+
+/// Users and access rules to import.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct AccountImport {
+    users: Option<Vec<UserToImport>>,
+    /// Each rule gets the id `RULE_SET.HASH`, so equal rules are one.
+    rules: Option<Vec<AccessRuleBody>>,
+    /// With it, `rules` replace all rules of this set. Without it, they are added to the set
+    /// `import`.
+    rule_set: Option<String>,
+    /// Leave users that exist as they are.
+    keep_existing: Option<bool>,
+}
+
+/// A user with the hash of its password.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct UserToImport {
+    name: String,
+    /// A hash of argon2id, or of a product that `meridian import` reads.
+    password_hash: String,
+    /// `viewer`, `dispatcher`, `operator`, `admin`, or `none`. Without it, the role stays.
+    role: Option<String>,
+    /// Only with `role`: the regions that the user sees. Without it, all.
+    regions: Option<Vec<String>>,
+}
+
+/// Numbers of the records of one kind.
+#[derive(Default, Serialize, ToSchema)]
+struct ImportedRecords {
+    added: usize,
+    changed: usize,
+    unchanged: usize,
+    removed: usize,
+}
+
+/// The result of an import of users and access rules.
+#[derive(Default, Serialize, ToSchema)]
+pub(crate) struct ImportedAccounts {
+    users: ImportedRecords,
+    rules: ImportedRecords,
+    /// Imported users that `auth.users_file` of this node also has. Those of the file count.
+    users_in_file: usize,
+}
+
+/// A valid import.
+struct CheckedImport {
+    users: BTreeMap<String, WantedUser>,
+    keeps_existing: bool,
+    rules: BTreeMap<String, Arc<ClusterRule>>,
+    /// The beginning of the ids whose rules are replaced.
+    replaced: Option<String>,
+}
+
+impl CheckedImport {
+    fn read(body: &[u8]) -> Result<Self, HttpProblem> {
+        let given: AccountImport = request::object(body)?;
+        let set = given.rule_set.as_deref().unwrap_or(DEFAULT_SET);
+        fields::check_id(set, "/rule_set")?;
+        let set_bytes_max = ID_BYTES_MAX - ID_DIGITS - 1;
+        if set.contains('.') || set.len() > set_bytes_max {
+            let detail = format!("must have no `.`, and at most {set_bytes_max} characters");
+            return Err(HttpProblem::invalid("/rule_set", detail));
+        }
+        let replaces = given.rule_set.is_some() && given.rules.is_some();
+        let mut checked = CheckedImport {
+            users: BTreeMap::new(),
+            keeps_existing: given.keep_existing == Some(true),
+            rules: BTreeMap::new(),
+            replaced: replaces.then(|| format!("{set}.")),
+        };
+        for (place, user) in given.users.into_iter().flatten().enumerate() {
+            let at = format!("/users/{place}");
+            fields::check_name(&user.name, &format!("{at}/name"))?;
+            let rights = (user.role.as_deref(), user.regions.as_deref());
+            let wanted = WantedUser {
+                hash: Some(read_hash(&user.password_hash, &at)?),
+                grant: read_grant(&user.name, rights, &at)?,
+            };
+            if checked.users.insert(user.name, wanted).is_some() {
+                let detail = "an earlier user has the same name";
+                return Err(HttpProblem::invalid(format!("{at}/name"), detail));
+            }
+        }
+        for (place, rule) in given.rules.into_iter().flatten().enumerate() {
+            let rule = rule.checked(&format!("/rules/{place}"))?;
+            let hash = digest(&SHA256, rule.json().as_bytes());
+            let start = hash.as_ref().iter().take(ID_DIGITS / 2);
+            let number = start.fold(0, |number: u128, byte| (number << 8) | u128::from(*byte));
+            let id = format!("{set}.{number:0ID_DIGITS$x}");
+            checked.rules.insert(id, rule);
+        }
+        Ok(checked)
+    }
+
+    fn plan(&self, node: &Node) -> (AccountPlan, ImportedAccounts) {
+        let (auth, rules) = (&node.broker.auth, node.broker.access.cluster());
+        let (mut plan, mut result) = (AccountPlan::default(), ImportedAccounts::default());
+        for (name, wanted) in &self.users {
+            result.users_in_file += usize::from(auth.is_in_file(name));
+            let former = auth.cluster().user(name);
+            let user = wanted.after(former.as_ref());
+            let is_same = user == former || self.keeps_existing;
+            if result.users.count(former.map(|_| is_same)) {
+                plan.users.push((name.clone(), user));
+            }
+        }
+        for (id, rule) in &self.rules {
+            let is_same = rules.get(id).map(|former| former.json() == rule.json());
+            if result.rules.count(is_same) {
+                plan.rules.push((id.clone(), Some(Arc::clone(rule))));
+            }
+        }
+        if let Some(set) = &self.replaced {
+            let is_gone =
+                |id: &str, _: &ClusterRule| id.starts_with(set) && !self.rules.contains_key(id);
+            let gone = rules.find("", usize::MAX, is_gone);
+            result.rules.removed = gone.len();
+            let removals = gone.into_iter().map(|(id, _)| (id.to_string(), None));
+            plan.rules.extend(removals);
+        }
+        (plan, result)
+    }
+}
+
+impl ImportedRecords {
+    /// Counts a record; `is_same` is `None` for a new one. Returns whether it must be written.
+    fn count(&mut self, is_same: Option<bool>) -> bool {
+        match is_same {
+            None => self.added += 1,
+            Some(false) => self.changed += 1,
+            Some(true) => self.unchanged += 1,
+        }
+        is_same != Some(true)
+    }
+}
+
+/// Add or change many users and access rules, or change nothing.
+///
+/// Other users stay. The body may have 32 MiB.
+#[utoipa::path(
+    post, path = "/api/v1/accounts", operation_id = "importAccounts",
+    params(
+        DenyOthers,
+        ("dry_run" = Option<bool>, Query, description = "Check and count, and change nothing"),
+    ),
+    request_body = AccountImport,
+    responses(
+        (status = 200, body = ImportedAccounts, description = "The result"),
+        (status = 409), (status = 503),
+    ),
+)]
+pub(crate) async fn import(
+    State(api): ApiState,
+    parameters: Parameters,
+    body: Body,
+) -> Result<(Extension<AuditedObject>, Json<ImportedAccounts>), HttpProblem> {
+    let body = read_body(body, BODY_MAX).await?;
+    let denies_others = parameters.boolean("deny_others")? == Some(true);
+    let is_trial = parameters.boolean("dry_run")? == Some(true);
+    let checked = runtime::blocking(move || CheckedImport::read(&body)).await?;
+    let result = store::change(&api, move |node| {
+        let (mut plan, result) = checked.plan(node);
+        (plan.denies_others, plan.is_trial) = (denies_others, is_trial);
+        Ok((plan, result))
+    });
+    let result = result.await?;
+    let ImportedAccounts { users, rules, .. } = &result;
+    let object = AuditedObject(format!(
+        "users: {} added, {} changed; rules: {} added, {} changed, {} removed",
+        users.added, users.changed, rules.added, rules.changed, rules.removed
+    ));
+    Ok((Extension(object), Json(result)))
+}

@@ -1,0 +1,218 @@
+//! The routes of access rules.
+
+use std::sync::Arc;
+
+use axum::Json;
+use axum::body::Body;
+use axum::extract::State;
+use axum::http::StatusCode;
+use meridian_access::{ClusterRule, RuleEffect, RuleText};
+use meridian_base::runtime;
+use meridian_gateways::http::{HttpProblem, read_body};
+use meridian_node::node::Node;
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+
+use super::fields::{self, AccountSearch, BODY_MAX, LIMIT};
+use super::store::{self, AccountPlan};
+use crate::ApiState;
+use crate::http::answer::Paged;
+use crate::http::request::{self, Name, Parameters};
+use crate::http::shared_parameters::Paging;
+
+/// Largest rule as JSON, bytes.
+const RULE_BYTES_MAX: usize = 16 << 10;
+
+/// `allow` and `deny` are about topics, and `deny` wins. `bind` gives client ids to users.
+#[derive(Clone, Copy, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+enum AccessEffect {
+    Allow,
+    Deny,
+    Bind,
+}
+
+/// An access rule, with the keys of a rule in the access file.
+#[derive(Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct AccessRuleBody {
+    /// Without it, `allow`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    effect: Option<AccessEffect>,
+    /// Names of proved users, in which `*` stands for any characters. Without it, all clients.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    users: Option<Vec<String>>,
+    /// Client ids, with `*` and `%u`. Without it, all.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    clients: Option<Vec<String>>,
+    /// Topic filters for publishing, with `%u`, `%c` and `${region}`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    publish: Option<Vec<String>>,
+    /// The same for subscribing.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    subscribe: Option<Vec<String>>,
+}
+
+impl AccessRuleBody {
+    /// Checks the rule at the pointer `field`.
+    pub(super) fn checked(self, field: &str) -> Result<Arc<ClusterRule>, HttpProblem> {
+        let text = RuleText {
+            effect: match self.effect {
+                None | Some(AccessEffect::Allow) => RuleEffect::Allow,
+                Some(AccessEffect::Deny) => RuleEffect::Deny,
+                Some(AccessEffect::Bind) => RuleEffect::Bind,
+            },
+            users: self.users,
+            clients: self.clients,
+            publish: self.publish.unwrap_or_default(),
+            subscribe: self.subscribe.unwrap_or_default(),
+        };
+        if serde_json::to_vec(&text).is_ok_and(|json| json.len() > RULE_BYTES_MAX) {
+            let detail = format!("the rule has more than {RULE_BYTES_MAX} bytes: split it");
+            return Err(HttpProblem::invalid(field, detail));
+        }
+        let rule = ClusterRule::new(&text).map_err(|error| HttpProblem::invalid(field, error))?;
+        Ok(Arc::new(rule))
+    }
+}
+
+/// An access rule of the cluster.
+#[derive(Serialize, ToSchema)]
+#[schema(as = AccessRule)]
+pub(crate) struct AccessRuleAnswer {
+    id: String,
+    #[serde(flatten)]
+    rule: AccessRuleBody,
+}
+
+type AccessRulePage = Paged<AccessRuleAnswer>;
+
+#[derive(IntoParams)]
+#[into_params(parameter_in = Path)]
+#[expect(dead_code, reason = "it only describes the parameter")]
+struct AccessRuleInPath {
+    /// Id of the rule: letters, digits, `-`, `_` and `.`.
+    id: String,
+}
+
+#[derive(IntoParams)]
+#[into_params(parameter_in = Query)]
+#[expect(dead_code, reason = "it only describes the parameter")]
+pub(super) struct DenyOthers {
+    /// Confirms the first rule about topics, from which on clients may use only the topics that a
+    /// rule allows. Without it, the answer is then 409, unless the node has `auth.acl_file`.
+    deny_others: Option<bool>,
+}
+
+fn shown(id: &str, rule: &ClusterRule) -> AccessRuleAnswer {
+    AccessRuleAnswer {
+        id: id.to_owned(),
+        rule: serde_json::from_str(rule.json()).expect("both types have the same members"),
+    }
+}
+
+fn find(node: &Node, id: &str) -> Result<Arc<ClusterRule>, HttpProblem> {
+    let rule = node.broker.access.cluster().get(id);
+    rule.ok_or_else(|| HttpProblem::not_found(format!("the cluster has no access rule {id}")))
+}
+
+/// The access rules of the cluster, by id.
+///
+/// Those of `auth.acl_file` also count, and are not listed.
+#[utoipa::path(
+    get, path = "/api/v1/access-rules", operation_id = "listAccessRules",
+    params(
+        ("q" = Option<String>, Query, description = "Only rules that contain this text"),
+        Paging<LIMIT>,
+    ),
+    responses((status = 200, body = AccessRulePage, description = "One page")),
+)]
+pub(crate) async fn list(
+    State(api): ApiState,
+    parameters: Parameters,
+) -> Result<Json<AccessRulePage>, HttpProblem> {
+    let search = AccountSearch::read(&parameters)?;
+    let page = runtime::blocking(move || {
+        let wanted = |id: &str, rule: &ClusterRule| search.finds(id) || search.finds(rule.json());
+        let rules = api.node.broker.access.cluster();
+        let found = rules.find(&search.after, search.wanted_count(), wanted);
+        let found = found.iter().map(|(id, rule)| shown(id, rule));
+        search.page(found.collect(), |rule: &AccessRuleAnswer| &rule.id)
+    });
+    Ok(Json(page.await))
+}
+
+/// One access rule of the cluster.
+#[utoipa::path(
+    get, path = "/api/v1/access-rules/{id}", operation_id = "getAccessRule",
+    params(AccessRuleInPath),
+    responses((status = 200, body = AccessRuleAnswer, description = "The rule"), (status = 404)),
+)]
+pub(crate) async fn get(
+    State(api): ApiState,
+    Name(id): Name,
+) -> Result<Json<AccessRuleAnswer>, HttpProblem> {
+    let rule = find(&api.node, &id)?;
+    Ok(Json(shown(&id, &rule)))
+}
+
+/// Add or replace an access rule.
+///
+/// It also applies to connected clients.
+#[utoipa::path(
+    put, path = "/api/v1/access-rules/{id}", operation_id = "putAccessRule",
+    params(AccessRuleInPath, DenyOthers),
+    request_body = AccessRuleBody,
+    responses(
+        (status = 200, body = AccessRuleAnswer, description = "The rule"),
+        (status = 409), (status = 503),
+    ),
+)]
+pub(crate) async fn put(
+    State(api): ApiState,
+    Name(id): Name,
+    parameters: Parameters,
+    body: Body,
+) -> Result<Json<AccessRuleAnswer>, HttpProblem> {
+    let given: AccessRuleBody = request::object(&read_body(body, BODY_MAX).await?)?;
+    fields::check_id(&id, "id")?;
+    let rule = given.checked("/")?;
+    let denies_others = parameters.boolean("deny_others")? == Some(true);
+    let answer = store::change(&api, move |_| {
+        let plan = AccountPlan {
+            rules: vec![(id.clone(), Some(Arc::clone(&rule)))],
+            denies_others,
+            ..AccountPlan::default()
+        };
+        Ok((plan, shown(&id, &rule)))
+    });
+    answer.await.map(Json)
+}
+
+/// Remove an access rule.
+///
+/// The removal of the last one opens no topic.
+#[utoipa::path(
+    delete, path = "/api/v1/access-rules/{id}", operation_id = "removeAccessRule",
+    params(AccessRuleInPath),
+    responses((status = 204, description = "The rule was removed"), (status = 404), (status = 503)),
+)]
+pub(crate) async fn remove(
+    State(api): ApiState,
+    Name(id): Name,
+) -> Result<StatusCode, HttpProblem> {
+    let removed = store::change(&api, move |node| {
+        find(node, &id)?;
+        let plan = AccountPlan {
+            rules: vec![(id.clone(), None)],
+            ..AccountPlan::default()
+        };
+        Ok((plan, StatusCode::NO_CONTENT))
+    });
+    removed.await
+}

@@ -1,0 +1,211 @@
+//! The users and the named tokens of the cluster, on this node.
+//!
+//! `meta group ─► **accounts** ─► CONNECT, sign-in`. A change touches only its own records.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::ops::Bound;
+use std::sync::Arc;
+use std::time::Instant;
+
+use parking_lot::RwLock;
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+
+use crate::named_tokens::{NamedToken, TokenRecord};
+use crate::roles::{Grant, Role};
+
+/// A user of the cluster, as it is stored.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClusterUser {
+    /// The hash of the password.
+    pub hash: Arc<str>,
+    /// Random. Identifies a password that came with the hash of another product, also after that
+    /// hash is replaced.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub password_id: Option<Arc<str>>,
+    /// Role and regions in the HTTP API. A user without them may not use it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub grant: Option<Grant>,
+}
+
+impl ClusterUser {
+    /// Changes with the password. Connections and sessions end when it does.
+    pub(crate) fn stamp(&self) -> &Arc<str> {
+        self.password_id.as_ref().unwrap_or(&self.hash)
+    }
+
+    /// Whether the user has the role admin.
+    #[must_use]
+    pub fn is_admin(&self) -> bool {
+        let grant = self.grant.as_ref();
+        grant.is_some_and(|grant| grant.role == Role::Admin)
+    }
+}
+
+impl fmt::Debug for ClusterUser {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut user = f.debug_struct("ClusterUser");
+        user.field("grant", &self.grant).finish_non_exhaustive()
+    }
+}
+
+/// Users and tokens that are set or deleted together.
+#[derive(Debug, Default)]
+pub struct AccountChanges {
+    /// By name; `None` deletes the user.
+    pub users: Vec<(Arc<str>, Option<ClusterUser>)>,
+    /// By name; `None` deletes the token.
+    pub tokens: Vec<(Arc<str>, Option<TokenRecord>)>,
+    /// From now on, the HTTP API requires credentials.
+    pub requires_sign_in: bool,
+}
+
+#[derive(Debug, Default)]
+struct AccountTables {
+    users: BTreeMap<Arc<str>, ClusterUser>,
+    admins: BTreeSet<Arc<str>>,
+    tokens: BTreeMap<Arc<str>, Arc<NamedToken>>,
+    requires_sign_in: bool,
+}
+
+impl AccountTables {
+    /// Returns whether a password that was valid no longer is.
+    fn change(&mut self, changes: AccountChanges) -> bool {
+        let mut has_withdrawn = false;
+        self.requires_sign_in |= changes.requires_sign_in;
+        for (name, user) in changes.users {
+            self.admins.remove(&name);
+            if let Some(former) = self.users.remove(&name) {
+                has_withdrawn |= user.as_ref().map(ClusterUser::stamp) != Some(former.stamp());
+            }
+            let Some(user) = user else { continue };
+            if user.is_admin() {
+                self.admins.insert(Arc::clone(&name));
+            }
+            self.users.insert(name, user);
+        }
+        for (name, token) in changes.tokens {
+            self.tokens.remove(&name);
+            if let Some(record) = token {
+                let token = NamedToken::new(Arc::clone(&name), record);
+                self.tokens.insert(name, Arc::new(token));
+            }
+        }
+        has_withdrawn
+    }
+}
+
+/// See the module.
+#[derive(Debug)]
+pub struct ClusterAccounts {
+    tables: RwLock<AccountTables>,
+    is_current: watch::Sender<bool>,
+}
+
+impl Default for ClusterAccounts {
+    fn default() -> Self {
+        ClusterAccounts {
+            tables: RwLock::default(),
+            is_current: watch::Sender::new(true),
+        }
+    }
+}
+
+impl ClusterAccounts {
+    /// Makes all changes at once. Returns whether connections must check their passwords again.
+    pub fn change(&self, changes: AccountChanges) -> bool {
+        self.tables.write().change(changes)
+    }
+
+    /// Replaces all users and tokens.
+    pub fn replace(&self, all: AccountChanges) {
+        let mut tables = AccountTables::default();
+        tables.change(all);
+        // Freed after the lock is released.
+        let _former = std::mem::replace(&mut *self.tables.write(), tables);
+    }
+
+    /// Whether this node has caught up with the meta group since its start. Until then, users,
+    /// tokens and rules may be missing here, or may have been removed elsewhere.
+    #[must_use]
+    pub fn is_current(&self) -> bool {
+        *self.is_current.borrow()
+    }
+
+    /// Sets [`ClusterAccounts::is_current`].
+    pub fn set_current(&self, is_current: bool) {
+        self.is_current.send_replace(is_current);
+    }
+
+    /// Waits until this node has caught up with the meta group.
+    pub async fn until_current(&self) {
+        let mut changes = self.is_current.subscribe();
+        // The sender lives as long as `self`.
+        let _closed = changes.wait_for(|is_current| *is_current).await.is_err();
+    }
+
+    /// The same with a time limit. Returns whether it has.
+    pub(crate) async fn is_current_by(&self, until: Instant) -> bool {
+        let waited = tokio::time::timeout_at(until.into(), self.until_current());
+        waited.await.is_ok()
+    }
+
+    /// Whether a user or a token of the cluster has ever had a role.
+    #[must_use]
+    pub fn requires_sign_in(&self) -> bool {
+        self.tables.read().requires_sign_in
+    }
+
+    /// The user of this name.
+    #[must_use]
+    pub fn user(&self, name: &str) -> Option<ClusterUser> {
+        self.tables.read().users.get(name).cloned()
+    }
+
+    /// Number of users.
+    #[must_use]
+    pub fn user_count(&self) -> usize {
+        self.tables.read().users.len()
+    }
+
+    /// The first `limit` users behind the name `after` that are `wanted`, by name.
+    pub fn find_users(
+        &self,
+        after: &str,
+        limit: usize,
+        wanted: impl Fn(&str, &ClusterUser) -> bool,
+    ) -> Vec<(Arc<str>, ClusterUser)> {
+        let tables = self.tables.read();
+        let behind = (Bound::Excluded(after), Bound::Unbounded);
+        let found = tables.users.range::<str, _>(behind);
+        let found = found.filter(|(name, user)| wanted(name, user)).take(limit);
+        let found = found.map(|(name, user)| (Arc::clone(name), user.clone()));
+        found.collect()
+    }
+
+    /// The names of the users with the role admin.
+    #[must_use]
+    pub fn admins(&self) -> BTreeSet<Arc<str>> {
+        self.tables.read().admins.clone()
+    }
+
+    /// The token of this name.
+    #[must_use]
+    pub fn token(&self, name: &str) -> Option<Arc<NamedToken>> {
+        self.tables.read().tokens.get(name).cloned()
+    }
+
+    /// All tokens, by name.
+    #[must_use]
+    pub fn tokens(&self) -> Vec<Arc<NamedToken>> {
+        self.tables.read().tokens.values().cloned().collect()
+    }
+
+    /// The token that `secret` proves, also if it has expired.
+    #[must_use]
+    pub fn token_of(&self, secret: &[u8]) -> Option<Arc<NamedToken>> {
+        let token = self.token(NamedToken::name_in(secret)?)?;
+        token.has_secret(secret).then_some(token)
+    }
+}

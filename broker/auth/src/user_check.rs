@@ -1,0 +1,121 @@
+//! Finds a user in the users file or in the cluster, and checks its password.
+//!
+//! The file wins: it is the way in when the accounts of the cluster are wrong. Verifying a password
+//! needs a turn (see `turns`). A password that was right before is recognised without one. Clients
+//! that reconnect therefore wait neither for each other nor for wrong guesses.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Instant;
+
+use bytes::Bytes;
+
+use super::{Authenticator, LoginError, password};
+use crate::accounts::{ClusterAccounts, ClusterUser};
+use crate::foreign_hashes::ForeignHashes;
+use crate::peer::AddressGroup;
+use crate::verified::VerifiedPasswords;
+
+/// A hash of no password, with the cost of those that [`password::hash`] makes.
+const DECOY_HASH: &str = "$argon2id$v=19$m=19456,t=2,p=1$AAAAAAAAAAAAAAAAAAAAAA$\
+                          AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA";
+
+impl Authenticator {
+    /// The users and the tokens of the cluster.
+    #[must_use]
+    pub fn cluster(&self) -> &Arc<ClusterAccounts> {
+        &self.cluster
+    }
+
+    /// The passwords that were right before.
+    #[must_use]
+    pub fn verified(&self) -> &Arc<VerifiedPasswords> {
+        &self.verified
+    }
+
+    /// The passwords that wait for a hash of ours.
+    #[must_use]
+    pub fn foreign_hashes(&self) -> &ForeignHashes {
+        &self.foreign_hashes
+    }
+
+    /// The hash that is in force for `user`.
+    #[must_use]
+    pub fn has_hash(&self, user: &str) -> Option<Arc<str>> {
+        self.user(user).map(|user| user.hash)
+    }
+
+    /// Whether the users file has a user of this name.
+    #[must_use]
+    pub fn is_in_file(&self, name: &str) -> bool {
+        let users = self.users.read();
+        users.as_ref().is_some_and(|all| all.hash(name).is_some())
+    }
+
+    /// The user of this name that is in force.
+    pub(super) fn user(&self, name: &str) -> Option<ClusterUser> {
+        let in_file = self.users.read().as_ref().and_then(|users| {
+            Some(ClusterUser {
+                hash: users.hash(name)?,
+                password_id: None,
+                grant: users.grant(name),
+            })
+        });
+        in_file.or_else(|| self.cluster.user(name))
+    }
+
+    /// Returns the user if `password` is its password. Waits until `until` for its turn.
+    pub(super) async fn verify(
+        &self,
+        name: &str,
+        password: &Bytes,
+        (peer, until): (SocketAddr, Instant),
+    ) -> Result<ClusterUser, LoginError> {
+        let user = self.user(name);
+        let is_known = |user: &ClusterUser| self.verified.knows(name, &user.hash, password);
+        let mut is_right = user.as_ref().is_some_and(is_known);
+        if !is_right {
+            let turn = self.turns.take(AddressGroup::of(peer.ip()), until).await;
+            let turn = turn.ok_or(LoginError::Busy)?;
+            // An unknown name costs as much as a wrong password.
+            let hash = user.as_ref().map(|user| Arc::clone(&user.hash));
+            let hash = hash.or_else(|| self.decoy_hash());
+            let (hash, tried) = (hash.ok_or(LoginError::UnknownUser)?, password.clone());
+            // Costly by design, so not on a thread that serves connections.
+            let verified = tokio::task::spawn_blocking(move || {
+                let _turn = turn;
+                password::verify(&hash, &tried) && !tried.is_empty()
+            });
+            is_right = verified.await.unwrap_or(false);
+            if let Some(user) = user.as_ref().filter(|_| is_right) {
+                self.verified.remember(name, &user.hash, password);
+            }
+        }
+        let user = user.ok_or(LoginError::UnknownUser)?;
+        if !is_right {
+            return Err(LoginError::Password);
+        }
+        if user.password_id.is_some() && password::is_foreign(&user.hash) {
+            self.foreign_hashes.add(name, &user.hash, password);
+        }
+        Ok(user)
+    }
+
+    /// The hash that the password of an unknown name is tried with; `None` without any users.
+    fn decoy_hash(&self) -> Option<Arc<str>> {
+        let of_file = self.users.read().as_ref().and_then(|all| all.any_hash());
+        of_file.or_else(|| (self.cluster.user_count() > 0).then(|| DECOY_HASH.into()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A hash that cannot be read would be refused at once, and tell that the name is unknown.
+    #[test]
+    fn the_decoy_is_a_valid_hash_of_ours() {
+        assert_eq!(password::check_hash(DECOY_HASH), Ok(()));
+        assert!(!password::is_foreign(DECOY_HASH));
+    }
+}

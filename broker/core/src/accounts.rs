@@ -1,0 +1,111 @@
+//! Passes the records of users, tokens and access rules to the parts that check clients.
+//!
+//! `meta group ─► **current accounts** ─► authentication, access`. An entry of the log is in force
+//! on this node when it is applied, and costs as much as its own records.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use meridian_access::{Access, ClusterRule, ClusterRules, RuleChanges};
+use meridian_auth::{AccountChanges, Authenticator, ClusterAccounts};
+use meridian_base::runtime;
+use meridian_shard::{Reads, accounts, log};
+use serde::de::DeserializeOwned;
+use tokio::sync::Notify;
+
+/// Shortest time between two checks of all connections, however many changes there are.
+const RECHECK_INTERVAL_MIN: Duration = Duration::from_millis(200);
+
+/// See the module.
+#[derive(Debug, Clone, Default)]
+pub struct CurrentAccounts {
+    users: Arc<ClusterAccounts>,
+    rules: Arc<ClusterRules>,
+    /// Notified when connections may have lost or gained rights.
+    changed: Arc<Notify>,
+}
+
+/// Records that were read, before any lock is taken.
+#[derive(Default)]
+struct ReadRecords {
+    users: AccountChanges,
+    rules: RuleChanges,
+}
+
+impl ReadRecords {
+    fn add(&mut self, key: &str, json: Option<&[u8]>) {
+        if let Some(name) = key.strip_prefix(accounts::USER) {
+            self.users.users.push((name.into(), read(key, json)));
+        } else if let Some(name) = key.strip_prefix(accounts::TOKEN) {
+            self.users.tokens.push((name.into(), read(key, json)));
+        } else if let Some(id) = key.strip_prefix(accounts::RULE) {
+            let rule = json.map(|json| read_rule(id, json));
+            self.rules.rules.push((id.into(), rule));
+        } else {
+            self.rules.enforces |= key == accounts::RULES_ENFORCED;
+            self.users.requires_sign_in |= key == accounts::SIGN_IN_REQUIRED;
+        }
+    }
+}
+
+/// A user or a token that cannot be read counts as missing. The error might quote its hash.
+fn read<T: DeserializeOwned>(key: &str, json: Option<&[u8]>) -> Option<T> {
+    let record = serde_json::from_slice(json?).ok();
+    if record.is_none() {
+        tracing::error!(key, "Could not read an account: create it again");
+    }
+    record
+}
+
+fn read_rule(id: &str, json: &[u8]) -> ClusterRule {
+    ClusterRule::parse(json).unwrap_or_else(|error| {
+        tracing::error!(
+            id,
+            error,
+            "Could not read an access rule: it forbids everything until it is replaced or removed"
+        );
+        ClusterRule::forbidding_all()
+    })
+}
+
+impl CurrentAccounts {
+    /// The accounts that `auth` and `access` use.
+    #[must_use]
+    pub fn of(auth: &Authenticator, access: &Access) -> Self {
+        CurrentAccounts {
+            users: Arc::clone(auth.cluster()),
+            rules: Arc::clone(access.cluster()),
+            changed: Arc::default(),
+        }
+    }
+
+    pub(crate) fn apply(&self, change: &log::ChangeAccounts) {
+        let mut records = ReadRecords::default();
+        for record in &change.changes {
+            records.add(&record.key, record.json.as_deref());
+        }
+        let has_rules = !records.rules.rules.is_empty();
+        // The rules come first, so that no new user connects without its prohibitions.
+        self.rules.change(records.rules);
+        if self.users.change(records.users) || has_rules {
+            self.changed.notify_one();
+        }
+    }
+
+    pub(crate) fn restore(&self, store: &dyn Reads) {
+        let mut records = ReadRecords::default();
+        accounts::scan(store, &mut |key, json| records.add(key, Some(json)));
+        self.rules.replace(records.rules);
+        self.users.replace(records.users);
+        self.changed.notify_one();
+    }
+
+    /// Calls `recheck` whenever connections must check their rights again, for ever.
+    pub async fn follow(self, recheck: impl Fn()) {
+        loop {
+            self.changed.notified().await;
+            recheck();
+            runtime::sleep(RECHECK_INTERVAL_MIN).await;
+        }
+    }
+}

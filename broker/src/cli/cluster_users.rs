@@ -1,0 +1,127 @@
+//! `meridian user --cluster`: the users that all nodes share.
+
+use std::collections::BTreeMap;
+
+use meridian_auth::{Grant, UserRecord};
+use serde_json::{Value, json};
+
+use super::CommandResult;
+use super::api::{ApiArgs, escaped, list};
+use super::terminal::{counted, printable};
+
+fn path(name: &str) -> String {
+    format!("/api/v1/users/{}", escaped(name))
+}
+
+fn grant_in(user: &Value) -> Option<Grant> {
+    serde_json::from_value(user.clone()).ok()
+}
+
+fn set_grant(user: &mut Value, grant: Option<&Grant>) {
+    user["role"] = grant.map_or("none", |grant| grant.role.as_str()).into();
+    if let Some(regions) = grant.and_then(|grant| grant.regions.names()) {
+        user["regions"] = json!(regions);
+    }
+}
+
+fn warn_of_file(name: &str, user: &Value) {
+    if user["in_file"] == true {
+        print_stderr!(
+            "meridian: auth.users_file also has {}, and the file counts: remove the user there",
+            printable(name)
+        );
+    }
+}
+
+/// Whether the API requires credentials.
+pub(super) fn requires_sign_in(api: &ApiArgs) -> Result<bool, String> {
+    Ok(api.get("/api/v1/session")?["sign_in"] == true)
+}
+
+/// Says that the first role has closed the API.
+pub(super) fn announce_sign_in() {
+    print_stderr!(
+        "meridian: all nodes now require a sign-in for the HTTP API, on loopback too: use --api-user or \
+         MERIDIAN_API_TOKEN"
+    );
+}
+
+/// Sets the password, the role, or both. The outer `None` of `grant` keeps the role.
+pub(super) fn put(
+    api: &ApiArgs,
+    name: &str,
+    password: Option<String>,
+    grant: Option<Option<Grant>>,
+) -> CommandResult {
+    let mut body = json!({});
+    if let Some(password) = password {
+        body["password"] = password.into();
+    }
+    if let Some(grant) = &grant {
+        set_grant(&mut body, grant.as_ref());
+    }
+    let closes_api = matches!(grant, Some(Some(_))) && !requires_sign_in(api)?;
+    let user = api.exchange("PUT", &path(name), &body)?;
+    match api.json {
+        true => print_stdout!("{user}"),
+        false => print_stdout!("user {} was saved in the cluster", printable(name)),
+    }
+    warn_of_file(name, &user);
+    if closes_api {
+        announce_sign_in();
+    }
+    Ok(())
+}
+
+pub(super) fn remove(api: &ApiArgs, name: &str) -> CommandResult {
+    let user = api.get(&path(name))?;
+    api.send("DELETE", &path(name), None)?;
+    print_stdout!("user {} was removed from the cluster", printable(name));
+    warn_of_file(name, &user);
+    Ok(())
+}
+
+pub(super) fn grant(api: &ApiArgs, name: &str) -> Result<Option<Grant>, String> {
+    Ok(grant_in(&api.get(&path(name))?))
+}
+
+/// The roles of all users, by name.
+pub(super) fn grants(api: &ApiArgs) -> Result<BTreeMap<String, Option<Grant>>, String> {
+    let users = list(&api.list("/api/v1/users?limit=10000")?);
+    let entry = |user: &Value| Some((user["name"].as_str()?.to_owned(), grant_in(user)));
+    Ok(users.iter().filter_map(entry).collect())
+}
+
+/// Copies the users of a file into the cluster.
+pub(super) fn import(api: &ApiArgs, users: &BTreeMap<String, UserRecord>) -> CommandResult {
+    let entry = |(name, record): (&String, &UserRecord)| {
+        let mut user = json!({ "name": name, "password_hash": record.hash });
+        if record.grant.is_some() {
+            set_grant(&mut user, record.grant.as_ref());
+        }
+        user
+    };
+    let body = json!({ "users": users.iter().map(entry).collect::<Vec<Value>>() });
+    let closes_api = users.values().any(|user| user.grant.is_some()) && !requires_sign_in(api)?;
+    let answer = api.exchange("POST", "/api/v1/accounts", &body)?;
+    let counts = &answer["users"];
+    match api.json {
+        true => print_stdout!("{answer}"),
+        false => print_stdout!(
+            "users: {} added, {} changed, {} unchanged",
+            counts["added"],
+            counts["changed"],
+            counts["unchanged"]
+        ),
+    }
+    if let Some(count @ 1..) = answer["users_in_file"].as_u64() {
+        print_stderr!(
+            "meridian: auth.users_file also has {}, and the file counts: remove them there, on all nodes",
+            counted(count, "user")
+        );
+    }
+    if closes_api {
+        announce_sign_in();
+    }
+    Ok(())
+}
