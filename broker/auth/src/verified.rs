@@ -46,8 +46,6 @@ struct PasswordTable {
     newest: u64,
     /// The sweep continues after this number.
     swept: u64,
-    /// `newest` at the previous step of the sweep.
-    settled: u64,
 }
 
 #[derive(Clone)]
@@ -123,8 +121,6 @@ impl VerifiedPasswords {
 
     /// Deletes the entries of removed users and changed passwords, in a part of the table. Each
     /// call takes the next part. `hash_of` returns the present hash of a user.
-    ///
-    /// Entries since the previous call stay: their hash may still be on its way through the log.
     pub fn sweep(&self, hash_of: impl Fn(&str) -> Option<Arc<str>>) {
         let mut part = self.0.lock().next_part();
         // Without the lock, because `hash_of` takes other locks.
@@ -167,11 +163,7 @@ impl PasswordTable {
 
     /// Returns the entries for one step of the sweep, and advances it.
     fn next_part(&mut self) -> Vec<(Arc<str>, PasswordEntry)> {
-        let settled = std::mem::replace(&mut self.settled, self.newest);
-        let entries = self.after(self.swept).take(SWEEP_ENTRIES_MAX);
-        let part: Vec<_> = entries
-            .take_while(|(_, entry)| entry.number <= settled)
-            .collect();
+        let part: Vec<_> = self.after(self.swept).take(SWEEP_ENTRIES_MAX).collect();
         let last = part.get(SWEEP_ENTRIES_MAX - 1);
         self.swept = last.map_or(0, |(_, entry)| entry.number);
         part
@@ -223,6 +215,13 @@ mod tests {
         assert!(!verified.knows("bob", "hash", b""));
     }
 
+    /// `tests-interop/test_reconnect.py` searches files and traffic for entries of this form.
+    #[test]
+    fn the_form_of_an_entry_stays_the_same_for_nodes_of_other_releases() {
+        let (shared, _) = with_ann().share(0, usize::MAX);
+        assert_eq!(shared[0].tag[..4], [0x91, 0xbd, 0xc3, 0x88]);
+    }
+
     #[test]
     fn an_entry_of_another_node_is_taken_once_and_only_for_the_same_hash() {
         let (shared, _) = with_ann().share(0, usize::MAX);
@@ -271,8 +270,7 @@ mod tests {
         verified.remember("bob", "old hash", b"secret");
         let hash_of = |user: &str| (!user.starts_with("removed")).then(|| Arc::from("hash"));
         verified.sweep(hash_of);
-        assert_eq!(verified.count(), SWEEP_ENTRIES_MAX + 2);
-        verified.sweep(hash_of);
+        assert_eq!(verified.count(), 3);
         verified.sweep(hash_of);
         assert_eq!(verified.count(), 1);
         assert!(verified.knows("ann", "hash", b"secret"));

@@ -178,6 +178,7 @@ async fn answer(node: &Member, from: NodeId, request: request::Body) -> Option<r
             groups.peers.record_interest(from, Some(interest));
             reply::Body::Done(true)
         }
+        request::Body::Passwords(asked) => node.passwords.answer(from, &asked),
         request::Body::Lease(lease) => reply::Body::Verdict(node.takeover.answer_lease(&lease)),
         request::Body::Takeover(asked) => {
             reply::Body::Verdict(node.takeover.answer_takeover(from, &asked))

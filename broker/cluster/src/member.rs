@@ -8,6 +8,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use meridian_auth::VerifiedPasswords;
 use meridian_auth::certificates::Certificates;
 use meridian_base::audit::AuditLog;
 use meridian_base::device_rates::DeviceRates;
@@ -34,6 +35,7 @@ use super::members::GroupPlacer;
 use super::meta_log::MetaLog;
 use super::options::ClusterOptions;
 use super::other_nodes::OtherNodes;
+use super::passwords::PasswordExchange;
 use super::readiness::Readiness;
 use super::regions::{ConfiguredRegions, RegionShards};
 use super::removal::Membership;
@@ -51,6 +53,7 @@ pub struct MemberOptions<'a> {
     /// Whether clients are told which other nodes they may use.
     pub server_reference: bool,
     pub device_rates: DeviceRates,
+    pub passwords: &'a Arc<VerifiedPasswords>,
 }
 
 /// See the module.
@@ -80,6 +83,7 @@ pub struct Member {
     pub takeover: Arc<TakeoverVoter>,
     pub clients: LocalClients,
     pub dead_letters: Arc<DeadLetterEraser>,
+    pub passwords: Arc<PasswordExchange>,
 
     /// The fixes that it judges as a leader.
     pub tracking: Arc<Tracking>,
@@ -145,6 +149,7 @@ impl Member {
                 data_dir: options.data_dir.to_owned(),
                 tracking: Arc::clone(&tracking),
             }),
+            passwords: Arc::new(PasswordExchange::new(&standby.others, options.passwords)),
             agreed: Arc::clone(&tracking.agreed),
             tracking,
             references: Arc::clone(&regions.references),

@@ -40,6 +40,7 @@ mod device;
 mod format;
 mod http;
 mod journal;
+mod kept_passwords;
 mod logging;
 mod manual;
 mod messages;

@@ -1,5 +1,6 @@
 //! `meridian serve` and `meridian config check`.
 
+use std::fs::File;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -12,12 +13,13 @@ use meridian_cluster::{Restart, missing_section, move_data_aside};
 use meridian_config::{Config, ConfigError, Review, SinkKind, environment};
 use meridian_settings::Mistake;
 use rustix::fs::Mode;
+use tokio::runtime::Runtime;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::logging::{self, log_to_stderr};
 use super::recovery::finish_promotion;
 use super::terminal::{counted, printable};
-use super::{CommandResult, core_dumps};
+use super::{CommandResult, core_dumps, kept_passwords};
 use crate::server::{STOP_TIMEOUT, ServeError, Server, serve_as_witness};
 
 /// How long the store may take to close, beyond the time that the server has to stop.
@@ -69,7 +71,7 @@ pub(super) fn run(args: &ServeArgs) -> CommandResult {
     }
     move_data_aside(&config.node.data_dir).map_err(|error| error.to_string())?;
     finish_promotion(&config)?;
-    let mut restarts = false;
+    let (mut restarts, mut passwords) = (false, None);
     // Returns the deadline until which the node may take to end.
     let outcome: Result<Instant, String> = runtime.block_on(async {
         // One future for the whole run: a signal that comes between two of them would be lost.
@@ -78,11 +80,12 @@ pub(super) fn run(args: &ServeArgs) -> CommandResult {
         // A node of a cluster may wait for the other nodes for ever.
         let server = tokio::select! {
             started = Server::start(&config) => match started {
-                Err(ServeError::Node(StartError::Replaced)) => return Err(start_again(umask)),
+                Err(ServeError::Node(StartError::Replaced)) => return Err(start_again(umask, None)),
                 started => started.map_err(|error| error.to_string())?,
             },
             () = &mut ended => return Ok(Instant::now() + STOP_TIMEOUT),
         };
+        kept_passwords::restore(&server.node);
         log_start(&server, &config);
         if args.undrain {
             let cluster = Arc::clone(&server.node.cluster);
@@ -92,8 +95,8 @@ pub(super) fn run(args: &ServeArgs) -> CommandResult {
         tokio::select! {
             () = &mut ended => {}
             restart = server.node.cluster.standby.restart_requested() => match restart {
-                Restart::InOrder => restarts = true,
-                Restart::AtOnce => return Err(start_again(umask)),
+                Restart::InOrder => (restarts, passwords) = (true, kept_passwords::keep(&server.node)),
+                Restart::AtOnce => return Err(start_again(umask, None)),
             },
         }
         tracing::info!("Stopping");
@@ -105,14 +108,19 @@ pub(super) fn run(args: &ServeArgs) -> CommandResult {
         Ok(deadline) => *deadline + CLOSE_TIMEOUT,
         Err(_) => Instant::now() + STOP_TIMEOUT,
     };
+    close(runtime, deadline);
+    match outcome {
+        Ok(_) if restarts => Err(start_again(umask, passwords)),
+        outcome => outcome.map(|_| ()),
+    }
+}
+
+/// Ends the tasks, and waits until `deadline` for the store to close.
+fn close(runtime: Runtime, deadline: Instant) {
     // Threads that wait for a remote server get no more time than the store.
     runtime.shutdown_timeout(CLOSE_TIMEOUT / 2);
     if !meridian_raft::all_closed(deadline.saturating_duration_since(Instant::now())) {
         tracing::warn!("The store did not close in time; the next start recovers it from its log");
-    }
-    match outcome {
-        Ok(_) if restarts => Err(start_again(umask)),
-        outcome => outcome.map(|_| ()),
     }
 }
 
@@ -129,8 +137,9 @@ fn log_start(server: &Server, config: &Config) {
     }
 }
 
-/// Replaces this process by a new one with the same arguments. Returns only if that fails.
-fn start_again(umask: Mode) -> String {
+/// Replaces this process by a new one with the same arguments. Returns only if that fails. The new
+/// process inherits the open file `_kept`.
+fn start_again(umask: Mode, _kept: Option<File>) -> String {
     tracing::warn!("Starting this process again");
     logging::finish();
     rustix::process::umask(umask);

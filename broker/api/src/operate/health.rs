@@ -136,6 +136,8 @@ pub(crate) async fn metrics(State(api): ApiState) -> impl IntoResponse {
     let lines_dropped = log_queue::stderr().map_or(0, LogQueue::dropped);
     metrics::counter!("meridian_log_lines_dropped_total").absolute(lines_dropped);
     metrics::gauge!("meridian_fences").set(node.cluster.meta.lock().fences().len() as f64);
+    let passwords = node.broker.auth.verified().count();
+    metrics::gauge!("meridian_passwords_remembered").set(passwords as f64);
     measure_disk(node);
     let not_ready = node.cluster.readiness.not_ready();
     for code in NotReady::CODES {

@@ -232,6 +232,7 @@ fn member(options: &NodeOptions, incarnation: u64, replicas: Replicas, meta: Met
         sharding: &options.sharding,
         server_reference: options.server_reference,
         device_rates: DeviceRates::new(options.limits.device_rate),
+        passwords: options.auth.verified(),
     };
     Member::new(options, replicas, meta.group)
 }

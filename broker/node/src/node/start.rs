@@ -9,7 +9,7 @@ use std::time::Duration;
 use meridian_base::runtime;
 use meridian_base::startup::{REACH_TIMEOUT, StartError, Startup};
 use meridian_cluster::{
-    Calls, FirstStart, JoiningNode, QUORUM_TIMEOUT, absent_nodes, adopt_settings,
+    Calls, FirstStart, JoiningNode, PasswordFetcher, QUORUM_TIMEOUT, absent_nodes, adopt_settings,
     adopt_sink_topics, bootstrap_or_join, missing_section_in, role_on_disk, run_exports,
     run_kept_out, run_links, run_lost_directory, run_members, run_new_regions, run_presence,
     run_readiness, run_region_moves, run_regions, run_removal, run_seeds, run_standby, run_verify,
@@ -106,7 +106,18 @@ impl Node {
         let readiness = Arc::clone(&node.cluster.readiness);
         node.spawn(run_readiness(readiness, node.stop.subscribe()));
         node.spawn(watch_lease(Arc::clone(&node.cluster.lease)));
+        Box::pin(node.fetch_passwords()).await;
         Ok(node)
+    }
+
+    /// Fetches the passwords that other nodes have verified, now and from now on. The start waits
+    /// for the first round: in a rolling upgrade, the next node stops when this one is ready.
+    async fn fetch_passwords(&self) {
+        let broker = Arc::clone(&self.broker);
+        let hash_of = Box::new(move |user: &str| broker.auth.has_hash(user));
+        let mut fetcher = PasswordFetcher::new(Arc::clone(&self.cluster.passwords), hash_of);
+        fetcher.round().await;
+        self.spawn(fetcher.run(self.stop.subscribe()));
     }
 
     /// Starts a node of a cluster in a simulation, with the groups and the transport of the

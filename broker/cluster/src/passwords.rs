@@ -1,0 +1,303 @@
+//! Fetches the passwords that other nodes have verified, so that the clients of a lost node cost no
+//! hash here.
+//!
+//! `verified passwords of another node ─► sealing ─► **exchange** ─► verified passwords`. Each node
+//! asks each member for its entries after the last one that it got. A node that has started thus
+//! gets all of them in the same way, and a lost answer needs no repair.
+
+use std::collections::BTreeMap;
+use std::hash::{BuildHasher as _, RandomState};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use futures::future::join_all;
+use meridian_auth::{SharedPassword, VerifiedPasswords};
+use meridian_base::runtime;
+use meridian_proto::NodeId;
+use meridian_proto::cluster::v1::{self, reply, request};
+use prost::Message as _;
+use ring::error::Unspecified;
+use tokio::sync::watch;
+
+use super::other_nodes::OtherNodes;
+use super::questions::refuse;
+use super::sealing::AnswerKey;
+
+/// Interval between two rounds.
+const ROUND_INTERVAL: Duration = Duration::from_secs(1);
+/// Longest round. The next one continues where it has ended.
+const ROUND_TIMEOUT: Duration = Duration::from_secs(3);
+/// An answer ends with the entry that reaches this size.
+const ANSWER_BYTES_MAX: usize = 128 << 10;
+/// Pause before entries that fitted no user are fetched again. It doubles each time.
+const REPEAT_DELAY_MIN: Duration = Duration::from_secs(1);
+const REPEAT_DELAY_MAX: Duration = Duration::from_secs(60);
+
+/// Returns the hash of a user that is in force on this node.
+pub type HashOfUser = dyn Fn(&str) -> Option<Arc<str>> + Send + Sync;
+
+/// Gives the verified passwords of this node to the other members.
+pub struct PasswordExchange {
+    others: Arc<OtherNodes>,
+    verified: Arc<VerifiedPasswords>,
+    /// Random number of this run, in which the entries have their numbers.
+    run: u64,
+}
+
+impl PasswordExchange {
+    pub(super) fn new(others: &Arc<OtherNodes>, verified: &Arc<VerifiedPasswords>) -> Self {
+        PasswordExchange {
+            others: Arc::clone(others),
+            verified: Arc::clone(verified),
+            run: RandomState::new().hash_one(0_u8),
+        }
+    }
+
+    /// Answers the request of the node `from`.
+    pub(super) fn answer(&self, from: NodeId, asked: &v1::AskPasswords) -> reply::Body {
+        if !self.others.groups.meta.lock().nodes().contains_key(&from) {
+            return refuse("only members of the cluster get verified passwords", None);
+        }
+        match self.seal_entries(asked) {
+            Ok(sealed) => reply::Body::Passwords(sealed),
+            Err(Unspecified) => refuse("could not encrypt for the key of the request", None),
+        }
+    }
+
+    fn seal_entries(&self, asked: &v1::AskPasswords) -> Result<v1::SealedPasswords, Unspecified> {
+        let after = if asked.run == self.run {
+            asked.after
+        } else {
+            0
+        };
+        let (entries, last) = self.verified.share(after, ANSWER_BYTES_MAX);
+        let mut answer = v1::SealedPasswords {
+            run: self.run,
+            last,
+            ..Default::default()
+        };
+        if !entries.is_empty() {
+            let key = AnswerKey::draw()?;
+            answer.public_key = key.public();
+            answer.sealed = key.seal(&asked.public_key, encode(entries))?;
+        }
+        Ok(answer)
+    }
+
+    /// All entries, **not encrypted**, for the process that replaces this one.
+    #[must_use]
+    pub fn export(&self) -> Vec<u8> {
+        encode(self.verified.share(0, usize::MAX).0)
+    }
+
+    /// Takes the entries that fit the users of this node. Returns whether all of them did.
+    ///
+    /// # Errors
+    /// `entries` is no list of entries.
+    pub fn import(&self, entries: Bytes, hash_of: &HashOfUser) -> Result<bool, prost::DecodeError> {
+        let mut all_fit = true;
+        for entry in v1::KnownPasswords::decode(entries)?.entries {
+            all_fit &= shared_password(entry).is_some_and(|shared| {
+                hash_of(&shared.user).is_some_and(|hash| self.verified.adopt(&shared, hash))
+            });
+        }
+        Ok(all_fit)
+    }
+}
+
+fn encode(entries: Vec<SharedPassword>) -> Vec<u8> {
+    let entries = entries.into_iter().map(|shared| v1::KnownPassword {
+        user: shared.user,
+        hash_id: Bytes::copy_from_slice(&shared.hash_id),
+        tag: Bytes::copy_from_slice(&shared.tag),
+    });
+    let entries = entries.collect();
+    v1::KnownPasswords { entries }.encode_to_vec()
+}
+
+fn shared_password(entry: v1::KnownPassword) -> Option<SharedPassword> {
+    Some(SharedPassword {
+        hash_id: entry.hash_id[..].try_into().ok()?,
+        tag: entry.tag[..].try_into().ok()?,
+        user: entry.user,
+    })
+}
+
+/// Fetches the entries of the other members, and deletes outdated ones.
+pub struct PasswordFetcher {
+    exchange: Arc<PasswordExchange>,
+    hash_of: Box<HashOfUser>,
+    cursors: BTreeMap<NodeId, PasswordCursor>,
+}
+
+impl PasswordFetcher {
+    #[must_use]
+    pub fn new(exchange: Arc<PasswordExchange>, hash_of: Box<HashOfUser>) -> Self {
+        PasswordFetcher {
+            exchange,
+            hash_of,
+            cursors: BTreeMap::new(),
+        }
+    }
+
+    /// Fetches the new entries of all members that are connected.
+    pub async fn round(&mut self) {
+        let (exchange, hash_of) = (&*self.exchange, &*self.hash_of);
+        let members = exchange.others.groups.peers.others();
+        self.cursors.retain(|node, _| members.contains(node));
+        for node in members.iter() {
+            self.cursors.entry(*node).or_default();
+        }
+        let connected = exchange.others.connected_peers();
+        let mut fetches = Vec::new();
+        for (node, cursor) in &mut self.cursors {
+            if connected.contains(node) {
+                fetches.push(fetch(exchange, hash_of, *node, cursor));
+            }
+        }
+        let round = runtime::timeout(ROUND_TIMEOUT, join_all(fetches)).await;
+        if round.is_err() {
+            tracing::debug!("Could not fetch all verified passwords in one round");
+        }
+    }
+
+    /// Makes rounds until `stop` is set.
+    pub async fn run(mut self, mut stop: watch::Receiver<bool>) {
+        while !*stop.borrow() {
+            self.exchange.verified.sweep(&*self.hash_of);
+            self.round().await;
+            tokio::select! {
+                () = runtime::sleep(ROUND_INTERVAL) => {}
+                _ = stop.changed() => {}
+            }
+        }
+    }
+}
+
+/// Fetches the entries of `node` after `cursor`.
+async fn fetch(
+    exchange: &PasswordExchange,
+    hash_of: &HashOfUser,
+    node: NodeId,
+    cursor: &mut PasswordCursor,
+) {
+    cursor.rewind_if_due(runtime::now());
+    loop {
+        match fetch_part(exchange, hash_of, node, cursor).await {
+            Ok(true) => {}
+            Ok(false) => return cursor.reach_end(),
+            // Nodes that start, and those of earlier releases, refuse. That only costs hashes.
+            Err(reason) => {
+                tracing::debug!(node = node.0, reason, "Could not fetch verified passwords");
+                return;
+            }
+        }
+    }
+}
+
+/// Returns whether the answer had entries. An error is in words.
+async fn fetch_part(
+    exchange: &PasswordExchange,
+    hash_of: &HashOfUser,
+    node: NodeId,
+    cursor: &mut PasswordCursor,
+) -> Result<bool, String> {
+    let key = AnswerKey::draw().map_err(|_| "the system gives no random bytes")?;
+    let request = request::Body::Passwords(v1::AskPasswords {
+        run: cursor.run,
+        after: cursor.after,
+        public_key: key.public(),
+    });
+    let peers = &exchange.others.groups.peers;
+    let answer = match peers.ask(node, request, ROUND_TIMEOUT).await {
+        Ok(reply::Body::Passwords(answer)) => answer,
+        Ok(reply::Body::Refusal(refusal)) => return Err(refusal.reason),
+        Ok(_) | Err(_) => return Err("the node gave no usable answer".to_owned()),
+    };
+    if answer.sealed.is_empty() {
+        return Ok(false);
+    }
+    let entries = key.open(&answer.public_key, &answer.sealed);
+    let entries = entries.map_err(|_| "the answer cannot be decrypted")?;
+    let all_fit = exchange.import(entries, hash_of);
+    let all_fit = all_fit.map_err(|error| error.to_string())?;
+    cursor.advance(answer.run, answer.last, all_fit, runtime::now());
+    Ok(true)
+}
+
+/// The place of this node in the entries of another one.
+///
+/// An entry may come before its user does, because files are copied to one node after the other.
+/// Such an entry is not kept, but fetched again.
+#[derive(Debug, Default)]
+struct PasswordCursor {
+    run: u64,
+    after: u64,
+    /// The place before the first entry that fitted no user, and the time to return there.
+    repeat: Option<(u64, Instant)>,
+    /// The last pause before such a return; zero if all entries have fitted since.
+    pause: Duration,
+}
+
+impl PasswordCursor {
+    /// Passes an answer that ends with the entry `last` of `run`.
+    fn advance(&mut self, run: u64, last: u64, all_fit: bool, now: Instant) {
+        if run != self.run {
+            *self = PasswordCursor {
+                run,
+                ..Default::default()
+            };
+        }
+        if !all_fit && self.repeat.is_none() {
+            self.pause = (self.pause * 2).clamp(REPEAT_DELAY_MIN, REPEAT_DELAY_MAX);
+            self.repeat = Some((self.after, now + self.pause));
+        }
+        self.after = last;
+    }
+
+    fn rewind_if_due(&mut self, now: Instant) {
+        if let Some((after, _)) = self.repeat.take_if(|(_, due)| *due <= now) {
+            self.after = after;
+        }
+    }
+
+    fn reach_end(&mut self) {
+        if self.repeat.is_none() {
+            self.pause = Duration::ZERO;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn entries_that_fit_no_user_are_fetched_again_after_longer_and_longer_pauses() {
+        let (mut cursor, mut now) = (PasswordCursor::default(), Instant::now());
+        cursor.advance(7, 10, true, now);
+        for pause_s in [1, 2, 4, 8, 16, 32, 60, 60] {
+            cursor.advance(7, 20, false, now);
+            cursor.advance(7, 30, false, now);
+            cursor.reach_end();
+            now += Duration::from_secs(pause_s);
+            cursor.rewind_if_due(now - Duration::from_millis(1));
+            assert_eq!(cursor.after, 30);
+            cursor.rewind_if_due(now);
+            assert_eq!(cursor.after, 10);
+        }
+        cursor.advance(7, 30, true, now);
+        cursor.reach_end();
+        assert_eq!((cursor.repeat, cursor.pause), (None, Duration::ZERO));
+    }
+
+    #[test]
+    fn the_entries_of_a_restarted_node_count_from_the_beginning() {
+        let (mut cursor, now) = (PasswordCursor::default(), Instant::now());
+        cursor.advance(7, 500, true, now);
+        cursor.advance(8, 3, false, now);
+        cursor.rewind_if_due(now + REPEAT_DELAY_MIN);
+        assert_eq!((cursor.run, cursor.after), (8, 0));
+    }
+}
