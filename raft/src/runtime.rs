@@ -23,9 +23,9 @@ use tokio::time::error::Elapsed;
 
 use crate::random::random;
 
-type Sleep = Either<tokio::time::Sleep, BoxFuture<'static, ()>>;
+type Wakeup = Either<tokio::time::Sleep, BoxFuture<'static, ()>>;
 type Timeout<F> =
-    Either<MapErr<tokio::time::Timeout<F>, fn(Elapsed) -> TimedOut>, SimulatedTimeout<F>>;
+    Either<MapErr<tokio::time::Timeout<F>, fn(Elapsed) -> TimeoutElapsed>, SimulatedTimeout<F>>;
 type JoinHandle<T> = Either<
     MapErr<tokio::task::JoinHandle<T>, fn(JoinError) -> TaskFailed>,
     MapErr<oneshot::Receiver<T>, fn(oneshot::error::RecvError) -> TaskFailed>,
@@ -35,7 +35,7 @@ type Seeded = DeterministicRng<TokioRuntime>;
 /// The time limit was exceeded.
 #[derive(Debug, thiserror::Error)]
 #[error("timed out")]
-pub(crate) struct TimedOut;
+pub(crate) struct TimeoutElapsed;
 
 /// Reason why a task has no result.
 #[derive(Debug, thiserror::Error)]
@@ -55,11 +55,11 @@ pub(crate) fn origin() -> Instant {
     }
 }
 
-pub(crate) fn sleep(duration: Duration) -> Sleep {
+pub(crate) fn sleep(duration: Duration) -> Wakeup {
     sleep_until(Instant::after(duration))
 }
 
-pub(crate) fn sleep_until(Instant(at): Instant) -> Sleep {
+pub(crate) fn sleep_until(Instant(at): Instant) -> Wakeup {
     match stand_in::current() {
         Some(runtime) => Either::Right(runtime.sleep_until(at)),
         None => Either::Left(tokio::time::sleep_until(at.into())),
@@ -72,7 +72,7 @@ pub(crate) fn timeout<F: Future>(longest: Duration, future: F) -> Timeout<F> {
 }
 
 fn timeout_at<F: Future>(Instant(at): Instant, future: F) -> Timeout<F> {
-    let timed_out: fn(Elapsed) -> TimedOut = |_| TimedOut;
+    let timed_out: fn(Elapsed) -> TimeoutElapsed = |_| TimeoutElapsed;
     match stand_in::current() {
         Some(runtime) => Either::Right(SimulatedTimeout {
             future: Box::pin(future),
@@ -89,13 +89,16 @@ pub(crate) struct SimulatedTimeout<F> {
 }
 
 impl<F: Future> Future for SimulatedTimeout<F> {
-    type Output = Result<F::Output, TimedOut>;
+    type Output = Result<F::Output, TimeoutElapsed>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         if let Poll::Ready(output) = self.future.as_mut().poll(context) {
             return Poll::Ready(Ok(output));
         }
-        self.expired.as_mut().poll(context).map(|()| Err(TimedOut))
+        self.expired
+            .as_mut()
+            .poll(context)
+            .map(|()| Err(TimeoutElapsed))
     }
 }
 
@@ -123,9 +126,9 @@ pub(crate) struct Runtime(TokioRuntime);
 impl AsyncRuntime for Runtime {
     type JoinError = TaskFailed;
     type JoinHandle<T: OptionalSend + 'static> = JoinHandle<T>;
-    type Sleep = Sleep;
+    type Sleep = Wakeup;
     type Instant = Instant;
-    type TimeoutError = TimedOut;
+    type TimeoutError = TimeoutElapsed;
     type Timeout<R, T: Future<Output = R> + OptionalSend> = Timeout<T>;
     type ThreadLocalRng = <Seeded as AsyncRuntime>::ThreadLocalRng;
     type Mpsc = <TokioRuntime as AsyncRuntime>::Mpsc;
@@ -141,11 +144,11 @@ impl AsyncRuntime for Runtime {
         spawn(future)
     }
 
-    fn sleep(duration: Duration) -> Sleep {
+    fn sleep(duration: Duration) -> Wakeup {
         sleep(duration)
     }
 
-    fn sleep_until(deadline: Instant) -> Sleep {
+    fn sleep_until(deadline: Instant) -> Wakeup {
         sleep_until(deadline)
     }
 

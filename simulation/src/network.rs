@@ -1,8 +1,8 @@
 //! The network between nodes: one connection per pair and direction, as in the transport of `raft`.
 //!
-//! `Transport ─► **network** ─► the other node's groups and Calls`. Messages on one connection arrive in
-//! order, late or not at all; different connections are independent. While a link is cut, its
-//! messages wait. After three seconds the connection is lost with all of its messages, and the
+//! `Transport ─► **network** ─► the other node's groups and Calls`. Messages on one connection
+//! arrive in order, late or not at all; different connections are independent. While a link is cut,
+//! its messages wait. After three seconds the connection is lost with all of its messages, and the
 //! outcome of pending requests is unknown. When two nodes connect, they compare their clusters with
 //! the code of the transport.
 

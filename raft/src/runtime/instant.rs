@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::stand_in;
 
 /// A longer wait is cut to this time, because the clock could overflow.
-const WAIT_MAX: Duration = Duration::from_secs(30 * 365 * 24 * 3600);
+const TIMEOUT_MAX: Duration = Duration::from_secs(30 * 365 * 24 * 3600);
 
 /// An instant on the clock of the operating system, or on that of a simulated node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -21,7 +21,7 @@ impl Instant {
     }
 
     pub(super) fn after(wait: Duration) -> Self {
-        Instant::now() + wait.min(WAIT_MAX)
+        Instant::now() + wait.min(TIMEOUT_MAX)
     }
 
     pub(crate) fn elapsed(&self) -> Duration {

@@ -123,9 +123,7 @@ impl Transport {
     /// The connection to a peer, if there is one or will be within `timeout`.
     pub(crate) async fn link(&self, node: u64, timeout: Duration) -> Option<Arc<Link>> {
         if let Some(stand_in) = &self.shared.stand_in {
-            let stand_in = Arc::clone(stand_in);
-            let send = move |body, answer| stand_in.send_to_group(NodeId(node), body, answer);
-            return Some(Link::simulated(Box::new(send)));
+            return Some(self.simulated_link(stand_in, node));
         }
         let peer = self.peer(node)?;
         tokio::time::timeout(timeout, peer.link_or_dialled())

@@ -79,6 +79,8 @@ pub(crate) struct TransportState {
     tls: Option<NodeTls>,
     handler: Arc<dyn Handler>,
     stand_in: Option<Arc<dyn TransportStandIn>>,
+    /// The connections through `stand_in`, by node.
+    simulated_links: Mutex<HashMap<u64, Arc<Link>>>,
     groups: RwLock<HashMap<String, Arc<dyn RpcHandler>>>,
     peers: RwLock<HashMap<u64, Arc<Peer>>>,
     callers: Mutex<HashMap<u64, InboundPeer>>,
@@ -140,6 +142,7 @@ impl Transport {
             tls,
             handler,
             stand_in,
+            simulated_links: Mutex::default(),
             groups: RwLock::default(),
             peers: RwLock::default(),
             callers: Mutex::default(),

@@ -1,5 +1,6 @@
 //! The interface through which a simulation replaces the transport: see [`crate::stand_in`].
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -8,7 +9,7 @@ use meridian_proto::NodeId;
 use meridian_proto::raft::v1;
 use tokio::sync::oneshot;
 
-use super::{PeerStatus, RequestError, Transport};
+use super::{Link, PeerStatus, RequestError, Transport};
 
 /// Replaces the transport to other nodes.
 pub trait TransportStandIn: Send + Sync {
@@ -35,6 +36,21 @@ pub trait TransportStandIn: Send + Sync {
 }
 
 impl Transport {
+    /// The connection to `node` through `stand_in`. It outlasts the simulated connections.
+    pub(super) fn simulated_link(
+        &self,
+        stand_in: &Arc<dyn TransportStandIn>,
+        node: u64,
+    ) -> Arc<Link> {
+        let mut links = self.shared.simulated_links.lock();
+        let link = links.entry(node).or_insert_with(|| {
+            let stand_in = Arc::clone(stand_in);
+            let send = move |body, answer| stand_in.send_to_group(NodeId(node), body, answer);
+            Link::simulated(Box::new(send))
+        });
+        Arc::clone(link)
+    }
+
     /// Answers a message of [`TransportStandIn::send_to_group`]. The first poll hands the message
     /// to its group, so it must come before that of the next message.
     pub fn answer_simulated(
