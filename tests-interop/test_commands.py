@@ -44,6 +44,21 @@ def test_only_the_puback_of_the_device_delivers_a_command(own_broker: Broker, ve
         peer.leave()
 
 
+def test_an_answer_counts_only_from_a_region_of_the_device(own_broker: Broker) -> None:
+    node = own_broker
+    drive(node, "van", 60, seconds_ago=60)
+    for name in "lock", "ring", "wake":
+        send(node, "van", name)
+    drive(node, "van", 60.001, region="oulu")
+    until(lambda: get(node, "devices/van")["region"] == "oulu")
+    client = Peer(node, "modem-1", "5.0")
+    for region, name in ("turku", "lock"), ("hel", "ring"), ("oulu", "wake"):
+        client.publish(f"gps/{region}/van/answer/{name}", "done", 1)
+    until(lambda: fates(node, "van")["wake"] == "answered")
+    assert fates(node, "van") == {"lock": "queued", "ring": "answered", "wake": "answered"}
+    client.leave()
+
+
 def test_wrong_commands_are_refused_and_the_last_twenty_are_kept(own_broker: Broker) -> None:
     drive(own_broker, "van", 60)
     for body, field in [({"name": "a/b"}, "/name"), ({"name": ""}, "/name"),

@@ -13,6 +13,7 @@ use meridian_shard::facts::{self, ClusterFacts};
 use meridian_shard::{MetaState, device_key, log};
 
 use super::record::{CommandRecord, prefix};
+use crate::devices;
 
 /// Pause while the meta group has no leader.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -38,16 +39,25 @@ pub(crate) async fn record_receipts(node: Arc<Node>) {
 
 async fn record(node: &Node, receipt: &CommandReceipt) -> Result<(), CommandRefusal> {
     let by_region = node.cluster.agreed.settings().shards.devices_by_region;
-    let plan = |meta: &MetaState| change(meta.facts(), receipt, by_region).ok_or(());
+    let is_in_region = match receipt {
+        CommandReceipt::Answered { region, device, .. } => {
+            let view = devices::view(node, &device_key(region, device, by_region));
+            view.is_some_and(|view| view.region == *region)
+        }
+        CommandReceipt::Acknowledged { .. } => false,
+    };
+    let plan = |meta: &MetaState| change(meta.facts(), receipt, by_region, is_in_region).ok_or(());
     // The inner error says that the receipt changes nothing.
     node.cluster.meta.update(plan).await.map(drop)
 }
 
 /// The entry that records a receipt; `None` if it is no news about a known command.
+/// `is_in_region`: the device is now in the region that the topic of its answer names.
 fn change(
     known: &ClusterFacts,
     receipt: &CommandReceipt,
     by_region: bool,
+    is_in_region: bool,
 ) -> Option<log::MetaEntry> {
     match receipt {
         CommandReceipt::Acknowledged {
@@ -76,6 +86,8 @@ fn change(
             let mut commands: Vec<CommandRecord> = known.json_below(&prefix);
             // The command may have been sent again while this receipt waited.
             commands.retain(|one| one.id == *named || one.sent_ts <= at_ms + CLOCK_AHEAD_MAX_MS);
+            // A client may have the right to publish for all devices of only one region.
+            commands.retain(|one| is_in_region || one.region == *region);
             let mut command = answered(commands, named)?;
             command.answered_ts = Some(*at_ms);
             command.answer = Some(String::from_utf8_lossy(payload).into_owned());
