@@ -48,8 +48,8 @@ def publish(broker, device, seconds_ago, lat, lon):
     send(broker, device, json.dumps(fix))
 
 
-def send(broker, device, payload):
-    message = {"topic": f"gps/hel/{device}/position", "qos": 1, "payload": payload}
+def send(broker, device, payload, region="hel"):
+    message = {"topic": f"gps/{region}/{device}/position", "qos": 1, "payload": payload}
     body = json.dumps(message).encode()
     url = f"http://127.0.0.1:{broker.http}/api/v1/publish"
     urllib.request.urlopen(urllib.request.Request(url, body), timeout=30).close()

@@ -112,6 +112,13 @@ def speeding_of(circle: str, track: list[Fix]) -> list[int]:
     return [next(steps)[1].ts for is_fast, steps in runs if is_fast]
 
 
+def send_tracks(broker: Broker, tracks: dict[str, list[Fix]]) -> None:
+    """`van-2` parks in another region at the end. Its earlier trips must stay in the reports."""
+    for name, (*way, last) in tracks.items():
+        send(broker, name, json.dumps([fix._asdict() for fix in way]))
+        send(broker, name, json.dumps(last._asdict()), "espoo" if name == "van-2" else "hel")
+
+
 @pytest.fixture(scope="module")
 def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Broker]:
     """Yields a broker with the week. Each place counts as it was sent, and is reported."""
@@ -126,8 +133,7 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Broker]:
         collection = json.dumps({"type": "FeatureCollection", "features": FENCES}).encode()
         url = f"http://127.0.0.1:{broker.http}/api/v1/fences"
         urllib.request.urlopen(urllib.request.Request(url, collection), timeout=60).close()
-        for name, track in TRACKS.items():
-            send(broker, name, json.dumps([fix._asdict() for fix in track]))
+        send_tracks(broker, TRACKS)
         for name, track in TRACKS.items():
             device, since_ms = urllib.parse.quote(name), list(trips_of(track))[-1].until_ms
             last_stop = f"alerts?device={device}&type=deviceStopped&since={since_ms}"

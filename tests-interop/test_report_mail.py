@@ -22,6 +22,7 @@ from test_dashboard_reports import (
     download,
     moment_ms,
     rows_of,
+    send_tracks,
     trips_of,
 )
 
@@ -65,8 +66,7 @@ def test_each_report_by_mail_equals_the_file_of_the_page(
         change(node, "POST", "fences", {"type": "FeatureCollection", "features": FENCES})
         change(node, "PUT", "vehicles/van-1", {"name": "Courier", "plate": "A-1", "group": "North"})
         change(node, "PUT", "vehicles/van-2", {"group": "North"})
-        for name, track in tracks.items():
-            send(node, name, json.dumps([fix._asdict() for fix in track]))
+        send_tracks(node, tracks)
         for name, track in tracks.items():
             device, since_ms = urllib.parse.quote(name), list(trips_of(track))[-1].until_ms
             first_entries(node.http, f"alerts?device={device}&type=deviceStopped&since={since_ms}")

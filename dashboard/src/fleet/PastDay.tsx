@@ -109,13 +109,13 @@ function useMoment(key: string, asked: Moment) {
 }
 
 /** The trips of a day, and the way of the day or of its chosen trip. */
-function useDay({ device, region }: Named, day: Span, tripMs: number | null) {
+function useDay({ key }: Named, day: Span, tripMs: number | null) {
   const { session } = useShared();
   const trips = usePast(
     session,
     useCallback(
-      (signal: AbortSignal) => readTrips({ device, region }, day, signal),
-      [device, region, day],
+      (signal: AbortSignal) => readTrips({ key }, day, signal),
+      [key, day],
     ),
   );
   const trip = trips.answer?.data.find(({ start }) => start.ts === tripMs);
@@ -124,8 +124,8 @@ function useDay({ device, region }: Named, day: Span, tripMs: number | null) {
   const read = useCallback(
     async (signal: AbortSignal) => {
       const [trail, before] = await Promise.all([
-        readTrail({ device, region }, { sinceMs, untilMs }, signal, POINTS_MAX),
-        readPlace({ device, region }, sinceMs, signal),
+        readTrail({ key }, { sinceMs, untilMs }, signal, POINTS_MAX),
+        readPlace({ key }, sinceMs, signal),
       ]);
       // The last position before a trip may be hours old, but the trip begins at its place.
       return {
@@ -134,7 +134,7 @@ function useDay({ device, region }: Named, day: Span, tripMs: number | null) {
         before,
       };
     },
-    [device, region, sinceMs, untilMs, isTrip],
+    [key, sinceMs, untilMs, isTrip],
   );
   const way = usePast(session, tripMs === null || trips.answer ? read : null);
   return { trips: trips.answer, trip, way: way.answer, error: trips.error ?? way.error };

@@ -74,11 +74,7 @@ function momentIn(query: URLSearchParams): Moment | null {
 /** A vehicle without an accepted position. */
 function Unknown({ name }: { name: string }) {
   const { t } = useWords();
-  // The region comes first, if regions separate equal names.
-  const [device = name, region] = name.split('/').reverse();
-  const path = region
-    ? pathOf({ device, region }, 'explain')
-    : `devices/${segment(device)}/explain`;
+  const path = pathOf({ key: name }, 'explain');
   return (
     <>
       <p>{t('vehicle.unknown')}</p>
@@ -179,7 +175,7 @@ function MapTools({ vehicle }: { vehicle: Vehicle }) {
   const { t, format } = useWords();
   const [isFollowed, setFollowed] = useState(false);
   const [hours, setHours] = useState<number>(TRAIL_HOURS[0]);
-  const { device, region, fix } = vehicle;
+  const { key, fix } = vehicle;
   const start = useRef([fix.lon, fix.lat] as const);
   useEffect(() => map?.goTo([...start.current], NEAR_ZOOM), [map]);
   useEffect(() => {
@@ -191,8 +187,8 @@ function MapTools({ vehicle }: { vehicle: Vehicle }) {
     return () => subscription?.unsubscribe();
   }, [map]);
   const read = useCallback(
-    (signal: AbortSignal) => readTrail({ device, region }, lastHours(hours), signal),
-    [device, region, hours],
+    (signal: AbortSignal) => readTrail({ key }, lastHours(hours), signal),
+    [key, hours],
   );
   const { answer, error } = usePast(session, hours ? read : null);
   const track = answer?.data;
@@ -276,16 +272,16 @@ function useOnDemand<T>(path: string) {
 }
 
 /** Loads the trips while their section is open. */
-function LastTrips({ vehicle: { key, device, region } }: { vehicle: Vehicle }) {
+function LastTrips({ vehicle: { key } }: { vehicle: Vehicle }) {
   const { session } = useShared();
   const { t } = useWords();
   const [isOpen, setOpen] = useState(false);
   const read = useCallback(
     async (signal: AbortSignal) => {
-      const trips = await readTrips({ device, region }, lastHours(24), signal);
+      const trips = await readTrips({ key }, lastHours(24), signal);
       return { ...trips, data: trips.data.toReversed() };
     },
-    [device, region],
+    [key],
   );
   const { answer, error } = usePast(session, isOpen ? read : null);
   return (

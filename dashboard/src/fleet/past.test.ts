@@ -2,7 +2,7 @@ import { afterEach, expect, it, vi } from 'vitest';
 
 import { completeSince, readPlace, readTrips } from './past';
 
-const VAN = { device: 'van', region: 'hel' };
+const VAN = { key: 'van' };
 const { signal } = new AbortController();
 
 afterEach(() => vi.unstubAllGlobals());

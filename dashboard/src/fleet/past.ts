@@ -12,8 +12,8 @@ import { useValue } from '../ui/observable';
 const AGAIN_MS = 5000;
 
 export interface Named {
-  device: string;
-  region: string;
+  /** The id of the device. The region comes first, if regions separate equal names. */
+  key: string;
 }
 
 /** Epoch milliseconds, both included. Without `untilMs`, up to the present. */
@@ -40,9 +40,17 @@ export function completeSince({ sinceMs }: Period, ...limitsMs: (number | null)[
   return latestMs > sinceMs ? latestMs : null;
 }
 
-/** The path of what the API knows about a vehicle: its track, its trips, … */
-export const pathOf = ({ device, region }: Named, what: string) =>
-  `devices/${segment(device)}/${what}?region=${segment(region)}`;
+/** Id and query of a vehicle. A region in the query would hide its past in other regions. */
+function partsOf({ key }: Named): [string, string] {
+  const [device = key, region] = key.split('/').reverse();
+  return [segment(device), region ? `region=${segment(region)}` : ''];
+}
+
+/** The path of a list about a vehicle, such as its track or its trips. */
+export function pathOf(vehicle: Named, list: string): string {
+  const [device, query] = partsOf(vehicle);
+  return `devices/${device}/${list}?${query}`;
+}
 
 /** The trips that touch a period. One that was under way at its start is whole. */
 export async function readTrips(
@@ -62,11 +70,12 @@ export async function readTrips(
 
 /** The last position up to a time; null if the history has none. */
 export async function readPlace(
-  { device, region }: Named,
+  vehicle: Named,
   atMs: number,
   signal: AbortSignal,
 ): Promise<Position | null> {
-  const path = `positions/${segment(device)}?region=${segment(region)}&at=${atMs}`;
+  const [device, query] = partsOf(vehicle);
+  const path = `positions/${device}?${query}&at=${atMs}`;
   try {
     return await call<Position>(path, { signal });
   } catch (error) {

@@ -18,7 +18,7 @@ it('a trail with too many points has the newest ones, in the order of their time
     return { ok: true, status: 200, json: async () => ({ data, meta: { cursor } }) };
   });
   const { data: trail, completeSinceMs } = await readTrail(
-    { device: 'van', region: 'hel' },
+    { key: 'hel/van' },
     { sinceMs: 0 },
     new AbortController().signal,
   );

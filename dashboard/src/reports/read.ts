@@ -24,12 +24,8 @@ const ALERT_TYPES: Partial<Record<ReportName, string[]>> = {
 /** The period has more entries than the page can hold. A part of them would be a wrong report. */
 export class TooLarge extends Error {}
 
-export interface Reported extends Named {
-  key: string;
-}
-
 export interface Reading {
-  vehicles: Reported[];
+  vehicles: Named[];
   span: Span;
   signal: AbortSignal;
   onProgress: (share: number) => void;

@@ -37,7 +37,7 @@ pub(super) async fn histories(
     let kinds = match schedule.report {
         ReportKind::Visits => [AlertKind::GeofenceEnter, AlertKind::GeofenceExit],
         ReportKind::Speeding => [AlertKind::DeviceOverspeed, AlertKind::DeviceOverspeedEnd],
-        _ => return with_trips(node, schedule.report, period, vehicles).await,
+        _ => return with_trips(node, schedule, period, vehicles).await,
     };
     let by_region = node.cluster.agreed.settings().shards.devices_by_region;
     let (fence, regions) = (schedule.fence.clone(), regions_of(schedule));
@@ -93,18 +93,19 @@ async fn vehicles(node: &Node, schedule: &ReportSchedule) -> BTreeMap<String, Ve
 
 async fn with_trips(
     node: &Node,
-    kind: ReportKind,
+    schedule: &ReportSchedule,
     period: ReportPeriod,
     vehicles: BTreeMap<String, VehicleHistory>,
 ) -> Result<Vec<VehicleHistory>, String> {
     // The history cuts a trip at the start of the range, and the last stop ends with a later trip.
-    let later_ms = if kind == ReportKind::Stops { DAY_MS } else { 0 };
+    let has_stops = schedule.report == ReportKind::Stops;
+    let later_ms = if has_stops { DAY_MS } else { 0 };
     let (since_ms, until_ms) = (period.since_ms - DAY_MS, period.until_ms + later_ms);
     let (mut histories, mut count) = (Vec::new(), 0);
     for (key, mut vehicle) in vehicles {
-        let region = vehicle.known.region.clone();
+        let regions = regions_of(schedule);
         let read = move |history: &HistoryReader<'_>| {
-            trips::stored_trips(history, &key, since_ms..=until_ms, &|its| its == region)
+            trips::stored_trips(history, &key, since_ms..=until_ms, &|its| regions.has(its))
         };
         vehicle.trips = stored::read(node, read).await.map_err(unreadable)?;
         vehicle.trips.retain(|trip| {
