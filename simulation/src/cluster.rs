@@ -27,7 +27,7 @@ use meridian_shard::{META_GROUP, log};
 use parking_lot::Mutex;
 use prost::Message as _;
 
-use crate::defect::Defect;
+use crate::defect::{Defect, Plan};
 use crate::network::{Network, NodeTransport};
 use crate::newcomer::{Reason, wait_until_it_founds};
 use crate::raft::{Disks, Group};
@@ -88,6 +88,8 @@ pub struct Cluster {
     pub network: Arc<Network>,
     /// The disks of the nodes.
     pub disks: Arc<Disks>,
+    /// The defect and the faults of the run.
+    pub plan: Plan,
     groups: BTreeMap<String, Arc<Group>>,
     sharding: Sharding,
     new_regions: Vec<&'static str>,
@@ -98,14 +100,13 @@ pub struct Cluster {
     careless: Option<u64>,
     /// Clusters that a node has founded although its file names the members of the first one.
     founded_in_error: Mutex<Vec<String>>,
-    /// The planted defect, if any.
-    defect: Option<Defect>,
 }
 
 impl Cluster {
     /// Creates the nodes without starting them.
     #[must_use]
-    pub fn new(sim: &Arc<Sim>, ids: &'static [u64], defect: Option<Defect>) -> Arc<Self> {
+    pub fn new(sim: &Arc<Sim>, ids: &'static [u64], plan: Plan) -> Arc<Self> {
+        let defect = plan.defect();
         let network = Network::new(sim, ids, defect);
         let disks = Arc::new(Disks::new(sim, ids));
         let mut rng = sim.rng("regions");
@@ -143,8 +144,9 @@ impl Cluster {
             .map(|entry| entry.encode_to_vec().into())
             .collect();
         let mut files = sim.rng("files");
-        let careless = files.bool().then(|| ids[files.usize(..ids.len())]);
-        let group = |name: &str| (name.to_owned(), Group::new(name, sim, &disks, defect));
+        let has_careless = files.bool() || plan.provoked() == Some(Defect::LosesSettings);
+        let careless = has_careless.then(|| ids[files.usize(..ids.len())]);
+        let group = |name: &str| (name.to_owned(), Group::new(name, sim, &disks, plan));
         let first = sharding.map();
         let first: Vec<&str> = first.names().iter().map(String::as_str).collect();
         let names = first.iter().chain(&new_regions).chain(&[META_GROUP]);
@@ -159,6 +161,7 @@ impl Cluster {
             sim: Arc::clone(sim),
             network,
             disks,
+            plan,
             groups,
             sharding,
             new_regions,
@@ -167,7 +170,6 @@ impl Cluster {
             connections: Mutex::default(),
             careless,
             founded_in_error: Mutex::default(),
-            defect,
         })
     }
 
@@ -197,12 +199,6 @@ impl Cluster {
     #[must_use]
     pub fn removed_region(&self) -> Option<&'static str> {
         self.removed_region
-    }
-
-    /// The planted defect, if any.
-    #[must_use]
-    pub fn defect(&self) -> Option<Defect> {
-        self.defect
     }
 
     /// Descriptions of the clusters that were founded although the nodes knew of the first one.

@@ -32,6 +32,20 @@ pub enum Defect {
     LosesSettings,
 }
 
+impl Defect {
+    /// Whether a replica loses a part of its state when it reads that state again.
+    pub(crate) fn forgets_state(self) -> bool {
+        matches!(
+            self,
+            Defect::ForgetsHandover
+                | Defect::ForgetsOrigins
+                | Defect::ForgetsNames
+                | Defect::ForgetsChoices
+                | Defect::ForgetsReleased
+        )
+    }
+}
+
 /// All defects.
 pub const ALL: [Defect; 13] = [
     Defect::CommitsAlone,
@@ -48,3 +62,34 @@ pub const ALL: [Defect; 13] = [
     Defect::MixesClusters,
     Defect::LosesSettings,
 ];
+
+/// Whether a run has a defect, and which faults it has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Plan {
+    /// No defect, and faults of all kinds.
+    Ordinary,
+    /// The defect, and the faults that provoke it.
+    Planted(Defect),
+    /// The faults that provoke the defect, but not the defect. Such a run must pass.
+    Control(Defect),
+}
+
+impl Plan {
+    /// The planted defect, if any.
+    #[must_use]
+    pub fn defect(self) -> Option<Defect> {
+        match self {
+            Plan::Planted(defect) => Some(defect),
+            Plan::Ordinary | Plan::Control(_) => None,
+        }
+    }
+
+    /// The defect for which the faults are chosen, if any.
+    #[must_use]
+    pub fn provoked(self) -> Option<Defect> {
+        match self {
+            Plan::Planted(defect) | Plan::Control(defect) => Some(defect),
+            Plan::Ordinary => None,
+        }
+    }
+}

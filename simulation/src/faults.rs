@@ -4,11 +4,15 @@
 //! are cut in one direction or both, or slow; slow disks; wall clocks that jump; a volume that is
 //! not mounted. Monotonic clocks drift all the time.
 
+mod mix;
+
 use std::sync::Arc;
 
 use fastrand::Rng;
+use mix::{Fault, FaultMix};
 
 use crate::cluster::{Cluster, Times, first_cluster};
+use crate::defect::Defect;
 use crate::history::Shared;
 use crate::sim::{Clock, MS, Nanos, SECOND};
 
@@ -19,7 +23,10 @@ const DRIFT_MAX_PPM: i64 = 50_000;
 /// start uses its own (a known limit, see `docs/internals/architecture.md`), so such runs have no
 /// crashes.
 fn has_wrong_clocks(cluster: &Cluster) -> bool {
-    cluster.sim.rng("wrong clocks").u8(..3) == 0
+    match cluster.plan.provoked() {
+        Some(defect) => defect == Defect::TrustsWallClocks,
+        None => cluster.sim.rng("wrong clocks").u8(..3) == 0,
+    }
 }
 
 /// The node with the wrong clock. The others outvote it.
@@ -46,7 +53,10 @@ pub fn set_clocks(cluster: &Cluster) {
 
 /// Whether a node starts without its volume in this run.
 fn has_missing_volume(cluster: &Cluster) -> bool {
-    !has_wrong_clocks(cluster) && cluster.sim.rng("missing volume").u8(..3) == 0
+    match cluster.plan.provoked() {
+        Some(defect) => defect == Defect::MixesClusters,
+        None => !has_wrong_clocks(cluster) && cluster.sim.rng("missing volume").u8(..3) == 0,
+    }
 }
 
 /// Gives the data of the nodes the identity of their cluster.
@@ -74,11 +84,9 @@ pub async fn miss_volume(cluster: Arc<Cluster>, history: Shared, times: Times) {
     let from = rng.u64(times.faults_from..times.heal_from);
     let until = (from + rng.u64(3 * SECOND..8 * SECOND)).min(times.heal_from);
     cluster.sim.sleep_until(from).await;
-    for &node in cluster.ids {
-        let disturbed = (node, from, until + 3 * SECOND);
-        history.lock().disturbed.push(disturbed);
-    }
-    let founds_at = rng.bool().then(|| from + rng.u64(..SECOND));
+    disturb(&cluster, &history, until);
+    let founds = rng.bool() || cluster.plan.provoked() == Some(Defect::MixesClusters);
+    let founds_at = founds.then(|| from + rng.u64(..SECOND));
     let silent_until = match founds_at {
         Some(founds_at) => Some(founds_at + SECOND),
         None => rng.bool().then_some(until),
@@ -98,13 +106,42 @@ pub async fn miss_volume(cluster: Arc<Cluster>, history: Shared, times: Times) {
 pub async fn inject_faults(cluster: Arc<Cluster>, history: Shared, times: Times) {
     let mut rng = cluster.sim.rng("faults");
     cluster.sim.sleep_until(times.faults_from).await;
-    // Some runs have many faults, others few.
-    let pause_max = rng.u64(SECOND / 2..5 * SECOND);
+    if cluster.plan.provoked().is_some_and(Defect::forgets_state) {
+        return restart_exposed(&cluster, &history, times).await;
+    }
+    let Some(mix) = FaultMix::of(cluster.plan.provoked()) else {
+        return;
+    };
+    let pause_max = rng.u64(mix.pause_max.clone());
     while cluster.sim.now() < times.heal_from {
-        one(&cluster, &history, &mut rng, times);
+        one(&cluster, &history, &mix, &mut rng, times);
         let pause = rng.u64(50 * MS..pause_max);
         cluster.sim.sleep(pause).await;
     }
+}
+
+/// Restarts a node whenever it has flushed a state of which the provoked defect would forget a
+/// part. Some parts exist for milliseconds only, so a crash at a random time seldom meets them.
+async fn restart_exposed(cluster: &Arc<Cluster>, history: &Shared, times: Times) {
+    let (sim, mut rng) = (&cluster.sim, cluster.sim.rng("restarts"));
+    while sim.now() < times.heal_from {
+        let node = cluster.any_node(&mut rng);
+        if (cluster.groups().values()).any(|group| group.is_exposed(node)) {
+            let until = (sim.now() + 50 * MS).min(times.heal_from);
+            disturb(cluster, history, until);
+            crash(cluster, node, until);
+            sim.sleep(3 * SECOND).await;
+        }
+        sim.sleep(5 * MS).await;
+    }
+}
+
+/// Notes a fault that lasts until `until`. The nodes count as disturbed until they hear each other
+/// again, and have caught up.
+fn disturb(cluster: &Cluster, history: &Shared, until: Nanos) {
+    let disturbed = |node: &u64| (*node, cluster.sim.now(), until + 3 * SECOND);
+    let nodes = cluster.ids.iter().map(disturbed);
+    history.lock().disturbed.extend(nodes);
 }
 
 /// Ends all faults.
@@ -118,67 +155,61 @@ pub fn heal(cluster: &Arc<Cluster>) {
     }
 }
 
-fn one(cluster: &Arc<Cluster>, history: &Shared, rng: &mut Rng, times: Times) {
+fn one(cluster: &Arc<Cluster>, history: &Shared, mix: &FaultMix, rng: &mut Rng, times: Times) {
     let node = cluster.any_node(rng);
     let other = cluster.any_node(rng);
-    let lasts = rng.u64(100 * MS..6 * SECOND);
+    let lasts = rng.u64(mix.lasts.clone());
     let until = (cluster.sim.now() + lasts).min(times.heal_from);
     let others = || cluster.others(node);
-    // Counts as disturbed until the other nodes hear the node again, and it has caught up.
-    let disturbs = |node| {
-        let now = cluster.sim.now();
-        let disturbed = (node, now, until + 3 * SECOND);
-        history.lock().disturbed.push(disturbed);
-    };
-    let kind = match (rng.u8(..20), has_wrong_clocks(cluster)) {
-        (0..=4, true) => 5,
-        (15..=16, false) => 18,
+    let kind = match (mix.draw(rng), has_wrong_clocks(cluster)) {
+        (Fault::Crash | Fault::PowerCut, true) => Fault::Isolation,
+        (Fault::ClockJump, false) => Fault::SlowLinks,
         (kind, _) => kind,
     };
-    if kind < 15 {
-        cluster.ids.iter().copied().for_each(disturbs);
+    if !matches!(kind, Fault::ClockJump | Fault::SlowDisk | Fault::SlowLinks) {
+        disturb(cluster, history, until);
     }
     cluster.sim.record(|| {
         let lasts_ms = until.saturating_sub(cluster.sim.now()) / MS;
-        format!("fault {kind} at node {node} (other {other}) for {lasts_ms} ms")
+        format!("{kind:?} at node {node} (other {other}) for {lasts_ms} ms")
     });
     match kind {
-        0..=3 => crash(cluster, node, until),
-        4 => {
+        Fault::Crash => crash(cluster, node, until),
+        Fault::PowerCut => {
             for &node in cluster.ids {
                 crash(cluster, node, until);
             }
         }
-        5..=7 => {
+        Fault::Isolation => {
             for other in others() {
                 cut(cluster, node, other, until);
                 cut(cluster, other, node, until);
             }
         }
-        8 => {
+        Fault::CutOutgoing => {
             for other in others() {
                 cut(cluster, node, other, until);
             }
         }
-        9 => {
+        Fault::CutIncoming => {
             for other in others() {
                 cut(cluster, other, node, until);
             }
         }
-        10..=11 => {
+        Fault::CutLink => {
             cut(cluster, node, other, until);
             if rng.bool() {
                 cut(cluster, other, node, until);
             }
         }
-        12..=14 => {
+        Fault::Pause => {
             if cluster.is_up(node) {
                 cluster.sim.stop(node, until);
             }
         }
-        15..=16 => jump_clock(cluster, rng),
-        17 => slow_disk(cluster, node, rng.u64(20 * MS..500 * MS), until),
-        _ => {
+        Fault::ClockJump => jump_clock(cluster, rng),
+        Fault::SlowDisk => slow_disk(cluster, node, rng.u64(20 * MS..500 * MS), until),
+        Fault::SlowLinks => {
             for other in others() {
                 let slow = rng.u64(10 * MS..600 * MS);
                 cluster.network.slow(node, other, slow);

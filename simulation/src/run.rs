@@ -6,7 +6,7 @@ use futures::FutureExt as _;
 
 use crate::clients::{Environment, read_retained};
 use crate::cluster::{Cluster, FIVE_NODES, THREE_NODES, Times};
-use crate::defect::Defect;
+use crate::defect::Plan;
 use crate::history::{History, Shared};
 use crate::invariants::{self, View};
 use crate::sim::{CLIENTS, Nanos, SECOND, Sim, SimRuntime};
@@ -16,7 +16,7 @@ use crate::{faults, workload};
 /// messages without an end take hundreds of times as many, and never settle.
 const STEPS_MAX: u64 = 5_000_000;
 
-/// One run in so many has five nodes. Such a run takes twice as long.
+/// One ordinary run in so many has five nodes. Such a run takes twice as long.
 const FIVE_NODES_ONE_IN: u8 = 8;
 
 /// The result of a run.
@@ -40,9 +40,9 @@ pub struct Outcome {
     pub event_texts: Vec<String>,
 }
 
-/// Runs seed `seed`, with a planted defect if given.
+/// Runs seed `seed`.
 #[must_use]
-pub fn run(seed: u64, defect: Option<Defect>) -> Outcome {
+pub fn run(seed: u64, plan: Plan) -> Outcome {
     let sim = Sim::new(seed);
     let _guard = SimRuntime::enter(&sim);
     let mut rng = sim.rng("times");
@@ -53,9 +53,9 @@ pub fn run(seed: u64, defect: Option<Defect>) -> Outcome {
         heal_from,
         end: heal_from + 90 * SECOND,
     };
-    let has_five = sim.rng("nodes").u8(..FIVE_NODES_ONE_IN) == 0;
+    let has_five = plan == Plan::Ordinary && sim.rng("nodes").u8(..FIVE_NODES_ONE_IN) == 0;
     let ids = if has_five { FIVE_NODES } else { THREE_NODES };
-    let cluster = Cluster::new(&sim, ids, defect);
+    let cluster = Cluster::new(&sim, ids, plan);
     faults::set_clocks(&cluster);
     faults::set_cluster_ids(&cluster);
     let history = Shared::default();
@@ -76,48 +76,71 @@ pub fn run(seed: u64, defect: Option<Defect>) -> Outcome {
         faults::miss_volume(Arc::clone(&cluster), Arc::clone(&history), times).boxed(),
     );
     workload::start(&environment);
-    while sim.now() < times.heal_from {
-        pass_second(&cluster, times.heal_from);
-    }
-    faults::heal(&cluster);
-    let mut settled = false;
-    while sim.now() < times.end && sim.steps() < STEPS_MAX && !settled {
-        pass_second(&cluster, times.end);
-        settled = invariants::is_settled(&View {
-            history: &history.lock(),
-            cluster: &cluster,
-        });
-    }
-    sim.spawn(
-        CLIENTS,
-        read_retained(environment.clone(), "state/#".to_owned()).boxed(),
-    );
-    let read_until = sim.now() + 40 * SECOND;
-    let is_read = || history.lock().read_retained.len() == ids.len();
-    while sim.now() < read_until && sim.steps() < STEPS_MAX && !is_read() {
-        sim.run_until(sim.now() + SECOND, || false);
-    }
-    ids.iter().for_each(|node| cluster.check_states(*node));
-    let outcome = outcome(seed, &cluster, &history.lock(), settled);
+    let faults = play(&environment).err().unwrap_or_default();
+    let outcome = outcome(&cluster, &history.lock(), faults);
     cluster.end();
     outcome
 }
 
-/// Lets a second pass, but not beyond `end`. Then checks the states of one node's shards. The nodes
-/// take turns, because a check takes as long as hundreds of steps.
-fn pass_second(cluster: &Cluster, end: Nanos) {
-    let sim = &cluster.sim;
+/// Lets the faults happen and the cluster recover, and judges the run.
+///
+/// # Errors
+/// The violations, as soon as there are certain ones.
+fn play(environment: &Environment) -> Result<(), Vec<String>> {
+    let (cluster, history) = (&environment.cluster, &environment.history);
+    let (sim, times) = (&cluster.sim, environment.times);
+    while sim.now() < times.heal_from {
+        pass_second(environment, times.heal_from)?;
+    }
+    faults::heal(cluster);
+    let mut settled = false;
+    while sim.now() < times.end && sim.steps() < STEPS_MAX && !settled {
+        pass_second(environment, times.end)?;
+        settled = judge(environment, invariants::is_settled);
+    }
+    let reading = read_retained(environment.clone(), "state/#".to_owned());
+    sim.spawn(CLIENTS, reading.boxed());
+    let read_until = sim.now() + 40 * SECOND;
+    let is_read = || history.lock().read_retained.len() == cluster.ids.len();
+    while sim.now() < read_until && sim.steps() < STEPS_MAX && !is_read() {
+        sim.run_until(sim.now() + SECOND, || false);
+    }
+    (cluster.ids.iter()).for_each(|node| cluster.check_states(*node));
+    none(judge(environment, |view| invariants::check(view, settled)))
+}
+
+/// Lets a second pass, but not beyond `end`. Then checks the groups, and the states of one node's
+/// shards. The nodes take turns, because a check takes as long as hundreds of steps.
+fn pass_second(environment: &Environment, end: Nanos) -> Result<(), Vec<String>> {
+    let (cluster, sim) = (&environment.cluster, &environment.cluster.sim);
     sim.run_until(end.min(sim.now() + SECOND), || false);
     let turn = usize::try_from(sim.now() / SECOND).unwrap_or(0) % cluster.ids.len();
     cluster.check_states(cluster.ids[turn]);
+    (cluster.groups().values()).for_each(|group| group.check_forks());
+    none(judge(environment, invariants::check_so_far))
 }
 
-/// Judges the run that has ended.
-fn outcome(seed: u64, cluster: &Cluster, history: &History, settled: bool) -> Outcome {
+fn judge<T>(environment: &Environment, check: impl FnOnce(&View<'_>) -> T) -> T {
+    check(&View {
+        history: &environment.history.lock(),
+        cluster: &environment.cluster,
+    })
+}
+
+fn none(faults: Vec<String>) -> Result<(), Vec<String>> {
+    if faults.is_empty() {
+        Ok(())
+    } else {
+        Err(faults)
+    }
+}
+
+/// The result of the run that has ended.
+fn outcome(cluster: &Cluster, history: &History, faults: Vec<String>) -> Outcome {
     let groups = cluster.groups().values();
     Outcome {
-        seed,
-        faults: invariants::check(&View { history, cluster }, settled),
+        seed: cluster.sim.seed,
+        faults,
         steps: cluster.sim.steps(),
         took: cluster.sim.now(),
         acked: acked(history),

@@ -5,21 +5,25 @@
 //! reads that node's clocks, or to the clients, which read the true time. A crash drops the tasks
 //! of its node where they wait.
 
-use std::cmp::Ordering as Order;
-use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
+mod clock;
+mod tasks;
+
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::task::{Context, Poll, Wake, Waker};
+use std::task::{Context, Poll, Wake as _, Waker};
 use std::time::{Duration, Instant};
 
+pub use clock::Clock;
 use fastrand::Rng;
 use futures::future::BoxFuture;
 use meridian_base::runtime;
 use meridian_raft::stand_in::{RuntimeStandIn, set_runtime};
 use parking_lot::Mutex;
+use tasks::{Task, Tasks};
 
 /// Nanoseconds of true time since the simulation began.
 pub type Nanos = u64;
@@ -39,91 +43,19 @@ const POLLS_AT_ONCE_MAX: u64 = 200_000;
 
 type Run = Box<dyn FnOnce(&Arc<Sim>) + Send>;
 
-struct Scheduled {
-    at: Nanos,
-    order: u64,
-    run: Run,
+enum Event {
+    Run(Run),
+    /// The end of an [`Alarm`].
+    Wake(Waker),
 }
 
-impl PartialEq for Scheduled {
-    fn eq(&self, other: &Self) -> bool {
-        (self.at, self.order) == (other.at, other.order)
-    }
-}
-impl Eq for Scheduled {}
-impl PartialOrd for Scheduled {
-    fn partial_cmp(&self, other: &Self) -> Option<Order> {
-        Some(self.cmp(other))
-    }
-}
-impl Ord for Scheduled {
-    /// The earliest event is the greatest, because the heap returns the greatest first.
-    fn cmp(&self, other: &Self) -> Order {
-        (other.at, other.order).cmp(&(self.at, self.order))
-    }
-}
+/// The time of an event, and its number among all events.
+type EventKey = (Nanos, u64);
 
 #[derive(Default)]
 struct Events {
-    heap: BinaryHeap<Scheduled>,
-    order: u64,
-}
-
-struct Task {
-    node: u64,
-    future: Option<BoxFuture<'static, ()>>,
-}
-
-#[derive(Default)]
-struct Tasks {
-    by_id: BTreeMap<u64, Task>,
-    next: u64,
-}
-
-#[derive(Default)]
-struct Ready(Mutex<BTreeSet<u64>>);
-
-struct TaskWaker {
-    id: u64,
-    ready: Arc<Ready>,
-}
-
-impl Wake for TaskWaker {
-    fn wake(self: Arc<Self>) {
-        self.wake_by_ref();
-    }
-    fn wake_by_ref(self: &Arc<Self>) {
-        self.ready.0.lock().insert(self.id);
-    }
-}
-
-/// The clocks of one node.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct Clock {
-    /// Drift, parts per million. Positive if the clock is fast.
-    pub drift_ppm: i64,
-    /// Lead of the wall clock, milliseconds.
-    pub wall_offset_ms: i64,
-}
-
-impl Clock {
-    /// Time of the monotonic clock at `true_time`.
-    #[must_use]
-    pub fn local(&self, true_time: Nanos) -> Nanos {
-        scaled(true_time, 1_000_000 + self.drift_ppm, 1_000_000, 0)
-    }
-
-    /// The true time at which the monotonic clock shows `local`, rounded up.
-    #[must_use]
-    pub fn true_time(&self, local: Nanos) -> Nanos {
-        let rate = 1_000_000 + self.drift_ppm;
-        scaled(local, 1_000_000, rate, rate - 1)
-    }
-}
-
-fn scaled(nanos: Nanos, by: i64, over: i64, plus: i64) -> Nanos {
-    let scaled = (i128::from(nanos) * i128::from(by) + i128::from(plus)) / i128::from(over);
-    Nanos::try_from(scaled).unwrap_or(Nanos::MAX)
+    by_time: BTreeMap<EventKey, Event>,
+    count: u64,
 }
 
 /// The simulation.
@@ -133,10 +65,9 @@ pub struct Sim {
     base: Instant,
     now: AtomicU64,
     current: AtomicU64,
-    tasks: Mutex<Tasks>,
-    ready: Arc<Ready>,
+    tasks: Tasks,
     /// Tasks of paused nodes that are ready.
-    held: Mutex<BTreeSet<u64>>,
+    held: Mutex<Vec<Arc<Task>>>,
     /// Start and end of each node's pause.
     stopped: Mutex<BTreeMap<u64, (Nanos, Nanos)>>,
     /// Number of times that each node was ended.
@@ -161,8 +92,7 @@ impl Sim {
             base: Instant::now(),
             now: AtomicU64::new(0),
             current: AtomicU64::new(CLIENTS),
-            tasks: Mutex::default(),
-            ready: Arc::default(),
+            tasks: Tasks::default(),
             held: Mutex::default(),
             stopped: Mutex::default(),
             lives: Mutex::default(),
@@ -244,14 +174,15 @@ impl Sim {
 
     /// Runs `run` at `at`.
     pub fn at(&self, at: Nanos, run: impl FnOnce(&Arc<Sim>) + Send + 'static) {
+        self.schedule(at, Event::Run(Box::new(run)));
+    }
+
+    fn schedule(&self, at: Nanos, event: Event) -> EventKey {
         let mut events = self.events.lock();
-        events.order += 1;
-        let order = events.order;
-        events.heap.push(Scheduled {
-            at: at.max(self.now()),
-            order,
-            run: Box::new(run),
-        });
+        events.count += 1;
+        let key = (at.max(self.now()), events.count);
+        events.by_time.insert(key, event);
+        key
     }
 
     /// Runs `run` after `delay`.
@@ -287,8 +218,9 @@ impl Sim {
         }
         self.stopped.lock().insert(node, (self.now(), until));
         self.at(until, move |sim| {
-            let mut held = sim.held.lock();
-            sim.ready.0.lock().append(&mut held);
+            for task in sim.held.lock().drain(..) {
+                task.wake();
+            }
         });
     }
 
@@ -309,12 +241,7 @@ impl Sim {
 
     /// Starts a task of `node`.
     pub fn spawn(&self, node: u64, future: BoxFuture<'static, ()>) {
-        let mut tasks = self.tasks.lock();
-        tasks.next += 1;
-        let id = tasks.next;
-        let future = Some(future);
-        tasks.by_id.insert(id, Task { node, future });
-        self.ready.0.lock().insert(id);
+        self.tasks.spawn(node, future);
     }
 
     fn life(&self, node: u64) -> u64 {
@@ -324,26 +251,18 @@ impl Sim {
     /// Drops all tasks of `node` where they wait.
     pub fn kill(&self, node: u64) {
         *self.lives.lock().entry(node).or_default() += 1;
-        let killed: Vec<Task> = {
-            let mut tasks = self.tasks.lock();
-            let ids: Vec<u64> = tasks
-                .by_id
-                .iter()
-                .filter(|(_, task)| task.node == node)
-                .map(|(id, _)| *id)
-                .collect();
-            ids.iter().filter_map(|id| tasks.by_id.remove(id)).collect()
-        };
         let before = self.current.swap(node, Ordering::Relaxed);
-        drop(killed);
+        self.tasks.kill(node);
         self.current.store(before, Ordering::Relaxed);
         self.stopped.lock().remove(&node);
     }
 
-    /// Drops all scheduled events.
+    /// Drops all scheduled events, and the ended tasks that were woken.
     pub fn clear(&self) {
         let events = std::mem::take(&mut *self.events.lock());
         drop(events);
+        self.held.lock().clear();
+        self.tasks.clear();
     }
 
     /// Sleeps until the true time `at`.
@@ -351,7 +270,7 @@ impl Sim {
         Alarm {
             sim: Arc::clone(self),
             at,
-            waker: None,
+            event: None,
         }
     }
 
@@ -365,84 +284,44 @@ impl Sim {
     pub fn run_until(self: &Arc<Self>, end: Nanos, mut done: impl FnMut() -> bool) {
         while self.now() < end {
             let before = self.steps();
-            while let Some(id) = self.choose() {
-                self.poll(id);
+            while let Some(task) = self.tasks.take_ready(&self.choice) {
+                self.poll(task);
                 let polls = self.steps() - before;
                 assert!(polls < POLLS_AT_ONCE_MAX, "tasks wake each other for ever");
             }
             if done() {
                 return;
             }
-            let next = {
-                let mut events = self.events.lock();
-                match events.heap.peek() {
-                    Some(next) if next.at <= end => events.heap.pop(),
-                    _ => None,
-                }
-            };
-            let Some(next) = next else {
+            let Some((at, event)) = self.take_event(end) else {
                 self.now.store(end, Ordering::Relaxed);
                 return;
             };
-            self.now.store(next.at, Ordering::Relaxed);
+            self.now.store(at, Ordering::Relaxed);
             self.steps.fetch_add(1, Ordering::Relaxed);
-            (next.run)(self);
-        }
-    }
-
-    fn choose(&self) -> Option<u64> {
-        loop {
-            let id = {
-                let mut ready = self.ready.0.lock();
-                let at = match ready.len() {
-                    0 => return None,
-                    1 => 0,
-                    many => self.choice.lock().usize(..many),
-                };
-                let id = *ready.iter().nth(at)?;
-                ready.remove(&id);
-                id
-            };
-            let node = self.tasks.lock().by_id.get(&id).map(|task| task.node);
-            match node {
-                Some(node) if self.is_stopped(node) => {
-                    self.held.lock().insert(id);
-                }
-                Some(_) => return Some(id),
-                None => {}
+            match event {
+                Event::Run(run) => run(self),
+                Event::Wake(waker) => waker.wake(),
             }
         }
     }
 
-    fn poll(self: &Arc<Self>, id: u64) {
-        let (node, future) = {
-            let mut tasks = self.tasks.lock();
-            let Some(task) = tasks.by_id.get_mut(&id) else {
-                return;
-            };
-            (task.node, task.future.take())
-        };
-        let Some(mut future) = future else { return };
+    /// Takes the next event, unless it comes after `end`.
+    fn take_event(&self, end: Nanos) -> Option<(Nanos, Event)> {
+        let mut events = self.events.lock();
+        let next = events.by_time.first_entry()?;
+        let (at, _) = *next.key();
+        (at <= end).then(|| (at, next.remove()))
+    }
+
+    /// Polls `task`, or holds it back until the pause of its node has ended.
+    fn poll(&self, task: Arc<Task>) {
+        if self.is_stopped(task.node) {
+            self.held.lock().push(task);
+            return;
+        }
         self.steps.fetch_add(1, Ordering::Relaxed);
-        let waker = Waker::from(Arc::new(TaskWaker {
-            id,
-            ready: Arc::clone(&self.ready),
-        }));
-        self.current.store(node, Ordering::Relaxed);
-        let polled = future.as_mut().poll(&mut Context::from_waker(&waker));
-        let mut rest = None;
-        {
-            let mut tasks = self.tasks.lock();
-            match (polled, tasks.by_id.get_mut(&id)) {
-                (Poll::Pending, Some(task)) => task.future = Some(future),
-                // The task has finished, or has ended its own node.
-                (_, _) => {
-                    tasks.by_id.remove(&id);
-                    rest = Some(future);
-                }
-            }
-        }
-        drop(rest);
+        self.current.store(task.node, Ordering::Relaxed);
+        self.tasks.poll(&task);
         self.current.store(CLIENTS, Ordering::Relaxed);
     }
 }
@@ -451,7 +330,8 @@ impl Sim {
 pub struct Alarm {
     sim: Arc<Sim>,
     at: Nanos,
-    waker: Option<Arc<Mutex<Option<Waker>>>>,
+    /// Set by the first poll.
+    event: Option<EventKey>,
 }
 
 impl Future for Alarm {
@@ -461,20 +341,24 @@ impl Future for Alarm {
         if self.sim.now() >= self.at {
             return Poll::Ready(());
         }
-        if let Some(waker) = &self.waker {
-            *waker.lock() = Some(context.waker().clone());
+        let Some(key) = self.event else {
+            let event = Event::Wake(context.waker().clone());
+            self.event = Some(self.sim.schedule(self.at, event));
             return Poll::Pending;
+        };
+        if let Some(Event::Wake(waker)) = self.sim.events.lock().by_time.get_mut(&key) {
+            waker.clone_from(context.waker());
         }
-        let waker = Arc::new(Mutex::new(Some(context.waker().clone())));
-        let weak_waker = Arc::downgrade(&waker);
-        self.waker = Some(waker);
-        self.sim.at(self.at, move |_| {
-            let waker = weak_waker.upgrade().and_then(|waker| waker.lock().take());
-            if let Some(waker) = waker {
-                waker.wake();
-            }
-        });
         Poll::Pending
+    }
+}
+
+/// Most alarms are timeouts that never expire. Their events would outnumber all others.
+impl Drop for Alarm {
+    fn drop(&mut self) {
+        // The waker is dropped without the lock, because it may be the last owner of a future.
+        let remove = |key| self.sim.events.lock().by_time.remove(&key);
+        drop(self.event.and_then(remove));
     }
 }
 

@@ -13,7 +13,7 @@ use meridian_simulation::cluster::{Cluster, THREE_NODES, Times};
 use meridian_simulation::sim::{CLIENTS, EPOCH_MS, MS, SECOND, Sim, SimRuntime};
 use prost::Message as _;
 
-use crate::support::{WAIT_MAX, start};
+use crate::support::{WAIT_MAX, on_all_cores, start};
 
 const EU: &str = "gps/eu/truck/position";
 const US: &str = "gps/us/truck/position";
@@ -109,14 +109,14 @@ fn drive_along_border(seed: u64, count: u64) -> Vec<EnrichedPosition> {
 #[test]
 fn fixes_keep_their_order_while_other_nodes_move_their_device() {
     const COUNT: usize = 90;
-    let fault = |seed| {
+    let fault = |seed: u64| {
         let positions = drive_along_border(seed, COUNT as u64);
         let late = positions.iter().filter(|position| position.late);
         let (late, count): (Vec<i64>, _) = (late.map(number_of).collect(), positions.len());
         let is_right = late.is_empty() && count == COUNT;
         (!is_right).then(|| format!("seed {seed}: {count} fixes, and {late:?} were overtaken"))
     };
-    let faults: Vec<String> = (0..30).filter_map(fault).collect();
+    let faults: Vec<String> = on_all_cores(0..30, fault).into_iter().flatten().collect();
     assert!(faults.is_empty(), "{}", faults.join("\n"));
 }
 

@@ -18,6 +18,7 @@ pub use subscriber::Subscriber;
 pub use will_client::WillClient;
 
 use crate::cluster::{Cluster, Times};
+use crate::defect::Defect;
 use crate::history::Shared;
 use crate::sim::{MS, Nanos, SECOND, Sim};
 
@@ -54,6 +55,11 @@ impl Environment {
 
     /// A random time at which a connection ends.
     fn lifetime(&self, rng: &mut Rng) -> Nanos {
-        self.now() + rng.u64(300 * MS..6 * SECOND)
+        let longest = match self.cluster.plan.provoked() {
+            // A client must leave a node that still has its commands.
+            Some(Defect::ForgetsConnections) => 3 * SECOND / 2,
+            _ => 6 * SECOND,
+        };
+        self.now() + rng.u64(300 * MS..longest)
     }
 }

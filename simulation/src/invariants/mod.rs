@@ -70,6 +70,16 @@ pub fn check(view: &View<'_>, settled: bool) -> Vec<String> {
     faults
 }
 
+/// The violations that no later event can undo. The other invariants hold only at the end of a run.
+#[must_use]
+pub fn check_so_far(view: &View<'_>) -> Vec<String> {
+    let mut faults: Vec<String> = view.history.faults.clone();
+    let groups = view.cluster.groups().values();
+    let of_groups = groups.flat_map(|group| group.faults());
+    faults.extend(of_groups.map(|fault| format!("replicas agree: {fault}")));
+    faults
+}
+
 /// Whether no work is pending any more.
 #[must_use]
 pub fn is_settled(view: &View<'_>) -> bool {

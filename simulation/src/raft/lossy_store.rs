@@ -5,7 +5,7 @@ use meridian_raft::stand_in::StateStandIn;
 use meridian_shard::log;
 use prost::Message as _;
 
-use super::store::Shared;
+use super::store::{Shared, Store};
 use crate::defect::Defect;
 
 /// Keys under which `meridian-shard` keeps its small state, the message ids, and the chosen members
@@ -24,19 +24,11 @@ pub(super) struct LossyStore(pub(super) Shared, pub(super) Defect);
 impl StateStandIn for LossyStore {
     fn scan(&self, prefix: &[u8], visit: &mut dyn FnMut(&[u8], &[u8])) {
         self.0.scan(prefix, &mut |key, value| {
-            let forgotten: &[&[u8]] = match self.1 {
-                Defect::ForgetsNames => &[NAMES],
-                Defect::ForgetsChoices => &[CHOICES, CHOICE_RUNS],
-                _ => &[],
-            };
-            let is_released = key.starts_with(DEVICES) && value.first() == Some(&RELEASED);
-            if forgotten.iter().any(|kind| key.starts_with(kind))
-                || self.1 == Defect::ForgetsReleased && is_released
-            {
+            if forgets_row(self.1, key, value) {
                 return;
             }
             match log::ShardMeta::decode(value) {
-                Ok(meta) if key == META => visit(key, &self.forget(meta).encode_to_vec()),
+                Ok(meta) if key == META => visit(key, &forget(self.1, meta).encode_to_vec()),
                 _ => visit(key, value),
             }
         });
@@ -47,13 +39,28 @@ impl StateStandIn for LossyStore {
     }
 }
 
-impl LossyStore {
-    fn forget(&self, mut meta: log::ShardMeta) -> log::ShardMeta {
-        match self.1 {
-            Defect::ForgetsHandover => meta.handed.clear(),
-            Defect::ForgetsOrigins => meta.origins.clear(),
-            _ => {}
-        }
-        meta
+/// Whether a replica with `defect` would forget a part of `store` when it reads it.
+pub(super) fn forgets_part_of(defect: Defect, store: &Store) -> bool {
+    let rows = &store.rows().state;
+    let meta = (rows.get(META)).and_then(|meta| log::ShardMeta::decode(&meta[..]).ok());
+    meta.is_some_and(|meta| forget(defect, meta.clone()) != meta)
+        || (rows.iter()).any(|(key, value)| forgets_row(defect, key, value))
+}
+
+fn forgets_row(defect: Defect, key: &[u8], value: &[u8]) -> bool {
+    match defect {
+        Defect::ForgetsNames => key.starts_with(NAMES),
+        Defect::ForgetsChoices => key.starts_with(CHOICES) || key.starts_with(CHOICE_RUNS),
+        Defect::ForgetsReleased => key.starts_with(DEVICES) && value.first() == Some(&RELEASED),
+        _ => false,
     }
+}
+
+fn forget(defect: Defect, mut meta: log::ShardMeta) -> log::ShardMeta {
+    match defect {
+        Defect::ForgetsHandover => meta.handed.clear(),
+        Defect::ForgetsOrigins => meta.origins.clear(),
+        _ => {}
+    }
+    meta
 }

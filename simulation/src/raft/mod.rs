@@ -1,8 +1,8 @@
 //! One Raft group on all nodes: the real groups of `meridian-raft`, with their data in memory.
 //!
 //! `broker ─► meridian-raft, openraft ─► **replicas** ─► disks`. The guarantees of Raft are
-//! checked, too: two entries applied at one index, replicas that differ, or a crash that loses
-//! entries that the leader has counted, fail the run.
+//! checked, too: two entries applied at one index, replicas that differ, a fork, or a crash that
+//! loses entries that the leader has counted, fail the run.
 
 mod disk;
 mod log;
@@ -28,7 +28,7 @@ use observer::Observer;
 use parking_lot::Mutex;
 use replica::{Flushed, Replica};
 
-use crate::defect::Defect;
+use crate::defect::{Defect, Plan};
 use crate::sim::Sim;
 
 /// The status of a group on one node.
@@ -67,18 +67,13 @@ pub struct Group {
     rng: Mutex<Rng>,
     members: Mutex<BTreeMap<u64, Member>>,
     observer: Mutex<Observer>,
-    defect: Option<Defect>,
+    plan: Plan,
 }
 
 impl Group {
     /// Creates a group of which no node has data.
     #[must_use]
-    pub fn new(
-        name: &str,
-        sim: &Arc<Sim>,
-        disks: &Arc<Disks>,
-        defect: Option<Defect>,
-    ) -> Arc<Self> {
+    pub fn new(name: &str, sim: &Arc<Sim>, disks: &Arc<Disks>, plan: Plan) -> Arc<Self> {
         Arc::new(Group {
             name: name.to_owned(),
             sim: Arc::clone(sim),
@@ -86,7 +81,7 @@ impl Group {
             rng: Mutex::new(sim.rng(&format!("group {name}"))),
             members: Mutex::default(),
             observer: Mutex::default(),
-            defect,
+            plan,
         })
     }
 
@@ -121,9 +116,15 @@ impl Group {
     /// The options of the broker, but with logs so short that a run has flushes and snapshots.
     fn options(&self, node: u64) -> GroupOptions {
         let mut rng = self.rng.lock();
+        let needs_states = |defect: Defect| defect.forgets_state() || defect == Defect::LosesQueues;
+        let (flush_after, keep) = if self.plan.provoked().is_some_and(needs_states) {
+            (3..12, ..10)
+        } else {
+            (10..100, ..40)
+        };
         GroupOptions {
-            flush_after_entries: rng.u64(10..100),
-            keep_entries: rng.u64(..40),
+            flush_after_entries: rng.u64(flush_after),
+            keep_entries: rng.u64(keep),
             stores_each_commit: self.name == META_GROUP,
             ..GroupOptions::new(NodeId(node))
         }
@@ -161,7 +162,7 @@ impl Group {
         replica.crash();
         let mut flushed = flushed.lock();
         self.check_counted_entries(node, &flushed);
-        if self.defect == Some(Defect::AcknowledgesUnflushed) {
+        if self.plan.defect() == Some(Defect::AcknowledgesUnflushed) {
             let end = flushed.log.last_index().map_or(0, |last| last + 1);
             let lost_from = end.saturating_sub(self.rng.lock().u64(1..20));
             let kept = flushed.state.applied_index().unwrap_or_default();
@@ -185,6 +186,22 @@ impl Group {
                 "node {node} has acknowledged entry {counted:?}, but flushed only {stored:?}"
             ));
         }
+    }
+
+    /// Checks that no replica has found the history of another one to contradict its own. That
+    /// takes a second cluster, or a disk that was set back.
+    pub fn check_forks(&self) {
+        for (node, _, raft) in self.running() {
+            let fault = |other| format!("node {node} has another history than node {other}");
+            let faults = raft.forks().into_keys().map(fault);
+            self.observer.lock().faults.extend(faults);
+        }
+    }
+
+    /// Whether `node` has flushed a state of which the provoked defect would forget a part.
+    #[must_use]
+    pub fn is_exposed(&self, node: u64) -> bool {
+        self.with(node, |member| member.flushed.lock().is_exposed)
     }
 
     /// The replicas of the running nodes, and their Raft.

@@ -22,7 +22,7 @@ use prost::Message as _;
 
 use super::Group;
 use super::log::Log;
-use super::lossy_store::LossyStore;
+use super::lossy_store::{LossyStore, forgets_part_of};
 use super::state::State;
 use super::store::Shared;
 use super::tampering::tamper;
@@ -36,6 +36,8 @@ pub(super) struct Flushed {
     pub(super) state: State,
     /// Whether the node has begun these data by itself, as a second cluster.
     pub(super) is_apart: bool,
+    /// Whether the provoked defect would forget a part of `state`.
+    pub(super) is_exposed: bool,
 }
 
 /// See the module.
@@ -100,10 +102,17 @@ impl Replica {
         }
     }
 
+    fn store_state(&self, state: State) {
+        let provoked = self.group.plan.provoked();
+        let mut flushed = self.flushed.lock();
+        flushed.is_exposed = provoked.is_some_and(|defect| forgets_part_of(defect, &state.store));
+        flushed.state = state;
+    }
+
     fn restore(&self, state: State) {
         *self.store.0.lock() = state.store;
         *self.position.lock() = state.position;
-        let reader = StateReader::standing_in(match self.group.defect {
+        let reader = StateReader::standing_in(match self.group.plan.defect() {
             Some(defect) => Arc::new(LossyStore(self.store.clone(), defect)),
             None => Arc::new(self.store.clone()),
         });
@@ -113,7 +122,7 @@ impl Replica {
     /// Records an election that this node has won, and lets a defect change its own new entries.
     fn inspect(&self, change: &mut LogChange) {
         let (group, node) = (&self.group, self.node);
-        match (change, group.defect) {
+        match (change, group.plan.defect()) {
             (LogChange::Vote(vote), _) if vote.committed && vote.node == node => {
                 let event = || format!("node {node} leads {} in term {}", group.name, vote.term);
                 group.sim.record(event);
@@ -191,7 +200,7 @@ impl ReplicaStandIn for Replica {
             let delay = group.rng.lock().u64(..MS / 2);
             group.sim.sleep(delay).await;
             let skips =
-                group.defect == Some(Defect::SkipsEntries) && group.rng.lock().u8(..50) == 0;
+                group.plan.defect() == Some(Defect::SkipsEntries) && group.rng.lock().u8(..50) == 0;
             let commands = &commands[usize::from(skips && !commands.is_empty())..];
             let mut writes = StateWrites::standing_in(Box::new(self.store.clone()));
             let replies = match commands {
@@ -209,14 +218,14 @@ impl ReplicaStandIn for Replica {
     fn flush_state(&self) -> BoxFuture<'_, ()> {
         async {
             self.write_tables().await;
-            self.flushed.lock().state = self.state();
+            self.store_state(self.state());
         }
         .boxed()
     }
 
     fn export(&self) -> Bytes {
         let mut state = self.state();
-        if self.group.defect == Some(Defect::LosesQueues) {
+        if self.group.plan.defect() == Some(Defect::LosesQueues) {
             state.store.lose(b"q/");
         }
         state.encode()
@@ -229,7 +238,7 @@ impl ReplicaStandIn for Replica {
             let last = state.applied_index().unwrap_or_default();
             let event = || format!("node {node} installs {} up to entry {last}", group.name);
             group.sim.record(event);
-            self.flushed.lock().state = state.clone();
+            self.store_state(state.clone());
             self.restore(state);
             self.observe(last + 1);
         }

@@ -5,20 +5,19 @@ use std::any::Any;
 use std::fmt;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use meridian_simulation::cluster::{Cluster, THREE_NODES};
-use meridian_simulation::defect::Defect;
-use meridian_simulation::run;
+use meridian_simulation::defect::Plan;
 use meridian_simulation::sim::{Nanos, SECOND, Sim};
+use meridian_simulation::{Outcome, run};
 
 /// Time limit for the start of the nodes, and for each request.
 pub const WAIT_MAX: Nanos = 60 * SECOND;
 
 /// Starts a cluster. Returns when each node serves, and knows all nodes.
 pub fn start(sim: &Arc<Sim>) -> Arc<Cluster> {
-    let cluster = Cluster::new(sim, THREE_NODES, None);
+    let cluster = Cluster::new(sim, THREE_NODES, Plan::Ordinary);
     for &id in THREE_NODES {
         cluster.start(id);
     }
@@ -38,6 +37,7 @@ pub struct Failed {
     pub seed: u64,
     /// The violations.
     pub faults: Vec<String>,
+    plan: Plan,
     event_texts: Vec<String>,
 }
 
@@ -53,26 +53,18 @@ impl fmt::Display for Failed {
         let (from, to) = (self.seed, self.seed + 1);
         write!(
             f,
-            "to repeat the run with all its events: MERIDIAN_STORY=1 make simulate SEEDS={from}..{to}"
-        )
+            "to repeat the run with all its events: MERIDIAN_STORY=1 "
+        )?;
+        match self.plan {
+            Plan::Ordinary => write!(f, "make simulate SEEDS={from}..{to}"),
+            Plan::Planted(_) | Plan::Control(_) => {
+                write!(f, "cargo test --workspace --test tests every_defect")
+            }
+        }
     }
 }
 
-/// The results of many seeds.
-#[derive(Default)]
-pub struct Searched {
-    /// The failed seeds in order.
-    pub failed: Vec<Failed>,
-    /// Number of acknowledged messages.
-    pub acked: usize,
-    /// Number of messages that arrived.
-    pub arrived: usize,
-    /// Number of comparisons between replicas.
-    pub compared: u64,
-}
-
 /// Parses an environment variable of the form `from..to`.
-#[allow(dead_code, reason = "of one test file only")]
 pub fn range(variable: &str) -> Option<Range<u64>> {
     let value = std::env::var(variable).ok()?;
     let (from, to) = value.split_once("..").unwrap_or(("", ""));
@@ -82,52 +74,45 @@ pub fn range(variable: &str) -> Option<Range<u64>> {
     }
 }
 
-/// Runs `seeds` until `enough` of them have failed.
-pub fn search(seeds: Range<u64>, defect: Option<Defect>, enough: usize) -> Searched {
-    let next = AtomicU64::new(seeds.start);
-    let searched = Mutex::new(Searched::default());
+/// Calls `work` for each of `inputs`, in one thread per core. Returns the results in order.
+pub fn on_all_cores<I, R: Send>(
+    inputs: impl Iterator<Item = I> + Send,
+    work: impl Fn(I) -> R + Sync,
+) -> Vec<R> {
+    let (inputs, results) = (Mutex::new(inputs.enumerate()), Mutex::new(Vec::new()));
+    let next = || inputs.lock().unwrap().next();
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     std::thread::scope(|scope| {
         for _ in 0..threads {
             scope.spawn(|| {
-                loop {
-                    let seed = next.fetch_add(1, Ordering::Relaxed);
-                    let is_over = || searched.lock().unwrap().failed.len() >= enough;
-                    if seed >= seeds.end || is_over() {
-                        return;
-                    }
-                    one(seed, defect, &searched);
+                while let Some((number, input)) = next() {
+                    let result = work(input);
+                    results.lock().unwrap().push((number, result));
                 }
             });
         }
     });
-    let mut searched = searched.into_inner().unwrap();
-    searched.failed.sort_by_key(|failed| failed.seed);
-    searched
+    let mut results = results.into_inner().unwrap();
+    results.sort_by_key(|(number, _)| *number);
+    results.into_iter().map(|(_, result)| result).collect()
 }
 
-fn one(seed: u64, defect: Option<Defect>, searched: &Mutex<Searched>) {
-    let outcome = catch_unwind(AssertUnwindSafe(|| run(seed, defect)));
-    let mut searched = searched.lock().unwrap();
-    let (faults, event_texts) = match outcome {
-        Ok(outcome) => {
-            searched.acked += outcome.acked;
-            searched.arrived += outcome.arrived;
-            searched.compared += outcome.compared;
-            (outcome.faults, outcome.event_texts)
+/// Runs `seed`. A panic fails it, as a violated invariant does.
+pub fn try_seed(seed: u64, plan: Plan) -> Result<Outcome, Failed> {
+    let (faults, event_texts) = match catch_unwind(AssertUnwindSafe(|| run(seed, plan))) {
+        Ok(outcome) if outcome.faults.is_empty() => return Ok(outcome),
+        Ok(outcome) => (outcome.faults, outcome.event_texts),
+        Err(panic) => {
+            let fault = format!("it panics: {}", panic_message(&*panic));
+            (vec![fault], Vec::new())
         }
-        Err(panic) => (
-            vec![format!("it panics: {}", panic_message(&*panic))],
-            Vec::new(),
-        ),
     };
-    if !faults.is_empty() {
-        searched.failed.push(Failed {
-            seed,
-            faults,
-            event_texts,
-        });
-    }
+    Err(Failed {
+        seed,
+        faults,
+        plan,
+        event_texts,
+    })
 }
 
 fn panic_message(panic: &(dyn Any + Send)) -> String {
