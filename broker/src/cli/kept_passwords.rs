@@ -9,7 +9,7 @@ use std::io::{self, Read as _, Write as _};
 use std::path::Path;
 use std::sync::Arc;
 
-use meridian_node::Node;
+use meridian_node::node::Node;
 use rustix::fs::{MemfdFlags, memfd_create};
 
 const NAME: &str = "meridian-passwords";
