@@ -2,6 +2,7 @@
 
 import { type ReactNode, useEffect, useMemo, useRef, useState } from 'react';
 
+import { AccessPage } from './access/AccessPage';
 import { type Reach, watchNode } from './api/failover';
 import { token } from './api/token';
 import { useMay, user } from './api/user';
@@ -34,6 +35,7 @@ const PAGES: Record<PageName, () => ReactNode> = {
   alerts: AlertsPage,
   reports: ReportsPage,
   operations: OperationsPage,
+  access: AccessPage,
 };
 
 export function App() {
@@ -58,8 +60,10 @@ export function App() {
     [session, map],
   );
   const mayOperate = useMay('operator');
+  const isAdmin = useMay('admin');
   const mustSignIn = useValue(session.problem)?.status === 401;
-  const Page = page === 'operations' && !mayOperate ? OperatorsOnly : PAGES[page];
+  const lacksRole = (page === 'operations' && !mayOperate) || (page === 'access' && !isAdmin);
+  const Page = PAGES[page];
   return (
     <WordsContext value={words}>
       <SharedContext value={shared}>
@@ -82,7 +86,7 @@ export function App() {
               tabIndex={-1}
               aria-label={words.t(`page.${page}`)}
             >
-              <Page key={page} />
+              {lacksRole ? <RoleMissing page={page} /> : <Page key={page} />}
             </section>
             <MapPane theme={theme} reach={reach} onChange={setMap} />
             <Banners reach={reach} />
@@ -128,13 +132,14 @@ function useSession() {
 }
 
 /** In place of a page that the role of the user does not include. */
-function OperatorsOnly() {
+function RoleMissing({ page }: { page: PageName }) {
   const { t } = useWords();
   const isKnown = useValue(user) !== null;
+  const reason = page === 'access' ? 'access.adminsOnly' : 'operations.role';
   return (
     <div className="wide">
-      <h1>{t('page.operations')}</h1>
-      <p role="status">{t(isKnown ? 'operations.role' : 'loading')}</p>
+      <h1>{t(`page.${page}`)}</h1>
+      <p role="status">{t(isKnown ? reason : 'loading')}</p>
     </div>
   );
 }

@@ -20,7 +20,10 @@ export function Navigation({ page }: { page: PageName }) {
   const state = useValue(session.link);
   const name = useValue(user)?.user;
   const mayOperate = useMay('operator');
-  const pages = PAGES.filter((one) => one !== 'operations' || mayOperate);
+  const isAdmin = useMay('admin');
+  const pages = PAGES.filter((one) =>
+    one === 'access' ? isAdmin : one !== 'operations' || mayOperate,
+  );
   return (
     <nav aria-label={t('navigation')}>
       <a className="brand" href={link('fleet')} aria-label="Meridian">

@@ -7,10 +7,11 @@ import { link } from './link';
 
 export { link };
 
-export const PAGES = ['fleet', 'fences', 'alerts', 'reports', 'operations'] as const;
+export const PAGES = ['fleet', 'fences', 'alerts', 'reports', 'operations', 'access'] as const;
 export type PageName = (typeof PAGES)[number];
 
-export const hasMap = (page: PageName): boolean => page !== 'reports' && page !== 'operations';
+export const hasMap = (page: PageName): boolean =>
+  !['reports', 'operations', 'access'].includes(page);
 
 export interface Route {
   page: PageName;

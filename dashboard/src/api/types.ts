@@ -9,13 +9,17 @@ type Schemas = components['schemas'];
 /** `T`, of which the page does not need the members `K`. */
 type Optional<T, K extends keyof T> = Omit<T, K> & Partial<Pick<T, K>>;
 
+export type AccessRule = Schemas['AccessRule'];
 export type Acknowledged = Schemas['Acknowledged'];
 export type Address = Schemas['Address'];
 export type AlertRule = Required<Schemas['AlertRule']>;
+export type ApiToken = Schemas['ApiToken'];
 export type Channels = Schemas['NotificationChannels'];
 export type Client = Schemas['Client'];
 export type ClusterProblem = Schemas['ClusterProblem'];
+export type ClusterUser = Schemas['User'];
 export type Command = Schemas['Command'];
+export type CreatedToken = Schemas['CreatedToken'];
 export type CustomerLink = Schemas['CustomerLink'];
 export type CustomerView = Schemas['CustomerView'];
 export type DescribedVehicle = Schemas['Vehicle'];

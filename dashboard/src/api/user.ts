@@ -6,7 +6,7 @@ import { Refused, call } from './client';
 import { token } from './token';
 
 /** Each role includes the ones before it. */
-const ROLES = ['viewer', 'dispatcher', 'operator', 'admin'] as const;
+export const ROLES = ['viewer', 'dispatcher', 'operator', 'admin'] as const;
 export type Role = (typeof ROLES)[number];
 
 export interface User {

@@ -31,6 +31,7 @@ export const de: Record<keyof typeof en, string> = {
   'page.alerts': 'Alarme',
   'page.reports': 'Berichte',
   'page.operations': 'Betrieb',
+  'page.access': 'Zugang',
   'unit.d': '{count} d',
   'unit.h': '{count} h',
   'unit.min': '{count} min',
@@ -834,4 +835,70 @@ export const de: Record<keyof typeof en, string> = {
     'Knoten {node} kann einen Teil der Einstellungen nicht verwenden: {names}',
   'problem.settings_unusable.next':
     'Wenn eine neuere Version sie geschrieben hat, aktualisieren Sie den Knoten.',
+  'access.adminsOnly': 'Nur Benutzer mit der Rolle admin sehen diese Seite.',
+  'access.search': 'Suchen',
+  'access.none': 'Im Cluster gibt es noch keine.',
+  'access.notFound': 'Nichts gefunden.',
+  'access.more': 'Dies sind die ersten {count}. Die Suche findet die anderen.',
+  'access.saved': '„{name}“ ist gespeichert.',
+  'access.remove': '„{name}“ entfernen?',
+  'access.removed': '„{name}“ ist entfernt.',
+  'access.failed': 'Das Speichern ist fehlgeschlagen.',
+  'access.taken': 'Dieser Name ist vergeben. Wählen Sie einen anderen.',
+  'access.id': 'Buchstaben, Ziffern, - _ und . ohne Leerzeichen',
+  'access.users': 'Benutzer',
+  'access.users.about':
+    'Geräte und Personen mit Passwort. Benutzer in den Dateien der Knoten gelten auch und stehen nicht hier.',
+  'access.users.new': 'Neuer Benutzer',
+  'access.users.removal':
+    'Seine Verbindungen und Sitzungen enden, außer die Datei eines Knotens hat diesen Benutzer auch.',
+  'access.role': 'Rolle',
+  'access.role.none': 'Gerät (nur MQTT)',
+  'access.role.viewer': 'Betrachter',
+  'access.role.dispatcher': 'Disponent',
+  'access.role.operator': 'Betreiber',
+  'access.role.admin': 'Administrator',
+  'access.regions': 'Regionen',
+  'access.note': 'Hinweis',
+  'access.inFile': 'Ohne Wirkung: Die Benutzerdatei hat diesen Namen',
+  'access.imported': 'Importiertes Passwort, noch nicht benutzt',
+  'access.newPassword': 'Neues Passwort',
+  'access.newPassword.effect':
+    'Leer lassen, um das Passwort zu behalten. Ein neues beendet die Verbindungen und Sitzungen dieses Benutzers.',
+  'access.firstRole':
+    'Ab der ersten Rolle müssen sich alle Personen und Programme anmelden. Beginnen Sie mit einem Administrator.',
+  'access.rules': 'Zugriffsregeln',
+  'access.rules.about':
+    'Die Topics, die MQTT-Clients nutzen dürfen. Ein Verbot hat Vorrang. Regeln in den Dateien der Knoten gelten auch und stehen nicht hier.',
+  'access.rules.new': 'Neue Regel',
+  'access.rules.removal':
+    'Das gilt auch für verbundene Clients. Topics, die keine Regel erlaubt, bleiben verboten.',
+  'access.effect': 'Wirkung',
+  'access.effect.allow': 'Erlaubt',
+  'access.effect.deny': 'Verbietet',
+  'access.effect.bind': 'Bindet Client-IDs',
+  'access.rule.users': 'Benutzer',
+  'access.rule.clients': 'Client-IDs',
+  'access.rule.publish': 'Senden',
+  'access.rule.subscribe': 'Abonnieren',
+  'access.rule.lists':
+    'Ein Eintrag je Zeile. In Namen steht * für beliebigen Text. In Topics ist %u der Benutzer und %c die Client-ID.',
+  'access.firstRule':
+    'Dies ist die erste Regel. Ich bestätige, dass alle Clients die Topics verlieren, die keine Regel erlaubt, auch die Live-Ereignisse dieser Seite.',
+  'access.tokens': 'Tokens',
+  'access.tokens.about': 'Für Programme, die die HTTP-API nutzen.',
+  'access.tokens.new': 'Neues Token',
+  'access.tokens.removal': 'Programme mit diesem Token werden ab jetzt abgewiesen.',
+  'access.adminFirst':
+    'Dieser Cluster verlangt noch keine Anmeldung. Legen Sie zuerst einen Benutzer mit der Rolle Administrator an.',
+  'access.lifetime': 'Gültig für',
+  'access.until': 'Gültig bis',
+  'access.expired': 'Abgelaufen: {time}',
+  'access.rate': 'Anfragen pro Sekunde',
+  'access.unlimited': 'Unbegrenzt',
+  'access.token.once':
+    'Speichern Sie dieses Token jetzt. Es kann nicht noch einmal angezeigt werden.',
+  'access.token.copied': 'Das Token ist kopiert.',
+  'access.token.notCopied':
+    'Der Browser hat es nicht kopiert. Das Token ist markiert: Kopieren Sie es selbst.',
 };

@@ -1,0 +1,156 @@
+// The list of users, of rules, or of tokens: a search, a table, and the dialogs of its rows.
+
+import { type ReactNode, useEffect, useState } from 'react';
+
+import { Refused, call, segment } from '../api/client';
+import { token } from '../api/token';
+import type { Page } from '../api/types';
+import { useShared } from '../context';
+import { useWords } from '../settings';
+import { Ask } from '../ui/Ask';
+import { Icon } from '../ui/Icon';
+import { ScrollArea } from '../ui/ScrollArea';
+import { SearchField } from '../ui/SearchField';
+import { ErrorText, messageOf } from '../ui/messages';
+import { useValue } from '../ui/observable';
+
+/** Time after the last key before the node is asked. */
+const TYPING_MS = 300;
+
+export interface EditorProps<T> {
+  /** Null for a new one. */
+  edited: T | null;
+  onClose: () => void;
+  onSaved: (name: string) => void;
+}
+
+interface Props<T> {
+  kind: 'users' | 'rules' | 'tokens';
+  path: string;
+  nameOf: (row: T) => string;
+  /** The headings behind that of the name, with their cells. */
+  columns: [string, (row: T) => ReactNode][];
+  Editor: (props: EditorProps<T>) => ReactNode;
+}
+
+export function AccountList<T>({ kind, path, nameOf, columns, Editor }: Props<T>) {
+  const { t } = useWords();
+  const [text, setText] = useState('');
+  const [edited, setEdited] = useState<{ row: T | null } | null>(null);
+  const [removed, setRemoved] = useState<string | null>(null);
+  const [done, setDone] = useState('');
+  const { page, error, reload } = usePage<T>(text ? `${path}?q=${segment(text)}` : path, text);
+  // One answer has all tokens, and none of them can be changed.
+  const isFixed = kind === 'tokens';
+  const removal = t(isFixed ? 'share.revoke' : 'notice.remove');
+  const finish = (result: string) => {
+    setEdited(null);
+    setRemoved(null);
+    setDone(result);
+    reload();
+  };
+  return (
+    <section aria-label={t(`access.${kind}`)}>
+      <p className="quiet">{t(`access.${kind}.about`)}</p>
+      <div className="tools">
+        {!isFixed && <SearchField label={t('access.search')} value={text} onChange={setText} />}
+        <button type="button" className="primary" onClick={() => setEdited({ row: null })}>
+          <Icon name="plus" size={18} /> {t(`access.${kind}.new`)}
+        </button>
+      </div>
+      <p role="status" className="done">
+        {done}
+      </p>
+      <ErrorText text={error} />
+      {!page && !error && <p>{t('loading')}</p>}
+      {page?.data.length === 0 && <p>{t(text ? 'access.notFound' : 'access.none')}</p>}
+      {page && page.data.length > 0 && (
+        <ScrollArea label={t(`access.${kind}`)}>
+          <table>
+            <thead>
+              <tr>
+                <th>{t('rule.name')}</th>
+                {columns.map(([title]) => (
+                  <th key={title}>{title}</th>
+                ))}
+                <th>
+                  <span className="hidden">{t('col.actions')}</span>
+                </th>
+              </tr>
+            </thead>
+            <tbody>
+              {page.data.map((row) => (
+                <tr key={nameOf(row)}>
+                  <th scope="row">{nameOf(row)}</th>
+                  {columns.map(([title, cell]) => (
+                    <td key={title} data-title={title}>
+                      {cell(row)}
+                    </td>
+                  ))}
+                  <td className="actions">
+                    {!isFixed && (
+                      <button type="button" onClick={() => setEdited({ row })}>
+                        {t('notice.edit')} <span className="hidden">{nameOf(row)}</span>
+                      </button>
+                    )}
+                    <button type="button" onClick={() => setRemoved(nameOf(row))}>
+                      {removal} <span className="hidden">{nameOf(row)}</span>
+                    </button>
+                  </td>
+                </tr>
+              ))}
+            </tbody>
+          </table>
+        </ScrollArea>
+      )}
+      {page?.meta.cursor && (
+        <p className="quiet">{t('access.more', { count: page.data.length })}</p>
+      )}
+      {edited && (
+        <Editor
+          edited={edited.row}
+          onClose={() => setEdited(null)}
+          onSaved={(name) => finish(t('access.saved', { name }))}
+        />
+      )}
+      {removed !== null && (
+        <Ask
+          question={{
+            title: t('access.remove', { name: removed }),
+            effects: [],
+            dangers: [t(`access.${kind}.removal`)],
+            go: removal,
+            call: { method: 'DELETE', path: `${path}/${segment(removed)}` },
+          }}
+          onClose={() => setRemoved(null)}
+          onDone={() => finish(t('access.removed', { name: removed }))}
+        />
+      )}
+    </section>
+  );
+}
+
+/** The first page of a list. It is read again after a sign-in. */
+function usePage<T>(path: string, typed: string) {
+  const { session } = useShared();
+  const signIn = useValue(token);
+  const [state, setState] = useState<{ page?: Page<T>; error?: string }>({});
+  const [revision, setRevision] = useState(0);
+  useEffect(() => {
+    const stop = new AbortController();
+    const { signal } = stop;
+    const fail = (problem: unknown) => {
+      if (signal.aborted) return;
+      setState({ error: messageOf(problem) });
+      // The first role, or a new password of this admin, leads to the form to sign in.
+      if (problem instanceof Refused && problem.status === 401) session.refreshAll();
+    };
+    const read = () => call<Page<T>>(path, { signal }).then((page) => setState({ page }), fail);
+    const timer = setTimeout(() => void read(), typed ? TYPING_MS : 0);
+    return () => {
+      clearTimeout(timer);
+      stop.abort();
+    };
+  }, [path, typed, revision, session, signIn]);
+  return { ...state, reload: () => setRevision((last) => last + 1) };
+}
