@@ -39,6 +39,7 @@ mod demo_nodes;
 mod device;
 mod format;
 mod http;
+mod import;
 mod journal;
 mod kept_passwords;
 mod logging;
@@ -129,6 +130,9 @@ enum Command {
     /// Create, list and revoke tokens for programs that use the HTTP API
     #[command(subcommand)]
     Token(tokens::TokenCommand),
+    /// Import users with their passwords, rules, vehicles and fences from another product
+    #[command(subcommand)]
+    Import(import::ImportCommand),
     /// List the last changes that were made through the HTTP API and these commands
     Audit(audit::AuditArgs),
     /// Publish a message
@@ -189,6 +193,7 @@ pub fn run() -> ExitCode {
         Command::User(command) => users::run(command),
         Command::Acl(command) => acl::run(command),
         Command::Token(command) => tokens::run(command),
+        Command::Import(command) => import::run(&command),
         Command::Audit(args) => audit::run(&args),
         Command::Pub(args) => messages::publish(args),
         Command::Sub(args) => return ended(messages::subscribe(args)),

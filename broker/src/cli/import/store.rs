@@ -1,0 +1,129 @@
+//! Stores the objects of an import through the HTTP API.
+
+use std::collections::HashSet;
+
+use meridian_auth::password;
+use meridian_import::{ImportPlan, ImportedSecret, ImportedUser};
+use serde_json::{Map, Value, json};
+
+use crate::cli::api::{ApiArgs, display, list};
+use crate::cli::progress::with_progress;
+
+/// Each thread that hashes needs 19 MiB.
+const THREADS_MAX: usize = 16;
+
+/// The decisions of the operator.
+#[derive(Default)]
+pub(super) struct StoreOptions<'a> {
+    pub(super) rule_set: &'a str,
+    pub(super) denies_others: bool,
+    pub(super) replaces_passwords: bool,
+    pub(super) region: Option<&'a str>,
+}
+
+/// Makes one call each for accounts, vehicles and fences. Returns the answers by these names.
+pub(super) fn store(
+    plan: &mut ImportPlan,
+    options: &StoreOptions<'_>,
+    api: &ApiArgs,
+) -> Result<Value, String> {
+    let mut answers = Map::new();
+    let failed = |answers: &Map<String, Value>, error: String| {
+        let stored: Vec<&str> = answers.keys().map(String::as_str).collect();
+        match stored.is_empty() {
+            true => error,
+            false => format!(
+                "{error}\nthe {} are stored; the import can be repeated",
+                stored.join(" and ")
+            ),
+        }
+    };
+    if !plan.users.is_empty() || plan.rules.is_some() {
+        answers.insert("accounts".to_owned(), store_accounts(plan, options, api)?);
+    }
+    // Before the fences, which may name their groups.
+    if plan.vehicles.count() > 0 {
+        let answer = api.send_text(
+            "POST",
+            "/api/v1/vehicles",
+            &plan.vehicles.to_csv(options.region)?,
+        );
+        let answer = answer.map_err(|error| failed(&answers, error))?;
+        answers.insert("vehicles".to_owned(), answer);
+    }
+    if !plan.fences.is_empty() {
+        let collection = json!({"type": "FeatureCollection", "features": plan.fences});
+        let answer = api.exchange("POST", "/api/v1/fences", &collection);
+        let answer = answer.map_err(|error| failed(&answers, error))?;
+        for warning in answer["warnings"].as_array().into_iter().flatten() {
+            plan.report.differs("fences", &display(warning));
+        }
+        answers.insert("fences".to_owned(), json!({"put": plan.fences.len()}));
+    }
+    Ok(answers.into())
+}
+
+fn store_accounts(
+    plan: &mut ImportPlan,
+    options: &StoreOptions<'_>,
+    api: &ApiArgs,
+) -> Result<Value, String> {
+    // A user keeps its role with a new password, so the old broker's `admin` would get ours.
+    let known = list(&api.list("/api/v1/users")?);
+    let with_role = known.iter().filter(|user| !user["role"].is_null());
+    let with_role: HashSet<&str> = with_role.filter_map(|user| user["name"].as_str()).collect();
+    plan.users.retain(|user| {
+        let has_role = with_role.contains(user.name.as_str());
+        if has_role {
+            let text = "the cluster has a user of this name with a role in the HTTP API: it keeps its password, and gets the rules for its name";
+            plan.report.left_out(&user.place, text);
+        }
+        !has_role
+    });
+    let users = with_progress(
+        || "still hashing passwords".to_owned(),
+        || with_hashes(&plan.users),
+    )?;
+    let mut body = json!({"users": users, "keep_existing": !options.replaces_passwords});
+    if let Some(rules) = &plan.rules {
+        body["rules"] = json!(rules);
+        body["rule_set"] = json!(options.rule_set);
+    }
+    let query = if options.denies_others {
+        "?deny_others=true"
+    } else {
+        ""
+    };
+    let answer = api.exchange("POST", &format!("/api/v1/accounts{query}"), &body)?;
+    if let Some(count @ 1..) = answer["users_in_file"].as_u64() {
+        let text = format!("this file has {count} of the users too, and its passwords win");
+        plan.report.differs("auth.users_file", &text);
+    }
+    if !options.replaces_passwords && answer["users"]["unchanged"].as_u64() > Some(0) {
+        let text = "users that the cluster has already keep their passwords, unless --replace-passwords is given";
+        plan.report.differs("the cluster", text);
+    }
+    Ok(answer)
+}
+
+/// The users as the API takes them. Plain passwords are hashed here, on all processors.
+fn with_hashes(users: &[ImportedUser]) -> Result<Vec<Value>, String> {
+    let entry = |user: &ImportedUser| -> Result<Value, String> {
+        let hash = match &user.secret {
+            ImportedSecret::Hash(hash) => hash.clone(),
+            ImportedSecret::Plain(plain) => password::hash(plain)?,
+        };
+        Ok(json!({"name": user.name, "password_hash": hash}))
+    };
+    let threads = std::thread::available_parallelism().map_or(1, usize::from);
+    let parts = users.chunks(users.len().div_ceil(threads.min(THREADS_MAX)).max(1));
+    std::thread::scope(|scope| {
+        let workers: Vec<_> = parts
+            .map(|part| scope.spawn(move || part.iter().map(entry).collect::<Vec<_>>()))
+            .collect();
+        let results = workers.into_iter().map(|worker| worker.join());
+        results
+            .flat_map(|result| result.expect("hashing does not panic"))
+            .collect()
+    })
+}
