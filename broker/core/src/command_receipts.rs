@@ -11,6 +11,10 @@ use meridian_mqtt::topic::{TopicFilter, TopicName};
 use meridian_shard::facts;
 use tokio::sync::{Mutex, mpsc};
 
+/// Begins the client id in the exactly-once id of a command of a job. The runner of the jobs
+/// deletes such ids. No client has this character in its id [MQTT-1.5.4-2].
+pub const JOB_ID_MARK: char = '\0';
+
 /// Receipts that may wait. Further ones are dropped, with a warning.
 const WAITING_MAX: usize = 4096;
 /// Bytes that are kept of an answer.

@@ -38,6 +38,15 @@ pub const SESSION_KEYS: &str = "session-keys-";
 pub const ENDED_SESSIONS: &str = "ended-sessions-";
 /// Prefix, by the key of a device, `/` and an id: a command and its fate, as JSON.
 pub const COMMAND: &str = "command-";
+/// Prefix, by the id of a job, `/` and the key of a device: the same for the command of a job. No
+/// key of a device has a `#`.
+pub const JOB_COMMAND: &str = "command-#";
+/// Prefix, by id: a command to many devices, as JSON.
+pub const JOB: &str = "job-";
+/// Prefix, by the id of a job, `/` and a number: the keys of some of its devices, as JSON.
+pub const JOB_DEVICES: &str = "devices-of-job-";
+/// The number under which the leader of the meta group publishes the commands of jobs.
+pub const JOB_TURN: &str = "turn-of-jobs";
 /// Prefix, by browser: its subscription to alerts, as JSON.
 pub const PUSH_SUBSCRIPTION: &str = "push-subscription-";
 /// Prefix, by link: a link that shows one device to a customer, as JSON.

@@ -23,6 +23,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::lanes::Lanes;
 use crate::bridge_state;
+use crate::command_receipts::JOB_ID_MARK;
 use crate::router::{RoutedMessage, ShardIndex};
 use crate::shards::{OverQuota, RetainedQuota, Shard, Shards};
 
@@ -172,6 +173,9 @@ fn left_over(shards: &Shards) -> Vec<FollowUp> {
         // An exactly-once id is in use while its will is being published, or while its session
         // exists. All others can be deleted.
         for once in names {
+            if once.client_id.starts_with(JOB_ID_MARK) {
+                continue;
+            }
             let home = shards.get(shards.home_of(&once.client_id));
             // Another node leads this shard, and may be ahead of this replica.
             if !home.leading.leads() {
