@@ -45,6 +45,8 @@ pub const JOB_COMMAND: &str = "command-#";
 pub const JOB: &str = "job-";
 /// Prefix, by the id of a job, `/` and a number: the keys of some of its devices, as JSON.
 pub const JOB_DEVICES: &str = "devices-of-job-";
+/// Prefix, by node: its clients for which commands of jobs are due, as JSON.
+pub const JOB_LISTENERS: &str = "listeners-of-jobs-";
 /// The number under which the leader of the meta group publishes the commands of jobs.
 pub const JOB_TURN: &str = "turn-of-jobs";
 /// Prefix, by browser: its subscription to alerts, as JSON.
