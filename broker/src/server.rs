@@ -107,6 +107,7 @@ impl Server {
         node.spawn(expiry_log.run(certificates));
         let sinks = Arc::new(Sinks::start(config, &node));
         admin::start_tasks(&node);
+        admin::start_bridges(config, &node);
         let (stop, stopped) = watch::channel(false);
         let sources = watched(config, &keys, &node);
         let problems = node.cluster.problems.clone();

@@ -27,6 +27,9 @@ pub struct Filter {
     /// The messages that the sink gets, too. The first selector that matches a message also tells
     /// its region and its device. With topics and without `events`, the sink gets only messages.
     pub topics: Vec<TopicSelector>,
+    /// The client id whose messages the sink does not get: a bridge must not send out the messages
+    /// that it has brought in.
+    pub except_publisher: Option<String>,
 }
 
 impl Filter {
@@ -41,7 +44,14 @@ impl Filter {
     pub(crate) fn passes_record(&self, record: &Record) -> bool {
         match &record.content {
             Content::Event(event) => self.passes_event(event),
-            Content::Message(Message { region, device, .. }) => self.is_about(region, device),
+            Content::Message(Message {
+                region,
+                device,
+                client_id,
+                ..
+            }) => {
+                self.is_about(region, device) && self.except_publisher.as_ref() != Some(client_id)
+            }
             Content::Correction(correction) => {
                 self.names_corrections() && self.passes_correction(correction)
             }

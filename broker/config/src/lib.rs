@@ -11,6 +11,7 @@ mod auth;
 mod auth_http;
 mod auth_tokens;
 mod backup;
+mod bridges;
 mod bucket;
 mod check;
 mod cluster;
@@ -37,6 +38,7 @@ pub use addresses::{AddressesConfig, Geocoder};
 pub use auth::AuthConfig;
 pub use auth_tokens::TokenKeys;
 pub use backup::read_backup_path;
+pub use bridges::BridgeConfig;
 pub use bucket::read_bucket_keys;
 pub use cluster::ClusterConfig;
 pub use dashboard::{DashboardConfig, is_plain_host, origin_of};
@@ -106,6 +108,8 @@ pub struct Config {
     pub push: Option<Arc<PushOptions>>,
     /// `[notifications]`
     pub notifications: Option<Arc<NotificationOptions>>,
+    /// Those `[bridges.NAME]` that bring messages in. The direction out is among the sinks.
+    pub bridges: BTreeMap<String, BridgeConfig>,
     /// `[sinks.NAME]`
     pub sinks: BTreeMap<String, SinkConfig>,
     /// Unsafe settings, by key; found by [`Config::load_checked`].
@@ -300,6 +304,7 @@ fn read(reader: &mut SettingsReader, base: &Path) -> Config {
         dashboard: dashboard::read(reader),
         addresses: addresses::read(reader),
         notifications: None,
+        bridges: BTreeMap::new(),
         tracing: TracingConfig::read(reader, "tracing"),
         node,
         cluster,
@@ -314,6 +319,7 @@ fn read(reader: &mut SettingsReader, base: &Path) -> Config {
         keys: Value::Null,
     };
     config.notifications = notifications::read(reader, config.push.clone(), &mut config.sinks);
+    config.bridges = bridges::read(reader, config.node.id, &mut config.sinks);
     config.auth.check(reader);
     config.history.check(reader);
     if let Some(backup) = &mut config.backup {

@@ -465,7 +465,7 @@ impl Section<'_> {
             regions: list("regions"),
             devices: list("devices"),
             fences: list("fences"),
-            topics: Vec::new(),
+            ..Filter::default()
         };
         for topic in list("topics") {
             match TopicSelector::parse(&topic) {

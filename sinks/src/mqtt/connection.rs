@@ -29,7 +29,7 @@ const KEEP_ALIVE_S: u16 = 30;
 /// Limit for messages without a PUBACK; the remote broker may set a lower one.
 const WINDOW_MAX: u16 = 1000;
 /// Buffer space for one read.
-const READ_BYTES: usize = 8 << 10;
+pub(super) const READ_BYTES: usize = 8 << 10;
 /// Time limit for sending the DISCONNECT.
 const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -58,10 +58,8 @@ impl BridgeConnection {
     /// Connects, and waits for a successful CONNACK.
     pub(super) async fn open(options: &MqttOptions) -> Result<Self, SinkError> {
         let connect = connect_packet(options)?;
-        let mut link = BufferedSocket::new(options).await?;
-        link.encode(&connect)?;
-        link.flush().await?;
-        let limits = link.connack(options).await?;
+        let (link, connack) = BufferedSocket::open(options, connect).await?;
+        let limits = agreed(&connack, options)?;
         let (jobs, waiting) = mpsc::channel(1);
         tokio::spawn(async move { link.run(limits, waiting).await });
         Ok(BridgeConnection { jobs, limits })
@@ -89,28 +87,39 @@ impl BridgeConnection {
 }
 
 /// The socket with its input and output buffers.
-struct BufferedSocket {
-    server: RemoteServer,
+pub(super) struct BufferedSocket {
+    pub(super) server: RemoteServer,
     /// Time limit for a batch.
-    timeout: Duration,
-    reader: ReadHalf<Box<dyn RemoteStream>>,
-    writer: WriteHalf<Box<dyn RemoteStream>>,
-    session: ClientSession,
+    pub(super) timeout: Duration,
+    pub(super) reader: ReadHalf<Box<dyn RemoteStream>>,
+    pub(super) writer: WriteHalf<Box<dyn RemoteStream>>,
+    pub(super) session: ClientSession,
 }
 
 impl BufferedSocket {
-    async fn new(options: &MqttOptions) -> Result<Self, SinkError> {
+    /// Connects, and waits for a successful CONNACK.
+    pub(super) async fn open(
+        options: &MqttOptions,
+        connect: Box<Connect>,
+    ) -> Result<(Self, Box<ConnAck>), SinkError> {
         let (reader, writer) = split(options.server.connect().await?);
-        Ok(BufferedSocket {
+        let mut link = BufferedSocket {
             server: options.server.clone(),
             timeout: options.timeout,
             reader,
             writer,
             session: ClientSession::new(options.version),
-        })
+        };
+        link.encode(&Packet::Connect(connect))?;
+        link.flush().await?;
+        let connack = link.connack().await?;
+        match connack.reason.is_error() {
+            true => Err(refused(&connack)),
+            false => Ok((link, connack)),
+        }
     }
 
-    fn encode(&mut self, packet: &Packet) -> Result<(), SinkError> {
+    pub(super) fn encode(&mut self, packet: &Packet) -> Result<(), SinkError> {
         let encoded = self.session.send(packet);
         encoded.map_err(|error| SinkError::Blocked(error.to_string()))
     }
@@ -121,10 +130,10 @@ impl BufferedSocket {
     }
 
     /// Waits for the CONNACK.
-    async fn connack(&mut self, options: &MqttOptions) -> Result<RemoteLimits, SinkError> {
+    async fn connack(&mut self) -> Result<Box<ConnAck>, SinkError> {
         loop {
             match self.decoded()? {
-                Some(Packet::ConnAck(connack)) => return agreed(&connack, options),
+                Some(Packet::ConnAck(connack)) => return Ok(connack),
                 Some(other) => return Err(unexpected(&other)),
                 None => {}
             }
@@ -133,14 +142,14 @@ impl BufferedSocket {
         }
     }
 
-    fn decoded(&mut self) -> Result<Option<Packet>, SinkError> {
+    pub(super) fn decoded(&mut self) -> Result<Option<Packet>, SinkError> {
         let decoded = self.session.receive();
         decoded.map_err(|error| {
             SinkError::Retry(format!("the server does not answer in MQTT: {error}"))
         })
     }
 
-    fn arrived(&self, read: std::io::Result<usize>) -> Result<(), SinkError> {
+    pub(super) fn arrived(&self, read: std::io::Result<usize>) -> Result<(), SinkError> {
         match read {
             Ok(0) => Err(SinkError::Retry("the broker closed the connection".into())),
             Ok(_) => Ok(()),
@@ -250,7 +259,10 @@ impl BufferedSocket {
 }
 
 /// Writes the buffer to the socket. A later call continues after a cancelled one.
-async fn flush<W: AsyncWrite + Unpin>(writer: &mut W, out: &mut BytesMut) -> std::io::Result<()> {
+pub(super) async fn flush<W: AsyncWrite + Unpin>(
+    writer: &mut W,
+    out: &mut BytesMut,
+) -> std::io::Result<()> {
     writer.write_all_buf(out).await?;
     writer.flush().await
 }
@@ -271,13 +283,13 @@ async fn reached(time: Option<Instant>) {
     }
 }
 
-fn ping_timer(interval: Duration) -> Interval {
+pub(super) fn ping_timer(interval: Duration) -> Interval {
     let mut ping_timer = interval_at(Instant::now() + interval, interval);
     ping_timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
     ping_timer
 }
 
-async fn next_ping(ping_timer: &mut Option<Interval>) {
+pub(super) async fn next_ping(ping_timer: &mut Option<Interval>) {
     match ping_timer {
         Some(ping_timer) => {
             ping_timer.tick().await;
@@ -286,7 +298,7 @@ async fn next_ping(ping_timer: &mut Option<Interval>) {
     }
 }
 
-fn connect_packet(options: &MqttOptions) -> Result<Packet, SinkError> {
+pub(super) fn connect_packet(options: &MqttOptions) -> Result<Box<Connect>, SinkError> {
     let text = |name: &str, text: &str| {
         Text::try_from(text).map_err(|error| SinkError::Blocked(format!("{name}: {error}")))
     };
@@ -295,20 +307,17 @@ fn connect_packet(options: &MqttOptions) -> Result<Packet, SinkError> {
         None => None,
     };
     let username = options.username.as_deref();
-    Ok(Packet::Connect(Box::new(Connect {
+    Ok(Box::new(Connect {
         keep_alive_s: KEEP_ALIVE_S,
         username: username.map(|name| text("username", name)).transpose()?,
         password,
         ..Connect::new(options.version, text("client_id", &options.client_id)?)
-    })))
+    }))
 }
 
 /// Reads the limits from the CONNACK.
 fn agreed(connack: &ConnAck, options: &MqttOptions) -> Result<RemoteLimits, SinkError> {
     let properties = &connack.properties;
-    if connack.reason.is_error() {
-        return Err(refused(connack));
-    }
     if properties.maximum_qos == Some(QoS::AtMostOnce) {
         let message = "the broker does not support QoS 1, which the sink needs for confirmations";
         return Err(SinkError::Blocked(message.into()));
@@ -351,7 +360,7 @@ fn refused(connack: &ConnAck) -> SinkError {
     }
 }
 
-fn unexpected(packet: &Packet) -> SinkError {
+pub(super) fn unexpected(packet: &Packet) -> SinkError {
     let Packet::Disconnect(disconnect) = packet else {
         return SinkError::Retry("the broker sent an unexpected packet".into());
     };

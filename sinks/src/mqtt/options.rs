@@ -6,6 +6,7 @@ use std::time::Duration;
 use meridian_mqtt::packet::Version;
 use ring::digest;
 
+use super::bridge::BridgePrefixes;
 use super::topic::Topics;
 use crate::hex::hex;
 use crate::stream::{RemoteServer, Scheme, TlsFiles};
@@ -25,6 +26,10 @@ pub struct MqttOptions {
     pub retain: bool,
     /// Number of messages in a second, for brokers that limit it. Default no limit.
     pub rate: Option<u32>,
+    /// Older messages of clients are not sent. Default no limit.
+    pub message_age_max: Option<Duration>,
+    /// The prefixes of the topics, if the sink is the direction out of a bridge.
+    pub bridge: Option<BridgePrefixes>,
     pub(super) server: RemoteServer,
     pub(super) client_id: String,
     pub(super) username: Option<String>,
@@ -54,6 +59,8 @@ impl MqttOptions {
             timeout: Duration::from_secs(30),
             retain: false,
             rate: None,
+            message_age_max: None,
+            bridge: None,
             server,
             client_id: client_id.to_owned(),
             username: None,
@@ -76,6 +83,19 @@ impl MqttOptions {
         self.mark = hex(&hash.as_ref()[..8]);
     }
 
+    /// Whether forwarded messages get the mark by which they are recognised.
+    #[must_use]
+    pub fn marks_messages(&self) -> bool {
+        self.version == Version::V5
+    }
+
+    /// Whether both options name the same host and port.
+    #[must_use]
+    pub fn has_same_broker(&self, other: &MqttOptions) -> bool {
+        let (own, other) = (self.server.to_string(), other.server.to_string());
+        own.eq_ignore_ascii_case(&other)
+    }
+
     /// Checks whether the sink can forward messages of clients with these options.
     ///
     /// # Errors
@@ -83,6 +103,8 @@ impl MqttOptions {
     pub fn forwards_messages(&self) -> Result<(), String> {
         match self.version {
             Version::V5 => Ok(()),
+            // The topics of a bridge are checked for loops with the configuration.
+            Version::V311 if self.bridge.is_some() => Ok(()),
             Version::V311 => Err(
                 "must be 5.0 for a sink with topics: 3.1.1 has no properties, so a message that another broker sends \
                  back would be forwarded for ever"

@@ -10,6 +10,7 @@ use meridian_proto::sink::v1::{Message as Published, UserProperty};
 use tokio::time::Instant;
 
 use super::MqttOptions;
+use super::bridge::VIA;
 use super::connection::BridgeConnection;
 use super::flight::BridgeMessage;
 use super::pace::SendPace;
@@ -20,9 +21,6 @@ use crate::json;
 use crate::sink::{
     Confirmed, Content, Cursors, DestinationScope, Event, Record, Sink, SinkError, cursors_before,
 };
-
-/// Name of the user property that a forwarded message gets. Its value identifies the sink.
-const VIA: &str = "meridian-via";
 
 /// Publishes events to another MQTT broker.
 pub struct MqttSink {
@@ -93,8 +91,9 @@ impl MqttSink {
         }))
     }
 
-    /// Returns a message of a client unaltered, except for this sink's mark. `None` if the message
-    /// has expired, or if the sink has forwarded it before and another broker has sent it back.
+    /// Returns a message of a client unaltered, except for this sink's mark and the prefixes of a
+    /// bridge. `None` if the message has expired or has no remote topic, or if the sink has
+    /// forwarded it before and another broker has sent it back.
     fn forwarded(
         &self,
         index: usize,
@@ -110,6 +109,20 @@ impl MqttSink {
         if message_expiry_s == Some(0) {
             return Ok(None);
         }
+        let age_ms = u128::try_from(now_ms().saturating_sub(published.received_ts_ms));
+        let age_max = self.options.message_age_max;
+        if age_max.is_some_and(|max| age_ms.unwrap_or(0) > max.as_millis()) {
+            metrics::counter!("meridian_messages_dropped_total", "reason" => "expired")
+                .increment(1);
+            return Ok(None);
+        }
+        let topic = match &self.options.bridge {
+            Some(prefixes) => prefixes.remote_topic(&published.topic),
+            None => Some(topic_name(&published.topic)?),
+        };
+        let Some(topic) = topic else {
+            return Ok(None);
+        };
         let mut user = Vec::with_capacity(published.user_properties.len() + 1);
         for UserProperty { name, value } in &published.user_properties {
             user.push((text(name)?, text(value)?));
@@ -119,7 +132,7 @@ impl MqttSink {
         let response_topic = published.response_topic.as_deref().map(topic_name);
         Ok(Some(BridgeMessage {
             index,
-            topic: topic_name(&published.topic)?,
+            topic,
             payload: published.payload.clone(),
             retain: self.options.retain && published.retain,
             properties: MessageProperties {

@@ -28,7 +28,7 @@ off or has no value is `null`, and a secret is `***`. The keys of sinks are in `
 fn descriptions() -> Vec<KeyDescription> {
     let listeners = ListenerKind::ALL.map(|kind| format!("[listeners.{}]\n", kind.name()));
     let sections = listeners.concat() + "[auth.http]\n[geo.payloads.NAME]\n";
-    let sections = sections + "[notifications.services.NAME]\n";
+    let sections = sections + "[notifications.services.NAME]\n[bridges.NAME]\n";
     let mut reader = SettingsReader::parse(&sections, []).unwrap();
     let _config = read(&mut reader, Path::new(""));
     reader.descriptions().to_vec()

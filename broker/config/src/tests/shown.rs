@@ -102,6 +102,9 @@ fn no_secret_is_shown() {
         access_key_id = "hunter2"
         secret_access_key = "hunter2"
         session_token = "hunter2"
+        [bridges.old]
+        url = "mqtts://hunter2.example"
+        topics_in = ["gps/#"]
         [sinks.bucket]
         type = "file"
         path = "s3://fleet/events"
