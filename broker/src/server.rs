@@ -165,6 +165,11 @@ impl Server {
             arrival_searches: ArrivalSearches::default(),
             stopped: self.stop.subscribe(),
             sessions: ApiSessions::default(),
+            company: admin::CompanySignIn::start(
+                &config.auth.company,
+                &self.node,
+                &config.node.data_dir,
+            ),
             origins: listener
                 .map(|http| http.allowed_origins.clone())
                 .unwrap_or_default(),

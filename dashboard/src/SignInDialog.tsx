@@ -4,6 +4,7 @@
 import { useState } from 'react';
 
 import { type SignIn, signIn, user } from './api/user';
+import { CompanyButton } from './CompanyButton';
 import { tellOtherTabs } from './otherTabs';
 import { unsaved } from './route';
 import { credentials, useWords } from './settings';
@@ -15,8 +16,8 @@ async function signInAs(given: SignIn): Promise<boolean> {
   const before = user.get();
   await signIn(given);
   const isOther = before !== null && before.user !== user.get()?.user;
-  // Live events come by MQTT, which has the same users.
-  if ('password' in given) credentials.set(given);
+  // Live events come by MQTT, which has the same users, except those of a directory.
+  if ('password' in given && !user.get()?.user?.startsWith('ldap:')) credentials.set(given);
   else if (isOther) credentials.set(null);
   tellOtherTabs();
   return isOther;
@@ -47,6 +48,7 @@ export function SignInDialog() {
   };
   return (
     <Dialog title={t('signIn')}>
+      <CompanyButton />
       <form
         onSubmit={(event) => {
           event.preventDefault();

@@ -4,9 +4,10 @@ import './styles.css';
 import { createRoot } from 'react-dom/client';
 
 import { App } from './App';
+import { continueSignIn } from './companySignIn';
 import { joinOtherTabs } from './otherTabs';
 import { continueSession } from './tab';
 
 continueSession();
 joinOtherTabs();
-createRoot(document.getElementById('root')!).render(<App />);
+void continueSignIn().then(() => createRoot(document.getElementById('root')!).render(<App />));

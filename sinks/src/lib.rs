@@ -50,4 +50,4 @@ pub use sink::{
     ReadError, Record, Sink, SinkError,
 };
 pub use status::{Lag, SinkState, SinkStatus};
-pub use stream::TlsFiles;
+pub use stream::{TlsFiles, resolve};

@@ -17,7 +17,11 @@ pub enum ConfiguredSecret {
 }
 
 impl ConfiguredSecret {
-    pub(crate) fn read(&self) -> Result<String, SinkError> {
+    /// The secret as it is now.
+    ///
+    /// # Errors
+    /// If its file cannot be read, or is empty.
+    pub fn read(&self) -> Result<String, SinkError> {
         match self {
             ConfiguredSecret::Text(text) => Ok(text.clone()),
             ConfiguredSecret::File(path) => read_secret(path),

@@ -258,7 +258,10 @@ impl AsyncWrite for Alerted {
 
 /// Resolves a name once for each connection, and refuses forbidden addresses. The caller connects
 /// only to the returned addresses, which were checked here.
-pub(crate) async fn resolve(host: &str, port: u16) -> Result<Vec<SocketAddr>, SinkError> {
+///
+/// # Errors
+/// If the name has no address, or a forbidden one.
+pub async fn resolve(host: &str, port: u16) -> Result<Vec<SocketAddr>, SinkError> {
     let found = tokio::net::lookup_host((host, port)).await;
     let found = found.map_err(|error| SinkError::Retry(format!("{host}:{port}: {error}")))?;
     let found: Vec<SocketAddr> = found.collect();
@@ -278,7 +281,11 @@ pub(crate) fn refused_by_tls(message: &str) -> SinkError {
 }
 
 impl TlsFiles {
-    fn config(&self) -> Result<ClientConfig, String> {
+    /// Reads the files.
+    ///
+    /// # Errors
+    /// A message that names the file and its fault.
+    pub fn config(&self) -> Result<ClientConfig, String> {
         let mut roots = RootCertStore::empty();
         match &self.ca {
             Some(path) => {

@@ -10,6 +10,7 @@ mod accounts;
 mod addresses;
 mod alerts;
 mod bridges;
+mod company;
 mod dashboard;
 mod devices;
 mod fences;
@@ -37,6 +38,7 @@ use axum::response::Response;
 use axum::routing::get;
 use axum::{Router, middleware};
 pub use bridges::start_bridges;
+pub use company::CompanySignIn;
 pub use dashboard::PageServers;
 pub use devices::links::{ArrivalSearches, end_customer_links};
 pub use graphql::schema_text as graphql_schema;
@@ -95,6 +97,8 @@ pub struct Api {
     pub stopped: watch::Receiver<bool>,
     /// Begins and ends sessions of users.
     pub sessions: ApiSessions,
+    /// Proves people by the accounts of their company.
+    pub company: CompanySignIn,
     /// The pages of other origins that may call the API.
     pub origins: AllowedOrigins,
     /// Held during a change of the accounts, so that those of one node do not overtake each other.

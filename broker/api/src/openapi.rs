@@ -152,7 +152,8 @@ fn add_general_parts(document: &mut Value) {
         "password": {
             "type": "http",
             "scheme": "basic",
-            "description": "Name and password of a user with a role (`meridian user role`). \
+            "description": "Name and password of a user with a role (`meridian user role`), \
+                or of a user of the directory of `[auth.ldap]`. \
                 `[auth] api_token` is accepted as the password of any name.",
         },
     });

@@ -10,7 +10,7 @@ use utoipa::openapi::RefOr;
 use utoipa::openapi::path::ParameterIn;
 use utoipa_axum::router::{OpenApiRouter, UtoipaMethodRouter};
 
-use crate::access::sign_in;
+use crate::access::{redirect, sign_in};
 use crate::alerts::{self, acknowledgements, push};
 use crate::devices::{self, commands, forget, links, position_stream, positions, trips, vehicles};
 use crate::http::request::Described;
@@ -42,6 +42,7 @@ pub(crate) fn open() -> Routes {
 pub(crate) fn guarded() -> Routes {
     tagged! {
         "session": sign_in::show, sign_in::begin, sign_in::end;
+        "session": redirect::methods, redirect::begin, redirect::finish;
         "fences": fences::list, fences::replace, fences::add;
         "fences": fences::get, fences::put, fences::remove;
         "positions": positions::query, position_stream::follow, positions::get;
@@ -210,7 +211,7 @@ mod tests {
             assert_eq!(operation["security"] == json!([]), is_open, "{place}");
             assert_eq!(
                 operation["x-role"].is_null(),
-                is_open || id == "signIn",
+                is_open || id.starts_with("signIn"),
                 "{place}"
             );
         }

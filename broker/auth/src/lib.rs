@@ -9,6 +9,7 @@ mod accounts;
 pub mod certificates;
 mod error;
 mod foreign_hashes;
+mod groups;
 mod http;
 mod listener_kind;
 mod named_tokens;
@@ -33,6 +34,7 @@ pub use accounts::{AccountChanges, ClusterAccounts, ClusterUser};
 use bytes::Bytes;
 pub use error::LoginError;
 pub use foreign_hashes::{ForeignHashes, ProvedPassword};
+pub use groups::GroupGrants;
 use http::{AuthDecision, Question, ServiceGrant};
 pub use http::{HttpAuth, HttpOptions};
 use meridian_access::OwnRules;
@@ -44,6 +46,7 @@ pub use roles::{Grant, Role, VisibleRegions};
 pub use sign_in::{ApiProof, ApiUser, SignInError};
 pub use tokens::{Demands, GrantClaims, KeyAddress, KeyProvider, KeyRefresh, TokenValidator};
 use tokens::{Fetches, TokenError, ValidToken};
+pub use tokens::{IdToken, IdTokenError, IdTokenKeys, claim_texts};
 use turns::HashTurns;
 pub use users::{UserRecord, Users, read_users, users_to_text};
 pub use verified::{SharedPassword, VerifiedPasswords};
@@ -130,6 +133,8 @@ pub struct Authenticator {
     users: RwLock<Option<Arc<Users>>>,
     /// Whether an earlier version of the users file had a user with a role in the HTTP API.
     had_roles: AtomicBool,
+    /// The highest role that a group of the company gives.
+    company_role: Option<Role>,
     cluster: Arc<ClusterAccounts>,
     verified: Arc<VerifiedPasswords>,
     foreign_hashes: ForeignHashes,
@@ -153,6 +158,7 @@ impl Authenticator {
             allow_anonymous,
             users: RwLock::new(users),
             had_roles: AtomicBool::new(false),
+            company_role: None,
             cluster: Arc::default(),
             verified: Arc::default(),
             foreign_hashes: ForeignHashes::default(),

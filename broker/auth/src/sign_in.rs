@@ -11,7 +11,7 @@ use std::time::{Instant, SystemTime};
 use bytes::Bytes;
 
 use super::tokens::{TokenError, ValidToken};
-use super::{Authenticator, Grant, LoginError, TokenValidator};
+use super::{Authenticator, Grant, LoginError, Role, TokenValidator};
 
 /// A proved user of the HTTP API.
 #[derive(Debug, Clone)]
@@ -55,6 +55,20 @@ pub enum SignInError {
 }
 
 impl Authenticator {
+    /// Sets the highest role that a group of the company gives, if there is one.
+    #[must_use]
+    pub fn with_company_role(mut self, highest: Option<Role>) -> Self {
+        self.company_role = highest;
+        self
+    }
+
+    /// Whether [`Authenticator::sign_in`] decides about these credentials, and no directory: the
+    /// name is that of a local user, or the password is a token.
+    #[must_use]
+    pub fn is_local(&self, name: &str, password: &Bytes) -> bool {
+        self.user(name).is_some() || self.token_in(Some(password)).is_some()
+    }
+
     /// Whether a user or a token can have a role, or a user had one since the node started.
     ///
     /// Without this, the HTTP API is open to all users of the machine. When the last user with a
@@ -65,16 +79,18 @@ impl Authenticator {
         let tokens = self.tokens.read().clone();
         users.is_some_and(|users| users.has_grants())
             || self.had_roles.load(Ordering::Relaxed)
+            || self.company_role.is_some()
             || self.cluster.requires_sign_in()
             || tokens.is_some_and(|tokens| tokens.demands().grants.role.is_some())
     }
 
-    /// Whether the users file has an admin, or the token of a provider can make one.
+    /// Whether the users file has an admin, or a provider or a directory can make one.
     #[must_use]
     pub fn has_configured_admin(&self) -> bool {
         let users = self.users.read().clone();
         let tokens = self.tokens.read().clone();
         users.is_some_and(|users| users.has_admin())
+            || self.company_role == Some(Role::Admin)
             || tokens.is_some_and(|tokens| tokens.demands().grants.role.is_some())
     }
 

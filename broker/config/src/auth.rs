@@ -7,6 +7,7 @@ use meridian_auth::{Authenticator, HttpAuth, Users};
 use meridian_base::secret::Secret;
 use meridian_settings::{Key, SettingsReader, keys};
 
+use crate::auth_company::CompanyConfig;
 use crate::auth_http;
 use crate::auth_tokens::{self, TokenKeys};
 use crate::from_file::{FromFile, file_key};
@@ -45,6 +46,8 @@ keys! {
         api_token: Option<Secret<String>> = secret_key(),
         /// A service that is asked before all other methods.
         http: Option<Arc<HttpAuth>> = Key::composed(|reader, _| auth_http::read(reader)),
+        /// The accounts of the company with which people sign in to the HTTP API.
+        company: CompanyConfig = Key::composed(|reader, _| CompanyConfig::read(reader)),
     }
 }
 
@@ -72,6 +75,7 @@ impl AuthConfig {
         let users = users.map(|file| Arc::clone(&file.content));
         Authenticator::new(self.allow_anonymous, users)
             .with_tokens(self.tokens.as_ref().map(TokenKeys::first))
+            .with_company_role(self.company.highest_role())
             .with_service(self.http.clone())
             .with_bound_client_ids(self.bind_client_id)
     }

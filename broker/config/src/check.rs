@@ -228,6 +228,9 @@ impl Findings<'_> {
         if let Some(users) = &config.auth.users_file {
             self.readable_file("auth.users_file", &users.path);
         }
+        for (key, file) in config.auth.company.secret_files() {
+            self.readable_file(key, file);
+        }
         if let Some(push) = &config.push {
             self.readable_file("push.key_file", &push.key_file);
         }
@@ -425,6 +428,7 @@ impl Findings<'_> {
         }
         let (users, tokens) = (config.auth.users_file.as_ref(), config.auth.tokens.as_ref());
         let gives_roles = users.is_some_and(|users| users.content.has_grants())
+            || config.auth.company.highest_role().is_some()
             || tokens.is_some_and(|tokens| tokens.demands().grants.role.is_some());
         if token.is_none() && !gives_roles {
             let detail = format!(

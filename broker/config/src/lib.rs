@@ -8,6 +8,7 @@
 mod address;
 mod addresses;
 mod auth;
+mod auth_company;
 mod auth_http;
 mod auth_tokens;
 mod backup;
@@ -36,6 +37,7 @@ use std::sync::Arc;
 
 pub use addresses::{AddressesConfig, Geocoder};
 pub use auth::AuthConfig;
+pub use auth_company::{CompanyConfig, GroupSource, LdapConfig, OidcConfig};
 pub use auth_tokens::TokenKeys;
 pub use backup::read_backup_path;
 pub use bridges::BridgeConfig;

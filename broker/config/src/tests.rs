@@ -1,6 +1,7 @@
 //! The configuration as a whole: the file, the environment, and how mistakes are reported.
 
 mod auth;
+mod company;
 mod feeds;
 mod generated;
 mod inputs;

@@ -40,6 +40,8 @@ export type Sink = Schemas['Sink'];
 export type TestMessage = Schemas['TestMessage'];
 export type Trial = Schemas['FenceTrial'];
 export type Trip = Schemas['Trip'];
+export type SignInMethods = Schemas['SignInMethods'];
+export type ProviderRedirect = Schemas['ProviderRedirect'];
 
 export interface Page<T> {
   data: T[];

@@ -42,9 +42,12 @@ export async function readUser(): Promise<User> {
 
 export type SignIn = { username: string; password: string } | { token: string };
 
-export async function signIn(credentials: SignIn): Promise<void> {
-  const options = { method: 'POST', body: credentials } as const;
-  const session = await call<User & { token: string }>('session', options);
+export const signIn = (credentials: SignIn): Promise<void> => beginSession('session', credentials);
+
+/** Sends a proof to `path`, and continues with the session in the answer. */
+export async function beginSession(path: string, body: object, timeoutMs?: number): Promise<void> {
+  const options = { method: 'POST', body, ...(timeoutMs && { timeoutMs }) } as const;
+  const session = await call<User & { token: string }>(path, options);
   token.set(session.token);
   user.set(session);
 }

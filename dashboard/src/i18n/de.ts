@@ -18,6 +18,10 @@ export const de: Record<keyof typeof en, string> = {
   'signIn.token': 'Token',
   'signIn.withToken': 'Token verwenden',
   'signIn.withPassword': 'Passwort verwenden',
+  'signIn.company': 'Firmenkonto verwenden',
+  'signIn.with': 'Weiter mit {label}',
+  'signIn.failed':
+    'Die Anmeldung mit dem Firmenkonto wurde nicht abgeschlossen ({code}). Versuchen Sie es erneut.',
   'signIn.as': 'Angemeldet als {user}',
   'signIn.regions': 'Regionen: {regions}.',
   signOut: 'Abmelden',

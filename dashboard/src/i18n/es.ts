@@ -18,6 +18,10 @@ export const es: Record<keyof typeof en, string> = {
   'signIn.token': 'Token',
   'signIn.withToken': 'Usar un token',
   'signIn.withPassword': 'Usar una contraseña',
+  'signIn.company': 'Usar la cuenta de la empresa',
+  'signIn.with': 'Continuar con {label}',
+  'signIn.failed':
+    'No se completó el inicio de sesión con la cuenta de la empresa ({code}). Inténtelo de nuevo.',
   'signIn.as': 'Sesión iniciada como {user}',
   'signIn.regions': 'Regiones: {regions}.',
   signOut: 'Cerrar sesión',

@@ -18,6 +18,10 @@ export const fr: Record<keyof typeof en, string> = {
   'signIn.token': 'Jeton',
   'signIn.withToken': 'Utiliser un jeton',
   'signIn.withPassword': 'Utiliser un mot de passe',
+  'signIn.company': 'Utiliser le compte de l’entreprise',
+  'signIn.with': 'Continuer avec {label}',
+  'signIn.failed':
+    'La connexion avec le compte de l’entreprise n’a pas abouti ({code}). Réessayez.',
   'signIn.as': 'Connecté en tant que {user}',
   'signIn.regions': 'Régions\u00a0: {regions}.',
   signOut: 'Se déconnecter',

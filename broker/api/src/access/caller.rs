@@ -21,6 +21,8 @@ use meridian_gateways::http::HttpProblem;
 use crate::Api;
 use crate::access::client::ApiPeer;
 use crate::access::sessions::{self, Holder, SessionClaims};
+use crate::company::ldap::LdapSignIn;
+use crate::company::{CompanyError, CompanyUser};
 
 /// How long a password may wait for its turn to be verified.
 const TURN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -28,6 +30,8 @@ const TURN_TIMEOUT: Duration = Duration::from_secs(10);
 const REAUTHENTICATION_INTERVAL: Duration = Duration::from_secs(10);
 /// Characters of a refused user name that are logged.
 const NAME_CHARS_MAX: usize = 128;
+/// The answer for the token of a session that is not valid.
+const SESSION_ENDED: &str = "the session has ended: sign in again";
 /// The name of the user in the audit log that has the API token.
 pub(crate) const API_TOKEN: &str = "api_token";
 /// The same before the name of a named token.
@@ -261,16 +265,16 @@ async fn find(
     }
     if sessions::is_token(&credentials.password) {
         let session = sessions::read(&credentials.password);
+        let holder = session.as_ref().map(|session| session.holder());
+        if matches!(holder, Some(Holder::Oidc(..) | Holder::Ldap { .. })) {
+            return by_company_session(api, client, &credentials.password).await;
+        }
         if let Some(key) = session.as_ref().and_then(|session| session.token_key()) {
             let auth = &api.node.broker.auth;
             auth.look_for_token_key(key, Instant::now() + TURN_TIMEOUT)
                 .await;
         }
-        let ended = || {
-            Err(HttpProblem::not_authenticated(
-                "the session has ended: sign in again",
-            ))
-        };
+        let ended = || Err(HttpProblem::not_authenticated(SESSION_ENDED));
         return by_session(api, &credentials.password).unwrap_or_else(ended);
     }
     let proved = prove(api, client, credentials).await?;
@@ -303,6 +307,7 @@ fn by_session(api: &Api, password: &[u8]) -> Option<Result<Caller, HttpProblem>>
             }
             (name.clone(), Some(grant.clone()), Vec::new())
         }
+        Holder::Oidc(..) | Holder::Ldap { .. } => return None,
     };
     let session = unverified.verify(&api.node.cluster.meta.lock(), &secret)?;
     let caller = with_role(&user, grant);
@@ -310,6 +315,42 @@ fn by_session(api: &Api, password: &[u8]) -> Option<Result<Caller, HttpProblem>>
         session: Some(session),
         ..caller
     }))
+}
+
+/// Finds the user of a session that has begun with an account of the company. The provider or the
+/// directory is asked only after the signature is verified.
+async fn by_company_session(
+    api: &Api,
+    client: &ApiPeer,
+    token: &[u8],
+) -> Result<Caller, HttpProblem> {
+    let ended = || HttpProblem::not_authenticated(SESSION_ENDED);
+    let refused = |error| company_problem(api, client, None, &error, SESSION_ENDED);
+    let unverified = sessions::read(token).ok_or_else(ended)?;
+    let holder = unverified.holder().clone();
+    let key = unverified.token_key().unwrap_or_default().to_owned();
+    let verify = |secret: &[u8]| unverified.verify(&api.node.cluster.meta.lock(), secret);
+    let (session, caller) = match (holder, &api.company.oidc, &api.company.ldap) {
+        (Holder::Oidc(name, grant), Some(oidc), _) => {
+            let session = verify(&oidc.settings).ok_or_else(ended)?;
+            oidc.require_key(&key).await.map_err(refused)?;
+            (session, Caller::new(name, grant))
+        }
+        (Holder::Ldap { login, dn }, _, Some(ldap)) => {
+            let session = verify(&[]).ok_or_else(ended)?;
+            let entry = ldap.look_up(&login).await.map_err(refused)?;
+            // The name belongs to another person now.
+            if entry.dn != dn {
+                return Err(ended());
+            }
+            (session, company_caller(entry.user, "auth.ldap")?)
+        }
+        _ => return Err(ended()),
+    };
+    Ok(Caller {
+        session: Some(session),
+        ..caller
+    })
 }
 
 /// Proves a user by the API token, a password or a JSON Web Token.
@@ -332,6 +373,11 @@ pub(crate) async fn prove(
     }
     let until = Instant::now() + TURN_TIMEOUT;
     let auth = &api.node.broker.auth;
+    if let (Some(ldap), Some(login)) = (&api.company.ldap, &name)
+        && !auth.is_local(login, &password)
+    {
+        return by_directory(api, client, ldap, login, &password).await;
+    }
     let signed_in = auth.sign_in(name.as_deref(), password, client.address, until);
     let user = signed_in.await.map_err(|error| {
         log_refusal(api, client, name.as_deref(), error);
@@ -363,6 +409,65 @@ pub(crate) async fn prove(
     })
 }
 
+async fn by_directory(
+    api: &Api,
+    client: &ApiPeer,
+    ldap: &LdapSignIn,
+    login: &str,
+    password: &[u8],
+) -> Result<AuthenticatedUser, HttpProblem> {
+    let wrong = SignInError::Wrong.to_string();
+    let entry = ldap.prove(login, password, client.address.ip()).await;
+    let entry = entry.map_err(|error| company_problem(api, client, Some(login), &error, &wrong))?;
+    Ok(AuthenticatedUser {
+        caller: company_caller(entry.user, "auth.ldap")?,
+        holder: Holder::Ldap {
+            login: login.to_owned(),
+            dn: entry.dn,
+        },
+        secret: Vec::new(),
+        token_key: None,
+        expires_s: None,
+    })
+}
+
+/// The caller for a user of the provider or the directory that `section` configures.
+pub(super) fn company_caller(user: CompanyUser, section: &str) -> Result<Caller, HttpProblem> {
+    let CompanyUser { name, grant } = user;
+    match grant {
+        Some(grant) => Ok(Caller::new(name, grant)),
+        None => Err(HttpProblem::forbidden(format!(
+            "user {name} is in no group that has a role: an administrator adds the user to a group of {section}.roles"
+        ))),
+    }
+}
+
+/// Logs the reason why a person is not proved, and returns the answer, which does not tell it.
+/// `if_refused` is the text for wrong credentials.
+pub(super) fn company_problem(
+    api: &Api,
+    client: &ApiPeer,
+    name: Option<&str>,
+    error: &CompanyError,
+    if_refused: &str,
+) -> HttpProblem {
+    log_refusal(api, client, name, error);
+    match error {
+        CompanyError::Refused(_) => HttpProblem::not_authenticated(if_refused),
+        CompanyError::Locked(wait) => {
+            let detail = format!(
+                "{error}: try again in {} min",
+                wait.as_secs().div_ceil(60).max(1)
+            );
+            HttpProblem::too_many(detail).retry_after(*wait)
+        }
+        CompanyError::Unavailable(_) => HttpProblem::unavailable(
+            "the company's sign-in server gives no usable answer: try again later, or sign in as a local user; the \
+             log of the node has the reason",
+        ),
+    }
+}
+
 fn with_role(name: &str, grant: Option<Grant>) -> Result<Caller, HttpProblem> {
     let grant = grant.ok_or_else(|| {
         HttpProblem::forbidden(format!(
@@ -373,7 +478,7 @@ fn with_role(name: &str, grant: Option<Grant>) -> Result<Caller, HttpProblem> {
     Ok(Caller::new(name.to_owned(), grant))
 }
 
-fn log_refusal(api: &Api, client: &ApiPeer, name: Option<&str>, error: SignInError) {
+fn log_refusal(api: &Api, client: &ApiPeer, name: Option<&str>, error: impl std::fmt::Display) {
     let Some(left_out) = api.node.broker.refusals.take() else {
         return;
     };

@@ -6,5 +6,6 @@ pub(crate) mod cors;
 pub(crate) mod guard;
 pub(crate) mod permissions;
 pub(crate) mod recording;
+pub(crate) mod redirect;
 pub(crate) mod sessions;
 pub(crate) mod sign_in;

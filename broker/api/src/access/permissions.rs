@@ -28,6 +28,9 @@ pub(crate) const TABLE: &[(&str, &str, Option<Role>, &str)] = &[
     ("post",   "/api/v1/session", NOBODY, ""),
     ("get",    "/api/v1/session", VIEWER, ""),
     ("delete", "/api/v1/session", VIEWER, ""),
+    ("get",    "/api/v1/session/methods", NOBODY, ""),
+    ("post",   "/api/v1/session/oidc", NOBODY, ""),
+    ("post",   "/api/v1/session/oidc/code", NOBODY, ""),
     ("get",    "/api/v1/fences", VIEWER, ""),
     ("put",    "/api/v1/fences", DISPATCHER, "fence.replace_all"),
     ("post",   "/api/v1/fences", DISPATCHER, "fence.add"),
@@ -164,11 +167,13 @@ mod tests {
     #[test]
     fn every_call_has_a_role_and_each_change_a_name_in_the_audit_log() {
         for (method, path, role, action) in TABLE {
-            let is_session = *path == "/api/v1/session";
+            let is_redirect = path.starts_with("/api/v1/session/");
+            let is_session = *path == "/api/v1/session" || is_redirect;
             // A mutation of GraphQL has the name of the same change by a route of its own.
             let has_none = *method == "get" || is_session || *path == "/api/v1/graphql";
             assert_eq!(action.is_empty(), has_none, "{method} {path}");
-            assert_eq!(role.is_none(), is_session && *method == "post", "{path}");
+            let signs_in = is_redirect || (is_session && *method == "post");
+            assert_eq!(role.is_none(), signs_in, "{path}");
         }
     }
 

@@ -57,6 +57,15 @@ pub(crate) enum Holder {
     ApiToken,
     /// The subject of a JSON Web Token, with the role in it.
     Subject(String, Grant),
+    /// A user of the OpenID Connect provider, with the role of its groups at the sign-in.
+    Oidc(String, Grant),
+    /// A user of the directory, whose groups are looked up for each request.
+    Ldap {
+        /// The name that was typed.
+        login: String,
+        /// The entry that this name has found.
+        dn: String,
+    },
 }
 
 /// Why a session was not begun or ended.

@@ -11,11 +11,11 @@ use meridian_gateways::http::{HttpProblem, read_body};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::ApiState;
 use crate::access::caller::{self, AuthenticatedUser, Caller, RequestCredentials, must_sign_in};
 use crate::access::client::ApiPeer;
 use crate::access::sessions::{SESSION_S, SessionError, now_s};
 use crate::http::request;
+use crate::{Api, ApiState};
 
 /// Largest body, bytes: a token, with room for the JSON around it.
 const BODY_MAX: usize = 128 << 10;
@@ -91,16 +91,25 @@ pub(crate) async fn begin(
     }
     let is_current = api.node.broker.auth.cluster().is_current();
     let proved = caller::prove(&api, &client, credentials).await;
+    let user = match is_current {
+        true => proved?,
+        false => proved.map_err(caller::not_known_yet)?,
+    };
+    new_session(&api, user).await
+}
+
+/// Begins the session of a proved user.
+pub(super) async fn new_session(
+    api: &Api,
+    user: AuthenticatedUser,
+) -> Result<Json<NewSession>, HttpProblem> {
     let AuthenticatedUser {
         caller,
         holder,
         secret,
         token_key,
         expires_s,
-    } = match is_current {
-        true => proved?,
-        false => proved.map_err(caller::not_known_yet)?,
-    };
+    } = user;
     let expires_s = (now_s() + SESSION_S).min(expires_s.unwrap_or(u64::MAX));
     let begun = api
         .sessions

@@ -20,7 +20,7 @@ pub struct GrantClaims {
 impl GrantClaims {
     /// Returns the highest role that `claims` name.
     pub(super) fn read(&self, claims: &Map<String, Value>) -> Option<Grant> {
-        let values = texts(find(claims, self.role.as_ref()?));
+        let values = claim_texts(claims, self.role.as_ref()?);
         let role = |value: &&str| match self.roles.is_empty() {
             true => value.parse().ok(),
             false => self.roles.get(*value).copied(),
@@ -30,7 +30,7 @@ impl GrantClaims {
             None => VisibleRegions::default(),
             // A token without the claim is valid for no region.
             Some(claim) => {
-                let names = texts(find(claims, claim)).into_iter();
+                let names = claim_texts(claims, claim).into_iter();
                 VisibleRegions::only(names.map(str::to_owned))
             }
         };
@@ -51,8 +51,10 @@ fn find<'a>(claims: &'a Map<String, Value>, name: &str) -> Option<&'a Value> {
     claims.get(&first)?.pointer(rest)
 }
 
-fn texts(claim: Option<&Value>) -> Vec<&str> {
-    match claim {
+/// The text of a claim, or the texts in its list. `name` may be a JSON pointer.
+#[must_use]
+pub fn claim_texts<'a>(claims: &'a Map<String, Value>, name: &str) -> Vec<&'a str> {
+    match find(claims, name) {
         Some(Value::String(text)) => vec![text],
         Some(Value::Array(several)) => several.iter().filter_map(Value::as_str).collect(),
         _ => Vec::new(),

@@ -5,6 +5,7 @@
 //! signed with a public key as the secret (CVE-2015-9235). A key id is only a name in the set.
 
 mod grants;
+mod id_tokens;
 mod provider;
 mod refresh;
 mod verifier;
@@ -15,7 +16,8 @@ use std::time::{Duration, SystemTime};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-pub use grants::GrantClaims;
+pub use grants::{GrantClaims, claim_texts};
+pub use id_tokens::{IdToken, IdTokenError, IdTokenKeys};
 use jsonwebtoken::jwk::{
     AlgorithmParameters, EllipticCurve, Jwk, KeyAlgorithm, KeyOperations, PublicKeyUse,
 };

@@ -99,7 +99,7 @@ impl KeyProvider {
         // OpenID Connect Discovery §4.3.
         if Some(&issuer) != self.demands.issuer.as_ref() {
             return Err(format!(
-                "the provider names the issuer {issuer:?}: auth.jwt_issuer must be the same text"
+                "the provider names the issuer {issuer:?}: auth.jwt_issuer or auth.oidc.issuer must be the same text"
             ));
         }
         let key_set = target(&jwks_uri, from.ca());

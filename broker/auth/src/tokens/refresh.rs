@@ -27,6 +27,8 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
 const PROBLEM: &str = "token_keys";
 /// Name of the file with the last key set.
 const SAVED: &str = "token-keys.json";
+/// The same for the provider that people sign in with.
+const SAVED_FOR_SIGN_IN: &str = "sign-in-keys.json";
 
 /// Lets clients ask for a fetch, and wait for it.
 #[derive(Debug, Clone)]
@@ -83,6 +85,8 @@ pub struct KeyRefresh {
     provider: Arc<KeyProvider>,
     fetches: Fetches,
     file: PathBuf,
+    /// The section of the configuration that names the provider.
+    section: &'static str,
     /// Text of the key set that is in force.
     key_set: Option<String>,
 }
@@ -99,7 +103,17 @@ impl KeyRefresh {
             provider,
             fetches: Fetches(watch::Sender::new(first)),
             file: data_dir.join(SAVED),
+            section: "auth",
             key_set: None,
+        }
+    }
+
+    /// The same for the provider of `[auth.oidc]`.
+    pub(super) fn for_sign_in(provider: Arc<KeyProvider>, data_dir: &Path) -> Self {
+        KeyRefresh {
+            file: data_dir.join(SAVED_FOR_SIGN_IN),
+            section: "auth.oidc",
+            ..KeyRefresh::new(provider, data_dir)
         }
     }
 
@@ -135,7 +149,7 @@ impl KeyRefresh {
             metrics::counter!("meridian_token_key_fetches_total", "result" => result).increment(1);
             let pause = match fetched {
                 Ok(_) => {
-                    problems.resolve(PROBLEM, "");
+                    problems.resolve(PROBLEM, self.section);
                     retry = RETRY_DELAY_MIN;
                     self.provider.refresh
                 }
@@ -143,8 +157,10 @@ impl KeyRefresh {
                     let reason = format!(
                         "could not fetch the keys of tokens, so only known keys count: {error}"
                     );
-                    let next_step = "check the identity provider, and its address in [auth]";
-                    problems.report(PROBLEM, "", reason, next_step.to_owned());
+                    let section = self.section;
+                    let next_step =
+                        format!("check the identity provider, and its address in [{section}]");
+                    problems.report(PROBLEM, section, reason, next_step);
                     let pause = retry.min(self.provider.refresh);
                     retry = (2 * retry).min(RETRY_DELAY_MAX);
                     pause

@@ -7,6 +7,8 @@ use super::*;
 /// Every section and every kind of sink, so that every key is read. The service of `auth.http` has
 /// no certificate, because the authorities of the system would be read each time.
 pub(super) const EVERYTHING: &str = "[node]\n[cluster]\n[sharding]\n[auth]\n[auth.http]\nurl = \"http://127.0.0.1/\"\n[limits]\n[durability]\n[geo]\n\
+    [auth.oidc]\nissuer = \"http://127.0.0.1\"\nclient_id = \"c\"\nredirect_urls = [\"https://h/\"]\nroles.g = \"viewer\"\n\
+    [auth.ldap]\nurl = \"ldap://127.0.0.1\"\nstarttls = false\nbind_dn = \"d\"\nbind_password = \"p\"\nuser_base = \"b\"\nroles.g = \"viewer\"\n\
     [addresses]\nurl = \"http://127.0.0.1/\"\n\
     [listeners.tcp]\n[listeners.ws]\n[listeners.http]\ncert = \"c\"\nkey = \"k\"\n[listeners.tls]\ncert = \"c\"\nkey = \"k\"\n\
     [listeners.wss]\ncert = \"c\"\nkey = \"k\"\n[listeners.http_ingest]\ncert = \"c\"\nkey = \"k\"\n\

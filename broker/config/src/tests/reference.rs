@@ -29,6 +29,7 @@ fn descriptions() -> Vec<KeyDescription> {
     let listeners = ListenerKind::ALL.map(|kind| format!("[listeners.{}]\n", kind.name()));
     let sections = listeners.concat() + "[auth.http]\n[geo.payloads.NAME]\n";
     let sections = sections + "[notifications.services.NAME]\n[bridges.NAME]\n";
+    let sections = sections + "[auth.oidc]\n[auth.ldap]\n";
     let mut reader = SettingsReader::parse(&sections, []).unwrap();
     let _config = read(&mut reader, Path::new(""));
     reader.descriptions().to_vec()
