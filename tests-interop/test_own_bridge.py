@@ -169,13 +169,13 @@ def test_another_node_takes_over_and_no_message_is_lost(old, tmp_path):
     site = Client("site", old.port, "t/#")
 
     def publish(numbers: range) -> None:
-        sent = [site.client.publish(f"t/{number % topics}", str(number), qos=1)
+        sent = [site.client.publish(f"t/{number % topics}", f"n{number}", qos=1)
                 for number in numbers]
         until(lambda: all(message.is_published() for message in sent))
 
     def stored(node: Broker) -> list[int]:
         lines = (node.folder / "all.ndjson").read_text().split("\n")[:-1]
-        return list(dict.fromkeys(int(json.loads(line)["payload"]) for line in lines))
+        return list(dict.fromkeys(int(json.loads(line)["payload"][1:]) for line in lines))
 
     with running(tmp_path, 3, section + sink) as nodes:
         first = until(lambda: next(filter(is_connected, nodes), None))
