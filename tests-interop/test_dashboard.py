@@ -670,6 +670,7 @@ def test_axe_finds_nothing_serious_on_any_page(demo, open_page, axe, theme):
         ("fences/hki-metro", "form"),
         ("reports?report=visits&from=2020-01-01", "tfoot"),
         ("alerts", ".row"),
+        ("access", ".access .tools"),
         ("operations", "tbody"),
     ]:
         page.evaluate("view => { location.hash = view }", f"#/{view}")

@@ -218,11 +218,23 @@ def call_for_notifications(api):
         assert api(test, "a")["data"][0]["error"]
 
 
+def call_for_accounts(api):
+    api("putUser", "ann", body={"password": "a", "role": "viewer", "regions": ["hel"]})
+    assert api("getUser", "ann")["regions"] == ["hel"]
+    # A rule about topics would forbid those of the other calls.
+    rule = {"effect": "bind", "users": ["ann"], "clients": ["ann-*"]}
+    api("putAccessRule", "ann", body=rule)
+    assert api("getAccessRule", "ann") == rule | {"id": "ann"}
+    assert api("importAccounts", body={"rules": [rule]})["rules"]["added"] == 1
+    api("addToken", body={"name": "erp", "role": "viewer", "requests_per_s": 5})
+
+
 def test_each_answer_has_exactly_the_members_of_its_description(api):
     call_for_devices(api)
     call_for_operators(api)
     call_for_vehicles(api)
     call_for_notifications(api)
+    call_for_accounts(api)
     need_parameters = ("findPositions", "followPositions", "listFigures", "traceClient")
     need_parameters += ("getAddress", "getCustomerView")
     for name, (method, path, _) in api.operations.items():

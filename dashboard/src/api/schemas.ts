@@ -2,6 +2,15 @@
 
 export interface components {
   schemas: {
+    AccessRule: {
+      clients?: string[];
+      effect?: components['schemas']['AccessEffect'];
+      id: string;
+      publish?: string[];
+      subscribe?: string[];
+      users?: string[];
+    };
+    AccessEffect: 'allow' | 'deny' | 'bind';
     Acknowledged: {
       at_ms: number;
       by: string | null;
@@ -42,6 +51,15 @@ export interface components {
       to: string;
     };
     Units: 'metric' | 'imperial';
+    ApiToken: {
+      created: number;
+      expires: number | null;
+      name: string;
+      regions: string[] | null;
+      requests_per_s: number | null;
+      role: components['schemas']['Role'];
+    };
+    Role: 'viewer' | 'dispatcher' | 'operator' | 'admin';
     NotificationChannels: {
       browser: boolean;
       enabled: boolean;
@@ -129,6 +147,13 @@ export interface components {
       reason?: string | null;
       wanted?: number | null;
     };
+    User: {
+      imported_hash: boolean;
+      in_file: boolean;
+      name: string;
+      regions: string[] | null;
+      role?: components['schemas']['Role'];
+    };
     Command: {
       answer: string | null;
       answered_ts: number | null;
@@ -145,6 +170,15 @@ export interface components {
       state: components['schemas']['CommandState'];
     };
     CommandState: 'queued' | 'delivered' | 'answered' | 'expired';
+    CreatedToken: {
+      created: number;
+      expires: number | null;
+      name: string;
+      regions: string[] | null;
+      requests_per_s: number | null;
+      role: components['schemas']['Role'];
+      token: string;
+    };
     CustomerLink: {
       arrived: number | null;
       by: string | null;
