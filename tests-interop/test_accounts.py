@@ -2,6 +2,7 @@
 
 import base64
 import hashlib
+import http.client
 import json
 import os
 import socket
@@ -188,6 +189,14 @@ def test_changes_reach_the_clients_and_sessions_of_all_nodes(cluster: list[Node]
     for client in truck, anonymous:
         client.close()
 
+    # A node that is cut off cannot know whether an admin was removed.
+    ann = session(one, "ann", "b")
+    until(lambda: status_of(two, "session", ann) == 200)
+    one.kill()
+    three.kill()
+    until(lambda: status_of(two, "devices", ann) == 503)
+    assert status_of(two, "config", ann) == 200
+
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
@@ -240,6 +249,7 @@ def test_files_are_imported_and_a_mistake_changes_nothing(node: Node) -> None:
                         ({"users": [good | {"password_hash": "x"}]}, "/users/0/password_hash"),
                         ({"users": [good], "rules": [{"publish": ["a/#/b"]}]}, "/rules/0")]:
         assert api(node, "POST", "accounts", body, ADMIN, 422)["field"] == field
+    api(node, "POST", "accounts", {"users": [good | {"name": "old"}]}, ADMIN, 409)
     assert api(node, "POST", "accounts?dry_run=true", {"users": [good]}, ADMIN)["users"]["added"]
     api(node, "GET", "users/new", token=ADMIN, status=404)
 
@@ -286,6 +296,21 @@ def test_a_token_has_a_role_regions_an_end_and_a_rate(node: Node) -> None:
 
     short = until(short_token)
     until(lambda: status_of(node, "session", short) == 401)
+
+
+def test_an_admin_that_is_removed_during_its_request_changes_nothing(node: Node) -> None:
+    token = api(node, "POST", "tokens", {"name": "leaving", "role": "admin"}, ADMIN, 201)["token"]
+    # The node reads a small body before it looks at the caller.
+    body = json.dumps({"name": "late", "role": "admin"}).encode().ljust(20_000)
+    with closing(http.client.HTTPConnection("127.0.0.1", node.http, timeout=WAIT_S)) as slow:
+        headers = {"Authorization": f"Bearer {token}", "Content-Length": str(len(body)),
+                   "Expect": "100-continue"}
+        slow.request("POST", "/api/v1/tokens", headers=headers)
+        assert slow.sock.recv(12, socket.MSG_PEEK) == b"HTTP/1.1 100", "the guard has admitted it"
+        api(node, "DELETE", "tokens/leaving", token=ADMIN, status=204)
+        slow.send(body)
+        assert slow.getresponse().status == 401
+    assert "late" not in [one["name"] for one in api(node, "GET", "tokens", token=ADMIN)["data"]]
 
 
 def test_only_pages_of_allowed_origins_call_the_api_and_only_with_a_token(node: Node) -> None:

@@ -174,6 +174,7 @@ impl Server {
                 .map(|http| http.allowed_origins.clone())
                 .unwrap_or_default(),
             account_turn: tokio::sync::Mutex::default(),
+            last_catch_up: admin::LastCatchUp::default(),
         });
         self.node.spawn(admin::end_customer_links(Arc::clone(&api)));
         http.serve(admin::router(api));

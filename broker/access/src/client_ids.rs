@@ -17,7 +17,9 @@ pub(super) struct Binding {
 impl Binding {
     pub(super) fn new(users: Option<Vec<NamePattern>>, client_ids: Vec<NamePattern>) -> Self {
         let of_all_users = |client_id: &NamePattern| {
-            let users = users.iter().flatten();
+            // Without `%u`, all users give the same pattern.
+            let count = if client_id.has_user() { usize::MAX } else { 1 };
+            let users = users.iter().flatten().take(count);
             users
                 .map(|user| client_id.with_user(user))
                 .collect::<Vec<_>>()

@@ -14,8 +14,10 @@ use super::client_ids;
 use super::file::{AccessRule, CheckedRule, RuleEffect, RuleText};
 use super::index::NameIndex;
 
-/// Users times client ids of one rule that binds them. Each pair needs a pattern.
-const BOUND_PAIRS_MAX: usize = 10_000;
+/// Client ids with `%u` in a rule that binds them. Each needs a pattern for each user of the rule.
+const IDS_WITH_USER_MAX: usize = 8;
+/// Rules that are read or changed while clients wait for the lock.
+const LOCKED_RULES_MAX: usize = 1000;
 
 /// A valid rule.
 #[derive(Debug)]
@@ -31,11 +33,11 @@ impl ClusterRule {
     /// # Errors
     /// The key, and what is wrong with it.
     pub fn new(text: &RuleText) -> Result<Self, String> {
-        let count = |names: &Option<Vec<String>>| names.as_ref().map_or(1, Vec::len);
-        let pairs = count(&text.users).saturating_mul(count(&text.clients));
-        if text.effect == RuleEffect::Bind && pairs > BOUND_PAIRS_MAX {
+        let ids = text.clients.iter().flatten();
+        let with_user = ids.filter(|id| id.contains("%u") || id.contains("${username}"));
+        if text.effect == RuleEffect::Bind && with_user.count() > IDS_WITH_USER_MAX {
             return Err(format!(
-                "clients: the rule binds more than {BOUND_PAIRS_MAX} pairs of a user and a client id: split it"
+                "clients: more than {IDS_WITH_USER_MAX} client ids have %u: split the rule"
             ));
         }
         let json = serde_json::to_string(text).map_err(|error| error.to_string())?;
@@ -83,7 +85,7 @@ impl ClusterRule {
 }
 
 /// The rules with their indexes.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct IndexedRules {
     by_id: BTreeMap<Arc<str>, Arc<ClusterRule>>,
     by_user: NameIndex<ClusterRule>,
@@ -169,15 +171,23 @@ impl RuleChanges {
 pub struct ClusterRules(pub(super) RwLock<IndexedRules>);
 
 impl ClusterRules {
-    /// Makes all changes at once.
+    /// Makes all changes at once. Only one thread may change the rules.
     pub fn change(&self, changes: RuleChanges) {
-        changes.make(&mut self.0.write());
+        if changes.rules.len() > LOCKED_RULES_MAX {
+            let copy = self.0.read().clone();
+            self.swap(copy, changes);
+        } else if !changes.rules.is_empty() || changes.enforces {
+            changes.make(&mut self.0.write());
+        }
     }
 
     /// Replaces all rules.
     pub fn replace(&self, all: RuleChanges) {
-        let mut rules = IndexedRules::default();
-        all.make(&mut rules);
+        self.swap(IndexedRules::default(), all);
+    }
+
+    fn swap(&self, mut rules: IndexedRules, changes: RuleChanges) {
+        changes.make(&mut rules);
         // Freed after the lock is released.
         let _former = std::mem::replace(&mut *self.0.write(), rules);
     }
@@ -207,12 +217,24 @@ impl ClusterRules {
         limit: usize,
         wanted: impl Fn(&str, &ClusterRule) -> bool,
     ) -> Vec<(Arc<str>, Arc<ClusterRule>)> {
+        let (mut found, mut after) = (Vec::new(), Arc::<str>::from(after));
+        while found.len() < limit {
+            let part = self.rules_after(&after);
+            let Some((last, _)) = part.last() else { break };
+            after = Arc::clone(last);
+            found.extend(part.into_iter().filter(|(id, rule)| wanted(id, rule)));
+        }
+        found.truncate(limit);
+        found
+    }
+
+    /// A search holds the lock for one part only: behind a waiting change, clients would wait too.
+    fn rules_after(&self, after: &str) -> Vec<(Arc<str>, Arc<ClusterRule>)> {
         let rules = self.0.read();
         let behind = (Bound::Excluded(after), Bound::Unbounded);
-        let found = rules.by_id.range::<str, _>(behind);
-        let found = found.filter(|(id, rule)| wanted(id, rule)).take(limit);
-        let found = found.map(|(id, rule)| (Arc::clone(id), Arc::clone(rule)));
-        found.collect()
+        let part = rules.by_id.range::<str, _>(behind).take(LOCKED_RULES_MAX);
+        let part = part.map(|(id, rule)| (Arc::clone(id), Arc::clone(rule)));
+        part.collect()
     }
 }
 

@@ -22,6 +22,15 @@ impl<T> Default for NameIndex<T> {
     }
 }
 
+impl<T> Clone for NameIndex<T> {
+    fn clone(&self) -> Self {
+        NameIndex {
+            by_start: self.by_start.clone(),
+            lengths: self.lengths.clone(),
+        }
+    }
+}
+
 /// The texts with which the names of `patterns` begin. `None` stands for all names.
 pub(super) fn starts(patterns: Option<&[NamePattern]>) -> Vec<String> {
     match patterns {

@@ -57,6 +57,12 @@ impl NamePattern {
         self.pieces.len() > 1
     }
 
+    /// Whether the pattern has `%u`.
+    pub(super) fn has_user(&self) -> bool {
+        let mut parts = self.pieces.iter().flatten();
+        parts.any(|part| matches!(part, PlaceholderSegment::Of(_)))
+    }
+
     /// The text with which all of its names begin.
     pub(super) fn start(&self) -> String {
         let parts = self.pieces.iter().take(1).flatten();

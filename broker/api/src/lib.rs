@@ -30,6 +30,7 @@ mod server;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+pub use access::caller::LastCatchUp;
 pub use access::sessions::ApiSessions;
 pub use addresses::AddressLookup;
 use axum::extract::State;
@@ -103,6 +104,8 @@ pub struct Api {
     pub origins: AllowedOrigins,
     /// Held during a change of the accounts, so that those of one node do not overtake each other.
     pub account_turn: tokio::sync::Mutex<()>,
+    /// Limits how long a node that has lost its cluster admits the users of that cluster.
+    pub last_catch_up: LastCatchUp,
 }
 
 type ApiState = State<Arc<Api>>;

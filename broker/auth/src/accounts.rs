@@ -15,6 +15,9 @@ use tokio::sync::watch;
 use crate::named_tokens::{NamedToken, TokenRecord};
 use crate::roles::{Grant, Role};
 
+/// Users that a search reads under the lock at a time.
+const LOCKED_USERS_MAX: usize = 1000;
+
 /// A user of the cluster, as it is stored.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterUser {
@@ -176,12 +179,24 @@ impl ClusterAccounts {
         limit: usize,
         wanted: impl Fn(&str, &ClusterUser) -> bool,
     ) -> Vec<(Arc<str>, ClusterUser)> {
+        let (mut found, mut after) = (Vec::new(), Arc::<str>::from(after));
+        while found.len() < limit {
+            let part = self.users_after(&after);
+            let Some((last, _)) = part.last() else { break };
+            after = Arc::clone(last);
+            found.extend(part.into_iter().filter(|(name, user)| wanted(name, user)));
+        }
+        found.truncate(limit);
+        found
+    }
+
+    /// A search holds the lock for one part only: behind a waiting change, clients would wait too.
+    fn users_after(&self, after: &str) -> Vec<(Arc<str>, ClusterUser)> {
         let tables = self.tables.read();
         let behind = (Bound::Excluded(after), Bound::Unbounded);
-        let found = tables.users.range::<str, _>(behind);
-        let found = found.filter(|(name, user)| wanted(name, user)).take(limit);
-        let found = found.map(|(name, user)| (Arc::clone(name), user.clone()));
-        found.collect()
+        let part = tables.users.range::<str, _>(behind).take(LOCKED_USERS_MAX);
+        let part = part.map(|(name, user)| (Arc::clone(name), user.clone()));
+        part.collect()
     }
 
     /// The names of the users with the role admin.

@@ -204,7 +204,10 @@ impl Authenticator {
         if before.has_grants() {
             self.had_roles.store(true, Ordering::Relaxed);
         }
-        let changes = users.changes_since(&before);
+        let mut changes = users.changes_since(&before);
+        let removed = before.names().filter(|name| users.hash(name).is_none());
+        let remaining = removed.filter(|name| self.cluster.user(name).is_some());
+        changes.extend(remaining.map(|name| ("user.now_of_cluster", name.to_owned())));
         *current = Some(Arc::new(users));
         changes
     }

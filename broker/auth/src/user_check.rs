@@ -95,7 +95,11 @@ impl Authenticator {
         if !is_right {
             return Err(LoginError::Password);
         }
-        if user.password_id.is_some() && password::is_foreign(&user.hash) {
+        // Some of these hashes ignore zeros at the end, and bcrypt all behind 72 bytes. Then other
+        // passwords are right as well, and must stay so.
+        let is_ambiguous =
+            password.ends_with(&[0]) || user.hash.starts_with("$2") && password.len() >= 72;
+        if user.password_id.is_some() && password::is_foreign(&user.hash) && !is_ambiguous {
             self.foreign_hashes.add(name, &user.hash, password);
         }
         Ok(user)

@@ -205,6 +205,11 @@ impl Users {
         self.hashes.get(name).cloned()
     }
 
+    /// The names of all users.
+    pub(super) fn names(&self) -> impl Iterator<Item = &str> {
+        self.hashes.keys().map(|name| &**name)
+    }
+
     /// The hash of some user.
     pub(super) fn any_hash(&self) -> Option<Arc<str>> {
         self.hashes.values().next().cloned()

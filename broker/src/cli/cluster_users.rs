@@ -96,9 +96,7 @@ pub(super) fn grants(api: &ApiArgs) -> Result<BTreeMap<String, Option<Grant>>, S
 pub(super) fn import(api: &ApiArgs, users: &BTreeMap<String, UserRecord>) -> CommandResult {
     let entry = |(name, record): (&String, &UserRecord)| {
         let mut user = json!({ "name": name, "password_hash": record.hash });
-        if record.grant.is_some() {
-            set_grant(&mut user, record.grant.as_ref());
-        }
+        set_grant(&mut user, record.grant.as_ref());
         user
     };
     let body = json!({ "users": users.iter().map(entry).collect::<Vec<Value>>() });

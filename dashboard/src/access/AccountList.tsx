@@ -65,43 +65,12 @@ export function AccountList<T>({ kind, path, nameOf, columns, Editor }: Props<T>
       {!page && !error && <p>{t('loading')}</p>}
       {page?.data.length === 0 && <p>{t(text ? 'access.notFound' : 'access.none')}</p>}
       {page && page.data.length > 0 && (
-        <ScrollArea label={t(`access.${kind}`)}>
-          <table>
-            <thead>
-              <tr>
-                <th>{t('rule.name')}</th>
-                {columns.map(([title]) => (
-                  <th key={title}>{title}</th>
-                ))}
-                <th>
-                  <span className="hidden">{t('col.actions')}</span>
-                </th>
-              </tr>
-            </thead>
-            <tbody>
-              {page.data.map((row) => (
-                <tr key={nameOf(row)}>
-                  <th scope="row">{nameOf(row)}</th>
-                  {columns.map(([title, cell]) => (
-                    <td key={title} data-title={title}>
-                      {cell(row)}
-                    </td>
-                  ))}
-                  <td className="actions">
-                    {!isFixed && (
-                      <button type="button" onClick={() => setEdited({ row })}>
-                        {t('notice.edit')} <span className="hidden">{nameOf(row)}</span>
-                      </button>
-                    )}
-                    <button type="button" onClick={() => setRemoved(nameOf(row))}>
-                      {removal} <span className="hidden">{nameOf(row)}</span>
-                    </button>
-                  </td>
-                </tr>
-              ))}
-            </tbody>
-          </table>
-        </ScrollArea>
+        <Rows
+          {...{ kind, nameOf, columns, removal }}
+          rows={page.data}
+          onEdit={isFixed ? undefined : (row) => setEdited({ row })}
+          onRemove={setRemoved}
+        />
       )}
       {page?.meta.cursor && (
         <p className="quiet">{t('access.more', { count: page.data.length })}</p>
@@ -127,6 +96,57 @@ export function AccountList<T>({ kind, path, nameOf, columns, Editor }: Props<T>
         />
       )}
     </section>
+  );
+}
+
+interface RowsProps<T> extends Pick<Props<T>, 'kind' | 'nameOf' | 'columns'> {
+  rows: T[];
+  /** The text of the button that removes a row. */
+  removal: string;
+  onEdit?: (row: T) => void;
+  onRemove: (name: string) => void;
+}
+
+function Rows<T>({ kind, nameOf, columns, rows, removal, onEdit, onRemove }: RowsProps<T>) {
+  const { t } = useWords();
+  return (
+    <ScrollArea label={t(`access.${kind}`)}>
+      <table>
+        <thead>
+          <tr>
+            <th>{t('rule.name')}</th>
+            {columns.map(([title]) => (
+              <th key={title}>{title}</th>
+            ))}
+            <th>
+              <span className="hidden">{t('col.actions')}</span>
+            </th>
+          </tr>
+        </thead>
+        <tbody>
+          {rows.map((row) => (
+            <tr key={nameOf(row)}>
+              <th scope="row">{nameOf(row)}</th>
+              {columns.map(([title, cell]) => (
+                <td key={title} data-title={title}>
+                  {cell(row)}
+                </td>
+              ))}
+              <td className="actions">
+                {onEdit && (
+                  <button type="button" onClick={() => onEdit(row)}>
+                    {t('notice.edit')} <span className="hidden">{nameOf(row)}</span>
+                  </button>
+                )}
+                <button type="button" onClick={() => onRemove(nameOf(row))}>
+                  {removal} <span className="hidden">{nameOf(row)}</span>
+                </button>
+              </td>
+            </tr>
+          ))}
+        </tbody>
+      </table>
+    </ScrollArea>
   );
 }
 

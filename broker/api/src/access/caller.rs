@@ -28,6 +28,11 @@ use crate::company::{CompanyError, CompanyUser};
 const TURN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval at which the caller of an answer that lasts is proved again.
 const REAUTHENTICATION_INTERVAL: Duration = Duration::from_secs(10);
+/// While users or tokens of the cluster call, their node makes sure this often that it has all
+/// changes of them.
+const CATCH_UP_INTERVAL: Duration = Duration::from_secs(5);
+/// How long a node that cannot make sure of that still admits them, as during an election.
+const ACCOUNTS_AGE_MAX: Duration = Duration::from_secs(30);
 /// Characters of a refused user name that are logged.
 const NAME_CHARS_MAX: usize = 128;
 /// The answer for the token of a session that is not valid.
@@ -36,6 +41,16 @@ const SESSION_ENDED: &str = "the session has ended: sign in again";
 pub(crate) const API_TOKEN: &str = "api_token";
 /// The same before the name of a named token.
 pub(crate) const NAMED_TOKEN: &str = "token:";
+
+/// When a node has last made sure that it has all changes of the accounts.
+#[derive(Default)]
+pub struct LastCatchUp(parking_lot::Mutex<Option<Instant>>);
+
+impl LastCatchUp {
+    fn is_within(&self, age: Duration) -> bool {
+        self.0.lock().is_some_and(|at| at.elapsed() < age)
+    }
+}
 
 /// See the module. The handlers get it from the guard.
 #[derive(Debug, Clone)]
@@ -83,22 +98,29 @@ pub(crate) struct AuthenticatedUser {
 impl CallerProof {
     /// Finds the caller.
     ///
-    /// A node that has not caught up with the meta group may not know yet that the API was closed,
-    /// or a user removed. Then it admits callers that depend on this only to repair it.
+    /// A node that has not caught up with the meta group, or has lost it, may not know that the API
+    /// was closed, or a user removed. Then it admits callers that depend on this only to repair it.
     pub(crate) async fn caller(&self, api: &Api) -> Result<Caller, HttpProblem> {
-        let auth = &api.node.broker.auth;
-        if auth.cluster().is_current() {
-            return self.known_caller(api).await;
-        }
-        let caller = self.known_caller(api).await.map_err(not_known_yet)?;
-        let is_of_cluster =
-            |name: &str| auth.cluster().user(name).is_some() && !auth.is_in_file(name);
-        let is_doubtful =
-            caller.token.is_some() || caller.user.as_deref().is_none_or(is_of_cluster);
-        match is_doubtful && !self.is_for_repair {
-            true => Err(not_current()),
-            false => Ok(caller),
-        }
+        let is_current = api.node.broker.auth.cluster().is_current();
+        let caller = match self.known_caller(api).await {
+            Err(problem) if !is_current => return Err(not_known_yet(problem)),
+            found => found?,
+        };
+        let is_certain = match caller.is_of_cluster(api) {
+            _ if self.is_for_repair => true,
+            false => is_current || caller.user.is_some(),
+            true if !is_current => false,
+            true if api.last_catch_up.is_within(CATCH_UP_INTERVAL) => true,
+            true => {
+                let asked = Instant::now();
+                if api.node.cluster.meta.catch_up().await {
+                    *api.last_catch_up.0.lock() = Some(asked);
+                    return self.known_caller(api).await;
+                }
+                api.last_catch_up.is_within(ACCOUNTS_AGE_MAX)
+            }
+        };
+        is_certain.then_some(caller).ok_or_else(not_current)
     }
 
     /// Finds the caller by the accounts that this node has.
@@ -178,6 +200,13 @@ impl Caller {
         }
     }
 
+    /// Whether a user or a token of the cluster proves the caller.
+    fn is_of_cluster(&self, api: &Api) -> bool {
+        let auth = &api.node.broker.auth;
+        let is_user = |name: &str| auth.cluster().user(name).is_some() && !auth.is_in_file(name);
+        self.token.is_some() || self.user.as_deref().is_some_and(is_user)
+    }
+
     /// Counts a request against the rate of the caller's token.
     pub(crate) fn take_request(&self) -> Result<(), HttpProblem> {
         let Some(token) = &self.token else {
@@ -223,7 +252,7 @@ pub(crate) fn wrong_host() -> HttpProblem {
 
 fn not_current() -> HttpProblem {
     HttpProblem::unavailable(
-        "this node has not caught up with the users and tokens of the cluster yet: ask another node, or see \
+        "this node may lack changes of the users and tokens of the cluster: ask another node, or see \
          `meridian cluster status`",
     )
 }

@@ -55,7 +55,7 @@ pub(crate) async fn authorise(
         client: Arc::clone(&client),
         credentials: credentials(&request),
         is_local_name: names_loopback(&request),
-        is_for_repair: is_for_repair(path.as_str()),
+        is_for_repair: is_for_repair(request.method(), path.as_str()),
     };
     if opens_socket(&request) && proof.is_missing(&api) {
         request.extensions_mut().insert(proof);

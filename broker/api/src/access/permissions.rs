@@ -126,18 +126,16 @@ pub(crate) const TABLE: &[(&str, &str, Option<Role>, &str)] = &[
     ("get",    "/openapi.json", VIEWER, ""),
 ];
 
-/// Whether a route serves to find out why a node does not reach its cluster, or to repair that.
-pub(crate) fn is_for_repair(path: &str) -> bool {
-    const SUBJECTS: [&str; 9] = [
-        "session", "nodes", "cluster", "shards", "regions", "problems", "sinks", "clients",
-        "config",
-    ];
-    let subject = path
-        .strip_prefix("/api/v1/")
-        .map(|rest| rest.split('/').next());
-    subject
-        .flatten()
-        .is_none_or(|subject| SUBJECTS.contains(&subject))
+/// Whether a call serves to find out why a node does not reach its cluster, or to repair that. No
+/// such call shows the data of devices, or changes a cluster that works.
+pub(crate) fn is_for_repair(method: &Method, path: &str) -> bool {
+    const SHOWN: &str = "nodes shards regions problems sinks clients config audit";
+    let Some(path) = path.strip_prefix("/api/v1/") else {
+        return true;
+    };
+    let is_shown = SHOWN.split(' ').any(|subject| subject == path);
+    matches!(path, "session" | "reload" | "cluster/promote")
+        || is_shown && matches!(*method, Method::GET | Method::HEAD)
 }
 
 /// The permission for a call of `path`, as the router names it.

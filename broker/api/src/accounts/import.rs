@@ -19,6 +19,7 @@ use super::rules::{AccessRuleBody, DenyOthers};
 use super::store::{self, AccountPlan};
 use super::users::{WantedUser, read_grant, read_hash};
 use crate::ApiState;
+use crate::access::caller::CallerProof;
 use crate::access::recording::AuditedObject;
 use crate::http::request::{self, Parameters};
 
@@ -50,7 +51,8 @@ struct UserToImport {
     name: String,
     /// A hash of argon2id, or of a product that `meridian import` reads.
     password_hash: String,
-    /// `viewer`, `dispatcher`, `operator`, `admin`, or `none`. Without it, the role stays.
+    /// `viewer`, `dispatcher`, `operator`, `admin`, or `none`. A user that has a role gets a new
+    /// hash only together with this member.
     role: Option<String>,
     /// Only with `role`: the regions that the user sees. Without it, all.
     regions: Option<Vec<String>>,
@@ -72,6 +74,9 @@ pub(crate) struct ImportedAccounts {
     rules: ImportedRecords,
     /// Imported users that `auth.users_file` of this node also has. Those of the file count.
     users_in_file: usize,
+    /// The changed users that have a role, or had one, for the audit log.
+    #[serde(skip)]
+    roles: Vec<String>,
 }
 
 /// A valid import.
@@ -124,7 +129,7 @@ impl CheckedImport {
         Ok(checked)
     }
 
-    fn plan(&self, node: &Node) -> (AccountPlan, ImportedAccounts) {
+    fn plan(&self, node: &Node) -> Result<(AccountPlan, ImportedAccounts), HttpProblem> {
         let (auth, rules) = (&node.broker.auth, node.broker.access.cluster());
         let (mut plan, mut result) = (AccountPlan::default(), ImportedAccounts::default());
         for (name, wanted) in &self.users {
@@ -132,9 +137,22 @@ impl CheckedImport {
             let former = auth.cluster().user(name);
             let user = wanted.after(former.as_ref());
             let is_same = user == former || self.keeps_existing;
-            if result.users.count(former.map(|_| is_same)) {
-                plan.users.push((name.clone(), user));
+            let had_role = former.as_ref().is_some_and(|former| former.grant.is_some());
+            if !result.users.count(former.map(|_| is_same)) {
+                continue;
             }
+            // The password of a device must not become that of an admin with the same name.
+            if had_role && wanted.grant.is_none() {
+                let detail =
+                    format!("user {name} has a role: name its role, or leave the user out");
+                return Err(HttpProblem::conflict(detail).at("/users"));
+            }
+            let grant = wanted.grant.as_ref().and_then(Option::as_ref);
+            if had_role || grant.is_some() {
+                let role = grant.map_or("none", |grant| grant.role.as_str());
+                result.roles.push(format!("{name}={role}"));
+            }
+            plan.users.push((name.clone(), user));
         }
         for (id, rule) in &self.rules {
             let is_same = rules.get(id).map(|former| former.json() == rule.json());
@@ -150,7 +168,7 @@ impl CheckedImport {
             let removals = gone.into_iter().map(|(id, _)| (id.to_string(), None));
             plan.rules.extend(removals);
         }
-        (plan, result)
+        Ok((plan, result))
     }
 }
 
@@ -183,6 +201,7 @@ impl ImportedRecords {
 )]
 pub(crate) async fn import(
     State(api): ApiState,
+    Extension(proof): Extension<CallerProof>,
     parameters: Parameters,
     body: Body,
 ) -> Result<(Extension<AuditedObject>, Json<ImportedAccounts>), HttpProblem> {
@@ -190,16 +209,20 @@ pub(crate) async fn import(
     let denies_others = parameters.boolean("deny_others")? == Some(true);
     let is_trial = parameters.boolean("dry_run")? == Some(true);
     let checked = runtime::blocking(move || CheckedImport::read(&body)).await?;
-    let result = store::change(&api, move |node| {
-        let (mut plan, result) = checked.plan(node);
+    let result = store::change(&api, &proof, move |node| {
+        let (mut plan, result) = checked.plan(node)?;
         (plan.denies_others, plan.is_trial) = (denies_others, is_trial);
         Ok((plan, result))
     });
     let result = result.await?;
     let ImportedAccounts { users, rules, .. } = &result;
-    let object = AuditedObject(format!(
+    let mut object = format!(
         "users: {} added, {} changed; rules: {} added, {} changed, {} removed",
         users.added, users.changed, rules.added, rules.changed, rules.removed
-    ));
-    Ok((Extension(object), Json(result)))
+    );
+    if !result.roles.is_empty() {
+        let (count, roles) = (result.roles.len(), result.roles.join(" "));
+        object.push_str(&format!("; roles ({count}): {roles}"));
+    }
+    Ok((Extension(AuditedObject(object)), Json(result)))
 }

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use axum::Json;
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::StatusCode;
+use axum::{Extension, Json};
 use meridian_access::{ClusterRule, RuleEffect, RuleText};
 use meridian_base::runtime;
 use meridian_gateways::http::{HttpProblem, read_body};
@@ -16,6 +16,8 @@ use utoipa::{IntoParams, ToSchema};
 use super::fields::{self, AccountSearch, BODY_MAX, LIMIT};
 use super::store::{self, AccountPlan};
 use crate::ApiState;
+use crate::access::caller::CallerProof;
+use crate::access::recording::AuditedObject;
 use crate::http::answer::Paged;
 use crate::http::request::{self, Name, Parameters};
 use crate::http::shared_parameters::Paging;
@@ -175,15 +177,17 @@ pub(crate) async fn get(
 )]
 pub(crate) async fn put(
     State(api): ApiState,
+    Extension(proof): Extension<CallerProof>,
     Name(id): Name,
     parameters: Parameters,
     body: Body,
-) -> Result<Json<AccessRuleAnswer>, HttpProblem> {
+) -> Result<(Extension<AuditedObject>, Json<AccessRuleAnswer>), HttpProblem> {
     let given: AccessRuleBody = request::object(&read_body(body, BODY_MAX).await?)?;
     fields::check_id(&id, "id")?;
     let rule = given.checked("/")?;
     let denies_others = parameters.boolean("deny_others")? == Some(true);
-    let answer = store::change(&api, move |_| {
+    let object = AuditedObject(format!("{id} {}", rule.json()));
+    let answer = store::change(&api, &proof, move |_| {
         let plan = AccountPlan {
             rules: vec![(id.clone(), Some(Arc::clone(&rule)))],
             denies_others,
@@ -191,7 +195,7 @@ pub(crate) async fn put(
         };
         Ok((plan, shown(&id, &rule)))
     });
-    answer.await.map(Json)
+    Ok((Extension(object), Json(answer.await?)))
 }
 
 /// Remove an access rule.
@@ -204,9 +208,10 @@ pub(crate) async fn put(
 )]
 pub(crate) async fn remove(
     State(api): ApiState,
+    Extension(proof): Extension<CallerProof>,
     Name(id): Name,
 ) -> Result<StatusCode, HttpProblem> {
-    let removed = store::change(&api, move |node| {
+    let removed = store::change(&api, &proof, move |node| {
         find(node, &id)?;
         let plan = AccountPlan {
             rules: vec![(id.clone(), None)],

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use meridian_access::ClusterRule;
-use meridian_auth::{ClusterUser, TokenRecord};
+use meridian_auth::{ClusterUser, Role, TokenRecord};
 use meridian_base::runtime;
 use meridian_gateways::http::HttpProblem;
 use meridian_node::node::Node;
@@ -16,7 +16,7 @@ use prost::Message as _;
 use serde::Serialize;
 
 use crate::Api;
-use crate::access::caller::must_sign_in;
+use crate::access::caller::{CallerProof, must_sign_in};
 use crate::fences::groups::catch_up;
 
 /// Numbers of records. Each node has all of them in memory.
@@ -168,6 +168,7 @@ pub(super) fn record(kind: &str, name: &str, value: Option<&impl Serialize>) -> 
 /// Makes all changes that `plan` returns, or none. Returns when they are in force on this node.
 pub(super) async fn change<T: Send + 'static>(
     api: &Arc<Api>,
+    proof: &CallerProof,
     plan: impl Fn(&Node) -> Result<(AccountPlan, T), HttpProblem> + Send + Sync + 'static,
 ) -> Result<T, HttpProblem> {
     let (node, plan) = (&*api.node, Arc::new(plan));
@@ -180,6 +181,11 @@ pub(super) async fn change<T: Send + 'static>(
     let _turn = api.account_turn.lock().await;
     for _ in 0..PLANS_MAX {
         let based_on = newest_revision(node).await?;
+        // The guard has proved the caller before the body came, and by an older revision.
+        if proof.caller(api).await?.grant.role < Role::Admin {
+            let detail = "the caller has lost the role admin, so nothing was changed";
+            return Err(HttpProblem::forbidden(detail));
+        }
         let (api, plan) = (Arc::clone(api), Arc::clone(&plan));
         let planned = runtime::blocking(move || {
             let (plan, answer) = plan(&api.node)?;

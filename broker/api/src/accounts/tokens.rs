@@ -13,6 +13,7 @@ use utoipa::ToSchema;
 use super::fields::{self, BODY_MAX};
 use super::store::{self, AccountPlan};
 use crate::ApiState;
+use crate::access::caller::CallerProof;
 use crate::access::recording::AuditedObject;
 use crate::access::sessions::random;
 use crate::http::answer::Paged;
@@ -131,14 +132,22 @@ pub(crate) async fn list(
 )]
 pub(crate) async fn add(
     State(api): ApiState,
+    Extension(proof): Extension<CallerProof>,
     body: Body,
 ) -> Result<(StatusCode, Extension<AuditedObject>, Json<CreatedToken>), HttpProblem> {
     let wanted: WantedToken = request::object(&read_body(body, BODY_MAX).await?)?;
     fields::check_id(&wanted.name, "/name")?;
     let (token, hash) = NamedToken::text_and_hash(&wanted.name, random());
     let (record, name) = (wanted.record(hash)?, wanted.name);
-    let object = AuditedObject(format!("{name} role={}", wanted.role));
-    let description = store::change(&api, move |node| {
+    let mut object = format!("{name} role={}", wanted.role);
+    object.extend(wanted.expires.map(|end_ms| format!(" expires={end_ms}")));
+    object.extend(
+        wanted
+            .regions
+            .map(|all| format!(" regions={}", all.join(","))),
+    );
+    let object = AuditedObject(object);
+    let description = store::change(&api, &proof, move |node| {
         if node.broker.auth.cluster().token(&name).is_some() {
             let detail = format!("there is a token {name}: remove it, or choose another name");
             return Err(HttpProblem::conflict(detail).at("/name"));
@@ -165,9 +174,10 @@ pub(crate) async fn add(
 )]
 pub(crate) async fn remove(
     State(api): ApiState,
+    Extension(proof): Extension<CallerProof>,
     Name(name): Name,
 ) -> Result<StatusCode, HttpProblem> {
-    let removed = store::change(&api, move |node| {
+    let removed = store::change(&api, &proof, move |node| {
         if node.broker.auth.cluster().token(&name).is_none() {
             return Err(HttpProblem::not_found(format!("there is no token {name}")));
         }

@@ -19,6 +19,7 @@ use utoipa::{IntoParams, ToSchema};
 use super::fields::{self, AccountSearch, BODY_MAX, LIMIT};
 use super::store::{self, AccountPlan};
 use crate::ApiState;
+use crate::access::caller::CallerProof;
 use crate::access::recording::AuditedObject;
 use crate::access::sessions::random;
 use crate::http::answer::Paged;
@@ -217,6 +218,7 @@ pub(crate) async fn get(
 )]
 pub(crate) async fn put(
     State(api): ApiState,
+    Extension(proof): Extension<CallerProof>,
     Name(name): Name,
     body: Body,
 ) -> Result<(Extension<AuditedObject>, Json<UserAnswer>), HttpProblem> {
@@ -241,7 +243,7 @@ pub(crate) async fn put(
             .map(|all| format!(" regions={}", all.join(","))),
     );
     let wanted = WantedUser { hash, grant };
-    let answer = store::change(&api, move |node| {
+    let answer = store::change(&api, &proof, move |node| {
         let former = node.broker.auth.cluster().user(&name);
         let user = wanted.after(former.as_ref()).ok_or_else(|| {
             let detail = format!("is required, because the cluster has no user {name} yet");
@@ -266,9 +268,10 @@ pub(crate) async fn put(
 )]
 pub(crate) async fn remove(
     State(api): ApiState,
+    Extension(proof): Extension<CallerProof>,
     Name(name): Name,
 ) -> Result<StatusCode, HttpProblem> {
-    let removed = store::change(&api, move |node| {
+    let removed = store::change(&api, &proof, move |node| {
         find(node, &name)?;
         let plan = AccountPlan {
             users: vec![(name.clone(), None)],
