@@ -53,10 +53,13 @@ pub fn hash(password: &[u8]) -> Result<String, String> {
     Ok(hash.map_err(|error| error.to_string())?.to_string())
 }
 
-/// Whether `hash` is not ours, and should be replaced when its password is known.
+/// Whether `hash` should be replaced when its password is known: it has the format of another
+/// product, or is one of argon2id that costs less than ours.
 #[must_use]
 pub fn is_foreign(hash: &str) -> bool {
-    !hash.starts_with(OURS)
+    let cost = |params: Params| u64::from(params.m_cost()) * u64::from(params.t_cost());
+    let params = || Params::try_from(&PasswordHash::new(hash).ok()?).ok();
+    !hash.starts_with(OURS) || params().is_some_and(|params| cost(params) < cost(Params::DEFAULT))
 }
 
 /// Checks that `hash` has a known format, and that its cost is within the limits.
@@ -64,7 +67,7 @@ pub fn is_foreign(hash: &str) -> bool {
 /// # Errors
 /// Says what is wrong, and quotes nothing of the hash.
 pub fn check_hash(hash: &str) -> Result<(), String> {
-    if is_foreign(hash) {
+    if !hash.starts_with(OURS) {
         return ForeignHash::parse(hash).map(|_| ());
     }
     let parsed = PasswordHash::new(hash).map_err(|_| DAMAGED)?;
@@ -90,15 +93,15 @@ pub fn check_hash(hash: &str) -> Result<(), String> {
 /// is the check for an unknown user.
 #[must_use]
 pub fn verify(hash: &str, password: &[u8]) -> bool {
-    if !is_foreign(hash) {
+    let matches = if hash.starts_with(OURS) {
         // Without the limits of `check_hash`: a users file may have hashes of any cost.
         let hash = PasswordHash::new(hash).ok();
-        return hash.is_some_and(|hash| Argon2::default().verify_password(password, &hash).is_ok())
-            && !password.is_empty();
-    }
-    let is_right =
-        !password.is_empty() && ForeignHash::parse(hash).is_ok_and(|hash| hash.matches(password));
-    if !is_right {
+        hash.is_some_and(|hash| Argon2::default().verify_password(password, &hash).is_ok())
+    } else {
+        ForeignHash::parse(hash).is_ok_and(|hash| hash.matches(password))
+    };
+    let is_right = matches && !password.is_empty();
+    if !is_right && is_foreign(hash) {
         let mut output = [0; Params::DEFAULT_OUTPUT_LEN];
         let spent = Argon2::default().hash_password_into(password, &[0; 16], &mut output);
         black_box((spent.is_ok(), output));
@@ -294,6 +297,12 @@ mod tests {
         let ours = hash(b"secret").unwrap();
         assert_eq!(check_hash(&ours), Ok(()));
         assert!(!is_foreign(&ours) && verify(&ours, b"secret") && !verify(&ours, b"wrong"));
+    }
+
+    #[test]
+    fn a_cheaper_hash_of_argon2id_is_foreign() {
+        let cheap = hash(b"secret").unwrap().replace("m=19456", "m=8");
+        assert!(is_foreign(&cheap) && check_hash(&cheap).is_ok());
     }
 
     #[test]

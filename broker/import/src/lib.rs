@@ -9,6 +9,7 @@
 
 mod audience;
 mod aws_iot;
+mod cluster;
 mod emqx;
 mod mosquitto;
 mod order;
@@ -23,6 +24,7 @@ mod vehicles;
 mod vernemq;
 
 pub use aws_iot::import_aws_iot;
+pub use cluster::TargetCluster;
 pub use emqx::{EmqxFiles, EmqxHashing, import_emqx};
 pub use mosquitto::{MosquittoConfig, import_mosquitto};
 pub use plan::{ImportPlan, ImportedSecret, ImportedUser};

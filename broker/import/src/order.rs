@@ -2,7 +2,7 @@
 //!
 //! With all prohibitions kept, no right grows. But a prohibition would then also win over the
 //! permissions before it: a last rule "forbid everything" would leave nothing. Such a prohibition
-//! is therefore cut down to the permissions behind it, since all other topics are forbidden anyway.
+//! is therefore cut down to the permissions behind it, since no imported rule allows others.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -49,8 +49,12 @@ pub(crate) fn without_order(rules: &[OrderedRule], report: &mut ImportReport) ->
         };
         // The old broker may insert a value with several levels.
         let forbidden = shape(&rule.filter, "#");
+        // Kept whole, such a rule would also shut out the clients that the cluster has already.
+        let is_total = rule.filter == "#" && rule.audience == RuleAudience::default();
         let filters = match permissions.overlapping(rule, &forbidden, at..rules.len()) {
-            Some(later) if rule.filter == "#" || hides_earlier(&rule.filter) => {
+            Some(later) if is_total || hides_earlier(&rule.filter) => {
+                let text = "a prohibition is cut down to the imported permissions behind it: it does not hold against rules from elsewhere";
+                report.differs(&rule.place, text);
                 let piece = |at: usize| {
                     let is_covered = forbidden.covers(&permissions.shapes[at]);
                     match is_covered && !has_placeholder(&rule.filter) {
@@ -214,7 +218,7 @@ mod tests {
             let rules = [1, count, count * count].map(|unit| all[number / unit % count].clone());
             let mut report = ImportReport::default();
             let unordered = without_order(&rules, &mut report);
-            let is_reported = !report.places(FindingKind::Differs, "").is_empty();
+            let is_reported = !report.places(FindingKind::Differs, "wins over").is_empty();
             for user in ["a", "b", "c"] {
                 for topic in &topics {
                     let before = verdicts(&rules, user, topic).first() == Some(&false);
@@ -242,6 +246,6 @@ mod tests {
         let filters = unordered.iter().map(|rule| (rule.denies, &*rule.filter));
         let expected = [(false, "own/#"), (true, "public/#"), (false, "public/#")];
         assert_eq!(filters.collect::<Vec<_>>(), expected);
-        assert_eq!(report.findings().count(), 0);
+        assert!(report.places(FindingKind::Differs, "wins over").is_empty());
     }
 }

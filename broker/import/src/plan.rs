@@ -80,9 +80,13 @@ impl ImportPlan {
 
     /// Leaves out the users whose hashes `check` refuses.
     pub fn check_hashes(&mut self, check: impl Fn(&str) -> Result<(), String>) {
+        let rest = self
+            .rules
+            .as_ref()
+            .map_or("", |_| "; the rules for the name of the user are imported");
         self.users.retain(|user| match &user.secret {
             ImportedSecret::Hash(hash) => check(hash)
-                .map_err(|fault| self.report.left_out(&user.place, &fault))
+                .map_err(|fault| self.report.left_out(&user.place, &(fault + rest)))
                 .is_ok(),
             ImportedSecret::Plain(_) => true,
         });

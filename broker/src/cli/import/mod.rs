@@ -67,7 +67,7 @@ pub(super) enum ImportCommand {
 
 #[derive(Debug, Args)]
 pub(super) struct ImportArgs {
-    /// Only print the report. No node is needed
+    /// Only print the report about the files. No node is asked
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -161,6 +161,10 @@ impl ImportArgs {
             let fence = Fence::from_geojson(&feature.to_string(), 0);
             fence.map(|_| ()).map_err(|error| error.in_words(feature))
         });
+        if !self.dry_run && store::has_accounts(&plan) {
+            let cluster = store::read_cluster(&plan, &self.api)?;
+            plan.meet(&cluster, options.rule_set);
+        }
         let is_wider = plan
             .report
             .findings()

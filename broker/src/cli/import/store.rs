@@ -1,9 +1,7 @@
 //! Stores the objects of an import through the HTTP API.
 
-use std::collections::HashSet;
-
 use meridian_auth::password;
-use meridian_import::{ImportPlan, ImportedSecret, ImportedUser};
+use meridian_import::{ImportPlan, ImportedSecret, ImportedUser, TargetCluster};
 use serde_json::{Map, Value, json};
 
 use crate::cli::api::{ApiArgs, display, list};
@@ -11,6 +9,8 @@ use crate::cli::progress::with_progress;
 
 /// Each thread that hashes needs 19 MiB.
 const THREADS_MAX: usize = 16;
+/// Stands for each hash in a call that stores nothing.
+const TRIAL_HASH: &str = "$md5$prefix$$AAAAAAAAAAAAAAAAAAAAAA==";
 
 /// The decisions of the operator.
 #[derive(Default)]
@@ -19,6 +19,30 @@ pub(super) struct StoreOptions<'a> {
     pub(super) denies_others: bool,
     pub(super) replaces_passwords: bool,
     pub(super) region: Option<&'a str>,
+}
+
+pub(super) fn has_accounts(plan: &ImportPlan) -> bool {
+    !plan.users.is_empty() || plan.rules.is_some()
+}
+
+/// Asks for the users and the rules that the import will meet.
+pub(super) fn read_cluster(plan: &ImportPlan, api: &ApiArgs) -> Result<TargetCluster, String> {
+    let auth = api.get("/api/v1/config")?["auth"].take();
+    let mut has_namesake_in_file = false;
+    if !auth["users_file"].is_null() {
+        // No route lists the users of the file, but a trial counts them.
+        let entry = |user: &ImportedUser| json!({"name": user.name, "password_hash": TRIAL_HASH});
+        let users: Vec<Value> = plan.users.iter().map(entry).collect();
+        let body = json!({"users": users, "keep_existing": true});
+        let trial = api.exchange("POST", "/api/v1/accounts?dry_run=true", &body)?;
+        has_namesake_in_file = trial["users_in_file"] != 0;
+    }
+    Ok(TargetCluster {
+        auth,
+        users: list(&api.list("/api/v1/users?limit=10000")?),
+        rules: list(&api.list("/api/v1/access-rules?limit=10000")?),
+        has_namesake_in_file,
+    })
 }
 
 /// Makes one call each for accounts, vehicles and fences. Returns the answers by these names.
@@ -38,7 +62,7 @@ pub(super) fn store(
             ),
         }
     };
-    if !plan.users.is_empty() || plan.rules.is_some() {
+    if has_accounts(plan) {
         answers.insert("accounts".to_owned(), store_accounts(plan, options, api)?);
     }
     // Before the fences, which may name their groups.
@@ -68,18 +92,6 @@ fn store_accounts(
     options: &StoreOptions<'_>,
     api: &ApiArgs,
 ) -> Result<Value, String> {
-    // A user keeps its role with a new password, so the old broker's `admin` would get ours.
-    let known = list(&api.list("/api/v1/users")?);
-    let with_role = known.iter().filter(|user| !user["role"].is_null());
-    let with_role: HashSet<&str> = with_role.filter_map(|user| user["name"].as_str()).collect();
-    plan.users.retain(|user| {
-        let has_role = with_role.contains(user.name.as_str());
-        if has_role {
-            let text = "the cluster has a user of this name with a role in the HTTP API: it keeps its password, and gets the rules for its name";
-            plan.report.left_out(&user.place, text);
-        }
-        !has_role
-    });
     let users = with_progress(
         || "still hashing passwords".to_owned(),
         || with_hashes(&plan.users),
