@@ -8,5 +8,8 @@ const globals = require('globals');
 
 export default [
   js.configs.recommended,
-  { files: ['**/client.js'], languageOptions: { sourceType: 'commonjs', globals: globals.node } },
+  {
+    files: ['**/client.js', '**/provider.js'],
+    languageOptions: { sourceType: 'commonjs', globals: globals.node },
+  },
 ];

@@ -187,6 +187,9 @@ def call_for_operators(api):
     assert api("listClients", query="details=true")["data"]
     api("traceClient", query="client=c&seconds=1")
     api("signIn", body={"token": TOKEN})
+    page = {"redirect_url": "https://fleet.example/"}
+    api("signInAtProvider", body=page, status=[409])
+    api("signInWithCode", body=page | {"code": "c", "state": "s", "verifier": "v"}, status=[409])
     api.until(lambda sinks: sinks["data"][0]["written"] > 0, "listSinks")
     api("replaySink", "log", body={"from": 0})
     api("testSink", "log")
