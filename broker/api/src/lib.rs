@@ -115,6 +115,7 @@ pub fn start_tasks(node: &Arc<Node>) {
     node.spawn(devices::commands::fate::record_receipts(Arc::clone(node)));
     node.spawn(accounts::rehash::replace_foreign_hashes(Arc::clone(node)));
     node.spawn(fences::groups::keep_updated(Arc::clone(node)));
+    devices::commands::jobs::start(node);
 }
 
 /// Starts the tasks that send the messages of rules and the reports, also on a node without an API.

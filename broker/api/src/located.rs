@@ -101,3 +101,12 @@ pub(crate) fn regions(node: &Node) -> std::collections::BTreeSet<String> {
     }
     regions
 }
+
+/// The region that is getting its own shard, if there is one. Its devices and retained messages are
+/// in two shards, and cannot be changed in the old one.
+pub(crate) fn moving_region(node: &Node) -> Option<String> {
+    let meta = node.cluster.meta.lock();
+    let mut regions = meta.map()?.regions.iter();
+    let moving = regions.find(|region| !region.settled && !region.sources.is_empty())?;
+    Some(moving.name.clone())
+}

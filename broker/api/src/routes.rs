@@ -12,6 +12,7 @@ use utoipa_axum::router::{OpenApiRouter, UtoipaMethodRouter};
 
 use crate::access::{redirect, sign_in};
 use crate::alerts::{self, acknowledgements, push};
+use crate::devices::commands::jobs::routes as jobs;
 use crate::devices::{self, commands, forget, links, position_stream, positions, trips, vehicles};
 use crate::http::request::Described;
 use crate::notifications::{self, rules};
@@ -51,6 +52,7 @@ pub(crate) fn guarded() -> Routes {
         "devices": devices::list, devices::get, devices::explain, devices::track, trips::list;
         "devices": devices::figures::list, forget::forget_silent, forget::forget;
         "devices": commands::list, commands::send;
+        "jobs": jobs::list, jobs::add, jobs::get, jobs::list_devices, jobs::cancel;
         "vehicles": vehicles::list, vehicles::get, vehicles::put, vehicles::remove;
         "vehicles": vehicles::files::import, vehicles::files::export;
         "alerts": alerts::list;

@@ -40,6 +40,7 @@ mod device;
 mod format;
 mod http;
 mod import;
+mod jobs;
 mod journal;
 mod kept_passwords;
 mod logging;
@@ -99,6 +100,9 @@ enum Command {
     /// List and delete devices, and explain why their fixes were used or not
     #[command(subcommand)]
     Device(device::DeviceCommand),
+    /// Send one command to many devices, and list, show and cancel such jobs
+    #[command(subcommand)]
+    Job(jobs::JobCommand),
     /// List, show and disconnect clients
     #[command(subcommand)]
     Client(http::ClientCommand),
@@ -182,6 +186,7 @@ pub fn run() -> ExitCode {
         Command::Fence(command) => http::fence(command),
         Command::Position(command) => http::position(command),
         Command::Device(command) => device::run(command),
+        Command::Job(command) => jobs::run(command),
         Command::Client(command) => http::client(command),
         Command::Trace(args) => trace::run(&args),
         Command::Top(args) => top::run(&args),

@@ -29,6 +29,7 @@ use crate::devices::{
 use crate::history::events;
 use crate::http::request::{Name, Parameters};
 use crate::http::shared_parameters::{DeviceInPath, RegionOfDevice};
+use crate::located::moving_region;
 use crate::{Api, ApiState};
 use meridian_core::history;
 use std::collections::BTreeSet;
@@ -357,15 +358,6 @@ async fn forget_all(
         devices,
         events: erased,
     }))
-}
-
-/// The region that is getting its own shard, if there is one. Its devices and retained messages are
-/// in two shards, and cannot be changed in the old one.
-fn moving_region(node: &Node) -> Option<String> {
-    let meta = node.cluster.meta.lock();
-    let mut regions = meta.map()?.regions.iter();
-    let moving = regions.find(|region| !region.settled && !region.sources.is_empty())?;
-    Some(moving.name.clone())
 }
 
 /// Returns whether the history of a shard has rows of the devices, and deletes them if `deletes`.

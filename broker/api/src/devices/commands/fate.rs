@@ -12,7 +12,7 @@ use meridian_node::node::Node;
 use meridian_shard::facts::{self, ClusterFacts};
 use meridian_shard::{MetaState, device_key, log};
 
-use super::record::{CommandRecord, prefix};
+use super::record::{CommandRecord, of_device};
 use crate::devices;
 
 /// Pause while the meta group has no leader.
@@ -82,8 +82,8 @@ fn change(
             payload,
             at_ms,
         } => {
-            let prefix = prefix(&device_key(region, device, by_region));
-            let mut commands: Vec<CommandRecord> = known.json_below(&prefix);
+            let device = device_key(region, device, by_region);
+            let mut commands = of_device(known, &device);
             // The command may have been sent again while this receipt waited.
             commands.retain(|one| one.id == *named || one.sent_ts <= at_ms + CLOCK_AHEAD_MAX_MS);
             // A client may have the right to publish for all devices of only one region.
@@ -91,10 +91,7 @@ fn change(
             let mut command = answered(commands, named)?;
             command.answered_ts = Some(*at_ms);
             command.answer = Some(String::from_utf8_lossy(payload).into_owned());
-            Some(facts::put_json(
-                &format!("{prefix}{}", command.id),
-                &command,
-            ))
+            Some(facts::put_json(&command.key(&device), &command))
         }
     }
 }

@@ -2,9 +2,10 @@
 //!
 //! `POST ─► record in the meta group ─► message to the device`. The message has the key of its
 //! record as Correlation Data, by which the connection of the device finds its PUBACK. `fate`
-//! records that, and the answer.
+//! records that, and the answer. `jobs` sends one command to many devices.
 
 pub(crate) mod fate;
+pub(crate) mod jobs;
 mod record;
 
 use std::collections::HashSet;
@@ -88,8 +89,7 @@ pub(crate) async fn list(
     parameters: Parameters,
 ) -> Result<Json<CommandPage>, HttpProblem> {
     let (key, _) = find_device(&api, caller.regions(), &device, &parameters)?;
-    let prefix = record::prefix(&key);
-    let commands: Vec<CommandRecord> = api.node.cluster.meta.lock().facts().json_below(&prefix);
+    let commands = record::of_device(api.node.cluster.meta.lock().facts(), &key);
     let seen = commands.into_iter().rev();
     let seen = seen.filter(|command| caller.regions().has(&command.region));
     let seen = seen.take(record::OF_DEVICE_MAX).map(shown);
@@ -121,20 +121,19 @@ pub(crate) async fn send(
     let (device_key, region) = find_device(&api, caller.regions(), &device, &parameters)?;
     require_newest_format(node).await?;
     let sent_ts = node.broker.dispatch.clocks.message_ms();
-    let user = caller.user.as_deref();
     let mut command = CommandRecord {
         id: new_id(sent_ts)?,
         device,
         region,
         name: new.name,
         payload: new.payload,
-        by: user.map(|name| name.chars().take(USER_CHARS_MAX).collect()),
+        by: user_of(&caller),
         sent_ts,
         expires_ts: sent_ts + 1000 * i64::from(expiry_s),
         ..CommandRecord::default()
     };
-    let key = format!("{}{}", record::prefix(&device_key), command.id);
-    let message = message(&command, &key, expiry_s)
+    let key = command.key(&device_key);
+    let message = message(&command, &key)
         .ok_or_else(|| HttpProblem::invalid("/name", "is no level of a topic"))?;
     command.has_session = node.broker.dispatch.subscriptions.wants_queued(&message);
     let displaced = record::displaced(node.cluster.meta.lock().facts(), &device_key);
@@ -196,6 +195,12 @@ fn find_device(
     Ok((key, view.region))
 }
 
+/// The name of the caller as a record keeps it.
+fn user_of(caller: &Caller) -> Option<String> {
+    let user = caller.user.as_deref();
+    user.map(|name| name.chars().take(USER_CHARS_MAX).collect())
+}
+
 /// Times have 13 digits until the year 2286, so the ids have the order of the times.
 fn new_id(now_ms: i64) -> Result<String, HttpProblem> {
     let random = rand::generate::<[u8; 4]>(&SystemRandom::new());
@@ -207,7 +212,9 @@ fn new_id(now_ms: i64) -> Result<String, HttpProblem> {
 }
 
 /// The message of the command whose record has this key.
-fn message(command: &CommandRecord, key: &str, expiry_s: u32) -> Option<RoutedMessage> {
+fn message(command: &CommandRecord, key: &str) -> Option<RoutedMessage> {
+    let expiry_ms = u64::try_from(command.expires_ts - command.sent_ts).ok()?;
+    let expiry_s = u32::try_from(expiry_ms.div_ceil(1000)).ok()?;
     let answers = answer_topic(&command.region, &command.device, &command.id);
     let properties = MessageProperties {
         message_expiry_s: Some(expiry_s),
@@ -228,22 +235,26 @@ fn message(command: &CommandRecord, key: &str, expiry_s: u32) -> Option<RoutedMe
 }
 
 async fn change(node: &Node, fact: log::MetaEntry) -> Result<(), HttpProblem> {
-    node.cluster.meta.change_fact(fact).await.map_err(|error| {
-        HttpProblem::unavailable(format!(
-            "the cluster could not change its list of commands ({error}): try again"
-        ))
-    })
+    node.cluster.meta.change_fact(fact).await.map_err(unchanged)
+}
+
+fn unchanged(error: CommandRefusal) -> HttpProblem {
+    HttpProblem::unavailable(format!(
+        "the cluster could not change its list of commands ({error}): try again"
+    ))
 }
 
 /// Deletes the records of the commands to the devices with these keys.
 pub(crate) async fn erase(node: &Node, devices: &HashSet<String>) -> Result<(), HttpProblem> {
+    // First, because a job sends its command to each of its devices that has no record.
+    jobs::erase(node, devices).await.map_err(unchanged)?;
     let keys: Vec<String> = {
         let meta = node.cluster.meta.lock();
         let all = meta
             .facts()
             .entries_below(facts::COMMAND)
             .map(|(key, _)| key);
-        let is_meant = |key: &&str| record::split(key).is_some_and(|(of, _)| devices.contains(of));
+        let is_meant = |key: &&str| record::device_of(key).is_some_and(|of| devices.contains(of));
         all.filter(is_meant).map(str::to_owned).collect()
     };
     for key in keys {

@@ -12,7 +12,7 @@ const COMMANDS_MAX: usize = 10_000;
 /// A command. Times are epoch milliseconds.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub(crate) struct CommandRecord {
-    /// Later commands have higher ids.
+    /// Later single commands have higher ids. The command of a job has the id of the job.
     pub(super) id: String,
     pub(super) device: String,
     pub(super) region: String,
@@ -34,6 +34,13 @@ pub(crate) struct CommandRecord {
     /// The first 1,000 bytes of the answer, as UTF-8.
     #[schema(required)]
     pub(super) answer: Option<String>,
+    /// Id of the job that sent it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub(super) job: Option<String>,
+    /// Its job has not recorded the publication yet. If there was none, the job tries again.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) sending: bool,
 }
 
 /// The fate of a command.
@@ -56,6 +63,14 @@ impl CommandRecord {
         }
     }
 
+    /// The key of its fact, if its device has this key.
+    pub(super) fn key(&self, device_key: &str) -> String {
+        match &self.job {
+            Some(job) => job_key(job, device_key),
+            None => format!("{}{}", prefix(device_key), self.id),
+        }
+    }
+
     pub(super) fn topic(&self) -> String {
         format!("cmd/{}/{}/{}", self.region, self.device, self.name)
     }
@@ -72,24 +87,49 @@ impl CommandRecord {
     }
 }
 
-/// The beginning of the keys of all commands to the device with this key.
-pub(super) fn prefix(device_key: &str) -> String {
+/// The beginning of the keys of all single commands to the device with this key.
+fn prefix(device_key: &str) -> String {
     format!("{}{device_key}/", facts::COMMAND)
 }
 
-/// The key of the device, and the id, in the key of a command.
-pub(super) fn split(key: &str) -> Option<(&str, &str)> {
+/// The key of the command of a job to the device with this key.
+pub(super) fn job_key(job: &str, device_key: &str) -> String {
+    format!("{}{job}/{device_key}", facts::JOB_COMMAND)
+}
+
+/// The commands to the device with this key, also those of jobs, oldest first.
+pub(super) fn of_device(known: &ClusterFacts, device_key: &str) -> Vec<CommandRecord> {
+    let mut commands: Vec<CommandRecord> = known.json_below(&prefix(device_key));
+    for (key, _) in known.entries_below(facts::JOB) {
+        let job = &key[facts::JOB.len()..];
+        commands.extend(known.json::<CommandRecord>(&job_key(job, device_key)));
+    }
+    commands.sort_by_key(|command| command.sent_ts);
+    commands
+}
+
+/// The key of the device in the key of any command.
+pub(super) fn device_of(key: &str) -> Option<&str> {
+    match key.strip_prefix(facts::JOB_COMMAND) {
+        Some(rest) => rest.split_once('/').map(|(_, device)| device),
+        None => split(key).map(|(device, _)| device),
+    }
+}
+
+/// The key of the device, and the id, in the key of a single command.
+fn split(key: &str) -> Option<(&str, &str)> {
     key.strip_prefix(facts::COMMAND)?.rsplit_once('/')
 }
 
-/// The keys of the commands that a new one to this device displaces.
+/// The keys of the commands that a new one to this device displaces. Those of jobs stay.
 pub(super) fn displaced(known: &ClusterFacts, device_key: &str) -> Vec<String> {
     let prefix = prefix(device_key);
     let own: Vec<&str> = known.entries_below(&prefix).map(|(key, _)| key).collect();
-    let all = || known.entries_below(facts::COMMAND).map(|(key, _)| key);
+    let all = known.entries_below(facts::COMMAND).map(|(key, _)| key);
+    let single = all.filter(|key| !key.starts_with(facts::JOB_COMMAND));
     let (mut keys, max) = match own.len() >= OF_DEVICE_MAX {
         true => (own, OF_DEVICE_MAX),
-        false => (all().collect(), COMMANDS_MAX),
+        false => (single.collect(), COMMANDS_MAX),
     };
     // Nodes that add some at the same time can exceed a limit.
     let excess = (keys.len() + 1).saturating_sub(max);

@@ -1,0 +1,160 @@
+//! The group or the area that a job is for, and the devices that are in it now.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use meridian_auth::VisibleRegions;
+use meridian_gateways::http::HttpProblem;
+use meridian_geo_engine::{Area, Circle, Coordinate, Fence, device_name};
+use meridian_node::node::Node;
+use meridian_shard::vehicles::Vehicles;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// Devices that are visited while a shard is locked.
+const VISITS_MAX: usize = 2000;
+
+/// A group, an area, or the part of a group in an area. The area is one of `fence`, `near` with
+/// `radius_m`, and `bbox`.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct JobTarget {
+    /// A group of vehicles.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    group: Option<String>,
+    /// Id of a fence: the devices inside it to which it applies.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub(super) fence: Option<String>,
+    /// Longitude and latitude of the centre of a circle.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Vec<f64>>, nullable = false)]
+    near: Option<[f64; 2]>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    radius_m: Option<f64>,
+    /// West, south, east and north, edges included; with west above east it crosses the
+    /// antimeridian.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Vec<f64>>, nullable = false)]
+    bbox: Option<[f64; 4]>,
+}
+
+impl JobTarget {
+    /// Checks everything but the existence of the fence.
+    pub(super) fn check(&self) -> Result<(), HttpProblem> {
+        const GROUP_BYTES_MAX: usize = 1000;
+        let is_place = |lon, lat| Coordinate::from_degrees(lat, lon).is_some();
+        let is_box = |[west, south, east, north]: [f64; 4]| {
+            is_place(west, south) && is_place(east, north) && south <= north
+        };
+        let is_name = |group: &String| (1..=GROUP_BYTES_MAX).contains(&group.len());
+        let areas = usize::from(self.fence.is_some())
+            + usize::from(self.near.is_some())
+            + usize::from(self.bbox.is_some());
+        let (field, detail) = if areas > 1 {
+            ("", "use only one of fence, near and bbox")
+        } else if self.near.is_some() != self.radius_m.is_some() {
+            ("/radius_m", "a circle needs both near and radius_m")
+        } else if areas == 0 && self.group.is_none() {
+            ("", "needs group, fence, near or bbox")
+        } else if !self.group.as_ref().is_none_or(is_name) {
+            ("/group", "is no name of a group")
+        } else if !self.near.is_none_or(|[lon, lat]| is_place(lon, lat)) {
+            ("/near", "must be a longitude and then a latitude")
+        } else if self.radius_m.is_some_and(|radius_m| radius_m <= 0.0) {
+            ("/radius_m", "must be more than 0 metres")
+        } else if !self.bbox.is_none_or(is_box) {
+            ("/bbox", "must be west, south, east and north in degrees")
+        } else {
+            return Ok(());
+        };
+        Err(HttpProblem::invalid(format!("/target{field}"), detail))
+    }
+}
+
+/// Finds the devices of a target by their last positions on this node.
+pub(super) struct TargetSearch<'a> {
+    node: &'a Node,
+    target: &'a JobTarget,
+    regions: &'a VisibleRegions,
+    fence: Option<Arc<Fence>>,
+    vehicles: Vehicles,
+}
+
+impl<'a> TargetSearch<'a> {
+    /// Returns `None` if the fence of the target does not exist.
+    pub(super) fn new(
+        node: &'a Node,
+        target: &'a JobTarget,
+        regions: &'a VisibleRegions,
+    ) -> Option<Self> {
+        let meta = node.cluster.meta.lock();
+        let fence = match &target.fence {
+            Some(id) => Some(Arc::clone(meta.fences().get(id)?.1)),
+            None => None,
+        };
+        Some(TargetSearch {
+            node,
+            target,
+            regions,
+            fence,
+            vehicles: meta.vehicles().clone(),
+        })
+    }
+
+    fn area(&self) -> Option<Area<'_>> {
+        let circle = || {
+            let ([lon, lat], radius_m) = self.target.near.zip(self.target.radius_m)?;
+            let center = Coordinate::from_degrees(lat, lon)?;
+            Some(Area::Circle(Circle { center, radius_m }))
+        };
+        let fence = self.fence.as_deref().map(Area::Fence);
+        fence.or(self.target.bbox.map(Area::Box)).or_else(circle)
+    }
+
+    /// Whether the device with this key is in the target.
+    pub(super) fn has(&self, key: &str) -> bool {
+        let group = (self.vehicles.get(key)).and_then(|vehicle| vehicle.group.as_ref());
+        if self.target.group.is_some() && self.target.group.as_ref() != group {
+            return false;
+        }
+        // A device that has changed its region is known to both shards.
+        let shards = self.node.shards.iter();
+        let known = shards.filter_map(|shard| shard.state.lock().positions().get(key));
+        known.max_by_key(|one| one.fix.ts_ms).is_some_and(|last| {
+            let contains =
+                |area: Area<'_>| area.contains(&last.region, device_name(key), last.fix.at);
+            self.regions.has(&last.region) && self.area().is_none_or(contains)
+        })
+    }
+
+    /// The keys of up to `count` devices in the target for which `is_wanted` holds.
+    pub(super) async fn find(&self, count: usize, is_wanted: impl Fn(&str) -> bool) -> Vec<String> {
+        let mut found = BTreeSet::new();
+        // Returns whether there is room for more.
+        let mut offer = |key: &str| {
+            if found.len() < count && is_wanted(key) && self.has(key) {
+                found.insert(key.to_owned());
+            }
+            found.len() < count
+        };
+        if let Some(area) = self.area() {
+            for shard in self.node.shards.iter() {
+                let mut next = Some(String::new());
+                while let Some(after) = next {
+                    let page =
+                        (shard.state.lock().positions()).page(area, &after, VISITS_MAX, VISITS_MAX);
+                    let has_room = page.found.iter().all(|located| offer(&located.device));
+                    next = page.more_after.filter(|_| has_room);
+                    tokio::task::yield_now().await;
+                }
+            }
+        } else {
+            let mut members = self.vehicles.after("");
+            members.all(|(key, vehicle)| vehicle.group != self.target.group || offer(key));
+        }
+        found.into_iter().collect()
+    }
+}
