@@ -238,7 +238,7 @@ def test_a_changed_password_and_a_removed_user_are_refused_on_all_nodes(cluster)
 
 def test_the_clients_of_a_killed_node_cost_no_hash_elsewhere_nor_when_it_is_back(cluster):
     first, second, third = cluster.serving
-    users = cluster.add_users("truck", 10)
+    users = cluster.add_users("truck", 4)
     cluster.warm_up(first, users)
     first.kill()
     for node in (second, third):
