@@ -46,14 +46,8 @@ impl Default for HashTurns {
 }
 
 impl HashTurns {
-    /// Waits for the turn to hash one password. Returns `None` if none is free by `until`.
+    /// Waits for a turn. Returns `None` if none is free by `until`.
     pub(super) async fn take(&self, origin: AddressGroup, until: Instant) -> Option<HashTurn> {
-        let turn = self.wait(origin, until).await?;
-        metrics::counter!("meridian_password_checks_total", "method" => "hashed").increment(1);
-        Some(turn)
-    }
-
-    async fn wait(&self, origin: AddressGroup, until: Instant) -> Option<HashTurn> {
         let turn = {
             let mut queue = self.0.lock();
             if queue.free > 0 {

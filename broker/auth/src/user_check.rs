@@ -14,6 +14,7 @@ use super::{Authenticator, LoginError, password};
 use crate::accounts::{ClusterAccounts, ClusterUser};
 use crate::foreign_hashes::ForeignHashes;
 use crate::peer::AddressGroup;
+use crate::turns::HashTurn;
 use crate::verified::VerifiedPasswords;
 
 /// A hash of no password, with the cost of those that [`password::hash`] makes.
@@ -71,36 +72,54 @@ impl Authenticator {
         password: &Bytes,
         (peer, until): (SocketAddr, Instant),
     ) -> Result<ClusterUser, LoginError> {
-        let user = self.user(name);
         let is_known = |user: &ClusterUser| self.verified.knows(name, &user.hash, password);
-        let mut is_right = user.as_ref().is_some_and(is_known);
-        if !is_right {
-            let turn = self.turns.take(AddressGroup::of(peer.ip()), until).await;
-            let turn = turn.ok_or(LoginError::Busy)?;
-            // An unknown name costs as much as a wrong password.
-            let hash = user.as_ref().map(|user| Arc::clone(&user.hash));
-            let hash = hash.or_else(|| self.decoy_hash());
-            let (hash, tried) = (hash.ok_or(LoginError::UnknownUser)?, password.clone());
-            // Costly by design, so not on a thread that serves connections.
-            let verified = tokio::task::spawn_blocking(move || {
-                let _turn = turn;
-                password::verify(&hash, &tried) && !tried.is_empty()
-            });
-            is_right = verified.await.unwrap_or(false);
-            if let Some(user) = user.as_ref().filter(|_| is_right) {
-                self.verified.remember(name, &user.hash, password);
+        let user = match self.user(name).filter(is_known) {
+            Some(user) => user,
+            None => {
+                let turn = self.turns.take(AddressGroup::of(peer.ip()), until).await;
+                let turn = turn.ok_or(LoginError::Busy)?;
+                // Meanwhile, another client of the user or another node may have verified it.
+                match self.user(name).filter(is_known) {
+                    Some(user) => user,
+                    None => self.verify_by_hash(name, password, turn).await?,
+                }
             }
-        }
-        let user = user.ok_or(LoginError::UnknownUser)?;
-        if !is_right {
-            return Err(LoginError::Password);
-        }
+        };
         // Some of these hashes ignore zeros at the end, and bcrypt all behind 72 bytes. Then other
         // passwords are right as well, and must stay so.
         let is_ambiguous =
             password.ends_with(&[0]) || user.hash.starts_with("$2") && password.len() >= 72;
         if user.password_id.is_some() && password::is_foreign(&user.hash) && !is_ambiguous {
             self.foreign_hashes.add(name, &user.hash, password);
+        }
+        Ok(user)
+    }
+
+    /// Hashes `password`. If it is right, returns the user as it is afterwards.
+    async fn verify_by_hash(
+        &self,
+        name: &str,
+        password: &Bytes,
+        turn: HashTurn,
+    ) -> Result<ClusterUser, LoginError> {
+        let before = self.user(name);
+        // An unknown name costs as much as a wrong password.
+        let hash = before.as_ref().map(|user| Arc::clone(&user.hash));
+        let hash = hash.or_else(|| self.decoy_hash());
+        let (hash, tried) = (hash.ok_or(LoginError::UnknownUser)?, password.clone());
+        metrics::counter!("meridian_password_checks_total", "method" => "hashed").increment(1);
+        // Costly by design, so not on a thread that serves connections.
+        let verified = tokio::task::spawn_blocking(move || {
+            (password::verify(&hash, &tried) && !tried.is_empty(), turn)
+        });
+        // The turn ends when the password is remembered, so that the next client finds it.
+        let (is_right, _turn) = verified.await.map_err(|_| LoginError::Password)?;
+        let (before, user) = before.zip(self.user(name)).ok_or(LoginError::UnknownUser)?;
+        if !is_right || user.stamp() != before.stamp() {
+            return Err(LoginError::Password);
+        }
+        if user.hash == before.hash {
+            self.verified.remember(name, &user.hash, password);
         }
         Ok(user)
     }
@@ -114,7 +133,35 @@ impl Authenticator {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
+    use crate::Users;
+
+    #[tokio::test]
+    async fn a_password_that_changes_while_its_client_waits_for_a_turn_is_wrong() {
+        let users = |password: &[u8]| {
+            let hash = password::hash(password).unwrap();
+            Users::parse(&format!("[users.ann]\npassword = \"{hash}\"")).unwrap()
+        };
+        let auth = Authenticator::new(false, Some(Arc::new(users(b"old"))));
+        let peer = SocketAddr::from(([127, 0, 0, 1], 1));
+        let (origin, mut taken) = (AddressGroup::of(peer.ip()), Vec::new());
+        while let Some(turn) = auth.turns.take(origin, Instant::now()).await {
+            taken.push(turn);
+        }
+        let (old, until) = (
+            Bytes::from("old"),
+            Instant::now() + Duration::from_secs(600),
+        );
+        let change = async {
+            tokio::task::yield_now().await;
+            auth.replace_users(users(b"new"));
+            drop(taken);
+        };
+        let (verified, ()) = tokio::join!(auth.verify("ann", &old, (peer, until)), change);
+        assert_eq!(verified.unwrap_err(), LoginError::Password);
+    }
 
     /// A hash that cannot be read would be refused at once, and tell that the name is unknown.
     #[test]
