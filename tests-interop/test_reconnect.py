@@ -13,10 +13,11 @@ import struct
 import subprocess
 import threading
 import tomllib
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from conftest import free_port
-from fleet_api import WAIT_S, done, get, until
+from fleet_api import WAIT_S, call, done, get, until
 from plain_node import configured
 
 ACCEPTED, WRONG_PASSWORD, UNAVAILABLE = 0, 4, 3
@@ -134,6 +135,8 @@ def cluster(tmp_path_factory):
         until(lambda: serves_api(cluster.standby))
         until(lambda: all(len(shard["voters"]) == 3
                           for shard in get(cluster.serving[0], "shards")["data"]))
+        until(lambda: call(cluster.serving[0], "PUT", "users/first", {"password": "x"})[0] < 300)
+        until(lambda: all(call(node, "GET", "users/first")[0] == 200 for node in cluster.nodes))
         yield cluster
     finally:
         for node in cluster.nodes:
@@ -149,9 +152,9 @@ def serves_api(node):
     return None
 
 
-def connect(node, user, password="secret"):
+def connect(node, user, password, client_id):
     """Returns the code in the CONNACK of MQTT 3.1.1; UNAVAILABLE if there is none."""
-    texts = [struct.pack(">H", len(text)) + text.encode() for text in (user, user, password)]
+    texts = [struct.pack(">H", len(text)) + text.encode() for text in (client_id, user, password)]
     body = b"\0\4MQTT\4\xc2\0\x3c" + b"".join(texts)
     with (contextlib.suppress(OSError, IndexError),
           socket.create_connection(("127.0.0.1", node.tcp), timeout=WAIT_S) as client):
@@ -161,10 +164,10 @@ def connect(node, user, password="secret"):
     return UNAVAILABLE
 
 
-def answer(node, user, password="secret"):
+def answer(node, user, password="secret", client_id=None):
     """The same, but waits while the cluster elects leaders."""
     def decided():
-        code = connect(node, user, password)
+        code = connect(node, user, password, client_id or user)
         return [] if code == UNAVAILABLE else [code]
     return until(decided)[0]
 
@@ -201,6 +204,17 @@ def test_changes_of_other_users_cost_no_hash(cluster):
     cluster.warm_up(second, [*other, "newcomer"])
     for node in cluster.serving:
         assert checks(node, users) == all_recognised(users)
+
+
+def test_clients_of_one_user_that_wait_together_do_not_all_hash(cluster):
+    node, [user] = cluster.serving[0], cluster.add_users("fleet")
+    count, hashed = node.metric(REMEMBERED), node.metric(HASHED)
+    with ThreadPoolExecutor(40) as clients:
+        codes = clients.map(lambda number: answer(node, user, client_id=f"van-{number}"), range(40))
+        assert list(codes) == [ACCEPTED] * 40
+    # A node has one turn for each processor, and at most 16.
+    assert 1 <= node.metric(HASHED) - hashed <= min(os.cpu_count(), 16)
+    cluster.wait_until_shared(count + 1)
 
 
 def test_a_changed_password_and_a_removed_user_are_refused_on_all_nodes(cluster):
@@ -281,5 +295,5 @@ def test_the_second_region_needs_no_hash_after_the_loss_of_the_first(cluster):
     done(standby, "POST", "cluster/promote?forced=true&replace=true")
     standby.wait_until_ready()
     assert "Starting this process again" in (standby.folder / "log").read_text()
-    until(lambda: standby.metric(REMEMBERED) == count)
+    assert standby.metric(REMEMBERED) == count
     assert checks(standby, users) == all_recognised(users)

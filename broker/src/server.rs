@@ -2,6 +2,7 @@
 //!
 //! `listeners` opens the sockets, and `watched` lists the files that a running node reads again.
 
+pub(crate) mod kept_passwords;
 mod listeners;
 mod watched;
 mod witness;
@@ -97,6 +98,8 @@ impl Server {
         let startup = Arc::new(Startup::default());
         let http = start_http(config, &keys, &startup).await?;
         let node = Node::start(config.node_options(), &startup).await?;
+        // Before the listeners: the clients of a lost site are already trying to connect.
+        kept_passwords::restore(&node);
         node.cluster.configured_id.get_or_init(|| config.node.id);
         trace_publications(config, node.id);
         refresh_token_keys(config, &node);

@@ -5,8 +5,9 @@
 //! asks each member for its entries after the last one that it got. A node that has started thus
 //! gets all of them in the same way, and a lost answer needs no repair.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::hash::{BuildHasher as _, RandomState};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -33,6 +34,8 @@ const ANSWER_BYTES_MAX: usize = 128 << 10;
 /// Pause before entries that fitted no user are fetched again. It doubles each time.
 const REPEAT_DELAY_MIN: Duration = Duration::from_secs(1);
 const REPEAT_DELAY_MAX: Duration = Duration::from_secs(60);
+/// Ranges of such entries for each node. The last range grows to cover further ones.
+const UNFIT_RANGES_MAX: usize = 64;
 
 /// Returns the hash of a user that is in force on this node.
 pub type HashOfUser = dyn Fn(&str) -> Option<Arc<str>> + Send + Sync;
@@ -182,7 +185,7 @@ async fn fetch(
     node: NodeId,
     cursor: &mut PasswordCursor,
 ) {
-    cursor.rewind_if_due(runtime::now());
+    cursor.repeat_if_due(runtime::now());
     loop {
         match fetch_part(exchange, hash_of, node, cursor).await {
             Ok(true) => {}
@@ -206,7 +209,7 @@ async fn fetch_part(
     let key = AnswerKey::draw().map_err(|_| "the system gives no random bytes")?;
     let request = request::Body::Passwords(v1::AskPasswords {
         run: cursor.run,
-        after: cursor.after,
+        after: cursor.place(),
         public_key: key.public(),
     });
     let peers = &exchange.others.groups.peers;
@@ -233,14 +236,26 @@ async fn fetch_part(
 #[derive(Debug, Default)]
 struct PasswordCursor {
     run: u64,
+    /// Number of the newest entry that was fetched.
     after: u64,
-    /// The place before the first entry that fitted no user, and the time to return there.
-    repeat: Option<(u64, Instant)>,
-    /// The last pause before such a return; zero if all entries have fitted since.
+    /// The answers with entries that fitted no user, each from its `after` to its `last`.
+    unfit: VecDeque<Range<u64>>,
+    /// The time to fetch those again.
+    due: Option<Instant>,
+    /// The ranges that are being fetched again, before any new entries.
+    repeating: VecDeque<Range<u64>>,
+    /// The last pause before such a repetition; zero if all entries have fitted since.
     pause: Duration,
 }
 
 impl PasswordCursor {
+    /// The number after which the next answer is to begin.
+    fn place(&self) -> u64 {
+        self.repeating
+            .front()
+            .map_or(self.after, |range| range.start)
+    }
+
     /// Passes an answer that ends with the entry `last` of `run`.
     fn advance(&mut self, run: u64, last: u64, all_fit: bool, now: Instant) {
         if run != self.run {
@@ -249,21 +264,39 @@ impl PasswordCursor {
                 ..Default::default()
             };
         }
-        if !all_fit && self.repeat.is_none() {
+        let mut passed = self.place()..last;
+        match self.repeating.pop_front() {
+            Some(range) if last < range.end => self.repeating.push_front(last..range.end),
+            Some(range) => passed.end = range.end,
+            None => self.after = last,
+        }
+        if !all_fit {
+            self.repeat_later(passed, now);
+        }
+    }
+
+    fn repeat_later(&mut self, range: Range<u64>, now: Instant) {
+        let is_full = self.unfit.len() >= UNFIT_RANGES_MAX;
+        match self.unfit.back_mut() {
+            Some(last) if is_full || last.end == range.start => last.end = range.end,
+            _ => self.unfit.push_back(range),
+        }
+        if self.due.is_none() {
             self.pause = (self.pause * 2).clamp(REPEAT_DELAY_MIN, REPEAT_DELAY_MAX);
-            self.repeat = Some((self.after, now + self.pause));
-        }
-        self.after = last;
-    }
-
-    fn rewind_if_due(&mut self, now: Instant) {
-        if let Some((after, _)) = self.repeat.take_if(|(_, due)| *due <= now) {
-            self.after = after;
+            self.due = Some(now + self.pause);
         }
     }
 
+    fn repeat_if_due(&mut self, now: Instant) {
+        if self.repeating.is_empty() && self.due.take_if(|due| *due <= now).is_some() {
+            self.repeating = std::mem::take(&mut self.unfit);
+        }
+    }
+
+    /// Notes that the node has no entry after this place.
     fn reach_end(&mut self) {
-        if self.repeat.is_none() {
+        self.repeating.clear();
+        if self.unfit.is_empty() {
             self.pause = Duration::ZERO;
         }
     }
@@ -274,22 +307,36 @@ mod tests {
     use super::*;
 
     #[test]
-    fn entries_that_fit_no_user_are_fetched_again_after_longer_and_longer_pauses() {
+    fn only_answers_that_did_not_fit_are_fetched_again_after_longer_and_longer_pauses() {
         let (mut cursor, mut now) = (PasswordCursor::default(), Instant::now());
-        cursor.advance(7, 10, true, now);
+        for (last, all_fit) in [(10, true), (20, false), (30, false), (90, true)] {
+            cursor.advance(7, last, all_fit, now);
+        }
         for pause_s in [1, 2, 4, 8, 16, 32, 60, 60] {
-            cursor.advance(7, 20, false, now);
-            cursor.advance(7, 30, false, now);
             cursor.reach_end();
             now += Duration::from_secs(pause_s);
-            cursor.rewind_if_due(now - Duration::from_millis(1));
-            assert_eq!(cursor.after, 30);
-            cursor.rewind_if_due(now);
-            assert_eq!(cursor.after, 10);
+            cursor.repeat_if_due(now - Duration::from_millis(1));
+            assert_eq!(cursor.place(), 90);
+            cursor.repeat_if_due(now);
+            assert_eq!(cursor.place(), 10);
+            cursor.advance(7, 25, false, now);
+            assert_eq!(cursor.place(), 25);
+            cursor.advance(7, 40, false, now);
         }
-        cursor.advance(7, 30, true, now);
+        cursor.repeat_if_due(now + REPEAT_DELAY_MAX);
+        cursor.advance(7, 40, true, now);
         cursor.reach_end();
-        assert_eq!((cursor.repeat, cursor.pause), (None, Duration::ZERO));
+        assert_eq!((cursor.due, cursor.pause), (None, Duration::ZERO));
+    }
+
+    #[test]
+    fn the_last_range_covers_those_beyond_the_limit() {
+        let (mut cursor, now) = (PasswordCursor::default(), Instant::now());
+        for last in 1..=1001 {
+            cursor.advance(7, last, last % 2 == 0, now);
+        }
+        assert_eq!(cursor.unfit.len(), UNFIT_RANGES_MAX);
+        assert_eq!(cursor.unfit.back(), Some(&(126..1001)));
     }
 
     #[test]
@@ -297,7 +344,7 @@ mod tests {
         let (mut cursor, now) = (PasswordCursor::default(), Instant::now());
         cursor.advance(7, 500, true, now);
         cursor.advance(8, 3, false, now);
-        cursor.rewind_if_due(now + REPEAT_DELAY_MIN);
-        assert_eq!((cursor.run, cursor.after), (8, 0));
+        cursor.repeat_if_due(now + REPEAT_DELAY_MIN);
+        assert_eq!((cursor.run, cursor.place()), (8, 0));
     }
 }

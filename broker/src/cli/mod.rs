@@ -42,7 +42,6 @@ mod http;
 mod import;
 mod jobs;
 mod journal;
-mod kept_passwords;
 mod logging;
 mod manual;
 mod messages;

@@ -19,8 +19,8 @@ use tokio::signal::unix::{SignalKind, signal};
 use super::logging::{self, log_to_stderr};
 use super::recovery::finish_promotion;
 use super::terminal::{counted, printable};
-use super::{CommandResult, core_dumps, kept_passwords};
-use crate::server::{STOP_TIMEOUT, ServeError, Server, serve_as_witness};
+use super::{CommandResult, core_dumps};
+use crate::server::{STOP_TIMEOUT, ServeError, Server, kept_passwords, serve_as_witness};
 
 /// How long the store may take to close, beyond the time that the server has to stop.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -85,7 +85,6 @@ pub(super) fn run(args: &ServeArgs) -> CommandResult {
             },
             () = &mut ended => return Ok(Instant::now() + STOP_TIMEOUT),
         };
-        kept_passwords::restore(&server.node);
         log_start(&server, &config);
         if args.undrain {
             let cluster = Arc::clone(&server.node.cluster);

@@ -16,7 +16,7 @@ const NAME: &str = "meridian-passwords";
 
 /// Returns the file, which must stay open until the process is replaced. A failure only costs
 /// hashes, so it does not stop a promotion.
-pub(super) fn keep(node: &Node) -> Option<File> {
+pub(crate) fn keep(node: &Node) -> Option<File> {
     let write = || -> io::Result<File> {
         let mut file = File::from(memfd_create(NAME, MemfdFlags::empty())?);
         file.write_all(&node.cluster.passwords.export())?;
