@@ -99,10 +99,12 @@ def test_topics_go_both_ways_once_and_the_bridge_outlasts_a_restart(old, tmp_pat
         for message in [("home/only", "1", False), *down]:
             center.publish(*message)
         until(lambda: count(node, "echo") == len(down))
-        time.sleep(1)
         both = [("t/earlier", "1", True), *up, *down]
-        assert sorted(site.received) == sorted((f"site/{topic}", *rest)
-                                               for topic, *rest in both + dropped)
+        on_site = [(f"site/{topic}", *rest) for topic, *rest in both + dropped]
+        site.waits_for(*on_site)
+        center.waits_for(*both)
+        time.sleep(1)
+        assert sorted(site.received) == sorted(on_site)
         assert sorted(message for message in center.received
                       if not message[0].startswith("geo/")) == sorted(
                           [*both, ("home/only", "1", False)])
@@ -162,7 +164,7 @@ def test_a_new_bridge_does_not_send_messages_beyond_max_age(old, own_broker):
 
 
 def test_another_node_takes_over_and_no_message_is_lost(old, tmp_path):
-    total, topics = 1500, 5
+    total, topics = 1500, 30
     section = old.section("old", 'topics_in = ["t/#"]\ntopics_out = ["t/#"]')
     # The file of a node has the messages of its log, in their order.
     sink = '[sinks.all]\ntype = "file"\npath = "all.ndjson"\ntopics = ["t/#"]\n'
@@ -175,7 +177,7 @@ def test_another_node_takes_over_and_no_message_is_lost(old, tmp_path):
 
     def stored(node: Broker) -> list[int]:
         lines = (node.folder / "all.ndjson").read_text().split("\n")[:-1]
-        return list(dict.fromkeys(int(json.loads(line)["payload"][1:]) for line in lines))
+        return list(dict.fromkeys(int(json.loads(line)["payload_text"][1:]) for line in lines))
 
     with running(tmp_path, 3, section + sink) as nodes:
         first = until(lambda: next(filter(is_connected, nodes), None))
