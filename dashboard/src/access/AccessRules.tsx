@@ -11,10 +11,6 @@ import { FormDialog, NameField, Names, requireFree } from './fields';
 
 const EFFECTS = ['allow', 'deny', 'bind'] as const;
 type ListName = 'users' | 'clients' | 'publish' | 'subscribe';
-const EXAMPLES: Partial<Record<ListName, string>> = {
-  publish: 'gps/+/%u/position',
-  subscribe: 'cmd/+/%u/#',
-};
 
 export function AccessRules() {
   const { t } = useWords();
@@ -77,7 +73,7 @@ function RuleEditor({ edited, onClose, onSaved }: EditorProps<AccessRule>) {
             rows={2}
             autoCapitalize="none"
             spellCheck={false}
-            placeholder={EXAMPLES[name] ?? t('report.all')}
+            placeholder={name === 'users' || name === 'clients' ? t('report.all') : undefined}
             defaultValue={rule[name]?.join('\n')}
             onChange={({ target }) => change(name, target.value)}
           />
