@@ -5,10 +5,12 @@ import base64
 import hashlib
 import json
 import os
+import re
 import struct
 import subprocess
 import time
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 
 import paho.mqtt.client as mqtt
@@ -17,9 +19,8 @@ from awscrt import mqtt as aws_mqtt
 from awsiot import mqtt_connection_builder
 from conftest import configure, free_port, openssl
 from fleet_api import WAIT_S, done, drive, get, running, until
-from machines import code_blocks
 
-PAGE = "operating/moving-in.md"
+PAGE = Path(__file__).parents[1] / "docs/operating/moving-in.md"
 CLOSED = "[auth]\nallow_anonymous = false\n"
 
 
@@ -46,12 +47,12 @@ class Client:
     """A client of MQTT 5 whose calls return whether the broker has agreed."""
 
     def __init__(self, port, user, password, client_id=None, tls=None):
-        self.answers, self.received = [], []
+        self.answers, self.received, self.payload = [], [], None
         self.paho = mqtt.Client(mqtt.CallbackAPIVersion.VERSION2, client_id or user,
                                 protocol=mqtt.MQTTv5)
         self.paho.on_connect = self.paho.on_publish = lambda *facts: self.answers.append(facts[3])
         self.paho.on_subscribe = lambda *facts: self.answers.extend(facts[3])
-        self.paho.on_message = lambda *facts: self.received.append(facts[2].topic)
+        self.paho.on_message = self.keep
         if tls:
             self.paho.tls_set(*map(str, tls))
         else:
@@ -64,6 +65,10 @@ class Client:
 
     def __exit__(self, *_):
         self.paho.disconnect()
+
+    def keep(self, _client, _data, message):
+        self.received.append(message.topic)
+        self.payload = message.payload
 
     def wait_for(self, condition):
         deadline = time.monotonic() + WAIT_S
@@ -213,28 +218,32 @@ def test_the_clients_of_mosquitto_keep_their_passwords_and_rights(old, node):
     assert not any(user["imported_hash"] for user in get(node, "users")["data"])
 
 
-def test_the_bridge_of_the_guide_serves_clients_on_both_sides(old, node):
+def passes(writer, reader, topic):
+    """Publishes once more, as the bridge may not have subscribed yet."""
+    assert writer.publishes(topic)
+    reader.paho.loop(0.1)
+    return topic in reader.received
+
+
+def test_the_bridge_of_the_guide_serves_imported_clients_on_both_sides(old, tmp_path):
     config, port = old
-    imported(node, "mosquitto", config, "--deny-others")
-    done(node, "PUT", "users/old-broker", {"password": "PASSWORD"})
-    (rule,) = code_blocks(PAGE, "toml")
-    pairs = (line.split(" = ") for line in rule.splitlines()[1:])
-    done(node, "PUT", "access-rules/bridge", {key: json.loads(value) for key, value in pairs})
-    (bridge,) = code_blocks(PAGE, "text")
-    lines = [line for line in bridge.splitlines() if not line.startswith("bridge_cafile")]
-    with open(config, "a") as file:
-        file.write("\n".join(lines).replace("new.example:8883", f"127.0.0.1:{node.tcp}") + "\n")
-    with mosquitto(config, port, "boss", "b0ss"):
-        until(lambda: any(len(client["subscriptions"]) == 2
-                          for client in get(node, "clients")["data"]))
+    subprocess.run(["mosquitto_passwd", "-b", config.parent / "passwd", "meridian", "pw"],
+                   check=True)
+    (config.parent / "acl").write_text(ACL + "user meridian\ntopic gps/#\ntopic cmd/#\n")
+    (tmp_path / "old.password").write_text("pw")
+    listening, both = re.findall(r"```toml\n(.*?)```", PAGE.read_text(), re.DOTALL)
+    bridge = (listening.split("topics_in")[0] + both).replace(
+        "mqtts://old.example:8883", f"mqtt://127.0.0.1:{port}").replace(
+        "old.password", str(tmp_path / "old.password"))
+    with mosquitto(config, port, "boss", "b0ss"), running(tmp_path, 1, CLOSED + bridge) as (node,):
+        imported(node, "mosquitto", config, "--deny-others")
         for truck, near, far in [("truck-1", port, node.tcp), ("truck-2", node.tcp, port)]:
             position, command = f"gps/hel/{truck}/position", f"cmd/hel/{truck}/go"
             with Client(near, truck, PASSWORDS[truck]) as device, \
                     Client(far, "boss", "b0ss") as office:
                 assert device.subscribes(command) and office.subscribes(position)
-                assert device.publishes(position) and office.publishes(command)
-                office.wait_for(lambda: office.received)
-                device.wait_for(lambda: device.received)
+                until(partial(passes, device, office, position))
+                until(partial(passes, office, device, command))
 
 
 def test_the_configuration_of_mosquitto_becomes_a_valid_one_and_a_list(old, tmp_path):
@@ -530,7 +539,13 @@ def test_the_fleet_of_traccar_becomes_vehicles_and_fences(node, tmp_path):
                 "notes": "phone: +358 1"}
     assert expected.items() <= get(node, "vehicles/0356938").items()
     assert get(node, "fences/traccar-1")["properties"]["speed_limit_mps"] == pytest.approx(18.52)
-    for device, fences in [("0356938", [1, 3]), ("bike", [2, 3]), ("other", [])]:
-        drive(node, device, 60.0001)
-        assert get(node, f"positions/{device}")["fences"] == [f"traccar-{n}" for n in fences]
+    done(node, "PUT", "users/map", {"password": "secret"})
+    devices = {"0356938": ["traccar-1", "traccar-3"], "bike": ["traccar-2", "traccar-3"],
+               "other": []}
+    for device, fences in devices.items():
+        with Client(node.tcp, "map", "secret") as reader:
+            assert reader.subscribes(f"geo/hel/{device}/position")
+            drive(node, device, 60.0001)
+            reader.wait_for(lambda: reader.received)
+            assert json.loads(reader.payload)["fences"] == fences
     assert imported(node, "traccar", tmp_path)["stored"]["vehicles"]["unchanged"] == 2
