@@ -178,6 +178,12 @@ def call_for_vehicles(api):
     api("removeVehicle", "spare")
     api("sendCommand", "bus", body={"name": "ring"})
     assert api("listCommands", "bus")["data"]
+    job = api("addJob", body={"name": "lock", "target": {"group": "North", "fence": "yard"},
+                              "include_later": True, "wait_for_connection": False})["id"]
+    api.until(lambda page: page["data"][0]["command"], "listJobDevices", job)
+    assert api("getJob", job)["totals"]["queued"] == 1
+    assert api("listCommands", "bus")["data"][0]["job"] == job
+    api("cancelJob", job)
 
 
 def call_for_operators(api):
