@@ -55,7 +55,10 @@ impl BridgeStatus {
             "Messages from the other broker, by bridge and result: published, echo (the bridge \
              has sent it there), unwanted (not in topics_in), forbidden or too_large."
         );
-        let counter = |result: &'static str| metrics::counter!(MESSAGES, "bridge" => name.to_owned(), "result" => result);
+        let counter = |result: &'static str| {
+            let bridge = name.to_owned();
+            metrics::counter!(MESSAGES, "bridge" => bridge, "result" => result)
+        };
         BridgeStatus {
             name: name.to_owned(),
             problems,
