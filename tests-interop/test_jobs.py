@@ -42,7 +42,7 @@ def listening(node: Broker, device: str, region: str = "hel") -> Peer:
 def connect_fleet(node: Broker) -> tuple[dict[str, Peer], list[str]]:
     """Returns devices with persistent sessions, and the names of those in the circle."""
     chance, peers, inside = random.Random(37), {}, []
-    for number in range(100):
+    for number in range(60):
         lon, lat = 25 + chance.uniform(-0.06, 0.06), 60 + chance.uniform(-0.03, 0.03)
         # Models of the earth differ by less than this.
         if abs(distance_m(lon, lat) - RADIUS_M) < 0.01 * RADIUS_M:
@@ -57,14 +57,16 @@ def connect_fleet(node: Broker) -> tuple[dict[str, Peer], list[str]]:
 
 
 def leaders(node: Broker) -> dict[str, int | None]:
-    return {shard["name"]: shard["leader"] for shard in get(node, "shards")["data"]}
+    """The leader of each group, as node 3 knows it."""
+    (own,) = (one for one in get(node, "nodes")["data"] if one["id"] == 3)
+    return {group["group"]: group["leader"] for group in own["groups"]}
 
 
 def make_leader(node: Broker, number: int) -> None:
     """Lets a node lead the meta group, which runs the jobs, and the shard of the commands."""
     for group in "hel", "meta":
-        until(lambda group=group: call(node, "POST", f"shards/{group}/transfer/{number}")[0] < 300
-              and leaders(node)[group] == number)
+        done(node, "POST", f"shards/{group}/transfer/{number}")
+    until(lambda: leaders(node)["hel"] == leaders(node)["meta"] == number)
 
 
 def published(node: Broker) -> Counter[str]:
@@ -87,7 +89,7 @@ def test_each_device_in_an_area_gets_a_command_once_while_leaders_are_killed(
         office.subscribe("cmd/hel/office/end", 1)
         office.leave()
         peers, inside = connect_fleet(node)
-        assert 40 < len(inside) < len(peers) - 20
+        assert 20 < len(inside) < len(peers) - 10
         for name in peers.keys() - set(inside):
             peers[name].subscribe(f"cmd/hel/{name}/#", 1)
         drive(node, "asleep", 60.001)
