@@ -107,3 +107,26 @@ def test_50000_vehicles_are_imported_and_found(own_broker: Broker, open_page: Op
     page.get_by_label("Name").fill("Spare van")
     page.get_by_role("button", name="Save").click()
     expect(page.get_by_role("heading", name="Spare van")).to_be_visible()
+
+
+def test_a_job_is_sent_to_a_fence_and_cancelled(own_broker: Broker, open_page: OpenPage) -> None:
+    node = own_broker
+    done(node, "PUT", "fences/yard", yard(name="Yard"))
+    for device, lat in ("t-17", 60), ("t-18", 60), ("t-19", 61):
+        drive(node, device, lat)
+    tracker = Peer(node, "t-17", "5.0")
+    tracker.subscribe("cmd/hel/t-17/#", 1)
+    page = open_page(f"http://127.0.0.1:{node.http}/#/fleet")
+    page.get_by_role("link", name="Jobs").click()
+    page.get_by_role("combobox", name="Fence").select_option("yard")
+    page.get_by_label("Command", exact=True).fill("lock")
+    page.get_by_label("Also vehicles that come later").check()
+    page.get_by_role("button", name="Send").click()
+    tracker.publish(tracker.message(WAIT_S).properties.ResponseTopic, "all doors locked", 1)
+    page.get_by_text("1 \u00d7 waiting, 1 \u00d7 answered").click()
+    expect(page.get_by_text("all doors locked")).to_be_visible()
+    page.get_by_role("button", name="Cancel the job").click()
+    expect(page.get_by_text("t-18 not sent")).to_be_visible()
+    picture(page, node, "jobs")
+    assert get(node, "jobs")["data"][0]["include_later"]
+    tracker.leave()

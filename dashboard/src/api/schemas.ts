@@ -163,9 +163,11 @@ export interface components {
       expires_ts: number;
       has_session: boolean;
       id: string;
+      job?: string;
       name: string;
       payload: string;
       region: string;
+      sending?: boolean;
       sent_ts: number;
       state: components['schemas']['CommandState'];
     };
@@ -304,6 +306,64 @@ export interface components {
       ignored_columns: string[];
       unchanged: number;
     };
+    Job: {
+      by: string | null;
+      cancelled_ts: number | null;
+      completed_ts: number | null;
+      created_ts: number;
+      expires_ts: number;
+      id: string;
+      include_later: boolean;
+      name: string;
+      only_while: components['schemas']['JobCondition'][];
+      payload: string;
+      regions: string[] | null;
+      state: components['schemas']['JobState'];
+      target: components['schemas']['JobTarget'] | null;
+      totals: components['schemas']['JobTotals'];
+      wait_for_connection: boolean;
+    };
+    JobCondition: 'parked' | 'moving' | 'inside';
+    JobState: 'running' | 'completed' | 'expired' | 'cancelled';
+    JobTarget: {
+      bbox?: number[];
+      fence?: string;
+      group?: string;
+      near?: number[];
+      radius_m?: number;
+    };
+    JobTotals: {
+      answered: number;
+      delivered: number;
+      devices: number;
+      expired: number;
+      queued: number;
+      unsent: number;
+      waiting: number;
+    };
+    JobDevice: {
+      command: components['schemas']['CommandRecord'] | null;
+      device: string;
+      region: string | null;
+      state: components['schemas']['JobDeviceState'];
+    };
+    CommandRecord: {
+      answer: string | null;
+      answered_ts: number | null;
+      by: string | null;
+      delivered_ts: number | null;
+      device: string;
+      expires_ts: number;
+      has_session: boolean;
+      id: string;
+      job?: string;
+      name: string;
+      payload: string;
+      region: string;
+      sending?: boolean;
+      sent_ts: number;
+    };
+    JobDeviceState: 'waiting' | 'queued' | 'delivered' | 'answered' | 'expired' | 'unsent';
     NewCustomerLink: {
       arrived: number | null;
       by: string | null;
@@ -511,6 +571,15 @@ export interface components {
       lat: number;
       lon: number;
       ts: number;
+    };
+    SignInMethods: {
+      label: string | null;
+      redirect_urls: string[];
+    };
+    ProviderRedirect: {
+      state: string;
+      url: string;
+      verifier: string;
     };
     Meta: {
       cursor: string | null;

@@ -15,6 +15,7 @@ import { useNow } from '../ui/clock';
 import { useValue } from '../ui/observable';
 import { DescribeButton } from '../vehicles/About';
 import { GroupSelect } from '../vehicles/GroupSelect';
+import { Jobs } from '../vehicles/Jobs';
 import { VehicleFiles } from '../vehicles/VehicleFiles';
 import { VehicleIcon } from '../vehicles/VehicleIcon';
 import { FirstVehicle } from './FirstVehicle';
@@ -38,6 +39,7 @@ export function FleetPage() {
     return () => map?.choose(null);
   }, [map, marked]);
   if (query.has('file')) return <VehicleFiles />;
+  if (query.has('jobs')) return <Jobs />;
   const isEmpty = !snapshot.keys.length && !snapshot.silent.length;
   if (snapshot.isLoaded && isEmpty && !item) return <FirstVehicle />;
   if (item && (chosen || snapshot.isLoaded)) {
@@ -135,6 +137,14 @@ function ListTitle({ snapshot }: { snapshot: Snapshot }) {
         aria-label={t('table.title')}
       >
         <Icon name="table" />
+      </a>
+      <a
+        className="plain"
+        href={link('fleet', null, 'jobs')}
+        title={t('job.title')}
+        aria-label={t('job.title')}
+      >
+        <Icon name="send" />
       </a>
       <button
         type="button"

@@ -25,6 +25,7 @@ const PATHS = {
   link: 'M10 14a4 4 0 0 0 5.7 0l3-3A4 4 0 0 0 13 5.3l-1 1M14 10a4 4 0 0 0-5.7 0l-3 3A4 4 0 0 0 11 18.7l1-1',
   plus: 'M12 5v14M5 12h14',
   edit: 'M4 20l1-5L16 4l4 4L9 19zM13.5 6.5l4 4',
+  send: 'M21 3 3 10l7 4 4 7zM21 3 10 14',
   table: 'M4 5h16v14H4zM4 10h16M4 14.5h16M10 5v14',
   file: 'M12 16V4m-5 5l5-5 5 5M4 17v3h16v-3',
   polygon: 'M5 8l8-4 6 6-3 9H7z',

@@ -35,19 +35,18 @@ export function Commands({ vehicle }: { vehicle: Named }) {
   );
 }
 
-function OpenCommands({ path }: { path: string }) {
-  const { t } = useWords();
-  const maySend = useMay('dispatcher');
-  const [commands, setCommands] = useState<Command[]>();
+/** The first page of a list, which is read again and again. */
+export function usePolledList<T>(path: string) {
+  const [list, setList] = useState<T[]>();
   const [error, setError] = useState<string>();
-  const [sentCount, setSentCount] = useState(0);
+  const [revision, setRevision] = useState(0);
   useEffect(() => {
     const stop = new AbortController();
     const { signal } = stop;
     const poll = async () => {
       while (!signal.aborted) {
         try {
-          setCommands((await call<Page<Command>>(path, { signal })).data);
+          setList((await call<Page<T>>(path, { signal })).data);
           setError(undefined);
         } catch (problem) {
           if (!signal.aborted) setError(messageOf(problem));
@@ -57,13 +56,18 @@ function OpenCommands({ path }: { path: string }) {
     };
     void poll();
     return () => stop.abort();
-  }, [path, sentCount]);
+  }, [path, revision]);
+  return { list, error, reload: () => setRevision((last) => last + 1) };
+}
+
+function OpenCommands({ path }: { path: string }) {
+  const { t } = useWords();
+  const maySend = useMay('dispatcher');
+  const { list: commands, error, reload } = usePolledList<Command>(path);
   const names = [...new Set(commands?.map(({ name }) => name))];
   return (
     <section>
-      {maySend && (
-        <CommandForm path={path} names={names} onSent={() => setSentCount(sentCount + 1)} />
-      )}
+      {maySend && <CommandForm path={path} names={names} onSent={reload} />}
       <ErrorText text={error} />
       {commands?.length === 0 && <p className="quiet">{t('command.none')}</p>}
       <ul className="lines commands" aria-live="polite">
@@ -83,8 +87,7 @@ interface FormProps {
 }
 
 function CommandForm({ path, names, onSent }: FormProps) {
-  const { t, format } = useWords();
-  const namesId = useId();
+  const { t } = useWords();
   const [isBusy, setBusy] = useState(false);
   const [error, setError] = useState<string>();
   const send = async (event: FormEvent<HTMLFormElement>) => {
@@ -92,8 +95,7 @@ function CommandForm({ path, names, onSent }: FormProps) {
     // The button stays enabled, and so keeps the focus.
     if (isBusy) return;
     const form = event.currentTarget;
-    const { name, payload, expiry } = Object.fromEntries(new FormData(form));
-    const body = { name: String(name).trim(), payload, expires_in_s: Number(expiry) };
+    const body = commandIn(new FormData(form));
     setBusy(true);
     setError(undefined);
     try {
@@ -107,6 +109,29 @@ function CommandForm({ path, names, onSent }: FormProps) {
   };
   return (
     <form onSubmit={(event) => void send(event)}>
+      <CommandFields names={names} />
+      <p>
+        <button type="submit" className="primary" aria-disabled={isBusy}>
+          {t('command.send')}
+        </button>
+      </p>
+      <ErrorText text={error && t('command.failed')} />
+      <NodeWords texts={error ? [error] : []} />
+    </form>
+  );
+}
+
+/** The members of a request for the values of `CommandFields`. */
+export function commandIn(values: FormData) {
+  const { name, payload, expiry } = Object.fromEntries(values);
+  return { name: String(name).trim(), payload, expires_in_s: Number(expiry) };
+}
+
+export function CommandFields({ names }: Pick<FormProps, 'names'>) {
+  const { t, format } = useWords();
+  const namesId = useId();
+  return (
+    <>
       <div className="fields">
         <label className="field">
           {t('command.name')}
@@ -132,14 +157,7 @@ function CommandForm({ path, names, onSent }: FormProps) {
         {t('command.payload')}
         <textarea name="payload" rows={2} maxLength={PAYLOAD_MAX} />
       </label>
-      <p>
-        <button type="submit" className="primary" aria-disabled={isBusy}>
-          {t('command.send')}
-        </button>
-      </p>
-      <ErrorText text={error && t('command.failed')} />
-      <NodeWords texts={error ? [error] : []} />
-    </form>
+    </>
   );
 }
 
