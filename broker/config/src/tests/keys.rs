@@ -25,7 +25,9 @@ pub(super) const EVERYTHING: &str = "[node]\n[cluster]\n[sharding]\n[auth]\n[aut
 pub(super) fn all_keys() -> BTreeMap<String, ValueKind> {
     let mut reader = SettingsReader::parse(EVERYTHING, []).unwrap();
     let _config = read(&mut reader, Path::new(""));
-    let known = reader.known().clone();
+    let mut known = reader.known().clone();
+    // The group `g` is an entry of a required table, and no key.
+    known.retain(|key, _| !key.ends_with(".roles.g"));
     assert_eq!(reader.finish(), [], "the file that has everything is right");
     known
 }
