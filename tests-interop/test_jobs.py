@@ -111,6 +111,8 @@ def test_each_device_in_an_area_gets_a_command_once_while_leaders_are_killed(
             make_leader(node, number)
             for name in wave:
                 peers[name].client.subscribe(f"cmd/hel/{name}/#", 1)
+            for name in wave:
+                peers[name].ack("subscribe")
             deadline = time.monotonic() + WAIT_S
             while all(peers[name].messages.empty() for name in wave):
                 assert time.monotonic() < deadline
