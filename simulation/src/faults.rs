@@ -4,6 +4,7 @@
 //! are cut in one direction or both, or slow; slow disks; wall clocks that jump; a volume that is
 //! not mounted. Monotonic clocks drift all the time.
 
+mod aimed;
 mod mix;
 
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use fastrand::Rng;
 use mix::{Fault, FaultMix};
 
 use crate::cluster::{Cluster, Times, first_cluster};
-use crate::defect::Defect;
+use crate::defect::{Defect, Plan};
 use crate::history::Shared;
 use crate::sim::{Clock, MS, Nanos, SECOND};
 
@@ -23,10 +24,7 @@ const DRIFT_MAX_PPM: i64 = 50_000;
 /// start uses its own (a known limit, see `docs/internals/architecture.md`), so such runs have no
 /// crashes.
 fn has_wrong_clocks(cluster: &Cluster) -> bool {
-    match cluster.plan.provoked() {
-        Some(defect) => defect == Defect::TrustsWallClocks,
-        None => cluster.sim.rng("wrong clocks").u8(..3) == 0,
-    }
+    cluster.plan == Plan::Ordinary && cluster.sim.rng("wrong clocks").u8(..3) == 0
 }
 
 /// The node with the wrong clock. The others outvote it.
@@ -104,35 +102,34 @@ pub async fn miss_volume(cluster: Arc<Cluster>, history: Shared, times: Times) {
 
 /// Causes faults until `times.heal_from`.
 pub async fn inject_faults(cluster: Arc<Cluster>, history: Shared, times: Times) {
-    let mut rng = cluster.sim.rng("faults");
     cluster.sim.sleep_until(times.faults_from).await;
-    if cluster.plan.provoked().is_some_and(Defect::forgets_state) {
-        return restart_exposed(&cluster, &history, times).await;
-    }
-    let Some(mix) = FaultMix::of(cluster.plan.provoked()) else {
-        return;
+    let mix = match cluster.plan.provoked() {
+        None => mix::ORDINARY,
+        Some(Defect::CommitsAlone) => mix::ISOLATIONS,
+        Some(Defect::AcknowledgesUnflushed) => mix::POWER_CUTS,
+        Some(Defect::LosesQueues) => mix::LONG_CRASHES,
+        Some(
+            Defect::ForgetsHandover
+            | Defect::ForgetsOrigins
+            | Defect::ForgetsNames
+            | Defect::ForgetsChoices
+            | Defect::ForgetsReleased,
+        ) => return aimed::restart_exposed(&cluster, &history, times).await,
+        Some(Defect::TrustsWallClocks) => {
+            return aimed::advance_clock_of_leader(&cluster, times).await;
+        }
+        Some(Defect::ForgetsConnections) => {
+            return aimed::delay_command(&cluster, &history, times).await;
+        }
+        // These need no fault, or only the mistake of an operator.
+        Some(Defect::SkipsEntries | Defect::MixesClusters | Defect::LosesSettings) => return,
     };
+    let mut rng = cluster.sim.rng("faults");
     let pause_max = rng.u64(mix.pause_max.clone());
     while cluster.sim.now() < times.heal_from {
         one(&cluster, &history, &mix, &mut rng, times);
         let pause = rng.u64(50 * MS..pause_max);
         cluster.sim.sleep(pause).await;
-    }
-}
-
-/// Restarts a node whenever it has flushed a state of which the provoked defect would forget a
-/// part. Some parts exist for milliseconds only, so a crash at a random time seldom meets them.
-async fn restart_exposed(cluster: &Arc<Cluster>, history: &Shared, times: Times) {
-    let (sim, mut rng) = (&cluster.sim, cluster.sim.rng("restarts"));
-    while sim.now() < times.heal_from {
-        let node = cluster.any_node(&mut rng);
-        if (cluster.groups().values()).any(|group| group.is_exposed(node)) {
-            let until = (sim.now() + 50 * MS).min(times.heal_from);
-            disturb(cluster, history, until);
-            crash(cluster, node, until);
-            sim.sleep(3 * SECOND).await;
-        }
-        sim.sleep(5 * MS).await;
     }
 }
 
@@ -180,12 +177,7 @@ fn one(cluster: &Arc<Cluster>, history: &Shared, mix: &FaultMix, rng: &mut Rng, 
                 crash(cluster, node, until);
             }
         }
-        Fault::Isolation => {
-            for other in others() {
-                cut(cluster, node, other, until);
-                cut(cluster, other, node, until);
-            }
-        }
+        Fault::Isolation => isolate(cluster, node, until),
         Fault::CutOutgoing => {
             for other in others() {
                 cut(cluster, node, other, until);
@@ -241,6 +233,13 @@ fn slow_disk(cluster: &Arc<Cluster>, node: u64, delay: Nanos, until: Nanos) {
     let cluster = Arc::clone(cluster);
     let sim = Arc::clone(&cluster.sim);
     sim.at(until, move |_| cluster.disks.slow(node, 0));
+}
+
+fn isolate(cluster: &Arc<Cluster>, node: u64, until: Nanos) {
+    for other in cluster.others(node) {
+        cut(cluster, node, other, until);
+        cut(cluster, other, node, until);
+    }
 }
 
 fn cut(cluster: &Arc<Cluster>, from: u64, to: u64, until: Nanos) {

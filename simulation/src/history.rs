@@ -21,6 +21,8 @@ pub struct Published {
     pub qos: QoS,
     /// Whether it is a retained message.
     pub retain: bool,
+    /// The node of the first attempt.
+    pub node: u64,
     /// Time of the first attempt.
     pub sent: Nanos,
     /// Time of the acknowledgement (PUBACK, PUBREC).

@@ -12,8 +12,8 @@ use crate::invariants::{self, View};
 use crate::sim::{CLIENTS, Nanos, SECOND, Sim, SimRuntime};
 use crate::{faults, workload};
 
-/// Maximum number of steps. An ordinary run takes 30,000 to 100,000. Replicas that repeat the same
-/// messages without an end take hundreds of times as many, and never settle.
+/// Maximum number of steps. An ordinary run takes 50,000 to 300,000. Replicas that repeat the same
+/// messages without an end take many times as many, and never settle.
 const STEPS_MAX: u64 = 5_000_000;
 
 /// One ordinary run in so many has five nodes. Such a run takes twice as long.
@@ -45,9 +45,11 @@ pub struct Outcome {
 pub fn run(seed: u64, plan: Plan) -> Outcome {
     let sim = Sim::new(seed);
     let _guard = SimRuntime::enter(&sim);
-    let mut rng = sim.rng("times");
     let faults_from = 3 * SECOND;
-    let heal_from = faults_from + rng.u64(4 * SECOND..16 * SECOND);
+    let heal_from = match plan {
+        Plan::Ordinary => faults_from + sim.rng("times").u64(4 * SECOND..16 * SECOND),
+        Plan::Planted(_) | Plan::Control(_) => faults_from + 10 * SECOND,
+    };
     let times = Times {
         faults_from,
         heal_from,

@@ -15,12 +15,15 @@ use crate::sim::{CLIENTS, EPOCH_MS, MS, SECOND};
 pub(crate) const FENCE: &str = r#"{"type":"Feature","id":"yard","properties":{},"geometry":{"type":"Polygon",
 "coordinates":[[[25.0,60.0],[25.1,60.0],[25.1,60.1],[25.0,60.1],[25.0,60.0]]]}}"#;
 
+/// The ids of the clients with wills.
+pub(crate) const WILL_CLIENTS: [&str; 2] = ["mortal-1", "mortal-2"];
+
 /// Starts all clients and operators.
 pub(crate) fn start(environment: &Environment) {
     let sim = &environment.cluster.sim;
     start_publishers(environment);
     start_subscribers(environment);
-    for name in ["mortal-1", "mortal-2"] {
+    for name in WILL_CLIENTS {
         let will_client = WillClient {
             name: name.to_owned(),
             rng: rng(environment, name),

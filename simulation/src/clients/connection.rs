@@ -35,6 +35,8 @@ pub enum Received {
 
 /// A connected client.
 pub struct Client {
+    /// The node of the connection.
+    pub node: u64,
     stream: Stream,
     session: ClientSession,
     environment: Environment,
@@ -76,6 +78,7 @@ impl Client {
     ) -> Option<(Client, ConnAck)> {
         let stream = environment.cluster.connect(node)?;
         let mut client = Client {
+            node,
             stream,
             session: ClientSession::new(Version::V5),
             environment: environment.clone(),

@@ -133,7 +133,7 @@ impl Publisher {
                 // Wait if the identifier is still in use.
                 if progress.flights.iter().all(|flight| flight.id != id) {
                     progress.next_id += 1;
-                    let flight = self.flight(progress.sent, id, environment);
+                    let flight = self.flight(progress.sent, id, client.node, environment);
                     progress.sent += 1;
                     self.publish(client, &flight, false);
                     progress.flights.push_back(flight);
@@ -159,7 +159,7 @@ impl Publisher {
         }
     }
 
-    fn flight(&self, number: u64, id: PacketId, environment: &Environment) -> Flight {
+    fn flight(&self, number: u64, id: PacketId, node: u64, environment: &Environment) -> Flight {
         let at = usize::try_from(number).unwrap_or(0);
         let topic = self.traffic.topics[at % self.traffic.topics.len()].clone();
         let payload = self.traffic.payloads.get(at).cloned();
@@ -170,6 +170,7 @@ impl Publisher {
             topic: topic.clone(),
             qos: self.traffic.qos,
             retain: self.traffic.retain,
+            node,
             sent: environment.now(),
             acked: None,
             refused: None,

@@ -5,7 +5,6 @@
 
 use std::ops::Range;
 
-use crate::defect::Defect;
 use crate::sim::{MS, Nanos, SECOND};
 
 /// A kind of fault.
@@ -44,7 +43,7 @@ pub(super) struct FaultMix {
 }
 
 /// Some runs have many faults, others few.
-const ORDINARY: FaultMix = FaultMix {
+pub(super) const ORDINARY: FaultMix = FaultMix {
     weights: &[
         (Fault::Crash, 4),
         (Fault::PowerCut, 1),
@@ -61,38 +60,28 @@ const ORDINARY: FaultMix = FaultMix {
     pause_max: SECOND / 2..5 * SECOND,
 };
 
-impl FaultMix {
-    /// The mix of a run that provokes the defect `provoked`, or of an ordinary run. `None` if the
-    /// run has other faults only: a restart at a chosen moment, or a mistake of an operator.
-    pub(super) fn of(provoked: Option<Defect>) -> Option<FaultMix> {
-        let Some(defect) = provoked else {
-            return Some(ORDINARY);
-        };
-        let (weights, lasts_ms, pause_max_s): (&[(Fault, u8)], Range<u64>, u64) = match defect {
-            // Long enough for the others to elect a leader.
-            Defect::CommitsAlone => (&[(Fault::Isolation, 1)], 2500..5000, 6),
-            Defect::AcknowledgesUnflushed => (&[(Fault::PowerCut, 1)], 100..1000, 6),
-            // Long enough for the others to purge their logs.
-            Defect::LosesQueues => (&[(Fault::Crash, 1)], 1000..3000, 6),
-            Defect::TrustsWallClocks => (&[(Fault::ClockJump, 1)], 1..2, 1),
-            // So short that the connection holds, and its commands arrive late.
-            Defect::ForgetsConnections => (&[(Fault::CutLink, 1)], 2000..2900, 2),
-            Defect::ForgetsHandover
-            | Defect::ForgetsOrigins
-            | Defect::ForgetsNames
-            | Defect::ForgetsChoices
-            | Defect::ForgetsReleased
-            | Defect::SkipsEntries
-            | Defect::MixesClusters
-            | Defect::LosesSettings => return None,
-        };
-        Some(FaultMix {
-            weights,
-            lasts: lasts_ms.start * MS..lasts_ms.end * MS,
-            pause_max: pause_max_s * SECOND / 2..pause_max_s * SECOND,
-        })
-    }
+/// Isolations that are long enough for the others to elect a leader.
+pub(super) const ISOLATIONS: FaultMix = FaultMix {
+    weights: &[(Fault::Isolation, 1)],
+    lasts: 2500 * MS..5 * SECOND,
+    pause_max: 3 * SECOND..6 * SECOND,
+};
 
+/// Short crashes of all nodes.
+pub(super) const POWER_CUTS: FaultMix = FaultMix {
+    weights: &[(Fault::PowerCut, 1)],
+    lasts: 100 * MS..SECOND,
+    ..ISOLATIONS
+};
+
+/// Crashes that are long enough for the others to purge their logs.
+pub(super) const LONG_CRASHES: FaultMix = FaultMix {
+    weights: &[(Fault::Crash, 1)],
+    lasts: SECOND..3 * SECOND,
+    ..ISOLATIONS
+};
+
+impl FaultMix {
     /// Draws a kind by its weight.
     pub(super) fn draw(&self, rng: &mut fastrand::Rng) -> Fault {
         let drawn = rng.u8(..self.weights.iter().map(|(_, weight)| weight).sum::<u8>());

@@ -77,6 +77,9 @@ pub fn check_so_far(view: &View<'_>) -> Vec<String> {
     let groups = view.cluster.groups().values();
     let of_groups = groups.flat_map(|group| group.faults());
     faults.extend(of_groups.map(|fault| format!("replicas agree: {fault}")));
+    let mut repeated = Vec::new();
+    exactly_once_is_once::check(view, &mut repeated);
+    faults.extend((repeated.iter()).map(|fault| format!("exactly once is once: {fault}")));
     faults
 }
 
