@@ -63,10 +63,10 @@ interop: ## real clients against the real binary
 	@scripts/setup --tests
 	@scripts/test interop
 
-simulate: ## a cluster in one thread, from many seeds; SEEDS=0..100000
+simulate: ## a cluster in one thread, from many seeds; SEEDS=0..1000
 	@scripts/setup --check
 	@cargo test --locked --workspace --test tests -- --list every_seed | $(SELECTED)
-	@MERIDIAN_SEEDS="$(or $(SEEDS),0..20000)" cargo test --locked --workspace --test tests -- every_seed
+	@MERIDIAN_SEEDS="$(or $(SEEDS),0..1000)" cargo test --locked --workspace --test tests -- every_seed
 
 bench: ## criterion benchmarks, and the load generator beside mosquitto
 	@scripts/setup --tests

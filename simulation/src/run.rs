@@ -12,12 +12,13 @@ use crate::invariants::{self, View};
 use crate::sim::{CLIENTS, Nanos, SECOND, Sim, SimRuntime};
 use crate::{faults, workload};
 
-/// Maximum number of steps. An ordinary run takes 50,000 to 300,000. Replicas that repeat the same
+/// Maximum number of steps. An ordinary run takes about 100,000. Replicas that repeat the same
 /// messages without an end take many times as many, and never settle.
 const STEPS_MAX: u64 = 5_000_000;
 
-/// One ordinary run in so many has five nodes. Such a run takes twice as long.
-const FIVE_NODES_ONE_IN: u8 = 8;
+/// One ordinary run in so many has five nodes. Such a run takes twice as long, so they are not
+/// drawn: each range of seeds has its share of them, and no more.
+const FIVE_NODES_ONE_IN: u64 = 8;
 
 /// The result of a run.
 #[derive(Debug)]
@@ -55,7 +56,7 @@ pub fn run(seed: u64, plan: Plan) -> Outcome {
         heal_from,
         end: heal_from + 90 * SECOND,
     };
-    let has_five = plan == Plan::Ordinary && sim.rng("nodes").u8(..FIVE_NODES_ONE_IN) == 0;
+    let has_five = plan == Plan::Ordinary && seed % FIVE_NODES_ONE_IN == FIVE_NODES_ONE_IN - 1;
     let ids = if has_five { FIVE_NODES } else { THREE_NODES };
     let cluster = Cluster::new(&sim, ids, plan);
     faults::set_clocks(&cluster);

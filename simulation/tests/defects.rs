@@ -5,7 +5,7 @@ use meridian_simulation::defect::{ALL, Defect, Plan};
 
 use crate::support::{on_all_cores, range, try_seed};
 
-/// The seeds for each defect. A third or more of them find it.
+/// The seeds for each defect. About half of them, or more, find it.
 const SEEDS: std::ops::Range<u64> = 0..40;
 /// Number of commits that together plant all defects.
 const TURNS: u64 = 3;

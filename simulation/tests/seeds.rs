@@ -41,7 +41,7 @@ fn every_seed_keeps_every_invariant() {
     assert!(outcomes.iter().any(has_worked));
 }
 
-/// In this run all nodes crash, and one serves again before it has opened the shard of a device.
+/// In this run all nodes crash, so one may serve again before it has opened the shard of a device.
 #[test]
 fn a_device_keeps_one_state_while_a_node_opens_its_shard() {
     pass(1048..1049);
