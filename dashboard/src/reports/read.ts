@@ -25,7 +25,7 @@ const ALERT_TYPES: Partial<Record<ReportName, string[]>> = {
 export class TooLarge extends Error {}
 
 export interface Reading {
-  vehicles: Named[];
+  vehicles: (Named & { device: string })[];
   span: Span;
   signal: AbortSignal;
   onProgress: (share: number) => void;
