@@ -55,6 +55,8 @@ const METRICS: &[(&str, MetricKind, &str)] = &[
     ("meridian_backups_damaged_total", MetricKind::Counter, "Scheduled backups in which the schedule has found damaged data. The next backup stores all data again."),
     ("meridian_backups_failed_total", MetricKind::Counter, "Scheduled backups that failed. The next attempt follows within ten minutes."),
     (CERTIFICATE_EXPIRY, MetricKind::Gauge, "Time until the certificate of the listener expires; negative after that."),
+    ("meridian_bridge_connected", MetricKind::Gauge, "1 on the node that has subscribed at the other broker, otherwise 0, by bridge."),
+    ("meridian_bridge_messages_total", MetricKind::Counter, "Messages from the other broker, by bridge and result: published, echo (the bridge has sent it there), unwanted (not in topics_in), forbidden or too_large."),
     ("meridian_coap_requests_total", MetricKind::Counter, "Requests of devices over CoAP, each with all its blocks, by the status of the answer, such as 2.04."),
     ("meridian_connections", MetricKind::Gauge, "Connected clients."),
     ("meridian_connections_refused_total", MetricKind::Counter, "Refused connections, by reason."),

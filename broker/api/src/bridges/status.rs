@@ -5,11 +5,9 @@ use std::time::{Duration, Instant};
 use meridian_base::problems::Problems;
 use meridian_mqtt::topic::TopicName;
 use meridian_sinks::SinkError;
-use metrics::{Counter, Gauge, describe_counter, describe_gauge};
+use metrics::{Counter, Gauge};
 use parking_lot::Mutex;
 
-const CONNECTED: &str = "meridian_bridge_connected";
-const MESSAGES: &str = "meridian_bridge_messages_total";
 /// Codes of the problems.
 const DOWN: &str = "bridge_down";
 const STALLED: &str = "bridge_stalled";
@@ -46,23 +44,14 @@ pub(super) struct BridgeStatus {
 
 impl BridgeStatus {
     pub(super) fn new(name: &str, problems: Problems) -> Self {
-        describe_gauge!(
-            CONNECTED,
-            "1 on the node that has subscribed at the other broker, otherwise 0, by bridge."
-        );
-        describe_counter!(
-            MESSAGES,
-            "Messages from the other broker, by bridge and result: published, echo (the bridge \
-             has sent it there), unwanted (not in topics_in), forbidden or too_large."
-        );
         let counter = |result: &'static str| {
             let bridge = name.to_owned();
-            metrics::counter!(MESSAGES, "bridge" => bridge, "result" => result)
+            metrics::counter!("meridian_bridge_messages_total", "bridge" => bridge, "result" => result)
         };
         BridgeStatus {
             name: name.to_owned(),
             problems,
-            connected: metrics::gauge!(CONNECTED, "bridge" => name.to_owned()),
+            connected: metrics::gauge!("meridian_bridge_connected", "bridge" => name.to_owned()),
             messages: RESULTS.map(counter),
             drop_logged_at: Mutex::default(),
         }
