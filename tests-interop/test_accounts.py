@@ -10,7 +10,7 @@ import struct
 import subprocess
 import time
 from collections.abc import Callable, Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
 
@@ -178,7 +178,9 @@ def test_changes_reach_the_clients_and_sessions_of_all_nodes(cluster: list[Node]
     until(lambda: status_of(three, "devices", erp) == status_of(three, "users", ann) == 200)
     api(one, "DELETE", "tokens/erp", token=ann, status=204)
     until(lambda: status_of(three, "devices", erp) == 401)
-    changes = api(three, "GET", "audit", token=ann)["data"]
+    # The answer lacks the entries of a node that is slow.
+    changes = until(lambda: not (audit := api(three, "GET", "audit", token=ann))["meta"]
+                    .get("missing") and audit)["data"]
     made = {(change["user"], change["action"], change["object"], change["result"])
             for change in changes}
     assert made >= {("ann", "user.put", "truck-1 password", "done"),
@@ -276,8 +278,9 @@ def test_a_token_has_a_role_regions_an_end_and_a_rate(node: Node) -> None:
     assert (status_of(node, "users", token), status_of(node, "session", token + "x")) == (403, 401)
     api(node, "POST", "session", {"token": token}, status=403)
     secret = token.rsplit(".", 1)[1].encode()
-    files = [file for file in node.folder.rglob("*") if file.is_file()]
-    assert not any(secret in file.read_bytes() for file in files if file.exists())
+    for file in filter(Path.is_file, node.folder.rglob("*")):
+        with suppress(FileNotFoundError):
+            assert secret not in file.read_bytes()
     assert "erp\tviewer" in meridian(node, "token", "list", token=ADMIN).stdout
 
     wanted = {"name": "slow", "role": "viewer", "requests_per_s": 1}
