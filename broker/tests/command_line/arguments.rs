@@ -32,7 +32,7 @@ fn the_api_may_be_named_before_the_command_and_on_loopback_without_a_scheme() {
             "cluster status --api mqtt://ADDRESS",
             "must begin with http://",
         ),
-        ("--api ADDRESS user list", "unexpected argument '--api'"),
+        ("--api ADDRESS openapi", "unexpected argument '--api'"),
     ] {
         let output = run(arguments);
         let error = String::from_utf8_lossy(&output.stderr);
