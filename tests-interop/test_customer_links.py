@@ -91,7 +91,9 @@ def test_the_token_opens_no_other_route_and_no_mqtt_connection(node):
                 with node.open(method, url, body, Authorization=credentials) as answer:
                     if answer.status != 401:
                         opened.add(path)
-    assert opened == {"/track/vehicle", "/healthz", "/readyz", "/readyz/ordered"}
+    # These routes come before a sign-in, and need no credentials.
+    signing_in = {f"/api/v1/session/{step}" for step in ("methods", "oidc", "oidc/code")}
+    assert opened == {"/track/vehicle", "/healthz", "/readyz", "/readyz/ordered", *signing_in}
 
     for port, transport in [(node.tcp, "tcp"), (node.ws, "websockets")]:
         for name, password in [("van-1", token), (token, token), (token, None)]:
