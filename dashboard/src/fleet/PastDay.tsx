@@ -113,10 +113,7 @@ function useDay({ key }: Named, day: Span, tripMs: number | null) {
   const { session } = useShared();
   const trips = usePast(
     session,
-    useCallback(
-      (signal: AbortSignal) => readTrips({ key }, day, signal),
-      [key, day],
-    ),
+    useCallback((signal: AbortSignal) => readTrips({ key }, day, signal), [key, day]),
   );
   const trip = trips.answer?.data.find(({ start }) => start.ts === tripMs);
   const [sinceMs, untilMs] = trip ? [trip.start.ts, trip.end?.ts] : [day.sinceMs, day.untilMs];
