@@ -32,6 +32,7 @@ use crate::router::{RoutedMessage, ShardIndex, text};
 use crate::session::{ConnectionId, ConnectionIds, Registry};
 use crate::shards::{CommandRefusal, FixesItem, RetainedQuota, Shards};
 use crate::sys::SysTopics;
+use crate::tenant_usage::TenantUsage;
 use crate::tracking::Tracking;
 
 /// How long a publish waits for the new shard of its region.
@@ -92,6 +93,8 @@ pub struct Broker {
     pub client_traces: Arc<ClientTraces>,
     /// Signs that commands have reached their devices.
     pub command_receipts: CommandReceipts,
+    /// Connections, messages and devices of each tenant.
+    pub tenant_usage: TenantUsage,
 }
 
 impl Broker {

@@ -25,5 +25,6 @@ pub mod session;
 pub mod shards;
 pub mod spans;
 pub mod sys;
+pub mod tenant_usage;
 pub mod tracking;
 pub mod vehicles;

@@ -281,6 +281,7 @@ fn broker(options: NodeOptions, cluster: &Member) -> Broker {
         connection_ids: ConnectionIds::default(),
         client_traces: Arc::clone(&cluster.clients.traces),
         command_receipts: Default::default(),
+        tenant_usage: Default::default(),
     }
 }
 
