@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use meridian_core::agreed::{Agreed, SharedSettings};
 use meridian_core::tracking::Tracking;
 use meridian_proto::NodeId;
+use meridian_shard::facts;
 
 use super::accepted::accepted;
 use super::meta_log::MetaLog;
@@ -23,9 +24,11 @@ pub fn adopt_settings(meta_log: &MetaLog, tracking: &Tracking) {
         let meta = meta_log.lock();
         let is_alone = meta.nodes().keys().all(|id| *id == meta_log.id);
         let noted = SharedSettings::of(&meta);
-        noted
+        let (mut wanted, mistakes) = noted
             .filter(|_| !is_alone)
-            .unwrap_or_else(|| (own.clone(), Vec::new()))
+            .unwrap_or_else(|| (own.clone(), Vec::new()));
+        wanted.shards.devices_by_tenant = meta.facts().get(facts::DEVICES_BY_TENANT).is_some();
+        (wanted, mistakes)
     };
     if mistakes != agreed.mistakes() {
         for mistake in &mistakes {

@@ -142,6 +142,8 @@ impl GeoConfig {
             inactive_after_ms: self.inactive_after.map(ms),
             proximity_m: self.proximity,
             devices_by_region: self.device_scope == DeviceScope::Region,
+            // A fact of the cluster switches it on.
+            devices_by_tenant: false,
             driving: has_rules.then(|| log::DrivingRules {
                 speed_limit_mps: self.speed_limit,
                 speeding_ms: ms(self.speed_limit_after),

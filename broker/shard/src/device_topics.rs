@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use meridian_geo_engine::device_name;
 use meridian_mqtt::topic::TopicFilter;
 
+use crate::device_keys::DeviceKeys;
 use crate::log;
 use crate::message::only_clears;
 use crate::topic_pattern::TopicPattern;
@@ -23,21 +24,20 @@ const REPORTS: [&str; 5] = [
 pub struct DeviceTopics {
     /// The first pattern that matches a topic counts.
     patterns: Vec<TopicPattern>,
-    /// See `Settings.devices_by_region`.
-    by_region: bool,
+    keys: DeviceKeys,
 }
 
 impl DeviceTopics {
     /// `inputs`: the patterns of the topics on which devices publish, in their order. An invalid
     /// pattern matches nothing.
     #[must_use]
-    pub fn new(inputs: &[String], by_region: bool) -> Self {
+    pub fn new(inputs: &[String], keys: DeviceKeys) -> Self {
         let patterns = inputs.iter().map(String::as_str).chain(REPORTS);
         DeviceTopics {
             patterns: patterns
                 .filter_map(|pattern| TopicPattern::new(pattern).ok())
                 .collect(),
-            by_region,
+            keys,
         }
     }
 
@@ -46,7 +46,7 @@ impl DeviceTopics {
     pub fn device_of_topic<'a>(&self, topic: &'a str) -> Option<Cow<'a, str>> {
         let mut patterns = self.patterns.iter();
         let (region, device) = patterns.find_map(|pattern| pattern.read(topic))?;
-        Some(device_key(region, device, self.by_region))
+        Some(self.keys.key(region, device))
     }
 
     /// The key of the device that a message is about. `None` for a message with nothing but a
@@ -62,19 +62,11 @@ impl DeviceTopics {
     /// Topic filters that match all topics of a device, and perhaps others.
     pub(crate) fn filters(&self, key: &str) -> impl Iterator<Item = TopicFilter> {
         let region = key.rsplit_once('/').map(|(region, _)| region);
-        let region = region.filter(|_| self.by_region);
+        // The device of a tenant may have been in any of its regions.
+        let region = region.filter(|_| self.keys == DeviceKeys::BY_REGION);
         let filters = self.patterns.iter();
         // A name that is no topic level has no topics.
         filters.filter_map(move |pattern| pattern.filter(region, device_name(key)).parse().ok())
-    }
-}
-
-/// The key of a device: see `Settings.devices_by_region`.
-#[must_use]
-pub fn device_key<'a>(region: &str, device: &'a str, by_region: bool) -> Cow<'a, str> {
-    match by_region {
-        true => Cow::Owned(format!("{region}/{device}")),
-        false => Cow::Borrowed(device),
     }
 }
 
@@ -89,7 +81,11 @@ mod tests {
 
     fn topics(by_region: bool) -> DeviceTopics {
         let inputs = ["gps/{region}/{device}/position", "gps/{device}/{region}/#"];
-        DeviceTopics::new(&inputs.map(String::from), by_region)
+        let keys = DeviceKeys {
+            by_region,
+            by_tenant: false,
+        };
+        DeviceTopics::new(&inputs.map(String::from), keys)
     }
 
     #[test]

@@ -18,6 +18,9 @@ pub const CLUSTER_ID: &str = "cluster-id";
 pub const LINEAGE: &str = "lineage";
 /// The settings that all nodes share, as a `SharedSettings` of protobuf.
 pub const SETTINGS: &str = "settings";
+/// Exists for good from the first tenant on: see `Settings.devices_by_tenant`. Its value is the
+/// number 1.
+pub const DEVICES_BY_TENANT: &str = "devices-by-tenant";
 /// The nodes that the quorum of a group may depend on, as numbers.
 pub const ACCEPTED: &str = "accepted";
 /// Exists while the second region serves. Its value is the number 1.

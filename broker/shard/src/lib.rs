@@ -16,6 +16,7 @@ mod applied_batches;
 mod choices;
 mod connections;
 mod convert;
+mod device_keys;
 mod device_topics;
 mod doubts;
 mod effect;
@@ -53,7 +54,8 @@ pub use convert::{
     fix_from_log, fix_to_log, position_from_fix, properties_from_message, status_from_log,
     status_to_log,
 };
-pub use device_topics::{DeviceTopics, device_key};
+pub use device_keys::DeviceKeys;
+pub use device_topics::DeviceTopics;
 pub use effect::{Applied, Contents, DropReason, Effect, FixResult, OpenedSession, Reply};
 pub use epoch::{ConnectionEpoch, MayTakeOver, SessionEpoch};
 pub use event::event_id;

@@ -11,7 +11,7 @@ use meridian_proto::v1;
 use serde::{Deserialize, Serialize};
 
 use crate::store::{Reads, Writes};
-use crate::{device_key, keys, log};
+use crate::{DeviceKeys, keys, log};
 
 /// The description of the vehicle that carries a device.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -118,7 +118,7 @@ impl Vehicles {
         }
         // The keys of a cluster have one of the two forms.
         let found = self.get(device);
-        let found = found.or_else(|| self.get(&device_key(region, device, true)));
+        let found = found.or_else(|| self.get(&DeviceKeys::BY_REGION.key(region, device)));
         found.cloned()
     }
 

@@ -199,7 +199,7 @@ fn all_retained_messages_of_a_device_are_cleared_and_subscribers_are_notified() 
         .collect();
     assert_eq!(topics, [&["geo/hel/truck/position"], &own[..]].concat());
     // These messages tell that something is gone. They are not to be forgotten themselves.
-    let devices = DeviceTopics::new(&inputs(), false);
+    let devices = DeviceTopics::new(&inputs(), meridian_shard::DeviceKeys::BY_NAME);
     let of_device = cleared
         .iter()
         .filter(|message| devices.device_of(message).is_some());
@@ -259,7 +259,7 @@ fn positions_alerts_and_own_messages_leave_the_queues_and_others_stay() {
             shard.close(client, connection, 1);
         }
     }
-    let topics = DeviceTopics::new(&inputs(), false);
+    let topics = DeviceTopics::new(&inputs(), meridian_shard::DeviceKeys::BY_NAME);
     let search = |shard: &Shard, after: &str| {
         let device_of = |message: &log::Message| topics.device_of(message).map(String::from);
         let found = shard.state.search_queues(after, 1, device_of);

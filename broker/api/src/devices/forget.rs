@@ -63,7 +63,7 @@ struct Forgotten {
 impl Forgotten {
     fn new(node: &Node, keys: HashSet<String>) -> Arc<Self> {
         let settings = node.cluster.agreed.settings();
-        let by_region = settings.shards.devices_by_region;
+        let device_keys = node.cluster.agreed.device_keys();
         let (of_devices, feeds): (Vec<_>, Vec<_>) = settings
             .inputs
             .iter()
@@ -73,14 +73,14 @@ impl Forgotten {
         inputs.extend(REPORTS_IN_PROTOBUF.map(String::from));
         let feeds: Vec<String> = feeds
             .iter()
-            .filter_map(|feed| feed.for_log(by_region))
+            .filter_map(|feed| feed.for_log(device_keys.by_region))
             .collect();
         if !feeds.is_empty() {
             // The first pattern that matches counts, and that of a feed may match reports.
             let reports = REPORTS_IN_PROTOBUF.map(|report| report.replace("$protobuf/", ""));
             inputs.extend(reports.into_iter().chain(feeds));
         }
-        let topics = DeviceTopics::new(&inputs, by_region);
+        let topics = DeviceTopics::new(&inputs, device_keys);
         Arc::new(Forgotten {
             keys,
             inputs,

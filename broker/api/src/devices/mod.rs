@@ -29,7 +29,7 @@ use meridian_geo_engine::{DeviceView, device_name};
 use meridian_node::node::Node;
 use meridian_proto::cluster::v1::{reply, request};
 use meridian_proto::v1::EnrichedPosition;
-use meridian_shard::{device_key, log};
+use meridian_shard::log;
 use serde::Serialize;
 use serde_json::Value;
 use utoipa::openapi::ObjectBuilder;
@@ -411,20 +411,24 @@ pub(crate) fn key(
     device: &str,
     parameters: &Parameters,
 ) -> Result<String, HttpProblem> {
-    let by_region = api.node.cluster.agreed.settings().shards.devices_by_region;
-    match (by_region, parameters.get("region")) {
-        (true, Some(region)) => Ok(device_key(region, device, true).into_owned()),
+    let keys = api.node.cluster.agreed.device_keys();
+    match (!keys.are_names(), parameters.get("region")) {
+        (true, Some(region)) => Ok(keys.key(region, device).into_owned()),
         (true, None) => {
             let has_it = |region: &String| {
-                let key = device_key(region, device, true);
+                let key = keys.key(region, device);
                 seen.has(region)
                     && (api.node.shards.iter())
                         .any(|shard| shard.state.lock().device(&key).is_some())
             };
-            let regions: Vec<String> = regions(&api.node).into_iter().filter(has_it).collect();
+            let mut regions: Vec<String> = regions(&api.node).into_iter().filter(has_it).collect();
+            // Several regions may give the same key.
+            regions.sort_by(|one, other| keys.prefix(one).cmp(&keys.prefix(other)));
+            regions.dedup_by(|one, other| keys.prefix(one) == keys.prefix(other));
             match &regions[..] {
+                [] if !keys.by_region => Ok(device.to_owned()),
                 [] => Err(unknown(device)),
-                [region] => Ok(device_key(region, device, true).into_owned()),
+                [region] => Ok(keys.key(region, device).into_owned()),
                 several => Err(HttpProblem::invalid(
                     "region",
                     format!(

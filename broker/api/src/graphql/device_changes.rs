@@ -18,7 +18,7 @@ use meridian_core::router::{position_topic, topic};
 use meridian_geo_engine::{AlertKind, DeviceView, Residence};
 use meridian_node::node::Node;
 use meridian_shard::log::event::Body;
-use meridian_shard::{ShardState, device_key, only_clears};
+use meridian_shard::{ShardState, only_clears};
 use parking_lot::Mutex;
 use tokio::sync::SemaphorePermit;
 
@@ -109,8 +109,8 @@ impl DeviceSubscriber {
     /// client has just got this state.
     async fn state_of(&mut self, region: &str, name: &str) -> Result<Option<DeviceAnswer>> {
         let node = &self.api.node;
-        let by_region = node.cluster.agreed.settings().shards.devices_by_region;
-        let key = device_key(region, name, by_region).into_owned();
+        let keys = node.cluster.agreed.device_keys();
+        let key = keys.key(region, name).into_owned();
         let mut state = devices::view(node, &key);
         if state.is_none() && is_known(node.shards.iter().map(|shard| &*shard.state), &key) {
             // Another shard may have taken over the device, and its replica here may lag behind.

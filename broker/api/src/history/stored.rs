@@ -9,7 +9,7 @@ use std::fmt::Write as _;
 use meridian_gateways::http::HttpProblem;
 use meridian_node::node::Node;
 use meridian_shard::history::{AlertsOf, EventPlace, HistoryReader};
-use meridian_shard::{device_key, log};
+use meridian_shard::log;
 
 use crate::history::events::{Pick, TimeRange};
 use crate::http::answer::{Long, Paged};
@@ -147,17 +147,23 @@ pub(crate) async fn read<T: Send + 'static>(
 
 /// The keys of the devices with a name, in `region` or in all regions.
 pub(crate) fn keys_of(node: &Node, device: &str, region: Option<&str>) -> Vec<String> {
-    if !node.cluster.agreed.settings().shards.devices_by_region {
+    let keys = node.cluster.agreed.device_keys();
+    if keys.are_names() {
         return vec![device.to_owned()];
     }
     let regions = region.map_or_else(
         || crate::located::regions(node),
         |one| [one.to_owned()].into(),
     );
-    let keys = regions
-        .iter()
-        .map(|region| device_key(region, device, true));
-    keys.map(Into::into).collect()
+    let found = regions.iter().map(|region| keys.key(region, device));
+    // Several regions may give the same key.
+    let mut found: Vec<String> = found.map(Into::into).collect();
+    if region.is_none() && !keys.by_region {
+        found.push(device.to_owned());
+    }
+    found.sort_unstable();
+    found.dedup();
+    found
 }
 
 /// One page of the results of `pick`.

@@ -8,7 +8,6 @@ use meridian_geo_engine::{AlertKind, device_name};
 use meridian_node::node::Node;
 use meridian_node::notifications::{VehicleChoice, known_vehicle};
 use meridian_proto::v1::Alert;
-use meridian_shard::device_key;
 use meridian_shard::history::{AlertsOf, DAY_MS, EventPlace, HistoryReader};
 
 use super::schedule::{ReportKind, ReportPeriod, ReportSchedule};
@@ -39,7 +38,7 @@ pub(super) async fn histories(
         ReportKind::Speeding => [AlertKind::DeviceOverspeed, AlertKind::DeviceOverspeedEnd],
         _ => return with_trips(node, schedule, period, vehicles).await,
     };
-    let by_region = node.cluster.agreed.settings().shards.devices_by_region;
+    let keys = node.cluster.agreed.device_keys();
     let (fence, regions) = (schedule.fence.clone(), regions_of(schedule));
     let read = move |history: &HistoryReader<'_>| {
         let mut found: HashMap<String, Vec<Alert>> = HashMap::new();
@@ -50,7 +49,7 @@ pub(super) async fn histories(
         };
         let [from, to] = [period.since_ms, period.until_ms + 1].map(EventPlace::before);
         history.alerts(of, &from..&to, false, &mut |alert| {
-            let key = device_key(&alert.region, &alert.device, by_region).into_owned();
+            let key = keys.key(&alert.region, &alert.device).into_owned();
             let is_of_kind = kinds.iter().any(|kind| kind.as_str() == alert.r#type);
             if is_of_kind && regions.has(&alert.region) && vehicles.contains_key(&key) {
                 found.entry(key).or_default().push(alert);

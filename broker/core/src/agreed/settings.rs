@@ -10,7 +10,7 @@ use std::sync::Arc;
 use meridian_geo_engine::{FieldMap, StopRules};
 use meridian_proto::log::v1 as log;
 use meridian_shard::history::DEFAULT_RULES;
-use meridian_shard::{MetaState, facts};
+use meridian_shard::{DeviceKeys, MetaState, facts};
 use parking_lot::RwLock;
 use prost::Message as _;
 
@@ -54,7 +54,8 @@ impl SharedSettings {
     }
 
     /// The default rules of stops and of the history are left out, so that nodes of release
-    /// 56a3658, which have no others, agree with them.
+    /// 56a3658, which have no others, agree with them. The keys of tenants are in no file, and have
+    /// a fact of their own.
     fn to_message(&self) -> log::SharedSettings {
         let input = |pattern: &InputPattern| log::Input {
             pattern: pattern.to_string(),
@@ -69,6 +70,7 @@ impl SharedSettings {
             shards: Some(log::Settings {
                 stops,
                 history: self.shards.history.filter(|rules| *rules != DEFAULT_RULES),
+                devices_by_tenant: false,
                 ..self.shards
             }),
             inputs: self.inputs.iter().map(input).collect(),
@@ -259,6 +261,11 @@ impl Agreed {
     /// Returns the settings in force.
     pub fn settings(&self) -> Arc<SharedSettings> {
         Arc::clone(&self.current.read())
+    }
+
+    /// Returns the rule in force for the keys of devices.
+    pub fn device_keys(&self) -> DeviceKeys {
+        DeviceKeys::of(&self.current.read().shards)
     }
 
     /// Puts other settings in force.

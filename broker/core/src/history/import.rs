@@ -1,5 +1,6 @@
 //! Copies the events that a shard had before its history began.
 
+use meridian_shard::DeviceKeys;
 use meridian_shard::history::EventImport;
 use meridian_shard::{Offset, Reply, log};
 
@@ -14,13 +15,13 @@ pub(super) async fn run(shard: &Shard) {
     let mut import = EventImport::default();
     next_round(shard, POLL_INTERVAL).await;
     loop {
-        let (history, first, by_region, erasures) = {
+        let (history, first, keys, erasures) = {
             let state = shard.state.lock();
-            let by_region = state.settings().devices_by_region;
+            let keys = DeviceKeys::of(state.settings());
             (
                 state.history().unwrap_or_default(),
                 state.first_offset(),
-                by_region,
+                keys,
                 state.erasures(),
             )
         };
@@ -38,7 +39,7 @@ pub(super) async fn run(shard: &Shard) {
                     .last()
                     .map_or(history.import_end, |(last, _)| last.0 + 1);
                 let events = events.iter().map(|(_, event)| &**event);
-                let change = import.command((from..upto, events), by_region, erasures);
+                let change = import.command((from..upto, events), keys, erasures);
                 let reply = shard
                     .propose(log::command::Body::ChangeHistory(change))
                     .await;

@@ -17,7 +17,7 @@ use meridian_base::runtime;
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1::{self, reply, request};
 use meridian_raft::{RequestError, Transport};
-use meridian_shard::{Reply, device_key, log};
+use meridian_shard::{Reply, log};
 use prost::Message as _;
 use tokio::sync::oneshot;
 
@@ -318,8 +318,7 @@ impl Tracking {
 
     /// Returns the engine's key for a device.
     pub fn device_key<'a>(&self, region: &str, device: &'a str) -> Cow<'a, str> {
-        let by_region = self.agreed.settings().shards.devices_by_region;
-        device_key(region, device, by_region)
+        self.agreed.device_keys().key(region, device)
     }
 
     /// Whether this node, as the former leader, is still logging earlier fixes of one of these

@@ -8,7 +8,7 @@
 use meridian_geo_engine::{Fix, FixError, RejectReason, Status, device_name};
 use meridian_proto::cluster::v1::{self, FixesPart};
 use meridian_shard::{
-    AdmittedFixes, FixResult, FixVerdict, Judged, NewFixes, ShardState, device_key, fix_from_log,
+    AdmittedFixes, DeviceKeys, FixResult, FixVerdict, Judged, NewFixes, ShardState, fix_from_log,
     fix_to_log, log, status_from_log,
 };
 
@@ -183,7 +183,7 @@ impl Tracking {
             || self.dispatch.subscriptions.wants_queued(message)
             || self.sink_topics.wants(&message.topic);
         let settings = self.agreed.settings();
-        let key = device_key(region, device, settings.shards.devices_by_region);
+        let key = DeviceKeys::of(&settings.shards).key(region, device);
         let report = match &item.part {
             Some(part) => Some(report_of(part, &key, &shard.state.lock())),
             None => self.read(message, (&key, region)),

@@ -12,7 +12,7 @@ use super::days::{alert_rows, new_row};
 use super::point::{PointRole, PublishedPoint, TrackPoint};
 use super::{keys, track, way};
 use crate::convert::fix_from_position;
-use crate::device_topics::device_key;
+use crate::device_keys::DeviceKeys;
 use crate::log::{self, event};
 
 /// Added to the offset of a block's first event. The blocks of `apply` have lower numbers.
@@ -26,12 +26,11 @@ pub struct EventImport {
 }
 
 impl EventImport {
-    /// The command for the events with these offsets. `by_region`: see
-    /// `Settings.devices_by_region`.
+    /// The command for the events with these offsets.
     pub fn command<'a>(
         &mut self,
         (offsets, events): (Range<u64>, impl Iterator<Item = &'a log::Event>),
-        by_region: bool,
+        device_keys: DeviceKeys,
         erasures: u64,
     ) -> log::ChangeHistory {
         let (mut rows, mut first_logged_ms) = (Vec::new(), None);
@@ -40,11 +39,11 @@ impl EventImport {
             first_logged_ms.get_or_insert(event.at_ms);
             match &event.body {
                 Some(event::Body::Alert(alert)) => {
-                    let device = device_key(&alert.region, &alert.device, by_region);
+                    let device = device_keys.key(&alert.region, &alert.device);
                     rows.extend(alert_rows(&device, alert, 0));
                 }
                 Some(event::Body::Position(position)) => {
-                    let device = device_key(&position.region, &position.device, by_region);
+                    let device = device_keys.key(&position.region, &position.device);
                     if let Some(point) = self.point(&device, position) {
                         let hour = keys::hour_of(point.fix.ts_ms);
                         hours

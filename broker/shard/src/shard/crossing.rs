@@ -10,7 +10,8 @@ use meridian_proto::v1;
 
 use super::fixes::delete_pages;
 use super::{ShardState, moved};
-use crate::device_topics::{device_key, position_topic};
+use crate::device_keys::DeviceKeys;
+use crate::device_topics::position_topic;
 use crate::effect::{Effect, Reply};
 use crate::keys;
 use crate::log::command::Body;
@@ -38,12 +39,16 @@ impl ShardState {
     /// The key of the device that published `fixes`. If `devices_by_region` has changed, the state
     /// of the device moves to its new key.
     pub(super) fn key_of(&mut self, fixes: &log::Fixes, writes: &mut dyn Writes) -> String {
-        let by_region = self.settings.devices_by_region;
-        let key = device_key(&fixes.region, &fixes.device, by_region).into_owned();
+        let keys = DeviceKeys::of(&self.settings);
+        let key = keys.key(&fixes.region, &fixes.device).into_owned();
         if self.engine.residence(&key) != Residence::Unknown {
             return key;
         }
-        let former = device_key(&fixes.region, &fixes.device, !by_region);
+        let former_keys = DeviceKeys {
+            by_region: !keys.by_region,
+            ..keys
+        };
+        let former = former_keys.key(&fixes.region, &fixes.device);
         let is_it = matches!(self.engine.residence(&former), Residence::Here { region, .. } if *region == *fixes.region);
         if is_it && let Some(state) = self.engine.device_state(&former) {
             self.with_track(&former, writes, |writer| writer.flush());

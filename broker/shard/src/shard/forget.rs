@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use meridian_geo_engine::Residence;
 
 use super::ShardState;
+use crate::device_keys::DeviceKeys;
 use crate::device_topics::DeviceTopics;
 use crate::effect::{Effect, Reply};
 use crate::log;
@@ -21,7 +22,7 @@ impl ShardState {
         writes: &mut dyn Writes,
         effects: &mut Vec<Effect>,
     ) -> Reply {
-        let topics = DeviceTopics::new(&forget.inputs, self.settings.devices_by_region);
+        let topics = DeviceTopics::new(&forget.inputs, DeviceKeys::of(&self.settings));
         for device in &forget.devices {
             let region = match self.engine.residence(device) {
                 Residence::Here { region, .. } => Some(region.to_owned()),
@@ -49,7 +50,7 @@ impl ShardState {
         writes: &mut dyn Writes,
     ) -> Reply {
         self.erasures += u64::from(erase.refuse_earlier);
-        let topics = DeviceTopics::new(&erase.inputs, self.settings.devices_by_region);
+        let topics = DeviceTopics::new(&erase.inputs, DeviceKeys::of(&self.settings));
         let devices: BTreeSet<&str> = erase.devices.iter().map(String::as_str).collect();
         let is_selected = |message: &log::Message| {
             let device = topics.device_of(message);

@@ -40,6 +40,7 @@ pub(super) fn default_settings() -> log::Settings {
         inactive_after_ms: None,
         proximity_m: None,
         devices_by_region: false,
+        devices_by_tenant: false,
         driving: None,
         stops: None,
         history: None,

@@ -312,8 +312,11 @@ fn events_from_before_the_history_are_taken_over() {
     let events: Vec<_> = records
         .map(|(_, record)| log::Event::decode(&record[..]).unwrap())
         .collect();
-    let import =
-        Body::ChangeHistory(EventImport::default().command((0..end, events.iter()), false, 0));
+    let import = Body::ChangeHistory(EventImport::default().command(
+        (0..end, events.iter()),
+        meridian_shard::DeviceKeys::BY_NAME,
+        0,
+    ));
     assert_eq!(fleet.apply(0, import.clone()), Reply::Done);
     assert_eq!(fleet.apply(0, import), Reply::Stale);
     fleet.settle();

@@ -459,6 +459,7 @@ fn settings(counts_messages: bool) -> Body {
         inactive_after_ms: Some(9000),
         proximity_m: Some(60.0),
         devices_by_region: false,
+        devices_by_tenant: false,
         driving: Some(log::DrivingRules {
             speed_limit_mps: Some(10.0),
             speeding_ms: 2000,

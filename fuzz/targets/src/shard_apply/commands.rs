@@ -6,7 +6,7 @@ use meridian_geo_engine::{Coordinate, Fix, Residence, Status};
 use meridian_mqtt::topic::TopicName;
 use meridian_shard::log::command::Body;
 use meridian_shard::log::{self};
-use meridian_shard::{Admission, NewFixes, ShardState, device_key};
+use meridian_shard::{Admission, DeviceKeys, NewFixes, ShardState};
 
 use super::START_MS;
 use crate::topic_text;
@@ -354,6 +354,7 @@ fn settings(input: &mut Unstructured<'_>) -> Result<log::Settings> {
         inactive_after_ms: maybe(input, |input| Ok(1000 * few(input, 60)? as i64))?,
         proximity_m: maybe(input, |input| Ok(few(input, 200)? as f64))?,
         devices_by_region: bool::arbitrary(input)?,
+        devices_by_tenant: false,
         driving: maybe(input, |input| {
             Ok(log::DrivingRules {
                 speed_limit_mps: maybe(input, |input| Ok(few(input, 60)? as f64))?,
@@ -477,7 +478,7 @@ impl Leader<'_> {
         let fixes: Vec<Fix> = several(input, |input| fix(input, now_ms))?;
         let resend = bool::arbitrary(input)?;
         let name = maybe(input, once)?;
-        let key = device_key(&region, &device, self.state.settings().devices_by_region);
+        let key = DeviceKeys::of(self.state.settings()).key(&region, &device);
         let arrival = NewFixes {
             device: &key,
             region: &region,

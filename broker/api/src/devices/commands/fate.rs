@@ -10,7 +10,7 @@ use meridian_core::command_receipts::CommandReceipt;
 use meridian_core::shards::CommandRefusal;
 use meridian_node::node::Node;
 use meridian_shard::facts::{self, ClusterFacts};
-use meridian_shard::{MetaState, device_key, log};
+use meridian_shard::{DeviceKeys, MetaState, log};
 
 use super::record::{CommandRecord, of_device};
 use crate::devices;
@@ -38,15 +38,15 @@ pub(crate) async fn record_receipts(node: Arc<Node>) {
 }
 
 async fn record(node: &Node, receipt: &CommandReceipt) -> Result<(), CommandRefusal> {
-    let by_region = node.cluster.agreed.settings().shards.devices_by_region;
+    let keys = node.cluster.agreed.device_keys();
     let is_in_region = match receipt {
         CommandReceipt::Answered { region, device, .. } => {
-            let view = devices::view(node, &device_key(region, device, by_region));
+            let view = devices::view(node, &keys.key(region, device));
             view.is_some_and(|view| view.region == *region)
         }
         CommandReceipt::Acknowledged { .. } => false,
     };
-    let plan = |meta: &MetaState| change(meta.facts(), receipt, by_region, is_in_region).ok_or(());
+    let plan = |meta: &MetaState| change(meta.facts(), receipt, keys, is_in_region).ok_or(());
     // The inner error says that the receipt changes nothing.
     node.cluster.meta.update(plan).await.map(drop)
 }
@@ -56,7 +56,7 @@ async fn record(node: &Node, receipt: &CommandReceipt) -> Result<(), CommandRefu
 fn change(
     known: &ClusterFacts,
     receipt: &CommandReceipt,
-    by_region: bool,
+    keys: DeviceKeys,
     is_in_region: bool,
 ) -> Option<log::MetaEntry> {
     match receipt {
@@ -82,7 +82,7 @@ fn change(
             payload,
             at_ms,
         } => {
-            let device = device_key(region, device, by_region);
+            let device = keys.key(region, device);
             let mut commands = of_device(known, &device);
             // The command may have been sent again while this receipt waited.
             commands.retain(|one| one.id == *named || one.sent_ts <= at_ms + CLOCK_AHEAD_MAX_MS);

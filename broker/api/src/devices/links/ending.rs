@@ -59,7 +59,7 @@ async fn first_entry_ms(
     link: &StoredLink,
     fence: &str,
 ) -> Result<Option<i64>, HttpProblem> {
-    let by_region = api.node.cluster.agreed.settings().shards.devices_by_region;
+    let keys = api.node.cluster.agreed.device_keys();
     let (key, fence) = (link.device_key.clone(), fence.to_owned());
     let pick = move |event: &log::Event| {
         let log::event::Body::Alert(alert) = event.body.as_ref()? else {
@@ -67,7 +67,7 @@ async fn first_entry_ms(
         };
         let is_entry = alert.r#type == AlertKind::GeofenceEnter.as_str()
             && alert.fence.as_ref()?.id == fence
-            && meridian_shard::device_key(&alert.region, &alert.device, by_region) == key;
+            && keys.key(&alert.region, &alert.device) == key;
         is_entry.then_some((alert.ts_ms, alert.ts_ms))
     };
     let since = ("since".to_owned(), (link.last_fix_ms + 1).to_string());

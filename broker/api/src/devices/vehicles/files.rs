@@ -13,8 +13,8 @@ use meridian_base::runtime;
 use meridian_gateways::http::{HttpProblem, read_body};
 use meridian_geo_engine::device_name;
 use meridian_node::node::Node;
+use meridian_shard::log;
 use meridian_shard::vehicles::{self, Vehicle};
-use meridian_shard::{device_key, log};
 use serde::Serialize;
 use serde_json::json;
 use utoipa::ToSchema;
@@ -103,7 +103,7 @@ fn plan(
     regions: &VisibleRegions,
     file: VehicleFile,
 ) -> Result<(Vec<log::VehicleChange>, ImportedVehicles), Vec<LineMistake>> {
-    let (known, by_region) = (store::all(node), store::is_by_region(node));
+    let (known, keys) = (store::all(node), node.cluster.agreed.device_keys());
     let (mut mistakes, mut changes) = (file.mistakes, Vec::new());
     let mut result = ImportedVehicles {
         ignored_columns: file.ignored,
@@ -116,11 +116,11 @@ fn plan(
             mistakes.push(LineMistake::new(line, Some(field), value, fault));
         };
         let region = row.values.region.as_deref().unwrap_or_default();
-        if by_region && region.is_empty() {
+        if keys.by_region && region.is_empty() {
             refuse(VehicleField::Region, "", VehicleFault::Empty);
             continue;
         }
-        let key = device_key(region, device, by_region).into_owned();
+        let key = keys.key(region, device).into_owned();
         let first_line = *lines.entry(key.clone()).or_insert(line);
         let former = known.get(&key).map(|vehicle| &**vehicle);
         let mut vehicle = former.cloned().unwrap_or_default();

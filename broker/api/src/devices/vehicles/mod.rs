@@ -21,7 +21,6 @@ use meridian_base::runtime;
 use meridian_gateways::http::{HttpProblem, read_body};
 use meridian_geo_engine::device_name;
 use meridian_node::node::Node;
-use meridian_shard::device_key;
 use meridian_shard::vehicles::{self, Vehicle};
 use serde::Serialize;
 use utoipa::{IntoParams, ToSchema};
@@ -249,12 +248,12 @@ fn key_and_region(
     let device = checked(VehicleField::Device, device, "device".to_owned())?.unwrap_or_default();
     let region = parameters.get("region").unwrap_or_default();
     let region = checked(VehicleField::Region, region, "region".to_owned())?;
-    let by_region = store::is_by_region(node);
-    if by_region && region.is_none() {
+    let keys = node.cluster.agreed.device_keys();
+    if keys.by_region && region.is_none() {
         let detail = "is required, because geo.device_scope is \"region\"";
         return Err(HttpProblem::invalid("region", detail));
     }
-    let key = device_key(region.as_deref().unwrap_or_default(), &device, by_region);
+    let key = keys.key(region.as_deref().unwrap_or_default(), &device);
     Ok((key.into_owned(), region))
 }
 

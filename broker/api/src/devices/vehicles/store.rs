@@ -26,11 +26,6 @@ pub(crate) fn all(node: &Node) -> Vehicles {
     node.cluster.meta.lock().vehicles().clone()
 }
 
-/// Whether devices of different regions are different devices (`geo.device_scope`).
-pub(super) fn is_by_region(node: &Node) -> bool {
-    node.cluster.agreed.settings().shards.devices_by_region
-}
-
 /// Whether a caller with these regions sees the vehicle of the device `key`: by the region of the
 /// device, or by that of the description while the device has sent nothing.
 pub(super) fn is_seen(node: &Node, regions: &VisibleRegions, key: &str, vehicle: &Vehicle) -> bool {
