@@ -1,4 +1,4 @@
-//! The users and the named tokens of the cluster, on this node.
+//! The users, the named tokens and the tenants of the cluster, on this node.
 //!
 //! `meta group ─► **accounts** ─► CONNECT, sign-in`. A change touches only its own records.
 
@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::Bound;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use parking_lot::RwLock;
@@ -14,6 +15,7 @@ use tokio::sync::watch;
 
 use crate::named_tokens::{NamedToken, TokenRecord};
 use crate::roles::{Grant, Role};
+use crate::tenants::{Tenant, TenantRecord, TenantTable};
 
 /// Users that a search reads under the lock at a time.
 const LOCKED_USERS_MAX: usize = 1000;
@@ -30,6 +32,9 @@ pub struct ClusterUser {
     /// Role and regions in the HTTP API. A user without them may not use it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub grant: Option<Grant>,
+    /// The tenant of a user whose name does not show it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tenant: Option<Arc<str>>,
 }
 
 impl ClusterUser {
@@ -53,13 +58,15 @@ impl fmt::Debug for ClusterUser {
     }
 }
 
-/// Users and tokens that are set or deleted together.
+/// Users, tokens and tenants that are set or deleted together.
 #[derive(Debug, Default)]
 pub struct AccountChanges {
     /// By name; `None` deletes the user.
     pub users: Vec<(Arc<str>, Option<ClusterUser>)>,
     /// By name; `None` deletes the token.
     pub tokens: Vec<(Arc<str>, Option<TokenRecord>)>,
+    /// By name. The record of a tenant is never deleted.
+    pub tenants: Vec<(Arc<str>, TenantRecord)>,
     /// From now on, the HTTP API requires credentials.
     pub requires_sign_in: bool,
 }
@@ -69,17 +76,24 @@ struct AccountTables {
     users: BTreeMap<Arc<str>, ClusterUser>,
     admins: BTreeSet<Arc<str>>,
     tokens: BTreeMap<Arc<str>, Arc<NamedToken>>,
+    tenants: TenantTable,
     requires_sign_in: bool,
 }
 
 impl AccountTables {
-    /// Returns whether a password that was valid no longer is.
+    /// Returns whether a password that was valid no longer is, or a tenant or its users changed.
     fn change(&mut self, changes: AccountChanges) -> bool {
-        let mut has_withdrawn = false;
+        let mut has_withdrawn = !changes.tenants.is_empty();
+        for (name, record) in changes.tenants {
+            self.tenants.set(name, record);
+        }
         self.requires_sign_in |= changes.requires_sign_in;
         for (name, user) in changes.users {
             self.admins.remove(&name);
-            if let Some(former) = self.users.remove(&name) {
+            let former = self.users.remove(&name);
+            let [before, after] = [&former, &user].map(|user| user.as_ref()?.tenant.as_ref());
+            has_withdrawn |= before != after;
+            if let Some(former) = former {
                 has_withdrawn |= user.as_ref().map(ClusterUser::stamp) != Some(former.stamp());
             }
             let Some(user) = user else { continue };
@@ -103,6 +117,7 @@ impl AccountTables {
 #[derive(Debug)]
 pub struct ClusterAccounts {
     tables: RwLock<AccountTables>,
+    has_tenants: AtomicBool,
     is_current: watch::Sender<bool>,
 }
 
@@ -110,23 +125,107 @@ impl Default for ClusterAccounts {
     fn default() -> Self {
         ClusterAccounts {
             tables: RwLock::default(),
+            has_tenants: AtomicBool::new(false),
             is_current: watch::Sender::new(true),
         }
     }
 }
 
 impl ClusterAccounts {
-    /// Makes all changes at once. Returns whether connections must check their passwords again.
+    /// Makes all changes at once. Returns whether connections must check their rights again.
     pub fn change(&self, changes: AccountChanges) -> bool {
-        self.tables.write().change(changes)
+        let mut tables = self.tables.write();
+        self.note_tenants(&changes);
+        tables.change(changes)
     }
 
-    /// Replaces all users and tokens.
+    /// Replaces all users, tokens and tenants.
     pub fn replace(&self, all: AccountChanges) {
+        self.note_tenants(&all);
         let mut tables = AccountTables::default();
         tables.change(all);
-        // Freed after the lock is released.
-        let _former = std::mem::replace(&mut *self.tables.write(), tables);
+        let mut current = self.tables.write();
+        (tables.tenants).set_plain_regions(current.tenants.has_plain_regions);
+        std::mem::swap(&mut *current, &mut tables);
+        // The former tables are freed after the lock is released.
+        drop(current);
+    }
+
+    fn note_tenants(&self, changes: &AccountChanges) {
+        let mut users = changes.users.iter().filter_map(|(_, user)| user.as_ref());
+        if !changes.tenants.is_empty() || users.any(|user| user.tenant.is_some()) {
+            self.has_tenants.store(true, Ordering::Release);
+        }
+    }
+
+    /// Sets whether regions without a colon can be a tenant's, as with `geo.device_scope =
+    /// "region"`. Returns whether connections must check their rights again.
+    pub fn set_plain_regions(&self, has_plain_regions: bool) -> bool {
+        if self.tables.read().tenants.has_plain_regions == has_plain_regions {
+            return false;
+        }
+        (self.tables.write().tenants).set_plain_regions(has_plain_regions);
+        self.has_tenants()
+    }
+
+    /// Whether the cluster has ever had a tenant. It takes no lock.
+    #[must_use]
+    pub fn has_tenants(&self) -> bool {
+        self.has_tenants.load(Ordering::Acquire)
+    }
+
+    /// The tenant of this name, also if it is removed.
+    #[must_use]
+    pub fn tenant(&self, name: &str) -> Option<Arc<Tenant>> {
+        self.tables.read().tenants.by_name.get(name).cloned()
+    }
+
+    /// The tenants that are not removed, by name.
+    #[must_use]
+    pub fn tenants(&self) -> Vec<Arc<Tenant>> {
+        let tables = self.tables.read();
+        let all = tables.tenants.by_name.values();
+        all.filter(|tenant| !tenant.removed).cloned().collect()
+    }
+
+    /// The records of all tenants, also of the removed ones.
+    #[must_use]
+    pub fn tenant_records(&self) -> BTreeMap<Arc<str>, TenantRecord> {
+        self.tables.read().tenants.records.clone()
+    }
+
+    /// The tenant of a proved user, also if it is removed. `None` for a user of the provider.
+    #[must_use]
+    pub fn tenant_of_user(&self, user: &str) -> Option<Arc<Tenant>> {
+        if !self.has_tenants() {
+            return None;
+        }
+        let tables = self.tables.read();
+        let tenants = &tables.tenants.by_name;
+        let Some(given) = tables.users.get(user).and_then(|user| user.tenant.as_ref()) else {
+            return tenants.get(Tenant::name_in_user(user)?.as_str()).cloned();
+        };
+        let found = tenants.get(given).cloned();
+        Some(found.unwrap_or_else(|| Arc::new(Tenant::missing(given))))
+    }
+
+    /// The owner of a region, also if it is removed. Each region `NAME:…` has the owner `NAME`,
+    /// also if it is not among [`Tenant::regions`].
+    #[must_use]
+    pub fn tenant_of_region(&self, region: &str) -> Option<Arc<Tenant>> {
+        if !self.has_tenants() {
+            return None;
+        }
+        self.tables.read().tenants.of_region(region).cloned()
+    }
+
+    /// The tenant whose `NAME:` begins `id`, also if it is removed.
+    #[must_use]
+    pub fn tenant_of_id(&self, id: &str) -> Option<Arc<Tenant>> {
+        if !self.has_tenants() {
+            return None;
+        }
+        self.tables.read().tenants.of_id(id).cloned()
     }
 
     /// Whether this node has caught up with the meta group since its start. Until then, users,

@@ -52,6 +52,9 @@ pub enum LoginError {
     /// The credentials have changed meanwhile.
     #[error("the user, its password or its token was changed while it was verified")]
     Changed,
+    /// The tenant of the user may not use the cluster.
+    #[error("the tenant of the user is suspended or removed")]
+    InactiveTenant,
     /// The operator's service refuses the client.
     #[error("the service of auth.http refuses the client")]
     Denied,
@@ -77,6 +80,7 @@ impl LoginError {
             LoginError::Anonymous
             | LoginError::Changed
             | LoginError::Denied
+            | LoginError::InactiveTenant
             | LoginError::TokenOfOtherClient { .. }
             | LoginError::ClientIdOfOtherUser
             | LoginError::ExpiredAnswer => ReasonCode::NotAuthorized,

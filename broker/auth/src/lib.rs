@@ -17,6 +17,7 @@ pub mod password;
 pub mod peer;
 mod roles;
 mod sign_in;
+mod tenants;
 pub mod tls;
 mod token_keys;
 mod tokens;
@@ -44,6 +45,7 @@ pub use named_tokens::{NamedToken, TokenRecord};
 use parking_lot::RwLock;
 pub use roles::{Grant, Role, VisibleRegions};
 pub use sign_in::{ApiProof, ApiUser, SignInError};
+pub use tenants::{Tenant, TenantLimits, TenantRecord};
 pub use tokens::{Demands, GrantClaims, KeyAddress, KeyProvider, KeyRefresh, TokenValidator};
 use tokens::{Fetches, TokenError, ValidToken};
 pub use tokens::{IdToken, IdTokenError, IdTokenKeys, claim_texts};
@@ -223,6 +225,24 @@ impl Authenticator {
     /// [`LoginError`], with the reason code for CONNACK.
     pub async fn check(
         &self,
+        credentials: Credentials<'_>,
+        attempt: Attempt<'_>,
+    ) -> Result<ClientIdentity, LoginError> {
+        let identity = self.identify(credentials, attempt).await?;
+        match self.is_of_inactive_tenant(&identity) {
+            true => Err(LoginError::InactiveTenant),
+            false => Ok(identity),
+        }
+    }
+
+    fn is_of_inactive_tenant(&self, identity: &ClientIdentity) -> bool {
+        let user = identity.user.as_ref();
+        let tenant = user.and_then(|user| self.cluster.tenant_of_user(user));
+        tenant.is_some_and(|tenant| !tenant.is_active())
+    }
+
+    async fn identify(
+        &self,
         mut credentials: Credentials<'_>,
         attempt: Attempt<'_>,
     ) -> Result<ClientIdentity, LoginError> {
@@ -366,10 +386,11 @@ impl Authenticator {
         }
     }
 
-    /// Whether the proof of `identity` is still valid.
+    /// Whether the proof of `identity` is still valid, and its tenant still active.
     #[must_use]
     pub fn holds(&self, identity: &ClientIdentity) -> bool {
         match (&identity.proof, &identity.user) {
+            _ if self.is_of_inactive_tenant(identity) => false,
             (IdentityProof::Password(stamp), Some(user)) => {
                 self.user(user).is_some_and(|user| user.stamp() == stamp)
             }

@@ -72,6 +72,11 @@ impl VisibleRegions {
         VisibleRegions((!names.contains(ALL_REGIONS)).then(|| Arc::new(names)))
     }
 
+    /// Only these regions. No name stands for others.
+    pub(crate) fn exactly(names: BTreeSet<String>) -> Self {
+        VisibleRegions(Some(Arc::new(names)))
+    }
+
     /// Whether `region` is one of them.
     #[must_use]
     pub fn has(&self, region: &str) -> bool {

@@ -60,6 +60,7 @@ impl Authenticator {
                 hash: users.hash(name)?,
                 password_id: None,
                 grant: users.grant(name),
+                tenant: None,
             })
         });
         in_file.or_else(|| self.cluster.user(name))

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_access::{Access, ClusterRule, ClusterRules, RuleChanges};
-use meridian_auth::{AccountChanges, Authenticator, ClusterAccounts};
+use meridian_auth::{AccountChanges, Authenticator, ClusterAccounts, TenantRecord};
 use meridian_base::runtime;
 use meridian_shard::{Reads, accounts, log};
 use serde::de::DeserializeOwned;
@@ -38,6 +38,13 @@ impl ReadRecords {
             self.users.users.push((name.into(), read(key, json)));
         } else if let Some(name) = key.strip_prefix(accounts::TOKEN) {
             self.users.tokens.push((name.into(), read(key, json)));
+        } else if let Some(name) = key.strip_prefix(accounts::TENANT) {
+            // Without a record, its users would be the provider's.
+            let record = read(key, json).unwrap_or_else(|| TenantRecord {
+                suspended: true,
+                ..TenantRecord::default()
+            });
+            self.users.tenants.push((name.into(), record));
         } else if let Some(id) = key.strip_prefix(accounts::RULE) {
             let rule = json.map(|json| read_rule(id, json));
             self.rules.rules.push((id.into(), rule));

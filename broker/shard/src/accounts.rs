@@ -12,6 +12,8 @@ pub const USER: &str = "user/";
 pub const TOKEN: &str = "token/";
 /// Prefix, by id: an access rule, as JSON.
 pub const RULE: &str = "rule/";
+/// Prefix, by name: a tenant, as JSON. It stays when the tenant is removed.
+pub const TENANT: &str = "tenant/";
 /// Exists from the first rule about topics on: topics that no rule allows are forbidden.
 pub const RULES_ENFORCED: &str = "rules-enforced";
 /// Exists from the first role on: the HTTP API requires credentials.

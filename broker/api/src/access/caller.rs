@@ -13,7 +13,9 @@ use axum::http::request::Parts;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use meridian_auth::{ApiProof, ApiUser, Grant, NamedToken, Role, SignInError, VisibleRegions};
+use meridian_auth::{
+    ApiProof, ApiUser, Grant, NamedToken, Role, SignInError, Tenant, VisibleRegions,
+};
 use meridian_base::clock::wall_ms;
 use meridian_base::secret::same;
 use meridian_gateways::http::HttpProblem;
@@ -57,8 +59,10 @@ impl LastCatchUp {
 pub(crate) struct Caller {
     /// Name of the user; `None` if the API asks for no sign-in.
     pub(crate) user: Option<String>,
-    /// Role and regions.
+    /// Role and regions. In a tenant, the regions are always a list, also those of an admin.
     pub(crate) grant: Grant,
+    /// The tenant of the caller, which is active; `None` for the provider.
+    pub(crate) tenant: Option<Arc<Tenant>>,
     /// The session, if the request has its token.
     pub(crate) session: Option<SessionClaims>,
     /// The named token, if that is the proof.
@@ -108,7 +112,11 @@ impl CallerProof {
         };
         let is_certain = match caller.is_of_cluster(api) {
             _ if self.is_for_repair => true,
-            false => is_current || caller.user.is_some(),
+            // The node may not know the tenant that the name of a user ends with.
+            false if !is_current => {
+                (caller.user.as_deref()).is_some_and(|user| Tenant::name_in_user(user).is_none())
+            }
+            false => true,
             true if !is_current => false,
             true if api.last_catch_up.is_within(CATCH_UP_INTERVAL) => true,
             true => {
@@ -125,13 +133,14 @@ impl CallerProof {
 
     /// Finds the caller by the accounts that this node has.
     async fn known_caller(&self, api: &Api) -> Result<Caller, HttpProblem> {
-        match self.credentials.clone() {
+        let proved = match self.credentials.clone() {
             _ if !must_sign_in(api) && self.is_local_name => Ok(Caller::local()),
             _ if !must_sign_in(api) => Err(wrong_host()),
             Some(credentials) => find(api, &self.client, credentials).await,
             None => by_certificate(api, &self.client)
                 .unwrap_or_else(|| Err(HttpProblem::unauthorised())),
-        }
+        };
+        proved?.confined(api)
     }
 
     /// Whether callers must sign in, and the request has nothing that could prove one.
@@ -185,6 +194,7 @@ impl Caller {
         Caller {
             user: Some(user),
             grant,
+            tenant: None,
             session: None,
             token: None,
         }
@@ -195,16 +205,38 @@ impl Caller {
         Caller {
             user: None,
             grant: everything(),
+            tenant: None,
             session: None,
             token: None,
         }
     }
 
-    /// Whether a user or a token of the cluster proves the caller.
+    /// Finds the tenant of a proved caller, and leaves the caller only the regions of that tenant.
+    pub(super) fn confined(mut self, api: &Api) -> Result<Self, HttpProblem> {
+        let accounts = api.node.broker.auth.cluster();
+        self.tenant = match (&self.token, &self.user) {
+            (Some(token), _) => accounts.tenant_of_id(&token.name),
+            (None, Some(user)) => accounts.tenant_of_user(user),
+            (None, None) => None,
+        };
+        let Some(tenant) = &self.tenant else {
+            return Ok(self);
+        };
+        if !tenant.is_active() {
+            return Err(HttpProblem::forbidden(format!(
+                "the tenant {} is suspended or removed: ask the operator of the cluster",
+                tenant.name
+            )));
+        }
+        self.grant = tenant.confine(&self.grant);
+        Ok(self)
+    }
+
+    /// Whether the rights of the caller depend on a user, a token or a tenant of the cluster.
     fn is_of_cluster(&self, api: &Api) -> bool {
         let auth = &api.node.broker.auth;
         let is_user = |name: &str| auth.cluster().user(name).is_some() && !auth.is_in_file(name);
-        self.token.is_some() || self.user.as_deref().is_some_and(is_user)
+        self.token.is_some() || self.tenant.is_some() || self.user.as_deref().is_some_and(is_user)
     }
 
     /// Counts a request against the rate of the caller's token.

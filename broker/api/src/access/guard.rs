@@ -20,7 +20,7 @@ use crate::Api;
 use crate::access::caller::{Caller, CallerProof, RequestCredentials, wrong_host};
 use crate::access::client::ApiPeer;
 use crate::access::cors::{self, has_foreign_origin, opens_socket};
-use crate::access::permissions::{is_for_repair, permission};
+use crate::access::permissions::{Callers, Permission, is_for_repair, permission};
 use crate::access::recording::Recording;
 
 /// Time limit of one request.
@@ -48,9 +48,9 @@ pub(crate) async fn authorise(
         return problem.into_response();
     }
     let permission = permission(request.method(), path.as_str());
-    let Some(role) = permission.role else {
+    if permission.role.is_none() {
         return next.run(request).await;
-    };
+    }
     let proof = CallerProof {
         client: Arc::clone(&client),
         credentials: credentials(&request),
@@ -79,8 +79,8 @@ pub(crate) async fn authorise(
             ))
         }
     };
-    let response = if caller.grant.role < role {
-        missing(role, &caller).into_response()
+    let response = if let Err(problem) = admit(permission, &caller) {
+        problem.into_response()
     } else {
         request.extensions_mut().insert(caller);
         request.extensions_mut().insert(proof);
@@ -105,9 +105,9 @@ pub(crate) async fn change<T>(
     let recording = permission
         .action
         .map(|action| Recording::begin(&api.node, caller, client, action, object.to_owned()));
-    let changed = match permission.role {
-        Some(role) if caller.grant.role < role => Err(missing(role, caller)),
-        _ => change.await,
+    let changed = match admit(permission, caller) {
+        Ok(()) => change.await,
+        Err(problem) => Err(problem),
     };
     if let Some(recording) = recording {
         let status = changed
@@ -122,6 +122,17 @@ pub(crate) async fn change<T>(
 fn credentials(request: &Request) -> Option<RequestCredentials> {
     let header = request.headers().get(header::AUTHORIZATION)?;
     RequestCredentials::read(header.to_str().ok()?)
+}
+
+fn admit(permission: Permission, caller: &Caller) -> Result<(), HttpProblem> {
+    if caller.tenant.is_some() && permission.callers == Callers::Provider {
+        let detail = "users of a tenant may not make this call: ask the operator of the cluster";
+        return Err(HttpProblem::forbidden(detail));
+    }
+    match permission.role {
+        Some(role) if caller.grant.role < role => Err(missing(role, caller)),
+        _ => Ok(()),
+    }
 }
 
 fn missing(role: Role, caller: &Caller) -> HttpProblem {

@@ -1,6 +1,8 @@
-//! The role that each call of the API needs, and its name in the audit log.
+//! The role that each call of the API needs, its name in the audit log, and whether a tenant may
+//! make it.
 //!
-//! The only place for both. A call that is missing here needs an admin; a test finds it.
+//! The only place for these. A call that is missing here needs an admin of the provider; a test
+//! finds it.
 
 use axum::http::Method;
 use meridian_auth::Role;
@@ -13,7 +15,20 @@ pub(crate) struct Permission {
     pub(crate) role: Option<Role>,
     /// Its name in the audit log. `None`: it changes nothing, and is not in that log.
     pub(crate) action: Option<&'static str>,
+    pub(crate) callers: Callers,
 }
+
+/// The callers that may make a call, if they have its role.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Callers {
+    /// Only users of no tenant.
+    Provider,
+    /// Users of tenants too. The handler must keep them inside their tenant.
+    All,
+}
+
+const PROVIDER: Callers = Callers::Provider;
+const ALL: Callers = Callers::All;
 
 const NOBODY: Option<Role> = None;
 const VIEWER: Option<Role> = Some(Role::Viewer);
@@ -21,114 +36,114 @@ const DISPATCHER: Option<Role> = Some(Role::Dispatcher);
 const OPERATOR: Option<Role> = Some(Role::Operator);
 const ADMIN: Option<Role> = Some(Role::Admin);
 
-/// Method, path, role, action. An empty action: the call changes nothing, or its changes have names
-/// of their own.
+/// Method, path, role, action, callers. An empty action: the call changes nothing, or its changes
+/// have names of their own.
 #[rustfmt::skip]
-pub(crate) const TABLE: &[(&str, &str, Option<Role>, &str)] = &[
-    ("post",   "/api/v1/session", NOBODY, ""),
-    ("get",    "/api/v1/session", VIEWER, ""),
-    ("delete", "/api/v1/session", VIEWER, ""),
-    ("get",    "/api/v1/session/methods", NOBODY, ""),
-    ("post",   "/api/v1/session/oidc", NOBODY, ""),
-    ("post",   "/api/v1/session/oidc/code", NOBODY, ""),
-    ("get",    "/api/v1/fences", VIEWER, ""),
-    ("put",    "/api/v1/fences", DISPATCHER, "fence.replace_all"),
-    ("post",   "/api/v1/fences", DISPATCHER, "fence.add"),
-    ("get",    "/api/v1/fences/{id}", VIEWER, ""),
-    ("put",    "/api/v1/fences/{id}", DISPATCHER, "fence.put"),
-    ("delete", "/api/v1/fences/{id}", DISPATCHER, "fence.remove"),
-    ("get",    "/api/v1/positions", VIEWER, ""),
-    ("get",    "/api/v1/positions/stream", VIEWER, ""),
-    ("get",    "/api/v1/positions/{device}", VIEWER, ""),
-    ("get",    "/api/v1/address", VIEWER, ""),
-    ("get",    "/api/v1/customer-links", DISPATCHER, ""),
-    ("post",   "/api/v1/customer-links", DISPATCHER, "customer_link.add"),
-    ("delete", "/api/v1/customer-links/{id}", DISPATCHER, "customer_link.revoke"),
-    ("get",    "/api/v1/devices", VIEWER, ""),
-    ("delete", "/api/v1/devices", ADMIN, "device.forget_silent"),
-    ("get",    "/api/v1/devices/{device}", VIEWER, ""),
-    ("delete", "/api/v1/devices/{device}", ADMIN, "device.forget"),
-    ("get",    "/api/v1/devices/{device}/explain", VIEWER, ""),
-    ("get",    "/api/v1/devices/{device}/track", VIEWER, ""),
-    ("get",    "/api/v1/devices/{device}/trips", VIEWER, ""),
-    ("get",    "/api/v1/devices/{device}/commands", VIEWER, ""),
-    ("post",   "/api/v1/devices/{device}/commands", DISPATCHER, "device.command"),
-    ("get",    "/api/v1/jobs", VIEWER, ""),
-    ("post",   "/api/v1/jobs", DISPATCHER, "job.add"),
-    ("get",    "/api/v1/jobs/{id}", VIEWER, ""),
-    ("get",    "/api/v1/jobs/{id}/devices", VIEWER, ""),
-    ("post",   "/api/v1/jobs/{id}/cancel", DISPATCHER, "job.cancel"),
-    ("get",    "/api/v1/vehicles", VIEWER, ""),
-    ("post",   "/api/v1/vehicles", DISPATCHER, "vehicle.import"),
-    ("get",    "/api/v1/vehicles.csv", VIEWER, ""),
-    ("get",    "/api/v1/vehicles/{device}", VIEWER, ""),
-    ("put",    "/api/v1/vehicles/{device}", DISPATCHER, "vehicle.put"),
-    ("delete", "/api/v1/vehicles/{device}", DISPATCHER, "vehicle.remove"),
-    ("get",    "/api/v1/figures", VIEWER, ""),
-    ("get",    "/api/v1/alerts", VIEWER, ""),
-    ("get",    "/api/v1/alerts/acknowledged", VIEWER, ""),
-    ("post",   "/api/v1/alerts/acknowledged", DISPATCHER, "alert.acknowledge_many"),
-    ("put",    "/api/v1/alerts/{event_id}/acknowledged", DISPATCHER, "alert.acknowledge"),
-    ("delete", "/api/v1/alerts/{event_id}/acknowledged", DISPATCHER, "alert.reopen"),
-    ("get",    "/api/v1/notification-channels", DISPATCHER, ""),
-    ("get",    "/api/v1/alert-rules", DISPATCHER, ""),
-    ("put",    "/api/v1/alert-rules/{id}", DISPATCHER, "alert_rule.put"),
-    ("delete", "/api/v1/alert-rules/{id}", DISPATCHER, "alert_rule.remove"),
-    ("post",   "/api/v1/alert-rules/{id}/test", DISPATCHER, "alert_rule.test"),
-    ("get",    "/api/v1/report-schedules", DISPATCHER, ""),
-    ("put",    "/api/v1/report-schedules/{id}", DISPATCHER, "report_schedule.put"),
-    ("delete", "/api/v1/report-schedules/{id}", DISPATCHER, "report_schedule.remove"),
-    ("post",   "/api/v1/report-schedules/{id}/test", DISPATCHER, "report_schedule.test"),
-    ("get",    "/api/v1/graphql", VIEWER, ""),
-    ("post",   "/api/v1/graphql", VIEWER, ""),
-    ("get",    "/api/v1/nodes", VIEWER, ""),
-    ("post",   "/api/v1/nodes/{id}/{what}", OPERATOR, "node.change"),
-    ("post",   "/api/v1/cluster/promote", ADMIN, "cluster.promote"),
-    ("post",   "/api/v1/cluster/rebalance", OPERATOR, "cluster.rebalance"),
-    ("get",    "/api/v1/problems", VIEWER, ""),
-    ("get",    "/api/v1/regions", VIEWER, ""),
-    ("put",    "/api/v1/regions/{name}", OPERATOR, "region.add"),
-    ("delete", "/api/v1/regions/{name}", OPERATOR, "region.remove"),
-    ("get",    "/api/v1/shards", VIEWER, ""),
-    ("post",   "/api/v1/shards/{name}/split", OPERATOR, "shard.split"),
-    ("post",   "/api/v1/shards/{name}/transfer/{to}", OPERATOR, "shard.transfer"),
-    ("post",   "/api/v1/shards/{name}/verify", OPERATOR, "shard.verify"),
-    ("post",   "/api/v1/shards/{name}/move/{from}/{to}", OPERATOR, "shard.move"),
-    ("get",    "/api/v1/clients", OPERATOR, ""),
-    ("get",    "/api/v1/clients/{id}", OPERATOR, ""),
-    ("delete", "/api/v1/clients/{id}", OPERATOR, "client.kick"),
-    ("get",    "/api/v1/trace", OPERATOR, ""),
-    ("get",    "/api/v1/sinks", OPERATOR, ""),
-    ("post",   "/api/v1/sinks/{name}/pause", OPERATOR, "sink.pause"),
-    ("post",   "/api/v1/sinks/{name}/resume", OPERATOR, "sink.resume"),
-    ("post",   "/api/v1/sinks/{name}/replay", OPERATOR, "sink.replay"),
-    ("delete", "/api/v1/sinks/{name}/replay", OPERATOR, "sink.stop_replay"),
-    ("post",   "/api/v1/sinks/{name}/test", OPERATOR, "sink.test"),
-    ("post",   "/api/v1/publish", DISPATCHER, PUBLISH),
-    ("get",    "/api/v1/push", VIEWER, ""),
-    ("get",    "/api/v1/push/subscriptions", VIEWER, ""),
-    ("post",   "/api/v1/push/subscriptions", VIEWER, "push.subscribe"),
-    ("delete", "/api/v1/push/subscriptions/{id}", VIEWER, "push.unsubscribe"),
-    ("get",    "/api/v1/config", VIEWER, ""),
-    ("get",    "/api/v1/backup", OPERATOR, ""),
-    ("post",   "/api/v1/backup", ADMIN, "backup.create"),
-    ("put",    "/api/v1/backup", ADMIN, "backup.note"),
-    ("post",   "/api/v1/reload", OPERATOR, "files.reload"),
-    ("get",    "/api/v1/audit", OPERATOR, ""),
-    ("get",    "/api/v1/users", ADMIN, ""),
-    ("get",    "/api/v1/users/{name}", ADMIN, ""),
-    ("put",    "/api/v1/users/{name}", ADMIN, "user.put"),
-    ("delete", "/api/v1/users/{name}", ADMIN, "user.remove"),
-    ("get",    "/api/v1/access-rules", ADMIN, ""),
-    ("get",    "/api/v1/access-rules/{id}", ADMIN, ""),
-    ("put",    "/api/v1/access-rules/{id}", ADMIN, "access_rule.put"),
-    ("delete", "/api/v1/access-rules/{id}", ADMIN, "access_rule.remove"),
-    ("post",   "/api/v1/accounts", ADMIN, "account.import"),
-    ("get",    "/api/v1/tokens", ADMIN, ""),
-    ("post",   "/api/v1/tokens", ADMIN, "token.add"),
-    ("delete", "/api/v1/tokens/{name}", ADMIN, "token.revoke"),
-    ("get",    "/metrics", VIEWER, ""),
-    ("get",    "/openapi.json", VIEWER, ""),
+pub(crate) const TABLE: &[(&str, &str, Option<Role>, &str, Callers)] = &[
+    ("post",   "/api/v1/session", NOBODY, "", ALL),
+    ("get",    "/api/v1/session", VIEWER, "", ALL),
+    ("delete", "/api/v1/session", VIEWER, "", ALL),
+    ("get",    "/api/v1/session/methods", NOBODY, "", ALL),
+    ("post",   "/api/v1/session/oidc", NOBODY, "", ALL),
+    ("post",   "/api/v1/session/oidc/code", NOBODY, "", ALL),
+    ("get",    "/api/v1/fences", VIEWER, "", ALL),
+    ("put",    "/api/v1/fences", DISPATCHER, "fence.replace_all", ALL),
+    ("post",   "/api/v1/fences", DISPATCHER, "fence.add", ALL),
+    ("get",    "/api/v1/fences/{id}", VIEWER, "", ALL),
+    ("put",    "/api/v1/fences/{id}", DISPATCHER, "fence.put", ALL),
+    ("delete", "/api/v1/fences/{id}", DISPATCHER, "fence.remove", ALL),
+    ("get",    "/api/v1/positions", VIEWER, "", ALL),
+    ("get",    "/api/v1/positions/stream", VIEWER, "", ALL),
+    ("get",    "/api/v1/positions/{device}", VIEWER, "", ALL),
+    ("get",    "/api/v1/address", VIEWER, "", ALL),
+    ("get",    "/api/v1/customer-links", DISPATCHER, "", ALL),
+    ("post",   "/api/v1/customer-links", DISPATCHER, "customer_link.add", ALL),
+    ("delete", "/api/v1/customer-links/{id}", DISPATCHER, "customer_link.revoke", ALL),
+    ("get",    "/api/v1/devices", VIEWER, "", ALL),
+    ("delete", "/api/v1/devices", ADMIN, "device.forget_silent", ALL),
+    ("get",    "/api/v1/devices/{device}", VIEWER, "", ALL),
+    ("delete", "/api/v1/devices/{device}", ADMIN, "device.forget", ALL),
+    ("get",    "/api/v1/devices/{device}/explain", VIEWER, "", ALL),
+    ("get",    "/api/v1/devices/{device}/track", VIEWER, "", ALL),
+    ("get",    "/api/v1/devices/{device}/trips", VIEWER, "", ALL),
+    ("get",    "/api/v1/devices/{device}/commands", VIEWER, "", ALL),
+    ("post",   "/api/v1/devices/{device}/commands", DISPATCHER, "device.command", ALL),
+    ("get",    "/api/v1/jobs", VIEWER, "", ALL),
+    ("post",   "/api/v1/jobs", DISPATCHER, "job.add", ALL),
+    ("get",    "/api/v1/jobs/{id}", VIEWER, "", ALL),
+    ("get",    "/api/v1/jobs/{id}/devices", VIEWER, "", ALL),
+    ("post",   "/api/v1/jobs/{id}/cancel", DISPATCHER, "job.cancel", ALL),
+    ("get",    "/api/v1/vehicles", VIEWER, "", ALL),
+    ("post",   "/api/v1/vehicles", DISPATCHER, "vehicle.import", ALL),
+    ("get",    "/api/v1/vehicles.csv", VIEWER, "", ALL),
+    ("get",    "/api/v1/vehicles/{device}", VIEWER, "", ALL),
+    ("put",    "/api/v1/vehicles/{device}", DISPATCHER, "vehicle.put", ALL),
+    ("delete", "/api/v1/vehicles/{device}", DISPATCHER, "vehicle.remove", ALL),
+    ("get",    "/api/v1/figures", VIEWER, "", ALL),
+    ("get",    "/api/v1/alerts", VIEWER, "", ALL),
+    ("get",    "/api/v1/alerts/acknowledged", VIEWER, "", ALL),
+    ("post",   "/api/v1/alerts/acknowledged", DISPATCHER, "alert.acknowledge_many", ALL),
+    ("put",    "/api/v1/alerts/{event_id}/acknowledged", DISPATCHER, "alert.acknowledge", ALL),
+    ("delete", "/api/v1/alerts/{event_id}/acknowledged", DISPATCHER, "alert.reopen", ALL),
+    ("get",    "/api/v1/notification-channels", DISPATCHER, "", ALL),
+    ("get",    "/api/v1/alert-rules", DISPATCHER, "", ALL),
+    ("put",    "/api/v1/alert-rules/{id}", DISPATCHER, "alert_rule.put", ALL),
+    ("delete", "/api/v1/alert-rules/{id}", DISPATCHER, "alert_rule.remove", ALL),
+    ("post",   "/api/v1/alert-rules/{id}/test", DISPATCHER, "alert_rule.test", ALL),
+    ("get",    "/api/v1/report-schedules", DISPATCHER, "", ALL),
+    ("put",    "/api/v1/report-schedules/{id}", DISPATCHER, "report_schedule.put", ALL),
+    ("delete", "/api/v1/report-schedules/{id}", DISPATCHER, "report_schedule.remove", ALL),
+    ("post",   "/api/v1/report-schedules/{id}/test", DISPATCHER, "report_schedule.test", ALL),
+    ("get",    "/api/v1/graphql", VIEWER, "", ALL),
+    ("post",   "/api/v1/graphql", VIEWER, "", ALL),
+    ("get",    "/api/v1/nodes", VIEWER, "", PROVIDER),
+    ("post",   "/api/v1/nodes/{id}/{what}", OPERATOR, "node.change", PROVIDER),
+    ("post",   "/api/v1/cluster/promote", ADMIN, "cluster.promote", PROVIDER),
+    ("post",   "/api/v1/cluster/rebalance", OPERATOR, "cluster.rebalance", PROVIDER),
+    ("get",    "/api/v1/problems", VIEWER, "", PROVIDER),
+    ("get",    "/api/v1/regions", VIEWER, "", ALL),
+    ("put",    "/api/v1/regions/{name}", OPERATOR, "region.add", PROVIDER),
+    ("delete", "/api/v1/regions/{name}", OPERATOR, "region.remove", PROVIDER),
+    ("get",    "/api/v1/shards", VIEWER, "", PROVIDER),
+    ("post",   "/api/v1/shards/{name}/split", OPERATOR, "shard.split", PROVIDER),
+    ("post",   "/api/v1/shards/{name}/transfer/{to}", OPERATOR, "shard.transfer", PROVIDER),
+    ("post",   "/api/v1/shards/{name}/verify", OPERATOR, "shard.verify", PROVIDER),
+    ("post",   "/api/v1/shards/{name}/move/{from}/{to}", OPERATOR, "shard.move", PROVIDER),
+    ("get",    "/api/v1/clients", OPERATOR, "", ALL),
+    ("get",    "/api/v1/clients/{id}", OPERATOR, "", ALL),
+    ("delete", "/api/v1/clients/{id}", OPERATOR, "client.kick", ALL),
+    ("get",    "/api/v1/trace", OPERATOR, "", ALL),
+    ("get",    "/api/v1/sinks", OPERATOR, "", PROVIDER),
+    ("post",   "/api/v1/sinks/{name}/pause", OPERATOR, "sink.pause", PROVIDER),
+    ("post",   "/api/v1/sinks/{name}/resume", OPERATOR, "sink.resume", PROVIDER),
+    ("post",   "/api/v1/sinks/{name}/replay", OPERATOR, "sink.replay", PROVIDER),
+    ("delete", "/api/v1/sinks/{name}/replay", OPERATOR, "sink.stop_replay", PROVIDER),
+    ("post",   "/api/v1/sinks/{name}/test", OPERATOR, "sink.test", PROVIDER),
+    ("post",   "/api/v1/publish", DISPATCHER, PUBLISH, ALL),
+    ("get",    "/api/v1/push", VIEWER, "", ALL),
+    ("get",    "/api/v1/push/subscriptions", VIEWER, "", ALL),
+    ("post",   "/api/v1/push/subscriptions", VIEWER, "push.subscribe", ALL),
+    ("delete", "/api/v1/push/subscriptions/{id}", VIEWER, "push.unsubscribe", ALL),
+    ("get",    "/api/v1/config", VIEWER, "", ALL),
+    ("get",    "/api/v1/backup", OPERATOR, "", PROVIDER),
+    ("post",   "/api/v1/backup", ADMIN, "backup.create", PROVIDER),
+    ("put",    "/api/v1/backup", ADMIN, "backup.note", PROVIDER),
+    ("post",   "/api/v1/reload", OPERATOR, "files.reload", PROVIDER),
+    ("get",    "/api/v1/audit", OPERATOR, "", ALL),
+    ("get",    "/api/v1/users", ADMIN, "", ALL),
+    ("get",    "/api/v1/users/{name}", ADMIN, "", ALL),
+    ("put",    "/api/v1/users/{name}", ADMIN, "user.put", ALL),
+    ("delete", "/api/v1/users/{name}", ADMIN, "user.remove", ALL),
+    ("get",    "/api/v1/access-rules", ADMIN, "", ALL),
+    ("get",    "/api/v1/access-rules/{id}", ADMIN, "", ALL),
+    ("put",    "/api/v1/access-rules/{id}", ADMIN, "access_rule.put", ALL),
+    ("delete", "/api/v1/access-rules/{id}", ADMIN, "access_rule.remove", ALL),
+    ("post",   "/api/v1/accounts", ADMIN, "account.import", ALL),
+    ("get",    "/api/v1/tokens", ADMIN, "", ALL),
+    ("post",   "/api/v1/tokens", ADMIN, "token.add", ALL),
+    ("delete", "/api/v1/tokens/{name}", ADMIN, "token.revoke", ALL),
+    ("get",    "/metrics", VIEWER, "", ALL),
+    ("get",    "/openapi.json", VIEWER, "", ALL),
 ];
 
 /// Whether a call serves to find out why a node does not reach its cluster, or to repair that. No
@@ -152,13 +167,15 @@ pub(crate) fn permission(method: &Method, path: &str) -> Permission {
     let mut rows = TABLE.iter();
     let found = rows.find(|row| row.0.eq_ignore_ascii_case(method) && row.1 == path);
     match found {
-        Some((_, _, role, action)) => Permission {
+        Some((_, _, role, action, callers)) => Permission {
+            callers: *callers,
             role: *role,
             action: Some(*action).filter(|action| !action.is_empty()),
         },
         None => Permission {
             role: ADMIN,
             action: Some("other"),
+            callers: PROVIDER,
         },
     }
 }
@@ -169,7 +186,7 @@ mod tests {
 
     #[test]
     fn every_call_has_a_role_and_each_change_a_name_in_the_audit_log() {
-        for (method, path, role, action) in TABLE {
+        for (method, path, role, action, _) in TABLE {
             let is_redirect = path.starts_with("/api/v1/session/");
             let is_session = *path == "/api/v1/session" || is_redirect;
             // A mutation of GraphQL has the name of the same change by a route of its own.

@@ -36,6 +36,10 @@ struct UserRights {
     #[schema(required)]
     user: Option<String>,
     role: Role,
+    /// The tenant of the user; absent for a user of the provider.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    tenant: Option<String>,
     /// Regions that the user sees; null for all.
     #[schema(required, value_type = Option<Vec<String>>)]
     regions: VisibleRegions,
@@ -110,6 +114,7 @@ pub(super) async fn new_session(
         token_key,
         expires_s,
     } = user;
+    let caller = caller.confined(api)?;
     let expires_s = (now_s() + SESSION_S).min(expires_s.unwrap_or(u64::MAX));
     let begun = api
         .sessions
@@ -182,6 +187,7 @@ fn describe(caller: &Caller) -> UserRights {
     UserRights {
         user: caller.user.clone(),
         role: caller.grant.role,
+        tenant: caller.tenant.as_ref().map(|tenant| tenant.name.to_string()),
         regions: caller.regions().clone(),
     }
 }

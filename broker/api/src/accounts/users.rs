@@ -93,6 +93,7 @@ impl WantedUser {
             hash: Arc::clone(hash),
             password_id,
             grant: self.grant.clone().unwrap_or_else(kept_grant),
+            tenant: former.and_then(|former| former.tenant.clone()),
         })
     }
 }
