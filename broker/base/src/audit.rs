@@ -13,6 +13,8 @@ use utoipa::ToSchema;
 
 /// Entries that are kept of each action, so that a frequent one does not displace the others.
 const ENTRIES_MAX: usize = 500;
+/// Entries that are kept of each tenant: so many messages, and so many other changes.
+const TENANT_ENTRIES_MAX: usize = 200;
 /// Characters that are kept of a name.
 const NAME_CHARS_MAX: usize = 256;
 /// The frequent action: its lines are logged at the level `debug`.
@@ -30,6 +32,10 @@ pub struct Entry {
     /// The user; `api_token` for the API token; null if the API asks for no sign-in.
     #[schema(required)]
     pub user: Option<String>,
+    /// The tenant of the user; absent for a user of the provider.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub tenant: Option<String>,
     /// Address of the client, or of the proxy in between; `file` if a file was changed.
     pub address: String,
     /// Name of the action, such as `fence.put`.
@@ -67,9 +73,16 @@ impl Outcome {
     }
 }
 
+/// Entries that displace each other. No tenant displaces those of another, or of the provider.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum EntryKind {
+    Action(&'static str),
+    Tenant { name: String, is_message: bool },
+}
+
 /// The last changes that this node has served.
 #[derive(Debug, Default)]
-pub struct AuditLog(Mutex<BTreeMap<&'static str, VecDeque<Entry>>>);
+pub struct AuditLog(Mutex<BTreeMap<EntryKind, VecDeque<Entry>>>);
 
 impl AuditLog {
     /// Logs and keeps a change.
@@ -77,9 +90,14 @@ impl AuditLog {
         entry.object = shortened(&entry.object);
         entry.user = entry.user.as_deref().map(shortened);
         log(&entry);
-        let mut actions = self.0.lock();
-        let entries = actions.entry(entry.action).or_default();
-        if entries.len() >= ENTRIES_MAX {
+        let is_message = entry.action == PUBLISH;
+        let (kind, entries_max) = match entry.tenant.clone() {
+            Some(name) => (EntryKind::Tenant { name, is_message }, TENANT_ENTRIES_MAX),
+            None => (EntryKind::Action(entry.action), ENTRIES_MAX),
+        };
+        let mut kinds = self.0.lock();
+        let entries = kinds.entry(kind).or_default();
+        if entries.len() >= entries_max {
             entries.pop_front();
         }
         entries.push_back(entry);
@@ -88,14 +106,24 @@ impl AuditLog {
     /// The last changes, newest first, at most `limit`.
     #[must_use]
     pub fn newest(&self, limit: usize) -> Vec<Entry> {
-        let mut entries: Vec<Entry> = {
-            let actions = self.0.lock();
-            actions.values().flatten().cloned().collect()
-        };
-        entries.sort_by_key(|entry| std::cmp::Reverse(entry.ts));
-        entries.truncate(limit);
-        entries
+        newest_among(self.0.lock().values().flatten().collect(), limit)
     }
+
+    /// The same of the users of one tenant.
+    #[must_use]
+    pub fn newest_of(&self, tenant: &str, limit: usize) -> Vec<Entry> {
+        let kinds = self.0.lock();
+        let own = [false, true].into_iter().filter_map(|is_message| {
+            let name = tenant.to_owned();
+            kinds.get(&EntryKind::Tenant { name, is_message })
+        });
+        newest_among(own.flatten().collect(), limit)
+    }
+}
+
+fn newest_among(mut entries: Vec<&Entry>, limit: usize) -> Vec<Entry> {
+    entries.sort_by_key(|entry| std::cmp::Reverse(entry.ts));
+    entries.into_iter().take(limit).cloned().collect()
 }
 
 fn log(entry: &Entry) {
@@ -104,6 +132,7 @@ fn log(entry: &Entry) {
             tracing::$level!(
                 target: "audit",
                 user = entry.user.as_deref().unwrap_or("-"),
+                tenant = entry.tenant.as_deref(),
                 address = entry.address,
                 action = entry.action,
                 object = entry.object,
@@ -132,6 +161,7 @@ mod tests {
             ts,
             node: NodeId(1),
             user: Some("ann".to_owned()),
+            tenant: None,
             address: "192.0.2.1:5".to_owned(),
             action,
             object: "x".repeat(2 * NAME_CHARS_MAX),

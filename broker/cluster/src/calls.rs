@@ -154,6 +154,11 @@ async fn answer(node: &Member, from: NodeId, request: request::Body) -> Option<r
             let entries = json!(node.audit.newest(limit));
             reply::Body::Audit(entries.to_string().into())
         }
+        request::Body::TenantAudit(asked) => {
+            let limit = usize::try_from(asked.limit).unwrap_or(usize::MAX);
+            let entries = json!(node.audit.newest_of(&asked.tenant, limit));
+            reply::Body::Audit(entries.to_string().into())
+        }
         request::Body::Status(_) => reply::Body::Status(own_status(node).to_string().into()),
         request::Body::ReadIndex(shard) => read_index(groups, &shard).await,
         request::Body::Hear(client) => drain_connection(&node.clients.registry, &client).await,

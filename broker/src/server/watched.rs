@@ -126,6 +126,7 @@ fn record(node: &Node, action: &'static str, object: String) {
         ts: wall_ms(),
         node: node.id,
         user: None,
+        tenant: None,
         address: "file".to_owned(),
         action,
         object,

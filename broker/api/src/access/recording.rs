@@ -35,6 +35,7 @@ impl Recording {
                 ts: wall_ms(),
                 node: node.id,
                 user: caller.user.clone(),
+                tenant: caller.tenant.as_ref().map(|tenant| tenant.name.to_string()),
                 address: client.address.to_string(),
                 action,
                 object,

@@ -7,12 +7,13 @@ use axum::extract::State;
 use meridian_base::audit::Entry;
 use meridian_gateways::http::HttpProblem;
 use meridian_proto::NodeId;
-use meridian_proto::cluster::v1::{reply, request};
+use meridian_proto::cluster::v1::{TenantAudit, reply, request};
 use serde::Serialize;
 use serde_json::{Value, json};
 use utoipa::ToSchema;
 
 use crate::ApiState;
+use crate::access::caller::Caller;
 use crate::history::events;
 use crate::http::request::Parameters;
 use crate::http::shared_parameters::LimitParameter;
@@ -43,7 +44,8 @@ struct AuditMeta {
 /// The last changes that were made through this API, on all nodes, newest first.
 ///
 /// Each node keeps the last 500 changes of each kind in memory, until it stops. The log has them
-/// all, with the target `audit`.
+/// all, with the target `audit`. A tenant gets the changes of its own users, of which each node
+/// keeps 200, and as many messages.
 #[utoipa::path(
     get, path = "/api/v1/audit", operation_id = "listChanges",
     params(
@@ -56,16 +58,25 @@ struct AuditMeta {
 )]
 pub(crate) async fn list(
     State(api): ApiState,
+    caller: Caller,
     parameters: Parameters,
 ) -> Result<Json<AuditAnswer>, HttpProblem> {
     let limit = parameters.limit(LIMIT)?;
     let since_ms = events::since(&parameters)?;
-    let own = json!(api.node.cluster.audit.newest(limit));
+    let tenant = caller.tenant.as_ref().map(|tenant| &*tenant.name);
+    let own = json!(match tenant {
+        Some(tenant) => api.node.cluster.audit.newest_of(tenant, limit),
+        None => api.node.cluster.audit.newest(limit),
+    });
     let mut changes: Vec<Value> = own.as_array().cloned().unwrap_or_default();
     let peers = &api.node.broker.dispatch.peers;
     let others = peers.others();
     let asked = others.iter().map(|node| async move {
-        let request = request::Body::Audit(u32::try_from(limit).unwrap_or(u32::MAX));
+        let limit = u32::try_from(limit).unwrap_or(u32::MAX);
+        let request = match tenant.map(str::to_owned) {
+            Some(tenant) => request::Body::TenantAudit(TenantAudit { tenant, limit }),
+            None => request::Body::Audit(limit),
+        };
         let answer = match peers.ask(*node, request, ANSWER_TIMEOUT).await {
             Ok(reply::Body::Audit(text)) => serde_json::from_slice(&text).ok(),
             // An unreachable node, or one of an earlier release.
