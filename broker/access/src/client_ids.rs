@@ -1,12 +1,14 @@
 //! Client ids that a user may connect with: the rules with `effect = "bind"`.
 
-use super::RuleClient;
 use super::index::starts;
 use super::names::NamePattern;
+use super::tenants::NamedClient;
 
 /// Users and client ids that belong together.
 #[derive(Debug)]
 pub(super) struct Binding {
+    /// `None` for a rule of the provider.
+    pub(super) tenant: Option<Box<str>>,
     /// `None`: all clients, also those without a proved user.
     users: Option<Vec<NamePattern>>,
     client_ids: Vec<NamePattern>,
@@ -15,7 +17,11 @@ pub(super) struct Binding {
 }
 
 impl Binding {
-    pub(super) fn new(users: Option<Vec<NamePattern>>, client_ids: Vec<NamePattern>) -> Self {
+    pub(super) fn new(
+        tenant: Option<Box<str>>,
+        users: Option<Vec<NamePattern>>,
+        client_ids: Vec<NamePattern>,
+    ) -> Self {
         let of_all_users = |client_id: &NamePattern| {
             // Without `%u`, all users give the same pattern.
             let count = if client_id.has_user() { usize::MAX } else { 1 };
@@ -26,6 +32,7 @@ impl Binding {
         };
         let reserved = client_ids.iter().flat_map(of_all_users).collect();
         Binding {
+            tenant,
             users,
             client_ids,
             reserved,
@@ -45,22 +52,24 @@ impl Binding {
 /// it first, and keep its owner out for as long as the session lasts.
 pub(super) fn may_connect<'a>(
     bindings: impl Iterator<Item = &'a Binding>,
-    client: RuleClient<'_>,
+    client: NamedClient<'_>,
 ) -> bool {
     let mut is_bound = false;
-    for binding in bindings {
+    for binding in bindings.filter(|binding| client.follows(binding.tenant.as_deref())) {
         let any = |patterns: &[NamePattern], name: &str| {
-            patterns.iter().any(|pattern| pattern.matches(name, client))
+            patterns
+                .iter()
+                .any(|pattern| pattern.matches(name, client.short))
         };
-        let has_user = match (&binding.users, client.user) {
-            (None, _) => true,
-            (Some(users), Some(user)) => any(users, user),
-            (Some(_), None) => false,
-        };
-        if has_user && any(&binding.client_ids, client.id) {
+        let has_id = |patterns: &[NamePattern]| client.ids().any(|id| any(patterns, id));
+        let has_user = binding.users.as_ref().is_none_or(|patterns| {
+            let mut users = client.users(binding.tenant.as_deref());
+            users.any(|user| any(patterns, user))
+        });
+        if has_user && has_id(&binding.client_ids) {
             return true;
         }
-        is_bound |= has_user || any(&binding.reserved, client.id);
+        is_bound |= has_user || has_id(&binding.reserved);
     }
     !is_bound
 }

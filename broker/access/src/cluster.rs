@@ -3,16 +3,16 @@
 //! `meta group ─► **cluster rules** ─► rights`. A fleet may have rules for each of its devices. So
 //! they have an index by user and by client id, and a client costs only the rules that may name it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
 use parking_lot::RwLock;
 
-use super::RuleClient;
 use super::client_ids;
 use super::file::{AccessRule, CheckedRule, RuleEffect, RuleText};
 use super::index::NameIndex;
+use super::tenants::NamedClient;
 
 /// Client ids with `%u` in a rule that binds them. Each needs a pattern for each user of the rule.
 const IDS_WITH_USER_MAX: usize = 8;
@@ -77,6 +77,12 @@ impl ClusterRule {
         &self.json
     }
 
+    /// The tenant to whose clients it applies; `None` for a rule of the provider.
+    #[must_use]
+    pub fn tenant(&self) -> Option<&str> {
+        self.checked.tenant()
+    }
+
     /// Whether it allows or forbids topics, instead of binding client ids.
     #[must_use]
     pub fn is_about_topics(&self) -> bool {
@@ -84,51 +90,82 @@ impl ClusterRule {
     }
 }
 
+/// The rules of the provider, or of one tenant.
+#[derive(Debug, Clone, Default)]
+struct RuleIndex {
+    by_user: NameIndex<ClusterRule>,
+    by_client: NameIndex<ClusterRule>,
+}
+
 /// The rules with their indexes.
 #[derive(Debug, Clone, Default)]
 pub(super) struct IndexedRules {
     by_id: BTreeMap<Arc<str>, Arc<ClusterRule>>,
-    by_user: NameIndex<ClusterRule>,
-    by_client: NameIndex<ClusterRule>,
+    of_provider: RuleIndex,
+    /// Kept apart, so that the rules of a tenant cost other clients nothing.
+    of_tenants: BTreeMap<Box<str>, RuleIndex>,
     /// Whether topics that no rule allows are forbidden.
-    pub(super) is_enforced: bool,
+    is_enforced: bool,
+    /// The tenants for whose clients they are forbidden in any case.
+    enforced_tenants: BTreeSet<Arc<str>>,
 }
 
 impl IndexedRules {
+    fn index_of(&mut self, rule: &ClusterRule) -> &mut RuleIndex {
+        match rule.tenant() {
+            Some(tenant) => self.of_tenants.entry(tenant.into()).or_default(),
+            None => &mut self.of_provider,
+        }
+    }
+
+    /// Whether topics that no rule allows are forbidden to the clients of `tenant`, or else to
+    /// those of the provider.
+    pub(super) fn is_enforced_for(&self, tenant: Option<&str>) -> bool {
+        self.is_enforced || tenant.is_some_and(|tenant| self.enforced_tenants.contains(tenant))
+    }
+
     fn set(&mut self, id: Arc<str>, rule: Option<ClusterRule>) {
         if let Some(former) = self.by_id.remove(&id) {
             let (users, clients) = former.checked.starts();
+            let index = self.index_of(&former);
             for start in users {
-                self.by_user.remove(&start, &id);
+                index.by_user.remove(&start, &id);
             }
             for start in clients {
-                self.by_client.remove(&start, &id);
+                index.by_client.remove(&start, &id);
             }
         }
         let Some(rule) = rule.map(Arc::new) else {
             return;
         };
         let (users, clients) = rule.checked.starts();
+        let index = self.index_of(&rule);
         for start in users {
-            self.by_user.insert(&start, &id, &rule);
+            index.by_user.insert(&start, &id, &rule);
         }
         for start in clients {
-            self.by_client.insert(&start, &id, &rule);
+            index.by_client.insert(&start, &id, &rule);
         }
         self.by_id.insert(id, rule);
     }
 
     /// The rules that may concern `client`, by id.
-    fn candidates(&self, client: RuleClient<'_>) -> BTreeMap<&str, &ClusterRule> {
+    fn candidates(&self, client: NamedClient<'_>) -> BTreeMap<&str, &ClusterRule> {
         let mut found = BTreeMap::new();
-        self.by_user
-            .find(client.user.unwrap_or_default(), &mut found);
-        self.by_client.find(client.id, &mut found);
+        let of_tenant = client.tenant.and_then(|name| self.of_tenants.get(name));
+        let short = client.tenant.map(|_| client.short);
+        for index in std::iter::once(&self.of_provider).chain(of_tenant) {
+            for names in std::iter::once(client.whole).chain(short) {
+                let user = names.user.unwrap_or_default();
+                index.by_user.find(user, &mut found);
+                index.by_client.find(names.id, &mut found);
+            }
+        }
         found
     }
 
     /// The rules about topics that may concern `client`, with their ids.
-    pub(super) fn of(&self, client: RuleClient<'_>) -> Vec<(&str, &AccessRule)> {
+    pub(super) fn of(&self, client: NamedClient<'_>) -> Vec<(&str, &AccessRule)> {
         let candidates = self.candidates(client).into_iter();
         let of_topics = candidates.filter_map(|(id, rule)| match &rule.checked {
             CheckedRule::Topics(rule) => Some((id, rule)),
@@ -138,7 +175,11 @@ impl IndexedRules {
     }
 
     /// Whether `client` may connect with its client id, by these bindings and those of the `file`.
-    pub(super) fn may_connect(&self, file: &[client_ids::Binding], client: RuleClient<'_>) -> bool {
+    pub(super) fn may_connect(
+        &self,
+        file: &[client_ids::Binding],
+        client: NamedClient<'_>,
+    ) -> bool {
         let candidates = self.candidates(client).into_values();
         let bindings = candidates.filter_map(|rule| match &rule.checked {
             CheckedRule::ClientIds(binding) => Some(binding),
@@ -155,11 +196,14 @@ pub struct RuleChanges {
     pub rules: Vec<(Arc<str>, Option<ClusterRule>)>,
     /// From now on, topics that no rule allows are forbidden.
     pub enforces: bool,
+    /// The same, only for the clients of these tenants.
+    pub enforced_tenants: Vec<Arc<str>>,
 }
 
 impl RuleChanges {
     fn make(self, rules: &mut IndexedRules) {
         rules.is_enforced |= self.enforces;
+        rules.enforced_tenants.extend(self.enforced_tenants);
         for (id, rule) in self.rules {
             rules.set(id, rule);
         }
@@ -176,7 +220,10 @@ impl ClusterRules {
         if changes.rules.len() > LOCKED_RULES_MAX {
             let copy = self.0.read().clone();
             self.swap(copy, changes);
-        } else if !changes.rules.is_empty() || changes.enforces {
+        } else if !changes.rules.is_empty()
+            || changes.enforces
+            || !changes.enforced_tenants.is_empty()
+        {
             changes.make(&mut self.0.write());
         }
     }
@@ -192,7 +239,13 @@ impl ClusterRules {
         let _former = std::mem::replace(&mut *self.0.write(), rules);
     }
 
-    /// Whether the cluster has ever had a rule about topics.
+    /// Whether `tenant` has ever had a rule about topics.
+    #[must_use]
+    pub fn is_enforced_by(&self, tenant: &str) -> bool {
+        self.0.read().enforced_tenants.contains(tenant)
+    }
+
+    /// Whether the provider has ever had a rule about topics in the cluster.
     #[must_use]
     pub fn is_enforced(&self) -> bool {
         self.0.read().is_enforced
@@ -243,7 +296,7 @@ mod tests {
     use meridian_mqtt::topic::TopicName;
 
     use super::*;
-    use crate::{Access, AccessRules, read_rules};
+    use crate::{Access, AccessRules, RuleClient, read_rules};
 
     const RULES: &str = r##"
         rule = [
@@ -275,6 +328,7 @@ mod tests {
         access.cluster().change(RuleChanges {
             rules: rules.collect(),
             enforces: true,
+            ..RuleChanges::default()
         });
         access
     }
@@ -304,10 +358,11 @@ mod tests {
         let all = access.cluster().find("", usize::MAX, |_, _| true);
         access.cluster().change(RuleChanges {
             rules: all.into_iter().map(|(id, _)| (id, None)).collect(),
-            enforces: false,
+            ..RuleChanges::default()
         });
         let client = client("bus-7", Some("truck-1"));
-        assert!(access.cluster().0.read().candidates(client).is_empty());
+        let named = NamedClient::new(client, None);
+        assert!(access.cluster().0.read().candidates(named).is_empty());
         let (rights, _) = access.rights(client);
         assert!(!rights.may_publish(&TopicName::from_static("f")));
     }

@@ -4,7 +4,8 @@ use meridian_mqtt::topic::{TopicFilter, TopicName};
 
 use super::file::AccessRule;
 use super::rights::GEO;
-use super::{Access, AccessRules, OwnRules, RuleClient};
+use super::tenants::NamedClient;
+use super::{Access, AccessRules, OwnRules, RuleClient, TenantScope};
 
 /// Number of allowing filters in an explanation.
 const ALLOWED_SHOWN: usize = 5;
@@ -19,6 +20,16 @@ pub enum RequestedTopic<'a> {
 }
 
 impl RequestedTopic<'_> {
+    fn is_inside(self, tenant: &dyn TenantScope) -> bool {
+        match self {
+            RequestedTopic::Publish(topic) => tenant.has_topic(topic),
+            RequestedTopic::Subscribe(asked) => {
+                let plain = asked.without_protobuf();
+                tenant.has_filter(plain.as_ref().unwrap_or(asked))
+            }
+        }
+    }
+
     /// Whether a forbidding `filter` forbids it.
     fn is_met_by(self, filter: &TopicFilter) -> bool {
         match self {
@@ -45,10 +56,21 @@ impl Access {
         if is_own {
             return "clients may not publish to topics that begin with $".to_owned();
         }
+        let tenant = self.tenant_of(client);
+        if let Some(tenant) = &tenant
+            && !wanted.is_inside(&**tenant)
+        {
+            return format!(
+                "the clients of tenant {} have only the topics of its regions, and {}/#",
+                tenant.name(),
+                tenant.own_root()
+            );
+        }
         let file = self.rules.read().clone();
         let own = client.own.map(OwnRules::rules);
+        let client = NamedClient::new(client, tenant.as_ref());
         let cluster = self.cluster.0.read();
-        if file.is_none() && own.is_none() && !cluster.is_enforced {
+        if file.is_none() && own.is_none() && !cluster.is_enforced_for(client.tenant) {
             return "without access rules, clients may not publish to geo/ (auth.publish_geo)"
                 .to_owned();
         }

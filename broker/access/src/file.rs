@@ -33,6 +33,7 @@ use super::index::starts;
 use super::names::{NamePattern, client_patterns, user_patterns};
 use super::placeholder::{PlaceholderSegment, parts};
 use super::rights::{GEO, GrantedFilter};
+use super::tenants::NamedClient;
 
 /// Maximum size of an access file, bytes.
 const FILE_BYTES_MAX: u64 = 16 << 20;
@@ -71,6 +72,8 @@ pub(super) struct AccessRule {
     /// Its place in the list of the file.
     pub(super) at: usize,
     pub(super) denies: bool,
+    /// `None` for a rule of the provider.
+    tenant: Option<Box<str>>,
     /// `None`: all clients, also those without a proved user.
     users: Option<Vec<NamePattern>>,
     clients: Option<Vec<NamePattern>>,
@@ -99,6 +102,9 @@ pub struct RuleText {
     /// Its effect.
     #[serde(default)]
     pub effect: RuleEffect,
+    /// The tenant to whose clients it applies; `None` for all clients.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tenant: Option<String>,
     /// Patterns of proved users; `None` for all clients.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub users: Option<Vec<String>>,
@@ -141,21 +147,33 @@ impl CheckedRule {
     pub(super) fn new(at: usize, rule: &RuleText) -> Result<Self, String> {
         let users = rule.users.as_deref().map(user_patterns).transpose()?;
         let clients = rule.clients.as_deref().map(client_patterns).transpose()?;
+        let tenant = rule.tenant.as_deref().map(Box::from);
         if rule.effect == RuleEffect::Bind {
             let names_topics = !rule.publish.is_empty() || !rule.subscribe.is_empty();
             let client_ids = clients.filter(|_| !names_topics).ok_or(
                 "effect: a rule with `bind` requires `clients`, and must not have `publish` or `subscribe`",
             )?;
-            return Ok(CheckedRule::ClientIds(Binding::new(users, client_ids)));
+            return Ok(CheckedRule::ClientIds(Binding::new(
+                tenant, users, client_ids,
+            )));
         }
         Ok(CheckedRule::Topics(AccessRule {
             at,
             denies: rule.effect == RuleEffect::Deny,
+            tenant,
             users,
             clients,
             publish: templates("publish", &rule.publish)?,
             subscribe: templates("subscribe", &rule.subscribe)?,
         }))
+    }
+
+    /// The tenant to whose clients it applies; `None` for all clients.
+    pub(super) fn tenant(&self) -> Option<&str> {
+        match self {
+            CheckedRule::Topics(rule) => rule.tenant.as_deref(),
+            CheckedRule::ClientIds(binding) => binding.tenant.as_deref(),
+        }
     }
 
     /// Beginnings of user names, and of client ids. The rule concerns no client whose user and
@@ -300,7 +318,7 @@ impl AccessRule {
     /// is `None` if a placeholder has no value for this client.
     pub(super) fn filters(
         &self,
-        client: RuleClient<'_>,
+        client: NamedClient<'_>,
         publishes: bool,
     ) -> Vec<Option<TopicFilter>> {
         let templates = match publishes {
@@ -308,18 +326,18 @@ impl AccessRule {
             true => &self.publish,
             false => &self.subscribe,
         };
-        templates.iter().map(|one| one.fill(client)).collect()
+        templates.iter().map(|one| one.fill(client.short)).collect()
     }
 
     /// Adds the filters that the rule gives `client`.
-    pub(super) fn grant(&self, client: RuleClient<'_>, granted: &mut GrantedFilter) {
+    pub(super) fn grant(&self, client: NamedClient<'_>, granted: &mut GrantedFilter) {
         if !self.concerns(client) {
             return;
         }
         let GrantedFilter { publish, subscribe } = granted;
         for (templates, grants) in [(&self.publish, publish), (&self.subscribe, subscribe)] {
             for template in templates {
-                match (template.fill(client), self.denies) {
+                match (template.fill(client.short), self.denies) {
                     (Some(filter), true) => grants.deny.push(filter),
                     (Some(filter), false) => grants.allow.push(filter),
                     // An allowing rule that cannot be filled in has no effect. For a forbidding
@@ -331,18 +349,22 @@ impl AccessRule {
         }
     }
 
-    fn concerns(&self, client: RuleClient<'_>) -> bool {
+    fn concerns(&self, client: NamedClient<'_>) -> bool {
         let fits = |pattern: &NamePattern, name: &str| {
             // In an allowing rule, a pattern with `*` does not match a name that could stand for
             // several names in a topic filter.
-            (self.denies || !pattern.is_wild() || is_plain(name)) && pattern.matches(name, client)
+            (self.denies || !pattern.is_wild() || is_plain(name))
+                && pattern.matches(name, client.short)
         };
-        let any = |patterns: &Option<Vec<NamePattern>>, name: Option<&str>| match (patterns, name) {
-            (None, _) => true,
-            (Some(_), None) => false,
-            (Some(patterns), Some(name)) => patterns.iter().any(|pattern| fits(pattern, name)),
+        let any = |patterns: &[NamePattern], name: &str| {
+            patterns.iter().any(|pattern| fits(pattern, name))
         };
-        any(&self.users, client.user) && any(&self.clients, Some(client.id))
+        let owner = self.tenant.as_deref();
+        let has_user = |users: &[NamePattern]| client.users(owner).any(|user| any(users, user));
+        let has_id = |ids: &[NamePattern]| client.ids().any(|id| any(ids, id));
+        client.follows(owner)
+            && self.users.as_deref().is_none_or(has_user)
+            && self.clients.as_deref().is_none_or(has_id)
     }
 }
 

@@ -4,6 +4,7 @@
 //! cluster, or come with a credential, and count as one list. The rights of a client follow from
 //! its client id, its user and its region. They are computed once for each connection, and again
 //! after each change of the rules. Without any rules, all topics are open except the broker's own.
+//! The client of a tenant never has more than the topics of its tenant.
 //!
 //! This crate knows no sockets and no sessions: `broker` identifies the client.
 #![forbid(unsafe_code)]
@@ -17,10 +18,11 @@ mod names;
 mod placeholder;
 mod responses;
 mod rights;
+mod tenants;
 
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 pub use cluster::{ClusterRule, ClusterRules, RuleChanges};
 pub use explain::RequestedTopic;
@@ -30,6 +32,8 @@ use parking_lot::RwLock;
 pub use responses::ResponseTopics;
 use rights::GrantedFilter;
 pub use rights::Rights;
+use tenants::NamedClient;
+pub use tenants::{TenantDirectory, TenantScope};
 
 /// Data of a client that the rules use.
 #[derive(Debug, Clone, Copy)]
@@ -56,6 +60,7 @@ pub struct Access {
     open: Arc<Rights>,
     /// Topics below which clients may have responses sent.
     response_topics: ResponseTopics,
+    tenants: OnceLock<Box<dyn TenantDirectory>>,
 }
 
 impl Access {
@@ -69,7 +74,18 @@ impl Access {
             generation: AtomicU64::new(0),
             open: Arc::new(Rights::open(publish_geo)),
             response_topics: ResponseTopics::default(),
+            tenants: OnceLock::new(),
         }
+    }
+
+    /// Sets where the tenants of users are looked up, unless that is set. Call it before the first
+    /// rights are computed.
+    pub fn find_tenants_in(&self, directory: Box<dyn TenantDirectory>) {
+        self.tenants.get_or_init(|| directory);
+    }
+
+    fn tenant_of(&self, client: RuleClient<'_>) -> Option<Arc<dyn TenantScope>> {
+        self.tenants.get()?.of_user(client.user?)
     }
 
     /// Sets the topics for responses. Without any, clients are told none.
@@ -132,6 +148,8 @@ impl Access {
     pub fn may_connect(&self, client: RuleClient<'_>) -> bool {
         let file = self.rules.read().clone();
         let bindings = file.as_deref().map(AccessRules::bindings);
+        let tenant = self.tenant_of(client);
+        let client = NamedClient::new(client, tenant.as_ref());
         let cluster = self.cluster.0.read();
         cluster.may_connect(bindings.unwrap_or_default(), client)
     }
@@ -143,12 +161,18 @@ impl Access {
         // once too often, and never once too seldom.
         let generation = self.generation();
         let rules = self.rules.read().clone();
+        let own = client.own.map(OwnRules::rules);
+        let tenant = self.tenant_of(client);
+        let client = NamedClient::new(client, tenant.as_ref());
         let cluster = self.cluster.0.read();
-        if rules.is_none() && client.own.is_none() && !cluster.is_enforced {
-            return (Arc::clone(&self.open), generation);
+        if rules.is_none() && own.is_none() && !cluster.is_enforced_for(client.tenant) {
+            let rights = match tenant {
+                Some(tenant) => Arc::new(self.open.open_inside(tenant)),
+                None => Arc::clone(&self.open),
+            };
+            return (rights, generation);
         }
         let mut granted = GrantedFilter::default();
-        let own = client.own.map(OwnRules::rules);
         let lists = rules.as_deref().into_iter().chain(own);
         for rule in lists.flat_map(AccessRules::about_topics) {
             rule.grant(client, &mut granted);
@@ -156,7 +180,7 @@ impl Access {
         for (_, rule) in cluster.of(client) {
             rule.grant(client, &mut granted);
         }
-        (Arc::new(Rights::granted(granted)), generation)
+        (Arc::new(Rights::granted(granted, tenant)), generation)
     }
 
     /// Rights of the broker's own interfaces, which the rules for clients do not limit.

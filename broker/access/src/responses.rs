@@ -35,14 +35,21 @@ impl ResponseTopics {
         Ok(())
     }
 
-    /// Returns the topic below which `client`, with these `rights`, may have responses sent.
+    /// Returns the topic below which `client`, with these `rights`, may have responses sent. For
+    /// the client of a tenant, a topic also counts below the tenant's own root.
     #[must_use]
     pub fn of(&self, client: RuleClient<'_>, rights: &Rights) -> Option<TopicName> {
-        self.0.iter().find_map(|template| {
-            let topic = template.fill(client)?;
+        let tenant = rights.tenant.as_ref();
+        let client = tenant.map_or(client, |tenant| tenant.placeholders(client));
+        let allowed = |topic: TopicFilter| {
             let all: TopicFilter = format!("{topic}/#").parse().ok()?;
             let topic = TopicName::new(topic.text().clone()).ok()?;
             rights.may_subscribe(&all).then_some(topic)
+        };
+        self.0.iter().find_map(|template| {
+            let topic = template.fill(client)?;
+            let of_tenant = || format!("{}/{topic}", tenant?.own_root()).parse().ok();
+            allowed(topic.clone()).or_else(|| allowed(of_tenant()?))
         })
     }
 }

@@ -1,7 +1,11 @@
 //! Rights of one client: filters that allow, and filters that forbid. A topic that no filter allows
 //! is forbidden, and a forbidding filter wins over all allowing ones.
 
+use std::sync::Arc;
+
 use meridian_mqtt::topic::{TopicFilter, TopicName};
+
+use super::TenantScope;
 
 /// First level of the topics in which the broker publishes data about positions.
 pub(super) const GEO: &str = "geo";
@@ -13,6 +17,8 @@ pub struct Rights {
     granted: Option<GrantedFilter>,
     /// Whether clients may publish to `geo/` if there are no rules.
     publish_geo: bool,
+    /// Its tenant, outside whose topics it has no rights.
+    pub(super) tenant: Option<Arc<dyn TenantScope>>,
 }
 
 #[derive(Debug, Default)]
@@ -50,14 +56,31 @@ impl Rights {
         Rights {
             granted: None,
             publish_geo,
+            tenant: None,
         }
     }
 
-    pub(super) fn granted(granted: GrantedFilter) -> Self {
+    /// The rights without rules, for a client of `tenant`.
+    pub(super) fn open_inside(&self, tenant: Arc<dyn TenantScope>) -> Self {
+        Rights {
+            tenant: Some(tenant),
+            ..Rights::open(self.publish_geo)
+        }
+    }
+
+    pub(super) fn granted(granted: GrantedFilter, tenant: Option<Arc<dyn TenantScope>>) -> Self {
         Rights {
             granted: Some(granted),
             publish_geo: false,
+            tenant,
         }
+    }
+
+    /// Whether `topic` is one of the client's tenant. All are for a client of the provider.
+    #[must_use]
+    pub fn is_inside_tenant(&self, topic: &TopicName) -> bool {
+        let tenant = self.tenant.as_ref();
+        tenant.is_none_or(|tenant| tenant.has_topic(topic))
     }
 
     /// Whether the client may publish to `topic`. No client may publish under `$`. If there are
@@ -65,7 +88,7 @@ impl Rights {
     #[must_use]
     pub fn may_publish(&self, topic: &TopicName) -> bool {
         let first = topic.levels().next().unwrap_or_default();
-        if first.starts_with('$') {
+        if first.starts_with('$') || !self.is_inside_tenant(topic) {
             return false;
         }
         let is_geo = first == GEO && topic.as_str().len() > GEO.len();
@@ -86,20 +109,24 @@ impl Rights {
     /// `$protobuf/` needs the right to the topic without that.
     #[must_use]
     pub fn may_subscribe(&self, filter: &TopicFilter) -> bool {
-        self.granted.as_ref().is_none_or(|granted| {
-            let plain = filter.without_protobuf();
-            let filter = plain.as_ref().unwrap_or(filter);
-            granted.subscribe.permit_all(filter)
-        })
+        let plain = filter.without_protobuf();
+        let filter = plain.as_ref().unwrap_or(filter);
+        let (tenant, granted) = (self.tenant.as_ref(), self.granted.as_ref());
+        tenant.is_none_or(|tenant| tenant.has_filter(filter))
+            && granted.is_none_or(|granted| granted.subscribe.permit_all(filter))
     }
 
     /// Whether the client may receive messages that were published to `topic`. An allowed
     /// subscription brings no others. Messages of an earlier subscription must still be checked.
     #[must_use]
     pub fn may_receive(&self, topic: &TopicName) -> bool {
-        self.granted.as_ref().is_none_or(|granted| {
-            let plain = topic.without_protobuf();
-            granted.subscribe.permit(plain.as_ref().unwrap_or(topic))
-        })
+        let granted = self.granted.as_ref();
+        if granted.is_none() && self.tenant.is_none() {
+            return true;
+        }
+        let plain = topic.without_protobuf();
+        let topic = plain.as_ref().unwrap_or(topic);
+        self.is_inside_tenant(topic)
+            && granted.is_none_or(|granted| granted.subscribe.permit(topic))
     }
 }
