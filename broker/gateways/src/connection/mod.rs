@@ -272,16 +272,12 @@ impl<S: ClientStream> Connection<S> {
         for _ in 0..REST_READS_MAX {
             self.packets.output.clear();
             let (packets, counters) = (&mut self.packets, &self.conversation.broker.counters);
-            let read = poll_fn(|context| Poll::Ready(packets.poll_read(counters, context))).await;
-            match read {
-                Poll::Ready(Ok(1..)) => {
-                    self.decode().await;
-                    if self.conversation.ended.is_some() {
-                        break;
-                    }
-                }
-                Poll::Pending if self.packets.has_unread() => tokio::task::yield_now().await,
-                Poll::Ready(_) | Poll::Pending => break,
+            if !packets.read_received(counters).await {
+                break;
+            }
+            self.decode().await;
+            if self.conversation.ended.is_some() {
+                break;
             }
         }
         self.packets.output.clear();

@@ -5,9 +5,12 @@ use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use bytes::BytesMut;
+use futures::FutureExt as _;
 use meridian_base::counters::{Counters, SentPackets};
+use meridian_base::runtime;
 use meridian_mqtt::codec::{self, CodecError, Decoder, EncodeError, RefusedConnect};
 use meridian_mqtt::packet::{Connect, Packet, Version};
 use meridian_mqtt::session::Session;
@@ -24,6 +27,8 @@ const READ_BYTES: usize = 64 << 10;
 const OUTPUT_BYTES_MIN: usize = 2 << 10;
 /// High-water mark of the output buffer, in bytes. Above it, reading from the client stops.
 const OUTPUT_HIGH: usize = 256 << 10;
+/// Time limit for the runtime to report data that the operating system has received.
+const READINESS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The stream of a client with its buffers, and the form that packets have on it.
 pub(super) struct PacketStream<S> {
@@ -95,6 +100,19 @@ impl<S: ClientStream> PacketStream<S> {
                 Poll::Pending => Poll::Pending,
             }
         })
+    }
+
+    /// Reads data that the operating system has received, and waits for no others. Returns false if
+    /// there are none.
+    pub(super) async fn read_received(&mut self, counters: &Counters) -> bool {
+        let has_unread = self.has_unread();
+        let read = poll_fn(|context| self.poll_read(counters, context));
+        let read = match has_unread {
+            // The thread that polls the sockets may not be running, so yields are not enough.
+            true => runtime::timeout(READINESS_TIMEOUT, read).await.ok(),
+            false => read.now_or_never(),
+        };
+        matches!(read, Some(Ok(1..)))
     }
 
     /// Writes some of the waiting bytes. Without any, it is ready only for an error.
@@ -207,5 +225,45 @@ impl<S: ClientStream> PacketStream<S> {
         {
             tracing::debug!(peer = %self.address, %error, "Could not set SO_RCVLOWAT");
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write as _;
+
+    use tokio::net::TcpStream;
+    use tokio::runtime::Builder;
+
+    use super::*;
+
+    /// The socket belongs to a runtime whose thread does not run at first, as on a busy machine.
+    #[tokio::test]
+    async fn received_data_is_read_however_late_the_runtime_reports_it() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("binds");
+        let address = listener.local_addr().expect("an address");
+        let mut client = std::net::TcpStream::connect(address).expect("connects");
+        let (server, _) = listener.accept().expect("accepts");
+        client.write_all(b"last").expect("written");
+        server.peek(&mut [0]).expect("received");
+        server.set_nonblocking(true).expect("set");
+        let stalled = Builder::new_current_thread().enable_io().build();
+        let stalled = stalled.expect("a runtime");
+        let server = {
+            let _entered = stalled.enter();
+            TcpStream::from_std(server).expect("registered")
+        };
+        let (done, is_done) = tokio::sync::oneshot::channel::<()>();
+        let thread = std::thread::spawn(move || {
+            std::thread::sleep(Duration::from_millis(200));
+            stalled.block_on(is_done)
+        });
+        let (mut packets, counters) =
+            (PacketStream::new(server, address, 100), Counters::default());
+        assert!(packets.read_received(&counters).await);
+        assert_eq!(&packets.input[..], b"last");
+        assert!(!packets.read_received(&counters).await);
+        done.send(()).expect("the thread waits");
+        thread.join().expect("no panic").expect("told");
     }
 }
