@@ -95,9 +95,9 @@ async fn unread_events_dropped_above_the_quota_are_announced_counted_and_reporte
         assert_eq!((first(&broker), dropped()), (0, 0.0));
         publish(&broker, published..published + 2000);
         until("nothing is let go", &broker, || first(&broker) > 0);
-        assert_eq!(alarm(), 2.0);
         // The oldest events are dropped, in steps.
         std::thread::sleep(Duration::from_secs(2));
+        assert_eq!(alarm(), 2.0);
         let (first, next) = bounds(&broker);
         assert_eq!(dropped(), first as f64);
         postgres.run();

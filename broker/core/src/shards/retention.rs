@@ -60,7 +60,7 @@ enum QuotaAlarm {
     None,
     /// Events that a sink has not read will soon be dropped.
     Near,
-    /// Events that a sink has not read are being dropped.
+    /// Events that a sink has not read are being dropped, or the sink has not moved on since.
     Over,
 }
 
@@ -180,7 +180,9 @@ impl Retention {
             ..self.limits
         };
         self.keep_from = keep_from(limits, unread, next, now_ms, weigh)?;
-        if self.keep_from > unread {
+        // Otherwise the alarm would end with each deletion, and a scrape would hardly ever see it.
+        let has_lost = (shard.unread.load()).is_some_and(|cursor| cursor.0 < self.counted);
+        if self.keep_from > unread || has_lost {
             return Ok(QuotaAlarm::Over);
         }
         let near = keep_from(limits.percent(ALARM_PERCENT), unread, next, now_ms, weigh)?;
