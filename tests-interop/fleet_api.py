@@ -34,8 +34,9 @@ def running(folder: Path, count: int, more: str = "") -> Iterator[list[Broker]]:
         for node in nodes:
             node.wait_until_ready()
         if count > 1:
-            until(lambda: all(len(shard["voters"]) == count
-                              for shard in get(nodes[0], "shards")["data"]))
+            until(lambda: all(len(group["voters"]) == count and not group["joint"]
+                              for node in get(nodes[0], "nodes")["data"]
+                              for group in node.get("groups") or [{"voters": []}]))
         yield nodes
     finally:
         for node in nodes:

@@ -13,6 +13,10 @@ pub struct Cluster {
     pub nodes: Vec<Broker>,
 }
 
+fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
+
 impl Cluster {
     /// `more` is added to the configuration of each.
     pub fn start(count: usize, more: &str) -> Cluster {
@@ -35,24 +39,18 @@ impl Cluster {
         self.until("every group to have all voters", |cluster| {
             cluster.nodes.iter().all(|node| {
                 let nodes = node.get("nodes");
-                let all_up = nodes["data"]
-                    .as_array()
-                    .unwrap()
-                    .iter()
-                    .filter(|node| node["up"] == true);
+                let all_up = items(&nodes["data"]).filter(|node| node["up"] == true);
                 let shards = node.get("shards");
-                let has_all_voters = |shard: &Value| {
-                    let copies = shard["replication"].as_u64().unwrap() as usize;
-                    shard["voters"].as_object().unwrap().len() == count.min(copies)
-                        && shard["leader"].is_u64()
-                        && shard["joint"] == false
+                let copies = shards["data"][0]["replication"].as_u64().unwrap() as usize;
+                let has_all_voters = |group: &Value| {
+                    group["voters"].as_object().unwrap().len() == count.min(copies)
+                        && group["leader"].is_u64()
+                        && group["joint"] == false
                 };
-                all_up.count() == count
-                    && shards["data"]
-                        .as_array()
-                        .unwrap()
-                        .iter()
-                        .all(has_all_voters)
+                // The meta group is not in the list of shards.
+                let groups = items(&nodes["data"]).flat_map(|node| items(&node["groups"]));
+                let meta = groups.filter(|group| group["group"] == "meta");
+                all_up.count() == count && items(&shards["data"]).chain(meta).all(has_all_voters)
             })
         });
     }

@@ -129,7 +129,15 @@ impl Node {
         };
         let shards = self.get("shards");
         let shards = shards.as_ref().and_then(|shards| shards["data"].as_array());
-        self.is_ready() && shards.is_some_and(|shards| shards.iter().all(has_all_voters))
+        // The meta group is not in the list of shards.
+        let has_meta_voters = |nodes: Value| {
+            let nodes = nodes["data"].as_array().into_iter().flatten();
+            let mut groups = nodes.filter_map(|node| node["groups"].as_array()).flatten();
+            groups.any(|group| group["group"] == "meta" && has_all_voters(group))
+        };
+        self.is_ready()
+            && shards.is_some_and(|shards| shards.iter().all(has_all_voters))
+            && self.get("nodes").is_some_and(has_meta_voters)
     }
 
     /// The result of comparing the replicas of a shard.
