@@ -119,6 +119,13 @@ const METRICS: &[(&str, MetricKind, &str)] = &[
     ("meridian_standby_lag_seconds", MetricKind::Gauge, "Time since the last moment whose acknowledged messages are all on this node, while it stands by for another site; 0 on nodes that serve clients."),
     ("meridian_subscriptions", MetricKind::Gauge, "Subscriptions of the sessions on this node."),
     ("meridian_subscriptions_refused_total", MetricKind::Counter, "Refused subscriptions, by reason."),
+    ("meridian_tenant_connections", MetricKind::Gauge, "Open connections on this node, by tenant."),
+    ("meridian_tenant_devices", MetricKind::Gauge, "Devices with a position in the whole cluster, by tenant."),
+    ("meridian_tenant_limit_refusals_total", MetricKind::Counter, "Clients and messages that a limit of a tenant has refused or delayed, by tenant and limit: connections, publish_rate or devices."),
+    ("meridian_tenant_messages_received_total", MetricKind::Counter, "Messages from clients, by tenant."),
+    ("meridian_tenant_messages_sent_total", MetricKind::Counter, "Messages to clients, by tenant."),
+    ("meridian_tenant_received_bytes_total", MetricKind::Counter, "Bytes of the payloads of messages from clients, by tenant."),
+    ("meridian_tenant_sent_bytes_total", MetricKind::Counter, "Bytes of the payloads of messages to clients, by tenant."),
     ("meridian_token_key_fetches_total", MetricKind::Counter, "Attempts to fetch the keys of the identity provider, by result: done or failed."),
 ];
 
@@ -221,6 +228,22 @@ pub fn install() -> PrometheusHandle {
         .build_recorder();
     let handle = recorder.handle();
     let _already_set = metrics::set_global_recorder(recorder);
+    describe_all();
+    begin_at_zero();
+    handle
+}
+
+/// The text of only those metrics that `measure` sets. They do not reach the installed recorder.
+pub fn render_alone(measure: impl FnOnce()) -> String {
+    let recorder = PrometheusBuilder::new().build_recorder();
+    metrics::with_local_recorder(&recorder, || {
+        describe_all();
+        measure();
+    });
+    recorder.handle().render()
+}
+
+fn describe_all() {
     for (name, kind, help) in METRICS {
         match kind {
             MetricKind::Counter => describe_counter!(*name, *help),
@@ -228,8 +251,6 @@ pub fn install() -> PrometheusHandle {
             MetricKind::Histogram => describe_histogram!(*name, *help),
         }
     }
-    begin_at_zero();
-    handle
 }
 
 /// Counters of fixes, each with its result.

@@ -3,12 +3,16 @@
 //! `connections, gateways ─► **meters** ─► metrics, the bill`. A connection keeps the meter of its
 //! tenant, so a message costs two relaxed additions.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
 use parking_lot::{Mutex, RwLock};
+
+/// Counts of the shards' devices during which a new device keeps its place without being in one.
+/// Its first fix may be on its way, or may have been rejected.
+const ADMITTED_COUNTS_MAX: u8 = 5;
 
 /// A limit of a tenant that refuses clients or their messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,8 +61,9 @@ pub struct TenantMeter {
 struct DeviceCount {
     /// Devices in the shards at the last count.
     counted: u64,
-    /// Keys of the new devices since then. There are no more than the tenant's limit.
-    admitted: HashSet<Box<str>>,
+    /// New devices that no count has found yet, by key, with the number of those counts. There are
+    /// no more than the tenant's limit.
+    admitted: HashMap<Box<str>, u8>,
 }
 
 impl DeviceCount {
@@ -111,25 +116,34 @@ impl TenantMeter {
     #[must_use]
     pub fn admit_device(&self, key: &str, limit: u32) -> bool {
         let mut devices = self.devices.lock();
-        if devices.admitted.contains(key) {
+        if devices.admitted.contains_key(key) {
             return true;
         }
         if devices.total() >= u64::from(limit) {
             self.refused(TenantLimit::Devices);
             return false;
         }
-        devices.admitted.insert(key.into())
+        devices.admitted.insert(key.into(), 0);
+        true
     }
 
-    /// Notes the number of the tenant's devices in the shards.
-    pub fn set_devices(&self, counted: u64) {
-        *self.devices.lock() = DeviceCount {
-            counted,
-            admitted: HashSet::new(),
-        };
+    /// Notes a count of the tenant's devices in the shards, by their keys.
+    pub fn set_devices(&self, keys: &HashSet<Arc<str>>) {
+        let mut devices = self.devices.lock();
+        devices.counted = keys.len() as u64;
+        devices.admitted.retain(|key, counts| {
+            *counts += 1;
+            *counts < ADMITTED_COUNTS_MAX && !keys.contains(&**key)
+        });
     }
 
-    /// The tenant's devices in the whole cluster. The number is a few seconds old at most.
+    /// The tenant's devices in the whole cluster at the last count.
+    #[must_use]
+    pub fn counted_devices(&self) -> u64 {
+        self.devices.lock().counted
+    }
+
+    /// The same with the devices that this node has admitted since.
     #[must_use]
     pub fn devices(&self) -> u64 {
         self.devices.lock().total()
@@ -177,7 +191,7 @@ impl Drop for TenantConnection {
 
 /// The meters, by tenant. No tenant's name is ever freed, so no meter is removed.
 #[derive(Debug, Default)]
-pub struct TenantUsage(RwLock<BTreeMap<Box<str>, Arc<TenantMeter>>>);
+pub struct TenantUsage(RwLock<BTreeMap<Arc<str>, Arc<TenantMeter>>>);
 
 impl TenantUsage {
     /// The meter of `tenant`, which must be the name of a tenant of the cluster.
@@ -185,6 +199,12 @@ impl TenantUsage {
     pub fn meter(&self, tenant: &str) -> Arc<TenantMeter> {
         let known = self.0.read().get(tenant).cloned();
         known.unwrap_or_else(|| Arc::clone(self.0.write().entry(tenant.into()).or_default()))
+    }
+
+    /// All meters so far, also those of removed tenants.
+    #[must_use]
+    pub fn meters(&self) -> BTreeMap<Arc<str>, Arc<TenantMeter>> {
+        self.0.read().clone()
     }
 
     /// See [`TenantMeter::devices`].
@@ -212,8 +232,10 @@ mod tests {
     fn new_devices_count_before_the_shards_have_them() {
         let usage = TenantUsage::default();
         let meter = usage.meter("acme");
-        meter.set_devices(1);
+        let counted = HashSet::from(["acme/car".into()]);
+        meter.set_devices(&counted);
         assert!(meter.admit_device("acme/van", 2) && meter.admit_device("acme/van", 2));
+        meter.set_devices(&counted);
         assert!(!meter.admit_device("acme/bus", 2));
         assert_eq!((usage.devices("acme"), usage.devices("other")), (2, 0));
     }

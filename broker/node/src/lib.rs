@@ -10,3 +10,4 @@ pub mod node;
 pub mod notifications;
 pub mod places;
 pub mod push;
+pub mod tenant_bill;

@@ -28,6 +28,8 @@ use meridian_proto::NodeId;
 use meridian_shard::log;
 use tokio::sync::watch;
 
+use crate::tenant_bill::TenantBill;
+
 /// Options of a node; the configuration file documents them.
 pub struct NodeOptions {
     /// Number of the node, for its lifetime.
@@ -115,6 +117,7 @@ pub struct Node {
     pub broker: Arc<Broker>,
     /// Its part in the cluster.
     pub cluster: Arc<Member>,
+    pub(crate) tenant_bill: TenantBill,
     stop: watch::Sender<bool>,
     tasks: Arc<Tasks>,
 }
@@ -177,6 +180,7 @@ impl Node {
                 "Stopping before all unacknowledged messages of shared subscriptions were in the log: the rest is lost"
             );
         }
+        self.tenant_bill.save_last(self, half_of_the_rest()).await;
         self.stop.send_replace(true);
         if let Some(storage) = self.cluster.groups.backend.storage() {
             storage.stop_waiting();

@@ -68,6 +68,8 @@ pub const REPORT_SCHEDULE: &str = "report-schedule-";
 pub const REPORTS_SENT: &str = "reports-sent-";
 /// Prefix, by alert: its acknowledgement, as JSON.
 pub const ACKNOWLEDGED: &str = "acknowledged-";
+/// Prefix, by day, `/` and node: the usage of all tenants, as rows of a name and numbers.
+pub const TENANT_USAGE: &str = "tenant-usage-";
 
 /// The key of one of the facts that begin with `prefix`.
 #[must_use]

@@ -8,13 +8,16 @@ use axum::response::IntoResponse;
 use meridian_base::clock::wall_ms;
 use meridian_base::log_queue::{self, LogQueue};
 use meridian_base::startup::{REACH_TIMEOUT, Startup};
+use meridian_base::telemetry;
 use meridian_cluster::{NotReady, disk_full};
 use meridian_node::node::Node;
 use meridian_raft::SpaceLevel;
 use meridian_shard::META_GROUP;
 
-use crate::ApiState;
+use crate::access::caller::Caller;
 use crate::operate::backup;
+use crate::tenants::usage;
+use crate::{Api, ApiState};
 
 /// Liveness of the process.
 #[utoipa::path(
@@ -96,11 +99,21 @@ fn readiness(node: &Node) -> (StatusCode, String) {
 }
 
 /// The metrics, in the Prometheus text format.
+///
+/// A user of a tenant gets only the metrics `meridian_tenant_*` of that tenant.
 #[utoipa::path(
     get, path = "/metrics", operation_id = "metrics",
     responses((status = 200, body = String, description = "The metrics")),
 )]
-pub(crate) async fn metrics(State(api): ApiState) -> impl IntoResponse {
+pub(crate) async fn metrics(State(api): ApiState, caller: Caller) -> impl IntoResponse {
+    let text = match &caller.tenant {
+        Some(tenant) => telemetry::render_alone(|| usage::measure(&api.node, &tenant.name)),
+        None => all_metrics(&api),
+    };
+    ([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], text)
+}
+
+fn all_metrics(api: &Api) -> String {
     let node = &api.node;
     metrics::gauge!("meridian_connections").set(node.broker.counters.connections() as f64);
     metrics::counter!("meridian_connections_total")
@@ -148,10 +161,11 @@ pub(crate) async fn metrics(State(api): ApiState) -> impl IntoResponse {
     }
     metrics::gauge!("meridian_subscriptions").set(node.broker.dispatch.subscriptions.len() as f64);
     measure_groups(node);
-    (
-        [(header::CONTENT_TYPE, "text/plain; version=0.0.4")],
-        api.metrics.render(),
-    )
+    // Also the removed ones: the recorder cannot drop a gauge, whose last value would stay.
+    for tenant in node.broker.auth.cluster().tenant_records().keys() {
+        usage::measure(node, tenant);
+    }
+    api.metrics.render()
 }
 
 /// A node that has not caught up since its start is at least so far behind.

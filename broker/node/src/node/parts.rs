@@ -304,6 +304,7 @@ impl Node {
             tasks: cluster.tasks(),
             broker: Arc::new(broker(options, &cluster)),
             cluster,
+            tenant_bill: Default::default(),
             stop,
         }
     }

@@ -1,0 +1,144 @@
+//! The bill of the tenants: their messages and devices, by UTC day.
+//!
+//! `meters ─► ledger ─► a fact for each day and node ─► sums for the API`. Only its node writes a
+//! fact, and always the totals of the day. So a write that is repeated counts nothing twice.
+
+mod census;
+mod ledger;
+mod sheet;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use meridian_base::clock::wall_ms;
+use meridian_base::runtime;
+use meridian_core::shards::CommandRefusal;
+use meridian_shard::facts::{self, ClusterFacts};
+
+use self::ledger::Ledger;
+pub use self::sheet::DailyUsage;
+use self::sheet::UsageSheet;
+use crate::node::Node;
+
+const DAY_MS: i64 = 86_400_000;
+/// A node that crashes loses the counts of this time.
+const SAVE_INTERVAL: Duration = Duration::from_secs(5);
+/// The last nodes of a cluster that stops have no quorum to wait for.
+const LAST_SAVE_TIMEOUT: Duration = Duration::from_secs(3);
+/// The newest days are kept, whatever the date is: a wrong clock must not delete the bill.
+const DAYS_KEPT: usize = 400;
+
+/// The part of the bill that this node counts.
+#[derive(Default)]
+pub(crate) struct TenantBill(tokio::sync::Mutex<Ledger>);
+
+/// Counts the devices of tenants and saves their usage, until the node stops.
+pub fn start(node: &Arc<Node>) {
+    node.spawn(census::run(Arc::clone(node)));
+    node.spawn(keep_saved(Arc::clone(node)));
+}
+
+async fn keep_saved(node: Arc<Node>) {
+    loop {
+        runtime::sleep(SAVE_INTERVAL).await;
+        if !node.broker.auth.cluster().has_tenants() {
+            continue;
+        }
+        if let Err(error) = node.tenant_bill.save(&node).await {
+            tracing::debug!(%error, "Could not save the usage of tenants yet");
+        } else if let Err(error) = delete_old_days(&node).await {
+            tracing::debug!(%error, "Could not delete the old usage of tenants yet");
+        }
+    }
+}
+
+impl TenantBill {
+    /// Saves the last counts of a node that stops.
+    pub(crate) async fn save_last(&self, node: &Node, deadline: Instant) {
+        if !node.broker.auth.cluster().has_tenants() {
+            return;
+        }
+        let left = deadline.saturating_duration_since(runtime::now());
+        let saved = runtime::timeout(left.min(LAST_SAVE_TIMEOUT), self.save(node)).await;
+        if !matches!(saved, Ok(Ok(()))) {
+            tracing::warn!(
+                "Stopping before the cluster has the latest usage of tenants: their bill lacks it"
+            );
+        }
+    }
+
+    async fn save(&self, node: &Node) -> Result<(), CommandRefusal> {
+        let mut ledger = self.0.lock().await;
+        let (meta, today) = (&node.cluster.meta, today());
+        for (tenant, meter) in node.broker.tenant_usage.meters() {
+            ledger.note(today, &tenant, meter.traffic(), meter.counted_devices());
+        }
+        for (day, open) in &mut ledger.days {
+            let key = format!("{}{day}/{}", facts::TENANT_USAGE, node.id.0);
+            if !open.has_earlier_runs {
+                if !meta.catch_up().await {
+                    return Err(CommandRefusal::Unavailable);
+                }
+                open.add_earlier_runs(meta.lock().facts().get(&key).unwrap_or_default());
+            }
+            let totals = open.sheet.encode();
+            let is_saved = meta.lock().facts().get(&key) == Some(totals.as_slice());
+            if !is_saved {
+                meta.change_fact(facts::put(&key, totals)).await?;
+            }
+        }
+        ledger.days.retain(|day, _| *day == today);
+        Ok(())
+    }
+}
+
+async fn delete_old_days(node: &Node) -> Result<(), CommandRefusal> {
+    let meta = &node.cluster.meta;
+    if meta.group().is_leader() {
+        let old = old_keys(meta.lock().facts());
+        for key in old {
+            meta.change(facts::delete(&key)).await?;
+        }
+    }
+    Ok(())
+}
+
+fn old_keys(facts: &ClusterFacts) -> Vec<String> {
+    let days: BTreeSet<i64> = saved_sheets(facts).map(|(day, ..)| day).collect();
+    let newest_old = days.into_iter().nth_back(DAYS_KEPT);
+    let old = saved_sheets(facts).filter(|(day, ..)| Some(*day) <= newest_old);
+    old.map(|(_, key, _)| key.to_owned()).collect()
+}
+
+/// The day, the key and the value of each fact of the bill.
+fn saved_sheets(facts: &ClusterFacts) -> impl Iterator<Item = (i64, &str, &[u8])> {
+    let entries = facts.entries_below(facts::TENANT_USAGE);
+    entries.filter_map(|(key, value)| {
+        let (day, _node) = key.strip_prefix(facts::TENANT_USAGE)?.split_once('/')?;
+        Some((day.parse().ok()?, key, value))
+    })
+}
+
+/// The present UTC day. Days are counted from 1970-01-01.
+#[must_use]
+pub fn today() -> i64 {
+    wall_ms().div_euclid(DAY_MS)
+}
+
+/// The saved usage of a tenant on all nodes, for those of `days` that have any.
+#[must_use]
+pub fn usage_by_day(
+    facts: &ClusterFacts,
+    tenant: &str,
+    days: RangeInclusive<i64>,
+) -> BTreeMap<i64, DailyUsage> {
+    let mut by_day: BTreeMap<i64, DailyUsage> = BTreeMap::new();
+    for (day, _, sheet) in saved_sheets(facts).filter(|(day, ..)| days.contains(day)) {
+        if let Some(usage) = UsageSheet::find(sheet, tenant) {
+            by_day.entry(day).or_default().add(usage);
+        }
+    }
+    by_day
+}
