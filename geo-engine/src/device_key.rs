@@ -11,6 +11,12 @@ pub fn device_name(key: &str) -> &str {
     key.rsplit_once('/').map_or(key, |(_, name)| name)
 }
 
+/// The region or the tenant in the key of a device, if it has one.
+#[must_use]
+pub fn key_prefix(key: &str) -> Option<&str> {
+    key.rsplit_once('/').map(|(prefix, _)| prefix)
+}
+
 /// The tenant that the name of a region shows: `acme` for `acme:hel`. The tenant need not exist.
 #[must_use]
 pub fn tenant_in_region(region: &str) -> Option<&str> {

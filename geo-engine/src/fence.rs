@@ -6,6 +6,7 @@ use crate::bounds::{self, Bounds};
 use crate::circle::Circle;
 use crate::coordinate::Coordinate;
 use crate::corridor::Stretch;
+use crate::device_key::device_name;
 use crate::distance::Surroundings;
 use crate::fix::Fix;
 use crate::glob;
@@ -116,7 +117,8 @@ impl Fence {
     }
 
     /// Whether the fence applies to a device: its region is listed (or none is), it is in one of
-    /// the groups (or there is none), and a pattern matches it (or there is none).
+    /// the groups (or there is none), and a pattern matches it (or there is none). `device` is its
+    /// key or its name; only the key tells a tenant's device from a member with the same name.
     #[must_use]
     pub fn concerns(&self, region: &str, device: &str) -> bool {
         self.applies_in(region)
@@ -125,12 +127,18 @@ impl Fence {
                 || self
                     .devices
                     .iter()
-                    .any(|pattern| glob::matches(pattern, device)))
+                    .any(|pattern| glob::matches(pattern, device_name(device))))
     }
 
-    /// Whether the fence applies to devices of a region.
-    pub(crate) fn applies_in(&self, region: &str) -> bool {
-        self.regions.is_empty() || self.regions.iter().any(|name| name == region)
+    /// Whether the fence applies to devices of a region. The entry `NAME:*` stands for all regions
+    /// `NAME:…`.
+    #[must_use]
+    pub fn applies_in(&self, region: &str) -> bool {
+        let covers = |entry: &String| match entry.strip_suffix('*') {
+            Some(prefix) if prefix.ends_with(':') => region.starts_with(prefix),
+            _ => entry == region,
+        };
+        self.regions.is_empty() || self.regions.iter().any(covers)
     }
 
     /// Whether `at` is inside or on the boundary.

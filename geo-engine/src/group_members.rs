@@ -7,6 +7,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use crate::device_key::{device_name, key_prefix, tenant_in_region};
 use crate::fence_error::{FenceError, FenceFault, Result};
 
 /// The member of a stored Feature, beside `properties`, that has the [`GroupMembers`].
@@ -35,16 +36,25 @@ impl GroupMembers {
         Ok(Some(members))
     }
 
-    /// Whether a device is a member, by either form of its key.
+    /// Whether a device is a member, by any form of its key. `device` is its key or its name.
     pub(crate) fn has(&self, region: &str, device: &str) -> bool {
-        let in_region = || region.bytes().chain(*b"/").chain(device.bytes());
-        let by_name = self
-            .devices
-            .binary_search_by(|key| key.as_str().cmp(device));
-        by_name.is_ok()
-            || (self.devices)
-                .binary_search_by(|key| key.bytes().cmp(in_region()))
-                .is_ok()
+        let name = device_name(device);
+        let has_key = |prefix: &str, slash: &str| {
+            let wanted = || prefix.bytes().chain(slash.bytes()).chain(name.bytes());
+            let found = self
+                .devices
+                .binary_search_by(|key| key.bytes().cmp(wanted()));
+            found.is_ok()
+        };
+        match key_prefix(device) {
+            // A member with only the same name is not the tenant's.
+            Some(tenant) if tenant != region => has_key(tenant, "/"),
+            _ => {
+                has_key("", "")
+                    || has_key(region, "/")
+                    || tenant_in_region(region).is_some_and(|tenant| has_key(tenant, "/"))
+            }
+        }
     }
 }
 
@@ -65,13 +75,17 @@ mod tests {
 
     #[test]
     fn a_fence_of_a_group_concerns_only_its_members() {
-        let north = fence(&["van-*", "hel/bus-2", "bus-1"], &[]);
+        let north = fence(&["van-*", "hel/bus-2", "bus-1", "acme/bus-3"], &[]);
         for (region, device, expected) in [
             ("tku", "bus-1", true),
             ("hel", "bus-2", true),
             ("tku", "bus-2", false),
             ("hel", "van-7", false),
             ("hel", "van-*", true),
+            ("acme:hel", "acme/bus-1", false),
+            ("acme:hel", "acme/bus-3", true),
+            ("acme:hel", "bus-3", true),
+            ("bolt:hel", "bolt/bus-3", false),
         ] {
             assert_eq!(north.concerns(region, device), expected, "{device}");
         }

@@ -13,7 +13,6 @@ use rstar::AABB;
 use crate::bounds;
 use crate::circle::Circle;
 use crate::coordinate::{Coordinate, UNITS_PER_DEGREE};
-use crate::device_key::device_name;
 use crate::distance::{EARTH_RADIUS_M, distance_m};
 use crate::fence::Fence;
 use crate::fix::Fix;
@@ -30,7 +29,7 @@ const ROUNDING: f64 = 1e-9;
 /// A device's last position.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Located {
-    /// The device's key: see [`device_name`].
+    /// The device's key: see [`crate::device_name`].
     pub device: String,
     /// Its region.
     pub region: String,
@@ -53,7 +52,8 @@ pub enum Area<'a> {
 }
 
 impl Area<'_> {
-    /// Whether a device of `region` is in the area while it is at `at`.
+    /// Whether a device of `region` is in the area while it is at `at`. `device` is as in
+    /// [`Fence::concerns`].
     #[must_use]
     pub fn contains(&self, region: &str, device: &str, at: Coordinate) -> bool {
         let sides = match *self {
@@ -280,11 +280,11 @@ impl PositionCache {
         found.collect()
     }
 
-    /// The first `max` devices by name, without `device` itself, that are within `radius_m` of `at`
-    /// but not of `other`. Devices at one place are compared together.
+    /// The first `max` devices by name that pass `counts`, and are within `radius_m` of `at` but
+    /// not of `other`. Devices at one place are compared together.
     pub(crate) fn within_only(
         &self,
-        device: &str,
+        counts: impl Fn(&str) -> bool,
         at: Coordinate,
         other: Option<Coordinate>,
         radius_m: f64,
@@ -300,7 +300,7 @@ impl PositionCache {
             if last.0 != *place {
                 last = (*place, is_selected(*place));
             }
-            last.1 && ***known != *device
+            last.1 && counts(known)
         });
         let mut found: Vec<&Arc<str>> = near.map(|(_, known)| known).collect();
         found.sort_unstable();
@@ -365,7 +365,7 @@ impl PositionCache {
             let Some(entry) = self.entries.get(name) else {
                 continue;
             };
-            if area.contains(&entry.region, device_name(name), entry.fix.at) {
+            if area.contains(&entry.region, name, entry.fix.at) {
                 page.found.push(located(name, entry, None));
             }
             if page.found.len() >= limit || count + 1 >= visits {
@@ -459,7 +459,7 @@ mod tests {
             put(&mut cache, number, place);
         }
         let found = |from, other, max| {
-            let found = cache.within_only("d00002", from, other, 100.0, max);
+            let found = cache.within_only(|known| known != "d00002", from, other, 100.0, max);
             found.iter().map(ToString::to_string).collect::<Vec<_>>()
         };
         assert_eq!(found(depot, Some(road), 9), ["d00000", "d00004"]);

@@ -9,7 +9,6 @@ use std::sync::Arc;
 
 use crate::alert::{AlertFacts, AlertKind, FenceName};
 use crate::coordinate::Coordinate;
-use crate::device_key::device_name;
 use crate::fence::Fence;
 use crate::fence_index::FenceIndex;
 use crate::fix::Fix;
@@ -64,7 +63,7 @@ impl PendingFenceChange {
 /// The device of a fix.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct VisitDevice<'a> {
-    device: &'a str,
+    key: &'a str,
     pub(crate) region: &'a str,
     /// The time of the fix, which decides whether a fence is active.
     ts_ms: i64,
@@ -73,11 +72,7 @@ pub(crate) struct VisitDevice<'a> {
 impl<'a> VisitDevice<'a> {
     /// `key` is the device's key.
     pub(crate) fn of(key: &'a str, region: &'a str, ts_ms: i64) -> Self {
-        VisitDevice {
-            device: device_name(key),
-            region,
-            ts_ms,
-        }
+        VisitDevice { key, region, ts_ms }
     }
 
     /// Whether the fence applies to the device, and is active now.
@@ -87,7 +82,7 @@ impl<'a> VisitDevice<'a> {
 
     /// Whether the fence applies to the device, at any time.
     pub(crate) fn is_named_by(self, fence: &Fence) -> bool {
-        fence.concerns(self.region, self.device)
+        fence.concerns(self.region, self.key)
     }
 }
 

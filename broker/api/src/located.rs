@@ -1,6 +1,7 @@
 //! Searches the last positions in all shards, for a caller that sees some regions.
 
 use std::cmp::Ordering;
+use std::collections::BTreeSet;
 
 use meridian_auth::VisibleRegions;
 use meridian_core::shards::Shard;
@@ -83,9 +84,15 @@ fn has_moved(api: &Api, shard: &Shard, device: &str) -> bool {
     to.is_some_and(|to| to.state.lock().residence(device).moves() > Some(moves))
 }
 
-/// The regions that have devices.
-pub(crate) fn regions(node: &Node) -> std::collections::BTreeSet<String> {
-    let mut regions = std::collections::BTreeSet::new();
+/// The regions in which a device may have a key with a prefix: those of the tenants and, with
+/// `geo.device_scope = "region"`, all that have devices. Several may give the same key.
+pub(crate) fn regions(node: &Node) -> BTreeSet<String> {
+    let tenants = node.cluster.agreed.accounts().tenants();
+    let of_tenants = tenants.iter().flat_map(|tenant| tenant.regions.iter());
+    let mut regions: BTreeSet<String> = of_tenants.cloned().collect();
+    if !node.cluster.agreed.device_keys().by_region {
+        return regions;
+    }
     for shard in node.shards.iter() {
         let mut after = String::new();
         loop {

@@ -218,7 +218,12 @@ fn make_sink(
         SinkKind::Push(options) => {
             AnySink::new(PushSink::new(options, Arc::clone(node), cursors()))
         }
-        SinkKind::Redis(server) => RedisSink::new(*server).into(),
+        SinkKind::Redis(server) => {
+            let agreed = Arc::clone(&node.cluster.agreed);
+            let sink = RedisSink::new(*server);
+            sink.with_tenants(move |region| agreed.device_keys().tenant(region))
+                .into()
+        }
         SinkKind::Timescale(mut database) => {
             database.dead_letters_max = config.dead_letters_max;
             database.takes_messages = !config.filter.topics.is_empty();

@@ -9,7 +9,6 @@ use std::collections::BTreeSet;
 use meridian_core::agreed::{Agreed, SharedSettings};
 use meridian_core::tracking::Tracking;
 use meridian_proto::NodeId;
-use meridian_shard::facts;
 
 use super::accepted::accepted;
 use super::meta_log::MetaLog;
@@ -27,7 +26,7 @@ pub fn adopt_settings(meta_log: &MetaLog, tracking: &Tracking) {
         let (mut wanted, mistakes) = noted
             .filter(|_| !is_alone)
             .unwrap_or_else(|| (own.clone(), Vec::new()));
-        wanted.shards.devices_by_tenant = meta.facts().get(facts::DEVICES_BY_TENANT).is_some();
+        wanted.shards.devices_by_tenant = meta.facts().has_devices_by_tenant();
         (wanted, mistakes)
     };
     if mistakes != agreed.mistakes() {

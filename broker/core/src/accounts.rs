@@ -86,6 +86,12 @@ impl CurrentAccounts {
         }
     }
 
+    /// The users, tokens and tenants.
+    #[must_use]
+    pub fn users(&self) -> &Arc<ClusterAccounts> {
+        &self.users
+    }
+
     pub(crate) fn apply(&self, change: &log::ChangeAccounts) {
         let mut records = ReadRecords::default();
         for record in &change.changes {

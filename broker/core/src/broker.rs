@@ -347,16 +347,17 @@ impl Broker {
         device: &str,
     ) -> Result<String, CommandRefusal> {
         let tracking = &self.tracking;
+        let key = tracking.device_key(region, device);
         let is_there = tracking.is_at_home(self.shards.get(shard), region, device)
-            && tracking.is_newest_in(shard, device);
+            && tracking.is_newest_in(shard, &key);
         if !is_there {
-            match tracking.bring(device, region, shard).await {
+            match tracking.bring(&key, region, shard).await {
                 // A region that moves now returns the fixes, and they follow it.
                 Ok(()) | Err(CommandRefusal::Moved) => {}
                 Err(refused) => return Err(refused),
             }
         }
-        Ok(tracking.device_key(region, device).into_owned())
+        Ok(key.into_owned())
     }
 
     /// Proposes the message to the shard to which its region moves, and waits for that shard.

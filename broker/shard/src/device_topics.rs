@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use meridian_geo_engine::device_name;
+use meridian_geo_engine::{device_name, key_prefix};
 use meridian_mqtt::topic::TopicFilter;
 
 use crate::device_keys::DeviceKeys;
@@ -61,9 +61,8 @@ impl DeviceTopics {
 
     /// Topic filters that match all topics of a device, and perhaps others.
     pub(crate) fn filters(&self, key: &str) -> impl Iterator<Item = TopicFilter> {
-        let region = key.rsplit_once('/').map(|(region, _)| region);
         // The device of a tenant may have been in any of its regions.
-        let region = region.filter(|_| self.keys == DeviceKeys::BY_REGION);
+        let region = key_prefix(key).filter(|_| self.keys == DeviceKeys::BY_REGION);
         let filters = self.patterns.iter();
         // A name that is no topic level has no topics.
         filters.filter_map(move |pattern| pattern.filter(region, device_name(key)).parse().ok())

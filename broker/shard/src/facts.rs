@@ -131,6 +131,12 @@ pub fn to_numbers(value: &[u8]) -> Vec<u64> {
 pub struct ClusterFacts(BTreeMap<String, Vec<u8>>);
 
 impl ClusterFacts {
+    /// Whether the fact [`DEVICES_BY_TENANT`] exists.
+    #[must_use]
+    pub fn has_devices_by_tenant(&self) -> bool {
+        self.get(DEVICES_BY_TENANT).is_some()
+    }
+
     pub(crate) fn restore(store: &dyn Reads) -> Self {
         let mut values = BTreeMap::new();
         store.scan(keys::FACT, &mut |key, value| {

@@ -82,6 +82,8 @@ impl MetaState {
         let old_facts = OldFacts::restore(store, &mut placements);
         let mut facts = ClusterFacts::restore(store);
         old_facts.facts().for_each(|fact| facts.change(&fact));
+        let mut vehicles = Vehicles::restore(store);
+        vehicles.by_tenant = facts.has_devices_by_tenant();
         MetaState {
             fences: FenceStore::restore(store, record.fences_revision, catalog),
             nodes: record
@@ -99,7 +101,7 @@ impl MetaState {
             old_facts,
             facts_are_moved: record.facts_are_moved,
             fence_versions: FenceVersions::restore(store),
-            vehicles: Vehicles::restore(store),
+            vehicles,
             accounts: AccountsRevision::restore(store),
             recent: VecDeque::new(),
         }
@@ -133,6 +135,7 @@ impl MetaState {
             } => {
                 self.move_facts(writes);
                 self.facts.apply(fact, writes);
+                self.vehicles.by_tenant = self.facts.has_devices_by_tenant();
                 return MetaReply::Done;
             }
             log::MetaEntry {

@@ -71,6 +71,8 @@ pub fn change(key: String, vehicle: Option<&Vehicle>) -> log::VehicleChange {
 pub struct Vehicles {
     by_key: Arc<BTreeMap<Arc<str>, Arc<Vehicle>>>,
     revision: u64,
+    /// See `Settings.devices_by_tenant`.
+    pub(crate) by_tenant: bool,
 }
 
 impl Vehicles {
@@ -117,8 +119,17 @@ impl Vehicles {
             return None;
         }
         // The keys of a cluster have one of the two forms.
-        let found = self.get(device);
-        let found = found.or_else(|| self.get(&DeviceKeys::BY_REGION.key(region, device)));
+        let in_form = |by_region| {
+            let by_tenant = self.by_tenant;
+            self.get(
+                &DeviceKeys {
+                    by_region,
+                    by_tenant,
+                }
+                .key(region, device),
+            )
+        };
+        let found = in_form(false).or_else(|| in_form(true));
         found.cloned()
     }
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::GeoEngine;
 use crate::alert::{AlertFacts, AlertKind};
 use crate::coordinate::Coordinate;
-use crate::device_key::device_name;
+use crate::device_key::{device_name, key_prefix};
 use crate::fix::Fix;
 use crate::movement::TimedPoint;
 use crate::position_cache::PositionCache;
@@ -28,6 +28,8 @@ pub(super) struct Proximity {
     reported: PositionCache,
     /// See [`GeoEngine::compare_all_neighbours`].
     compares_all: bool,
+    /// See [`GeoEngine::keep_tenants_apart`].
+    keeps_apart: bool,
 }
 
 impl GeoEngine {
@@ -42,6 +44,7 @@ impl GeoEngine {
                 radius_m,
                 reported: PositionCache::with_cells(radius_m.max(CELL_M_MIN)),
                 compares_all: false,
+                keeps_apart: false,
             };
             for (name, tracked) in self.devices.iter().filter(|(_, known)| !known.is_aside) {
                 proximity.put(name, &tracked.device.region, tracked.device.reported);
@@ -55,6 +58,14 @@ impl GeoEngine {
     pub fn compare_all_neighbours(&mut self, all: bool) {
         if let Some(proximity) = &mut self.proximity {
             proximity.compares_all = all;
+        }
+    }
+
+    /// Whether the next reports are compared only with devices whose keys have the same prefix. If
+    /// that is a region, the engine cannot tell its tenant, so each such region is kept apart.
+    pub fn keep_tenants_apart(&mut self, apart: bool) {
+        if let Some(proximity) = &mut self.proximity {
+            proximity.keeps_apart = apart;
         }
     }
 }
@@ -73,6 +84,11 @@ impl Proximity {
         self.reported.remove(device);
     }
 
+    /// Whether `device` gets alerts about `other`.
+    fn is_compared(&self, device: &str, other: &str) -> bool {
+        other != device && (!self.keeps_apart || key_prefix(other) == key_prefix(device))
+    }
+
     /// Moves the reported position of `device` from `from`, if it had one, to `to`. Returns alerts
     /// for the devices that came within the radius, and for those that left it.
     pub(super) fn report(
@@ -87,8 +103,9 @@ impl Proximity {
             // The limit applies to the changes. In a limited set of neighbours, devices would come
             // and go that stay where they are.
             let only_at = |at, other| {
+                let counts = |known: &str| self.is_compared(device, known);
                 let reported = &self.reported;
-                reported.within_only(device, at, other, self.radius_m, ALERTS_MAX)
+                reported.within_only(counts, at, other, self.radius_m, ALERTS_MAX)
             };
             let gone = from.map(|from| only_at(from, Some(to.at)));
             (only_at(to.at, from), gone.unwrap_or_default())
@@ -123,7 +140,7 @@ impl Proximity {
             let found = self.reported.within(at, self.radius_m, usize::MAX);
             let others = found.into_iter().map(|located| located.device);
             others
-                .filter(|other| other != device)
+                .filter(|other| self.is_compared(device, other))
                 .take(ALERTS_MAX)
                 .map(Arc::from)
                 .collect()

@@ -16,13 +16,19 @@ use crate::sink::Event;
 /// projection.
 const LAT_DEG_MAX: f64 = 85.051_128_78;
 
-/// The newest position of a device, and its fix.
-pub(super) type NewestPosition<'a> = (&'a EnrichedPosition, &'a Position);
+/// The newest position of a device, its fix, and the tenant in the name of its region.
+pub(super) type NewestPosition<'a> = (&'a EnrichedPosition, &'a Position, Option<&'a str>);
+
+/// Returns the tenant in the name of a region.
+pub(super) type TenantOf = dyn Fn(&str) -> Option<&str> + Send + Sync;
 
 /// Returns the newest position of each device in the batch. Skips late positions, because a newer
 /// one was already written.
-pub(super) fn newest<'a>(batch: impl Iterator<Item = &'a Event>) -> Vec<NewestPosition<'a>> {
-    let mut newest: HashMap<&str, NewestPosition<'a>> = HashMap::new();
+pub(super) fn newest<'a>(
+    batch: impl Iterator<Item = &'a Event>,
+    tenant_of: &TenantOf,
+) -> Vec<NewestPosition<'a>> {
+    let mut newest: HashMap<(Option<&str>, &str), NewestPosition<'a>> = HashMap::new();
     for event in batch {
         let Event::Position(position) = event else {
             continue;
@@ -30,14 +36,15 @@ pub(super) fn newest<'a>(batch: impl Iterator<Item = &'a Event>) -> Vec<NewestPo
         let Some(fix) = position.position.as_ref().filter(|_| !position.late) else {
             continue;
         };
-        match newest.entry(&position.device) {
+        let tenant = tenant_of(&position.region);
+        match newest.entry((tenant, &position.device)) {
             Entry::Vacant(place) => {
-                place.insert((position, fix));
+                place.insert((position, fix, tenant));
             }
             Entry::Occupied(mut place) => {
-                let (known, known_fix) = place.get();
+                let (known, known_fix, _) = place.get();
                 if (fix.ts_ms, position.offset) > (known_fix.ts_ms, known.offset) {
-                    place.insert((position, fix));
+                    place.insert((position, fix, tenant));
                 }
             }
         }
@@ -48,7 +55,8 @@ pub(super) fn newest<'a>(batch: impl Iterator<Item = &'a Event>) -> Vec<NewestPo
 /// One position as the scripts expect it.
 pub(super) struct RedisRow<'a> {
     pub(super) region: &'a str,
-    pub(super) device: &'a str,
+    /// The name of the device, behind its tenant and `/` if it has one.
+    pub(super) device: Cow<'a, str>,
     pub(super) time: String,
     pub(super) offset: String,
     /// Time at which the device expires, epoch milliseconds. Empty for never.
@@ -60,7 +68,7 @@ pub(super) struct RedisRow<'a> {
 }
 
 impl<'a> RedisRow<'a> {
-    pub(super) fn new((position, fix): NewestPosition<'a>, ttl: Option<Duration>) -> Self {
+    pub(super) fn new((position, fix, tenant): NewestPosition<'a>, ttl: Option<Duration>) -> Self {
         let degree = |degree| match fix.lat_deg.abs() <= LAT_DEG_MAX {
             true => f64::to_string(&degree),
             false => String::new(),
@@ -69,7 +77,10 @@ impl<'a> RedisRow<'a> {
         let fields = fields.flat_map(|(column, value)| [column.name.as_bytes().into(), value]);
         RedisRow {
             region: &position.region,
-            device: &position.device,
+            device: match tenant {
+                Some(tenant) => format!("{tenant}/{}", position.device).into(),
+                None => position.device.as_str().into(),
+            },
             time: fix.ts_ms.to_string(),
             offset: position.offset.to_string(),
             ends: expiry(position.received_ts_ms, ttl),
@@ -82,7 +93,7 @@ impl<'a> RedisRow<'a> {
     pub(super) fn arguments(&self) -> impl ToRedisArgs {
         let head = (
             self.region,
-            self.device,
+            &*self.device,
             &self.time,
             &self.offset,
             &self.ends,
@@ -118,9 +129,9 @@ mod tests {
             event("a", 7, 4, false),
             event("c", 1, 5, false),
         ];
-        let mut newest: Vec<(&str, u64)> = newest(batch.iter())
+        let mut newest: Vec<(&str, u64)> = newest(batch.iter(), &|_| None)
             .into_iter()
-            .map(|(position, _)| (&*position.device, position.offset))
+            .map(|(position, ..)| (&*position.device, position.offset))
             .collect();
         newest.sort_unstable();
         assert_eq!(newest, [("a", 3), ("c", 5)]);
@@ -139,7 +150,7 @@ mod tests {
                 position: Some(fix.clone()),
                 ..EnrichedPosition::default()
             };
-            let row = RedisRow::new((&position, &fix), None);
+            let row = RedisRow::new((&position, &fix, None), None);
             let arguments = row.arguments().to_redis_args().into_iter();
             let texts = arguments.map(|bytes| String::from_utf8(bytes).unwrap());
             texts.collect::<Vec<String>>()

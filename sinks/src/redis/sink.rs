@@ -6,7 +6,7 @@ use meridian_proto::sink::v1::Message;
 
 use super::cluster::RedisCluster;
 use super::connection::{RedisConnection, connect_any};
-use super::positions::{NewestPosition, RedisRow, newest};
+use super::positions::{NewestPosition, RedisRow, TenantOf, newest};
 use super::{RedisOptions, messages, trial};
 use crate::clock::now_ms;
 use crate::sink::{
@@ -26,6 +26,7 @@ pub struct RedisSink {
     /// The node that was asked for the masters at the last open. It may have lost its cluster, so
     /// the others are asked first.
     asked: Option<String>,
+    tenant_of: Box<TenantOf>,
 }
 
 enum OpenRedis {
@@ -48,7 +49,19 @@ impl RedisSink {
             open: None,
             masters: Vec::new(),
             asked: None,
+            tenant_of: Box::new(|_| None),
         }
+    }
+
+    /// Keeps equal names of different tenants apart. `tenant_of` returns the tenant in the name of
+    /// a region.
+    #[must_use]
+    pub fn with_tenants(
+        self,
+        tenant_of: impl Fn(&str) -> Option<&str> + Send + Sync + 'static,
+    ) -> Self {
+        let tenant_of = Box::new(tenant_of);
+        RedisSink { tenant_of, ..self }
     }
 
     /// Writes the last messages of topics, each with one key. Repeated and older messages change
@@ -190,7 +203,7 @@ impl Sink for RedisSink {
             Content::Event(event) => Some(event),
             Content::Message(_) | Content::Correction(_) | Content::Figures(_) => None,
         });
-        let newest = newest(events);
+        let newest = newest(events, &*self.tenant_of);
         Box::pin(self.write_positions(&newest, cursors)).await
     }
 

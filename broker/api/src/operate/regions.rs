@@ -109,9 +109,12 @@ pub(crate) async fn add(
             "region {name} is being removed: add it again when `meridian region list` no longer shows it"
         )));
     }
+    let tenant = node.cluster.agreed.accounts().tenant_of_region(&name);
+    let is_of_tenant = tenant.is_some_and(|tenant| tenant.has_region(&name));
     if let Some(character) = unusual_character(&name)
         && !any_name.unwrap_or(false)
         && known.is_none()
+        && !is_of_tenant
     {
         let character = character.escape_debug();
         return Err(HttpProblem::invalid(

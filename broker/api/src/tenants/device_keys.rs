@@ -1,13 +1,80 @@
 //! Gives the devices of tenants keys of their own, before the first tenant is created.
 
+use std::time::Duration;
+
+use meridian_base::runtime;
 use meridian_gateways::http::HttpProblem;
+use meridian_geo_engine::{device_name, tenant_in_region};
 use meridian_node::node::Node;
 use meridian_shard::facts;
 
-/// Switches on `Settings.devices_by_tenant` for good. The log must have the newest format.
+/// How long the leaders of the groups may take for one step.
+const STEP_TIMEOUT: Duration = Duration::from_secs(5);
+/// Interval between two looks at this node's replicas.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Switches on `Settings.devices_by_tenant` for good, and returns when all shards have it. The log
+/// must have the newest format.
 pub(crate) async fn separate_tenant_devices(node: &Node) -> Result<(), HttpProblem> {
-    let entry = facts::put_numbers(facts::DEVICES_BY_TENANT, &[1]);
-    let changed = node.cluster.meta.change(entry).await;
-    changed.map_err(|error| HttpProblem::unavailable(error.to_string()))?;
+    let meta = &node.cluster.meta;
+    let has_begun = meta.lock().facts().has_devices_by_tenant();
+    if !has_begun {
+        // The leader of the meta group does it a moment after the new log format has begun.
+        wait_until(|| meta.lock().facts_are_moved()).await?;
+        if !(meta.catch_up().await && node.broker.tracking.catch_up_all().await) {
+            return Err(not_yet());
+        }
+        refuse_changed_keys(node)?;
+        let entry = facts::put_numbers(facts::DEVICES_BY_TENANT, &[1]);
+        meta.change_fact(entry).await.map_err(|_| not_yet())?;
+    }
+    wait_until(|| are_shards_switched(node)).await
+}
+
+async fn wait_until(is_met: impl Fn() -> bool) -> Result<(), HttpProblem> {
+    let begun = runtime::now();
+    while !is_met() {
+        if runtime::since(begun) > STEP_TIMEOUT {
+            return Err(not_yet());
+        }
+        runtime::sleep(POLL_INTERVAL).await;
+    }
+    Ok(())
+}
+
+fn are_shards_switched(node: &Node) -> bool {
+    let mut shards = node.shards.iter();
+    shards.all(|shard| shard.state.lock().settings().devices_by_tenant)
+}
+
+fn not_yet() -> HttpProblem {
+    HttpProblem::unavailable(
+        "not all shards are prepared for tenants yet: try again when `meridian cluster status` \
+         reports no problem",
+    )
+}
+
+/// Refuses if a device or a vehicle would get another key: its data would stay under the old one.
+fn refuse_changed_keys(node: &Node) -> Result<(), HttpProblem> {
+    let shows_tenant = |region: &str| tenant_in_region(region).is_some();
+    let refusal = |key: &str, region: &str| {
+        HttpProblem::conflict(format!(
+            "the device \"{}\" is in the region \"{region}\", and a name with a colon will mean a \
+             region of a tenant: before the first tenant, delete the devices and the vehicles of \
+             such regions, or move them to a region without a colon",
+            device_name(key)
+        ))
+    };
+    for shard in node.shards.iter() {
+        if let Some((key, region)) = shard.state.lock().device_in(shows_tenant) {
+            return Err(refusal(key, region));
+        }
+    }
+    let vehicles = node.cluster.meta.lock().vehicles().clone();
+    for (key, vehicle) in vehicles.after("") {
+        if let Some(region) = vehicle.region.as_deref().filter(|name| shows_tenant(name)) {
+            return Err(refusal(key, region));
+        }
+    }
     Ok(())
 }

@@ -7,6 +7,7 @@
 
 use std::sync::Arc;
 
+use meridian_auth::ClusterAccounts;
 use meridian_geo_engine::{FieldMap, StopRules};
 use meridian_proto::log::v1 as log;
 use meridian_shard::history::DEFAULT_RULES;
@@ -245,16 +246,19 @@ pub struct Agreed {
     current: RwLock<Arc<SharedSettings>>,
     /// Mistakes in the cluster's settings. The parts with them have no effect on this node.
     mistakes: RwLock<Vec<String>>,
+    /// Has the tenants.
+    accounts: Arc<ClusterAccounts>,
 }
 
 impl Agreed {
-    pub fn new(own: SharedSettings) -> Self {
+    pub fn new(own: SharedSettings, accounts: Arc<ClusterAccounts>) -> Self {
         let current = RwLock::new(Arc::new(own.clone()));
         Agreed {
             fingerprint: own.fingerprint(),
             own,
             current,
             mistakes: RwLock::default(),
+            accounts,
         }
     }
 
@@ -265,7 +269,22 @@ impl Agreed {
 
     /// Returns the rule in force for the keys of devices.
     pub fn device_keys(&self) -> DeviceKeys {
-        DeviceKeys::of(&self.current.read().shards)
+        let mut keys = DeviceKeys::of(&self.current.read().shards);
+        // A tenant's clients may connect before this node has put the new settings in force.
+        keys.by_tenant |= self.accounts.has_tenants();
+        keys
+    }
+
+    /// Whether the devices whose keys have this prefix can change their region.
+    pub(crate) fn spans_regions(&self, prefix: Option<&str>) -> bool {
+        let is_tenant =
+            |name: &str| self.accounts.has_tenants() && self.accounts.tenant(name).is_some();
+        !self.current.read().shards.devices_by_region || prefix.is_some_and(is_tenant)
+    }
+
+    /// The accounts of the cluster, which have its tenants.
+    pub fn accounts(&self) -> &ClusterAccounts {
+        &self.accounts
     }
 
     /// Puts other settings in force.
@@ -301,6 +320,7 @@ impl Agreed {
 
 #[cfg(test)]
 mod tests {
+    use meridian_auth::ClusterAccounts;
     use meridian_geo_engine::{Coordinate, Fix, RejectReason};
     use meridian_shard::log::command::Body;
     use meridian_shard::{Admission, FenceCatalog, FixVerdict, MemoryStore, NewFixes, ShardState};

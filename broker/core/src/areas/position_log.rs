@@ -14,7 +14,7 @@ use futures::future::{BoxFuture, join_all, select_all};
 use meridian_geo_engine::{Area, Coordinate, Residence, device_name};
 use meridian_mqtt::topic::TopicName;
 use meridian_proto::v1;
-use meridian_shard::{Offset, log};
+use meridian_shard::{DeviceKeys, Offset, log};
 use tokio::sync::watch;
 
 use crate::router::{ShardIndex, position_topic, topic};
@@ -235,10 +235,12 @@ impl PositionLog for LocalPositions {
     }
 
     fn successor(&self, topic: &TopicName) -> NextLocation {
-        let (_, device) = device_of(topic);
+        let (region, device) = device_of(topic);
         let mut newest = NewestLocation::default();
         for shard in self.shards.iter() {
-            newest.add(device, shard.state.lock().residence(device));
+            let state = shard.state.lock();
+            let key = DeviceKeys::of(state.settings()).key(region, device);
+            newest.add(device, state.residence(&key));
         }
         newest.successor
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use meridian_base::clock::LeaderClock;
 use meridian_raft::{Committed, StateMachine, StateReader, StateWrites, long_work};
+use meridian_shard::facts::DEVICES_BY_TENANT;
 use meridian_shard::{
     Applied, Effect, FenceCatalog, MetaReply, MetaState, NodeRun, PreparedFences, Reads, Rows,
     ShardState, Writes, log, take_only_fences,
@@ -213,6 +214,13 @@ impl MetaMachine {
                 self.vehicles.replace(vehicles);
             });
             return MetaReply::Done;
+        }
+        if (entry.fact.as_ref()).is_some_and(|fact| fact.key == DEVICES_BY_TENANT) {
+            // Vehicles are found by other keys from now on.
+            let mut state = self.state.lock();
+            let reply = state.apply(&entry, store);
+            self.vehicles.replace(state.vehicles().clone());
+            return reply;
         }
         let Some(put) = entry.put_fences.take() else {
             return self.state.lock().apply(&entry, store);

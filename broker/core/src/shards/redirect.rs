@@ -89,8 +89,18 @@ impl Redirects {
 
     /// Queues a publish. Does not wait, because it is called while entries are applied.
     pub(crate) fn give(&self, redirected: Redirected, admission: &Mutex<Admission>) {
+        let ticket = self.ticket(redirected.device());
+        self.give_with(ticket, redirected, admission);
+    }
+
+    fn give_with(
+        &self,
+        ticket: Option<RedirectTicket>,
+        redirected: Redirected,
+        admission: &Mutex<Admission>,
+    ) {
         // The publish is in no log, so it may be refused.
-        let Some(ticket) = self.ticket(redirected.device()) else {
+        let Some(ticket) = ticket else {
             return redirected.refuse(admission);
         };
         if let Err(mpsc::error::SendError((_, redirected))) = self.queue.send((ticket, redirected))
@@ -149,7 +159,7 @@ impl Redirected {
         }
     }
 
-    /// The key of the device, if the publish contains fixes.
+    /// The key of the device, if the publish contains fixes. A command has only its name.
     fn device(&self) -> Option<&str> {
         match self {
             Redirected::Fixes(fixes) => Some(&fixes.device),
@@ -174,7 +184,10 @@ impl Waiter {
         match &mut self {
             Waiter::Publisher { device, .. } => {
                 let device = device.take();
-                redirects.give(Redirected::Command(command, self), admission);
+                let redirected = Redirected::Command(command, self);
+                // The command has only the name of the device, and the waiter had its key.
+                let ticket = redirects.ticket(device.as_deref().or(redirected.device()));
+                redirects.give_with(ticket, redirected, admission);
                 // In this order, so that later fixes always find the publish in one of the two.
                 if let Some(device) = device {
                     admission.lock().settled(&device);

@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use meridian_base::runtime;
-use meridian_geo_engine::{Residence, device_name};
+use meridian_geo_engine::{Residence, device_name, key_prefix};
 use meridian_mqtt::topic::TopicName;
 use meridian_proto::cluster::v1::{self, reply, request};
 use meridian_proto::v1 as events;
@@ -145,25 +145,26 @@ impl Tracking {
     /// Whether the state of a device is in the shard that its fixes go to. If that shard does not
     /// know the device, another shard may have the state.
     pub fn is_at_home(&self, shard: &Shard, region: &str, device: &str) -> bool {
-        if self.agreed.settings().shards.devices_by_region {
+        let keys = self.agreed.device_keys();
+        if !self.agreed.spans_regions(keys.prefix(region)) {
             return true;
         }
-        if self.redirects.has(device) {
+        let key = keys.key(region, device);
+        if self.redirects.has(&key) {
             return false;
         }
         let state = shard.state.lock();
-        matches!(state.residence(device), Residence::Here { region: known, .. } if known == region)
+        matches!(state.residence(&key), Residence::Here { region: known, .. } if known == region)
     }
 
     /// Whether no other shard has a newer state of a device: releases before this one kept a state
     /// in each shard that the device published to.
-    pub fn is_newest_in(&self, shard: ShardIndex, device: &str) -> bool {
-        self.agreed.settings().shards.devices_by_region
-            || self.shard_of_device(device) == Some(shard)
+    pub fn is_newest_in(&self, shard: ShardIndex, key: &str) -> bool {
+        !self.agreed.spans_regions(key_prefix(key)) || self.shard_of_device(key) == Some(shard)
     }
 
     /// Moves the state of a device into `region` and to its shard `to`, where the next fixes go. If
-    /// all of them are late, the device returns.
+    /// all of them are late, the device returns. `device` is its key.
     ///
     /// # Errors
     /// [`CommandRefusal`] if the state is not there. The shard must then accept no data of the

@@ -8,8 +8,8 @@
 use meridian_geo_engine::{Fix, FixError, RejectReason, Status, device_name};
 use meridian_proto::cluster::v1::{self, FixesPart};
 use meridian_shard::{
-    AdmittedFixes, DeviceKeys, FixResult, FixVerdict, Judged, NewFixes, ShardState, fix_from_log,
-    fix_to_log, log, status_from_log,
+    AdmittedFixes, FixResult, FixVerdict, Judged, NewFixes, ShardState, fix_from_log, fix_to_log,
+    log, status_from_log,
 };
 
 use super::Tracking;
@@ -183,7 +183,7 @@ impl Tracking {
             || self.dispatch.subscriptions.wants_queued(message)
             || self.sink_topics.wants(&message.topic);
         let settings = self.agreed.settings();
-        let key = DeviceKeys::of(&settings.shards).key(region, device);
+        let key = self.device_key(region, device);
         let report = match &item.part {
             Some(part) => Some(report_of(part, &key, &shard.state.lock())),
             None => self.read(message, (&key, region)),

@@ -146,7 +146,8 @@ async fn prepare_shard(
     if tracking.is_at_home(tracking.shards.get(index), region, device) {
         return Some(index);
     }
-    match tracking.bring(device, region, index).await {
+    let key = tracking.device_key(region, device);
+    match tracking.bring(&key, region, index).await {
         // A region that moves now returns the fixes, and they follow it.
         Ok(()) | Err(CommandRefusal::Moved) => Some(index),
         Err(CommandRefusal::Unavailable | CommandRefusal::Unknown) => None,

@@ -46,6 +46,7 @@ pub async fn run(
         }
         if shard.leading.leads() {
             let present = *shard.state.lock().settings();
+            settings.devices_by_tenant |= present.devices_by_tenant;
             if settings != present {
                 let proposed = shard.propose(log::command::Body::Settings(settings)).await;
                 if let Err(error) = proposed {

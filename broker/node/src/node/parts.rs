@@ -58,6 +58,7 @@ pub(super) struct MetaGroup {
     state: Arc<Mutex<MetaState>>,
     group: Group<MetaMachine>,
     changed: watch::Sender<u64>,
+    accounts: CurrentAccounts,
 }
 
 /// The parts that all shards use.
@@ -147,7 +148,7 @@ impl MetaGroup {
         let changed = watch::channel(0).0;
         let machine = MetaMachine::new(Arc::clone(&state), catalog, changed.clone());
         let machine = machine.updating(base.dispatch.subscriptions.vehicles.clone());
-        let machine = machine.with_accounts(accounts);
+        let machine = machine.with_accounts(accounts.clone());
         let (group, _) = backend
             .open(META_GROUP, backend.group_init(), machine, &shared.transport)
             .await?;
@@ -155,6 +156,7 @@ impl MetaGroup {
             state,
             group,
             changed,
+            accounts,
         })
     }
 }
@@ -180,7 +182,10 @@ fn tracking(
         shards: Arc::clone(&base.shards),
         dispatch: Arc::clone(&base.dispatch),
         geo: GeoInputs::new(options.inputs.clone(), options.device_regions.clone()),
-        agreed: Arc::new(Agreed::new(options.shared_settings())),
+        agreed: Arc::new(Agreed::new(
+            options.shared_settings(),
+            Arc::clone(meta.accounts.users()),
+        )),
         log_format: Arc::new(log_format),
         meta: Arc::clone(&meta.state),
         sink_topics: Arc::new(SinkTopics::new(options.id, options.sink_topics.clone())),

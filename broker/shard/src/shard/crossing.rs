@@ -30,6 +30,11 @@ impl ShardState {
         self.engine.leaving_devices()
     }
 
+    /// The key and the region of some device whose region passes `is_meant`. Looks at all devices.
+    pub fn device_in(&self, is_meant: impl Fn(&str) -> bool) -> Option<(&str, &str)> {
+        self.engine.devices().find(|(_, region)| is_meant(region))
+    }
+
     /// The last reported position of a device that is retained for `region`.
     #[must_use]
     pub fn retained_position(&self, region: &str, device: &str) -> Option<&v1::EnrichedPosition> {

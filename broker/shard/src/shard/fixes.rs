@@ -60,6 +60,8 @@ impl ShardState {
         }
         self.engine
             .compare_all_neighbours(fixes.compare_all_neighbours);
+        self.engine
+            .keep_tenants_apart(self.settings.devices_by_tenant);
         self.engine.report_every_exit(fixes.report_every_exit);
         let part = Some(fixes.part).filter(|part| *part != 0);
         // The device sends a large message again as a whole, though parts of it are here.

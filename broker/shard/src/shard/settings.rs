@@ -16,6 +16,8 @@ impl ShardState {
         let history = settings.history.filter(|rules| rules.period_ms > 0);
         self.settings = log::Settings {
             history,
+            // A leader whose meta group lags behind must not join the devices again.
+            devices_by_tenant: settings.devices_by_tenant || self.settings.devices_by_tenant,
             ..settings
         };
         if history.is_some() {

@@ -111,7 +111,7 @@ impl RedisCluster {
         let mut regions = RegionArguments::new();
         for row in &rows {
             let [lon, lat] = &row.place;
-            let device = [row.device, &row.time, &row.offset, &row.ends, lon, lat];
+            let device = [&*row.device, &row.time, &row.offset, &row.ends, lon, lat];
             let region = regions.entry(row.region).or_default();
             region.extend(device.map(str::to_owned));
         }
@@ -165,11 +165,11 @@ impl RedisCluster {
         let head = [row.region, &row.time, &row.offset, &row.ends, now].map(str::as_bytes);
         let fields = row.fields.iter().map(|field| &**field);
         let arguments: Vec<&[u8]> = head.into_iter().chain(fields).collect();
-        let key = self.options.device_key(row.device);
+        let key = self.options.device_key(&row.device);
         let script = &SCRIPTS.device;
         let (time, offset, left, region) = self.masters.run(script, &[&key], &arguments).await?;
         Ok(Written {
-            device: row.device.to_owned(),
+            device: row.device.to_string(),
             newest: [time, offset],
             left,
             region,
