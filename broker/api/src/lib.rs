@@ -26,6 +26,7 @@ mod reports;
 mod routes;
 pub mod running_sinks;
 mod server;
+mod tenants;
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -20,7 +20,7 @@ use crate::operate::{
     self, audit, backup, clients, cluster, health, problems, regions, sinks, trace,
 };
 use crate::reports::routes as schedules;
-use crate::{Api, accounts, addresses, fences, graphql, openapi, publish};
+use crate::{Api, accounts, addresses, fences, graphql, openapi, publish, tenants};
 
 type Routes = OpenApiRouter<Arc<Api>>;
 
@@ -76,6 +76,8 @@ pub(crate) fn guarded() -> Routes {
         "accounts": accounts::rules::list, accounts::rules::get, accounts::rules::put;
         "accounts": accounts::rules::remove;
         "accounts": accounts::tokens::list, accounts::tokens::add, accounts::tokens::remove;
+        "tenants": tenants::routes::list, tenants::routes::get, tenants::routes::put;
+        "tenants": tenants::routes::remove;
         "health": health::metrics, document;
     }
 }

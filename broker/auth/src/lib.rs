@@ -7,6 +7,7 @@
 
 mod accounts;
 pub mod certificates;
+mod cluster_user;
 mod error;
 mod foreign_hashes;
 mod groups;
@@ -31,8 +32,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, SystemTime};
 
-pub use accounts::{AccountChanges, ClusterAccounts, ClusterUser};
+pub use accounts::{AccountChanges, ClusterAccounts};
 use bytes::Bytes;
+pub use cluster_user::ClusterUser;
 pub use error::LoginError;
 pub use foreign_hashes::{ForeignHashes, ProvedPassword};
 pub use groups::GroupGrants;
@@ -170,6 +172,12 @@ impl Authenticator {
             service: None,
             bind_client_id: false,
         }
+    }
+
+    /// Whether clients without a proved user may connect.
+    #[must_use]
+    pub fn allows_anonymous(&self) -> bool {
+        self.allow_anonymous
     }
 
     /// Accepts tokens as passwords, if there is a key set.

@@ -84,12 +84,13 @@ impl Authenticator {
             || tokens.is_some_and(|tokens| tokens.demands().grants.role.is_some())
     }
 
-    /// Whether the users file has an admin, or a provider or a directory can make one.
+    /// Whether the users file has an admin whose name `counts`, or a provider or a directory can
+    /// make one.
     #[must_use]
-    pub fn has_configured_admin(&self) -> bool {
+    pub fn has_configured_admin(&self, counts: impl Fn(&str) -> bool) -> bool {
         let users = self.users.read().clone();
         let tokens = self.tokens.read().clone();
-        users.is_some_and(|users| users.has_admin())
+        users.is_some_and(|users| users.has_admin(counts))
             || self.company_role == Some(Role::Admin)
             || tokens.is_some_and(|tokens| tokens.demands().grants.role.is_some())
     }

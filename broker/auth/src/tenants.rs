@@ -9,6 +9,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::cluster_user::ClusterUser;
 use crate::roles::{Grant, VisibleRegions};
 
 /// Longest name of a tenant, bytes.
@@ -16,21 +17,27 @@ const NAME_BYTES_MAX: usize = 32;
 
 /// The limits of a tenant. An absent one does not apply.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
 pub struct TenantLimits {
     /// Open connections on each node.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
     pub connections: Option<u32>,
     /// Messages that its clients publish in a second, on each node.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
     pub publish_rate: Option<u32>,
     /// Devices in its regions.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
     pub devices: Option<u32>,
     /// Its own fences.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
     pub fences: Option<u32>,
     /// Its users in the cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
     pub users: Option<u32>,
 }
 
@@ -63,16 +70,18 @@ pub struct Tenant {
 }
 
 impl Tenant {
-    fn new(name: &Arc<str>, record: &TenantRecord, has_plain_regions: bool) -> Self {
+    /// The tenant that a record describes. `has_plain_regions`: `geo.device_scope` is `region`.
+    #[must_use]
+    pub fn new(name: &str, record: &TenantRecord, has_plain_regions: bool) -> Self {
         let mut regions = record.regions.clone();
         if has_plain_regions {
             // The devices of this region have the same keys as those of `NAME:…`.
-            regions.insert(name.to_string());
+            regions.insert(name.to_owned());
         } else {
             regions.retain(|region| region.contains(':'));
         }
         Tenant {
-            name: Arc::clone(name),
+            name: name.into(),
             regions: Arc::new(regions),
             limits: record.limits,
             suspended: record.suspended,
@@ -81,7 +90,7 @@ impl Tenant {
     }
 
     /// Stands in for a tenant whose record is missing. Its users must not become the provider's.
-    pub(crate) fn missing(name: &Arc<str>) -> Self {
+    pub(crate) fn missing(name: &str) -> Self {
         let record = TenantRecord {
             removed: true,
             ..TenantRecord::default()
@@ -101,7 +110,7 @@ impl Tenant {
     /// The name of the tenant that `user` ends with, whether that tenant exists or not.
     ///
     /// Directories and services may ignore case and spaces. So `ann@ACME` must not be a way for
-    /// `ann@acme` to leave her tenant.
+    /// `ann@acme` to leave the tenant.
     #[must_use]
     pub fn name_in_user(user: &str) -> Option<String> {
         let name = user.rsplit_once('@')?.1.trim().to_ascii_lowercase();
@@ -118,6 +127,15 @@ impl Tenant {
     #[must_use]
     pub fn has_region(&self, region: &str) -> bool {
         self.regions.contains(region)
+    }
+
+    /// Whether the user of the cluster with this name and this record is one of its users.
+    #[must_use]
+    pub fn has_user(&self, name: &str, user: &ClusterUser) -> bool {
+        match &user.tenant {
+            Some(given) => *given == self.name,
+            None => self.short_user(name) != name,
+        }
     }
 
     /// Whether `id` begins with `NAME:`.

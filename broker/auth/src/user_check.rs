@@ -11,7 +11,8 @@ use std::time::Instant;
 use bytes::Bytes;
 
 use super::{Authenticator, LoginError, password};
-use crate::accounts::{ClusterAccounts, ClusterUser};
+use crate::accounts::ClusterAccounts;
+use crate::cluster_user::ClusterUser;
 use crate::foreign_hashes::ForeignHashes;
 use crate::peer::AddressGroup;
 use crate::turns::HashTurn;
@@ -51,6 +52,12 @@ impl Authenticator {
     pub fn is_in_file(&self, name: &str) -> bool {
         let users = self.users.read();
         users.as_ref().is_some_and(|all| all.hash(name).is_some())
+    }
+
+    /// Number of the users of the users file whose names are `wanted`.
+    pub fn count_in_file(&self, wanted: impl Fn(&str) -> bool) -> usize {
+        let users = self.users.read().clone();
+        users.map_or(0, |all| all.names().filter(|name| wanted(name)).count())
     }
 
     /// The user of this name that is in force.

@@ -215,9 +215,10 @@ impl Users {
         self.hashes.values().next().cloned()
     }
 
-    /// Whether a user has the role admin.
-    pub(super) fn has_admin(&self) -> bool {
-        self.grants.values().any(|grant| grant.role == Role::Admin)
+    /// Whether a user whose name `counts` has the role admin.
+    pub(super) fn has_admin(&self, counts: impl Fn(&str) -> bool) -> bool {
+        let mut grants = self.grants.iter();
+        grants.any(|(name, grant)| grant.role == Role::Admin && counts(name))
     }
 }
 

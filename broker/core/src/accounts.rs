@@ -1,4 +1,4 @@
-//! Passes the records of users, tokens and access rules to the parts that check clients.
+//! Passes the records of users, tokens, tenants and access rules to the parts that check clients.
 //!
 //! `meta group ─► **current accounts** ─► authentication, access`. An entry of the log is in force
 //! on this node when it is applied, and costs as much as its own records.
@@ -11,7 +11,7 @@ use meridian_auth::{AccountChanges, Authenticator, ClusterAccounts, TenantRecord
 use meridian_base::runtime;
 use meridian_shard::{Reads, accounts, log};
 use serde::de::DeserializeOwned;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 /// Shortest time between two checks of all connections, however many changes there are.
 const RECHECK_INTERVAL_MIN: Duration = Duration::from_millis(200);
@@ -48,6 +48,8 @@ impl ReadRecords {
         } else if let Some(id) = key.strip_prefix(accounts::RULE) {
             let rule = json.map(|json| read_rule(id, json));
             self.rules.rules.push((id.into(), rule));
+        } else if let Some(name) = key.strip_prefix(accounts::TENANT_ENFORCED) {
+            self.rules.enforced_tenants.push(name.into());
         } else {
             self.rules.enforces |= key == accounts::RULES_ENFORCED;
             self.users.requires_sign_in |= key == accounts::SIGN_IN_REQUIRED;
@@ -111,6 +113,25 @@ impl CurrentAccounts {
         self.rules.replace(records.rules);
         self.users.replace(records.users);
         self.changed.notify_one();
+    }
+
+    /// Gives tenants their plain regions while `by_region` is true: at once, and after each change
+    /// for as long as the future runs.
+    pub fn follow_device_scope(
+        self,
+        mut by_region: watch::Receiver<bool>,
+    ) -> impl Future<Output = ()> {
+        let set = move |by_region: bool| {
+            if self.users.set_plain_regions(by_region) {
+                self.changed.notify_one();
+            }
+        };
+        set(*by_region.borrow_and_update());
+        async move {
+            while by_region.changed().await.is_ok() {
+                set(*by_region.borrow_and_update());
+            }
+        }
     }
 
     /// Calls `recheck` whenever connections must check their rights again, for ever.

@@ -16,6 +16,8 @@ pub const RULE: &str = "rule/";
 pub const TENANT: &str = "tenant/";
 /// Exists from the first rule about topics on: topics that no rule allows are forbidden.
 pub const RULES_ENFORCED: &str = "rules-enforced";
+/// Prefix, by the name of a tenant: the same for its rules and its clients.
+pub const TENANT_ENFORCED: &str = "rules-enforced/";
 /// Exists from the first role on: the HTTP API requires credentials.
 pub const SIGN_IN_REQUIRED: &str = "sign-in-required";
 

@@ -7,7 +7,8 @@ use meridian_access::read_rules;
 use serde_json::json;
 
 use super::CommandResult;
-use super::api::{ApiArgs, escaped, rows};
+use super::api::{ApiArgs, display, escaped, rows};
+use super::tenants::{list_filter, with_tenant};
 use super::terminal::printable;
 
 #[derive(Debug, Subcommand)]
@@ -16,6 +17,9 @@ pub(super) enum AclCommand {
     List {
         /// Only rules that contain this text
         text: Option<String>,
+        /// Only the rules of this tenant
+        #[arg(long)]
+        tenant: Option<String>,
         #[command(flatten)]
         api: ApiArgs,
     },
@@ -35,6 +39,9 @@ pub(super) enum AclCommand {
         /// Name of the set of rules that the file replaces. Their ids begin with it
         #[arg(long, default_value = "file")]
         set: String,
+        /// The tenant to whose clients the rules apply
+        #[arg(long)]
+        tenant: Option<String>,
         /// Confirm the first rule: from then on, topics that no rule allows are forbidden
         #[arg(long)]
         deny_others: bool,
@@ -62,6 +69,9 @@ pub(super) struct RuleArgs {
     /// Topic filter for subscribing; may be repeated
     #[arg(long, value_name = "FILTER")]
     subscribe: Vec<String>,
+    /// The tenant to whose clients it applies. Its id then begins with TENANT:
+    #[arg(long)]
+    tenant: Option<String>,
     /// Confirm the first rule: from then on, topics that no rule allows are forbidden
     #[arg(long)]
     deny_others: bool,
@@ -71,10 +81,11 @@ pub(super) struct RuleArgs {
 
 pub(super) fn run(command: AclCommand) -> CommandResult {
     match command {
-        AclCommand::List { text, api } => {
+        AclCommand::List { text, tenant, api } => {
             let text = escaped(&text.unwrap_or_default());
+            let tenant = list_filter(tenant.as_deref());
             let columns = ["id", "effect", "users", "clients", "publish", "subscribe"];
-            let path = format!("/api/v1/access-rules?limit=10000&q={text}");
+            let path = format!("/api/v1/access-rules?limit=10000&q={text}{tenant}");
             rows(&api, &path, &columns)
         }
         AclCommand::Put(rule) => put(&rule),
@@ -87,14 +98,15 @@ pub(super) fn run(command: AclCommand) -> CommandResult {
         AclCommand::Import {
             file,
             set,
+            tenant,
             deny_others,
             api,
-        } => import(&file, &set, deny_others, &api),
+        } => import(&file, (&set, tenant.as_deref()), deny_others, &api),
     }
 }
 
 fn put(rule: &RuleArgs) -> CommandResult {
-    let mut body = json!({ "effect": rule.effect });
+    let mut body = with_tenant(json!({ "effect": rule.effect }), rule.tenant.as_deref());
     for (key, values) in [
         ("users", &rule.users),
         ("clients", &rule.clients),
@@ -110,12 +122,17 @@ fn put(rule: &RuleArgs) -> CommandResult {
     let answer = rule.api.exchange("PUT", &path, &body)?;
     match rule.api.json {
         true => print_stdout!("{answer}"),
-        false => print_stdout!("rule {} was saved", printable(&rule.id)),
+        false => print_stdout!("rule {} was saved", display(&answer["id"])),
     }
     Ok(())
 }
 
-fn import(file: &Path, set: &str, deny_others: bool, api: &ApiArgs) -> CommandResult {
+fn import(
+    file: &Path,
+    (set, tenant): (&str, Option<&str>),
+    deny_others: bool,
+    api: &ApiArgs,
+) -> CommandResult {
     let name = file.display();
     let text = std::fs::read_to_string(file).map_err(|error| format!("{name}: {error}"))?;
     let rules = read_rules(&text).map_err(|error| format!("{name}, {error}"))?;
@@ -123,7 +140,8 @@ fn import(file: &Path, set: &str, deny_others: bool, api: &ApiArgs) -> CommandRe
         return Err(format!("{name} has no rules, so nothing was changed"));
     }
     let path = format!("/api/v1/accounts?deny_others={deny_others}");
-    let answer = api.exchange("POST", &path, &json!({ "rules": rules, "rule_set": set }))?;
+    let body = with_tenant(json!({ "rules": rules, "rule_set": set }), tenant);
+    let answer = api.exchange("POST", &path, &body)?;
     let counts = &answer["rules"];
     match api.json {
         true => print_stdout!("{answer}"),

@@ -6,7 +6,8 @@ use meridian_auth::{Grant, UserRecord};
 use serde_json::{Value, json};
 
 use super::CommandResult;
-use super::api::{ApiArgs, escaped, list};
+use super::api::{ApiArgs, display, escaped, list};
+use super::tenants::{list_filter, with_tenant};
 use super::terminal::{counted, printable};
 
 fn path(name: &str) -> String {
@@ -49,11 +50,11 @@ pub(super) fn announce_sign_in() {
 /// Sets the password, the role, or both. The outer `None` of `grant` keeps the role.
 pub(super) fn put(
     api: &ApiArgs,
-    name: &str,
+    (name, tenant): (&str, Option<&str>),
     password: Option<String>,
     grant: Option<Option<Grant>>,
 ) -> CommandResult {
-    let mut body = json!({});
+    let mut body = with_tenant(json!({}), tenant);
     if let Some(password) = password {
         body["password"] = password.into();
     }
@@ -64,7 +65,7 @@ pub(super) fn put(
     let user = api.exchange("PUT", &path(name), &body)?;
     match api.json {
         true => print_stdout!("{user}"),
-        false => print_stdout!("user {} was saved in the cluster", printable(name)),
+        false => print_stdout!("user {} was saved in the cluster", display(&user["name"])),
     }
     warn_of_file(name, &user);
     if closes_api {
@@ -86,20 +87,29 @@ pub(super) fn grant(api: &ApiArgs, name: &str) -> Result<Option<Grant>, String> 
 }
 
 /// The roles of all users, by name.
-pub(super) fn grants(api: &ApiArgs) -> Result<BTreeMap<String, Option<Grant>>, String> {
-    let users = list(&api.list("/api/v1/users?limit=10000")?);
+pub(super) fn grants(
+    api: &ApiArgs,
+    tenant: Option<&str>,
+) -> Result<BTreeMap<String, Option<Grant>>, String> {
+    let path = format!("/api/v1/users?limit=10000{}", list_filter(tenant));
+    let users = list(&api.list(&path)?);
     let entry = |user: &Value| Some((user["name"].as_str()?.to_owned(), grant_in(user)));
     Ok(users.iter().filter_map(entry).collect())
 }
 
 /// Copies the users of a file into the cluster.
-pub(super) fn import(api: &ApiArgs, users: &BTreeMap<String, UserRecord>) -> CommandResult {
+pub(super) fn import(
+    api: &ApiArgs,
+    users: &BTreeMap<String, UserRecord>,
+    tenant: Option<&str>,
+) -> CommandResult {
     let entry = |(name, record): (&String, &UserRecord)| {
         let mut user = json!({ "name": name, "password_hash": record.hash });
         set_grant(&mut user, record.grant.as_ref());
         user
     };
     let body = json!({ "users": users.iter().map(entry).collect::<Vec<Value>>() });
+    let body = with_tenant(body, tenant);
     let closes_api = users.values().any(|user| user.grant.is_some()) && !requires_sign_in(api)?;
     let answer = api.exchange("POST", "/api/v1/accounts", &body)?;
     let counts = &answer["users"];

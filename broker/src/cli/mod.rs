@@ -55,6 +55,7 @@ mod region;
 mod serve;
 mod shard;
 mod sinks;
+mod tenants;
 mod terminal;
 mod tls;
 mod tokens;
@@ -133,6 +134,9 @@ enum Command {
     /// Create, list and revoke tokens for programs that use the HTTP API
     #[command(subcommand)]
     Token(tokens::TokenCommand),
+    /// Add, change, list and remove tenants: customers that see only their own data
+    #[command(subcommand)]
+    Tenant(tenants::TenantCommand),
     /// Import users with their passwords, rules, vehicles and fences from another product
     #[command(subcommand)]
     Import(import::ImportCommand),
@@ -197,6 +201,7 @@ pub fn run() -> ExitCode {
         Command::User(command) => users::run(command),
         Command::Acl(command) => acl::run(command),
         Command::Token(command) => tokens::run(command),
+        Command::Tenant(command) => tenants::run(command),
         Command::Import(command) => import::run(&command),
         Command::Audit(args) => audit::run(&args),
         Command::Pub(args) => messages::publish(args),

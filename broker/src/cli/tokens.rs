@@ -9,6 +9,7 @@ use serde_json::json;
 use super::CommandResult;
 use super::api::{ApiArgs, display, escaped, table};
 use super::cluster_users::{announce_sign_in, requires_sign_in};
+use super::tenants::with_tenant;
 use super::terminal::printable;
 
 #[derive(Debug, Subcommand)]
@@ -29,6 +30,9 @@ pub(super) enum TokenCommand {
         /// Requests that each node answers in a second. Default: no limit
         #[arg(long, value_name = "REQUESTS")]
         rate: Option<u32>,
+        /// The tenant that the program belongs to. The name then begins with TENANT:
+        #[arg(long)]
+        tenant: Option<String>,
         #[command(flatten)]
         api: ApiArgs,
     },
@@ -61,12 +65,14 @@ pub(super) fn run(command: TokenCommand) -> CommandResult {
             regions,
             expires,
             rate,
+            tenant,
             api,
         } => {
             let body = json!({
                 "name": name, "role": role, "regions": (!regions.is_empty()).then_some(regions),
                 "expires": expires, "requests_per_s": rate,
             });
+            let body = with_tenant(body, tenant.as_deref());
             let closes_api = !requires_sign_in(&api)?;
             let answer = api.exchange("POST", "/api/v1/tokens", &body)?;
             match api.json {

@@ -33,6 +33,9 @@ pub(super) enum UserCommand {
         /// Region that the user sees; may be repeated. Default: all regions
         #[arg(long = "region", value_name = "REGION", requires = "role")]
         regions: Vec<String>,
+        /// Its tenant, if its name does not end with @TENANT. Implies --cluster
+        #[arg(long, conflicts_with = "file")]
+        tenant: Option<String>,
         #[command(flatten)]
         place: UserPlace,
     },
@@ -61,6 +64,9 @@ pub(super) enum UserCommand {
         /// Also show their roles in the HTTP API, and their regions
         #[arg(long)]
         roles: bool,
+        /// Only the users of this tenant. Implies --cluster
+        #[arg(long, conflicts_with = "file")]
+        tenant: Option<String>,
         #[command(flatten)]
         place: UserPlace,
     },
@@ -68,6 +74,9 @@ pub(super) enum UserCommand {
     Import {
         /// Path of the users file
         file: PathBuf,
+        /// The tenant that gets the users. They keep their names
+        #[arg(long)]
+        tenant: Option<String>,
         #[command(flatten)]
         api: ApiArgs,
     },
@@ -89,7 +98,7 @@ impl UserPlace {
     /// The API, if the command is about the cluster. The environment does not decide that: scripts
     /// that change a file may have `MERIDIAN_API` for other commands.
     fn cluster(&self) -> Option<&ApiArgs> {
-        let is_cluster = self.cluster || has_option(&API_OPTIONS);
+        let is_cluster = self.cluster || has_option(&API_OPTIONS) || has_option(&["--tenant"]);
         if is_cluster && has_option(&["--file"]) {
             wrong_usage("--file changes a file, and calls no API: remove one of the options");
         }
@@ -109,8 +118,9 @@ pub(super) fn run(command: UserCommand) -> CommandResult {
             name,
             role,
             regions,
+            tenant,
             place,
-        } => add(&place, name, grant(role, regions)),
+        } => add(&place, (name, tenant), grant(role, regions)),
         UserCommand::Rm { name, place } => {
             if let Some(api) = place.cluster() {
                 return cluster_users::remove(api, &name);
@@ -126,9 +136,13 @@ pub(super) fn run(command: UserCommand) -> CommandResult {
             regions,
             place,
         } => role_of(&place, &name, grant(role, regions)),
-        UserCommand::List { roles, place } => {
+        UserCommand::List {
+            roles,
+            tenant,
+            place,
+        } => {
             let grants = match place.cluster() {
-                Some(api) => cluster_users::grants(api)?,
+                Some(api) => cluster_users::grants(api, tenant.as_deref())?,
                 None => {
                     let users = read(&place.file)?.into_iter();
                     users.map(|(name, user)| (name, user.grant)).collect()
@@ -140,12 +154,12 @@ pub(super) fn run(command: UserCommand) -> CommandResult {
             }
             Ok(())
         }
-        UserCommand::Import { file, api } => {
+        UserCommand::Import { file, tenant, api } => {
             let users = read(&file)?;
             if users.is_empty() {
                 return Err(format!("{} is missing, or has no users", file.display()));
             }
-            cluster_users::import(&api, &users)
+            cluster_users::import(&api, &users, tenant.as_deref())
         }
     }
 }
@@ -155,7 +169,11 @@ fn unknown(file: &Path, name: &str) -> String {
 }
 
 /// The outer `None` of `grant` keeps the role.
-fn add(place: &UserPlace, name: String, grant: Option<Option<Grant>>) -> CommandResult {
+fn add(
+    place: &UserPlace,
+    (name, tenant): (String, Option<String>),
+    grant: Option<Option<Grant>>,
+) -> CommandResult {
     let new_password = || match read_password()? {
         password if password.is_empty() => {
             Err("an empty password is refused: enter at least one character".to_owned())
@@ -163,7 +181,12 @@ fn add(place: &UserPlace, name: String, grant: Option<Option<Grant>>) -> Command
         password => Ok(password),
     };
     if let Some(api) = place.cluster() {
-        return cluster_users::put(api, &name, Some(new_password()?), grant);
+        return cluster_users::put(
+            api,
+            (&name, tenant.as_deref()),
+            Some(new_password()?),
+            grant,
+        );
     }
     let mut users = read(&place.file)?;
     let had_roles = has_roles(&users);
@@ -179,7 +202,7 @@ fn role_of(place: &UserPlace, name: &str, grant: Option<Option<Grant>>) -> Comma
     if let Some(api) = place.cluster() {
         let known = cluster_users::grant(api, name)?;
         if grant.is_some() {
-            return cluster_users::put(api, name, None, grant);
+            return cluster_users::put(api, (name, None), None, grant);
         }
         print(known.as_ref());
         return Ok(());

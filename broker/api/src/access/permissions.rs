@@ -142,6 +142,10 @@ pub(crate) const TABLE: &[(&str, &str, Option<Role>, &str, Callers)] = &[
     ("get",    "/api/v1/tokens", ADMIN, "", ALL),
     ("post",   "/api/v1/tokens", ADMIN, "token.add", ALL),
     ("delete", "/api/v1/tokens/{name}", ADMIN, "token.revoke", ALL),
+    ("get",    "/api/v1/tenants", ADMIN, "", ALL),
+    ("get",    "/api/v1/tenants/{name}", ADMIN, "", ALL),
+    ("put",    "/api/v1/tenants/{name}", ADMIN, "tenant.put", PROVIDER),
+    ("delete", "/api/v1/tenants/{name}", ADMIN, "tenant.remove", PROVIDER),
     ("get",    "/metrics", VIEWER, "", ALL),
     ("get",    "/openapi.json", VIEWER, "", ALL),
 ];

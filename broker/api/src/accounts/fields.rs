@@ -1,6 +1,6 @@
 //! Checks the names, roles and regions of accounts, and reads the parameters of their lists.
 
-use meridian_auth::{Grant, Role, VisibleRegions};
+use meridian_auth::{ClusterUser, Grant, Role, Tenant, VisibleRegions};
 use meridian_gateways::http::HttpProblem;
 
 use crate::access::caller::{API_TOKEN, NAMED_TOKEN};
@@ -71,6 +71,26 @@ pub(super) fn grant(
         return Err(HttpProblem::invalid(field, detail));
     }
     Ok(Grant::new(role, regions))
+}
+
+/// Refuses a grant with a region that `tenant` does not have. `field` names the list.
+pub(super) fn check_regions_of(
+    tenant: &Tenant,
+    grant: &Grant,
+    field: &str,
+) -> Result<(), HttpProblem> {
+    let mut regions = grant.regions.names().into_iter().flatten();
+    let Some(region) = regions.find(|region| !tenant.has_region(region)) else {
+        return Ok(());
+    };
+    let detail = format!("the tenant {} has no region {region}", tenant.name);
+    Err(HttpProblem::invalid(field, detail))
+}
+
+/// The name of the tenant that a user belongs to, if a tenant of that name exists.
+pub(super) fn owner_name(name: &str, user: &ClusterUser) -> Option<String> {
+    let given = user.tenant.as_deref().map(str::to_owned);
+    given.or_else(|| Tenant::name_in_user(name))
 }
 
 /// The page of a list that a request asks for.

@@ -1,25 +1,24 @@
 //! The route that takes many users and access rules at once.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use axum::body::Body;
-use axum::extract::State;
 use axum::{Extension, Json};
 use meridian_access::ClusterRule;
+use meridian_auth::ClusterUser;
 use meridian_base::runtime;
 use meridian_gateways::http::{HttpProblem, read_body};
-use meridian_node::node::Node;
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::access::AccountAccess;
 use super::fields::{self, ID_BYTES_MAX};
+use super::plan::AccountPlan;
 use super::rules::{AccessRuleBody, DenyOthers};
-use super::store::{self, AccountPlan};
-use super::users::{WantedUser, read_grant, read_hash};
-use crate::ApiState;
-use crate::access::caller::CallerProof;
+use super::store;
+use super::users::{WantedUser, read_grant, read_hash, settle_tenant};
 use crate::access::recording::AuditedObject;
 use crate::http::request::{self, Parameters};
 
@@ -42,6 +41,9 @@ struct AccountImport {
     rule_set: Option<String>,
     /// Leave users that exist as they are.
     keep_existing: Option<bool>,
+    /// The tenant that gets all users and rules. The users keep their names, unless an admin of the
+    /// tenant imports them: then `@TENANT` is added.
+    tenant: Option<String>,
 }
 
 /// A user with the hash of its password.
@@ -81,6 +83,7 @@ pub(crate) struct ImportedAccounts {
 
 /// A valid import.
 struct CheckedImport {
+    tenant: Option<String>,
     users: BTreeMap<String, WantedUser>,
     keeps_existing: bool,
     rules: BTreeMap<String, Arc<ClusterRule>>,
@@ -89,7 +92,7 @@ struct CheckedImport {
 }
 
 impl CheckedImport {
-    fn read(body: &[u8]) -> Result<Self, HttpProblem> {
+    fn read(body: &[u8], access: &AccountAccess) -> Result<Self, HttpProblem> {
         let given: AccountImport = request::object(body)?;
         let set = given.rule_set.as_deref().unwrap_or(DEFAULT_SET);
         fields::check_id(set, "/rule_set")?;
@@ -98,8 +101,11 @@ impl CheckedImport {
             let detail = format!("must have no `.`, and at most {set_bytes_max} characters");
             return Err(HttpProblem::invalid("/rule_set", detail));
         }
+        let tenant = given.tenant.as_deref().or(access.tenant_name());
+        let set = tenant.map_or_else(|| set.to_owned(), |tenant| format!("{tenant}:{set}"));
         let replaces = given.rule_set.is_some() && given.rules.is_some();
         let mut checked = CheckedImport {
+            tenant: tenant.map(str::to_owned),
             users: BTreeMap::new(),
             keeps_existing: given.keep_existing == Some(true),
             rules: BTreeMap::new(),
@@ -119,7 +125,12 @@ impl CheckedImport {
             }
         }
         for (place, rule) in given.rules.into_iter().flatten().enumerate() {
-            let rule = rule.checked(&format!("/rules/{place}"))?;
+            let at = format!("/rules/{place}");
+            if rule.tenant.is_some() && rule.tenant.as_deref() != tenant {
+                let detail = "must be the tenant of the whole import";
+                return Err(HttpProblem::invalid(format!("{at}/tenant"), detail));
+            }
+            let rule = rule.checked(tenant, &at)?;
             let hash = digest(&SHA256, rule.json().as_bytes());
             let start = hash.as_ref().iter().take(ID_DIGITS / 2);
             let number = start.fold(0, |number: u128, byte| (number << 8) | u128::from(*byte));
@@ -129,13 +140,41 @@ impl CheckedImport {
         Ok(checked)
     }
 
-    fn plan(&self, node: &Node) -> Result<(AccountPlan, ImportedAccounts), HttpProblem> {
-        let (auth, rules) = (&node.broker.auth, node.broker.access.cluster());
+    /// The record that the user `name` gets, if it had `former`.
+    fn user_after(
+        &self,
+        access: &AccountAccess,
+        (name, wanted): (&str, &WantedUser),
+        former: Option<&ClusterUser>,
+    ) -> Result<ClusterUser, HttpProblem> {
+        fields::check_name(name, "/users")?;
+        let named = self.tenant.as_deref();
+        // Two customers may both have a device `truck-1`.
+        let owner = former.and_then(|former| former.tenant.as_deref());
+        if let Some(owner) = owner.filter(|owner| Some(*owner) != named) {
+            let detail = format!("user {name} belongs to the tenant {owner}: leave the user out");
+            return Err(HttpProblem::conflict(detail).at("/users"));
+        }
+        let mut user = wanted.after(former).expect("an imported user has a hash");
+        settle_tenant(access, (name, wanted), &mut user, (named, "/users"))?;
+        Ok(user)
+    }
+
+    fn plan(&self, access: &AccountAccess) -> Result<(AccountPlan, ImportedAccounts), HttpProblem> {
+        let broker = &access.api.node.broker;
+        let (auth, rules) = (&broker.auth, broker.access.cluster());
+        access.owner(self.tenant.as_deref(), "/tenant")?;
+        let mut names = BTreeSet::new();
         let (mut plan, mut result) = (AccountPlan::default(), ImportedAccounts::default());
         for (name, wanted) in &self.users {
+            let name = &access.user_name(name);
+            if !names.insert(name.clone()) {
+                let detail = format!("two users have the name {name}");
+                return Err(HttpProblem::invalid("/users", detail));
+            }
             result.users_in_file += usize::from(auth.is_in_file(name));
             let former = auth.cluster().user(name);
-            let user = wanted.after(former.as_ref());
+            let user = Some(self.user_after(access, (name, wanted), former.as_ref())?);
             let is_same = user == former || self.keeps_existing;
             let had_role = former.as_ref().is_some_and(|former| former.grant.is_some());
             if !result.users.count(former.map(|_| is_same)) {
@@ -200,17 +239,17 @@ impl ImportedRecords {
     ),
 )]
 pub(crate) async fn import(
-    State(api): ApiState,
-    Extension(proof): Extension<CallerProof>,
+    access: AccountAccess,
     parameters: Parameters,
     body: Body,
 ) -> Result<(Extension<AuditedObject>, Json<ImportedAccounts>), HttpProblem> {
     let body = read_body(body, BODY_MAX).await?;
     let denies_others = parameters.boolean("deny_others")? == Some(true);
     let is_trial = parameters.boolean("dry_run")? == Some(true);
-    let checked = runtime::blocking(move || CheckedImport::read(&body)).await?;
-    let result = store::change(&api, &proof, move |node| {
-        let (mut plan, result) = checked.plan(node)?;
+    let reader = access.clone();
+    let checked = runtime::blocking(move || CheckedImport::read(&body, &reader)).await?;
+    let result = store::change(&access, move |access| {
+        let (mut plan, result) = checked.plan(access)?;
         (plan.denies_others, plan.is_trial) = (denies_others, is_trial);
         Ok((plan, result))
     });

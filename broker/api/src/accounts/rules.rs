@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use axum::body::Body;
-use axum::extract::State;
 use axum::http::StatusCode;
 use axum::{Extension, Json};
 use meridian_access::{ClusterRule, RuleEffect, RuleText};
@@ -13,10 +12,10 @@ use meridian_node::node::Node;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
-use super::fields::{self, AccountSearch, BODY_MAX, LIMIT};
-use super::store::{self, AccountPlan};
-use crate::ApiState;
-use crate::access::caller::CallerProof;
+use super::access::AccountAccess;
+use super::fields::{AccountSearch, BODY_MAX, LIMIT};
+use super::plan::AccountPlan;
+use super::store;
 use crate::access::recording::AuditedObject;
 use crate::http::answer::Paged;
 use crate::http::request::{self, Name, Parameters};
@@ -35,7 +34,7 @@ enum AccessEffect {
 }
 
 /// An access rule, with the keys of a rule in the access file.
-#[derive(Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct AccessRuleBody {
     /// Without it, `allow`.
@@ -58,17 +57,26 @@ pub(super) struct AccessRuleBody {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     subscribe: Option<Vec<String>>,
+    /// The tenant to whose clients it applies. Its id then begins with `TENANT:`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub(super) tenant: Option<String>,
 }
 
 impl AccessRuleBody {
-    /// Checks the rule at the pointer `field`.
-    pub(super) fn checked(self, field: &str) -> Result<Arc<ClusterRule>, HttpProblem> {
+    /// Checks the rule at the pointer `field`, as one of `tenant`.
+    pub(super) fn checked(
+        self,
+        tenant: Option<&str>,
+        field: &str,
+    ) -> Result<Arc<ClusterRule>, HttpProblem> {
         let text = RuleText {
             effect: match self.effect {
                 None | Some(AccessEffect::Allow) => RuleEffect::Allow,
                 Some(AccessEffect::Deny) => RuleEffect::Deny,
                 Some(AccessEffect::Bind) => RuleEffect::Bind,
             },
+            tenant: tenant.map(Into::into),
             users: self.users,
             clients: self.clients,
             publish: self.publish.unwrap_or_default(),
@@ -98,7 +106,7 @@ type AccessRulePage = Paged<AccessRuleAnswer>;
 #[into_params(parameter_in = Path)]
 #[expect(dead_code, reason = "it only describes the parameter")]
 struct AccessRuleInPath {
-    /// Id of the rule: letters, digits, `-`, `_` and `.`.
+    /// Id of the rule: letters, digits, `-`, `_` and `.`, after `TENANT:` for that of a tenant.
     id: String,
 }
 
@@ -130,17 +138,22 @@ fn find(node: &Node, id: &str) -> Result<Arc<ClusterRule>, HttpProblem> {
     get, path = "/api/v1/access-rules", operation_id = "listAccessRules",
     params(
         ("q" = Option<String>, Query, description = "Only rules that contain this text"),
+        ("tenant" = Option<String>, Query, description = "Only those of this tenant"),
         Paging<LIMIT>,
     ),
     responses((status = 200, body = AccessRulePage, description = "One page")),
 )]
 pub(crate) async fn list(
-    State(api): ApiState,
+    access: AccountAccess,
     parameters: Parameters,
 ) -> Result<Json<AccessRulePage>, HttpProblem> {
     let search = AccountSearch::read(&parameters)?;
+    let (tenant, api) = (access.listed(&parameters)?, access.api);
     let page = runtime::blocking(move || {
-        let wanted = |id: &str, rule: &ClusterRule| search.finds(id) || search.finds(rule.json());
+        let wanted = |id: &str, rule: &ClusterRule| {
+            tenant.as_ref().is_none_or(|tenant| tenant.owns_id(id))
+                && (search.finds(id) || search.finds(rule.json()))
+        };
         let rules = api.node.broker.access.cluster();
         let found = rules.find(&search.after, search.wanted_count(), wanted);
         let found = found.iter().map(|(id, rule)| shown(id, rule));
@@ -156,10 +169,11 @@ pub(crate) async fn list(
     responses((status = 200, body = AccessRuleAnswer, description = "The rule"), (status = 404)),
 )]
 pub(crate) async fn get(
-    State(api): ApiState,
+    access: AccountAccess,
     Name(id): Name,
 ) -> Result<Json<AccessRuleAnswer>, HttpProblem> {
-    let rule = find(&api.node, &id)?;
+    let id = access.id(&id);
+    let rule = find(&access.api.node, &id)?;
     Ok(Json(shown(&id, &rule)))
 }
 
@@ -176,26 +190,26 @@ pub(crate) async fn get(
     ),
 )]
 pub(crate) async fn put(
-    State(api): ApiState,
-    Extension(proof): Extension<CallerProof>,
+    access: AccountAccess,
     Name(id): Name,
     parameters: Parameters,
     body: Body,
 ) -> Result<(Extension<AuditedObject>, Json<AccessRuleAnswer>), HttpProblem> {
     let given: AccessRuleBody = request::object(&read_body(body, BODY_MAX).await?)?;
-    fields::check_id(&id, "id")?;
-    let rule = given.checked("/")?;
     let denies_others = parameters.boolean("deny_others")? == Some(true);
-    let object = AuditedObject(format!("{id} {}", rule.json()));
-    let answer = store::change(&api, &proof, move |_| {
+    let answer = store::change(&access, move |access| {
+        let (id, tenant) = access.new_id((&id, "id"), given.tenant.as_deref())?;
+        let tenant = tenant.as_ref().map(|tenant| &*tenant.name);
+        let rule = given.clone().checked(tenant, "/")?;
+        let object = AuditedObject(format!("{id} {}", rule.json()));
         let plan = AccountPlan {
             rules: vec![(id.clone(), Some(Arc::clone(&rule)))],
             denies_others,
             ..AccountPlan::default()
         };
-        Ok((plan, shown(&id, &rule)))
+        Ok((plan, (Extension(object), Json(shown(&id, &rule)))))
     });
-    Ok((Extension(object), Json(answer.await?)))
+    answer.await
 }
 
 /// Remove an access rule.
@@ -207,14 +221,14 @@ pub(crate) async fn put(
     responses((status = 204, description = "The rule was removed"), (status = 404), (status = 503)),
 )]
 pub(crate) async fn remove(
-    State(api): ApiState,
-    Extension(proof): Extension<CallerProof>,
+    access: AccountAccess,
     Name(id): Name,
 ) -> Result<StatusCode, HttpProblem> {
-    let removed = store::change(&api, &proof, move |node| {
-        find(node, &id)?;
+    let removed = store::change(&access, move |access| {
+        let id = access.id(&id);
+        find(&access.api.node, &id)?;
         let plan = AccountPlan {
-            rules: vec![(id.clone(), None)],
+            rules: vec![(id, None)],
             ..AccountPlan::default()
         };
         Ok((plan, StatusCode::NO_CONTENT))

@@ -3,11 +3,11 @@
 //! `route ─► plan ─► **store** ─► meta group`. A plan follows from one revision of the accounts,
 //! and is made again if another change came first. So two admins cannot remove each other.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use meridian_access::ClusterRule;
-use meridian_auth::{ClusterUser, Role, TokenRecord};
+use meridian_auth::{Role, TokenRecord};
 use meridian_base::runtime;
 use meridian_gateways::http::HttpProblem;
 use meridian_node::node::Node;
@@ -15,14 +15,13 @@ use meridian_shard::{MetaReply, accounts, log};
 use prost::Message as _;
 use serde::Serialize;
 
+use super::access::AccountAccess;
+use super::limits;
+use super::plan::AccountPlan;
 use crate::Api;
-use crate::access::caller::{CallerProof, must_sign_in};
+use crate::access::caller::must_sign_in;
 use crate::fences::groups::catch_up;
 
-/// Numbers of records. Each node has all of them in memory.
-const USERS_MAX: usize = 200_000;
-const RULES_MAX: usize = 200_000;
-const TOKENS_MAX: usize = 1000;
 /// Size of one change, bytes. Nodes send each other at most 64 MiB in one message.
 const CHANGE_BYTES_MAX: usize = 48 << 20;
 /// How often a change is planned while other ones overtake it.
@@ -30,76 +29,42 @@ const PLANS_MAX: usize = 50;
 /// How often this node waits for its own copy of a change. A large one takes seconds to apply.
 const CATCH_UP_ATTEMPTS_MAX: usize = 5;
 
-/// Records to set, or with `None` to delete. It has each name at most once.
-#[derive(Default)]
-pub(super) struct AccountPlan {
-    pub(super) users: Vec<(String, Option<ClusterUser>)>,
-    pub(super) tokens: Vec<(String, Option<TokenRecord>)>,
-    pub(super) rules: Vec<(String, Option<Arc<ClusterRule>>)>,
-    /// The caller knows that the first rule forbids all other topics.
-    pub(super) denies_others: bool,
-    /// The plan is only checked.
-    pub(super) is_trial: bool,
-}
-
 impl AccountPlan {
-    fn gives_role(&self) -> bool {
-        let mut users = self.users.iter().filter_map(|(_, user)| user.as_ref());
-        users.any(|user| user.grant.is_some()) || self.tokens.iter().any(|(_, new)| new.is_some())
-    }
-
-    fn has_topic_rule(&self) -> bool {
-        let mut rules = self.rules.iter().filter_map(|(_, rule)| rule.as_ref());
-        rules.any(|rule| rule.is_about_topics())
-    }
-
-    fn check_limits(&self, node: &Node) -> Result<(), HttpProblem> {
-        let (known, rules) = (node.broker.auth.cluster(), node.broker.access.cluster());
-        let has_user = |name: &str| known.user(name).is_some();
-        let has_token = |name: &str| known.token(name).is_some();
-        let has_rule = |id: &str| rules.get(id).is_some();
-        let users = count_after(known.user_count(), &self.users, has_user);
-        let tokens = count_after(known.tokens().len(), &self.tokens, has_token);
-        let rules = count_after(rules.count(), &self.rules, has_rule);
-        for (kind, count, limit) in [
-            ("users", users, USERS_MAX),
-            ("tokens", tokens, TOKENS_MAX),
-            ("access rules", rules, RULES_MAX),
-        ] {
-            if count > limit {
-                return Err(HttpProblem::conflict(format!(
-                    "there would be {count} {kind}, and the limit is {limit}: remove some"
-                )));
-            }
-        }
-        Ok(())
-    }
-
-    /// Refuses a change after which no caller could change the accounts any more.
+    /// Refuses a change after which no caller could change the accounts any more. The admins of
+    /// tenants do not count.
     fn check_admin(&self, api: &Api) -> Result<(), HttpProblem> {
-        let auth = &api.node.broker.auth;
-        if api.token.is_some() || auth.has_configured_admin() {
+        let (auth, known) = (&api.node.broker.auth, api.node.broker.auth.cluster());
+        let stays = |name: &str| self.leaves_to_provider(name, known);
+        if api.token.is_some() || auth.has_configured_admin(stays) {
             return Ok(());
         }
-        let (mut users, mut tokens) = (auth.cluster().admins(), auth.cluster().tokens());
-        users.retain(|name| !auth.is_in_file(name));
-        tokens.retain(|token| token.record.is_lasting_admin());
-        let had_admin = !users.is_empty() || !tokens.is_empty();
+        let is_providers = |name: &str| known.tenant_of_user(name).is_none();
+        let is_admin = |name: &str, token: &TokenRecord| {
+            token.is_lasting_admin() && known.tenant_of_id(name).is_none()
+        };
+        let (mut users, mut tokens) = (known.admins(), known.tokens());
+        users.retain(|name| !auth.is_in_file(name) && is_providers(name));
+        tokens.retain(|token| is_admin(&token.name, &token.record));
+        let had_admin =
+            !users.is_empty() || !tokens.is_empty() || auth.has_configured_admin(is_providers);
+        users.retain(|name| !self.names_tenant(name, known));
         let mut adds_admin = false;
         for (name, user) in &self.users {
             users.remove(name.as_str());
-            adds_admin |=
-                user.as_ref().is_some_and(ClusterUser::is_admin) && !auth.is_in_file(name);
+            let admin = user.as_ref().filter(|user| user.is_admin());
+            adds_admin |= admin.is_some_and(|admin| admin.tenant.is_none())
+                && !self.names_tenant(name, known)
+                && !auth.is_in_file(name);
         }
         for (name, record) in &self.tokens {
             tokens.retain(|token| *token.name != **name);
-            adds_admin |= record.as_ref().is_some_and(TokenRecord::is_lasting_admin);
+            adds_admin |= record.as_ref().is_some_and(|token| is_admin(name, token));
         }
         let detail = if adds_admin || !users.is_empty() || !tokens.is_empty() {
             return Ok(());
         } else if had_admin {
             "this would remove the last admin: give another user the role admin first"
-        } else if !must_sign_in(api) && self.gives_role() {
+        } else if !must_sign_in(api) && self.closes_api() {
             "from the first role on, the HTTP API requires a sign-in, and it would have no admin: begin with \
              `meridian user add NAME --cluster --role admin`"
         } else {
@@ -108,22 +73,47 @@ impl AccountPlan {
         Err(HttpProblem::conflict(detail))
     }
 
-    /// The records of a valid plan.
-    fn into_records(self, api: &Api) -> Result<Vec<log::AccountChange>, HttpProblem> {
-        self.check_limits(&api.node)?;
-        self.check_admin(api)?;
-        let broker = &api.node.broker;
+    /// The records that make the first rules about topics forbid all other topics.
+    fn enforcements(&self, api: &Api) -> Result<Vec<log::AccountChange>, HttpProblem> {
+        let known = api.node.broker.access.cluster();
+        let rules = self.rules.iter().filter_map(|(_, rule)| rule.as_ref());
+        let about_topics = rules.filter(|rule| rule.is_about_topics());
+        let owners: BTreeSet<Option<&str>> = about_topics.map(|rule| rule.tenant()).collect();
         let mut records = Vec::new();
-        if self.has_topic_rule() && !broker.access.cluster().is_enforced() {
-            if api.acl_file.is_none() && !self.denies_others {
-                let detail = "this is the first access rule: from then on, clients may use only the topics that a \
-                    rule allows. To confirm that, add deny_others=true, or --deny-others to the command";
+        for owner in owners {
+            let (key, name) = match owner {
+                None if !known.is_enforced() => (accounts::RULES_ENFORCED, ""),
+                Some(name) if !known.is_enforced_by(name) => (accounts::TENANT_ENFORCED, name),
+                None | Some(_) => continue,
+            };
+            if api.acl_file.is_none() && !known.is_enforced() && !self.denies_others {
+                let of = owner.map_or_else(String::new, |name| format!(" of the tenant {name}"));
+                let detail = format!(
+                    "this is the first access rule{of}: from then on, clients{of} may use only the topics that a \
+                    rule allows. To confirm that, add deny_others=true, or --deny-others to the command"
+                );
                 return Err(HttpProblem::conflict(detail).at("deny_others"));
             }
-            records.push(record(accounts::RULES_ENFORCED, "", Some(&true)));
+            records.push(record(key, name, Some(&true)));
         }
-        if self.gives_role() && !broker.auth.cluster().requires_sign_in() {
+        Ok(records)
+    }
+
+    /// The records of a valid plan.
+    fn into_records(self, access: &AccountAccess) -> Result<Vec<log::AccountChange>, HttpProblem> {
+        let (api, known) = (&*access.api, access.accounts());
+        if (access.tenant.as_ref()).is_some_and(|tenant| !self.stays_in(tenant, known)) {
+            let detail = "only the operator of the cluster may make this change";
+            return Err(HttpProblem::forbidden(detail));
+        }
+        limits::check(&self, access)?;
+        self.check_admin(api)?;
+        let mut records = self.enforcements(api)?;
+        if self.closes_api() && !known.requires_sign_in() {
             records.push(record(accounts::SIGN_IN_REQUIRED, "", Some(&true)));
+        }
+        if let Some((name, tenant)) = &self.tenant {
+            records.push(record(accounts::TENANT, name, Some(tenant)));
         }
         for (name, user) in &self.users {
             records.push(record(accounts::USER, name, user.as_ref()));
@@ -146,16 +136,6 @@ impl AccountPlan {
     }
 }
 
-fn count_after<T>(
-    before: usize,
-    changes: &[(String, Option<T>)],
-    exists: impl Fn(&str) -> bool,
-) -> usize {
-    let set = changes.iter().filter(|(_, new)| new.is_some()).count();
-    let replaced = changes.iter().filter(|(name, _)| exists(name)).count();
-    (before + set).saturating_sub(replaced)
-}
-
 /// The change that sets a record, or deletes it.
 pub(super) fn record(kind: &str, name: &str, value: Option<&impl Serialize>) -> log::AccountChange {
     let json = value.map(|value| serde_json::to_vec(value).expect("an account is valid JSON"));
@@ -166,15 +146,15 @@ pub(super) fn record(kind: &str, name: &str, value: Option<&impl Serialize>) -> 
 }
 
 /// Makes all changes that `plan` returns, or none. Returns when they are in force on this node.
-pub(super) async fn change<T: Send + 'static>(
-    api: &Arc<Api>,
-    proof: &CallerProof,
-    plan: impl Fn(&Node) -> Result<(AccountPlan, T), HttpProblem> + Send + Sync + 'static,
+pub(crate) async fn change<T: Send + 'static>(
+    access: &AccountAccess,
+    plan: impl Fn(&AccountAccess) -> Result<(AccountPlan, T), HttpProblem> + Send + Sync + 'static,
 ) -> Result<T, HttpProblem> {
+    let api = &access.api;
     let (node, plan) = (&*api.node, Arc::new(plan));
     if !node.broker.tracking.log_format.may_write_newest().await {
         return Err(HttpProblem::unavailable(
-            "users, access rules and tokens of the cluster need the newest release on all nodes, so nothing was \
+            "users, access rules, tokens and tenants of the cluster need the newest release on all nodes, so nothing was \
              changed: try again when all nodes are upgraded and running",
         ));
     }
@@ -182,14 +162,16 @@ pub(super) async fn change<T: Send + 'static>(
     for _ in 0..PLANS_MAX {
         let based_on = newest_revision(node).await?;
         // The guard has proved the caller before the body came, and by an older revision.
-        if proof.caller(api).await?.grant.role < Role::Admin {
+        let caller = access.proof.caller(api).await?;
+        let tenant = caller.tenant.as_ref().map(|tenant| &*tenant.name);
+        if caller.grant.role < Role::Admin || tenant != access.tenant_name() {
             let detail = "the caller has lost the role admin, so nothing was changed";
             return Err(HttpProblem::forbidden(detail));
         }
-        let (api, plan) = (Arc::clone(api), Arc::clone(&plan));
+        let (access, plan) = (access.clone(), Arc::clone(&plan));
         let planned = runtime::blocking(move || {
-            let (plan, answer) = plan(&api.node)?;
-            Ok::<_, HttpProblem>((plan.into_records(&api)?, answer))
+            let (plan, answer) = plan(&access)?;
+            Ok::<_, HttpProblem>((plan.into_records(&access)?, answer))
         });
         let (changes, answer) = planned.await?;
         let change = log::ChangeAccounts {

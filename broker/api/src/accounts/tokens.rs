@@ -1,7 +1,6 @@
 //! The routes of named tokens for programs.
 
 use axum::body::Body;
-use axum::extract::State;
 use axum::http::StatusCode;
 use axum::{Extension, Json};
 use meridian_auth::{NamedToken, Role, TokenRecord, VisibleRegions};
@@ -10,10 +9,10 @@ use meridian_gateways::http::{HttpProblem, read_body};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::access::AccountAccess;
 use super::fields::{self, BODY_MAX};
-use super::store::{self, AccountPlan};
-use crate::ApiState;
-use crate::access::caller::CallerProof;
+use super::plan::AccountPlan;
+use super::store;
 use crate::access::recording::AuditedObject;
 use crate::access::sessions::random;
 use crate::http::answer::Paged;
@@ -30,6 +29,10 @@ const EXPIRES_MS_MAX: i64 = 253_402_300_799_999;
 #[schema(as = ApiToken)]
 pub(crate) struct TokenAnswer {
     name: String,
+    /// Its tenant; absent for a token of the provider.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    tenant: Option<String>,
     role: Role,
     /// Regions that the program sees; null for all.
     #[schema(required, value_type = Option<Vec<String>>)]
@@ -61,6 +64,8 @@ pub(crate) struct CreatedToken {
 struct WantedToken {
     /// Letters, digits, `-`, `_` and `.`.
     name: String,
+    /// The tenant that the program belongs to. The name of the token then begins with `TENANT:`.
+    tenant: Option<String>,
     role: Role,
     /// Regions that the program sees. Without it, all.
     regions: Option<Vec<String>>,
@@ -95,6 +100,7 @@ impl WantedToken {
 fn shown(name: &str, record: &TokenRecord) -> TokenAnswer {
     TokenAnswer {
         name: name.to_owned(),
+        tenant: name.split_once(':').map(|(tenant, _)| tenant.to_owned()),
         role: record.grant.role,
         regions: record.grant.regions.clone(),
         created: record.created_ms,
@@ -107,14 +113,23 @@ fn shown(name: &str, record: &TokenRecord) -> TokenAnswer {
 ///
 /// Expired ones are listed until they are removed.
 #[utoipa::path(
-    get, path = "/api/v1/tokens", operation_id = "listTokens", params(Paging<LIMIT_MAX>),
+    get, path = "/api/v1/tokens", operation_id = "listTokens",
+    params(
+        ("tenant" = Option<String>, Query, description = "Only those of this tenant"),
+        Paging<LIMIT_MAX>,
+    ),
     responses((status = 200, body = TokenPage, description = "One page")),
 )]
 pub(crate) async fn list(
-    State(api): ApiState,
+    access: AccountAccess,
     parameters: Parameters,
 ) -> Result<Json<TokenPage>, HttpProblem> {
-    let tokens = api.node.broker.auth.cluster().tokens().into_iter();
+    let (tenant, tokens) = (access.listed(&parameters)?, access.accounts().tokens());
+    let tokens = (tokens.iter()).filter(|one| {
+        tenant
+            .as_ref()
+            .is_none_or(|tenant| tenant.owns_id(&one.name))
+    });
     let entries = tokens.map(|one| (one.name.to_string(), shown(&one.name, &one.record)));
     request::page(&parameters, entries.collect()).map(Json)
 }
@@ -131,36 +146,34 @@ pub(crate) async fn list(
     ),
 )]
 pub(crate) async fn add(
-    State(api): ApiState,
-    Extension(proof): Extension<CallerProof>,
+    access: AccountAccess,
     body: Body,
 ) -> Result<(StatusCode, Extension<AuditedObject>, Json<CreatedToken>), HttpProblem> {
     let wanted: WantedToken = request::object(&read_body(body, BODY_MAX).await?)?;
-    fields::check_id(&wanted.name, "/name")?;
-    let (token, hash) = NamedToken::text_and_hash(&wanted.name, random());
-    let (record, name) = (wanted.record(hash)?, wanted.name);
-    let mut object = format!("{name} role={}", wanted.role);
-    object.extend(wanted.expires.map(|end_ms| format!(" expires={end_ms}")));
-    object.extend(
-        wanted
-            .regions
-            .map(|all| format!(" regions={}", all.join(","))),
-    );
-    let object = AuditedObject(object);
-    let description = store::change(&api, &proof, move |node| {
-        if node.broker.auth.cluster().token(&name).is_some() {
+    let created = store::change(&access, move |access| {
+        let (name, tenant) = access.new_id((&wanted.name, "/name"), wanted.tenant.as_deref())?;
+        let (token, hash) = NamedToken::text_and_hash(&name, random());
+        let record = wanted.record(hash)?;
+        if let Some(tenant) = &tenant {
+            fields::check_regions_of(tenant, &record.grant, "/regions")?;
+        }
+        if access.accounts().token(&name).is_some() {
             let detail = format!("there is a token {name}: remove it, or choose another name");
             return Err(HttpProblem::conflict(detail).at("/name"));
         }
+        let mut object = format!("{name} role={}", wanted.role);
+        object.extend(wanted.expires.map(|end_ms| format!(" expires={end_ms}")));
+        object.extend((wanted.regions.as_ref()).map(|all| format!(" regions={}", all.join(","))));
+        let description = shown(&name, &record);
         let plan = AccountPlan {
-            tokens: vec![(name.clone(), Some(record.clone()))],
+            tokens: vec![(name, Some(record))],
             ..AccountPlan::default()
         };
-        Ok((plan, shown(&name, &record)))
+        Ok((plan, (object, CreatedToken { description, token })))
     });
-    let description = description.await?;
-    let created = CreatedToken { description, token };
-    Ok((StatusCode::CREATED, Extension(object), Json(created)))
+    let (object, created) = created.await?;
+    let object = Extension(AuditedObject(object));
+    Ok((StatusCode::CREATED, object, Json(created)))
 }
 
 /// Revoke a token.
@@ -173,16 +186,16 @@ pub(crate) async fn add(
     ),
 )]
 pub(crate) async fn remove(
-    State(api): ApiState,
-    Extension(proof): Extension<CallerProof>,
+    access: AccountAccess,
     Name(name): Name,
 ) -> Result<StatusCode, HttpProblem> {
-    let removed = store::change(&api, &proof, move |node| {
-        if node.broker.auth.cluster().token(&name).is_none() {
+    let removed = store::change(&access, move |access| {
+        let name = access.id(&name);
+        if access.accounts().token(&name).is_none() {
             return Err(HttpProblem::not_found(format!("there is no token {name}")));
         }
         let plan = AccountPlan {
-            tokens: vec![(name.clone(), None)],
+            tokens: vec![(name, None)],
             ..AccountPlan::default()
         };
         Ok((plan, StatusCode::NO_CONTENT))

@@ -3,12 +3,11 @@
 use std::sync::Arc;
 
 use axum::body::Body;
-use axum::extract::State;
 use axum::http::StatusCode;
 use axum::{Extension, Json};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use meridian_auth::{ClusterUser, Grant, Role, VisibleRegions, password};
+use meridian_auth::{ClusterUser, Grant, Role, Tenant, VisibleRegions, password};
 use meridian_base::runtime;
 use meridian_gateways::http::{HttpProblem, read_body};
 use meridian_node::node::Node;
@@ -16,10 +15,10 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 use utoipa::{IntoParams, ToSchema};
 
+use super::access::AccountAccess;
 use super::fields::{self, AccountSearch, BODY_MAX, LIMIT};
-use super::store::{self, AccountPlan};
-use crate::ApiState;
-use crate::access::caller::CallerProof;
+use super::plan::AccountPlan;
+use super::store;
 use crate::access::recording::AuditedObject;
 use crate::access::sessions::random;
 use crate::http::answer::Paged;
@@ -36,6 +35,10 @@ static HASH_TURNS: Semaphore = Semaphore::const_new(2);
 #[schema(as = User)]
 pub(crate) struct UserAnswer {
     name: String,
+    /// Its tenant; absent for a user of the provider.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    tenant: Option<String>,
     /// Role in the HTTP API; absent for a user that may only use MQTT.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
@@ -63,13 +66,16 @@ struct UserChange {
     role: Option<String>,
     /// Only with `role`: the regions that the user sees. Without it, all.
     regions: Option<Vec<String>>,
+    /// The tenant of a user whose name does not end with `@TENANT`. An empty text gives the user
+    /// back to the provider. Only an admin of the cluster changes it.
+    tenant: Option<String>,
 }
 
 #[derive(IntoParams)]
 #[into_params(parameter_in = Path)]
 #[expect(dead_code, reason = "it only describes the parameter")]
 struct UserInPath {
-    /// Name of the user.
+    /// Name of the user. For an admin of a tenant, `@TENANT` is added if it is missing.
     name: String,
 }
 
@@ -95,6 +101,47 @@ impl WantedUser {
             grant: self.grant.clone().unwrap_or_else(kept_grant),
             tenant: former.and_then(|former| former.tenant.clone()),
         })
+    }
+}
+
+/// Gives `user` to the tenant `named`, if there is one, and checks the user against its tenant.
+/// The members of the user are below the pointer `at`.
+pub(super) fn settle_tenant(
+    access: &AccountAccess,
+    (name, wanted): (&str, &WantedUser),
+    user: &mut ClusterUser,
+    (named, at): (Option<&str>, &str),
+) -> Result<(), HttpProblem> {
+    let tenant_of = |name: &str| access.accounts().tenant(name);
+    let in_name = Tenant::name_in_user(name).and_then(|name| tenant_of(&name));
+    if let Some(named) = named {
+        let owner = access.owner(Some(named).filter(|name| !name.is_empty()), "/tenant")?;
+        let owner = owner.map(|tenant| Arc::clone(&tenant.name));
+        match &in_name {
+            Some(tenant) if Some(&tenant.name) == owner.as_ref() => {}
+            Some(tenant) => {
+                let detail = format!("by its name, the user {name} belongs to {}", tenant.name);
+                return Err(HttpProblem::invalid("/tenant", detail));
+            }
+            None => user.tenant = owner,
+        }
+    }
+    if user.tenant.is_some() {
+        // The caller with the API token has such a name, and must stay the provider's.
+        fields::check_name_with_role(name, "/tenant")?;
+    }
+    match (
+        in_name.or_else(|| tenant_of(user.tenant.as_deref()?)),
+        &wanted.grant,
+    ) {
+        (Some(tenant), _) if tenant.removed => Err(HttpProblem::conflict(format!(
+            "the user {name} would belong to the removed tenant {}: choose another name",
+            tenant.name
+        ))),
+        (Some(tenant), Some(Some(grant))) => {
+            fields::check_regions_of(&tenant, grant, &format!("{at}/regions"))
+        }
+        _ => Ok(()),
     }
 }
 
@@ -140,11 +187,18 @@ async fn hash_of(password: String) -> Result<Arc<str>, HttpProblem> {
 }
 
 fn shown(node: &Node, name: &str, user: &ClusterUser) -> UserAnswer {
-    let grant = user.grant.as_ref();
+    let known = node.broker.auth.cluster();
+    let tenant = fields::owner_name(name, user).and_then(|owner| known.tenant(&owner));
+    let grant = user.grant.as_ref().map(|grant| match &tenant {
+        // A user that has moved over may still list regions of others.
+        Some(tenant) if grant.regions.names().is_some() => tenant.confine(grant),
+        _ => grant.clone(),
+    });
     UserAnswer {
         name: name.to_owned(),
-        role: grant.map(|grant| grant.role),
-        regions: grant.map(|grant| grant.regions.clone()).unwrap_or_default(),
+        tenant: tenant.map(|tenant| tenant.name.to_string()),
+        role: grant.as_ref().map(|grant| grant.role),
+        regions: grant.map(|grant| grant.regions).unwrap_or_default(),
         imported_hash: password::is_foreign(&user.hash),
         in_file: node.broker.auth.is_in_file(name),
     }
@@ -170,19 +224,25 @@ fn find(node: &Node, name: &str) -> Result<ClusterUser, HttpProblem> {
         ("q" = Option<String>, Query, description = "Only users whose name contains this text"),
         ("has_role" = Option<bool>, Query,
             description = "Only users with a role in the HTTP API, or only those without one"),
+        ("tenant" = Option<String>, Query, description = "Only those of this tenant"),
         Paging<LIMIT>,
     ),
     responses((status = 200, body = UserPage, description = "One page")),
 )]
 pub(crate) async fn list(
-    State(api): ApiState,
+    access: AccountAccess,
     parameters: Parameters,
 ) -> Result<Json<UserPage>, HttpProblem> {
     let search = AccountSearch::read(&parameters)?;
     let has_role = parameters.boolean("has_role")?;
+    let (tenant, api) = (access.listed(&parameters)?, access.api);
     let page = runtime::blocking(move || {
         let wanted = |name: &str, user: &ClusterUser| {
-            has_role.is_none_or(|has_role| has_role == user.grant.is_some()) && search.finds(name)
+            tenant
+                .as_ref()
+                .is_none_or(|tenant| tenant.has_user(name, user))
+                && has_role.is_none_or(|has_role| has_role == user.grant.is_some())
+                && search.finds(name)
         };
         let users = api.node.broker.auth.cluster();
         let found = users.find_users(&search.after, search.wanted_count(), wanted);
@@ -200,10 +260,11 @@ pub(crate) async fn list(
     responses((status = 200, body = UserAnswer, description = "The user"), (status = 404)),
 )]
 pub(crate) async fn get(
-    State(api): ApiState,
+    access: AccountAccess,
     Name(name): Name,
 ) -> Result<Json<UserAnswer>, HttpProblem> {
-    Ok(Json(shown(&api.node, &name, &find(&api.node, &name)?)))
+    let (node, name) = (&access.api.node, access.user_name(&name));
+    Ok(Json(shown(node, &name, &find(node, &name)?)))
 }
 
 /// Add a user, or change its password or its role.
@@ -218,8 +279,7 @@ pub(crate) async fn get(
     ),
 )]
 pub(crate) async fn put(
-    State(api): ApiState,
-    Extension(proof): Extension<CallerProof>,
+    access: AccountAccess,
     Name(name): Name,
     body: Body,
 ) -> Result<(Extension<AuditedObject>, Json<UserAnswer>), HttpProblem> {
@@ -243,16 +303,21 @@ pub(crate) async fn put(
             .regions
             .map(|all| format!(" regions={}", all.join(","))),
     );
+    object.extend(given.tenant.as_ref().map(|name| format!(" tenant={name}")));
     let wanted = WantedUser { hash, grant };
-    let answer = store::change(&api, &proof, move |node| {
-        let former = node.broker.auth.cluster().user(&name);
-        let user = wanted.after(former.as_ref()).ok_or_else(|| {
+    let answer = store::change(&access, move |access| {
+        let (node, name) = (&access.api.node, access.user_name(&name));
+        fields::check_name(&name, "name")?;
+        let former = access.accounts().user(&name);
+        let mut user = wanted.after(former.as_ref()).ok_or_else(|| {
             let detail = format!("is required, because the cluster has no user {name} yet");
             HttpProblem::invalid("/password", detail)
         })?;
+        let named = (given.tenant.as_deref(), "");
+        settle_tenant(access, (&name, &wanted), &mut user, named)?;
         let (answer, mut plan) = (shown(node, &name, &user), AccountPlan::default());
         if former.as_ref() != Some(&user) {
-            plan.users.push((name.clone(), Some(user)));
+            plan.users.push((name, Some(user)));
         }
         Ok((plan, answer))
     });
@@ -268,14 +333,21 @@ pub(crate) async fn put(
     ),
 )]
 pub(crate) async fn remove(
-    State(api): ApiState,
-    Extension(proof): Extension<CallerProof>,
+    access: AccountAccess,
     Name(name): Name,
 ) -> Result<StatusCode, HttpProblem> {
-    let removed = store::change(&api, &proof, move |node| {
-        find(node, &name)?;
+    let removed = store::change(&access, move |access| {
+        let name = access.user_name(&name);
+        let user = find(&access.api.node, &name)?;
+        // A certificate or a token with this name would then prove a user of the provider.
+        if access.tenant.is_some() && user.tenant.is_some() {
+            return Err(HttpProblem::forbidden(format!(
+                "only the operator of the cluster can remove the user {name}, because its name \
+                 does not show its tenant: give it a new password instead"
+            )));
+        }
         let plan = AccountPlan {
-            users: vec![(name.clone(), None)],
+            users: vec![(name, None)],
             ..AccountPlan::default()
         };
         Ok((plan, StatusCode::NO_CONTENT))

@@ -14,6 +14,7 @@ use meridian_shard::history::DEFAULT_RULES;
 use meridian_shard::{DeviceKeys, MetaState, facts};
 use parking_lot::RwLock;
 use prost::Message as _;
+use tokio::sync::watch;
 
 use crate::geo::{Encoding, InputPattern};
 use crate::router::fnv1a;
@@ -244,6 +245,7 @@ pub struct Agreed {
     /// Fingerprint of `own`.
     fingerprint: u64,
     current: RwLock<Arc<SharedSettings>>,
+    by_region: watch::Sender<bool>,
     /// Mistakes in the cluster's settings. The parts with them have no effect on this node.
     mistakes: RwLock<Vec<String>>,
     /// Has the tenants.
@@ -255,6 +257,7 @@ impl Agreed {
         let current = RwLock::new(Arc::new(own.clone()));
         Agreed {
             fingerprint: own.fingerprint(),
+            by_region: watch::Sender::new(own.shards.devices_by_region),
             own,
             current,
             mistakes: RwLock::default(),
@@ -289,7 +292,14 @@ impl Agreed {
 
     /// Puts other settings in force.
     pub fn replace(&self, settings: SharedSettings) {
+        self.by_region
+            .send_replace(settings.shards.devices_by_region);
         *self.current.write() = Arc::new(settings);
+    }
+
+    /// Follows whether `geo.device_scope` is `region` in the settings in force.
+    pub fn watch_device_scope(&self) -> watch::Receiver<bool> {
+        self.by_region.subscribe()
     }
 
     /// The settings in this node's file.

@@ -317,6 +317,8 @@ impl Node {
         }
         let (cluster, broker) = (Arc::clone(&self.cluster), Arc::clone(&self.broker));
         broker.auth.cluster().set_current(false);
+        let by_region = cluster.agreed.watch_device_scope();
+        self.spawn(accounts.clone().follow_device_scope(by_region));
         self.spawn(async move {
             let admit = || broker.auth.cluster().set_current(true);
             cluster.meta.catch_up_after_start(admit).await;

@@ -85,6 +85,9 @@ pub(super) struct RuleImportArgs {
     /// Name of the set of rules that the import replaces. Default: the name of the product
     #[arg(long, value_name = "NAME")]
     rule_set: Option<String>,
+    /// The tenant that gets the users and the rules. The users keep their names
+    #[arg(long)]
+    tenant: Option<String>,
 }
 
 #[derive(Debug, Args)]
@@ -133,6 +136,7 @@ impl RuleImportArgs {
     fn options<'a>(&'a self, product: &'a str) -> StoreOptions<'a> {
         StoreOptions {
             rule_set: self.rule_set.as_deref().unwrap_or(product),
+            tenant: self.tenant.as_deref(),
             denies_others: self.deny_others,
             ..StoreOptions::default()
         }
@@ -162,8 +166,9 @@ impl ImportArgs {
             fence.map(|_| ()).map_err(|error| error.in_words(feature))
         });
         if !self.dry_run && store::has_accounts(&plan) {
-            let cluster = store::read_cluster(&plan, &self.api)?;
-            plan.meet(&cluster, options.rule_set);
+            let cluster = store::read_cluster(&plan, options.tenant, &self.api)?;
+            let prefix = options.tenant.map(|tenant| format!("{tenant}:"));
+            plan.meet(&cluster, &(prefix.unwrap_or_default() + options.rule_set));
         }
         let is_wider = plan
             .report

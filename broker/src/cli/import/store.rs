@@ -6,6 +6,7 @@ use serde_json::{Map, Value, json};
 
 use crate::cli::api::{ApiArgs, display, list};
 use crate::cli::progress::with_progress;
+use crate::cli::tenants::with_tenant;
 
 /// Each thread that hashes needs 19 MiB.
 const THREADS_MAX: usize = 16;
@@ -16,6 +17,7 @@ const TRIAL_HASH: &str = "$md5$prefix$$AAAAAAAAAAAAAAAAAAAAAA==";
 #[derive(Default)]
 pub(super) struct StoreOptions<'a> {
     pub(super) rule_set: &'a str,
+    pub(super) tenant: Option<&'a str>,
     pub(super) denies_others: bool,
     pub(super) replaces_passwords: bool,
     pub(super) region: Option<&'a str>,
@@ -26,21 +28,30 @@ pub(super) fn has_accounts(plan: &ImportPlan) -> bool {
 }
 
 /// Asks for the users and the rules that the import will meet.
-pub(super) fn read_cluster(plan: &ImportPlan, api: &ApiArgs) -> Result<TargetCluster, String> {
+pub(super) fn read_cluster(
+    plan: &ImportPlan,
+    tenant: Option<&str>,
+    api: &ApiArgs,
+) -> Result<TargetCluster, String> {
     let auth = api.get("/api/v1/config")?["auth"].take();
     let mut has_namesake_in_file = false;
     if !auth["users_file"].is_null() {
         // No route lists the users of the file, but a trial counts them.
         let entry = |user: &ImportedUser| json!({"name": user.name, "password_hash": TRIAL_HASH});
         let users: Vec<Value> = plan.users.iter().map(entry).collect();
-        let body = json!({"users": users, "keep_existing": true});
+        let body = with_tenant(json!({"users": users, "keep_existing": true}), tenant);
         let trial = api.exchange("POST", "/api/v1/accounts?dry_run=true", &body)?;
         has_namesake_in_file = trial["users_in_file"] != 0;
+    }
+    // The rules of other tenants do not reach the imported clients.
+    let mut rules = list(&api.list("/api/v1/access-rules?limit=10000")?);
+    if let Some(tenant) = tenant {
+        rules.retain(|rule| rule["tenant"].is_null() || rule["tenant"] == tenant);
     }
     Ok(TargetCluster {
         auth,
         users: list(&api.list("/api/v1/users?limit=10000")?),
-        rules: list(&api.list("/api/v1/access-rules?limit=10000")?),
+        rules,
         has_namesake_in_file,
     })
 }
@@ -96,7 +107,8 @@ fn store_accounts(
         || "still hashing passwords".to_owned(),
         || with_hashes(&plan.users),
     )?;
-    let mut body = json!({"users": users, "keep_existing": !options.replaces_passwords});
+    let body = json!({"users": users, "keep_existing": !options.replaces_passwords});
+    let mut body = with_tenant(body, options.tenant);
     if let Some(rules) = &plan.rules {
         body["rules"] = json!(rules);
         body["rule_set"] = json!(options.rule_set);

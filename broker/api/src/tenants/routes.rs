@@ -1,0 +1,169 @@
+//! The routes that list, add, change and remove tenants.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::http::StatusCode;
+use axum::{Extension, Json};
+use meridian_auth::{Tenant, TenantLimits};
+use meridian_gateways::http::{HttpProblem, read_body};
+use serde::Serialize;
+use utoipa::{IntoParams, ToSchema};
+
+use super::change::{TenantChange, removal};
+use super::device_keys::separate_tenant_devices;
+use crate::access::recording::AuditedObject;
+use crate::accounts::access::AccountAccess;
+use crate::accounts::store;
+use crate::http::answer::Paged;
+use crate::http::request::{self, LIMIT_MAX, Name, Parameters};
+use crate::http::shared_parameters::Paging;
+
+/// Largest body, bytes.
+const BODY_MAX: usize = 64 << 10;
+const ANONYMOUS_WARNING: &str = "auth.allow_anonymous is true on this node: a client without a \
+    user belongs to no tenant, and can use the topics of all tenants unless access rules forbid it";
+
+/// A customer that sees only its own regions, users and fences.
+#[derive(Serialize, ToSchema)]
+#[schema(as = Tenant)]
+pub(crate) struct TenantAnswer {
+    name: String,
+    #[schema(value_type = Vec<String>)]
+    regions: BTreeSet<String>,
+    limits: TenantLimits,
+    /// Whether its clients and its users of the API are refused.
+    suspended: bool,
+}
+
+type TenantPage = Paged<TenantAnswer>;
+
+/// A tenant after a change.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct SavedTenant {
+    #[serde(flatten)]
+    tenant: TenantAnswer,
+    /// Settings of the node that weaken the separation of tenants.
+    warnings: Vec<String>,
+}
+
+#[derive(IntoParams)]
+#[into_params(parameter_in = Path)]
+#[expect(dead_code, reason = "it only describes the parameter")]
+struct TenantInPath {
+    /// Name of the tenant: up to 32 small letters, digits and `-`.
+    name: String,
+}
+
+fn shown(tenant: &Tenant) -> TenantAnswer {
+    TenantAnswer {
+        name: tenant.name.to_string(),
+        regions: BTreeSet::clone(&tenant.regions),
+        limits: tenant.limits,
+        suspended: tenant.suspended,
+    }
+}
+
+fn find(access: &AccountAccess, name: &str) -> Result<Arc<Tenant>, HttpProblem> {
+    let tenant = access.known_tenant(name);
+    tenant.ok_or_else(|| HttpProblem::not_found(format!("there is no tenant {name}")))
+}
+
+/// The tenants, by name.
+///
+/// A user of a tenant gets only that one.
+#[utoipa::path(
+    get, path = "/api/v1/tenants", operation_id = "listTenants", params(Paging<LIMIT_MAX>),
+    responses((status = 200, body = TenantPage, description = "One page")),
+)]
+pub(crate) async fn list(
+    access: AccountAccess,
+    parameters: Parameters,
+) -> Result<Json<TenantPage>, HttpProblem> {
+    let tenants = match &access.tenant {
+        Some(own) => vec![Arc::clone(own)],
+        None => access.accounts().tenants(),
+    };
+    let entries = tenants.iter().map(|one| (one.name.to_string(), shown(one)));
+    request::page(&parameters, entries.collect()).map(Json)
+}
+
+/// One tenant.
+#[utoipa::path(
+    get, path = "/api/v1/tenants/{name}", operation_id = "getTenant", params(TenantInPath),
+    responses((status = 200, body = TenantAnswer, description = "The tenant"), (status = 404)),
+)]
+pub(crate) async fn get(
+    access: AccountAccess,
+    Name(name): Name,
+) -> Result<Json<TenantAnswer>, HttpProblem> {
+    Ok(Json(shown(&*find(&access, &name)?)))
+}
+
+/// Add a tenant, or change its regions, its limits or its suspension.
+///
+/// The API must require a sign-in, and does so on all nodes from then on. A region stays with its
+/// tenant for good.
+#[utoipa::path(
+    put, path = "/api/v1/tenants/{name}", operation_id = "putTenant",
+    params(
+        TenantInPath,
+        ("adopt" = Option<bool>, Query,
+            description = "Confirms that a new tenant gets the users `…@NAME` and the fences \
+            `NAME:…` that exist. Without it, the answer is then 409"),
+    ),
+    request_body = TenantChange,
+    responses(
+        (status = 200, body = SavedTenant, description = "The tenant"),
+        (status = 409), (status = 503),
+    ),
+)]
+pub(crate) async fn put(
+    access: AccountAccess,
+    Name(name): Name,
+    parameters: Parameters,
+    body: Body,
+) -> Result<(Extension<AuditedObject>, Json<SavedTenant>), HttpProblem> {
+    let wanted: TenantChange = request::object(&read_body(body, BODY_MAX).await?)?;
+    let adopts = parameters.boolean("adopt")? == Some(true);
+    let object = AuditedObject(wanted.describe(&name));
+    let save = |is_trial| {
+        let (wanted, name) = (wanted.clone(), name.clone());
+        store::change(&access, move |access| {
+            let (mut plan, tenant) = wanted.plan(access, &name, adopts)?;
+            plan.is_trial = is_trial;
+            Ok((plan, tenant))
+        })
+    };
+    if access.accounts().tenant(&name).is_none() {
+        // The keys of devices change for good, so a wrong request must fail before that.
+        save(true).await?;
+        separate_tenant_devices(&access.api.node).await?;
+    }
+    let tenant = shown(&save(false).await?);
+    let is_open = access.api.node.broker.auth.allows_anonymous();
+    let warnings = Vec::from_iter(is_open.then(|| ANONYMOUS_WARNING.to_owned()));
+    Ok((Extension(object), Json(SavedTenant { tenant, warnings })))
+}
+
+/// Remove a tenant that has no users, tokens, access rules and fences.
+///
+/// Its name and its regions stay reserved, and its users of files and providers are refused.
+#[utoipa::path(
+    delete, path = "/api/v1/tenants/{name}", operation_id = "removeTenant", params(TenantInPath),
+    responses(
+        (status = 204, description = "The tenant was removed"),
+        (status = 404), (status = 409), (status = 503),
+    ),
+)]
+pub(crate) async fn remove(
+    access: AccountAccess,
+    Name(name): Name,
+) -> Result<StatusCode, HttpProblem> {
+    let removed = store::change(&access, move |access| {
+        let plan = removal(access, &*find(access, &name)?)?;
+        Ok((plan, StatusCode::NO_CONTENT))
+    });
+    removed.await
+}

@@ -1,0 +1,173 @@
+//! `meridian tenant`: customers that see only their own regions, users and fences.
+
+use clap::{Args, Subcommand};
+use serde_json::{Value, json};
+
+use super::CommandResult;
+use super::api::{ApiArgs, display, escaped, rows};
+use super::terminal::printable;
+
+/// The names of the limits in the API.
+const LIMITS: [&str; 5] = ["connections", "publish_rate", "devices", "fences", "users"];
+
+#[derive(Debug, Subcommand)]
+pub(super) enum TenantCommand {
+    /// Add a tenant
+    Add {
+        #[command(flatten)]
+        tenant: TenantArgs,
+        /// Confirm that it gets the users …@NAME and the fences NAME:… that exist
+        #[arg(long)]
+        adopt: bool,
+    },
+    /// Add regions to a tenant, change its limits, or suspend it
+    Set {
+        #[command(flatten)]
+        tenant: TenantArgs,
+        /// Refuse its clients and its users of the API
+        #[arg(long)]
+        suspend: bool,
+        /// Admit them again
+        #[arg(long, conflicts_with = "suspend")]
+        resume: bool,
+    },
+    /// Give users of the cluster to a tenant. They keep their names and passwords
+    Assign {
+        /// Name of the tenant
+        name: String,
+        /// Names of the users
+        #[arg(required = true)]
+        users: Vec<String>,
+        #[command(flatten)]
+        api: ApiArgs,
+    },
+    /// List the tenants
+    List(#[command(flatten)] ApiArgs),
+    /// Remove a tenant without users, tokens, rules and fences. Its name stays reserved
+    Rm {
+        /// Name of the tenant
+        name: String,
+        #[command(flatten)]
+        api: ApiArgs,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(super) struct TenantArgs {
+    /// Name of the tenant: up to 32 small letters, digits and `-`
+    name: String,
+    /// Region that it gets for good, written NAME:REGION; may be repeated
+    #[arg(long = "region", value_name = "REGION")]
+    regions: Vec<String>,
+    /// Limit such as devices=500, or devices=none; may be repeated. The limits are connections and
+    /// publish_rate, both on each node, devices, fences and users
+    #[arg(long = "limit", value_name = "LIMIT=NUMBER", value_parser = read_limit)]
+    limits: Vec<(String, Option<u32>)>,
+    #[command(flatten)]
+    api: ApiArgs,
+}
+
+fn read_limit(text: &str) -> Result<(String, Option<u32>), String> {
+    let pair = text.split_once('=');
+    let Some((name, value)) = pair.filter(|(name, _)| LIMITS.contains(name)) else {
+        let names = LIMITS.join(", ");
+        return Err(format!("write LIMIT=NUMBER; the limits are {names}"));
+    };
+    match value.parse() {
+        Ok(number) => Ok((name.to_owned(), Some(number))),
+        Err(_) if value == "none" => Ok((name.to_owned(), None)),
+        Err(_) => Err(format!("{name} must be a whole number, or none")),
+    }
+}
+
+fn path(name: &str) -> String {
+    format!("/api/v1/tenants/{}", escaped(name))
+}
+
+/// The parameter that limits a list to a tenant, for a query that has another one.
+pub(super) fn list_filter(tenant: Option<&str>) -> String {
+    tenant.map_or_else(String::new, |name| format!("&tenant={}", escaped(name)))
+}
+
+/// Adds the member `tenant` to a request, if there is one. Earlier releases refuse that member.
+pub(super) fn with_tenant(mut body: Value, tenant: Option<&str>) -> Value {
+    if let Some(tenant) = tenant {
+        body["tenant"] = tenant.into();
+    }
+    body
+}
+
+pub(super) fn run(command: TenantCommand) -> CommandResult {
+    match command {
+        TenantCommand::Add { tenant, adopt } => add(&tenant, adopt),
+        TenantCommand::Set {
+            tenant,
+            suspend,
+            resume,
+        } => {
+            let mut body = tenant.added_to(&tenant.api.get(&path(&tenant.name))?);
+            if suspend || resume {
+                body["suspended"] = suspend.into();
+            }
+            tenant.save("", &body)
+        }
+        TenantCommand::Assign { name, users, api } => {
+            for user in &users {
+                let path = format!("/api/v1/users/{}", escaped(user));
+                // Without it, the answer for an unknown user would ask for a password.
+                api.get(&path)?;
+                api.exchange("PUT", &path, &json!({ "tenant": name }))?;
+                print_stdout!("user {} belongs to {}", printable(user), printable(&name));
+            }
+            Ok(())
+        }
+        TenantCommand::List(api) => {
+            let columns = ["name", "regions", "limits", "suspended"];
+            rows(&api, "/api/v1/tenants", &columns)
+        }
+        TenantCommand::Rm { name, api } => {
+            api.send("DELETE", &path(&name), None)?;
+            print_stdout!("tenant {} was removed", printable(&name));
+            Ok(())
+        }
+    }
+}
+
+fn add(tenant: &TenantArgs, adopts: bool) -> CommandResult {
+    let name = printable(&tenant.name);
+    if tenant.api.get_unless(&path(&tenant.name), 404)?.is_some() {
+        return Err(format!(
+            "there is a tenant {name}: change it with `meridian tenant set {name}`"
+        ));
+    }
+    tenant.save(&format!("?adopt={adopts}"), &tenant.added_to(&Value::Null))?;
+    print_stderr!(
+        "meridian: give it an admin with `meridian user add admin@{name} --cluster --role admin`"
+    );
+    Ok(())
+}
+
+impl TenantArgs {
+    /// The regions and the limits of `former`, with those of the arguments.
+    fn added_to(&self, former: &Value) -> Value {
+        let mut regions = former["regions"].as_array().cloned().unwrap_or_default();
+        regions.extend(self.regions.iter().map(|region| json!(region)));
+        let mut limits = former["limits"].as_object().cloned().unwrap_or_default();
+        limits.extend((self.limits.iter()).map(|(name, limit)| (name.clone(), json!(limit))));
+        json!({ "regions": regions, "limits": limits })
+    }
+
+    fn save(&self, query: &str, body: &Value) -> CommandResult {
+        let path = format!("{}{query}", path(&self.name));
+        let saved = self.api.exchange("PUT", &path, body)?;
+        let (name, regions) = (display(&saved["name"]), display(&saved["regions"]));
+        match self.api.json {
+            true => print_stdout!("{saved}"),
+            false => print_stdout!("tenant {name} was saved, with the regions {regions}"),
+        }
+        for warning in saved["warnings"].as_array().into_iter().flatten() {
+            print_stderr!("meridian: {}", display(warning));
+        }
+        Ok(())
+    }
+}
