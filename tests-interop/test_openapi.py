@@ -236,6 +236,9 @@ def call_for_accounts(api):
     assert api("getAccessRule", "ann") == rule | {"id": "ann"}
     assert api("importAccounts", body={"rules": [rule]})["rules"]["added"] == 1
     api("addToken", body={"name": "erp", "role": "viewer", "requests_per_s": 5})
+    api("putTenant", "acme", body={"regions": ["acme:hel"], "limits": {"users": 5}})
+    assert api("getTenant", "acme")["limits"] == {"users": 5}
+    api("getTenantUsage", "acme")
 
 
 def test_each_answer_has_exactly_the_members_of_its_description(api):

@@ -149,16 +149,8 @@ async fn answer(node: &Member, from: NodeId, request: request::Body) -> Option<r
             Ok(lines) => reply::Body::ClientLines(lines.to_string().into()),
             Err(error) => refuse(&error.to_string(), None),
         },
-        request::Body::Audit(limit) => {
-            let limit = usize::try_from(limit).unwrap_or(usize::MAX);
-            let entries = json!(node.audit.newest(limit));
-            reply::Body::Audit(entries.to_string().into())
-        }
-        request::Body::TenantAudit(asked) => {
-            let limit = usize::try_from(asked.limit).unwrap_or(usize::MAX);
-            let entries = json!(node.audit.newest_of(&asked.tenant, limit));
-            reply::Body::Audit(entries.to_string().into())
-        }
+        request::Body::Audit(limit) => audit_entries(node, None, limit),
+        request::Body::TenantAudit(asked) => audit_entries(node, Some(&asked.tenant), asked.limit),
         request::Body::Status(_) => reply::Body::Status(own_status(node).to_string().into()),
         request::Body::ReadIndex(shard) => read_index(groups, &shard).await,
         request::Body::Hear(client) => drain_connection(&node.clients.registry, &client).await,
@@ -189,6 +181,15 @@ async fn answer(node: &Member, from: NodeId, request: request::Body) -> Option<r
             reply::Body::Verdict(node.takeover.answer_takeover(from, &asked))
         }
     })
+}
+
+fn audit_entries(node: &Member, tenant: Option<&str>, limit: u32) -> reply::Body {
+    let limit = usize::try_from(limit).unwrap_or(usize::MAX);
+    let entries = match tenant {
+        Some(tenant) => node.audit.newest_of(tenant, limit),
+        None => node.audit.newest(limit),
+    };
+    reply::Body::Audit(json!(entries).to_string().into())
 }
 
 async fn erase_dead_letters(node: &Member, erase: v1::EraseDeadLetters) -> reply::Body {
