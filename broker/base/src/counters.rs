@@ -65,6 +65,13 @@ impl SentPackets {
             self.payload += publish.payload.len() as u64;
         }
     }
+
+    /// The number of PUBLISH packets, and the bytes of their payloads.
+    #[must_use]
+    pub fn messages_and_bytes(&self) -> (u64, u64) {
+        let messages = self.publishes.iter().copied().map(u64::from).sum();
+        (messages, self.payload)
+    }
 }
 
 impl Default for Counters {

@@ -140,7 +140,7 @@ const RESULTS: [&str; 7] = [
     "suppressed",
 ];
 /// The reasons for dropped messages.
-const REASONS: [&str; 17] = [
+const REASONS: [&str; 18] = [
     "closed",
     "disk_full",
     "expired",
@@ -157,6 +157,7 @@ const REASONS: [&str; 17] = [
     "returned_too_many",
     "slow_consumer",
     "slow_consumer_qos0",
+    "tenant_devices",
     "too_large",
 ];
 /// Results of comparisons of replicas.

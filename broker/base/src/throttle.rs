@@ -164,8 +164,8 @@ impl Throttle {
         self.held_until = ready;
     }
 
-    /// Reads nothing more before `ready`: the device of the last PUBLISH has used up its rate.
-    pub fn wait_for_device(&mut self, ready: Option<Instant>) {
+    /// Reads nothing more before `ready`: a device or a tenant has used up its rate.
+    pub fn wait_until(&mut self, ready: Option<Instant>) {
         if ready.is_some() && self.held_until.is_none() {
             metrics::counter!("meridian_publish_throttled_total").increment(1);
         }

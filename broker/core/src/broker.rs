@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_access::{Access, OwnRules, RequestedTopic, Rights, RuleClient};
-use meridian_auth::Authenticator;
+use meridian_auth::{Authenticator, Tenant};
 use meridian_base::client_trace::ClientTraces;
 use meridian_base::clock::wall_ms;
 use meridian_base::counters::Counters;
@@ -33,6 +33,7 @@ use crate::session::{ConnectionId, ConnectionIds, Registry};
 use crate::shards::{CommandRefusal, FixesItem, RetainedQuota, Shards};
 use crate::sys::SysTopics;
 use crate::tenant_usage::TenantUsage;
+use crate::tenants::{self, ClientTenant, TenantRates};
 use crate::tracking::Tracking;
 
 /// How long a publish waits for the new shard of its region.
@@ -93,6 +94,8 @@ pub struct Broker {
     pub client_traces: Arc<ClientTraces>,
     /// Signs that commands have reached their devices.
     pub command_receipts: CommandReceipts,
+    /// Publish rates of each tenant, over all its clients on this node.
+    pub tenant_rates: TenantRates,
     /// Connections, messages and devices of each tenant.
     pub tenant_usage: TenantUsage,
 }
@@ -114,16 +117,65 @@ impl Broker {
         })
     }
 
-    /// Whether the access rules let `user` connect as `client_id`.
+    /// The tenant of a proved user.
+    #[must_use]
+    pub fn tenant_of(&self, user: Option<&str>) -> Option<ClientTenant> {
+        let tenant = self.auth.cluster().tenant_of_user(user?)?;
+        Some(self.tenant_rates.join(tenant, &self.tenant_usage))
+    }
+
+    /// See [`tenants::session_id`].
+    #[must_use]
+    pub fn session_id(&self, tenant: &Tenant, user: &str, asked: &Text) -> Option<Text> {
+        let owner_of = |client_id: &str| self.session_owner(client_id);
+        tenants::session_id(self.auth.cluster(), (tenant, user), asked, owner_of)
+    }
+
+    /// The user of the session with this client id; empty if the session has none.
+    #[must_use]
+    pub fn session_owner(&self, client_id: &str) -> Option<String> {
+        let known = self.registry.get(client_id);
+        if let Some(owner) = known.as_ref().and_then(|session| session.owner.get()) {
+            return Some(owner.to_string());
+        }
+        let state = self.shards.get(self.shards.home_of(client_id)).state.lock();
+        let session = state.session(client_id);
+        session.map(|session| session.record.owner.clone())
+    }
+
+    /// See [`tenants::admits_device`].
+    #[must_use]
+    pub fn admits_device(&self, tenant: &Tenant, topic: &TopicName) -> bool {
+        tenants::admits_device(&self.tracking, &self.tenant_usage, tenant, topic)
+    }
+
+    /// See [`tenants::allowed_reports`].
+    #[must_use]
+    pub fn reports(&self, message: &RoutedMessage) -> Vec<RoutedMessage> {
+        let accounts = self.auth.cluster();
+        tenants::allowed_reports(accounts, &self.tracking, &self.tenant_usage, message)
+    }
+
+    /// Whether `user` may connect as `client_id`: the id is of no other tenant, and the access
+    /// rules allow it.
     #[must_use]
     pub fn may_connect(&self, client_id: &str, user: Option<&str>) -> bool {
+        let accounts = self.auth.cluster();
+        let mut short_id = client_id;
+        if let Some(owner) = accounts.tenant_of_id(client_id) {
+            let tenant = user.and_then(|user| accounts.tenant_of_user(user));
+            if tenant.is_none_or(|tenant| tenant.name != owner.name) {
+                return false;
+            }
+            short_id = owner.short_id(client_id);
+        }
         let client = RuleClient {
             id: client_id,
             user,
             region: None,
             own: None,
         };
-        is_assigned_client_id(client_id) || self.access.may_connect(client)
+        is_assigned_client_id(short_id) || self.access.may_connect(client)
     }
 
     /// Whether the client id has a session of another user than `user`. No other user may have that
@@ -255,7 +307,7 @@ impl Broker {
         resend: bool,
     ) -> Result<(), CommandRefusal> {
         let reports = match self.tracking.geo.is_feed(&message.topic) {
-            true => self.tracking.reports(&message),
+            true => self.reports(&message),
             false => Vec::new(),
         };
         self.publish_one(message, resend).await?;

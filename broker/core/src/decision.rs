@@ -90,6 +90,8 @@ pub enum Decision<'a> {
 pub enum PublicationRefusal {
     NotAuthorized,
     OverQuota,
+    /// It is about a new device, and the tenant has as many as its limit allows.
+    TooManyDevices,
     /// The disks have no room for it.
     DiskFull,
     /// Same as `DiskFull`, for a publication that the client has sent before. The earlier copy may
@@ -104,6 +106,7 @@ impl PublicationRefusal {
         match self {
             Self::NotAuthorized => "not_authorized",
             Self::OverQuota => "retained_quota",
+            Self::TooManyDevices => "tenant_devices",
             Self::DiskFull | Self::DiskFullForResent => "disk_full",
         }
     }

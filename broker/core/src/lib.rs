@@ -26,5 +26,6 @@ pub mod shards;
 pub mod spans;
 pub mod sys;
 pub mod tenant_usage;
+pub mod tenants;
 pub mod tracking;
 pub mod vehicles;

@@ -4,6 +4,7 @@ mod compact;
 mod feed;
 mod history;
 mod input;
+mod input_regions;
 mod payload;
 mod regions;
 

@@ -336,6 +336,12 @@ impl Tracking {
         self.find_device(device).is_some()
     }
 
+    /// Whether a device exists, as far as this node knows. A deleted one does not.
+    pub fn has_device(&self, device: &str) -> bool {
+        let place = self.find_device(device);
+        place.is_some_and(|place| place != DeviceLocation::Deleted)
+    }
+
     /// The shard that has the state of a device, as far as this node knows.
     pub fn shard_of_device(&self, device: &str) -> Option<ShardIndex> {
         match self.find_device(device)? {

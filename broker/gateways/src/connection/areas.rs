@@ -20,6 +20,7 @@ use meridian_mqtt::text::Text;
 use meridian_mqtt::topic::TopicFilter;
 
 use super::scope::{SessionScope, count_withheld};
+use super::tenant::name_fence;
 
 /// Maximum number of areas that a client follows at a time. Each costs memory for the devices in
 /// it, and time for each position.
@@ -137,6 +138,7 @@ impl ClientAreas {
         for (filter, area) in filters {
             let route = scope.broker.dispatch.subscriptions.get(handle, &filter);
             let subscription_id = route.and_then(|route| route.options.subscription_id);
+            let area = name_fence(scope, area);
             self.follow(scope, filter, area, (true, true), subscription_id);
         }
     }

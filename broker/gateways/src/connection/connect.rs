@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use meridian_auth::{Attempt, Credentials, LoginError};
 use meridian_base::runtime;
-use meridian_core::bridge_state;
 use meridian_core::broker::Broker;
+use meridian_core::router::text;
 use meridian_core::session::PREDECESSOR_TIMEOUT;
 use meridian_mqtt::packet::{Connect, Will};
 use meridian_mqtt::reason::ReasonCode;
@@ -17,7 +17,6 @@ use meridian_shard::OpenedSession;
 use tokio::sync::OwnedMutexGuard;
 
 use super::conversation::{Conversation, SessionParts};
-use super::opening;
 use super::packets::PacketStream;
 use super::queue::TAKEN_MAX;
 use super::read_limits::{ConnectionRates, ReadLimits};
@@ -25,6 +24,7 @@ use super::refusals::{ConnectRefusal, Refusal};
 use super::rights::ClientContext;
 use super::scope::SessionScope;
 use super::stream::ClientStream;
+use super::{opening, tenant};
 
 /// A CONNECT that waited no longer than this for earlier ones of the same client is carried out
 /// without a check whether the client is still connected.
@@ -82,6 +82,7 @@ async fn admit(
     }
     let turn = turn(broker, &client_id, packets).await;
     let _turn = turn.ok_or_else(|| Refusal::Gone.with(ReasonCode::ServerUnavailable))?;
+    tenant::count_connection(broker, context, &client_id)?;
     let opened = opening::open(broker, context, connect, &client_id).await;
     let (link, opened) = opened.map_err(|reason| Refusal::Session.with(reason))?;
     let mut parts = SessionParts::default();
@@ -129,12 +130,17 @@ async fn log_in(
     if context.peer.is_foreign_page && !identity.is_proved() {
         return Err(Refusal::Origin.with(ReasonCode::NotAuthorized));
     }
-    let (client_id, assigned) = match broker.auth.client_id(&connect.client_id, &identity) {
+    let (mut client_id, assigned) = match broker.auth.client_id(&connect.client_id, &identity) {
         Ok(Some(bound)) => (bound, connect.client_id.is_empty()),
         Ok(None) if connect.client_id.is_empty() => (broker.assign_client_id(), true),
         Ok(None) => (connect.client_id.detach(), false),
         Err(error) => return Err(Refusal::ClientId.because(&error)),
     };
+    let user = identity.user.as_deref();
+    let of_user = user.and_then(|user| broker.auth.cluster().tenant_of_user(user));
+    if let Some(member) = of_user.as_deref().zip(user) {
+        client_id = tenant::session_id(broker, member, connect, &client_id).await?;
+    }
     if !broker.may_connect(&client_id, identity.user.as_deref()) {
         return Err(Refusal::ClientId.with(ReasonCode::NotAuthorized));
     }
@@ -142,12 +148,16 @@ async fn log_in(
     context.identify(&client_id, identity, broker);
     // Users may have changed while the password was verified. `renew_rights` handles later
     // changes.
-    if !broker.auth.holds(&context.identity) {
+    let has_same_tenant = context.tenant_name() == of_user.map(|tenant| tenant.name.clone());
+    if !broker.auth.holds(&context.identity) || !has_same_tenant {
         return Err(Refusal::Credentials.because(&LoginError::Changed));
     }
+    if let Some(of_client) = &context.tenant {
+        // One more connection does not allow one more message.
+        rates.throttle.wait_until(of_client.ready());
+    }
     let may_publish = |will: &Will| {
-        let rights = &context.rights;
-        bridge_state::may_publish(rights, &client_id, &will.topic, &will.payload)
+        context.may_publish(&client_id, (&will.topic, &will.payload), &will.properties)
     };
     if !connect.will.as_ref().is_none_or(may_publish) {
         return Err(Refusal::Will.with(ReasonCode::NotAuthorized));
@@ -224,9 +234,12 @@ fn accept(
     let user = context.identity.user.as_deref();
     let response_topic =
         asks.then(|| broker.response_topic(&link.client_id, user, &context.rights));
+    // The client may connect with an assigned id again, and its credential may be bound to it.
+    let of_client = context.tenant.as_ref();
+    let short_id = of_client.and_then(|own| text(own.tenant.short_id(&link.client_id)));
     let accepted = Accepted {
         session_present: present,
-        client_id: link.client_id.clone(),
+        client_id: short_id.unwrap_or_else(|| link.client_id.clone()),
         assigned,
         session_expiry_s: expiry_s.min(broker.session_limits.session_expiry_max_s),
         server_reference: (broker.references).better_server(link.home, context.peer.listener),

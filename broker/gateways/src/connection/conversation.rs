@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use meridian_base::counters::SentPackets;
 use meridian_core::broker::Broker;
 use meridian_mqtt::reason::ReasonCode;
 use meridian_mqtt::session::{Session, WillAction};
@@ -79,6 +80,15 @@ impl Conversation {
         parts.queue.settle(link)
     }
 
+    /// Counts packets to the client, also for its tenant.
+    pub(super) fn count_sent(&self, sent: &SentPackets) {
+        self.broker.counters.packets_sent(sent);
+        if let Some(counted) = &self.context.counted {
+            let (messages, bytes) = sent.messages_and_bytes();
+            counted.meter().sent_batch(messages, bytes);
+        }
+    }
+
     /// Whether messages for the client wait for its acknowledgements.
     pub(super) fn is_behind(&self) -> bool {
         let parts = self.accepted.as_deref();
@@ -115,10 +125,16 @@ impl Conversation {
         if !context.is_outdated(broker) {
             return false;
         }
+        let former_tenant = context.tenant_name();
         context.renew(client, broker);
         if !broker.auth.holds(&context.identity) {
             tracing::info!(%client, "The client's credential was revoked: disconnecting");
             self.session.disconnect(ReasonCode::NotAuthorized, None);
+        } else if context.tenant_name() != former_tenant {
+            // Its next connection counts for the new tenant, and has that tenant's names.
+            tracing::info!(%client, "The client's user has another tenant now: disconnecting");
+            self.session
+                .disconnect(ReasonCode::AdministrativeAction, None);
         } else if !broker.may_connect(client, context.identity.user.as_deref()) {
             tracing::info!(%client, "The access rules give this client id to another user: disconnecting");
             self.session.disconnect(ReasonCode::NotAuthorized, None);

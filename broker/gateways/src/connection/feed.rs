@@ -44,16 +44,17 @@ pub(super) async fn publish(mut publishing: Publishing<'_>, publish: Publish) {
 
 /// The positions in a message, if the client may publish it.
 fn reports(publishing: &Publishing<'_>, publish: &Publish) -> Vec<RoutedMessage> {
-    let (broker, rights) = (publishing.scope.broker, &publishing.scope.context.rights);
+    let (broker, context) = (publishing.scope.broker, publishing.scope.context);
     let Some(topic) = publish
         .topic
         .as_ref()
-        .filter(|topic| rights.may_publish(topic))
+        .filter(|topic| context.rights.may_publish(topic))
+        .filter(|_| context.may_ask_for_response(&publish.properties))
     else {
         return Vec::new();
     };
     let message = publishing.outgoing(topic.clone(), publish.clone(), true);
-    broker.tracking.reports(&message)
+    broker.reports(&message)
 }
 
 /// Submits the positions of one device. Returns the receiver of their outcome, if the client
@@ -69,7 +70,8 @@ async fn report(
     let shard = map.of_topic(&message.topic);
     let topic = message.topic.clone();
     let (region, device) = broker.tracking.geo.input(&topic)?;
-    publishing.rates.published_about(device, broker);
+    let tenant = publishing.scope.context.tenant.as_ref();
+    publishing.rates.published_about(device, tenant, broker);
     let device = publishing.locate(shard, region, device);
     publishing.publications.published.add(shard);
     let (done, outcome) = oneshot::channel();

@@ -47,6 +47,7 @@ mod stream;
 mod stuck;
 mod submission;
 mod subscribe;
+mod tenant;
 mod traced;
 mod unsent_retained;
 mod unsubscribe;
@@ -124,6 +125,8 @@ pub async fn serve<S: ClientStream>(stream: S, peer: Box<ClientOrigin>, broker: 
     let tracer = conversation.tracer();
     tracer.report_end(&conversation.session, reason, has_input);
     tracing::debug!(peer = %conversation.context.peer.address, reason, "Connection closed");
+    // The client may be back before this connection has lingered out.
+    conversation.context.counted = None;
     let rates = &mut connection.limits.rates;
     // Boxed, because it runs only once: the connection's future needs no room for it all the time.
     Box::pin(closing::finish(conversation, packets, rates)).await;
@@ -391,7 +394,7 @@ impl<S: ClientStream> Connection<S> {
                     waiting.await;
                 }
             }
-            self.packets.count_sent(&self.conversation.broker.counters);
+            self.conversation.count_sent(&self.packets.take_sent());
             let settled = self.conversation.settle();
             submit(&self.conversation.broker, settled).await;
             if self.conversation.ended.is_some() {

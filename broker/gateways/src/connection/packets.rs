@@ -201,10 +201,9 @@ impl<S: ClientStream> PacketStream<S> {
         }
     }
 
-    /// Counts the packets that were encoded since the last call.
-    pub(super) fn count_sent(&mut self, counters: &Counters) {
-        let sent = std::mem::take(&mut self.sent);
-        counters.packets_sent(&sent);
+    /// Returns the counts of the packets that were encoded since the last call.
+    pub(super) fn take_sent(&mut self) -> SentPackets {
+        std::mem::take(&mut self.sent)
     }
 
     /// Whether data have come that are still unread, as far as the operating system can tell.

@@ -9,8 +9,8 @@ use meridian_core::decision::{
 };
 use meridian_core::router::{Owner, RoutedMessage, ShardIndex, ShardMap};
 use meridian_core::shards::{CommandRefusal, FixesItem, FixesWaiter, Proposal, Reserved, Waiter};
+use meridian_core::spans;
 use meridian_core::tracking::may_need_parts;
-use meridian_core::{bridge_state, spans};
 use meridian_mqtt::packet::{PacketId, Publish, QoS};
 use meridian_mqtt::reason::ReasonCode;
 use meridian_mqtt::session::{Matched, Session};
@@ -161,9 +161,8 @@ impl Publishing<'_> {
         let (broker, link) = (self.scope.broker, self.scope.link);
         let topic = publish.topic.take()?;
         broker.counters.received(publish.qos, publish.payload.len());
-        let rights = &self.scope.context.rights;
-        let is_authorized =
-            bridge_state::may_publish(rights, &link.client_id, &topic, &publish.payload);
+        let (context, content) = (self.scope.context, (&topic, &*publish.payload));
+        let is_authorized = context.may_publish(&link.client_id, content, &publish.properties);
         let is_for_sinks = broker.tracking.sink_topics.wants(&topic);
         let (id, resend) = (publish.packet_id, publish.dup);
         let once = once(link, id, publish.qos);
@@ -196,13 +195,9 @@ impl Publishing<'_> {
         let tracer = self.scope.tracer();
         tracer.trace("publish", || describe_publication(message));
         spans::end(begun, spans::RECEIVE, message);
-        // A client that may not publish for a device must not use up the rate of that device.
-        if let (true, Some((_, device))) = (is_authorized, facts.input) {
-            self.rates.published_about(device, broker);
-        }
-        if is_authorized {
-            let receipts = &broker.command_receipts;
-            receipts.note_publication(&message.topic, &message.payload, message.received_ms);
+        if let Err(refusal) = self.count(message, &facts) {
+            self.refuse_publication(&publication, refusal);
+            return None;
         }
         match decide(&facts, || self.destination(map, &publication)) {
             Decision::Refuse(refusal) => self.refuse_publication(&publication, refusal),
@@ -220,6 +215,35 @@ impl Publishing<'_> {
             }
         }
         None
+    }
+
+    /// Counts a publication for its device, for the client's tenant, and as the answer to a
+    /// command. Refuses it if the tenant may have no further device.
+    fn count(
+        &mut self,
+        message: &RoutedMessage,
+        facts: &PublicationFacts<'_>,
+    ) -> Result<(), PublicationRefusal> {
+        let (broker, tenant) = (self.scope.broker, self.scope.context.tenant.as_ref());
+        if let Some(of_client) = tenant {
+            self.rates.throttle.wait_until(of_client.take_rate());
+        }
+        // A client that may not publish for a device must not use up the rate of that device.
+        if !facts.is_authorized {
+            return Ok(());
+        }
+        if let Some(of_client) = tenant.filter(|_| !facts.is_over_quota) {
+            if !broker.admits_device(&of_client.tenant, &message.topic) {
+                return Err(PublicationRefusal::TooManyDevices);
+            }
+            of_client.meter.received(message.payload.len());
+        }
+        if let Some((_, device)) = facts.input {
+            self.rates.published_about(device, tenant, broker);
+        }
+        let receipts = &broker.command_receipts;
+        receipts.note_publication(&message.topic, &message.payload, message.received_ms);
+        Ok(())
     }
 
     /// Looks up where the state of a device is, and notes that fixes of the device go to `shard`.
@@ -376,6 +400,10 @@ impl Publishing<'_> {
                     %topic,
                     "Publication refused: the user has reached the limit of retained messages"
                 );
+                ReasonCode::QuotaExceeded
+            }
+            PublicationRefusal::TooManyDevices => {
+                tracing::debug!(%client, %topic, "Publication refused: the tenant has reached its limit of devices");
                 ReasonCode::QuotaExceeded
             }
             PublicationRefusal::DiskFull => {

@@ -10,6 +10,7 @@ use meridian_base::runtime;
 use meridian_base::throttle::Throttle;
 use meridian_core::broker::Broker;
 use meridian_core::session::Mail;
+use meridian_core::tenants::ClientTenant;
 use meridian_mqtt::reason::ReasonCode;
 use meridian_mqtt::session::Session;
 use tokio::sync::oneshot;
@@ -43,11 +44,19 @@ impl ConnectionRates {
     }
 
     /// Counts a publication about `device`, over all its connections and nodes.
-    pub(super) fn published_about(&mut self, device: &str, broker: &Broker) {
+    pub(super) fn published_about(
+        &mut self,
+        device: &str,
+        tenant: Option<&ClientTenant>,
+        broker: &Broker,
+    ) {
         // Without a limit, a publication needs no look at the clock.
         if broker.device_rates.are_limited() {
+            // Equal names of two tenants are two devices.
+            let whole = tenant.map(|of_client| of_client.tenant.own_id(device));
+            let device = whole.as_deref().unwrap_or(device);
             let ready = self.uncounted.add(device, &broker.device_rates);
-            self.throttle.wait_for_device(ready);
+            self.throttle.wait_until(ready);
         }
     }
 

@@ -49,6 +49,8 @@ pub(super) enum Refusal {
     /// It hung up while it waited for earlier connections of the same client.
     Gone,
     Session,
+    /// Its tenant has as many connections as it may.
+    Tenant,
 }
 
 impl Refusal {
@@ -62,6 +64,7 @@ impl Refusal {
             Refusal::Will => "will",
             Refusal::Gone => "gone",
             Refusal::Session => "session",
+            Refusal::Tenant => "tenant",
         }
     }
 
@@ -72,7 +75,9 @@ impl Refusal {
             (Refusal::Origin, _) => {
                 "a web page of another origin must authenticate; add its origin to allowed_origins"
             }
+            (Refusal::ClientId, ReasonCode::ClientIdentifierNotValid) => "",
             (Refusal::ClientId, _) => "the credentials belong to another client id",
+            (Refusal::Tenant, _) => "its tenant has as many connections as its limit allows",
             (Refusal::Will, _) => "the client may not publish to the topic of its will",
             (Refusal::Session, ReasonCode::NotAuthorized) => {
                 "the session with this client id belongs to another user"

@@ -6,8 +6,13 @@ use std::sync::Arc;
 use meridian_access::Rights;
 use meridian_auth::ClientIdentity;
 use meridian_auth::peer::ClientOrigin;
+use meridian_core::bridge_state;
 use meridian_core::broker::Broker;
 use meridian_core::router::Owner;
+use meridian_core::tenant_usage::TenantConnection;
+use meridian_core::tenants::ClientTenant;
+use meridian_mqtt::packet::PublishProperties;
+use meridian_mqtt::topic::TopicName;
 use rustls::pki_types::CertificateDer;
 
 /// Origin, identity and rights of one client.
@@ -15,6 +20,10 @@ pub(super) struct ClientContext {
     pub(super) peer: ClientOrigin,
     pub(super) identity: ClientIdentity,
     pub(super) rights: Arc<Rights>,
+    /// `None` for a client of the provider.
+    pub(super) tenant: Option<ClientTenant>,
+    /// Its place among the connections of its tenant.
+    pub(super) counted: Option<TenantConnection>,
     /// The generation of the rules that gave `rights`.
     generation: u64,
     /// Whether the rights are new, and subscriptions that they do not allow are still to be
@@ -36,6 +45,8 @@ impl ClientContext {
             peer,
             identity: ClientIdentity::default(),
             rights,
+            tenant: None,
+            counted: None,
             generation,
             take_back: false,
             wants_explanations: true,
@@ -63,7 +74,33 @@ impl ClientContext {
         let user = self.identity.user.as_deref();
         let own = self.identity.rules.as_deref();
         (self.rights, self.generation) = broker.rights(client_id, user, own);
+        self.tenant = broker.tenant_of(user);
         self.take_back = true;
+    }
+
+    /// The name of the client's tenant.
+    pub(super) fn tenant_name(&self) -> Option<Arc<str>> {
+        let of_client = self.tenant.as_ref()?;
+        Some(Arc::clone(&of_client.tenant.name))
+    }
+
+    /// Whether the client may publish a message, or leave it as its will.
+    pub(super) fn may_publish(
+        &self,
+        client_id: &str,
+        (topic, payload): (&TopicName, &[u8]),
+        properties: &PublishProperties,
+    ) -> bool {
+        bridge_state::may_publish(&self.rights, client_id, topic, payload)
+            && self.may_ask_for_response(properties)
+    }
+
+    /// Whether a Response Topic lies inside the client's tenant. A program of the provider would
+    /// otherwise publish for the client wherever that wants.
+    pub(super) fn may_ask_for_response(&self, properties: &PublishProperties) -> bool {
+        let properties = properties.0.as_ref();
+        let topic = properties.and_then(|properties| properties.response_topic.as_ref());
+        topic.is_none_or(|topic| self.rights.is_inside_tenant(topic))
     }
 
     /// Whether the client's certificate, if it needed one, would still be accepted.

@@ -22,6 +22,7 @@ use super::published::PendingShards;
 use super::queue::QueueProgress;
 use super::retained::{RetainedScans, Scan, send_retained};
 use super::scope::SessionScope;
+use super::tenant::{name_fence, name_groups};
 
 /// Number of subscriptions that a session has before further ones get records of their own in the
 /// home shard.
@@ -83,12 +84,16 @@ impl ClientSubscriptions {
     pub(super) async fn subscribe(
         &mut self,
         mut scope: SessionScope<'_>,
-        subscribe: Subscribe,
+        mut subscribe: Subscribe,
         published: &mut PendingShards,
         queue: &mut QueueProgress,
         may_send: bool,
     ) {
         let link = scope.link;
+        name_groups(
+            &scope,
+            subscribe.filters.iter_mut().map(|one| &mut one.filter),
+        );
         // One map is used throughout. From a shard that it does not have, the subscription receives
         // all events.
         let map = scope.broker.shards.map();
@@ -159,7 +164,7 @@ impl ClientSubscriptions {
     ) -> ReasonCode {
         let area = wanted.filter.as_ref().ok().and_then(AreaFilter::read);
         let area = match area.transpose() {
-            Ok(area) => area,
+            Ok(area) => area.map(|area| name_fence(scope, area)),
             Err(error) => return results.refuse(wanted, &error),
         };
         let (filter, is_new) = match check(scope, wanted) {

@@ -134,6 +134,14 @@ impl<'a> ClientTracer<'a> {
     pub(super) fn trace_refusal(&self, message: &RoutedMessage, refusal: PublicationRefusal) {
         self.trace("refused", || {
             let cause = match refusal {
+                PublicationRefusal::NotAuthorized
+                    if !self.context.may_ask_for_response(&message.properties) =>
+                {
+                    "its Response Topic is not one of the topics of its tenant".to_owned()
+                }
+                PublicationRefusal::TooManyDevices => {
+                    "the device is new, and the tenant has as many as its limit allows".to_owned()
+                }
                 PublicationRefusal::NotAuthorized => {
                     self.why_refused(RequestedTopic::Publish(&message.topic))
                 }

@@ -14,15 +14,17 @@ use super::groups::{SharedMessages, give_unsent_to_others};
 use super::published::PendingShards;
 use super::scope::{SessionScope, count_withheld};
 use super::subscribe::{ClientSubscriptions, reached};
+use super::tenant::name_groups;
 
 /// Answers an UNSUBSCRIBE.
 pub(super) async fn unsubscribe(
     mut scope: SessionScope<'_>,
-    unsubscribe: Unsubscribe,
+    mut unsubscribe: Unsubscribe,
     subscriptions: &mut ClientSubscriptions,
     published: &mut PendingShards,
     shared: &mut SharedMessages,
 ) {
+    name_groups(&scope, &mut unsubscribe.filters);
     let handle = &scope.link.handle;
     let mut reached = reached(&scope.broker.shards.map(), &unsubscribe.filters);
     reached.retain(|shard| published.may_include(*shard));

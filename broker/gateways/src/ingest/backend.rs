@@ -13,10 +13,12 @@ use meridian_auth::{Attempt, ClientIdentity, Credentials, LoginError};
 use meridian_base::client_trace::TracedClient;
 use meridian_base::limit_log::Limit;
 use meridian_base::{memory, runtime};
-use meridian_core::broker::Broker;
+use meridian_core::broker::{Broker, count_refused};
+use meridian_core::decision::PublicationRefusal;
 use meridian_core::geo::{FixOutcome, rejected};
 use meridian_core::router::{Owner, RoutedMessage};
 use meridian_core::shards::CommandRefusal;
+use meridian_core::tenants::ClientTenant;
 use meridian_geo_engine::{DecodeError, Fix, FixError};
 use meridian_mqtt::packet::{MessageProperties, PublishProperties, QoS, Version};
 use meridian_mqtt::text::Text;
@@ -120,17 +122,40 @@ impl IngestBackend {
     }
 
     /// The client id that a client gets if it asks for `asked`, which may be empty; `None` if its
-    /// user may not have that one.
-    pub(super) fn client_id(&self, asked: &Text, identity: &ClientIdentity) -> Option<Text> {
-        let client_id = match self.broker.auth.client_id(asked, identity).ok()? {
+    /// user may not have that one. The second id is the whole one, with the part of its tenant.
+    pub(super) fn client_id(
+        &self,
+        asked: &Text,
+        identity: &ClientIdentity,
+    ) -> Option<(Text, Text)> {
+        let asked = match self.broker.auth.client_id(asked, identity).ok()? {
             Some(bound) => bound,
             None if asked.is_empty() => self.broker.assign_client_id(),
+            None => asked.clone(),
+        };
+        let client_id = match self.tenant_of(identity).zip(identity.user.as_deref()) {
+            Some((own, user)) => self.broker.session_id(&own.tenant, user, &asked)?,
             None => asked.clone(),
         };
         let may_connect = self
             .broker
             .may_connect(&client_id, identity.user.as_deref());
-        (may_connect && !self.belongs_to_another(&client_id, identity)).then_some(client_id)
+        (may_connect && !self.belongs_to_another(&client_id, identity))
+            .then_some((asked, client_id))
+    }
+
+    /// The tenant of a client.
+    pub(super) fn tenant_of(&self, identity: &ClientIdentity) -> Option<ClientTenant> {
+        self.broker.tenant_of(identity.user.as_deref())
+    }
+
+    /// Whether a message to `topic` keeps a tenant within its limit of devices.
+    pub(super) fn admits_device(&self, of_client: &ClientTenant, topic: &TopicName) -> bool {
+        let is_admitted = self.broker.admits_device(&of_client.tenant, topic);
+        if !is_admitted {
+            count_refused(PublicationRefusal::TooManyDevices);
+        }
+        is_admitted
     }
 
     /// Tells the operator if the credentials of a client are bound to another id than `asked`.

@@ -17,6 +17,7 @@ use meridian_auth::peer::{ClientOrigin, ListenerKind};
 use meridian_auth::tls::CertificateCheck;
 use meridian_auth::{ClientIdentity, Credentials, LoginError};
 use meridian_base::runtime;
+use meridian_core::tenants::ClientTenant;
 use meridian_mqtt::reason::ReasonCode;
 use meridian_mqtt::text::Text;
 use parking_lot::Mutex;
@@ -65,6 +66,8 @@ pub(super) struct LoginRequest {
 /// An accepted login.
 pub(super) struct Login {
     identity: ClientIdentity,
+    /// `None` for a client of the provider.
+    pub(super) tenant: Option<ClientTenant>,
     /// Generation of users and access rules before the login.
     generation: u64,
     until: Instant,
@@ -225,6 +228,7 @@ impl IngestPeer {
             .await;
         let identity = proved.map_err(|error| self.refuse(backend, &claim, &error))?;
         let login = Arc::new(Login {
+            tenant: backend.tenant_of(&identity),
             identity,
             generation,
             until: runtime::now() + LOGIN_LIFETIME,
@@ -307,7 +311,7 @@ impl Login {
             wanted.push(Text::default());
         }
         let allowed = |id: &Text| backend.client_id(id, &self.identity);
-        let Some(client_id) = wanted.iter().find_map(allowed) else {
+        let Some((asked_id, client_id)) = wanted.iter().find_map(allowed) else {
             backend.log_binding(self.from, &wanted[0], &self.identity);
             let detail =
                 "the credentials belong to another client id: name it with the parameter client_id";
@@ -320,11 +324,18 @@ impl Login {
             let user = user.as_deref().unwrap_or_default();
             format!("{user}@{}", self.from.0.ip())
         };
-        let counted_as = named.map_or_else(unnamed, str::to_owned);
+        // Equal names of two tenants are two devices.
+        let whole = |name: &str| match &self.tenant {
+            Some(of_client) => of_client.tenant.own_id(name),
+            None => name.to_owned(),
+        };
+        let counted_as = named.map_or_else(unnamed, whole);
         let sender = Arc::new(DevicePublisher {
             device: device.into(),
             rights: backend.rights(&client_id, &self.identity),
+            asked_id,
             client_id,
+            tenant: self.tenant.clone(),
             user: user.clone(),
             from: self.from,
             counted_as: counted_as.into(),

@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 
 use axum::http::{HeaderMap, header};
 use bytes::Bytes;
+use meridian_base::runtime;
 use meridian_core::geo::DeviceRegions;
 use meridian_core::router::RoutedMessage;
+use meridian_core::tenants::{ClientTenant, region_of_app};
 use meridian_mqtt::text::Text;
 use meridian_mqtt::topic::TopicName;
 use serde_json::Value;
@@ -35,7 +37,10 @@ impl IngestPublisher {
         message: RoutedMessage,
     ) -> Result<(), HttpProblem> {
         sender.check(&message.topic)?;
-        let bytes = message.bytes();
+        if let Some(of_client) = &sender.tenant {
+            self.check_limits(of_client, &message.topic)?;
+        }
+        let (bytes, payload_bytes) = (message.bytes(), message.payload.len());
         self.backend.take_rate(sender, bytes).map_err(|wait| {
             let detail = format!(
                 "{} publishes too fast (limits.device_rate and the other rates in limits)",
@@ -43,11 +48,34 @@ impl IngestPublisher {
             );
             HttpProblem::too_many(detail).retry_after(wait)
         })?;
+        if let Some(of_client) = &sender.tenant {
+            // `check_limits` refuses the next message if this one has used up the rate.
+            let _ready = of_client.take_rate();
+        }
         let published = self.backend.publish(message).await;
+        if let (Some(of_client), Ok(())) = (&sender.tenant, &published) {
+            of_client.meter.received(payload_bytes);
+        }
         published.map_err(|refused| {
             let detail = format!("the message was not stored: {refused}; send it again");
             HttpProblem::unavailable(detail).retry_after(RETRY_AFTER)
         })
+    }
+
+    /// Whether the limits of a tenant allow one more message to `topic`.
+    fn check_limits(&self, of_client: &ClientTenant, topic: &TopicName) -> Result<(), HttpProblem> {
+        let name = &of_client.tenant.name;
+        if let Some(ready) = of_client.ready() {
+            let detail = format!("tenant {name} publishes faster than its limit publish_rate");
+            let wait = ready.saturating_duration_since(runtime::now());
+            return Err(HttpProblem::too_many(detail).retry_after(wait));
+        }
+        if self.backend.admits_device(of_client, topic) {
+            return Ok(());
+        }
+        Err(HttpProblem::forbidden(format!(
+            "tenant {name} has as many devices as its limit allows: delete one, or have the limit raised"
+        )))
     }
 
     /// Publishes a position of `device`, whose app sends it to `region` or names none.
@@ -64,7 +92,11 @@ impl IngestPublisher {
             Some(_) => None,
             None => self.backend.region_in(device),
         };
-        let region = region.unwrap_or_else(|| self.regions.of(device, named.as_deref()));
+        let region = region.unwrap_or_else(|| {
+            let configured = self.regions.of(device, named.as_deref());
+            let tenant = login.tenant.as_ref();
+            tenant.map_or(configured, |own| region_of_app(&own.tenant, configured))
+        });
         let topic = self.position_topic(region, device)?;
         // Accepted, the position would be lost: it has none of these fields.
         if self.backend.has_other_fields(&topic) {

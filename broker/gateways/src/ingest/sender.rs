@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use meridian_access::Rights;
 use meridian_auth::peer::ListenerKind;
+use meridian_core::tenants::ClientTenant;
 use meridian_mqtt::text::Text;
 use meridian_mqtt::topic::TopicName;
 
@@ -14,7 +15,10 @@ use crate::http::HttpProblem;
 pub(super) struct DevicePublisher {
     /// The device; empty for messages that are about none.
     pub(super) device: Box<str>,
+    /// The client id as a CONNECT would have it: without the part of its tenant.
+    pub(super) asked_id: Text,
     pub(super) client_id: Text,
+    pub(super) tenant: Option<ClientTenant>,
     pub(super) user: Option<Text>,
     pub(super) rights: Arc<Rights>,
     /// Its address and listener.

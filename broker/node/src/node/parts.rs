@@ -28,6 +28,7 @@ use meridian_core::shards::{
     GroupBackend, MetaMachine, RedirectQueue, Redirects, RetainedQuota, ShardContext, Shards,
 };
 use meridian_core::sys::SysTopics;
+use meridian_core::tenants::TenantTopicsByUser;
 use meridian_core::tracking::{Crossed, Freshness, LargeMessages, Tracking};
 use meridian_mqtt::topic::TopicFilter;
 use meridian_raft::{Group, OpenGroupError, Transport};
@@ -259,6 +260,11 @@ fn broker(options: NodeOptions, cluster: &Member) -> Broker {
         Arc::clone(&cluster.regions.replicas.meta),
         Box::new(connected_members),
     );
+    let tenants = TenantTopicsByUser {
+        accounts: Arc::clone(options.auth.cluster()),
+        tracking: Arc::clone(&cluster.tracking),
+    };
+    options.access.find_tenants_in(Box::new(tenants));
     Broker {
         id: cluster.id,
         boot: cluster.boot,
@@ -286,6 +292,7 @@ fn broker(options: NodeOptions, cluster: &Member) -> Broker {
         connection_ids: ConnectionIds::default(),
         client_traces: Arc::clone(&cluster.clients.traces),
         command_receipts: Default::default(),
+        tenant_rates: Default::default(),
         tenant_usage: Default::default(),
     }
 }

@@ -202,7 +202,8 @@ impl ShardMap {
         }
     }
 
-    fn is_root(&self, level: &str) -> bool {
+    /// Whether the level after this first one is a region.
+    pub(crate) fn is_root(&self, level: &str) -> bool {
         self.roots.iter().any(|root| root == level)
     }
 

@@ -384,7 +384,7 @@ async fn may_observe(
     let login = publish::login(publisher, client, claim).await?;
     let sender = login.sender(&publisher.backend, device_of(&topic))?;
     let subscriber = ObserverClient {
-        client_id: sender.client_id.clone(),
+        client_id: sender.asked_id.clone(),
         username,
         password,
     };

@@ -1,0 +1,129 @@
+//! The limits of a tenant on the path of a message: its rate, and the number of its devices.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Instant;
+
+use meridian_auth::{ClusterAccounts, Tenant};
+use meridian_base::bucket::Bucket;
+use meridian_base::runtime;
+use meridian_mqtt::topic::TopicName;
+use meridian_shard::Residence;
+use parking_lot::Mutex;
+
+use super::topics::owner_of;
+use crate::decision::PublicationRefusal;
+use crate::router::RoutedMessage;
+use crate::tenant_usage::{TenantLimit, TenantMeter, TenantUsage};
+use crate::tracking::Tracking;
+
+/// The bucket of a tenant on this node, with the rate for which it was made.
+type TenantBucket = Arc<Mutex<Option<(u32, Bucket)>>>;
+
+/// The buckets of all tenants that have had clients on this node.
+#[derive(Debug, Default)]
+pub struct TenantRates(Mutex<HashMap<Arc<str>, TenantBucket>>);
+
+impl TenantRates {
+    /// Returns what a client of `tenant` keeps until the tenant changes.
+    #[must_use]
+    pub fn join(&self, tenant: Arc<Tenant>, usage: &TenantUsage) -> ClientTenant {
+        let bucket = Arc::clone(self.0.lock().entry(Arc::clone(&tenant.name)).or_default());
+        ClientTenant {
+            meter: usage.meter(&tenant.name),
+            bucket,
+            tenant,
+        }
+    }
+}
+
+/// The tenant of a client, with the counts that all its clients on this node share.
+#[derive(Debug, Clone)]
+pub struct ClientTenant {
+    pub tenant: Arc<Tenant>,
+    pub meter: Arc<TenantMeter>,
+    bucket: TenantBucket,
+}
+
+impl ClientTenant {
+    /// Takes a publication from the rate, on credit if need be. Returns when the next one may be
+    /// taken; `None` means at once.
+    #[must_use]
+    pub fn take_rate(&self) -> Option<Instant> {
+        self.with_bucket(|bucket, now| bucket.take(1, now))
+    }
+
+    /// Returns when the next publication may be taken; `None` means at once.
+    #[must_use]
+    pub fn ready(&self) -> Option<Instant> {
+        self.with_bucket(|bucket, now| bucket.ready(now))
+    }
+
+    fn with_bucket(
+        &self,
+        ask: impl FnOnce(&mut Bucket, Instant) -> Option<Instant>,
+    ) -> Option<Instant> {
+        let rate = self.tenant.limits.publish_rate?;
+        let now = runtime::now();
+        let mut kept = self.bucket.lock();
+        kept.take_if(|(former, _)| *former != rate);
+        let (_, bucket) = kept.get_or_insert_with(|| (rate, Bucket::new(rate.into(), now)));
+        let ready = ask(bucket, now)?;
+        self.meter.refused(TenantLimit::PublishRate);
+        Some(ready)
+    }
+}
+
+/// Whether a message to `topic` keeps `tenant` within its limit of devices. If it is the first
+/// one of a device, the device counts from now on.
+#[must_use]
+pub fn admits_device(
+    tracking: &Tracking,
+    usage: &TenantUsage,
+    tenant: &Tenant,
+    topic: &TopicName,
+) -> bool {
+    let Some(limit) = tenant.limits.devices else {
+        return true;
+    };
+    let Some((region, device)) = tracking.geo.input(topic) else {
+        return true;
+    };
+    let key = tracking.device_key(region, device);
+    // Most devices are in the shard of their topic, so the other shards are seldom locked.
+    let shard = tracking.shards.get(tracking.shards.map().of_topic(topic));
+    let is_there = matches!(shard.state.lock().residence(&key), Residence::Here { .. });
+    is_there || tracking.has_device(&key) || usage.meter(&tenant.name).admit_device(&key, limit)
+}
+
+/// The positions in a message to a feed, as if each device had published its own. In the feed of a
+/// tenant, positions outside its regions and beyond its limit of devices are dropped: the payload
+/// may name any device, and the name may decide the region.
+#[must_use]
+pub fn allowed_reports(
+    accounts: &ClusterAccounts,
+    tracking: &Tracking,
+    usage: &TenantUsage,
+    message: &RoutedMessage,
+) -> Vec<RoutedMessage> {
+    let mut reports = tracking.reports(message);
+    let owner = accounts.has_tenants();
+    let owner = owner.then(|| owner_of(accounts, tracking, &message.topic));
+    let Some(tenant) = owner.flatten() else {
+        return reports;
+    };
+    reports.retain(|report| {
+        let input = tracking.geo.input(&report.topic);
+        let refusal = if !input.is_some_and(|(region, _)| tenant.has_region(region)) {
+            PublicationRefusal::NotAuthorized
+        } else if !admits_device(tracking, usage, &tenant, &report.topic) {
+            PublicationRefusal::TooManyDevices
+        } else {
+            return true;
+        };
+        metrics::counter!("meridian_messages_dropped_total", "reason" => refusal.label())
+            .increment(1);
+        false
+    });
+    reports
+}
