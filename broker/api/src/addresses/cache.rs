@@ -1,6 +1,7 @@
 //! The addresses that this node has looked up.
 
 use std::collections::HashMap;
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::time::{Duration, Instant};
 
 use meridian_geo_engine::Coordinate;
@@ -13,17 +14,28 @@ const ADDRESS_LIFETIME: Duration = Duration::from_secs(24 * 3600);
 
 /// The positions that share one address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(super) struct AddressCell([i32; 2]);
+pub(super) struct AddressCell {
+    indexes: [i32; 2],
+    /// Hash of the caller's tenant. In a shared cell, a quick answer would tell a tenant where the
+    /// vehicles of another one have been.
+    tenant: u64,
+}
 
 impl AddressCell {
-    pub(super) fn around(at: Coordinate) -> Self {
+    pub(super) fn around(at: Coordinate, tenant: Option<&str>) -> Self {
         let index = |degrees: f64| (degrees * CELLS_PER_DEGREE).round() as i32;
-        AddressCell([at.lon_deg(), at.lat_deg()].map(index))
+        let mut hasher = DefaultHasher::new();
+        tenant.hash(&mut hasher);
+        AddressCell {
+            indexes: [at.lon_deg(), at.lat_deg()].map(index),
+            tenant: hasher.finish(),
+        }
     }
 
     /// Longitude and latitude.
     pub(super) fn centre(self) -> [f64; 2] {
-        self.0.map(|index| f64::from(index) / CELLS_PER_DEGREE)
+        self.indexes
+            .map(|index| f64::from(index) / CELLS_PER_DEGREE)
     }
 }
 
@@ -55,7 +67,10 @@ mod tests {
     #[test]
     fn an_address_leaves_the_cache_after_a_day_or_as_one_of_the_older_ones() {
         let (mut cache, start) = (AddressCache::default(), Instant::now());
-        let cell = |number: usize| AddressCell([number as i32, 0]);
+        let cell = |number: usize| AddressCell {
+            indexes: [number as i32, 0],
+            tenant: 0,
+        };
         for number in 0..=ADDRESSES_MAX {
             let now = start + Duration::from_millis(number as u64);
             cache.insert(cell(number), None, now);

@@ -19,6 +19,8 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use crate::ApiState;
+use crate::access::caller::Caller;
+use crate::devices::without_internals;
 use crate::http::request::Parameters;
 use cache::{AddressCache, AddressCell};
 
@@ -164,6 +166,7 @@ pub(crate) struct AddressAnswer {
 )]
 pub(crate) async fn get(
     State(api): ApiState,
+    caller: Caller,
     parameters: Parameters,
 ) -> Result<Json<AddressAnswer>, HttpProblem> {
     let near = parameters.numbers::<2>("near")?;
@@ -177,6 +180,8 @@ pub(crate) async fn get(
     let lookup = api.addresses.clone().ok_or_else(|| {
         HttpProblem::conflict("the node looks up no addresses: an administrator sets addresses.url")
     })?;
-    let address = lookup.find(AddressCell::around(near)).await?;
+    let tenant = caller.tenant.as_ref().map(|tenant| &*tenant.name);
+    let address = lookup.find(AddressCell::around(near, tenant)).await;
+    let address = address.map_err(|problem| without_internals(&caller, problem))?;
     Ok(Json(AddressAnswer { address }))
 }

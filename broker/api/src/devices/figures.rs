@@ -12,12 +12,12 @@ use serde::Serialize;
 use utoipa::openapi::ObjectBuilder;
 use utoipa::{IntoParams, ToSchema};
 
-use crate::ApiState;
 use crate::access::caller::Caller;
 use crate::history::{events, stored};
 use crate::http::answer::{Long, Paged, one_of};
 use crate::http::request::{LIMIT_MAX, Parameters, wrong_cursor};
 use crate::http::shared_parameters::Paging;
+use crate::{ApiState, fences};
 
 const GROUPINGS: [(&str, Grouping); 5] = [
     ("period", Grouping::Period),
@@ -138,6 +138,7 @@ pub(crate) async fn list(
     let first_ms: i64 = first_ms.map_err(|_| wrong_cursor())?;
     let mut filter = FiguresFilter::read(&parameters)?;
     filter.since = filter.since.max(first_ms);
+    filter.fence = (filter.fence).map(|id| fences::whole_id(&api.node, caller.regions(), &id));
     let region = filter.region.as_deref();
     let keys = (filter.device.as_deref()).map(|device| stored::keys_of(&api.node, device, region));
     let regions = caller.regions().clone();

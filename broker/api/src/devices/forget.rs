@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::extract::State;
-use meridian_auth::VisibleRegions;
 use meridian_base::clock::wall_ms;
 use meridian_base::runtime;
 use meridian_core::shards::Shard;
@@ -23,8 +22,10 @@ use meridian_shard::{DeviceTopics, QueueSearch, log};
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use crate::access::caller::Caller;
 use crate::devices::{
     DeviceSelection, commands, forget_feeds, key, links, matching, unknown, vehicles,
+    without_internals,
 };
 use crate::history::events;
 use crate::http::request::{Name, Parameters};
@@ -174,19 +175,29 @@ pub(crate) struct DeletedDevices {
 )]
 pub(crate) async fn forget(
     State(api): ApiState,
+    caller: Caller,
     Name(device): Name,
     parameters: Parameters,
 ) -> Result<Json<DeletedDevices>, HttpProblem> {
-    // Only an admin forgets devices, and sees all regions.
-    let key = key(&api, &VisibleRegions::default(), &device, &parameters)?;
-    catch_up(&api).await?;
+    // Only an admin forgets devices, and sees all regions of the cluster or of its tenant.
+    let key = key(&api, caller.regions(), &device, &parameters)?;
+    let deleted = Box::pin(forget_one(&api, &device, key)).await;
+    deleted.map_err(|problem| without_internals(&caller, problem))
+}
+
+async fn forget_one(
+    api: &Api,
+    device: &str,
+    key: String,
+) -> Result<Json<DeletedDevices>, HttpProblem> {
+    catch_up(api).await?;
     let forgotten = Forgotten::new(&api.node, HashSet::from([key]));
-    if has_data(&api, &forgotten).await? {
-        return forget_all(&api, &forgotten).await;
+    if has_data(api, &forgotten).await? {
+        return forget_all(api, &forgotten).await;
     }
-    let letters = erase_dead_letters(&api, &forgotten).await?;
+    let letters = erase_dead_letters(api, &forgotten).await?;
     match erase_in_meta_group(&api.node, &forgotten).await? || letters > 0 {
-        false => Err(unknown(&device)),
+        false => Err(unknown(device)),
         true => Ok(Json(DeletedDevices {
             devices: 1,
             events: 0,
@@ -208,6 +219,7 @@ pub(crate) async fn forget(
 )]
 pub(crate) async fn forget_silent(
     State(api): ApiState,
+    caller: Caller,
     parameters: Parameters,
 ) -> Result<Json<DeletedDevices>, HttpProblem> {
     let silent = parameters.get("silent_for").map(humantime::parse_duration);
@@ -219,9 +231,12 @@ pub(crate) async fn forget_silent(
     };
     catch_up(&api).await?;
     let since_ms = wall_ms().saturating_sub(i64::try_from(silent.as_millis()).unwrap_or(i64::MAX));
-    let mut keys = HashSet::new();
+    let (mut keys, own) = (
+        HashSet::new(),
+        DeviceSelection::of_regions(caller.regions()),
+    );
     for shard in api.node.shards.iter() {
-        let devices = matching(shard, &DeviceSelection::default(), "", usize::MAX).await;
+        let devices = matching(shard, &own, "", usize::MAX).await;
         let is_silent =
             |device: &DeviceView| device.heard_ms.unwrap_or(device.last.ts_ms) < since_ms;
         keys.extend(
@@ -237,7 +252,8 @@ pub(crate) async fn forget_silent(
             events: 0,
         }));
     }
-    forget_all(&api, &Forgotten::new(&api.node, keys)).await
+    let deleted = forget_all(&api, &Forgotten::new(&api.node, keys)).await;
+    deleted.map_err(|problem| without_internals(&caller, problem))
 }
 
 /// Data that this node's replicas do not have yet would not be found.

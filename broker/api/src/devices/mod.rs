@@ -11,12 +11,14 @@ pub(crate) mod positions;
 pub(crate) mod trips;
 pub(crate) mod vehicles;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_graphql::{InputObject, SimpleObject};
 use axum::Json;
 use axum::extract::State;
+use axum::http::StatusCode;
 use axum::response::Response;
 use meridian_auth::VisibleRegions;
 use meridian_base::clock::wall_ms;
@@ -44,7 +46,7 @@ use crate::http::answer::{Long, Paged, one_of};
 use crate::http::request::{Name, Parameters};
 use crate::http::shared_parameters::{DeviceInPath, OrderParameter, Paging, RegionOfDevice};
 use crate::located::regions;
-use crate::{Api, ApiState, history};
+use crate::{Api, ApiState, fences, history};
 
 /// Default number of results in one answer.
 const LIMIT: usize = 100;
@@ -174,10 +176,18 @@ impl DeviceSelection {
             group: given("group"),
             vehicles: node.vehicles().clone(),
             region: given("region"),
-            fence: given("fence"),
+            fence: (parameters.get("fence")).map(|id| fences::whole_id(node, regions, id)),
             state: given("state"),
             regions: regions.clone(),
         })
+    }
+
+    /// Selects all devices of these regions.
+    pub(crate) fn of_regions(regions: &VisibleRegions) -> Self {
+        DeviceSelection {
+            regions: regions.clone(),
+            ..DeviceSelection::default()
+        }
     }
 
     pub(crate) fn has(&self, name: &str, device: &DeviceView) -> bool {
@@ -404,7 +414,8 @@ pub(crate) async fn track_of<T: Send + 'static>(
     history::page(api, parameters, (rows, limit), pick).await
 }
 
-/// The key of the device that a request names. `seen`: the regions that the caller sees.
+/// The key of the device that a request names. `seen`: the regions that the caller sees. In a
+/// cluster with tenants, it is a key that a device of these regions can have.
 pub(crate) fn key(
     api: &Api,
     seen: &VisibleRegions,
@@ -412,34 +423,59 @@ pub(crate) fn key(
     parameters: &Parameters,
 ) -> Result<String, HttpProblem> {
     let keys = api.node.cluster.agreed.device_keys();
-    match (!keys.are_names(), parameters.get("region")) {
-        (true, Some(region)) => Ok(keys.key(region, device).into_owned()),
-        (true, None) => {
-            let has_it = |region: &String| {
-                let key = keys.key(region, device);
-                seen.has(region)
-                    && (api.node.shards.iter())
-                        .any(|shard| shard.state.lock().device(&key).is_some())
-            };
-            let mut regions: Vec<String> = regions(&api.node).into_iter().filter(has_it).collect();
-            // Several regions may give the same key.
-            regions.sort_by(|one, other| keys.prefix(one).cmp(&keys.prefix(other)));
-            regions.dedup_by(|one, other| keys.prefix(one) == keys.prefix(other));
-            match &regions[..] {
-                [] if !keys.by_region => Ok(device.to_owned()),
-                [] => Err(unknown(device)),
-                [region] => Ok(keys.key(region, device).into_owned()),
-                several => Err(HttpProblem::invalid(
-                    "region",
-                    format!(
-                        "is required: {device} exists in the regions {}",
-                        several.join(", ")
-                    ),
-                )),
-            }
-        }
-        (false, _) => Ok(device.to_owned()),
+    if keys.are_names() {
+        return Ok(device.to_owned());
     }
+    let region = parameters.get("region");
+    // No name has a `/`. With one, it would be the key of a tenant's device.
+    if keys.by_tenant && (device.contains('/') || region.is_some_and(|region| !seen.has(region))) {
+        return Err(unknown(device));
+    }
+    if let Some(region) = region {
+        return Ok(keys.key(region, device).into_owned());
+    }
+    let in_region = |region: &String| keys.key(region, device).into_owned();
+    let possible: BTreeSet<String> = match seen.names() {
+        Some(names) => names.iter().map(in_region).collect(),
+        None if keys.by_region => regions(&api.node).iter().map(in_region).collect(),
+        None => {
+            let tenants = api.node.broker.auth.cluster().tenant_records().into_keys();
+            let of_tenants = tenants.map(|tenant| format!("{tenant}/{device}"));
+            of_tenants.chain([device.to_owned()]).collect()
+        }
+    };
+    let with_region = |key: &String| {
+        let view = view(&api.node, key).filter(|view| seen.has(&view.region))?;
+        Some((view.region, key.clone()))
+    };
+    let mut found: Vec<(String, String)> = possible.iter().filter_map(with_region).collect();
+    found.sort_unstable();
+    // No tenant can make the name of one of the provider's devices ambiguous.
+    if possible.contains(device) && (found.is_empty() || found.iter().any(|one| one.1 == device)) {
+        return Ok(device.to_owned());
+    }
+    match &found[..] {
+        [(_, key)] => Ok(key.clone()),
+        // The history may have the device. The regions of a tenant leave only one key for it.
+        [] if keys.by_tenant && seen.names().is_some() && possible.len() == 1 => {
+            possible.first().cloned().ok_or_else(|| unknown(device))
+        }
+        [] => Err(unknown(device)),
+        several => {
+            let regions: Vec<&str> = several.iter().map(|(region, _)| &**region).collect();
+            let regions = regions.join(", ");
+            let detail = format!("is required: {device} exists in the regions {regions}");
+            Err(HttpProblem::invalid("region", detail))
+        }
+    }
+}
+
+/// Replaces the reason of a 503 for a tenant, because it may name a shard or a region of another.
+pub(crate) fn without_internals(caller: &Caller, problem: HttpProblem) -> HttpProblem {
+    if caller.tenant.is_none() || problem.status() != StatusCode::SERVICE_UNAVAILABLE {
+        return problem;
+    }
+    HttpProblem::unavailable("the cluster cannot complete the request now: repeat it later")
 }
 
 pub(crate) fn unknown(device: &str) -> HttpProblem {

@@ -69,7 +69,7 @@ static STREAMS: LazyLock<Arc<Semaphore>> = LazyLock::new(|| {
             Default: `geo/+/+/position`"),
         ("Last-Event-ID" = Option<String>, Header, nullable = false,
             description = "Last id of an earlier stream with the same parameters, from any node: \
-            positions that were seen are not sent again"),
+            positions that were seen are not sent again. The streams of a tenant have no ids"),
     ),
     responses(
         (status = 200, body = String, content_type = "text/event-stream",
@@ -99,7 +99,9 @@ pub(crate) async fn follow(
         }
         return Err(HttpProblem::unavailable(detail).retry_after(HEARTBEAT_INTERVAL));
     };
-    let seen = headers.get("last-event-id");
+    // An id has the offsets of all shards, which count the events of other tenants.
+    let has_ids = caller.tenant.is_none();
+    let seen = headers.get("last-event-id").filter(|_| has_ids);
     // With an unknown id, the client gets all devices.
     let seen: Option<AreaProgress> = seen.and_then(|id| id.to_str().ok()?.parse().ok());
     let start = seen.map_or(Start::Positions, Start::After);
@@ -119,6 +121,7 @@ pub(crate) async fn follow(
         subscription: areas.subscribe(filter, start, Arc::default(), wake),
         news,
         closed: areas.closed(),
+        has_ids,
         is_open: false,
         has_reset: false,
         is_over: false,
@@ -148,7 +151,10 @@ fn place(
     let (name, place) = match (sides, circle, parameters.get("fence")) {
         (Some(sides), None, None) => ("bbox", SubscribedArea::bounded(sides)),
         (None, Some(circle), None) => ("circle", SubscribedArea::circle(circle)),
-        (None, None, Some(id)) => ("fence", Ok(SubscribedArea::Fence(id.into()))),
+        (None, None, Some(id)) => {
+            let id = fences::whole_id(&api.node, regions, id);
+            ("fence", Ok(SubscribedArea::Fence(id.into())))
+        }
         (None, None, None) => {
             let detail = "is missing: use bbox=w,s,e,n, circle=lon,lat,m or fence=id";
             return Err(HttpProblem::invalid("bbox", detail));
@@ -169,6 +175,8 @@ struct PositionStream {
     /// Notified when the subscription has something to take.
     news: Arc<Notify>,
     closed: watch::Receiver<bool>,
+    /// Whether the client is told where it can continue.
+    has_ids: bool,
     /// Whether the first part was sent.
     is_open: bool,
     /// Whether the client was told which devices to keep.
@@ -240,7 +248,9 @@ impl PositionStream {
     /// Writes the id from which the client can continue, if it was told everything until now. Ids
     /// are the same on all nodes.
     fn write_id(&self, to: &mut Vec<u8>) {
-        if let Some(progress) = self.subscription.progress() {
+        if self.has_ids
+            && let Some(progress) = self.subscription.progress()
+        {
             let _infallible = write!(to, "id: {progress}\n\n");
         }
     }

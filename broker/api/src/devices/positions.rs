@@ -15,6 +15,7 @@ use utoipa::openapi::ObjectBuilder;
 use utoipa::{IntoParams, ToSchema};
 
 use super::past_positions::{self, PastArea};
+use super::without_internals;
 use crate::access::caller::Caller;
 use crate::history::events;
 use crate::history::schemas::FixAnswer;
@@ -35,6 +36,8 @@ const READS_MAX: u32 = 100;
 const RETRY_DELAY: std::time::Duration = std::time::Duration::from_millis(20);
 /// Half the earth's circumference and a little more, metres: everything is within it.
 const RADIUS_MAX_M: f64 = 20_100_000.0;
+const APPLIED_INDEX_HEADER: &str = "meridian-applied-index";
+const SHARD_HEADER: &str = "meridian-shard";
 
 /// The last position of a device.
 #[derive(Serialize, ToSchema, SimpleObject)]
@@ -133,14 +136,22 @@ pub(crate) async fn get(
         })?;
         return Ok(Json(position(&found)).into_response());
     }
-    match read.consistency {
+    let answer = match read.consistency {
         None | Some("cache") => cached(&api, &device, caller.regions()),
         Some("linearizable") => linearizable(&api, &device, caller.regions()).await,
         Some(_) => Err(HttpProblem::invalid(
             "consistency",
             "must be cache or linearizable",
         )),
+    };
+    let mut answer = answer.map_err(|problem| without_internals(&caller, problem))?;
+    if caller.tenant.is_some() {
+        // Tenants share shards, so the index counts the messages of others.
+        for name in [APPLIED_INDEX_HEADER, SHARD_HEADER] {
+            answer.headers_mut().remove(name);
+        }
     }
+    Ok(answer)
 }
 
 fn cached(api: &Api, device: &str, regions: &VisibleRegions) -> Result<Response, HttpProblem> {
@@ -219,10 +230,10 @@ fn answer(
         "meridian-consistency",
         HeaderValue::from_static(consistency),
     );
-    headers.insert("meridian-applied-index", HeaderValue::from(applied_index));
+    headers.insert(APPLIED_INDEX_HEADER, HeaderValue::from(applied_index));
     // The name of a shard may have characters that a header cannot have.
     if let Ok(name) = HeaderValue::from_str(&shard.name) {
-        headers.insert("meridian-shard", name);
+        headers.insert(SHARD_HEADER, name);
     }
     response
 }
@@ -265,7 +276,10 @@ pub(crate) async fn find(
     parameters: &Parameters,
 ) -> Result<PositionPage, HttpProblem> {
     let limit = parameters.limit(LIMIT)?;
-    let place = place(parameters)?;
+    let mut place = place(parameters)?;
+    if let QueryArea::Fence(id) = &mut place {
+        *id = fences::whole_id(&api.node, regions, id);
+    }
     if matches!(place, QueryArea::Nearest(_) | QueryArea::Within(..))
         && parameters.get("since").is_some()
     {

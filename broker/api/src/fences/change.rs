@@ -1,57 +1,68 @@
-//! Checks a change of the fences against the rights of its caller, its condition and the limit of
-//! their size, and makes it.
+//! Checks a change of the fences against the rights of its caller, its condition and the limits of
+//! their number and size, and makes it.
 //!
 //! `reading ─► **change** ─► meta group`.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_auth::VisibleRegions;
+use meridian_auth::{ClusterAccounts, Tenant};
 use meridian_gateways::http::HttpProblem;
 use meridian_geo_engine::Fence;
 use meridian_raft::{long_copy, long_work};
 use meridian_shard::{FenceStore, log};
 use prost::Message as _;
 
+use super::owners::{belongs_to, is_region_of};
+use super::scope::FenceScope;
+use super::visible::is_seen;
 use crate::Api;
 use crate::http::condition::Condition;
 
 /// Largest size of all fences, bytes. A new shard gets them as one log entry, and nodes send each
 /// other at most 64 MiB in one message. The difference is for changes at the same time.
 const ALL_BYTES_MAX: usize = 60 << 20;
+/// Largest size of the fences of one tenant, bytes, so that no tenant takes the room of all.
+const TENANT_BYTES_MAX: usize = 8 << 20;
 /// How often a change with a condition is tried while other changes come first, and the pause
 /// between the attempts, in which this node learns of them.
 const ATTEMPTS_MAX: u32 = 100;
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 
-/// Whether a caller with these regions may change a fence: it applies to no other region.
-fn is_own(fence: &Fence, regions: &VisibleRegions) -> bool {
-    let own = fence.regions();
-    regions.names().is_none() || !own.is_empty() && own.iter().all(|region| regions.has(region))
+/// The revisions after a change.
+pub(super) struct ChangedFences {
+    /// That of the fences which were put.
+    pub(super) revision: u64,
+    /// That of the caller's list.
+    pub(super) list_revision: u64,
 }
 
-/// Changes the fences if a caller with these regions may do so, and `condition` is met: by the
-/// fence `id`, or else by all fences as one object. Returns the new revision.
+/// Changes the fences if the caller may do so, and `condition` is met: by the fence `id`, or else
+/// by all fences as one object.
 pub(super) async fn change(
     api: &Api,
-    regions: &VisibleRegions,
+    scope: FenceScope<'_>,
     wanted: log::PutFences,
     condition: &Condition,
     id: Option<&str>,
-) -> Result<u64, HttpProblem> {
+) -> Result<ChangedFences, HttpProblem> {
     let bytes = wanted.encoded_len();
     // The checks must still be right when the change is made.
-    let is_checked = condition.is_given() || regions.names().is_some();
+    let is_checked = condition.is_given() || scope.regions.names().is_some();
     for _ in 0..ATTEMPTS_MAX {
-        let attempt = long_work(bytes, || {
+        let (attempt, of_tenant) = long_work(bytes, || {
             let fences = api.node.cluster.meta.lock().fences().clone();
-            check(&fences, &wanted, regions, condition, id)?;
             let mut attempt = wanted.clone();
+            scope.narrow(&mut attempt, &fences);
+            check(&fences, &attempt, scope, condition, id)?;
             if is_checked {
                 // Without effect if the fences change before.
                 attempt.revision = fences.revision + 1;
             }
-            Ok::<_, HttpProblem>(attempt)
+            let after = |_| scope.revision_after(&fences, &attempt, attempt.revision);
+            let of_tenant = scope.tenant.map(after);
+            Ok::<_, HttpProblem>((attempt, of_tenant))
         })?;
         let changed = api.node.cluster.groups.change_fences(attempt).await;
         let changed = changed.map_err(|error| {
@@ -62,7 +73,10 @@ pub(super) async fn change(
         })?;
         if let Some(revision) = changed {
             long_copy(bytes, || drop(wanted));
-            return Ok(revision);
+            return Ok(ChangedFences {
+                revision,
+                list_revision: of_tenant.unwrap_or(revision),
+            });
         }
         tokio::time::sleep(RETRY_DELAY).await;
     }
@@ -72,65 +86,172 @@ pub(super) async fn change(
 }
 
 /// Refuses a change of `fences` that the caller may not make, that does not meet `condition`, or
-/// that makes them too large.
+/// that makes them too many or too large.
 fn check(
     fences: &FenceStore,
     wanted: &log::PutFences,
-    regions: &VisibleRegions,
+    scope: FenceScope<'_>,
     condition: &Condition,
     id: Option<&str>,
 ) -> Result<(), HttpProblem> {
-    check_regions(fences, wanted, regions)?;
+    check_regions(fences, wanted, scope)?;
+    check_owners(wanted, scope)?;
     let (current, what) = match id {
         Some(id) => (
             fences.get(id).map(|(record, _)| record.rev),
             format!("fence {id}"),
         ),
-        None => (Some(fences.revision), "the list of fences".to_owned()),
+        None => (
+            Some(scope.revision(fences)),
+            "the list of fences".to_owned(),
+        ),
     };
     condition.check(current, &what)?;
-    check_change_size(fences, wanted)
+    if let Some(tenant) = scope.tenant {
+        // The caller of a WebSocket has the tenant as it was at the beginning.
+        let present = scope.accounts.tenant(&tenant.name);
+        check_limits(fences, wanted, present.as_deref().unwrap_or(tenant))?;
+    }
+    check_change_size(fences, wanted, scope.accounts)
 }
 
-/// Refuses a change of fences that apply to regions which the caller does not see.
+/// The fence of a record, as the shards will read it.
+fn parse(record: &log::FenceRecord) -> Result<Fence, HttpProblem> {
+    let fence = Fence::from_record(&record.feature_json, 0, record.extended);
+    fence.map_err(|error| HttpProblem::invalid("/", format!("fence {}: {error}", record.id)))
+}
+
+/// Refuses a change of fences that apply to regions which the caller does not see, or that are not
+/// those of its tenant.
 fn check_regions(
     fences: &FenceStore,
     change: &log::PutFences,
-    regions: &VisibleRegions,
+    scope: FenceScope<'_>,
 ) -> Result<(), HttpProblem> {
-    if regions.names().is_none() {
+    if scope.regions.names().is_none() {
         return Ok(());
     }
-    let put = change.upserts.iter();
-    // They were validated before.
-    let put = put.filter_map(|record| Fence::from_geojson(&record.feature_json, 0).ok());
     let ids = change.upserts.iter().map(|record| &record.id);
-    let replaced = ids.chain(&change.removes);
-    let replaced = replaced.filter_map(|id| Some(Arc::clone(fences.get(id)?.1)));
-    let others = fences.iter().filter(|_| change.replace_all).cloned();
-    let mut changed = put.map(Arc::new).chain(replaced).chain(others);
-    match changed.find(|fence| !is_own(fence, regions)) {
-        None => Ok(()),
-        Some(fence) => Err(HttpProblem::forbidden(format!(
+    let replaced: Vec<&Arc<Fence>> = (ids.chain(&change.removes))
+        .filter_map(|id| Some(fences.get(id)?.1))
+        .collect();
+    if let Some(tenant) = scope.tenant
+        && let Some(fence) = (replaced.iter())
+            .find(|fence| is_seen(fence, scope.regions) && !belongs_to(fence, tenant))
+    {
+        return Err(HttpProblem::forbidden(format!(
+            "fence {} is the provider's, and you can only read it: for a fence of your own, use \
+             another id, such as {}",
+            fence.id(),
+            tenant.own_id(fence.id())
+        )));
+    }
+    let check = |fence: &Fence| match scope.may_change(fence) {
+        true => Ok(()),
+        false => Err(HttpProblem::forbidden(format!(
             "fence {} applies to other regions than yours: list only your regions in its property `regions`",
             fence.id()
         ))),
+    };
+    for record in &change.upserts {
+        let fence = parse(record)?;
+        if let Some(tenant) = scope.tenant
+            && fence.regions().iter().all(|one| tenant.owns_id(one))
+            && !tenant.owns_id(fence.id())
+        {
+            return Err(HttpProblem::forbidden(format!(
+                "fence {} needs one of your regions without a colon, because its id has no prefix: \
+                 remove it, and put it as {}",
+                fence.id(),
+                tenant.own_id(fence.id())
+            )));
+        }
+        check(&fence)?;
     }
+    let others = fences.iter().filter(|_| change.replace_all);
+    let mut former = replaced.into_iter().chain(others);
+    former.try_for_each(|fence| check(fence))
+}
+
+/// Refuses a fence of the provider that has the id of a tenant and other regions. The alerts there
+/// would show the name of that tenant.
+fn check_owners(change: &log::PutFences, scope: FenceScope<'_>) -> Result<(), HttpProblem> {
+    if scope.tenant.is_some() {
+        return Ok(());
+    }
+    for record in &change.upserts {
+        if let Some(tenant) = scope.accounts.tenant_of_id(&record.id)
+            && !(parse(record)?.regions().iter()).all(|region| is_region_of(&tenant, region))
+        {
+            return Err(HttpProblem::forbidden(format!(
+                "fence {} has an id of the tenant {}: list only regions of that tenant in its \
+                 property `regions`, or use another id",
+                record.id, tenant.name
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Refuses a change of a tenant after which it has too many fences, or too large ones. A tenant
+/// that is above a limit can still make changes that add nothing.
+fn check_limits(
+    fences: &FenceStore,
+    change: &log::PutFences,
+    tenant: &Tenant,
+) -> Result<(), HttpProblem> {
+    fn size(record: &log::FenceRecord) -> (&str, usize) {
+        (&record.id, record.feature_json.len())
+    }
+    let all = fences.records().zip(fences.iter());
+    let own = all.filter(|(_, fence)| belongs_to(fence, tenant));
+    let mut sizes: BTreeMap<&str, usize> = own.map(|(record, _)| size(record)).collect();
+    let (former_count, former_bytes) = (sizes.len(), sizes.values().sum::<usize>());
+    for id in &change.removes {
+        sizes.remove(id.as_str());
+    }
+    sizes.extend(change.upserts.iter().map(size));
+    let (name, count, bytes) = (&tenant.name, sizes.len(), sizes.values().sum::<usize>());
+    if let Some(limit) = tenant.limits.fences
+        && count > former_count.max(limit as usize)
+    {
+        return Err(HttpProblem::conflict(format!(
+            "the tenant {name} would have {count} fences, and its limit is {limit}: remove fences, \
+             or ask the operator of the cluster for a higher limit"
+        )));
+    }
+    if bytes > former_bytes.max(TENANT_BYTES_MAX) {
+        let detail = format!(
+            "the fences of the tenant {name} would have {bytes} bytes, and the limit is \
+             {TENANT_BYTES_MAX}: remove fences, or draw them with fewer positions"
+        );
+        return Err(HttpProblem::too_large("/", detail));
+    }
+    Ok(())
 }
 
 /// Refuses a change that makes the fences too large. Fences can always be removed.
-fn check_change_size(fences: &FenceStore, change: &log::PutFences) -> Result<(), HttpProblem> {
+fn check_change_size(
+    fences: &FenceStore,
+    change: &log::PutFences,
+    accounts: &ClusterAccounts,
+) -> Result<(), HttpProblem> {
     match change.upserts.is_empty() {
         true => Ok(()),
-        false => check_size(fences.bytes_after(change)),
+        false => check_size(fences.bytes_after(change), accounts),
     }
 }
 
 /// Refuses this size of all fences if it is too large.
-pub(super) fn check_size(bytes: usize) -> Result<(), HttpProblem> {
+pub(super) fn check_size(bytes: usize, accounts: &ClusterAccounts) -> Result<(), HttpProblem> {
     if bytes <= ALL_BYTES_MAX {
         return Ok(());
     }
+    let bytes = match accounts.has_tenants() {
+        // The number would tell a tenant the size of the fences of the others.
+        true => "too many".to_owned(),
+        false => bytes.to_string(),
+    };
     Err(HttpProblem::too_large(
         "/",
         format!(
@@ -144,6 +265,7 @@ pub(super) fn check_size(bytes: usize) -> Result<(), HttpProblem> {
 mod tests {
     use axum::http::StatusCode;
     use axum::response::IntoResponse as _;
+    use meridian_auth::VisibleRegions;
     use serde_json::{Value, json};
 
     use super::*;
@@ -153,7 +275,7 @@ mod tests {
         let regions = VisibleRegions::only(["hel".to_owned()]);
         let check = |of_fence: Value, regions: &VisibleRegions| {
             let feature = json!({
-                "type": "Feature", "id": "f", "properties": { "radius_m": 100, "regions": of_fence },
+                "type": "Feature", "id": "f", "properties": { "radius_m": 100, "regions": of_fence, "schedule": "never" },
                 "geometry": { "type": "Point", "coordinates": [24.9, 60.2] },
             });
             let record = log::FenceRecord {
@@ -165,7 +287,12 @@ mod tests {
                 upserts: vec![record],
                 ..Default::default()
             };
-            check_regions(&FenceStore::default(), &change, regions).is_ok()
+            let scope = FenceScope {
+                accounts: &ClusterAccounts::default(),
+                regions,
+                tenant: None,
+            };
+            check_regions(&FenceStore::default(), &change, scope).is_ok()
         };
         assert!(check(json!(["hel"]), &regions));
         assert!(!check(json!(["hel", "oulu"]), &regions));
@@ -183,11 +310,12 @@ mod tests {
             upserts: vec![large],
             ..Default::default()
         };
-        let refused = check_change_size(&FenceStore::default(), &change).unwrap_err();
+        let (fences, accounts) = (FenceStore::default(), ClusterAccounts::default());
+        let refused = check_change_size(&fences, &change, &accounts).unwrap_err();
         assert_eq!(
             refused.into_response().status(),
             StatusCode::PAYLOAD_TOO_LARGE
         );
-        assert!(check_change_size(&FenceStore::default(), &log::PutFences::default()).is_ok());
+        assert!(check_change_size(&fences, &log::PutFences::default(), &accounts).is_ok());
     }
 }

@@ -8,9 +8,10 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use meridian_auth::{ClusterAccounts, Tenant};
 use meridian_base::runtime;
 use meridian_gateways::http::HttpProblem;
-use meridian_geo_engine::{GROUP_MEMBERS, GroupMembers, JsonMembers};
+use meridian_geo_engine::{Fence, GROUP_MEMBERS, GroupMembers, JsonMembers};
 use meridian_node::node::Node;
 use meridian_raft::long_work;
 use meridian_shard::vehicles::Vehicles;
@@ -19,6 +20,7 @@ use prost::Message as _;
 use serde_json::json;
 
 use super::change::check_size;
+use super::owners::{self, has_device, owner};
 
 const PROPERTY: &str = "vehicle_groups";
 /// Warnings of one answer.
@@ -65,9 +67,16 @@ impl<'a> DevicesByGroup<'a> {
         DevicesByGroup(by_group)
     }
 
-    fn members(&self, groups: Vec<String>) -> GroupMembers {
-        let keys = groups.iter().filter_map(|group| self.0.get(group.as_str()));
-        let mut devices: Vec<String> = keys.flatten().map(|key| (*key).to_owned()).collect();
+    /// The keys in a group, for a fence of `tenant`. Other tenants may have a group of this name.
+    fn keys(&self, group: &str, tenant: Option<&Tenant>) -> Vec<&'a str> {
+        let mut keys = self.0.get(group).cloned().unwrap_or_default();
+        keys.retain(|key| tenant.is_none_or(|tenant| has_device(tenant, key)));
+        keys
+    }
+
+    fn members(&self, groups: Vec<String>, tenant: Option<&Tenant>) -> GroupMembers {
+        let keys = groups.iter().flat_map(|group| self.keys(group, tenant));
+        let mut devices: Vec<String> = keys.map(str::to_owned).collect();
         devices.sort_unstable();
         devices.dedup();
         GroupMembers { groups, devices }
@@ -101,9 +110,10 @@ fn groups_of(record: &log::FenceRecord) -> Option<Vec<String>> {
 }
 
 /// Writes the members of their groups into the fences of a request. Returns warnings of groups
-/// without vehicles, and of values without effect.
+/// without vehicles, and of values without effect. `author`: the tenant of the caller.
 pub(super) async fn add_members(
     node: &Node,
+    author: Option<&Tenant>,
     wanted: &mut log::PutFences,
 ) -> Result<Vec<String>, HttpProblem> {
     let (mut of_groups, mut warnings) = (Vec::new(), BTreeSet::new());
@@ -130,18 +140,22 @@ pub(super) async fn add_members(
         require_newest_format(node).await?;
         catch_up(node).await?;
         let vehicles = node.cluster.meta.lock().vehicles().clone();
+        let accounts = node.broker.auth.cluster();
         long_work(usize::MAX, || {
             let (by_group, mut bytes) = (DevicesByGroup::new(&vehicles), 0);
             for (record, groups) in of_groups {
-                let empty = groups
-                    .iter()
-                    .filter(|one| !by_group.0.contains_key(one.as_str()));
+                let parse = || Fence::from_record(&record.feature_json, 0, record.extended).ok();
+                let fence = accounts.has_tenants().then(parse).flatten();
+                let owner = fence.and_then(|fence| owner(accounts, &fence));
+                // The change is not checked yet, and a trial never is.
+                let tenant = author.or(owner.as_deref());
+                let empty = (groups.iter()).filter(|one| by_group.keys(one, tenant).is_empty());
                 warnings.extend(empty.map(|one| format!("no vehicle is in the group {one:?}")));
-                let members = by_group.members(groups);
+                let members = by_group.members(groups, tenant);
                 record.feature_json =
                     with_members(&record.feature_json, Some(&members)).into_owned();
                 bytes += record.feature_json.len();
-                check_size(bytes)?;
+                check_size(bytes, accounts)?;
             }
             Ok::<_, HttpProblem>(())
         })?;
@@ -160,7 +174,7 @@ pub(crate) fn check_room(node: &Node, changes: &log::ChangeVehicles) -> Result<(
     }
     long_work(usize::MAX, || {
         vehicles.apply(changes, &mut MemoryStore::default());
-        outdated(&fences, &vehicles).map(drop)
+        outdated(&fences, &vehicles, node.broker.auth.cluster()).map(drop)
     })
 }
 
@@ -168,23 +182,24 @@ pub(crate) fn check_room(node: &Node, changes: &log::ChangeVehicles) -> Result<(
 fn outdated(
     fences: &FenceStore,
     vehicles: &Vehicles,
+    accounts: &ClusterAccounts,
 ) -> Result<Option<log::PutFences>, HttpProblem> {
     let all = fences.records().zip(fences.iter());
     let mut of_groups = all
-        .filter_map(|(record, fence)| Some((record, fence.group_members()?)))
+        .filter_map(|(record, fence)| Some((record, fence, fence.group_members()?)))
         .peekable();
     if of_groups.peek().is_none() {
         return Ok(None);
     }
     let by_group = DevicesByGroup::new(vehicles);
     let (mut upserts, mut bytes) = (Vec::new(), fences.bytes());
-    for (record, stored) in of_groups {
-        let present = by_group.members(stored.groups.clone());
+    for (record, fence, stored) in of_groups {
+        let present = by_group.members(stored.groups.clone(), owner(accounts, fence).as_deref());
         if present != *stored {
             let feature_json = with_members(&record.feature_json, Some(&present)).into_owned();
             bytes = bytes + feature_json.len() - record.feature_json.len();
             if feature_json.len() > record.feature_json.len() {
-                check_size(bytes)?;
+                check_size(bytes, accounts)?;
             }
             upserts.push(log::FenceRecord {
                 id: record.id.clone(),
@@ -215,7 +230,8 @@ pub(crate) async fn update(node: &Node) -> Result<(), HttpProblem> {
             let meta = node.cluster.meta.lock();
             (meta.fences().clone(), meta.vehicles().clone())
         };
-        let change = runtime::blocking(move || outdated(&fences, &vehicles)).await;
+        let accounts = Arc::clone(node.broker.auth.cluster());
+        let change = runtime::blocking(move || outdated(&fences, &vehicles, &accounts)).await;
         let change = change
             .map_err(|problem| failed(problem.to_json()["detail"].as_str().unwrap_or_default()))?;
         let Some(change) = change else {
@@ -233,6 +249,22 @@ pub(crate) async fn update(node: &Node) -> Result<(), HttpProblem> {
     Err(failed("other changes of the fences came first each time"))
 }
 
+/// Gives each fence for all regions of a tenant the present ones. If this fails, the next call
+/// finds the same fences.
+async fn update_regions(node: &Node) {
+    let accounts = Arc::clone(node.broker.auth.cluster());
+    if !accounts.has_tenants() || !accounts.is_current() {
+        return;
+    }
+    let fences = node.cluster.meta.lock().fences().clone();
+    let change = runtime::blocking(move || owners::outdated(&accounts, &fences)).await;
+    if let Some(change) = change
+        && let Err(error) = node.cluster.groups.change_fences(change).await
+    {
+        tracing::warn!(%error, "Could not update the regions in the fences of tenants");
+    }
+}
+
 /// Updates the fences while this node leads the meta group. A node may fail between a change of
 /// the vehicles and that of the fences, and two requests may overtake each other.
 pub(crate) async fn keep_updated(node: Arc<Node>) {
@@ -244,9 +276,13 @@ pub(crate) async fn keep_updated(node: Arc<Node>) {
     loop {
         let before = revisions();
         runtime::sleep(REPAIR_INTERVAL).await;
+        if !node.cluster.meta.group().is_leader() {
+            continue;
+        }
+        update_regions(&node).await;
         // A change that was just made is still in the hands of its request.
         let is_due = checked != Some(before) && revisions().1 == before.1;
-        if !is_due || !node.cluster.meta.group().is_leader() {
+        if !is_due {
             continue;
         }
         match update(&node).await {
@@ -276,7 +312,8 @@ mod tests {
             "type": "Feature", "id": "yard", "properties": { "radius_m": 5, PROPERTY: ["North"] },
             "geometry": { "type": "Point", "coordinates": [25, 60] },
         });
-        let nobody = DevicesByGroup(HashMap::new()).members(vec!["North".to_owned()]);
+        let nobody = DevicesByGroup(HashMap::new()).members(vec!["North".to_owned()], None);
+        let accounts = ClusterAccounts::default();
         let record = log::FenceRecord {
             id: "yard".to_owned(),
             feature_json: with_members(&feature.to_string(), Some(&nobody)).into_owned(),
@@ -302,9 +339,12 @@ mod tests {
                 ..Default::default()
             };
             meta.apply(&entry, &mut store);
-            let update = outdated(meta.fences(), meta.vehicles()).unwrap();
+            let update = outdated(meta.fences(), meta.vehicles(), &accounts).unwrap();
             meta.apply(&put(update), &mut store);
-            assert_eq!(outdated(meta.fences(), meta.vehicles()).unwrap(), None);
+            assert_eq!(
+                outdated(meta.fences(), meta.vehicles(), &accounts).unwrap(),
+                None
+            );
             let (record, fence) = meta.fences().get("yard").unwrap();
             assert_eq!(fence.concerns("hel", "van"), is_member);
             assert_eq!(as_given(&record.feature_json), feature.to_string());

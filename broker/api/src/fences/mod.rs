@@ -2,14 +2,16 @@
 //!
 //! `visible` selects the fences of a caller. `reading` makes records of a body, and `change` checks
 //! and stores them. `trial` and `rehearsal` only show their effect. `groups` adds the members of
-//! groups of vehicles.
+//! groups of vehicles. `owners` and `scope` keep the fences of tenants apart.
 
 mod change;
 pub(crate) mod groups;
 pub(crate) mod own_properties;
+pub(crate) mod owners;
 mod reading;
 mod rehearsal;
 pub(crate) mod schemas;
+mod scope;
 pub(crate) mod trial;
 pub(crate) mod visible;
 
@@ -27,15 +29,15 @@ use meridian_auth::VisibleRegions;
 use meridian_gateways::http::{HttpProblem, read_body};
 use meridian_raft::{long_copy, long_work};
 use meridian_shard::{FenceStore, log};
-use own_properties::as_given;
 use prost::Message as _;
 use reading::{read_change, read_one};
 use schemas::{FenceCollection, FenceFeature};
+pub(crate) use scope::FenceScope;
 use serde::Serialize;
 use serde_json::json;
 use trial::FenceTrial;
 use utoipa::ToSchema;
-pub(crate) use visible::{check_parameter, find, is_seen, page};
+pub(crate) use visible::{check_parameter, find, is_seen, page, whole_id};
 
 use crate::access::caller::Caller;
 use crate::http::answer::Long;
@@ -64,12 +66,14 @@ pub(crate) async fn list(
     Lenient(parameters): Lenient,
 ) -> Result<Response, HttpProblem> {
     let fences = api.node.cluster.meta.lock().fences().clone();
-    let version = ObjectVersion::seen_with(caller.regions(), fences.revision);
+    let scope = FenceScope::new(&api.node, &caller);
+    let revision = scope.revision(&fences);
+    let version = ObjectVersion::seen_with(caller.regions(), revision);
     if let Some(unchanged) = unchanged(&headers, version)? {
         return Ok(unchanged);
     }
     let body = long_copy(fences.bytes(), || {
-        collection(fences, caller.regions(), &parameters)
+        collection((fences, revision), scope, &parameters)
     })?;
     let answer = ([(header::CONTENT_TYPE, "application/json")], body).into_response();
     Ok(tagged(answer, version))
@@ -77,19 +81,18 @@ pub(crate) async fn list(
 
 /// Takes `fences`, so that they are freed here if they have changed meanwhile.
 fn collection(
-    fences: FenceStore,
-    regions: &VisibleRegions,
+    (fences, revision): (FenceStore, u64),
+    scope: FenceScope<'_>,
     parameters: &Parameters,
 ) -> Result<String, HttpProblem> {
-    let (records, cursor) = page(&fences, regions, parameters)?;
+    let (records, cursor) = page(&fences, scope.regions, parameters)?;
     let features: Vec<Cow<'_, str>> = (records.iter())
-        .map(|record| as_given(&record.feature_json))
+        .map(|record| scope.text(&fences, record))
         .collect();
     Ok(format!(
         r#"{{"type":"FeatureCollection","features":[{features}],"data":[{features}],"meta":{{"cursor":{cursor},"revision":{revision}}}}}"#,
         features = features.join(","),
         cursor = json!(cursor),
-        revision = fences.revision,
     ))
 }
 
@@ -112,13 +115,14 @@ pub(crate) async fn get(
     headers: HeaderMap,
 ) -> Result<Response, HttpProblem> {
     let fences = api.node.cluster.meta.lock().fences().clone();
-    let record = find(&fences, caller.regions(), &id)?;
+    let scope = FenceScope::new(&api.node, &caller);
+    let record = find(&fences, caller.regions(), &scope.whole_id(&fences, &id))?;
     if let Some(unchanged) = unchanged(&headers, record.rev)? {
         return Ok(unchanged);
     }
     let answer = (
         [(header::CONTENT_TYPE, "application/geo+json")],
-        as_given(&record.feature_json).into_owned(),
+        scope.text(&fences, record).into_owned(),
     );
     Ok(tagged(answer.into_response(), record.rev))
 }
@@ -156,7 +160,7 @@ pub(crate) async fn put(
 ) -> Result<Response, HttpProblem> {
     let condition = Condition::read(&headers)?;
     let body = read_body(body, BODY_MAX).await?;
-    let stored = store(&api, caller.regions(), &id, &body, &condition).await?;
+    let stored = store(&api, &caller, &id, &body, &condition).await?;
     let status = if stored.is_new {
         StatusCode::CREATED
     } else {
@@ -173,6 +177,10 @@ pub(crate) struct StoredFence {
     is_new: bool,
     #[serde(skip)]
     pub(crate) revision: u64,
+    /// The whole id, for the user of a tenant.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    id: Option<String>,
     /// Properties without effect, such as misspelt ones, and those whose value is not valid.
     pub(crate) warnings: Vec<String>,
 }
@@ -196,28 +204,30 @@ pub(crate) struct StoredFences {
     rehearsal: Option<rehearsal::Rehearsal>,
 }
 
-/// Stores a Feature as the fence `id`, for a caller with these regions. A Feature without an id
-/// gets this one.
+/// Stores a Feature as the fence `id`. A Feature without an id gets this one.
 pub(crate) async fn store(
     api: &Api,
-    regions: &VisibleRegions,
+    caller: &Caller,
     id: &str,
     body: &[u8],
     condition: &Condition,
 ) -> Result<StoredFence, HttpProblem> {
     let stored = api.node.cluster.meta.lock().fences().clone();
-    let is_new = stored.get(id).is_none();
-    let (record, mut warnings) = long_work(body.len(), || read_one(id, body, &stored))?;
+    let scope = FenceScope::new(&api.node, caller);
+    let id = scope.whole_id(&stored, id);
+    let is_new = stored.get(&id).is_none();
+    let (record, mut warnings) = long_work(body.len(), || read_one(scope, &id, body, &stored))?;
     let mut wanted = log::PutFences {
         upserts: vec![record],
         ..Default::default()
     };
-    warnings.extend(groups::add_members(&api.node, &mut wanted).await?);
-    warnings.extend(swapped_fences(api, regions, &wanted));
-    let revision = change(api, regions, wanted, condition, Some(id)).await?;
+    warnings.extend(groups::add_members(&api.node, scope.tenant, &mut wanted).await?);
+    warnings.extend(swapped_fences(api, scope.regions, &wanted));
+    let changed = change(api, scope, wanted, condition, Some(&id)).await?;
     Ok(StoredFence {
         is_new,
-        revision,
+        revision: changed.revision,
+        id: scope.tenant.map(|_| id),
         warnings,
     })
 }
@@ -234,7 +244,7 @@ fn swapped_fences(api: &Api, regions: &VisibleRegions, wanted: &log::PutFences) 
 
 /// Replace all fences by those of a FeatureCollection, or change nothing.
 ///
-/// The body may have 64 MiB.
+/// The body may have 64 MiB. The user of a tenant replaces only the fences that it may change.
 #[utoipa::path(
     put, path = "/api/v1/fences", operation_id = "replaceFences",
     params(FenceFileParameters, IfMatch),
@@ -254,7 +264,7 @@ pub(crate) async fn replace(
     parameters: Parameters,
     body: Body,
 ) -> Result<Response, HttpProblem> {
-    put_all(&api, caller.regions(), &headers, &parameters, body, true).await
+    put_all(&api, &caller, &headers, &parameters, body, true).await
 }
 
 /// Add or replace the fences of a FeatureCollection, or change nothing; other fences stay.
@@ -279,12 +289,12 @@ pub(crate) async fn add(
     parameters: Parameters,
     body: Body,
 ) -> Result<Response, HttpProblem> {
-    put_all(&api, caller.regions(), &headers, &parameters, body, false).await
+    put_all(&api, &caller, &headers, &parameters, body, false).await
 }
 
 async fn put_all(
     api: &Api,
-    regions: &VisibleRegions,
+    caller: &Caller,
     headers: &HeaderMap,
     parameters: &Parameters,
     body: Body,
@@ -293,7 +303,9 @@ async fn put_all(
     let condition = Condition::read(headers)?;
     let body = read_body(body, BODY_MAX).await?;
     let id_property = parameters.get("id_property").map(str::to_owned);
-    let (wanted, mut warnings) = read_change(api, body, id_property, replace_all).await?;
+    let (scope, regions) = (FenceScope::new(&api.node, caller), caller.regions());
+    let (mut wanted, mut warnings) =
+        read_change(api, caller, body, id_property, replace_all).await?;
     warnings.extend(swapped_fences(api, regions, &wanted));
     let mut answer = StoredFences {
         fences: Long::from(wanted.upserts.len() as u64),
@@ -312,9 +324,11 @@ async fn put_all(
             ));
         }
         let since_ms = rehearsal::since_ms(since)?;
-        answer.rehearsal = Some(rehearsal::run(&api.node, &wanted, since_ms, regions).await?);
+        answer.rehearsal = Some(rehearsal::run(&api.node, &wanted, since_ms, scope).await?);
     }
     if is_dry {
+        let fences = api.node.cluster.meta.lock().fences().clone();
+        scope.narrow(&mut wanted, &fences);
         let node = Arc::clone(&api.node);
         let regions = regions.clone();
         let compare = move || trial::compare(&node, &wanted, &regions);
@@ -323,22 +337,23 @@ async fn put_all(
         answer.dry_run = Some(changes);
         return Ok(Json(answer).into_response());
     }
-    let revision = change(api, regions, wanted, &condition, None).await?;
-    let version = ObjectVersion::seen_with(regions, revision);
+    let changed = change(api, scope, wanted, &condition, None).await?;
+    let version = ObjectVersion::seen_with(regions, changed.list_revision);
     Ok(tagged(Json(answer).into_response(), version))
 }
 
-/// Stores the fences of a FeatureCollection for a caller with these regions, or changes nothing.
+/// Stores the fences of a FeatureCollection, or changes nothing.
 pub(crate) async fn store_all(
     api: &Api,
-    regions: &VisibleRegions,
+    caller: &Caller,
     body: Bytes,
     replace_all: bool,
 ) -> Result<StoredFences, HttpProblem> {
-    let (wanted, mut warnings) = read_change(api, body, None, replace_all).await?;
-    warnings.extend(swapped_fences(api, regions, &wanted));
+    let (wanted, mut warnings) = read_change(api, caller, body, None, replace_all).await?;
+    let scope = FenceScope::new(&api.node, caller);
+    warnings.extend(swapped_fences(api, scope.regions, &wanted));
     let fences = Long::from(wanted.upserts.len() as u64);
-    change(api, regions, wanted, &Condition::default(), None).await?;
+    change(api, scope, wanted, &Condition::default(), None).await?;
     Ok(StoredFences {
         fences,
         warnings,
@@ -364,22 +379,27 @@ pub(crate) async fn remove(
     _refuses_all: Parameters,
 ) -> Result<StatusCode, HttpProblem> {
     let condition = Condition::read(&headers)?;
-    remove_one(&api, caller.regions(), &id, &condition).await?;
+    remove_one(&api, &caller, &id, &condition).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Removes the fence `id`, for a caller with these regions.
+/// Removes the fence `id`, and returns its whole id.
 pub(crate) async fn remove_one(
     api: &Api,
-    regions: &VisibleRegions,
+    caller: &Caller,
     id: &str,
     condition: &Condition,
-) -> Result<(), HttpProblem> {
-    find(api.node.cluster.meta.lock().fences(), regions, id)?;
+) -> Result<String, HttpProblem> {
+    let scope = FenceScope::new(&api.node, caller);
+    let id = {
+        let fences = api.node.cluster.meta.lock().fences().clone();
+        let found = find(&fences, scope.regions, &scope.whole_id(&fences, id))?;
+        found.id.clone()
+    };
     let wanted = log::PutFences {
-        removes: vec![id.to_owned()],
+        removes: vec![id.clone()],
         ..Default::default()
     };
-    change(api, regions, wanted, condition, Some(id)).await?;
-    Ok(())
+    change(api, scope, wanted, condition, Some(&id)).await?;
+    Ok(id)
 }

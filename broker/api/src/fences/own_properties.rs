@@ -79,7 +79,7 @@ fn without_offsets(text: &str) -> Value {
 }
 
 /// The id of a Feature, as [`Fence`] reads it.
-fn id(feature: &JsonMembers<'_>) -> Option<String> {
+pub(super) fn id(feature: &JsonMembers<'_>) -> Option<String> {
     let read = |text: Option<&str>| text.and_then(|text| serde_json::from_str(text).ok());
     let own: Option<Value> = read(feature.get("id")).filter(|id: &Value| !id.is_null());
     let own = own.or_else(|| {

@@ -2,24 +2,29 @@
 //!
 //! `body ─► **reading** ─► change`.
 
+use std::sync::Arc;
+
 use axum::body::Bytes;
 use jiff::Timestamp;
 use meridian_gateways::http::HttpProblem;
 use meridian_geo_engine::{
-    Fence, FenceError, JsonMembers, fence_warnings, read_fence_file, split_collection,
-    with_ids_from, with_offsets,
+    Fence, FenceError, JsonMembers, change_features, fence_warnings, read_fence_file,
+    split_collection, with_ids_from, with_offsets,
 };
 use meridian_shard::{FenceStore, log};
 use serde_json::{Map, Value, json};
 
 use super::groups;
 use super::own_properties::{self, set_aside};
+use super::scope::FenceScope;
 use crate::Api;
+use crate::access::caller::Caller;
 use crate::http::request;
 
-/// The fence `id` of a Feature, and warnings of properties without effect. `stored`: the fences
-/// before the change.
+/// The fence of a Feature with the whole id `id`, and warnings of properties without effect.
+/// `stored`: the fences before the change.
 pub(super) fn read_one(
+    scope: FenceScope<'_>,
     id: &str,
     body: &[u8],
     stored: &FenceStore,
@@ -33,7 +38,8 @@ pub(super) fn read_one(
         let below = given(feature.get("properties")?.get("id"))?;
         Some(("/properties/id", below))
     });
-    if let Some((place, own)) = own.as_ref().filter(|(_, own)| !names(own, id)) {
+    let is_same = |own: &Value| id_text(own).is_some_and(|own| scope.whole_id(stored, &own) == id);
+    if let Some((place, own)) = own.as_ref().filter(|(_, own)| !is_same(own)) {
         return Err(HttpProblem::invalid(
             *place,
             format!("the id of the Feature is {own}, but the path has {id}"),
@@ -46,6 +52,7 @@ pub(super) fn read_one(
     if own.is_none() {
         members.set("id", json!(id).to_string());
     }
+    scope.adopt(&mut members, stored);
     let feature_json = set_aside(members.to_string().into(), stored);
     let fence = Fence::from_geojson(&feature_json, 0);
     let fence = fence.map_err(|error| wrong(&error, feature_json.as_bytes()))?;
@@ -54,12 +61,12 @@ pub(super) fn read_one(
     Ok((record, warnings))
 }
 
-/// Whether a Feature's `id`, a string or a number (RFC 7946 §3.2), equals the id in the path.
-fn names(id: &Value, path: &str) -> bool {
+/// The text of a Feature's `id`, which is a string or a number (RFC 7946 §3.2).
+fn id_text(id: &Value) -> Option<String> {
     match id {
-        Value::String(id) => id == path,
-        Value::Number(id) => id.to_string() == path,
-        _ => false,
+        Value::String(id) => Some(id.clone()),
+        Value::Number(id) => Some(id.to_string()),
+        _ => None,
     }
 }
 
@@ -67,14 +74,17 @@ fn names(id: &Value, path: &str) -> bool {
 /// without effect.
 pub(super) async fn read_change(
     api: &Api,
+    caller: &Caller,
     body: Bytes,
     id_property: Option<String>,
     replace_all: bool,
 ) -> Result<(log::PutFences, Vec<String>), HttpProblem> {
     let stored = api.node.cluster.meta.lock().fences().clone();
+    let (node, author) = (Arc::clone(&api.node), caller.clone());
     // Many fences take long to parse: not on a thread that serves connections.
     let read = tokio::task::spawn_blocking(move || {
-        let features = read_collection(&body, id_property.as_deref(), &stored)?;
+        let scope = FenceScope::new(&node, &author);
+        let features = read_collection(scope, &body, id_property.as_deref(), &stored)?;
         let texts = features
             .iter()
             .map(|(id, text)| (id.as_str(), text.as_str()));
@@ -90,13 +100,14 @@ pub(super) async fn read_change(
     let read = read.await;
     let (mut wanted, mut warnings) =
         read.map_err(|error| HttpProblem::unavailable(error.to_string()))??;
-    warnings.extend(groups::add_members(&api.node, &mut wanted).await?);
+    warnings.extend(groups::add_members(&api.node, caller.tenant.as_deref(), &mut wanted).await?);
     Ok((wanted, warnings))
 }
 
 /// Ids and texts of a collection's Features. The original text is stored, so it is split and not
 /// serialised again. `stored`: the fences before the change.
 fn read_collection(
+    scope: FenceScope<'_>,
     body: &[u8],
     id_property: Option<&str>,
     stored: &FenceStore,
@@ -107,6 +118,10 @@ fn read_collection(
         text = named
             .map_err(|error| wrong(&error, text.as_bytes()))?
             .into();
+    }
+    if scope.accounts.has_tenants() {
+        let adopted = change_features(&text, |feature, _| scope.adopt(feature, stored));
+        text = adopted.map_or(text, Into::into);
     }
     let text = set_aside(with_offsets(text, Timestamp::now()), stored);
     let body = text.as_bytes();
@@ -157,7 +172,12 @@ mod tests {
         for id in ["", r#""id":"yard","#, r#""id":null,"#] {
             let body = format!("{{{id}{rest}}}");
             let stored = FenceStore::default();
-            let (record, _) = read_one("yard", body.as_bytes(), &stored).expect("a fence");
+            let scope = FenceScope {
+                accounts: &Default::default(),
+                regions: &Default::default(),
+                tenant: None,
+            };
+            let (record, _) = read_one(scope, "yard", body.as_bytes(), &stored).expect("a fence");
             assert_eq!(record.id, "yard");
             for number in ["89445012345678901234", "24.938379123456789123"] {
                 let text = &record.feature_json;

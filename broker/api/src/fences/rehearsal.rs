@@ -5,7 +5,6 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use meridian_auth::VisibleRegions;
 use meridian_base::clock::wall_ms;
 use meridian_gateways::http::HttpProblem;
 use meridian_geo_engine::{Area, Fence, FenceIndex};
@@ -16,6 +15,8 @@ use meridian_shard::log;
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use super::owners::has_device;
+use super::scope::FenceScope;
 use crate::history::nearby::devices_near;
 use crate::history::stored;
 use crate::http::request::time_ms;
@@ -71,12 +72,12 @@ pub(crate) fn since_ms(text: &str) -> Result<i64, HttpProblem> {
         })
 }
 
-/// Judges the tracks of the devices of `regions` by the fences of `change`, from a time on.
+/// Judges the tracks of the caller's devices by the fences of `change`, from a time on.
 pub(crate) async fn run(
     node: &Node,
     change: &log::PutFences,
     since_ms: i64,
-    regions: &VisibleRegions,
+    scope: FenceScope<'_>,
 ) -> Result<Rehearsal, HttpProblem> {
     let begun = Instant::now();
     let records = change.upserts.clone();
@@ -90,8 +91,13 @@ pub(crate) async fn run(
     };
     let fences = stored::read(node, parse).await?;
     let now_ms = wall_ms();
-    let devices = devices_near(node, since_ms..=now_ms, envelopes(&fences)).await?;
-    let (settings, regions) = (node.cluster.agreed.settings().in_log(), regions.clone());
+    let mut devices = devices_near(node, since_ms..=now_ms, envelopes(&fences)).await?;
+    // The answer counts the devices that were left out.
+    devices.retain(|key| scope.tenant.is_none_or(|tenant| has_device(tenant, key)));
+    let (settings, regions) = (
+        node.cluster.agreed.settings().in_log(),
+        scope.regions.clone(),
+    );
     let judge = move |history: &HistoryReader<'_>| {
         let mut devices = devices.iter();
         let mut rehearsal = Rehearsal::default();

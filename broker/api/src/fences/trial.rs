@@ -34,7 +34,8 @@ struct AffectedDevice {
     leaves: Vec<String>,
 }
 
-/// The changes for all devices of `regions` if the fences of `change` were put.
+/// The changes for all devices of `regions` if the fences of `change` were put. Its `removes` are
+/// sorted.
 pub(crate) fn compare(
     node: &Node,
     change: &log::PutFences,
@@ -50,6 +51,7 @@ pub(crate) fn compare(
         true => Vec::new(),
         false => present.clone(),
     };
+    fences.retain(|fence| (change.removes.binary_search_by(|id| (**id).cmp(fence.id()))).is_err());
     fences.extend(put.map(Arc::new));
     let indexes = [present, fences].map(FenceIndex::new);
     let (mut listed, mut affected) = (Vec::new(), 0usize);

@@ -3,6 +3,7 @@
 use meridian_auth::VisibleRegions;
 use meridian_gateways::http::HttpProblem;
 use meridian_geo_engine::Fence;
+use meridian_node::node::Node;
 use meridian_shard::{FenceStore, log};
 
 use crate::Api;
@@ -11,7 +12,28 @@ use crate::http::request::Parameters;
 /// Whether a caller with these regions sees a fence: it applies to one of them.
 pub(crate) fn is_seen(fence: &Fence, regions: &VisibleRegions) -> bool {
     let own = fence.regions();
-    own.is_empty() || own.iter().any(|region| regions.has(region))
+    let is_covered = |entry: &String| {
+        let prefix = entry.strip_suffix('*').filter(|rest| rest.ends_with(':'));
+        let mut names = regions.names().into_iter().flatten();
+        regions.has(entry) || prefix.is_some_and(|prefix| names.any(|one| one.starts_with(prefix)))
+    };
+    own.is_empty() || own.iter().any(is_covered)
+}
+
+/// The whole id of the fence in a filter: a caller with regions of a tenant may leave out `NAME:`.
+/// The id of no such fence is returned as it is.
+pub(crate) fn whole_id(node: &Node, regions: &VisibleRegions, id: &str) -> String {
+    let first = regions.names().and_then(|names| names.first());
+    let tenant = first.and_then(|region| node.broker.auth.cluster().tenant_of_region(region));
+    let Some(own) = tenant.map(|tenant| tenant.own_id(id)) else {
+        return id.to_owned();
+    };
+    let fences = node.cluster.meta.lock().fences().clone();
+    let is_listed = |id: &str| find(&fences, regions, id).is_ok();
+    match !is_listed(id) && is_listed(&own) {
+        true => own,
+        false => id.to_owned(),
+    }
 }
 
 /// One page of the fences that a caller with these regions sees, and the cursor of the next one:

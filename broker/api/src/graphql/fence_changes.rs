@@ -20,48 +20,51 @@ use tokio::sync::{SemaphorePermit, watch};
 use super::live::BATCH_DELAY;
 use super::query::fence;
 use super::types::FenceChange;
-use crate::fences;
+use crate::access::caller::Caller;
+use crate::fences::{self, FenceScope};
 
 /// A subscription with the changes that its client has not taken yet.
 struct FenceSubscriber {
     node: Arc<Node>,
-    /// The regions that the caller sees.
-    regions: VisibleRegions,
+    caller: Caller,
     /// Notified of each change of the meta group's state.
     changed: watch::Receiver<u64>,
     /// The fences that the client knows when it has taken `waiting`.
     fences: FenceStore,
+    /// The revision of the caller's list of `fences`.
+    revision: u64,
     /// The fences that were added, changed or removed.
     waiting: VecDeque<Arc<Fence>>,
     /// Limits the subscriptions.
     _place: SemaphorePermit<'static>,
 }
 
-/// The ids of the present fences that a caller with these regions sees, these fences, and then each
-/// change.
+/// The ids of the present fences that the caller sees, these fences, and then each change.
 pub(super) fn follow(
     node: &Arc<Node>,
     place: SemaphorePermit<'static>,
-    regions: VisibleRegions,
+    caller: Caller,
 ) -> BoxStream<'static, Result<FenceChange>> {
     // Before the fences are read, so that no change is between both.
     let changed = node.cluster.meta.changed();
     let fences = node.cluster.meta.lock().fences().clone();
     let waiting = long_copy(fences.bytes(), || {
-        differences(&FenceStore::default(), &fences, &regions)
+        differences(&FenceStore::default(), &fences, caller.regions())
     });
+    let revision = FenceScope::new(node, &caller).revision(&fences);
     let ids = waiting.iter().map(|fence| fence.id().to_owned());
     let first = FenceChange {
-        revision: fences.revision.into(),
+        revision: revision.into(),
         keep: Some(ids.collect()),
         fence: None,
         removed: None,
     };
     let subscriber = FenceSubscriber {
         node: Arc::clone(node),
-        regions,
+        caller,
         changed,
         fences,
+        revision,
         waiting,
         _place: place,
     };
@@ -95,18 +98,21 @@ impl FenceSubscriber {
         // If there are many fences, it also takes long to free the former ones.
         long_copy(bytes, || {
             let former = std::mem::replace(&mut self.fences, present);
-            self.waiting = differences(&former, &self.fences, &self.regions);
+            self.waiting = differences(&former, &self.fences, self.caller.regions());
+            self.revision = FenceScope::new(&self.node, &self.caller).revision(&self.fences);
         });
     }
 
     /// The present version of the fence `id`, or its removal.
     fn change_of(&self, id: &str) -> Result<FenceChange> {
-        let present = fences::find(&self.fences, &self.regions, id).ok();
+        let present = fences::find(&self.fences, self.caller.regions(), id).ok();
+        let scope = FenceScope::new(&self.node, &self.caller);
+        let shown = present.map(|record| fence(scope, &self.fences, record));
         Ok(FenceChange {
-            revision: self.fences.revision.into(),
+            revision: self.revision.into(),
             keep: None,
             removed: present.is_none().then(|| id.to_owned()),
-            fence: present.map(fence).transpose()?,
+            fence: shown.transpose()?,
         })
     }
 }

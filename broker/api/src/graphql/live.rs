@@ -95,9 +95,10 @@ fn read_on<T>(
         // All events of a shard that was added meanwhile are new.
         let offset = next.entry(shard.clone()).or_insert(first);
         if *offset < first {
-            return Err(HttpProblem::unavailable(format!(
-                "the next events of shard {shard} are no longer in its log: query what you missed, and subscribe again"
-            )));
+            // The name of the shard may be that of another tenant's region.
+            return Err(HttpProblem::unavailable(
+                "the next events of a shard are no longer in its log: query what you missed, and subscribe again",
+            ));
         }
         let end = source.visit(&shard, *offset, |event| results.extend(pick(event)));
         *offset = end.map_err(|error| HttpProblem::unavailable(error.to_string()))?;

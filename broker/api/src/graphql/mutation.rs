@@ -33,11 +33,11 @@ impl Mutation {
         feature: Value,
         if_rev: Option<Long>,
     ) -> Result<Option<StoredRevision>> {
-        let (api, regions) = (api(ctx), caller(ctx).regions());
+        let (api, caller) = (api(ctx), caller(ctx));
         let change = async {
             let condition = condition(if_rev)?;
             let body = feature.to_string();
-            fences::store(api, regions, &id, body.as_bytes(), &condition).await
+            fences::store(api, caller, &id, body.as_bytes(), &condition).await
         };
         let stored = changed(ctx, (&Method::PUT, FENCE), &id, change).await?;
         Ok(Some(StoredRevision {
@@ -54,7 +54,7 @@ impl Mutation {
         #[graphql(default = false)] replace_all: bool,
     ) -> Result<Option<StoredFences>> {
         let body = Bytes::from(collection.to_string());
-        let change = fences::store_all(api(ctx), caller(ctx).regions(), body, replace_all);
+        let change = fences::store_all(api(ctx), caller(ctx), body, replace_all);
         let method = match replace_all {
             true => Method::PUT,
             false => Method::POST,
@@ -69,13 +69,13 @@ impl Mutation {
         id: String,
         if_rev: Option<Long>,
     ) -> Result<Option<String>> {
-        let (api, regions) = (api(ctx), caller(ctx).regions());
+        let (api, caller) = (api(ctx), caller(ctx));
         let change = async {
             let condition = condition(if_rev)?;
-            fences::remove_one(api, regions, &id, &condition).await
+            fences::remove_one(api, caller, &id, &condition).await
         };
-        changed(ctx, (&Method::DELETE, FENCE), &id, change).await?;
-        Ok(Some(id))
+        let removed = changed(ctx, (&Method::DELETE, FENCE), &id, change).await?;
+        Ok(Some(removed))
     }
 }
 

@@ -2,6 +2,7 @@
 
 use async_graphql::{Context, Object, Result};
 use meridian_gateways::http::HttpProblem;
+use meridian_shard::{FenceStore, log};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
@@ -16,7 +17,7 @@ use crate::devices::vehicles::{self, VehicleAnswer, VehicleFilter, VehiclePage};
 use crate::devices::{
     self, DeviceAnswer, DeviceFilter, DevicePage, TrackFilter, TrackPage, positions,
 };
-use crate::fences::own_properties::as_given;
+use crate::fences::FenceScope;
 use crate::history::schemas::position_json;
 use crate::http::answer::Paged;
 use crate::{alerts, fences};
@@ -143,7 +144,9 @@ impl Query {
         let fences = api(ctx).node.cluster.meta.lock().fences().clone();
         let page = fences::page(&fences, caller(ctx).regions(), &parameters);
         let (records, cursor) = page.map_err(refused)?;
-        let data: Result<Vec<VersionedFence>> = records.into_iter().map(fence).collect();
+        let scope = FenceScope::new(&api(ctx).node, caller(ctx));
+        let data = records.iter().map(|record| fence(scope, &fences, record));
+        let data: Result<Vec<VersionedFence>> = data.collect();
         Ok(Some(Paged::new(data?, cursor.map(str::to_owned))))
     }
 
@@ -151,17 +154,26 @@ impl Query {
     #[graphql(complexity = "FENCE_COMPLEXITY + child_complexity")]
     async fn fence(&self, ctx: &Context<'_>, id: String) -> Result<Option<VersionedFence>> {
         let fences = api(ctx).node.cluster.meta.lock().fences().clone();
-        let found = fences::find(&fences, caller(ctx).regions(), &id);
-        fence(found.map_err(refused)?).map(Some)
+        let scope = FenceScope::new(&api(ctx).node, caller(ctx));
+        let found = fences::find(
+            &fences,
+            caller(ctx).regions(),
+            &scope.whole_id(&fences, &id),
+        );
+        fence(scope, &fences, found.map_err(refused)?).map(Some)
     }
 }
 
 /// A fence with its revision.
-pub(super) fn fence(record: &meridian_shard::log::FenceRecord) -> Result<VersionedFence> {
+pub(super) fn fence(
+    scope: FenceScope<'_>,
+    fences: &FenceStore,
+    record: &log::FenceRecord,
+) -> Result<VersionedFence> {
     Ok(VersionedFence {
         id: record.id.clone(),
         rev: record.rev.into(),
-        feature: serde_json::from_str(&as_given(&record.feature_json))?,
+        feature: serde_json::from_str(&scope.text(fences, record))?,
     })
 }
 

@@ -11,7 +11,7 @@ use super::types::FenceChange;
 use super::{api, caller, device_changes, fence_changes, parameters, refused, typed};
 use crate::devices::DeviceAnswer;
 use crate::history::schemas::{AlertAnswer, ReportedPosition, position_json};
-use crate::{alerts, devices};
+use crate::{alerts, devices, fences};
 
 pub(super) struct SubscriptionRoot;
 
@@ -31,6 +31,7 @@ impl SubscriptionRoot {
     ) -> Result<BoxStream<'static, Result<ReportedPosition>>> {
         let place = take_place()?;
         let regions = caller(ctx).regions().clone();
+        let fence = fence.map(|id| fences::whole_id(&api(ctx).node, &regions, &id));
         let is = |wanted: &Option<String>, value: &str| {
             wanted.as_ref().is_none_or(|wanted| wanted == value)
         };
@@ -96,7 +97,7 @@ impl SubscriptionRoot {
     /// The present fences, then each that is added, changed or removed
     async fn fences(&self, ctx: &Context<'_>) -> Result<BoxStream<'static, Result<FenceChange>>> {
         let place = take_place()?;
-        let regions = caller(ctx).regions().clone();
-        Ok(fence_changes::follow(&api(ctx).node, place, regions))
+        let caller = caller(ctx).clone();
+        Ok(fence_changes::follow(&api(ctx).node, place, caller))
     }
 }

@@ -1,0 +1,144 @@
+//! The fences as one caller has them: their ids, their texts, and those that it may change.
+//!
+//! `visible, owners ─► **scope** ─► routes, GraphQL`. In a cluster without tenants, only the
+//! regions of the caller count.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+
+use meridian_auth::{ClusterAccounts, Tenant, VisibleRegions};
+use meridian_geo_engine::{Fence, JsonMembers};
+use meridian_node::node::Node;
+use meridian_shard::{FenceStore, log};
+use serde_json::json;
+
+use super::own_properties::{self, as_given};
+use super::owners::{self, belongs_to, is_region_of, wildcard, with_regions};
+use super::visible::is_seen;
+use crate::access::caller::Caller;
+
+/// See the module.
+#[derive(Clone, Copy)]
+pub(crate) struct FenceScope<'a> {
+    pub(super) accounts: &'a ClusterAccounts,
+    pub(super) regions: &'a VisibleRegions,
+    pub(super) tenant: Option<&'a Tenant>,
+}
+
+impl<'a> FenceScope<'a> {
+    pub(crate) fn new(node: &'a Node, caller: &'a Caller) -> Self {
+        FenceScope {
+            accounts: node.broker.auth.cluster(),
+            regions: caller.regions(),
+            tenant: caller.tenant.as_deref(),
+        }
+    }
+
+    /// The id of the fence that the caller names, whether it exists or not. A tenant names a fence
+    /// that it sees as the list shows it; every other id gets the prefix.
+    pub(crate) fn whole_id(self, fences: &FenceStore, id: &str) -> String {
+        let is_listed = || (fences.get(id)).is_some_and(|(_, fence)| is_seen(fence, self.regions));
+        match self.tenant {
+            Some(tenant) if !id.is_empty() && !is_listed() => tenant.own_id(id),
+            _ => id.to_owned(),
+        }
+    }
+
+    /// Gives a Feature of a request its whole id. A fence of a tenant also gets the regions of that
+    /// tenant if it lists none, also when the provider puts it. Returns whether it is such a fence.
+    pub(super) fn adopt(self, feature: &mut JsonMembers<'_>, fences: &FenceStore) -> bool {
+        let Some(given) = own_properties::id(feature) else {
+            return false;
+        };
+        let id = self.whole_id(fences, &given);
+        let named = self.accounts.tenant_of_id(&id);
+        let Some(tenant) = self.tenant.or(named.as_deref()) else {
+            return false;
+        };
+        if id != given {
+            feature.set("id", json!(id).to_string());
+        }
+        owners::confine(feature, tenant);
+        true
+    }
+
+    /// Whether the caller may change a fence: it applies to no other region, and the caller's
+    /// tenant owns it.
+    pub(super) fn may_change(self, fence: &Fence) -> bool {
+        let is_allowed = |region: &String| match self.tenant {
+            Some(tenant) if *region == wildcard(tenant) => {
+                tenant.regions.iter().all(|one| self.regions.has(one))
+            }
+            _ => self.regions.has(region),
+        };
+        let listed = fence.regions();
+        self.regions.names().is_none()
+            || !listed.is_empty()
+                && listed.iter().all(is_allowed)
+                && self.tenant.is_none_or(|tenant| belongs_to(fence, tenant))
+    }
+
+    /// A stored Feature as its author gave it. A tenant is not told the other regions in it.
+    pub(crate) fn text<'r>(
+        self,
+        fences: &FenceStore,
+        record: &'r log::FenceRecord,
+    ) -> Cow<'r, str> {
+        let text = as_given(&record.feature_json);
+        let found = self.accounts.has_tenants().then(|| fences.get(&record.id));
+        let Some((_, fence)) = found.flatten() else {
+            return text;
+        };
+        let mut shown = fence.regions().to_vec();
+        if owners::covered_tenant(self.accounts, fence).is_some() {
+            shown.clear();
+        } else if let Some(tenant) = self.tenant {
+            shown.retain(|region| is_region_of(tenant, region));
+        }
+        if shown.len() == fence.regions().len() {
+            return text;
+        }
+        Cow::Owned(with_regions(&text, &shown).expect("a fence with regions has properties"))
+    }
+
+    /// Turns a tenant's replacement of all fences into one of those that the caller may change.
+    pub(super) fn narrow(self, change: &mut log::PutFences, fences: &FenceStore) {
+        if self.tenant.is_none() || !std::mem::take(&mut change.replace_all) {
+            return;
+        }
+        let mut kept: Vec<&str> = change.upserts.iter().map(|record| &*record.id).collect();
+        kept.sort_unstable();
+        let own = fences.iter().filter(|fence| self.may_change(fence));
+        let gone = own.filter(|fence| kept.binary_search(&fence.id()).is_err());
+        change.removes = gone.map(|fence| fence.id().to_owned()).collect();
+    }
+
+    /// The revision of the list of fences. That of a tenant is a checksum of the fences that the
+    /// caller sees, so the changes of other tenants neither show nor fail a condition.
+    pub(crate) fn revision(self, fences: &FenceStore) -> u64 {
+        self.revision_after(fences, &log::PutFences::default(), fences.revision)
+    }
+
+    /// The same after the caller's `change`, which has made `revision` of `fences`.
+    pub(super) fn revision_after(
+        self,
+        fences: &FenceStore,
+        change: &log::PutFences,
+        revision: u64,
+    ) -> u64 {
+        if self.tenant.is_none() {
+            return revision;
+        }
+        let seen = fences.iter().filter(|fence| is_seen(fence, self.regions));
+        let mut seen: BTreeMap<&str, u64> = seen.map(|fence| (fence.id(), fence.rev())).collect();
+        for id in &change.removes {
+            seen.remove(id.as_str());
+        }
+        seen.extend(change.upserts.iter().map(|record| (&*record.id, revision)));
+        let mut hasher = DefaultHasher::new();
+        seen.hash(&mut hasher);
+        // JavaScript reads integers of 53 bits exactly.
+        hasher.finish() >> 11
+    }
+}
