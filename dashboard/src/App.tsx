@@ -5,7 +5,7 @@ import { type ReactNode, useEffect, useMemo, useRef, useState } from 'react';
 import { AccessPage } from './access/AccessPage';
 import { type Reach, watchNode } from './api/failover';
 import { token } from './api/token';
-import { useMay, user } from './api/user';
+import { useMay, useMayOperate, user } from './api/user';
 import { AlertsPage } from './alerts/AlertsPage';
 import { fromQuery, passes } from './alerts/filter';
 import { noticesOf, notify } from './alerts/notify';
@@ -59,7 +59,7 @@ export function App() {
     () => ({ session, map: map ?? null, isMapMissing: map === null }),
     [session, map],
   );
-  const mayOperate = useMay('operator');
+  const mayOperate = useMayOperate();
   const isAdmin = useMay('admin');
   const mustSignIn = useValue(session.problem)?.status === 401;
   const lacksRole = (page === 'operations' && !mayOperate) || (page === 'access' && !isAdmin);
@@ -134,12 +134,13 @@ function useSession() {
 /** In place of a page that the role of the user does not include. */
 function RoleMissing({ page }: { page: PageName }) {
   const { t } = useWords();
-  const isKnown = useValue(user) !== null;
-  const reason = page === 'access' ? 'access.adminsOnly' : 'operations.role';
+  const known = useValue(user);
+  const notOperating = known?.tenant ? 'tenant.providerOnly' : 'operations.role';
+  const reason = page === 'access' ? 'access.adminsOnly' : notOperating;
   return (
     <div className="wide">
       <h1>{t(`page.${page}`)}</h1>
-      <p role="status">{t(isKnown ? reason : 'loading')}</p>
+      <p role="status">{t(known ? reason : 'loading')}</p>
     </div>
   );
 }

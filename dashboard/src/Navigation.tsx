@@ -4,7 +4,7 @@ import { useMemo, useState } from 'react';
 
 import { seenUntilMs } from './alerts/seen';
 import { arrivalOf } from './alerts/unseen';
-import { useMay, user } from './api/user';
+import { useMay, useMayOperate, user } from './api/user';
 import { useShared } from './context';
 import { PAGES, type PageName, link } from './route';
 import { SettingsDialog } from './SettingsDialog';
@@ -19,7 +19,7 @@ export function Navigation({ page }: { page: PageName }) {
   const unseen = useUnseen(page);
   const state = useValue(session.link);
   const name = useValue(user)?.user;
-  const mayOperate = useMay('operator');
+  const mayOperate = useMayOperate();
   const isAdmin = useMay('admin');
   const pages = PAGES.filter((one) =>
     one === 'access' ? isAdmin : one !== 'operations' || mayOperate,

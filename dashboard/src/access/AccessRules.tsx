@@ -7,6 +7,7 @@ import type { AccessRule } from '../api/types';
 import { Select } from '../notifications/fields';
 import { useWords } from '../settings';
 import { AccountList, type EditorProps } from './AccountList';
+import { TenantField, useTenantColumn } from './TenantField';
 import { FormDialog, NameField, Names, requireFree } from './fields';
 
 const EFFECTS = ['allow', 'deny', 'bind'] as const;
@@ -14,12 +15,14 @@ type ListName = 'users' | 'clients' | 'publish' | 'subscribe';
 
 export function AccessRules() {
   const { t } = useWords();
+  const tenantColumn = useTenantColumn();
   return (
     <AccountList<AccessRule>
       kind="rules"
       path="access-rules"
       nameOf={({ id }) => id}
       columns={[
+        ...tenantColumn,
         [t('access.effect'), ({ effect }) => t(`access.effect.${effect ?? 'allow'}`)],
         [t('access.rule.users'), ({ users }) => <Names all={users} />],
         [t('access.rule.clients'), ({ clients }) => <Names all={clients} />],
@@ -36,7 +39,8 @@ function RuleEditor({ edited, onClose, onSaved }: EditorProps<AccessRule>) {
   const [rule, setRule] = useState<AccessRule>(edited ?? { id: '' });
   // The node has said that this is the first rule, which then needs a confirmation.
   const [isFirst, setFirst] = useState(false);
-  const { id, effect = 'allow' } = rule;
+  const { effect = 'allow', tenant = '' } = rule;
+  const id = tenant && !edited ? `${tenant}:${rule.id}` : rule.id;
   const lists: ListName[] =
     effect === 'bind' ? ['users', 'clients'] : ['users', 'clients', 'publish', 'subscribe'];
   const change = (name: ListName, text: string) => {
@@ -46,7 +50,11 @@ function RuleEditor({ edited, onClose, onSaved }: EditorProps<AccessRule>) {
   };
   const save = async () => {
     const path = `access-rules/${segment(id)}`;
-    const body = { effect, ...Object.fromEntries(lists.map((name) => [name, rule[name]])) };
+    const body = {
+      effect,
+      ...(tenant && { tenant }),
+      ...Object.fromEntries(lists.map((name) => [name, rule[name]])),
+    };
     if (!edited) await requireFree(path);
     try {
       await call(`${path}?deny_others=${isFirst}`, { method: 'PUT', body });
@@ -58,7 +66,12 @@ function RuleEditor({ edited, onClose, onSaved }: EditorProps<AccessRule>) {
   };
   return (
     <FormDialog title={edited?.id ?? t('access.rules.new')} onClose={onClose} onSave={save}>
-      {!edited && <NameField isId value={id} onChange={(id) => setRule({ ...rule, id })} />}
+      {!edited && (
+        <NameField form="id" value={rule.id} onChange={(id) => setRule({ ...rule, id })} />
+      )}
+      {!edited && (
+        <TenantField value={tenant} onChange={(tenant) => setRule({ ...rule, tenant })} />
+      )}
       <Select
         label={t('access.effect')}
         value={effect}

@@ -1,4 +1,4 @@
-// The list of users, of rules, or of tokens: a search, a table, and the dialogs of its rows.
+// The list of users, rules, tokens or tenants: a search, a table, and the dialogs of its rows.
 
 import { type ReactNode, useEffect, useState } from 'react';
 
@@ -25,7 +25,7 @@ export interface EditorProps<T> {
 }
 
 interface Props<T> {
-  kind: 'users' | 'rules' | 'tokens';
+  kind: 'users' | 'rules' | 'tokens' | 'tenants';
   path: string;
   nameOf: (row: T) => string;
   /** The headings behind that of the name, with their cells. */
@@ -40,8 +40,10 @@ export function AccountList<T>({ kind, path, nameOf, columns, Editor }: Props<T>
   const [removed, setRemoved] = useState<string | null>(null);
   const [done, setDone] = useState('');
   const { page, error, reload } = usePage<T>(text ? `${path}?q=${segment(text)}` : path, text);
-  // One answer has all tokens, and none of them can be changed.
+  // No token can be changed.
   const isFixed = kind === 'tokens';
+  // One answer has all tokens, or all tenants.
+  const hasSearch = kind === 'users' || kind === 'rules';
   const removal = t(isFixed ? 'share.revoke' : 'notice.remove');
   const finish = (result: string) => {
     setEdited(null);
@@ -53,7 +55,7 @@ export function AccountList<T>({ kind, path, nameOf, columns, Editor }: Props<T>
     <section aria-label={t(`access.${kind}`)}>
       <p className="quiet">{t(`access.${kind}.about`)}</p>
       <div className="tools">
-        {!isFixed && <SearchField label={t('access.search')} value={text} onChange={setText} />}
+        {hasSearch && <SearchField label={t('access.search')} value={text} onChange={setText} />}
         <button type="button" className="primary" onClick={() => setEdited({ row: null })}>
           <Icon name="plus" size={18} /> {t(`access.${kind}.new`)}
         </button>

@@ -11,6 +11,7 @@ import { Dialog } from '../ui/Dialog';
 import { useNow } from '../ui/clock';
 import { useValue } from '../ui/observable';
 import { AccountList, type EditorProps } from './AccountList';
+import { TenantField, useTenantColumn } from './TenantField';
 import { FormDialog, NameField, Names, type Rights, RightsFields, inRequest } from './fields';
 
 const DAY_MS = 86_400_000;
@@ -20,6 +21,7 @@ const USUAL_DAYS = 90;
 
 export function Tokens() {
   const { t, format } = useWords();
+  const tenantColumn = useTenantColumn();
   const now = useNow();
   const end = ({ expires }: ApiToken) => {
     if (expires === null) return t('access.unlimited');
@@ -34,6 +36,7 @@ export function Tokens() {
       path="tokens"
       nameOf={({ name }) => name}
       columns={[
+        ...tenantColumn,
         [t('access.role'), ({ role }) => t(`access.role.${role}`)],
         [t('access.regions'), ({ regions }) => <Names all={regions} />],
         [t('access.until'), end],
@@ -48,6 +51,7 @@ function TokenEditor({ onClose, onSaved }: EditorProps<ApiToken>) {
   const { t } = useWords();
   const isOpen = useValue(user)?.user === null;
   const [name, setName] = useState('');
+  const [tenant, setTenant] = useState('');
   const [rights, setRights] = useState<Rights>({ role: 'viewer', regions: null });
   const [days, setDays] = useState(USUAL_DAYS);
   const [rate, setRate] = useState('');
@@ -60,10 +64,11 @@ function TokenEditor({ onClose, onSaved }: EditorProps<ApiToken>) {
       </Dialog>
     );
   }
-  if (created) return <Secret created={created} onClose={() => onSaved(name)} />;
+  if (created) return <Secret created={created} onClose={() => onSaved(created.name)} />;
   const save = async () => {
     const body = {
       name,
+      ...(tenant && { tenant }),
       ...inRequest(rights),
       expires: days ? Date.now() + days * DAY_MS : null,
       requests_per_s: rate ? Number(rate) : null,
@@ -73,7 +78,8 @@ function TokenEditor({ onClose, onSaved }: EditorProps<ApiToken>) {
   const duration = (count: number) => (count ? t('range.days', { count }) : t('access.unlimited'));
   return (
     <FormDialog title={t('access.tokens.new')} onClose={onClose} onSave={save}>
-      <NameField isId value={name} onChange={setName} />
+      <NameField form="id" value={name} onChange={setName} />
+      <TenantField value={tenant} onChange={setTenant} />
       <RightsFields needsRole value={rights} onChange={setRights} />
       <Select
         label={t('access.lifetime')}

@@ -8,6 +8,7 @@ import { user } from '../api/user';
 import { useWords } from '../settings';
 import { useValue } from '../ui/observable';
 import { AccountList, type EditorProps } from './AccountList';
+import { TenantField, useTenantColumn } from './TenantField';
 import {
   FormDialog,
   NameField,
@@ -20,6 +21,7 @@ import {
 
 export function Users() {
   const { t } = useWords();
+  const tenantColumn = useTenantColumn();
   const note = ({ in_file, imported_hash }: ClusterUser) => {
     if (in_file) return t('access.inFile');
     return imported_hash ? t('access.imported') : null;
@@ -30,6 +32,7 @@ export function Users() {
       path="users"
       nameOf={({ name }) => name}
       columns={[
+        ...tenantColumn,
         [t('access.role'), ({ role }) => t(`access.role.${role ?? 'none'}`)],
         [t('access.regions'), ({ role, regions }) => (role ? <Names all={regions} /> : null)],
         [t('access.note'), note],
@@ -43,6 +46,8 @@ function UserEditor({ edited, onClose, onSaved }: EditorProps<ClusterUser>) {
   const { t } = useWords();
   const isOpen = useValue(user)?.user === null;
   const [name, setName] = useState(edited?.name ?? '');
+  const formerTenant = edited?.tenant ?? '';
+  const [tenant, setTenant] = useState(formerTenant);
   const [password, setPassword] = useState('');
   const [rights, setRights] = useState<Rights>({
     role: edited?.role ?? 'none',
@@ -51,7 +56,11 @@ function UserEditor({ edited, onClose, onSaved }: EditorProps<ClusterUser>) {
   const save = async () => {
     const path = `users/${segment(name)}`;
     if (!edited) await requireFree(path);
-    const body = { ...inRequest(rights), ...(password && { password }) };
+    const body = {
+      ...inRequest(rights),
+      ...(password && { password }),
+      ...(tenant !== formerTenant && { tenant }),
+    };
     await call(path, { method: 'PUT', body });
     onSaved(name);
   };
@@ -69,6 +78,7 @@ function UserEditor({ edited, onClose, onSaved }: EditorProps<ClusterUser>) {
         />
       </label>
       {edited && <small className="quiet">{t('access.newPassword.effect')}</small>}
+      <TenantField value={tenant} onChange={setTenant} />
       <RightsFields value={rights} onChange={setRights} />
       {isOpen && rights.role !== 'none' && <p className="danger">{t('access.firstRole')}</p>}
     </FormDialog>

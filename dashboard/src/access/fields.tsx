@@ -76,14 +76,19 @@ export async function requireFree(path: string): Promise<void> {
   throw new NameTaken();
 }
 
+const NAME_FORMS = {
+  id: { pattern: '[A-Za-z0-9][A-Za-z0-9._\\-]*', text: 'access.id' },
+  tenant: { pattern: '[a-z0-9][a-z0-9\\-]{0,31}', text: 'tenant.name' },
+} as const;
+
 interface NameProps {
   value: string;
   onChange: (name: string) => void;
-  /** Whether only the characters of an id are allowed. */
-  isId?: boolean;
+  /** Limits the characters. */
+  form?: keyof typeof NAME_FORMS;
 }
 
-export function NameField({ value, onChange, isId }: NameProps) {
+export function NameField({ value, onChange, form }: NameProps) {
   const { t } = useWords();
   return (
     <label className="field">
@@ -92,8 +97,8 @@ export function NameField({ value, onChange, isId }: NameProps) {
         required
         autoComplete="off"
         autoCapitalize="none"
-        pattern={isId ? '[A-Za-z0-9][A-Za-z0-9._\\-]*' : undefined}
-        title={isId ? t('access.id') : undefined}
+        pattern={form && NAME_FORMS[form].pattern}
+        title={form && t(NAME_FORMS[form].text)}
         value={value}
         onChange={({ target }) => onChange(target.value)}
       />

@@ -50,7 +50,7 @@ export function AlertsPage() {
   useEffect(() => {
     if (chosen?.position) map?.showPlace([chosen.position.lon, chosen.position.lat], NEAR_ZOOM);
     map?.setChosenFence(chosen?.fence?.id ?? null);
-    map?.choose(chosen ? keyOf(chosen, session.fleet.isByRegion) : null);
+    map?.choose(chosen ? keyOf(chosen, session.fleet.keyForm) : null);
     return () => {
       map?.choose(null);
       map?.showPlace(null);
@@ -99,7 +99,7 @@ function SinceLastVisit({ filter, seenMs }: { filter: Filter; seenMs: number }) 
 function Chosen({ alert }: { alert: Alert }) {
   const { session } = useShared();
   const { t, format } = useWords();
-  const key = keyOf(alert, session.fleet.isByRegion);
+  const key = keyOf(alert, session.fleet.keyForm);
   return (
     <div className="chosen">
       <p className="lead">{sentence(alert, t, format)}</p>

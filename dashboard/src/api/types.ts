@@ -37,8 +37,11 @@ export type Position = Schemas['Position'];
 export type PushBrowser = Schemas['Browser'];
 export type Recipient = Schemas['RuleRecipient'];
 export type ReportSchedule = Required<Schemas['ReportSchedule']>;
+export type SavedTenant = Schemas['SavedTenant'];
 export type Shard = Schemas['Shard'];
 export type Sink = Schemas['Sink'];
+export type Tenant = Schemas['Tenant'];
+export type TenantUsage = Schemas['TenantUsage'];
 export type TestMessage = Schemas['TestMessage'];
 export type Trial = Schemas['FenceTrial'];
 export type Trip = Schemas['Trip'];
@@ -107,4 +110,6 @@ export interface DashboardConfig {
   map?: string | null;
   /** Whether the node looks up addresses. */
   addresses?: boolean;
+  /** Whether the cluster has tenants. Only the users of the provider are told. */
+  tenants?: boolean;
 }

@@ -15,6 +15,8 @@ export interface User {
   role: Role;
   /** Null for all regions. */
   regions: string[] | null;
+  /** Absent for a user of the provider. */
+  tenant?: string | null;
 }
 
 /** Null until the node has told it. */
@@ -26,6 +28,18 @@ export const includes = (role: Role, wanted: Role) => ROLES.indexOf(role) >= ROL
 export function useMay(wanted: Role): boolean {
   const known = useValue(user);
   return known !== null && includes(known.role, wanted);
+}
+
+/** Whether the user may see the nodes, shards and sinks, which are no business of a tenant. */
+export function useMayOperate(): boolean {
+  const known = useValue(user);
+  return known !== null && !known.tenant && includes(known.role, 'operator');
+}
+
+/** An id as the user writes it: the node puts the name of its tenant before it. */
+export function shortId(id: string): string {
+  const tenant = user.get()?.tenant;
+  return tenant && id.startsWith(`${tenant}:`) ? id.slice(tenant.length + 1) : id;
 }
 
 /** Asks the node for the user of this page. */

@@ -2,6 +2,7 @@
 
 import { useCallback, useEffect, useMemo, useState } from 'react';
 
+import { shortId } from '../api/user';
 import { useShared } from '../context';
 import type { Change } from '../map/draw';
 import { go, link, unsaved } from '../route';
@@ -30,7 +31,7 @@ export function useDraft(initial: Draft, shape: Shape, isCarried: boolean) {
   );
   const show = useDrawing(initial, shape, onDrawn);
   const fences = useValue(session.fences);
-  const taken = useMemo(() => new Set(fences.map(idOf)), [fences]);
+  const taken = useMemo(() => new Set(fences.map(idOf).map(shortId)), [fences]);
   const proposed = useMemo(
     () => (draft.id ? '' : proposedName(fences, (number) => t('fence.proposed', { number }))),
     [draft.id, fences, t],

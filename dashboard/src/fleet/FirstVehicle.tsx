@@ -3,19 +3,21 @@
 import { useState } from 'react';
 
 import { call } from '../api/client';
-import { useMay } from '../api/user';
+import { useMay, user } from '../api/user';
 import { useShared } from '../context';
 import { link } from '../route';
 import { useWords } from '../settings';
 import { SearchField } from '../ui/SearchField';
+import { useValue } from '../ui/observable';
 import { WhyMissing } from './WhyMissing';
-
-const TOPIC = 'gps/test/test-vehicle/position';
 
 export function FirstVehicle() {
   const { session, map } = useShared();
   const { t } = useWords();
   const maySend = useMay('dispatcher');
+  const known = useValue(user);
+  const region = (known?.tenant ? known.regions?.[0] : null) ?? 'test';
+  const topic = `gps/${region}/test-vehicle/position`;
   const [error, setError] = useState('');
   const [missing, setMissing] = useState('');
   const [lon, lat] = map ? map.map.getCenter().toArray() : [24.9414, 60.1708];
@@ -28,13 +30,13 @@ export function FirstVehicle() {
   const send = async () => {
     try {
       const payload = JSON.stringify({ ts: Date.now(), ...fix });
-      await call('publish', { method: 'POST', body: { topic: TOPIC, qos: 1, payload } });
+      await call('publish', { method: 'POST', body: { topic, qos: 1, payload } });
       session.refreshAll();
     } catch (problem) {
       setError(problem instanceof Error ? problem.message : String(problem));
     }
   };
-  const command = `meridian pub -t ${TOPIC} -q 1 \\\n  -m '{"ts":'$(date +%s)',"lat":${fix.lat},"lon":${fix.lon}}'`;
+  const command = `meridian pub -t ${topic} -q 1 \\\n  -m '{"ts":'$(date +%s)',"lat":${fix.lat},"lon":${fix.lon}}'`;
   return (
     <div className="details">
       <h1>{t('first.title')}</h1>

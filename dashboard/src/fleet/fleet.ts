@@ -8,6 +8,7 @@ import { idOf, nameOf } from '../fences/draft';
 import { type Box, boxAround } from '../geo/geo';
 import { Observable } from '../ui/observable';
 import {
+  type KeyForm,
   type Status,
   type Vehicle,
   describes,
@@ -53,8 +54,7 @@ export class Fleet {
   private changed: string[] = [];
   private readonly listeners = new Set<(keys: string[]) => void>();
   private timer: ReturnType<typeof setTimeout> | undefined;
-  /** Whether devices of two regions may have the same name. */
-  isByRegion = false;
+  keyForm: KeyForm = 'names';
 
   get size(): number {
     return this.vehicles.size;
@@ -76,9 +76,9 @@ export class Fleet {
   replace(devices: Device[]): void {
     const listed = new Set<string>();
     for (const device of devices) {
-      const key = keyOf(device, this.isByRegion);
+      const key = keyOf(device, this.keyForm);
       listed.add(key);
-      this.put(fromDevice(device, this.isByRegion, this.vehicles.get(key)));
+      this.put(fromDevice(device, this.keyForm, this.vehicles.get(key)));
     }
     for (const key of this.vehicles.keys()) if (!listed.has(key)) this.remove(key);
     this.tell();
@@ -96,15 +96,15 @@ export class Fleet {
 
   addPositions(positions: EnrichedPosition[]): void {
     for (const position of positions) {
-      const known = this.vehicles.get(keyOf(position, this.isByRegion));
-      this.put(withPosition(position, this.isByRegion, known));
+      const known = this.vehicles.get(keyOf(position, this.keyForm));
+      this.put(withPosition(position, this.keyForm, known));
     }
     this.tell();
   }
 
   addAlerts(alerts: Alert[]): void {
     for (const alert of alerts) {
-      const known = this.vehicles.get(keyOf(alert, this.isByRegion));
+      const known = this.vehicles.get(keyOf(alert, this.keyForm));
       if (known) this.put(withAlert(known, alert));
     }
     this.tell();

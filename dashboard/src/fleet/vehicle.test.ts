@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 
-import type { Alert, Device } from '../api/types';
-import { fromDevice, statusOf, withAlert, withPosition } from './vehicle';
+import type { Alert, Config, Device } from '../api/types';
+import { fromDevice, keyFormOf, keyOf, statusOf, withAlert, withPosition } from './vehicle';
 
 const DEVICE: Device = {
   device: 'truck-7',
@@ -14,7 +14,7 @@ const DEVICE: Device = {
   odometer_m: 5,
   position: { ts: 2000, lat: 60, lon: 25 },
 };
-const truck = fromDevice(DEVICE, false);
+const truck = fromDevice(DEVICE, 'names');
 
 const alert = (type: string, more: Partial<Alert> = {}): Alert => ({
   event_id: 'hel-1',
@@ -28,9 +28,9 @@ const alert = (type: string, more: Partial<Alert> = {}): Alert => ({
 describe('the status', () => {
   it('is offline before it is anything else', () => {
     expect(statusOf(truck)).toBe('parked');
-    expect(statusOf(fromDevice({ ...DEVICE, motion: 'moving' }, false))).toBe('moving');
+    expect(statusOf(fromDevice({ ...DEVICE, motion: 'moving' }, 'names'))).toBe('moving');
     for (const state of ['offline', 'inactive'] as const) {
-      expect(statusOf(fromDevice({ ...DEVICE, motion: 'moving', state }, false))).toBe('offline');
+      expect(statusOf(fromDevice({ ...DEVICE, motion: 'moving', state }, 'names'))).toBe('offline');
     }
   });
 
@@ -46,31 +46,33 @@ describe('a position', () => {
   const position = { device: 'truck-7', region: 'hel', ts: 3000, lat: 60.1, lon: 25 };
 
   it('moves the vehicle, and gives the direction of travel', () => {
-    const moved = withPosition(position, false, truck);
+    const moved = withPosition(position, 'names', truck);
     expect(moved.fix.lat).toBe(60.1);
     expect(moved.courseDeg).toBeCloseTo(0);
     expect(moved.fences).toEqual(['yard']);
   });
 
   it('changes nothing if it is old or late', () => {
-    expect(withPosition({ ...position, ts: 1500 }, false, truck)).toBe(truck);
-    expect(withPosition({ ...position, late: true }, false, truck)).toBe(truck);
+    expect(withPosition({ ...position, ts: 1500 }, 'names', truck)).toBe(truck);
+    expect(withPosition({ ...position, late: true }, 'names', truck)).toBe(truck);
   });
 
   it('does not bring a vehicle back online if it was stored before', () => {
     const offline = withAlert(truck, alert('deviceOffline'));
-    expect(statusOf(withPosition({ ...position, isStored: true }, false, offline))).toBe('offline');
-    expect(withPosition(position, false, offline).isOnline).toBe(true);
+    expect(statusOf(withPosition({ ...position, isStored: true }, 'names', offline))).toBe(
+      'offline',
+    );
+    expect(withPosition(position, 'names', offline).isOnline).toBe(true);
   });
 
   it('survives an older answer of the list of devices', () => {
-    const moved = withPosition(position, false, truck);
-    expect(fromDevice(DEVICE, false, moved).fix.lat).toBe(60.1);
+    const moved = withPosition(position, 'names', truck);
+    expect(fromDevice(DEVICE, 'names', moved).fix.lat).toBe(60.1);
   });
 
   it('belongs to another vehicle in another region, if regions separate names', () => {
-    expect(withPosition(position, true).key).toBe('hel/truck-7');
-    expect(withPosition(position, false).key).toBe('truck-7');
+    expect(withPosition(position, 'regions').key).toBe('hel/truck-7');
+    expect(withPosition(position, 'names').key).toBe('truck-7');
   });
 });
 
@@ -81,4 +83,15 @@ it('entering and leaving fences changes the list of fences once', () => {
   expect(withAlert(inside, alert('geofenceExit', { fence: { id: 'depot' } })).fences).toEqual([
     'yard',
   ]);
+});
+
+it('equal names of two tenants are two vehicles, and one in all regions of its tenant', () => {
+  const keys = (device_scope: string, tenant: string | null, regions: string[] | null) => {
+    const config = { geo: { device_scope }, dashboard: { tenants: true } } as Config;
+    const form = keyFormOf(config, { user: 'ann', role: 'viewer', tenant, regions });
+    return ['acme:hel', 'south'].map((region) => keyOf({ device: 'bus', region }, form));
+  };
+  expect(keys('cluster', null, null)).toEqual(['acme:hel/bus', 'bus']);
+  expect(keys('region', 'acme', ['acme', 'acme:hel', 'acme:tku'])[0]).toBe('bus');
+  expect(keys('region', 'acme', ['acme:hel', 'south'])).toEqual(['acme:hel/bus', 'south/bus']);
 });

@@ -2,14 +2,14 @@
 //
 // devices, positions, alerts ─► **vehicle** ─► fleet ─► map, list, details
 
-import type {
-  Alert,
+import type { Alert, Config,
   DescribedVehicle,
   Description,
   Device,
   EnrichedPosition,
   Fix,
 } from '../api/types';
+import type { User } from '../api/user';
 import { bearingDeg, distanceM } from '../geo/geo';
 
 /** Below this distance, the direction between two fixes is mostly their error. */
@@ -55,19 +55,32 @@ export function describes(description: Description | undefined, wanted: string):
   );
 }
 
-/** The key of a device. `isByRegion`: devices of two regions may have the same name. */
-export const keyOf = (of: { device: string; region: string }, isByRegion: boolean) =>
-  isByRegion ? `${of.region}/${of.device}` : of.device;
+/** The devices whose keys begin with their region, since others may have the same name. */
+export type KeyForm = 'names' | 'regions' | 'regionsOfTenants';
+
+/** The form that tells apart all devices that a user sees. */
+export function keyFormOf(config: Config, { tenant, regions }: User): KeyForm {
+  // A device keeps its name in all regions `NAME:…` of a tenant.
+  const scopes = new Set(regions?.map((region) => region.split(':')[0]));
+  if (tenant && scopes.size <= 1) return 'names';
+  if (config.geo.device_scope === 'region') return 'regions';
+  return config.dashboard?.tenants ? 'regionsOfTenants' : 'names';
+}
+
+export function keyOf({ device, region }: { device: string; region: string }, form: KeyForm) {
+  const hasRegion = form === 'regions' || (form === 'regionsOfTenants' && region.includes(':'));
+  return hasRegion ? `${region}/${device}` : device;
+}
 
 /** Whether an alert is about a vehicle, and not about the one with the same name elsewhere. */
 export const isAbout = (alert: Alert, { key, device, region }: Vehicle) =>
   alert.device === device && (!key.includes('/') || alert.region === region);
 
-export function fromDevice(device: Device, isByRegion: boolean, known?: Vehicle): Vehicle {
+export function fromDevice(device: Device, keyForm: KeyForm, known?: Vehicle): Vehicle {
   const isOlder = known && known.fix.ts > device.position.ts;
   const fix = isOlder ? known.fix : device.position;
   return {
-    key: keyOf(device, isByRegion),
+    key: keyOf(device, keyForm),
     device: device.device,
     region: device.region,
     isOnline: device.state === 'online',
@@ -85,14 +98,14 @@ export function fromDevice(device: Device, isByRegion: boolean, known?: Vehicle)
 /** The vehicle after a position; `known` itself if that is not newer. */
 export function withPosition(
   position: EnrichedPosition,
-  isByRegion: boolean,
+  keyForm: KeyForm,
   known?: Vehicle,
 ): Vehicle {
   if (known && (position.late || position.ts <= known.fix.ts)) return known;
   const { isStored, ...fix } = position;
   const heard = position.received_ts ?? position.ts;
   return {
-    key: keyOf(position, isByRegion),
+    key: keyOf(position, keyForm),
     device: position.device,
     region: position.region,
     isOnline: !isStored || (known?.isOnline ?? true),

@@ -29,7 +29,7 @@ const vehicle = (more: object, fix = {}) =>
       position: { ts: 1, lat: 60, lon: 25, speed_mps: 12, course_deg: 45, ...fix },
       ...more,
     },
-    false,
+    'names',
   );
 const said = (of: ReturnType<typeof vehicle>, language: 'en' | 'es' = 'en') => {
   const t = translator(language);

@@ -6,7 +6,7 @@
 // with the list of all vehicles.
 
 import { Refused, call, list, segment } from '../api/client';
-import { readUser } from '../api/user';
+import { type User, readUser, user } from '../api/user';
 import type {
   Acknowledged,
   Alert,
@@ -30,6 +30,7 @@ import {
 } from '../alerts/alerts';
 import { withoutVisits } from '../alerts/visits';
 import { Fleet } from '../fleet/fleet';
+import { keyFormOf } from '../fleet/vehicle';
 import { type Box, onGlobe } from '../geo/geo';
 import { Observable } from '../ui/observable';
 import {
@@ -52,6 +53,8 @@ const POLL_MS = 2000;
 const QUIET_POLL_MS = 10_000;
 /** Everything is read again after this time, in case an event was lost. */
 const REFRESH_MS = 60_000;
+/** A user of a tenant cannot ask whether the fences have changed, and reads them this often. */
+const TENANT_FENCES_MS = 30_000;
 /** A long list is read less often: this much later for each of its vehicles. */
 const REFRESH_VEHICLE_MS = 20;
 /** A fix may reach the node this much later than a newer one of another vehicle. */
@@ -201,11 +204,17 @@ export class Session {
   }
 
   private async begin(place: Place, credentials: () => Credentials | null): Promise<void> {
-    const { regions } = await readUser();
+    const known = await readUser();
+    const config = await this.readConfig(known);
+    void this.connect(socketAddresses(config.dashboard, place), credentials(), known.regions);
+  }
+
+  /** Called again after a change of the tenants: the first one changes the keys of vehicles. */
+  async readConfig(known: User): Promise<Config> {
     const config = await call<Config>('config');
-    this.fleet.isByRegion = config.geo.device_scope === 'region';
+    this.fleet.keyForm = keyFormOf(config, known);
     this.config.set(config);
-    void this.connect(socketAddresses(config.dashboard, place), credentials(), regions);
+    return config;
   }
 
   /** Asks the HTTP API, which has the same data, until a socket brings the events. */
@@ -309,8 +318,11 @@ export class Session {
   private async turn(): Promise<void> {
     const pause = REFRESH_MS + REFRESH_VEHICLE_MS * this.fleet.size;
     const isDue = Date.now() - this.refreshedAt > pause;
-    const revision = this.shardsRevision(await call<Page<Shard>>('shards'));
-    if (revision !== this.fencesRevision) {
+    const isTenant = Boolean(user.get()?.tenant);
+    const revision = isTenant
+      ? Math.floor(Date.now() / TENANT_FENCES_MS)
+      : this.shardsRevision(await call<Page<Shard>>('shards'));
+    if (revision !== this.fencesRevision || (isTenant && isDue)) {
       this.fences.set((await call<FenceCollection>('fences')).features);
       this.fencesRevision = revision;
       this.setEvents(this.events);

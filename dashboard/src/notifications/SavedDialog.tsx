@@ -4,6 +4,7 @@ import { type ReactNode, useEffect, useState } from 'react';
 
 import { Refused, call, segment } from '../api/client';
 import type { Channels, Page, Saved, TestMessage } from '../api/types';
+import { shortId } from '../api/user';
 import { slug } from '../fences/draft';
 import { useWords } from '../settings';
 import { Dialog } from '../ui/Dialog';
@@ -48,7 +49,7 @@ export function SavedDialog<T extends { name: string }>({ kind, onClose }: Props
     reload();
   };
   if (edited && channels) {
-    const taken = new Set(all?.map(({ id }) => id));
+    const taken = new Set(all?.map(({ id }) => shortId(id)));
     return (
       <Dialog
         key="form"

@@ -5,6 +5,7 @@ import { useCallback, useEffect, useState } from 'react';
 
 import { call, metrics, segment } from '../api/client';
 import type { Client, ClusterProblem, Node, Page, Shard, Sink } from '../api/types';
+import { user } from '../api/user';
 import type { Translate } from '../i18n/text';
 import { Observable } from '../ui/observable';
 import { type Sample, append, parseMetrics } from './rates';
@@ -41,11 +42,19 @@ async function sample(): Promise<void> {
 /** Samples the metrics until the page is closed. */
 export function startSampling(): () => void {
   const next = () => {
-    if (!document.hidden) sample().catch(() => undefined);
+    const known = user.get();
+    if (!document.hidden && known && !known.tenant) sample().catch(() => undefined);
   };
-  next();
+  // The first sample is taken as soon as the user is known.
+  const stopWaiting = user.subscribe(() => {
+    stopWaiting();
+    next();
+  });
   const timer = setInterval(next, SAMPLE_MS);
-  return () => clearInterval(timer);
+  return () => {
+    stopWaiting();
+    clearInterval(timer);
+  };
 }
 
 export function useCluster(): { cluster: Cluster | null; readAgain: () => void } {

@@ -78,6 +78,8 @@ function DeviceFields() {
   const { session } = useShared();
   const { t } = useWords();
   const regions = useValue(user)?.regions;
+  const { keyForm } = session.fleet;
+  const isRequired = keyForm === 'regions' || Boolean(regions);
   const level = { required: true, maxLength: ID_MAX, pattern: '[^\\/+#]+', autoComplete: 'off' };
   return (
     <div className="fields">
@@ -85,10 +87,10 @@ function DeviceFields() {
         {t('about.device')}
         <input name="device" {...level} />
       </label>
-      {(session.fleet.isByRegion || regions) && (
+      {(isRequired || keyForm === 'regionsOfTenants') && (
         <label className="field">
           {t('about.region')}
-          <input name="region" defaultValue={regions?.[0]} {...level} />
+          <input name="region" defaultValue={regions?.[0]} {...level} required={isRequired} />
         </label>
       )}
     </div>

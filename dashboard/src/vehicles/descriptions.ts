@@ -29,7 +29,7 @@ export const CHANGE_TIMEOUT_MS = 60_000;
 export type DeviceName = Pick<DescribedVehicle, 'device' | 'region'>;
 
 const keyIn = (fleet: Fleet, { device, region = '' }: DeviceName) =>
-  keyOf({ device, region }, fleet.isByRegion);
+  keyOf({ device, region }, fleet.keyForm);
 
 const pathOf = ({ device, region }: DeviceName) =>
   `vehicles/${segment(device)}${region ? `?region=${segment(region)}` : ''}`;

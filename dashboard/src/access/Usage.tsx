@@ -1,0 +1,100 @@
+// The messages and devices of a tenant by day, as a table and as a file.
+
+import { useEffect, useState } from 'react';
+
+import { call, download, segment } from '../api/client';
+import type { TenantUsage } from '../api/types';
+import { useWords } from '../settings';
+import { Icon } from '../ui/Icon';
+import { ScrollArea } from '../ui/ScrollArea';
+import { ErrorText, messageOf } from '../ui/messages';
+import { save } from '../ui/save';
+
+/** The counts with their headings and their formats. */
+const COLUMNS = [
+  ['devices', 'tenant.limit.devices', 'number'],
+  ['messages_received', 'usage.messages_received', 'number'],
+  ['bytes_received', 'usage.bytes_received', 'bytes'],
+  ['messages_sent', 'usage.messages_sent', 'number'],
+  ['bytes_sent', 'usage.bytes_sent', 'bytes'],
+] as const;
+
+export function Usage({ tenant }: { tenant: string }) {
+  const { t } = useWords();
+  // The node chooses a day that the user has not chosen.
+  const [chosen, setChosen] = useState<{ from?: string; to?: string }>({});
+  const [{ usage, error }, setState] = useState<{ usage?: TenantUsage; error?: string }>({});
+  const path = `tenants/${segment(tenant)}/usage`;
+  const query = new URLSearchParams(Object.entries(chosen).filter(([, day]) => day)).toString();
+  useEffect(() => {
+    const stop = new AbortController();
+    const { signal } = stop;
+    call<TenantUsage>(`${path}?${query}`, { signal }).then(
+      (usage) => setState({ usage }),
+      (problem: unknown) => signal.aborted || setState({ error: messageOf(problem) }),
+    );
+    return () => stop.abort();
+  }, [path, query]);
+  const saveFile = ({ from, to }: TenantUsage) =>
+    download(`${path}.csv?from=${from}&to=${to}`).then(
+      (file) => save(file, `usage-${tenant}-${from}-${to}.csv`),
+      (problem: unknown) => setState({ usage, error: messageOf(problem) }),
+    );
+  return (
+    <>
+      <div className="tools period">
+        {(['from', 'to'] as const).map((end) => (
+          <label key={end} className="field">
+            {t(`report.${end}`)}
+            <input
+              type="date"
+              value={chosen[end] ?? usage?.[end] ?? ''}
+              onChange={({ target }) => setChosen({ ...chosen, [end]: target.value })}
+            />
+          </label>
+        ))}
+        {usage && (
+          <button type="button" title={t('report.csv')} onClick={() => void saveFile(usage)}>
+            <Icon name="download" size={18} /> CSV
+          </button>
+        )}
+      </div>
+      <p className="quiet">{t('usage.about')}</p>
+      <ErrorText text={error} />
+      {!usage && !error && <p>{t('loading')}</p>}
+      {usage && (usage.days.length ? <Days usage={usage} /> : <p>{t('usage.none')}</p>)}
+    </>
+  );
+}
+
+function Days({ usage }: { usage: TenantUsage }) {
+  const { t, format } = useWords();
+  const row = (title: string, counts: TenantUsage['total']) => (
+    <tr key={title}>
+      <th scope="row">{title}</th>
+      {COLUMNS.map(([name, heading, unit]) => (
+        <td key={name} className="number" data-title={t(heading)}>
+          {format[unit](counts[name])}
+        </td>
+      ))}
+    </tr>
+  );
+  return (
+    <ScrollArea label={t('usage.of', { name: usage.tenant })}>
+      <table className="usage">
+        <thead>
+          <tr>
+            <th>{t('report.day')}</th>
+            {COLUMNS.map(([name, heading]) => (
+              <th key={name} className="number">
+                {t(heading)}
+              </th>
+            ))}
+          </tr>
+        </thead>
+        <tbody>{usage.days.map((counts) => row(counts.day, counts))}</tbody>
+        <tfoot>{row(t('report.total'), usage.total)}</tfoot>
+      </table>
+    </ScrollArea>
+  );
+}
