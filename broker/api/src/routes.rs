@@ -77,7 +77,7 @@ pub(crate) fn guarded() -> Routes {
         "accounts": accounts::rules::remove;
         "accounts": accounts::tokens::list, accounts::tokens::add, accounts::tokens::remove;
         "tenants": tenants::routes::list, tenants::routes::get, tenants::routes::put;
-        "tenants": tenants::routes::remove;
+        "tenants": tenants::routes::remove, tenants::usage::get, tenants::usage::export;
         "health": health::metrics, document;
     }
 }

@@ -55,6 +55,7 @@ mod region;
 mod serve;
 mod shard;
 mod sinks;
+mod tenant_usage;
 mod tenants;
 mod terminal;
 mod tls;

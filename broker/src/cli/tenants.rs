@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 
 use super::CommandResult;
 use super::api::{ApiArgs, display, escaped, rows};
+use super::tenant_usage::{self, UsageArgs};
 use super::terminal::printable;
 
 /// The names of the limits in the API.
@@ -43,6 +44,8 @@ pub(super) enum TenantCommand {
     },
     /// List the tenants
     List(#[command(flatten)] ApiArgs),
+    /// Print the messages and devices of a tenant, by day
+    Usage(UsageArgs),
     /// Remove a tenant without users, tokens, rules and fences. Its name stays reserved
     Rm {
         /// Name of the tenant
@@ -125,6 +128,7 @@ pub(super) fn run(command: TenantCommand) -> CommandResult {
             let columns = ["name", "regions", "limits", "suspended"];
             rows(&api, "/api/v1/tenants", &columns)
         }
+        TenantCommand::Usage(args) => tenant_usage::run(&args),
         TenantCommand::Rm { name, api } => {
             api.send("DELETE", &path(&name), None)?;
             print_stdout!("tenant {} was removed", printable(&name));

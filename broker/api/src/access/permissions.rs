@@ -146,6 +146,8 @@ pub(crate) const TABLE: &[(&str, &str, Option<Role>, &str, Callers)] = &[
     ("get",    "/api/v1/tenants/{name}", ADMIN, "", ALL),
     ("put",    "/api/v1/tenants/{name}", ADMIN, "tenant.put", PROVIDER),
     ("delete", "/api/v1/tenants/{name}", ADMIN, "tenant.remove", PROVIDER),
+    ("get",    "/api/v1/tenants/{name}/usage", ADMIN, "", ALL),
+    ("get",    "/api/v1/tenants/{name}/usage.csv", ADMIN, "", ALL),
     ("get",    "/metrics", VIEWER, "", ALL),
     ("get",    "/openapi.json", VIEWER, "", ALL),
 ];
