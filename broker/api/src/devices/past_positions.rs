@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use meridian_auth::VisibleRegions;
 use meridian_gateways::http::HttpProblem;
-use meridian_geo_engine::{Area, Circle, Fence, Located, device_name, distance_m};
+use meridian_geo_engine::{Area, Circle, Fence, Located, distance_m};
 use meridian_node::node::Node;
 use meridian_shard::history::HistoryReader;
 
@@ -70,7 +70,7 @@ pub(super) async fn in_area(
                 && times.contains(&one.fix.ts_ms)
                 && area
                     .area()
-                    .contains(&one.region, device_name(&one.device), one.fix.at)
+                    .contains(&one.region, &one.device, one.fix.at)
         });
         let with_distance = |mut one: Located| {
             if let PastArea::Circle(circle) = &area {

@@ -7,7 +7,7 @@
 mod change;
 pub(crate) mod groups;
 pub(crate) mod own_properties;
-pub(crate) mod owners;
+mod owners;
 mod reading;
 mod rehearsal;
 pub(crate) mod schemas;

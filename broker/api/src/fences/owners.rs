@@ -24,7 +24,7 @@ pub(super) fn is_region_of(tenant: &Tenant, region: &str) -> bool {
 }
 
 /// Whether `tenant` owns a fence.
-pub(crate) fn belongs_to(fence: &Fence, tenant: &Tenant) -> bool {
+pub(super) fn belongs_to(fence: &Fence, tenant: &Tenant) -> bool {
     let regions = fence.regions();
     let has_moved_over = || regions.iter().any(|region| !region.contains(':'));
     !regions.is_empty()
@@ -90,16 +90,21 @@ pub(super) fn with_regions(feature_json: &str, regions: &[String]) -> Option<Str
 }
 
 /// The change by which the fences for all regions of a tenant get its present plain regions, which
-/// `NAME:*` does not cover. `None` if all have them.
+/// `NAME:*` does not cover. A fence without regions that is older than the tenant in its id gets
+/// them, too. `None` if all have them.
 pub(super) fn outdated(accounts: &ClusterAccounts, fences: &FenceStore) -> Option<log::PutFences> {
     let updated = |(record, fence): (&log::FenceRecord, &Arc<Fence>)| {
-        let regions = all_regions(&*covered_tenant(accounts, fence)?);
-        if regions == fence.regions() {
+        let tenant = accounts.tenant_of_id(fence.id())?;
+        let listed = fence.regions();
+        let is_for_all = listed.is_empty() || listed.contains(&wildcard(&tenant));
+        if !is_for_all || listed == all_regions(&tenant) {
             return None;
         }
+        let mut feature = JsonMembers::read(&record.feature_json).ok()?;
+        confine(&mut feature, &tenant);
         Some(log::FenceRecord {
             id: record.id.clone(),
-            feature_json: with_regions(&record.feature_json, &regions)?,
+            feature_json: feature.to_string(),
             rev: 0,
             extended: record.extended,
         })

@@ -89,7 +89,7 @@ fn for_each_change(
             let name = device_name(key);
             let [now, inside] = indexes.each_ref().map(|index| {
                 let around = index
-                    .containing_where(device.last.at, |fence| fence.concerns(&device.region, name));
+                    .containing_where(device.last.at, |fence| fence.concerns(&device.region, key));
                 let ids = around.fences.iter().map(|fence| fence.id());
                 ids.collect::<Vec<&str>>()
             });

@@ -1,5 +1,7 @@
 //! The fences that a caller sees, by the regions of its role.
 
+use std::collections::BTreeSet;
+
 use meridian_auth::VisibleRegions;
 use meridian_gateways::http::HttpProblem;
 use meridian_geo_engine::Fence;
@@ -11,13 +13,8 @@ use crate::http::request::Parameters;
 
 /// Whether a caller with these regions sees a fence: it applies to one of them.
 pub(crate) fn is_seen(fence: &Fence, regions: &VisibleRegions) -> bool {
-    let own = fence.regions();
-    let is_covered = |entry: &String| {
-        let prefix = entry.strip_suffix('*').filter(|rest| rest.ends_with(':'));
-        let mut names = regions.names().into_iter().flatten();
-        regions.has(entry) || prefix.is_some_and(|prefix| names.any(|one| one.starts_with(prefix)))
-    };
-    own.is_empty() || own.iter().any(is_covered)
+    let applies = |names: &BTreeSet<String>| names.iter().any(|name| fence.applies_in(name));
+    fence.regions().is_empty() || regions.names().is_none_or(applies)
 }
 
 /// The whole id of the fence in a filter: a caller with regions of a tenant may leave out `NAME:`.
