@@ -1,4 +1,4 @@
-//! Confines the clients of a tenant to its topics, whatever the rules allow.
+//! Confines the clients of a tenant to its topics, also if the rules allow more.
 //!
 //! `user ─► **tenant** ─► rights`. This crate does not know which topics a tenant has: it asks a
 //! [`TenantScope`].

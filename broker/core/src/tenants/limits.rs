@@ -7,8 +7,8 @@ use std::time::Instant;
 use meridian_auth::{ClusterAccounts, Tenant};
 use meridian_base::bucket::Bucket;
 use meridian_base::runtime;
+use meridian_geo_engine::Residence;
 use meridian_mqtt::topic::TopicName;
-use meridian_shard::Residence;
 use parking_lot::Mutex;
 
 use super::topics::owner_of;

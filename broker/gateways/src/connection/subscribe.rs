@@ -90,10 +90,8 @@ impl ClientSubscriptions {
         may_send: bool,
     ) {
         let link = scope.link;
-        name_groups(
-            &scope,
-            subscribe.filters.iter_mut().map(|one| &mut one.filter),
-        );
+        let asked = subscribe.filters.iter_mut();
+        name_groups(&scope, asked.map(|wanted| &mut wanted.filter));
         // One map is used throughout. From a shard that it does not have, the subscription receives
         // all events.
         let map = scope.broker.shards.map();

@@ -48,7 +48,7 @@ pub(super) fn count_connection(
         return Ok(());
     };
     let known = broker.registry.get(client_id);
-    let replaces = known.is_some_and(|session| session.is_connected());
+    let replaces = known.is_some_and(|session| session.is_online());
     let limit = of_client.tenant.limits.connections.filter(|_| !replaces);
     let counted = of_client.meter.connect(limit);
     context.counted = Some(counted.ok_or_else(|| Refusal::Tenant.with(ReasonCode::QuotaExceeded))?);
