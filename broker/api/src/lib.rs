@@ -13,6 +13,7 @@ mod bridges;
 mod company;
 mod dashboard;
 mod devices;
+mod displacement;
 mod fences;
 mod graphql;
 mod history;

@@ -112,7 +112,7 @@ pub(crate) const TABLE: &[(&str, &str, Option<Role>, &str, Callers)] = &[
     ("get",    "/api/v1/clients", OPERATOR, "", ALL),
     ("get",    "/api/v1/clients/{id}", OPERATOR, "", ALL),
     ("delete", "/api/v1/clients/{id}", OPERATOR, "client.kick", ALL),
-    ("get",    "/api/v1/trace", OPERATOR, "", ALL),
+    ("get",    "/api/v1/trace", OPERATOR, "", PROVIDER),
     ("get",    "/api/v1/sinks", OPERATOR, "", PROVIDER),
     ("post",   "/api/v1/sinks/{name}/pause", OPERATOR, "sink.pause", PROVIDER),
     ("post",   "/api/v1/sinks/{name}/resume", OPERATOR, "sink.resume", PROVIDER),

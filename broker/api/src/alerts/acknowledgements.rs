@@ -1,7 +1,8 @@
 //! Acknowledged alerts: all dispatchers see that one of them takes care of an alert.
 //!
 //! They are facts in the meta group, which every node has. A new one displaces one whose alert has
-//! left the event log. At the limit, it displaces the oldest one, whose alert is then open again.
+//! left the event log. At the limit, it displaces the oldest one of the tenant that has most, whose
+//! alert is then open again.
 
 use std::collections::{BTreeSet, HashMap};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -23,6 +24,7 @@ use utoipa::ToSchema;
 
 use crate::access::caller::Caller;
 use crate::access::recording::AuditedObject;
+use crate::displacement::largest_owner_first;
 use crate::history::schemas::Acknowledged;
 use crate::history::{events, stored};
 use crate::http::answer::{Long, Paged};
@@ -238,7 +240,13 @@ async fn acknowledge(
     }
     if !entries.is_empty() {
         let (others, added) = (known.into_values().collect(), entries.len());
-        let old = displaced(others, (count, added), |one| one.is_logged(&api.node));
+        let accounts = api.node.broker.auth.cluster();
+        let old = displaced(
+            others,
+            (count, added),
+            |one| one.is_logged(&api.node),
+            |region| Some(Arc::clone(&accounts.tenant_of_region(region)?.name)),
+        );
         change_all(
             api,
             old.iter().map(|one| facts::delete(&one.key())).collect(),
@@ -335,13 +343,18 @@ fn displaced(
     mut others: Vec<Acknowledgement>,
     (count, added): (usize, usize),
     is_logged: impl Fn(&Acknowledgement) -> bool,
+    tenant_of_region: impl Fn(&str) -> Option<Arc<str>>,
 ) -> Vec<Acknowledgement> {
-    others.sort_by_cached_key(|one| (is_logged(one), one.at_ms));
-    let outdated = others.iter().take(added).filter(|one| !is_logged(one));
+    others.sort_by_key(|one| one.at_ms);
+    let (logged, mut displaced): (Vec<_>, Vec<_>) = others.into_iter().partition(is_logged);
+    let outdated = displaced.len().min(added);
+    displaced.extend(largest_owner_first(logged, |one| {
+        tenant_of_region(&one.region)
+    }));
     // Nodes that add some at the same time can exceed the limit.
     let excess = (count + added).saturating_sub(ACKNOWLEDGEMENTS_MAX);
-    others.truncate(excess.max(outdated.count()));
-    others
+    displaced.truncate(excess.max(outdated));
+    displaced
 }
 
 #[cfg(test)]
@@ -376,7 +389,7 @@ mod tests {
         let displaced = |count, outdated| -> Vec<u64> {
             let known: Vec<_> = (0..count).rev().map(acknowledged).collect();
             let counts = (known.len(), 1);
-            let displaced = displaced(known, counts, |one| Some(one.place) != outdated);
+            let displaced = displaced(known, counts, |one| Some(one.place) != outdated, |_| None);
             displaced.iter().map(|one| one.place).collect()
         };
         assert_eq!(displaced(3999, None), [0; 0]);

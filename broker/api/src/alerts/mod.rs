@@ -24,7 +24,7 @@ use crate::history::stored::{StoredEvents, keys_of};
 use crate::http::answer::Paged;
 use crate::http::request::{LIMIT_MAX, Parameters};
 use crate::http::shared_parameters::{OrderParameter, Paging};
-use crate::{Api, ApiState, history};
+use crate::{Api, ApiState, fences, history};
 
 /// The alerts that a request asks for.
 #[derive(Serialize, IntoParams, InputObject)]
@@ -86,7 +86,7 @@ impl AlertSelection {
         Ok(AlertSelection {
             device: given("device"),
             region: given("region"),
-            fence: given("fence"),
+            fence: (parameters.get("fence")).map(|id| fences::whole_id(node, regions, id)),
             kind,
             group: given("group"),
             vehicles: node.vehicles().clone(),

@@ -4,6 +4,7 @@ use axum::body::Body;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::{Extension, Json};
+use meridian_auth::Tenant;
 use meridian_gateways::http::{HttpProblem, read_body};
 use meridian_geo_engine::AlertKind;
 use meridian_node::push::{
@@ -13,18 +14,21 @@ use meridian_node::push::{
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::ApiState;
 use crate::access::caller::Caller;
 use crate::access::recording::AuditedObject;
 use crate::access::sessions::now_s;
 use crate::http::answer::Paged;
 use crate::http::request::{self, LIMIT_MAX, Name, Parameters};
 use crate::http::shared_parameters::Paging;
+use crate::notifications::saved::fence_id;
+use crate::{Api, ApiState};
 
 /// Largest subscription, bytes. The address of a browser needs up to 700 of them.
 const BODY_BYTES_MAX: usize = 4 << 10;
 /// Longest name of a language, such as `en` or `es-MX`.
 const LANGUAGE_BYTES_MAX: usize = 35;
+/// Browsers of one tenant. After that, the one that was silent for longest is deleted.
+const OF_TENANT_MAX: usize = 100;
 
 /// The body of `POST push/subscriptions`.
 #[derive(Deserialize, ToSchema)]
@@ -128,8 +132,14 @@ pub(crate) async fn subscribe(
         return Err(HttpProblem::forbidden(detail));
     }
     let body = read_body(body, BODY_BYTES_MAX).await?;
-    let wanted: Wanted = request::object(&body)?;
+    let mut wanted: Wanted = request::object(&body)?;
     check(&wanted, options)?;
+    if let Some(tenant) = &caller.tenant {
+        make_room(&api, tenant, &wanted.subscription.endpoint).await?;
+        for fence in &mut wanted.fences {
+            *fence = fence_id(&api, tenant, fence);
+        }
+    }
     let user = caller.user.as_deref();
     let is_listed = user.is_some_and(|name| api.node.broker.auth.api_user(name).is_some());
     let subscription = PushSubscription {
@@ -155,6 +165,22 @@ pub(crate) async fn subscribe(
         SaveError::Full => HttpProblem::conflict(error.to_string()),
     })?;
     Ok((Extension(object), Json(answer)))
+}
+
+/// Keeps a tenant within its share of the browsers when the one with `endpoint` subscribes.
+async fn make_room(api: &Api, tenant: &Tenant, endpoint: &str) -> Result<(), HttpProblem> {
+    let accounts = api.node.broker.auth.cluster();
+    let mut others = subscriptions(&api.node.cluster.meta.lock());
+    others.retain(|one| {
+        let owner = one.tenant(accounts);
+        one.endpoint != endpoint && owner.is_some_and(|owner| owner.name == tenant.name)
+    });
+    let oldest = others.iter().min_by_key(|one| one.renewed_s);
+    let Some(oldest) = oldest.filter(|_| others.len() >= OF_TENANT_MAX) else {
+        return Ok(());
+    };
+    let removed = push::remove(&api.node.cluster.meta, oldest).await;
+    removed.map_err(|error| HttpProblem::unavailable(error.to_string()))
 }
 
 fn check(wanted: &Wanted, options: &PushOptions) -> Result<(), HttpProblem> {

@@ -8,10 +8,11 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::State;
 use meridian_gateways::http::HttpProblem;
-use meridian_node::notifications::{Channels, RuleRecipient};
+use meridian_node::notifications::{Channel, Channels, DeliveryFailure, RuleRecipient};
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use crate::access::caller::Caller;
 use crate::{Api, ApiState};
 
 /// The channels that rules can use.
@@ -48,10 +49,13 @@ struct TestMessage {
 }
 
 impl TestMessages {
-    pub(crate) fn of(results: impl Iterator<Item = (RuleRecipient, Result<(), String>)>) -> Self {
+    pub(crate) fn of(
+        caller: &Caller,
+        results: impl Iterator<Item = (RuleRecipient, Result<(), String>)>,
+    ) -> Self {
         let data = results.map(|(recipient, result)| TestMessage {
+            error: result.err().map(|error| cause(caller, &recipient, error)),
             recipient,
-            error: result.err(),
         });
         TestMessages {
             data: data.collect(),
@@ -59,14 +63,35 @@ impl TestMessages {
     }
 }
 
+/// The cause of a failure, as the caller may read it: that of a mail names servers of the provider.
+fn cause(caller: &Caller, recipient: &RuleRecipient, error: String) -> String {
+    match caller.tenant.is_some() && recipient.channel == Channel::Mail {
+        true => "the mail was not sent: check the address, or ask the operator of the cluster"
+            .to_owned(),
+        false => error,
+    }
+}
+
+/// The failures, with the causes that the caller may read.
+pub(crate) fn shown_failures(caller: &Caller, all: Vec<DeliveryFailure>) -> Vec<DeliveryFailure> {
+    let shown = |DeliveryFailure { recipient, error }| DeliveryFailure {
+        error: cause(caller, &recipient, error),
+        recipient,
+    };
+    all.into_iter().map(shown).collect()
+}
+
 /// The channels of this node for rules and reports, without their addresses and secrets.
+///
+/// The services are only for the provider, and not for its tenants.
 #[utoipa::path(
     get, path = "/api/v1/notification-channels", operation_id = "getNotificationChannels",
     responses((status = 200, body = NotificationChannels, description = "The channels")),
 )]
-pub(crate) async fn channels(State(api): ApiState) -> Json<NotificationChannels> {
+pub(crate) async fn channels(State(api): ApiState, caller: Caller) -> Json<NotificationChannels> {
     let options = api.notifications.as_ref().map(|channels| &channels.options);
     let services = options.iter().flat_map(|options| options.services.values());
+    let services = services.filter(|_| caller.tenant.is_none());
     let services = services.map(|service| ServiceChannel {
         name: service.name.clone(),
         needs_address: service.needs_address(),

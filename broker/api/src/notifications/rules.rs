@@ -5,11 +5,13 @@ use axum::body::Body;
 use axum::extract::State;
 use axum::http::StatusCode;
 use meridian_gateways::http::HttpProblem;
-use meridian_node::notifications::{AlertRule, DeliveryFailure, SavedSettings, failures_of};
+use meridian_node::notifications::{
+    AlertRule, Channel, DeliveryFailure, SavedSettings, failures_of,
+};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::{TestMessages, configured, saved};
+use super::{TestMessages, configured, saved, shown_failures};
 use crate::access::caller::Caller;
 use crate::http::answer::Paged;
 use crate::http::request::{self, LIMIT_MAX, Name, Parameters};
@@ -27,9 +29,10 @@ pub(crate) struct SavedAlertRule {
 
 type AlertRulePage = Paged<SavedAlertRule>;
 
-fn answer(api: &Api, rule: SavedSettings<AlertRule>) -> SavedAlertRule {
+fn answer(api: &Api, caller: &Caller, rule: SavedSettings<AlertRule>) -> SavedAlertRule {
+    let failures = failures_of(&api.node.cluster.meta.lock(), &rule);
     SavedAlertRule {
-        failures: failures_of(&api.node.cluster.meta.lock(), &rule),
+        failures: shown_failures(caller, failures),
         id: rule.id,
         settings: rule.settings,
     }
@@ -46,8 +49,8 @@ pub(crate) async fn list(
     caller: Caller,
     parameters: Parameters,
 ) -> Result<Json<AlertRulePage>, HttpProblem> {
-    let rules = saved::all::<AlertRule>(&api, caller.regions()).into_iter();
-    let entries = rules.map(|rule| (rule.id.clone(), answer(&api, rule)));
+    let rules = saved::all::<AlertRule>(&api, &caller).into_iter();
+    let entries = rules.map(|rule| (rule.id.clone(), answer(&api, &caller, rule)));
     request::page(&parameters, entries.collect()).map(Json)
 }
 
@@ -68,10 +71,32 @@ pub(crate) async fn put(
     body: Body,
 ) -> Result<Json<SavedAlertRule>, HttpProblem> {
     let options = &configured(&api)?.options;
-    let rule: AlertRule = saved::read(body, caller.regions()).await?;
-    rule.check(options).map_err(saved::invalid)?;
-    let rule = saved::put(&api, caller.regions(), id, rule).await?;
-    Ok(Json(answer(&api, rule)))
+    let mut wanted = saved::read::<AlertRule>(&api, &caller, &id, body).await?;
+    if let Some(tenant) = &wanted.tenant {
+        // First, because the other checks would tell which services exist.
+        refuse_services(&wanted.settings)?;
+        for fence in &mut wanted.settings.fences {
+            *fence = saved::fence_id(&api, tenant, fence);
+        }
+    }
+    wanted.settings.check(options).map_err(saved::invalid)?;
+    let rule = saved::put(&api, &caller, wanted).await?;
+    Ok(Json(answer(&api, &caller, rule)))
+}
+
+/// A service writes to the chats of the provider, or at its cost.
+fn refuse_services(rule: &AlertRule) -> Result<(), HttpProblem> {
+    for (field, recipients) in [
+        ("/recipients", rule.recipients.as_slice()),
+        ("/escalation/recipients", rule.further_recipients()),
+    ] {
+        let mut channels = recipients.iter().map(|recipient| recipient.channel);
+        if let Some(at) = channels.position(|channel| channel == Channel::Service) {
+            let detail = "a rule of a tenant may use only the channels mail and browser";
+            return Err(HttpProblem::invalid(format!("{field}/{at}"), detail));
+        }
+    }
+    Ok(())
 }
 
 /// Remove a rule, with the alerts that wait for its next message.
@@ -85,7 +110,7 @@ pub(crate) async fn remove(
     caller: Caller,
     Name(id): Name,
 ) -> Result<StatusCode, HttpProblem> {
-    saved::remove::<AlertRule>(&api, caller.regions(), &id).await
+    saved::remove::<AlertRule>(&api, &caller, &id).await
 }
 
 /// Send a test message to each recipient of a rule and of its escalation, also in quiet hours.
@@ -102,7 +127,7 @@ pub(crate) async fn test(
     caller: Caller,
     Name(id): Name,
 ) -> Result<Json<TestMessages>, HttpProblem> {
-    let rule = saved::find::<AlertRule>(&api, caller.regions(), &id)?;
+    let rule = saved::find::<AlertRule>(&api, &caller, &id)?;
     let channels = configured(&api)?;
     let mut recipients = rule.settings.recipients.clone();
     for further in rule.settings.further_recipients() {
@@ -113,5 +138,8 @@ pub(crate) async fn test(
     let sends = recipients.iter();
     let sends = sends.map(|recipient| channels.test(&api.node, &rule, recipient));
     let results = futures::future::join_all(sends).await;
-    Ok(Json(TestMessages::of(recipients.into_iter().zip(results))))
+    Ok(Json(TestMessages::of(
+        &caller,
+        recipients.into_iter().zip(results),
+    )))
 }

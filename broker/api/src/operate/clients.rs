@@ -20,10 +20,12 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use crate::ApiState;
+use crate::access::caller::Caller;
 use crate::http::answer::Paged;
 use crate::http::request::{LIMIT_MAX, Name, Parameters};
 use crate::http::shared_parameters::Paging;
 use crate::operate::ANSWER_TIMEOUT;
+use crate::operate::tenant_clients::SeenClients;
 
 /// Ended connections of one client in an answer.
 const ENDED_SHOWN: usize = 10;
@@ -38,7 +40,7 @@ pub(crate) struct ClientAnswer {
     #[schema(required, value_type = Option<u64>)]
     node: Option<NodeId>,
     persistent: bool,
-    /// The shard that has the queue of a persistent session.
+    /// The shard that has the queue of a persistent session. Null for the user of a tenant.
     #[schema(required)]
     home: Option<String>,
     /// Authenticated user that owns the session.
@@ -132,18 +134,27 @@ struct ClientLimitsAnswer {
 )]
 pub(crate) async fn list(
     State(api): ApiState,
+    caller: Caller,
     parameters: Parameters,
 ) -> Result<Json<ClientPage>, HttpProblem> {
     let limit = parameters.limit(LIMIT_MAX)?;
     let is_slow = parameters.boolean("slow")?.unwrap_or(false);
     let after = parameters.get("cursor").unwrap_or_default();
-    let mut ids = client_ids(&api.node, after, limit + 1, is_slow);
+    let seen = SeenClients::new(&api.node, &caller);
+    let mut ids = client_ids(&api.node, seen, after, limit + 1, is_slow);
     let has_more = ids.len() > limit;
     ids.truncate(limit);
     let mut data: Vec<ClientAnswer> = ids.iter().filter_map(|id| session(&api.node, id)).collect();
     if parameters.boolean("details")?.unwrap_or(false) {
-        let known = ask_nodes(&api.node, ids.clone(), Vec::new()).await;
+        let mut known = ask_nodes(&api.node, ids.clone(), Vec::new()).await;
+        seen.hide_other_users(&mut known);
         add_connections(&mut data, &known);
+    }
+    if seen.tenant.is_some() {
+        // A shard may have the name of a region of another tenant.
+        for client in &mut data {
+            client.home = None;
+        }
     }
     let cursor = ids.last().filter(|_| has_more);
     Ok(Json(Paged::new(data, cursor.cloned())))
@@ -158,13 +169,20 @@ pub(crate) async fn list(
 )]
 pub(crate) async fn show(
     State(api): ApiState,
+    caller: Caller,
     Name(id): Name,
 ) -> Result<Json<ClientDetails>, HttpProblem> {
     let node = &api.node;
-    let mut known = ask_nodes(node, vec![id.clone()], Vec::new()).await;
+    let seen = SeenClients::new(node, &caller);
+    let id = seen.whole_id(id);
+    let mut ids = vec![id.clone()];
+    // A client that fails to sign in has only the id that it has sent.
+    ids.extend(seen.tenant.map(|tenant| tenant.short_id(&id).to_owned()));
+    let mut known = ask_nodes(node, ids, Vec::new()).await;
+    seen.hide_other_users(&mut known);
     // A handshake that fails names no client, so the address has to tell.
     let addresses = addresses_of(&known);
-    if !addresses.is_empty() {
+    if !addresses.is_empty() && seen.tenant.is_none() {
         known = ask_nodes(node, vec![id.clone()], addresses).await;
     }
     let refused = in_order(&known, |node| &node.refused);
@@ -173,14 +191,18 @@ pub(crate) async fn show(
     let stored = session(node, &id);
     let is_connected = known.iter().any(|node| node.connections.contains_key(&id));
     if stored.is_none() && !is_connected && refused.is_empty() && ended.is_empty() {
-        return Err(HttpProblem::not_found(format!(
-            "no node has seen a client \"{id}\" lately; `meridian trace --client` shows its next attempt"
-        )));
+        let next_step = match seen.tenant {
+            None => "`meridian trace --client` shows its next attempt",
+            Some(_) => "check its id and its user",
+        };
+        let detail = format!("no node has seen a client \"{id}\" lately; {next_step}");
+        return Err(HttpProblem::not_found(detail));
     }
     let unknown = || describe(node, &id, None, HomeSession::default());
     let mut client = [stored.unwrap_or_else(unknown)];
     add_connections(&mut client, &known);
-    let [client] = client;
+    let [mut client] = client;
+    client.home = client.home.filter(|_| seen.tenant.is_none());
     let limits = limits(node, &id, api.config["limits"]["max_queued"].as_u64());
     Ok(Json(ClientDetails {
         client,
@@ -204,12 +226,21 @@ fn limits(node: &Node, id: &str, queued_messages: Option<u64>) -> ClientLimitsAn
 }
 
 /// The first `count` client ids behind `after`, in order.
-fn client_ids(node: &Node, after: &str, count: usize, is_slow: bool) -> Vec<String> {
+fn client_ids(
+    node: &Node,
+    seen: SeenClients<'_>,
+    after: &str,
+    count: usize,
+    is_slow: bool,
+) -> Vec<String> {
     let mut sessions = node.broker.registry.all();
     if is_slow {
         sessions.retain(|session| session.is_online() && session.backlog_snapshot().is_slow());
     }
-    sessions.retain(|session| *session.client_id > *after);
+    sessions.retain(|session| {
+        let owner = session.owner.get().map_or("", |owner| owner);
+        *session.client_id > *after && seen.has(&session.client_id, owner)
+    });
     if sessions.len() > count {
         // Only the results need to be sorted.
         sessions.select_nth_unstable_by(count, |a, b| a.client_id.cmp(&b.client_id));
@@ -222,9 +253,11 @@ fn client_ids(node: &Node, after: &str, count: usize, is_slow: bool) -> Vec<Stri
     if !is_slow && !node.cluster.is_alone() {
         for shard in node.shards.iter() {
             let state = shard.state.lock();
-            let stored = state.sessions().map(|session| &session.record.client_id);
-            let stored = stored.filter(|id| id.as_str() > after);
-            ids.extend(stored.take(count).cloned());
+            let stored = state.sessions().map(|session| &session.record);
+            let stored = stored.filter(|one| {
+                one.client_id.as_str() > after && seen.has(&one.client_id, &one.owner)
+            });
+            ids.extend(stored.take(count).map(|one| one.client_id.clone()));
         }
     }
     ids.into_iter().take(count).collect()

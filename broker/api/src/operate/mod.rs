@@ -9,6 +9,7 @@ pub(crate) mod health;
 pub(crate) mod problems;
 pub(crate) mod regions;
 pub(crate) mod sinks;
+mod tenant_clients;
 pub(crate) mod trace;
 pub(crate) mod unknown_node;
 
@@ -29,6 +30,7 @@ use meridian_proto::NodeId;
 use meridian_proto::cluster::v1::{self, reply, request};
 use serde::Serialize;
 use serde_json::{Value, json};
+use tenant_clients::SeenClients;
 use utoipa::ToSchema;
 
 use crate::access::caller::Caller;
@@ -240,9 +242,11 @@ pub(crate) fn shard_answers(api: &Api) -> Vec<(usize, ShardAnswer)> {
 )]
 pub(crate) async fn kick(
     State(api): ApiState,
+    caller: Caller,
     Name(id): Name,
     parameters: Parameters,
 ) -> Result<StatusCode, HttpProblem> {
+    let id = SeenClients::new(&api.node, &caller).whole_id(id);
     if parameters.boolean("end_session")?.unwrap_or(false) {
         return match end_session(&api.node, &id).await {
             Ok(true) => Ok(StatusCode::NO_CONTENT),
@@ -279,7 +283,7 @@ pub(crate) async fn kick(
 
 /// The node's configuration, without secrets.
 ///
-/// A viewer or dispatcher gets only the parts that the dashboard needs.
+/// A viewer, a dispatcher and each user of a tenant get only the parts that the dashboard needs.
 #[utoipa::path(
     get, path = "/api/v1/config", operation_id = "getConfig",
     responses(
@@ -289,15 +293,21 @@ pub(crate) async fn kick(
 )]
 pub(crate) async fn config(State(api): ApiState, caller: Caller) -> Json<Value> {
     let config = &api.config;
-    if caller.grant.role >= Role::Operator {
+    let is_provider = caller.tenant.is_none();
+    if is_provider && caller.grant.role >= Role::Operator {
         return Json(config.clone());
     }
     // These two keys name regions and devices that the caller may not be allowed to see.
     let mut geo = config["geo"].as_object().cloned().unwrap_or_default();
     geo.retain(|key, _| key != "region" && key != "regions");
-    Json(json!({
-        "node": { "id": config["node"]["id"] }, "geo": geo, "dashboard": config["dashboard"],
-    }))
+    // The patterns of inputs may name the regions of other tenants.
+    geo.retain(|key, _| is_provider || key == "device_scope");
+    let mut dashboard = config["dashboard"].clone();
+    if !is_provider && dashboard["map"].is_string() {
+        // The page needs to know that there is a file, and not its place on the node.
+        dashboard["map"] = "map.pmtiles".into();
+    }
+    Json(json!({ "node": { "id": config["node"]["id"] }, "geo": geo, "dashboard": dashboard }))
 }
 
 #[derive(Serialize, ToSchema)]

@@ -13,6 +13,7 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use crate::ApiState;
+use crate::access::caller::Caller;
 use crate::http::answer::Paged;
 use crate::http::request::{self, LIMIT_MAX, Lenient, Name};
 use crate::http::shared_parameters::Paging;
@@ -55,6 +56,8 @@ struct RegionShard {
 }
 
 /// The regions with their own shard, in the order in which they were added.
+///
+/// A user of a tenant gets the regions that it sees instead, by name and without their shards.
 #[utoipa::path(
     get, path = "/api/v1/regions", operation_id = "listRegions",
     params(Paging<LIMIT_MAX>),
@@ -62,8 +65,19 @@ struct RegionShard {
 )]
 pub(crate) async fn list(
     State(api): ApiState,
+    caller: Caller,
     Lenient(parameters): Lenient,
 ) -> Result<Json<RegionPage>, HttpProblem> {
+    if caller.tenant.is_some() {
+        let without_shard = |name: &String| RegionAnswer {
+            region: name.clone(),
+            state: RegionState::Active,
+            shard: None,
+        };
+        let names = caller.regions().names().into_iter().flatten();
+        let entries = names.map(|name| (name.clone(), without_shard(name)));
+        return request::page(&parameters, entries.collect()).map(Json);
+    }
     let map = api.node.cluster.meta.lock().map().cloned();
     let regions = map.iter().flat_map(|map| &map.regions);
     // A removed region keeps its place.

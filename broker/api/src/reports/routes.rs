@@ -16,7 +16,7 @@ use crate::access::caller::Caller;
 use crate::http::answer::Paged;
 use crate::http::request::{self, LIMIT_MAX, Name, Parameters};
 use crate::http::shared_parameters::Paging;
-use crate::notifications::{TestMessages, configured, saved};
+use crate::notifications::{TestMessages, configured, saved, shown_failures};
 use crate::{Api, ApiState};
 
 /// A schedule with its state.
@@ -30,9 +30,14 @@ pub(crate) struct SavedReportSchedule {
 
 type ReportSchedulePage = Paged<SavedReportSchedule>;
 
-fn answer(api: &Api, schedule: SavedSettings<ReportSchedule>) -> SavedReportSchedule {
+fn answer(
+    api: &Api,
+    caller: &Caller,
+    schedule: SavedSettings<ReportSchedule>,
+) -> SavedReportSchedule {
+    let failures = SentReports::of(&api.node.cluster.meta.lock(), &schedule).failures();
     SavedReportSchedule {
-        failures: SentReports::of(&api.node.cluster.meta.lock(), &schedule).failures(),
+        failures: shown_failures(caller, failures),
         id: schedule.id,
         settings: schedule.settings,
     }
@@ -49,8 +54,8 @@ pub(crate) async fn list(
     caller: Caller,
     parameters: Parameters,
 ) -> Result<Json<ReportSchedulePage>, HttpProblem> {
-    let all = saved::all::<ReportSchedule>(&api, caller.regions()).into_iter();
-    let entries = all.map(|schedule| (schedule.id.clone(), answer(&api, schedule)));
+    let all = saved::all::<ReportSchedule>(&api, &caller).into_iter();
+    let entries = all.map(|schedule| (schedule.id.clone(), answer(&api, &caller, schedule)));
     request::page(&parameters, entries.collect()).map(Json)
 }
 
@@ -71,10 +76,15 @@ pub(crate) async fn put(
     body: Body,
 ) -> Result<Json<SavedReportSchedule>, HttpProblem> {
     let options = &configured(&api)?.options;
-    let schedule: ReportSchedule = saved::read(body, caller.regions()).await?;
-    schedule.check(options).map_err(saved::invalid)?;
-    let schedule = saved::put(&api, caller.regions(), id, schedule).await?;
-    Ok(Json(answer(&api, schedule)))
+    let mut wanted = saved::read::<ReportSchedule>(&api, &caller, &id, body).await?;
+    wanted.settings.check(options).map_err(saved::invalid)?;
+    if let Some(tenant) = &wanted.tenant
+        && !wanted.settings.fence.is_empty()
+    {
+        wanted.settings.fence = saved::fence_id(&api, tenant, &wanted.settings.fence);
+    }
+    let schedule = saved::put(&api, &caller, wanted).await?;
+    Ok(Json(answer(&api, &caller, schedule)))
 }
 
 /// Remove the schedule of a report.
@@ -90,7 +100,7 @@ pub(crate) async fn remove(
     caller: Caller,
     Name(id): Name,
 ) -> Result<StatusCode, HttpProblem> {
-    saved::remove::<ReportSchedule>(&api, caller.regions(), &id).await
+    saved::remove::<ReportSchedule>(&api, &caller, &id).await
 }
 
 /// Send the report of the last whole day or week now. The scheduled mails stay as they are.
@@ -107,7 +117,7 @@ pub(crate) async fn test(
     caller: Caller,
     Name(id): Name,
 ) -> Result<Json<TestMessages>, HttpProblem> {
-    let schedule = saved::find::<ReportSchedule>(&api, caller.regions(), &id)?.settings;
+    let schedule = saved::find::<ReportSchedule>(&api, &caller, &id)?.settings;
     let channels = configured(&api)?;
     let mail = match schedule.period(wall_ms(), 0) {
         Some(period) => compose(&api.node, &schedule, period).await,
@@ -117,5 +127,5 @@ pub(crate) async fn test(
     let sends = addresses.clone().map(|to| send(channels, &mail, to));
     let results = futures::future::join_all(sends).await;
     let recipients = addresses.map(|to| RuleRecipient::by_mail(to));
-    Ok(Json(TestMessages::of(recipients.zip(results))))
+    Ok(Json(TestMessages::of(&caller, recipients.zip(results))))
 }

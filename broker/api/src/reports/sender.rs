@@ -137,7 +137,10 @@ async fn run(node: Arc<Node>, channels: Arc<Channels>) {
         let mut failing = Vec::new();
         if meta.group().is_leader() {
             let schedules = SavedSettings::<ReportSchedule>::all(&meta.lock());
-            for saved in &schedules {
+            for saved in schedules {
+                let Some(saved) = &saved.in_force(node.broker.auth.cluster()) else {
+                    continue;
+                };
                 let id = &saved.id;
                 let mut sent = SentReports::of(&meta.lock(), saved);
                 if let Err(error) = send_due(&node, &channels, saved, &mut sent).await {

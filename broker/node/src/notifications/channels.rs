@@ -115,7 +115,7 @@ impl Channels {
                     for_browser(settings, due, browser, regions)
                 };
                 let browsers = self.browsers.as_ref().ok_or(NO_PUSH)?;
-                browsers.send(node, to, content).await
+                browsers.send(node, (to, rule.tenant()), content).await
             }
         }
     }

@@ -1,5 +1,6 @@
 //! Rules and report schedules as facts of the meta group.
 
+use meridian_auth::ClusterAccounts;
 use meridian_shard::{MetaState, facts, log};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -36,6 +37,28 @@ impl<T: SavedKind> SavedSettings<T> {
 
     pub fn get(meta: &MetaState, id: &str) -> Option<Self> {
         meta.facts().json(&format!("{}{id}", T::PREFIX))
+    }
+
+    /// The name of its tenant, which begins the id; `None` if it is the provider's.
+    pub fn tenant(&self) -> Option<&str> {
+        self.id.split_once(':').map(|(tenant, _)| tenant)
+    }
+
+    /// The settings with only the regions that their tenant has now. `None` if they may send
+    /// nothing: the tenant is not active, or has none of the regions.
+    pub fn in_force(mut self, accounts: &ClusterAccounts) -> Option<Self> {
+        let Some(name) = self.tenant() else {
+            return Some(self);
+        };
+        let tenant = accounts.tenant(name).filter(|tenant| tenant.is_active())?;
+        let mut regions = self.settings.regions().to_vec();
+        regions.retain(|region| tenant.has_region(region));
+        // An empty list would stand for all regions.
+        if regions.is_empty() {
+            return None;
+        }
+        self.settings.set_regions(regions);
+        Some(self)
     }
 
     /// The entry that stores it.

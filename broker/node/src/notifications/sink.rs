@@ -46,7 +46,9 @@ impl NotificationSink {
 
     fn select(&self, batch: &[EventRecord]) -> Vec<PendingAlert> {
         let meta = &self.node.cluster.meta;
-        let mut rules = SavedSettings::<AlertRule>::all(&meta.lock());
+        let rules = SavedSettings::<AlertRule>::all(&meta.lock()).into_iter();
+        let accounts = self.node.broker.auth.cluster();
+        let mut rules: Vec<_> = rules.filter_map(|rule| rule.in_force(accounts)).collect();
         rules.retain(|rule| rule.settings.enabled);
         if rules.is_empty() {
             return Vec::new();

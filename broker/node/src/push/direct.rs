@@ -25,17 +25,22 @@ impl UserBrowsers {
 
     /// Sends a message to each browser of `user`, which is empty if the API asks for no sign-in.
     /// `content` gets the regions that the user sees now, and returns `None` if no message is left.
+    /// A message of a `tenant` reaches only its own users.
     ///
     /// # Errors
     /// If no browser was reached.
     pub(crate) async fn send(
         &self,
         node: &Node,
-        user: &str,
+        (user, tenant): (&str, Option<&str>),
         content: impl Fn(&PushSubscription, &VisibleRegions) -> Option<Value>,
     ) -> Result<(), String> {
         let mut browsers = subscriptions(&node.cluster.meta.lock());
         browsers.retain(|browser| browser.user.as_deref().unwrap_or_default() == user);
+        if let Some(name) = tenant {
+            let accounts = node.broker.auth.cluster();
+            browsers.retain(|browser| browser.tenant(accounts).is_some_and(|of| *of.name == *name));
+        }
         let now_s = u64::try_from(wall_ms() / 1000).unwrap_or_default();
         let mut sends = Vec::new();
         for browser in &browsers {

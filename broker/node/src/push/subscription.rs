@@ -1,6 +1,8 @@
 //! The browsers that get alerts, as facts in the meta group.
 
-use meridian_auth::{Authenticator, VisibleRegions};
+use std::sync::Arc;
+
+use meridian_auth::{Authenticator, ClusterAccounts, Tenant, VisibleRegions};
 use meridian_cluster::MetaLog;
 use meridian_core::shards::CommandRefusal;
 use meridian_shard::{MetaState, facts};
@@ -114,12 +116,29 @@ impl PushSubscription {
         }
     }
 
+    /// The tenant of the user; `None` for a user of the provider.
+    pub fn tenant(&self, accounts: &ClusterAccounts) -> Option<Arc<Tenant>> {
+        accounts.tenant_of_user(self.user.as_deref()?)
+    }
+
     /// The regions that the user may see now; `None` if the user has no rights any more.
     pub(super) fn current_regions(
         &self,
         auth: &Authenticator,
         now_s: u64,
     ) -> Option<VisibleRegions> {
+        let granted = self.granted_regions(auth, now_s)?;
+        let Some(tenant) = self.tenant(auth.cluster()) else {
+            return Some(granted);
+        };
+        // The name of the user may have belonged to another tenant when the browser subscribed.
+        let is_seen = |region: &&String| granted.has(region) && self.regions.has(region);
+        let seen: Vec<String> = tenant.regions.iter().filter(is_seen).cloned().collect();
+        (tenant.is_active() && !seen.is_empty()).then(|| VisibleRegions::only(seen))
+    }
+
+    /// The regions of the user's role, whichever tenant the user has.
+    fn granted_regions(&self, auth: &Authenticator, now_s: u64) -> Option<VisibleRegions> {
         match &self.user {
             Some(name) if self.is_listed => {
                 let (_, grant) = auth.api_user(name)?;

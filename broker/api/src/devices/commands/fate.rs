@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use meridian_auth::ClusterAccounts;
 use meridian_base::runtime;
 use meridian_core::command_receipts::CommandReceipt;
 use meridian_core::shards::CommandRefusal;
@@ -46,7 +47,9 @@ async fn record(node: &Node, receipt: &CommandReceipt) -> Result<(), CommandRefu
         }
         CommandReceipt::Acknowledged { .. } => false,
     };
-    let plan = |meta: &MetaState| change(meta.facts(), receipt, keys, is_in_region).ok_or(());
+    let accounts = node.broker.auth.cluster();
+    let plan =
+        |meta: &MetaState| change(meta.facts(), accounts, receipt, keys, is_in_region).ok_or(());
     // The inner error says that the receipt changes nothing.
     node.cluster.meta.update(plan).await.map(drop)
 }
@@ -55,6 +58,7 @@ async fn record(node: &Node, receipt: &CommandReceipt) -> Result<(), CommandRefu
 /// `is_in_region`: the device is now in the region that the topic of its answer names.
 fn change(
     known: &ClusterFacts,
+    accounts: &ClusterAccounts,
     receipt: &CommandReceipt,
     keys: DeviceKeys,
     is_in_region: bool,
@@ -68,8 +72,8 @@ fn change(
             at_ms,
         } => {
             let mut command: CommandRecord = known.json(key)?;
-            let names = [Some(client_id.as_str()), user.as_deref()];
-            if command.delivered_ts.is_some() || !command.is_device(names, filters) {
+            let client = (client_id.as_str(), user.as_deref());
+            if command.delivered_ts.is_some() || !command.is_device(accounts, client, filters) {
                 return None;
             }
             command.delivered_ts = Some(*at_ms);

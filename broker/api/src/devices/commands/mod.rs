@@ -136,7 +136,8 @@ pub(crate) async fn send(
     let message = message(&command, &key)
         .ok_or_else(|| HttpProblem::invalid("/name", "is no level of a topic"))?;
     command.has_session = node.broker.dispatch.subscriptions.wants_queued(&message);
-    let displaced = record::displaced(node.cluster.meta.lock().facts(), &device_key);
+    let accounts = node.broker.auth.cluster();
+    let displaced = record::displaced(node.cluster.meta.lock().facts(), accounts, &device_key);
     for old in displaced {
         change(node, facts::delete(&old)).await?;
     }

@@ -1,11 +1,17 @@
 //! A command as the meta group keeps it, and its fate.
 
+use std::sync::Arc;
+
+use meridian_auth::ClusterAccounts;
 use meridian_mqtt::topic::{TopicFilter, TopicName};
 use meridian_shard::facts::{self, ClusterFacts};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// Commands that are kept of one device, and of all devices. A new one displaces the oldest.
+use crate::displacement::largest_owner_first;
+
+/// Commands that are kept of one device, and of all devices. A new one displaces the oldest:
+/// of its device, or of the tenant that has most.
 pub(super) const OF_DEVICE_MAX: usize = 20;
 const COMMANDS_MAX: usize = 10_000;
 
@@ -77,7 +83,22 @@ impl CommandRecord {
 
     /// Whether a client is the device: it has its name, or has subscribed with its name. A program
     /// that watches `cmd/#` acknowledges commands, too.
-    pub(super) fn is_device(&self, names: [Option<&str>; 2], filters: &[TopicFilter]) -> bool {
+    pub(super) fn is_device(
+        &self,
+        accounts: &ClusterAccounts,
+        (client_id, user): (&str, Option<&str>),
+        filters: &[TopicFilter],
+    ) -> bool {
+        let tenant = user.and_then(|user| accounts.tenant_of_user(user));
+        let names = match &tenant {
+            // A client can send itself a message with the Correlation Data of any command.
+            Some(tenant) if !tenant.has_region(&self.region) => return false,
+            Some(tenant) => [
+                Some(tenant.short_id(client_id)),
+                user.map(|user| tenant.short_user(user)),
+            ],
+            None => [Some(client_id), user],
+        };
         let topic: Option<TopicName> = meridian_core::router::topic(&self.topic());
         let names_device = |filter: &TopicFilter| {
             filter.levels().nth(2) == Some(self.device.as_str())
@@ -92,6 +113,15 @@ fn prefix(device_key: &str) -> String {
     format!("{}{device_key}/", facts::COMMAND)
 }
 
+/// The keys of the single commands to the device with this key.
+fn single_keys(known: &ClusterFacts, device_key: &str) -> Vec<String> {
+    // A device of the provider may have the name that begins the keys of a tenant's devices.
+    let is_own = |key: &&str| split(key).is_some_and(|(device, _)| device == device_key);
+    let prefix = prefix(device_key);
+    let keys = known.entries_below(&prefix).map(|(key, _)| key);
+    keys.filter(is_own).map(str::to_owned).collect()
+}
+
 /// The key of the command of a job to the device with this key.
 pub(super) fn job_key(job: &str, device_key: &str) -> String {
     format!("{}{job}/{device_key}", facts::JOB_COMMAND)
@@ -99,7 +129,8 @@ pub(super) fn job_key(job: &str, device_key: &str) -> String {
 
 /// The commands to the device with this key, also those of jobs, oldest first.
 pub(super) fn of_device(known: &ClusterFacts, device_key: &str) -> Vec<CommandRecord> {
-    let mut commands: Vec<CommandRecord> = known.json_below(&prefix(device_key));
+    let single = single_keys(known, device_key).into_iter();
+    let mut commands: Vec<CommandRecord> = single.filter_map(|key| known.json(&key)).collect();
     for (key, _) in known.entries_below(facts::JOB) {
         let job = &key[facts::JOB.len()..];
         commands.extend(known.json::<CommandRecord>(&job_key(job, device_key)));
@@ -122,18 +153,29 @@ fn split(key: &str) -> Option<(&str, &str)> {
 }
 
 /// The keys of the commands that a new one to this device displaces. Those of jobs stay.
-pub(super) fn displaced(known: &ClusterFacts, device_key: &str) -> Vec<String> {
-    let prefix = prefix(device_key);
-    let own: Vec<&str> = known.entries_below(&prefix).map(|(key, _)| key).collect();
+pub(super) fn displaced(
+    known: &ClusterFacts,
+    accounts: &ClusterAccounts,
+    device_key: &str,
+) -> Vec<String> {
+    let own = single_keys(known, device_key);
     let all = known.entries_below(facts::COMMAND).map(|(key, _)| key);
     let single = all.filter(|key| !key.starts_with(facts::JOB_COMMAND));
-    let (mut keys, max) = match own.len() >= OF_DEVICE_MAX {
-        true => (own, OF_DEVICE_MAX),
+    let (mut keys, max): (Vec<&str>, usize) = match own.len() >= OF_DEVICE_MAX {
+        true => (own.iter().map(String::as_str).collect(), OF_DEVICE_MAX),
         false => (single.collect(), COMMANDS_MAX),
     };
     // Nodes that add some at the same time can exceed a limit.
     let excess = (keys.len() + 1).saturating_sub(max);
-    if excess > 0 {
+    if excess > 0 && accounts.has_tenants() {
+        keys.sort_by_cached_key(|&key| split(key).map(|(_, id)| id));
+        keys = largest_owner_first(keys, |key| {
+            let (prefix, _) = split(key)?.0.split_once('/')?;
+            let tenant = accounts.tenant(prefix);
+            let tenant = tenant.or_else(|| accounts.tenant_of_region(prefix))?;
+            Some(Arc::clone(&tenant.name))
+        });
+    } else if excess > 0 {
         keys.select_nth_unstable_by_key(excess - 1, |key| split(key).map(|(_, id)| id));
     }
     keys[..excess].iter().map(|key| (*key).to_owned()).collect()
@@ -181,7 +223,8 @@ mod tests {
             ("office", "gps/hel/van/#", false),
         ] {
             let filters = [filter.parse().unwrap()];
-            let is_device = lock().is_device([Some(client_id), None], &filters);
+            let is_device =
+                lock().is_device(&ClusterAccounts::default(), (client_id, None), &filters);
             assert_eq!(is_device, expected, "{client_id} {filter}");
         }
     }
@@ -189,16 +232,20 @@ mod tests {
     #[test]
     fn a_new_command_displaces_the_oldest_of_its_device_or_of_all() {
         let (mut meta, mut store) = (MetaState::default(), MemoryStore::default());
+        let accounts = ClusterAccounts::default();
         for number in 0..COMMANDS_MAX {
             let device = 499 - number / OF_DEVICE_MAX;
             let key = format!("{}{number:05}", prefix(&format!("van-{device}")));
-            assert!(number > 30 || displaced(meta.facts(), "new").is_empty());
+            assert!(number > 30 || displaced(meta.facts(), &accounts, "new").is_empty());
             meta.apply(&facts::put(&key, Vec::new()), &mut store);
         }
         assert_eq!(
-            displaced(meta.facts(), "van-498"),
+            displaced(meta.facts(), &accounts, "van-498"),
             ["command-van-498/00020"]
         );
-        assert_eq!(displaced(meta.facts(), "new"), ["command-van-499/00000"]);
+        assert_eq!(
+            displaced(meta.facts(), &accounts, "new"),
+            ["command-van-499/00000"]
+        );
     }
 }

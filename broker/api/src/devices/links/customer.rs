@@ -80,7 +80,15 @@ pub(crate) async fn view(
     let header = request.get(header::AUTHORIZATION);
     let credentials = header.and_then(|header| RequestCredentials::read(header.to_str().ok()?));
     let link = credentials.and_then(|given| stored::by_token(&api.node, &given.password));
-    let link = link.filter(|link| wall_ms() < link.until_ms);
+    let link = link.filter(|link| {
+        let tenant = api
+            .node
+            .broker
+            .auth
+            .cluster()
+            .tenant_of_region(&link.region);
+        wall_ms() < link.until_ms && tenant.is_none_or(|tenant| tenant.is_active())
+    });
     let link = link.ok_or_else(|| {
         HttpProblem::not_found(
             "this link has ended, or is incomplete: ask its sender for a new one",

@@ -11,6 +11,7 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::{Extension, Json};
 pub use ending::{ArrivalSearches, end_customer_links};
+use meridian_auth::Tenant;
 use meridian_base::clock::wall_ms;
 use meridian_gateways::http::{HttpProblem, read_body};
 use meridian_geo_engine::{DeviceView, device_name};
@@ -24,10 +25,12 @@ use crate::access::recording::AuditedObject;
 use crate::http::answer::Paged;
 use crate::http::request::{self, LIMIT_MAX, Name, Parameters};
 use crate::http::shared_parameters::Paging;
-use crate::{Api, ApiState, devices};
+use crate::{Api, ApiState, devices, fences};
 
 /// Links in the cluster. Nodes that add some at the same time can exceed it by those.
 const LINKS_MAX: usize = 4000;
+/// Links to the devices of one tenant.
+const OF_TENANT_MAX: usize = 500;
 const DAYS_MAX: i64 = 30;
 const DAY_MS: i64 = 24 * 3_600_000;
 const LABEL_CHARS_MAX: usize = 100;
@@ -139,7 +142,7 @@ pub(crate) async fn add(
     caller: Caller,
     body: Body,
 ) -> Result<(StatusCode, Extension<AuditedObject>, Json<NewCustomerLink>), HttpProblem> {
-    let wanted: CustomerLinkRequest = request::object(&read_body(body, BODY_BYTES_MAX).await?)?;
+    let mut wanted: CustomerLinkRequest = request::object(&read_body(body, BODY_BYTES_MAX).await?)?;
     let now_ms = wall_ms();
     check(&wanted, now_ms)?;
     let region = wanted.region.map(|region| ("region".to_owned(), region));
@@ -148,14 +151,11 @@ pub(crate) async fn add(
     let device = devices::view(&api.node, &device_key);
     let device = device.filter(|device| caller.regions().has(&device.region));
     let device = device.ok_or_else(|| devices::unknown(&wanted.device))?;
-    if let Some(fence) = &wanted.fence {
+    if let Some(fence) = &mut wanted.fence {
+        *fence = fences::whole_id(&api.node, caller.regions(), fence);
         check_fence(&api, fence, &wanted.device, &device)?;
     }
-    if stored::count(&api.node) >= LINKS_MAX {
-        return Err(HttpProblem::conflict(format!(
-            "the cluster has {LINKS_MAX} customer links, which is the limit: revoke some"
-        )));
-    }
+    check_room(&api, &caller)?;
     let token = stored::new_token();
     let link = StoredLink {
         token_hash: stored::hash(token.as_bytes()),
@@ -190,6 +190,25 @@ fn check(wanted: &CustomerLinkRequest, now_ms: i64) -> Result<(), HttpProblem> {
         return Err(HttpProblem::invalid("/label", detail));
     }
     Ok(())
+}
+
+fn check_room(api: &Api, caller: &Caller) -> Result<(), HttpProblem> {
+    let is_full = stored::count(&api.node) >= LINKS_MAX;
+    let count_of = |tenant: &Tenant| {
+        let links = stored::all(&api.node).into_iter();
+        links.filter(|link| tenant.has_region(&link.region)).count()
+    };
+    let detail = match &caller.tenant {
+        Some(tenant) if count_of(tenant) >= OF_TENANT_MAX => {
+            format!("a tenant may have {OF_TENANT_MAX} customer links: revoke some")
+        }
+        _ if !is_full => return Ok(()),
+        Some(_) => "the cluster has no room for another customer link: ask its operator".to_owned(),
+        None => {
+            format!("the cluster has {LINKS_MAX} customer links, which is the limit: revoke some")
+        }
+    };
+    Err(HttpProblem::conflict(detail))
 }
 
 /// Checks that the device can arrive in a fence.

@@ -21,6 +21,7 @@ use utoipa::ToSchema;
 
 use super::csv_file::{self, LineMistake, VehicleFile};
 use super::fields::{VehicleFault, VehicleField};
+use super::implied_region::ImpliedRegions;
 use super::store::{self, VEHICLES_MAX};
 use crate::ApiState;
 use crate::access::caller::Caller;
@@ -88,7 +89,7 @@ pub(crate) async fn import(
         Err(mistakes) => return Ok(refusal(mistakes)),
     };
     if !changes.is_empty() {
-        store::change(&api.node, changes).await?;
+        store::change(&api.node, caller.tenant.as_deref(), changes).await?;
     }
     let object = AuditedObject(format!(
         "{} added, {} changed",
@@ -110,7 +111,9 @@ fn plan(
         ..ImportedVehicles::default()
     };
     let mut lines: HashMap<String, usize> = HashMap::new();
+    let implied = ImpliedRegions::new(node, regions);
     for mut row in file.rows {
+        row.values.region = row.values.region.or_else(|| implied.of(&row.device));
         let (line, device) = (row.line, &row.device);
         let mut refuse = |field, value: &str, fault| {
             mistakes.push(LineMistake::new(line, Some(field), value, fault));
@@ -124,6 +127,8 @@ fn plan(
         let first_line = *lines.entry(key.clone()).or_insert(line);
         let former = known.get(&key).map(|vehicle| &**vehicle);
         let mut vehicle = former.cloned().unwrap_or_default();
+        // The file may have no column for it.
+        vehicle.region = row.values.region.clone().or(vehicle.region);
         for (_, field) in &file.columns {
             let places = (
                 field.in_vehicle(&mut vehicle),

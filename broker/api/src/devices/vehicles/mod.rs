@@ -5,6 +5,7 @@
 mod csv_file;
 pub(crate) mod fields;
 pub(crate) mod files;
+mod implied_region;
 pub(crate) mod store;
 
 use std::sync::Arc;
@@ -16,6 +17,7 @@ use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use fields::{VehicleDescription, VehicleField};
+use implied_region::ImpliedRegions;
 use meridian_auth::VisibleRegions;
 use meridian_base::runtime;
 use meridian_gateways::http::{HttpProblem, read_body};
@@ -167,7 +169,7 @@ pub(crate) fn find_one(
     device: &str,
     parameters: &Parameters,
 ) -> Result<VehicleAnswer, HttpProblem> {
-    let (key, _) = key_and_region(node, device, parameters)?;
+    let (key, _) = key_and_region(node, regions, device, parameters)?;
     let all = store::all(node);
     let found = all.get(&key);
     let found = found.filter(|vehicle| store::is_seen(node, regions, &key, vehicle));
@@ -184,7 +186,8 @@ pub(crate) fn find_one(
         DeviceInPath,
         ("region" = Option<String>, Query,
             description = "Region of the device. Required with `geo.device_scope = \"region\"`, \
-            and for a user with regions while the device has sent nothing"),
+            for a user with regions while the device has sent nothing, and for the provider if the \
+            device belongs to a tenant"),
     ),
     request_body = VehicleDescription,
     responses((status = 200, body = VehicleAnswer, description = "The vehicle"), (status = 503)),
@@ -198,7 +201,7 @@ pub(crate) async fn put(
 ) -> Result<Json<VehicleAnswer>, HttpProblem> {
     let (node, regions) = (&*api.node, caller.regions());
     let description: VehicleDescription = request::object(&read_body(body, BODY_MAX).await?)?;
-    let (key, region) = key_and_region(node, &device, &parameters)?;
+    let (key, region) = key_and_region(node, regions, &device, &parameters)?;
     let mut vehicle = Vehicle::default();
     for (field, text) in description.into_values() {
         let value = checked(field, &text, format!("/{}", field.as_str()))?;
@@ -214,7 +217,8 @@ pub(crate) async fn put(
         let fault = fields::VehicleFault::OtherRegion;
         return Err(HttpProblem::forbidden(format!("device {device} {fault}")));
     }
-    store::change(node, vec![vehicles::change(key.clone(), Some(&vehicle))]).await?;
+    let changes = vec![vehicles::change(key.clone(), Some(&vehicle))];
+    store::change(node, caller.tenant.as_deref(), changes).await?;
     Ok(Json(shown(&key, &vehicle)))
 }
 
@@ -234,20 +238,27 @@ pub(crate) async fn remove(
 ) -> Result<StatusCode, HttpProblem> {
     catch_up(&api.node).await?;
     find_one(&api.node, caller.regions(), &device, &parameters)?;
-    let (key, _) = key_and_region(&api.node, &device, &parameters)?;
-    store::change(&api.node, vec![vehicles::change(key, None)]).await?;
+    let (key, _) = key_and_region(&api.node, caller.regions(), &device, &parameters)?;
+    store::change(
+        &api.node,
+        caller.tenant.as_deref(),
+        vec![vehicles::change(key, None)],
+    )
+    .await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// The key of the device that a request names, and the parameter `region`.
+/// The key of the device that a request names, and its region, given or implied.
 fn key_and_region(
     node: &Node,
+    seen: &VisibleRegions,
     device: &str,
     parameters: &Parameters,
 ) -> Result<(String, Option<String>), HttpProblem> {
     let device = checked(VehicleField::Device, device, "device".to_owned())?.unwrap_or_default();
     let region = parameters.get("region").unwrap_or_default();
     let region = checked(VehicleField::Region, region, "region".to_owned())?;
+    let region = region.or_else(|| ImpliedRegions::new(node, seen).of(&device));
     let keys = node.cluster.agreed.device_keys();
     if keys.by_region && region.is_none() {
         let detail = "is required, because geo.device_scope is \"region\"";

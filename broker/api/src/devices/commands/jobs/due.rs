@@ -23,7 +23,7 @@ pub(super) fn waiting(node: &Node, job: &JobRecord) -> Vec<String> {
 
 /// The command for the device with this key, if the device meets the conditions of the job now.
 pub(super) fn command(node: &Node, job: &JobRecord, device: &str) -> Option<CommandRecord> {
-    let view = devices::view(node, device).filter(|view| job.regions.has(&view.region))?;
+    let view = devices::view(node, device).filter(|view| job.reaches(node, &view.region))?;
     let is_met = |condition: &JobCondition| match condition {
         JobCondition::Parked => view.stopped,
         JobCondition::Moving => !view.stopped,

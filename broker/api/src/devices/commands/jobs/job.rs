@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::target::JobTarget;
+use crate::access::caller::Caller;
 
 /// A job. Times are epoch milliseconds.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
@@ -19,6 +20,10 @@ pub(crate) struct JobRecord {
     /// The user that added it; null if the API asked for no sign-in.
     #[schema(required)]
     pub(super) by: Option<String>,
+    /// The tenant of that user; absent for a job of the provider.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub(super) tenant: Option<String>,
     /// Only devices in these regions get the command; null for all regions.
     #[schema(value_type = Option<Vec<String>>, required)]
     pub(super) regions: VisibleRegions,
@@ -91,8 +96,21 @@ impl JobRecord {
         self.state(wall_ms()) == JobState::Running
     }
 
-    /// Whether a caller with these regions sees the job: it has all regions of the job.
-    pub(super) fn is_seen_in(&self, seen: &VisibleRegions) -> bool {
+    /// Whether the job may send its command into `region` now.
+    pub(super) fn reaches(&self, node: &Node, region: &str) -> bool {
+        let is_allowed = |name: &str| {
+            let tenant = node.broker.auth.cluster().tenant(name);
+            tenant.is_some_and(|tenant| tenant.is_active() && tenant.has_region(region))
+        };
+        self.regions.has(region) && self.tenant.as_deref().is_none_or(is_allowed)
+    }
+
+    /// Whether a caller sees the job: it has all regions of the job, and is in no other tenant.
+    pub(super) fn is_seen_by(&self, caller: &Caller) -> bool {
+        let (tenant, seen) = (caller.tenant.as_ref(), caller.regions());
+        if tenant.is_some_and(|tenant| self.tenant.as_deref() != Some(&*tenant.name)) {
+            return false;
+        }
         match self.regions.names() {
             Some(own) => own.iter().all(|region| seen.has(region)),
             None => seen.names().is_none(),

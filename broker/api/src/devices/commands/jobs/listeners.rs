@@ -93,7 +93,11 @@ fn own_listener(node: &Node, command: &CommandRecord, key: &str) -> Option<Strin
         session.is_online() && session.client_id.len() <= ID_BYTES_MAX && {
             let filters: Vec<TopicFilter> = session.filters.lock().iter().cloned().collect();
             let user = session.owner.get().map(|user| &**user);
-            command.is_device([Some(&*session.client_id), user], &filters)
+            command.is_device(
+                node.broker.auth.cluster(),
+                (&session.client_id, user),
+                &filters,
+            )
         }
     })?;
     Some(session.client_id.to_string())

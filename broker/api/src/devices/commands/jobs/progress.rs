@@ -82,6 +82,8 @@ pub(super) async fn devices(node: &Node, job: &JobRecord) -> Vec<(String, JobDev
             Some(CommandState::Expired) => JobDeviceState::Expired,
         };
         let in_key = key.rsplit_once('/').map(|(region, _)| region);
+        // The keys of a tenant's devices begin with its name instead.
+        let in_key = in_key.filter(|prefix| node.broker.auth.cluster().tenant(prefix).is_none());
         let region = command.as_ref().map(|command| command.region.as_str());
         let device = JobDevice {
             device: device_name(&key).to_owned(),

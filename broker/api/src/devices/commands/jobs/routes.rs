@@ -22,6 +22,8 @@ use super::target::{JobTarget, TargetSearch};
 use crate::access::caller::Caller;
 use crate::access::recording::AuditedObject;
 use crate::devices::commands::{NewCommand, change, check, find_device, new_id, user_of};
+use crate::devices::without_internals;
+use crate::displacement::largest_owner_first;
 use crate::fences::groups::{catch_up, require_newest_format};
 use crate::http::answer::Paged;
 use crate::http::request::{self, LIMIT_MAX, Name, Parameters};
@@ -30,8 +32,11 @@ use crate::{Api, ApiState, fences};
 
 const BODY_MAX: usize = 1 << 20;
 const REGIONS_MAX: usize = 100;
-/// Jobs that run at the same time.
+/// Jobs of the provider that run at the same time.
 const RUNNING_MAX: usize = 20;
+/// The same for each tenant, and the devices of these jobs.
+const RUNNING_OF_TENANT_MAX: usize = 5;
+const DEVICES_OF_TENANT_MAX: usize = 10_000;
 /// Jobs that are kept, and their devices. A new job displaces the oldest ones that have ended.
 const JOBS_MAX: usize = 100;
 const ALL_DEVICES_MAX: usize = 50_000;
@@ -86,7 +91,7 @@ async fn shown(node: &Node, job: JobRecord) -> JobAnswer {
 }
 
 fn find(meta: &MetaState, caller: &Caller, id: &str) -> Result<JobRecord, HttpProblem> {
-    let job = JobRecord::get(meta.facts(), id).filter(|job| job.is_seen_in(caller.regions()));
+    let job = JobRecord::get(meta.facts(), id).filter(|job| job.is_seen_by(caller));
     job.ok_or_else(|| HttpProblem::not_found(format!("there is no job {id}")))
 }
 
@@ -102,7 +107,7 @@ pub(crate) async fn list(
     parameters: Parameters,
 ) -> Result<Json<JobPage>, HttpProblem> {
     let mut jobs = JobRecord::all(&api.node);
-    jobs.retain(|job| job.is_seen_in(caller.regions()));
+    jobs.retain(|job| job.is_seen_by(&caller));
     let jobs = jobs.into_iter().map(|job| (job.id.clone(), job)).collect();
     let page: Paged<JobRecord> = request::page(&parameters, jobs)?;
     let mut data = Vec::new();
@@ -202,18 +207,22 @@ pub(crate) async fn add(
     let node = &*api.node;
     let mut new: NewJob = request::object(&read_body(body, BODY_MAX).await?)?;
     check_choices(&new)?;
+    if let Some(fence) = new.target.as_mut().and_then(|target| target.fence.as_mut()) {
+        *fence = fences::whole_id(node, caller.regions(), fence);
+    }
     let listed = new.devices.take().unwrap_or_default();
     let job = record(node, &caller, new)?;
     require_newest_format(node).await?;
     catch_up(node).await?;
     if let Some(shard) = lagging_shards(node).await.first() {
-        return Err(HttpProblem::unavailable(format!(
+        let problem = HttpProblem::unavailable(format!(
             "this node lacks the newest positions of shard {}, so no job was added: try again",
             shard.name
-        )));
+        ));
+        return Err(without_internals(&caller, problem));
     }
     let devices = first_devices(&api, &job, &listed).await?;
-    for id in displaced(node, devices.len())? {
+    for id in displaced(node, job.tenant.as_deref(), devices.len())? {
         change(node, facts::delete(&JobRecord::key(&id))).await?;
     }
     // The job comes last, so that it never runs with only some of its devices.
@@ -275,6 +284,7 @@ fn record(node: &Node, caller: &Caller, new: NewJob) -> Result<JobRecord, HttpPr
         name: command.name,
         payload: command.payload,
         by: user_of(caller),
+        tenant: caller.tenant.as_ref().map(|tenant| tenant.name.to_string()),
         regions,
         target: new.target,
         include_later: new.include_later,
@@ -285,7 +295,7 @@ fn record(node: &Node, caller: &Caller, new: NewJob) -> Result<JobRecord, HttpPr
         completed_ts: None,
         cancelled_ts: None,
     };
-    if !job.is_seen_in(caller.regions()) {
+    if !job.is_seen_by(caller) {
         return Err(HttpProblem::forbidden("may have only regions that you see").at("/regions"));
     }
     Ok(job)
@@ -336,26 +346,43 @@ async fn first_devices(
     Ok(keys.into_iter().collect())
 }
 
-/// The ids of the jobs that a new one with so many devices displaces. Nodes that add jobs at the
-/// same time can exceed a limit.
-fn displaced(node: &Node, new_devices: usize) -> Result<Vec<String>, HttpProblem> {
-    let jobs = JobRecord::all(node);
-    let count = |job: &JobRecord| roster::devices(node, &job.id).len();
-    let counts: Vec<usize> = jobs.iter().map(count).collect();
-    let (mut ids, mut devices) = (Vec::new(), new_devices + counts.iter().sum::<usize>());
-    for (job, count) in jobs.iter().zip(counts) {
+/// The ids of the jobs that a new one of this tenant with so many devices displaces. Nodes that add
+/// jobs at the same time can exceed a limit.
+fn displaced(
+    node: &Node,
+    tenant: Option<&str>,
+    new_devices: usize,
+) -> Result<Vec<String>, HttpProblem> {
+    let with_count = |job: JobRecord| (roster::devices(node, &job.id).len(), job);
+    let jobs: Vec<(usize, JobRecord)> = JobRecord::all(node).into_iter().map(with_count).collect();
+    let jobs = largest_owner_first(jobs, |(_, job)| job.tenant.clone());
+    let all_devices: usize = jobs.iter().map(|(count, _)| count).sum();
+    let (mut ids, mut devices) = (Vec::new(), new_devices + all_devices);
+    let (mut own_jobs, mut own_devices) = (0, new_devices);
+    for (count, job) in &jobs {
         let is_full = jobs.len() - ids.len() >= JOBS_MAX || devices > ALL_DEVICES_MAX;
-        if is_full && !job.is_running() {
+        if job.is_running() {
+            if job.tenant.as_deref() == tenant {
+                (own_jobs, own_devices) = (own_jobs + 1, own_devices + count);
+            }
+        } else if is_full {
             ids.push(job.id.clone());
             devices -= count;
         }
     }
-    let running = jobs.iter().filter(|job| job.is_running()).count();
-    if running >= RUNNING_MAX || devices > ALL_DEVICES_MAX {
+    let (jobs_max, devices_max) = match tenant {
+        Some(_) => (RUNNING_OF_TENANT_MAX, DEVICES_OF_TENANT_MAX),
+        None => (RUNNING_MAX, ALL_DEVICES_MAX),
+    };
+    if own_jobs >= jobs_max || own_devices > devices_max {
         return Err(HttpProblem::conflict(format!(
-            "at most {RUNNING_MAX} jobs with {ALL_DEVICES_MAX} devices may run at once: cancel a \
-             job, or wait for its end"
+            "at most {jobs_max} jobs with {devices_max} devices may run at once: cancel a job, or \
+             wait for its end"
         )));
+    }
+    if jobs.len() - ids.len() >= JOBS_MAX || devices > ALL_DEVICES_MAX {
+        let detail = "the cluster has no room for another running job: try again later";
+        return Err(HttpProblem::conflict(detail));
     }
     Ok(ids)
 }

@@ -1,0 +1,59 @@
+//! Decides which clients the user of a tenant sees. The provider sees all.
+
+use meridian_auth::Tenant;
+use meridian_base::client_trace::PastConnectionReport;
+use meridian_cluster::NodeClients;
+use meridian_node::node::Node;
+
+use crate::access::caller::Caller;
+
+/// The clients of one caller.
+#[derive(Clone, Copy)]
+pub(super) struct SeenClients<'a> {
+    node: &'a Node,
+    pub(super) tenant: Option<&'a Tenant>,
+}
+
+impl<'a> SeenClients<'a> {
+    pub(super) fn new(node: &'a Node, caller: &'a Caller) -> Self {
+        let tenant = caller.tenant.as_deref();
+        SeenClients { node, tenant }
+    }
+
+    /// Whether the caller sees the session with this id, which the user `owner` has.
+    pub(super) fn has(self, id: &str, owner: &str) -> bool {
+        let Some(tenant) = self.tenant else {
+            return true;
+        };
+        // A session from before its user moved into the tenant has kept its id.
+        let has_plain_id = || self.node.broker.auth.cluster().tenant_of_id(id).is_none();
+        tenant.owns_id(id) || (self.has_user(owner) && has_plain_id())
+    }
+
+    fn has_user(self, user: &str) -> bool {
+        self.tenant.is_none_or(|tenant| {
+            let of_user = self.node.broker.auth.cluster().tenant_of_user(user);
+            of_user.is_some_and(|of_user| of_user.name == tenant.name)
+        })
+    }
+
+    /// The id of the client that a request names. It is never that of a client of others.
+    pub(super) fn whole_id(self, id: String) -> String {
+        let Some(whole) = self.tenant.map(|tenant| tenant.own_id(&id)) else {
+            return id;
+        };
+        match self.node.broker.session_owner(&id) {
+            Some(owner) if self.has(&id, &owner) => id,
+            _ => whole,
+        }
+    }
+
+    /// Removes the past connections of other users: any client can ask for any id.
+    pub(super) fn hide_other_users(self, known: &mut [NodeClients]) {
+        let is_seen = |past: &PastConnectionReport| self.has_user(&past.user);
+        for of_node in known {
+            of_node.refused.retain(is_seen);
+            of_node.ended.retain(is_seen);
+        }
+    }
+}
