@@ -292,10 +292,14 @@ pub(crate) async fn kick(
     ),
 )]
 pub(crate) async fn config(State(api): ApiState, caller: Caller) -> Json<Value> {
-    let config = &api.config;
+    let mut config = api.config.clone();
     let is_provider = caller.tenant.is_none();
+    if is_provider && api.node.broker.auth.cluster().has_tenants() {
+        // The page must then tell equal names of devices apart.
+        config["dashboard"]["tenants"] = true.into();
+    }
     if is_provider && caller.grant.role >= Role::Operator {
-        return Json(config.clone());
+        return Json(config);
     }
     // These two keys name regions and devices that the caller may not be allowed to see.
     let mut geo = config["geo"].as_object().cloned().unwrap_or_default();
