@@ -1,5 +1,7 @@
 //! Publishes a message of the API, with the same limits as for clients.
 
+use std::sync::Arc;
+
 use axum::Extension;
 use axum::body::Body;
 use axum::extract::State;
@@ -8,7 +10,11 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use meridian_base::clock::wall_ms;
+use meridian_base::runtime;
+use meridian_core::broker::{Broker, count_refused};
+use meridian_core::decision::PublicationRefusal;
 use meridian_core::router::{Owner, RoutedMessage};
+use meridian_core::tenants::{self, ClientTenant};
 use meridian_gateways::http::{HttpProblem, read_body};
 use meridian_mqtt::packet::{MessageProperties, PublishProperties, QoS};
 use meridian_mqtt::text::Text;
@@ -16,10 +22,11 @@ use meridian_mqtt::topic::TopicName;
 use serde::Deserialize;
 use utoipa::ToSchema;
 
-use crate::ApiState;
 use crate::access::caller::Caller;
 use crate::access::recording::AuditedObject;
+use crate::devices::without_internals;
 use crate::http::request;
+use crate::{Api, ApiState};
 
 /// Room for the JSON around a payload, bytes: more than the longest topic needs.
 const FRAME_BYTES_MAX: usize = 512 << 10;
@@ -62,18 +69,75 @@ pub(super) async fn publish(
     if !api.node.broker.access.open().may_publish(&message.topic) {
         return Err(HttpProblem::forbidden("only the broker publishes to this topic").at("/topic"));
     }
-    if !is_in_regions(
-        message.topic.as_str(),
-        &api.node.cluster.regions.sharding.roots,
-        &caller,
-    ) {
+    if !is_allowed(&api, &caller, &message.topic) {
         return Err(HttpProblem::forbidden("the topic is not in one of your regions").at("/topic"));
     }
     let object = AuditedObject(message.topic.as_str().to_owned());
-    let published = api.node.broker.publish(message).await;
+    let published = publish_for(&api.node.broker, &caller, message).await;
+    published.map(|()| (Extension(object), StatusCode::NO_CONTENT))
+}
+
+/// Whether `topic` is in the caller's regions. A user with all regions of its tenant has all topics
+/// of that tenant.
+fn is_allowed(api: &Api, caller: &Caller, topic: &TopicName) -> bool {
+    let roots = &api.node.cluster.regions.sharding.roots;
+    let is_in_regions = is_in_regions(topic.as_str(), roots, caller);
+    let Some(tenant) = &caller.tenant else {
+        return is_in_regions;
+    };
+    tenants::has_topic(&api.node.broker.tracking, tenant, topic)
+        && (is_in_regions || tenant.regions.iter().all(|one| caller.regions().has(one)))
+}
+
+/// Publishes a message. That of a tenant counts for its limits and its bill, as those of its
+/// clients do.
+async fn publish_for(
+    broker: &Broker,
+    caller: &Caller,
+    message: RoutedMessage,
+) -> Result<(), HttpProblem> {
+    let join = |tenant| (broker.tenant_rates).join(Arc::clone(tenant), &broker.tenant_usage);
+    let of_caller = caller.tenant.as_ref().map(join);
+    let mut _reserved = None;
+    if let Some(of_caller) = &of_caller {
+        take_limits(broker, of_caller, &message.topic)?;
+        let reserved = broker.retained_quota.reserve(&message, &broker.shards);
+        _reserved = reserved.map_err(|_| {
+            count_refused(PublicationRefusal::OverQuota);
+            HttpProblem::too_many("the node has no room for further retained messages")
+        })?;
+    }
+    let bytes = message.payload.len();
+    let published = broker.publish(message).await;
     published
-        .map(|()| (Extension(object), StatusCode::NO_CONTENT))
-        .map_err(|error| HttpProblem::unavailable(error.to_string()))
+        .map_err(|error| without_internals(caller, HttpProblem::unavailable(error.to_string())))?;
+    if let Some(of_caller) = of_caller {
+        of_caller.meter.received(bytes);
+    }
+    Ok(())
+}
+
+/// Counts a message to `topic` against the limits of a tenant, or refuses it.
+fn take_limits(
+    broker: &Broker,
+    of_caller: &ClientTenant,
+    topic: &TopicName,
+) -> Result<(), HttpProblem> {
+    let name = &of_caller.tenant.name;
+    if let Some(ready) = of_caller.ready() {
+        let detail = format!("tenant {name} publishes faster than its limit publish_rate");
+        let wait = ready.saturating_duration_since(runtime::now());
+        return Err(HttpProblem::too_many(detail).retry_after(wait));
+    }
+    if !broker.admits_device(&of_caller.tenant, topic) {
+        count_refused(PublicationRefusal::TooManyDevices);
+        return Err(HttpProblem::forbidden(format!(
+            "tenant {name} has as many devices as its limit allows: delete one, or have the limit raised"
+        )));
+    }
+    // If this message uses up the rate, the next one is refused.
+    let _ready = of_caller.take_rate();
+    Ok(())
 }
 
 /// Whether the caller may publish to a topic: a caller that is limited to regions only to topics

@@ -490,7 +490,12 @@ fn motion(device: &DeviceView) -> &'static str {
 pub(crate) fn shown(api: &Api, key: &str, device: &DeviceView, now_ms: i64) -> DeviceAnswer {
     let heard_ms = device.heard_ms.unwrap_or(device.last.ts_ms);
     let rates = &api.node.broker.device_rates;
-    let tenant = api.node.broker.auth.cluster().tenant_of_region(&device.region);
+    let tenant = api
+        .node
+        .broker
+        .auth
+        .cluster()
+        .tenant_of_region(&device.region);
     let whole = tenant.map(|tenant| tenant.own_id(device_name(key)));
     let counted_as = whole.as_deref().unwrap_or(device_name(key));
     let throttled = rates.ready(counted_as, runtime::now()).is_some();

@@ -68,9 +68,7 @@ pub(super) async fn in_area(
         let inside = found.filter(|one| {
             regions.has(&one.region)
                 && times.contains(&one.fix.ts_ms)
-                && area
-                    .area()
-                    .contains(&one.region, &one.device, one.fix.at)
+                && area.area().contains(&one.region, &one.device, one.fix.at)
         });
         let with_distance = |mut one: Located| {
             if let PastArea::Circle(circle) = &area {

@@ -146,7 +146,7 @@ pub(crate) async fn get(
             description = "The fence was replaced"),
         (status = 201, body = StoredFence, headers(("ETag" = String)),
             description = "The fence was added"),
-        (status = 412), (status = 503),
+        (status = 409), (status = 412), (status = 503),
     ),
 )]
 pub(crate) async fn put(
@@ -254,7 +254,7 @@ fn swapped_fences(api: &Api, regions: &VisibleRegions, wanted: &log::PutFences) 
     responses(
         (status = 200, body = StoredFences, headers(("ETag" = String)),
             description = "The fences are replaced in all shards"),
-        (status = 412), (status = 503),
+        (status = 409), (status = 412), (status = 503),
     ),
 )]
 pub(crate) async fn replace(
@@ -279,7 +279,7 @@ pub(crate) async fn replace(
     responses(
         (status = 200, body = StoredFences, headers(("ETag" = String)),
             description = "The fences are stored in all shards"),
-        (status = 412), (status = 503),
+        (status = 409), (status = 412), (status = 503),
     ),
 )]
 pub(crate) async fn add(

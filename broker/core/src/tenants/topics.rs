@@ -55,6 +55,19 @@ pub(super) fn owner_of(
     }
 }
 
+/// Whether `topic` is one of `tenant`.
+#[must_use]
+pub fn has_topic(tracking: &Tracking, tenant: &Tenant, topic: &TopicName) -> bool {
+    let below_root = OwnerLevel::below_root(tracking, topic.levels());
+    // An input may have its region at another level than a root has.
+    let of_input = tracking.geo.region_of_input(topic);
+    let owners = [below_root, of_input.map(OwnerLevel::Region)];
+    let mut owners = owners.into_iter().flatten().peekable();
+    !topic.as_str().starts_with('$')
+        && owners.peek().is_some()
+        && owners.all(|owner| owner.names(tenant))
+}
+
 /// Tells the access rules the tenants of users.
 pub struct TenantTopicsByUser {
     pub accounts: Arc<ClusterAccounts>,
@@ -108,14 +121,7 @@ impl TenantScope for TenantTopics {
     }
 
     fn has_topic(&self, topic: &TopicName) -> bool {
-        let below_root = OwnerLevel::below_root(&self.tracking, topic.levels());
-        // An input may have its region at another level than a root has.
-        let of_input = self.tracking.geo.region_of_input(topic);
-        let owners = [below_root, of_input.map(OwnerLevel::Region)];
-        let mut owners = owners.into_iter().flatten().peekable();
-        !topic.as_str().starts_with('$')
-            && owners.peek().is_some()
-            && owners.all(|owner| owner.names(&self.tenant))
+        has_topic(&self.tracking, &self.tenant, topic)
     }
 
     fn has_filter(&self, filter: &TopicFilter) -> bool {
