@@ -13,7 +13,8 @@ YARD = {"type": "Feature", "properties": {"radius_m": 500},
 
 def alerts(api: Api, kinds: str) -> list[dict[str, Any]]:
     found = api.get("alerts?since=0&limit=1000")["data"]
-    return sorted((one for one in found if one["type"].startswith(kinds)), key=lambda one: one["ts"])
+    wanted = (one for one in found if one["type"].startswith(kinds))
+    return sorted(wanted, key=lambda one: one["ts"])
 
 
 def visits(api: Api) -> list[tuple[str, str, str]]:
@@ -42,8 +43,7 @@ def test_a_device_crosses_between_shards_of_its_tenant_beside_its_namesakes(tmp_
         acme = add_tenant(provider, "acme", "acme:hel", "acme:tku")
         bolt = add_tenant(provider, "bolt", "bolt:hel")
         acme.done("PUT", "fences/yard", YARD)
-        until(lambda: len({shard["fences_revision"] for shard in provider.get("shards")["data"]
-                           if "fences_revision" in shard}) == 1)
+        until(lambda: all(shard["fences_revision"] for shard in provider.get("shards")["data"]))
         # These share a shard and a place with the bus of the provider.
         bolt.report("bolt:hel", "bus", 800)
         bolt.report("bolt:hel", "van", 790)
@@ -89,7 +89,7 @@ def test_a_device_of_a_plain_region_goes_on_in_a_new_region_of_its_tenant(tmp_pa
             provider.report(region, "bus", 900)
         acme = add_tenant(provider, "acme", "acme", "acme:tku")
         provider.done("PUT", "regions/acme:tku")
-        until(lambda: provider.get("regions")["data"][0]["state"] == "settled")
+        until(lambda: provider.get("regions")["data"][0]["state"] == "active")
         way = [("acme", 60), ("acme:tku", 60.01), ("acme", 60.02)]
         for step, (region, lat) in enumerate(way[1:]):
             acme.report(region, "bus", 800 - 100 * step, lat=lat)
