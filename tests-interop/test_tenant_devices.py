@@ -69,7 +69,8 @@ def test_a_device_crosses_between_shards_of_its_tenant_beside_its_namesakes(tmp_
         assert visits(provider) == visits(acme)
         assert "Of the provider" not in str([alerts(acme, ""), acme.get("devices/bus")])
         assert track(bolt) == [("bolt:hel", 60)]
-        assert track(provider, "&region=hel") == [("hel", 60)]
+        assert track(provider) == [("hel", 60)]
+        assert track(provider, "&region=bolt:hel") == track(bolt)
         near = alerts(provider, "proximity")
         assert [(one["region"], one["device"], one["reason"]) for one in near] == [
             ("bolt:hel", "van", "bus")]

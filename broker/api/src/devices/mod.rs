@@ -398,7 +398,7 @@ pub(crate) async fn track_of<T: Send + 'static>(
     let limit = parameters.limit(LIMIT)?;
     let region = parameters.get("region").map(str::to_owned);
     let regions = regions.clone();
-    let rows = StoredEvents::Tracks(keys_of(&api.node, &device, region.as_deref()));
+    let rows = StoredEvents::Tracks(keys_of(&api.node, &regions, &device, region.as_deref()));
     let pick = move |event: &log::Event| match &event.body {
         Some(log::event::Body::Position(position))
             if position.device == device

@@ -91,7 +91,7 @@ pub(crate) async fn list(
         since_ms => since_ms,
     };
     let region = parameters.get("region").map(str::to_owned);
-    let keys = stored::keys_of(&api.node, &device, region.as_deref());
+    let keys = stored::keys_of(&api.node, caller.regions(), &device, region.as_deref());
     let regions = caller.regions().clone();
     let is_wanted = move |its_region: &str| {
         regions.has(its_region) && region.as_deref().is_none_or(|region| region == its_region)

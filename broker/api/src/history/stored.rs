@@ -4,8 +4,10 @@
 //! Later pages have only events below those ends, and `meta.next` of the last page goes on there.
 //! So a client that follows the events misses none whose time lies in a page that it has read.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
+use meridian_auth::VisibleRegions;
 use meridian_gateways::http::HttpProblem;
 use meridian_node::node::Node;
 use meridian_shard::history::{AlertsOf, EventPlace, HistoryReader};
@@ -13,6 +15,7 @@ use meridian_shard::log;
 
 use crate::history::events::{Pick, TimeRange};
 use crate::http::answer::{Long, Paged};
+use crate::located;
 
 /// Beginnings of the cursors: oldest first, and newest first.
 const CURSORS: [&str; 2] = ["after.", "before."];
@@ -145,25 +148,31 @@ pub(crate) async fn read<T: Send + 'static>(
     result.map_err(|error| HttpProblem::unavailable(error.to_string()))
 }
 
-/// The keys of the devices with a name, in `region` or in all regions.
-pub(crate) fn keys_of(node: &Node, device: &str, region: Option<&str>) -> Vec<String> {
+/// The keys of the devices with a name, in `region` or in all regions that the caller has `seen`.
+pub(crate) fn keys_of(
+    node: &Node,
+    seen: &VisibleRegions,
+    device: &str,
+    region: Option<&str>,
+) -> Vec<String> {
     let keys = node.cluster.agreed.device_keys();
     if keys.are_names() {
         return vec![device.to_owned()];
     }
-    let regions = region.map_or_else(
-        || crate::located::regions(node),
-        |one| [one.to_owned()].into(),
-    );
-    let found = regions.iter().map(|region| keys.key(region, device));
-    // Several regions may give the same key.
-    let mut found: Vec<String> = found.map(Into::into).collect();
-    if region.is_none() && !keys.by_region {
-        found.push(device.to_owned());
+    let in_region = |region: &String| keys.key(region, device).into_owned();
+    let mut found: BTreeSet<String> = match (region, seen.names()) {
+        (Some(region), _) => return vec![keys.key(region, device).into_owned()],
+        (None, Some(names)) => names.iter().map(in_region).collect(),
+        (None, None) => located::regions(node).iter().map(in_region).collect(),
+    };
+    if !keys.by_region && seen.names().is_none() {
+        found.insert(device.to_owned());
     }
-    found.sort_unstable();
-    found.dedup();
-    found
+    // No tenant can add its points to the track of one of the provider's devices.
+    if found.contains(device) && node.broker.tracking.knows_device(device) {
+        return vec![device.to_owned()];
+    }
+    found.into_iter().collect()
 }
 
 /// One page of the results of `pick`.

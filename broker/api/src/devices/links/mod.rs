@@ -213,9 +213,10 @@ fn check_room(api: &Api, caller: &Caller) -> Result<(), HttpProblem> {
 
 /// Checks that the device can arrive in a fence.
 fn check_fence(api: &Api, id: &str, name: &str, device: &DeviceView) -> Result<(), HttpProblem> {
+    let key = api.node.broker.tracking.device_key(&device.region, name);
     let meta = api.node.cluster.meta.lock();
     let fence = meta.fences().get(id);
-    let detail = if !fence.is_some_and(|(_, fence)| fence.concerns(&device.region, name)) {
+    let detail = if !fence.is_some_and(|(_, fence)| fence.concerns(&device.region, &key)) {
         format!("there is no fence \"{id}\" that applies to {name}")
     } else if device.fences.iter().any(|inside| **inside == *id) {
         format!("{name} is in the fence \"{id}\" already: choose another fence, or none")

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use meridian_auth::VisibleRegions;
 use meridian_gateways::http::HttpProblem;
-use meridian_geo_engine::{Area, Circle, Coordinate, Fence, device_name};
+use meridian_geo_engine::{Area, Circle, Coordinate, Fence};
 use meridian_node::node::Node;
 use meridian_shard::vehicles::Vehicles;
 use serde::{Deserialize, Serialize};
@@ -124,8 +124,7 @@ impl<'a> TargetSearch<'a> {
         let shards = self.node.shards.iter();
         let known = shards.filter_map(|shard| shard.state.lock().positions().get(key));
         known.max_by_key(|one| one.fix.ts_ms).is_some_and(|last| {
-            let contains =
-                |area: Area<'_>| area.contains(&last.region, device_name(key), last.fix.at);
+            let contains = |area: Area<'_>| area.contains(&last.region, key, last.fix.at);
             self.regions.has(&last.region) && self.area().is_none_or(contains)
         })
     }
