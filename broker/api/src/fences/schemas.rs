@@ -119,7 +119,7 @@ struct FenceCollectionMeta {
     /// The `cursor` for the next page; null at the end.
     #[schema(required)]
     cursor: Option<String>,
-    /// Rises with each change of the fences. For a tenant, it differs after each change of its list.
+    /// Rises with each change of the fences. For a tenant, it only differs after each change.
     revision: u64,
 }
 
