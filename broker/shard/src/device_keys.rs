@@ -27,6 +27,7 @@ impl DeviceKeys {
         by_tenant: false,
     };
 
+    /// The rule of a shard with these settings.
     #[must_use]
     pub fn of(settings: &log::Settings) -> Self {
         DeviceKeys {
