@@ -69,6 +69,7 @@ def test_an_admin_of_a_tenant_manages_only_its_own_accounts(provider: Api) -> No
     ]:
         assert acme.call(method, path, body).status == status, (method, path)
     assert acme.done("PUT", "users/old-truck", {"tenant": ""})["tenant"] == "acme"
+    assert provider.call("PUT", "users/old-truck", {"tenant": ""}).status == 409
 
     token = acme.done("POST", "tokens", {"name": "erp", "role": "admin"})
     provider.done("POST", "tokens", {"name": "erp", "role": "viewer", "tenant": "zeta"})

@@ -110,13 +110,15 @@ impl CallerProof {
             Err(problem) if !is_current => return Err(not_known_yet(problem)),
             found => found?,
         };
+        if !is_current && caller.may_have_unknown_tenant() {
+            return Err(HttpProblem::unavailable(
+                "this node may lack tenants of the cluster, and the name of the user may end with \
+                 one: ask another node, or use auth.api_token or a user without `@`",
+            ));
+        }
         let is_certain = match caller.is_of_cluster(api) {
             _ if self.is_for_repair => true,
-            // The node may not know the tenant that the name of a user ends with.
-            false if !is_current => {
-                (caller.user.as_deref()).is_some_and(|user| Tenant::name_in_user(user).is_none())
-            }
-            false => true,
+            false => is_current || caller.user.is_some(),
             true if !is_current => false,
             true if api.last_catch_up.is_within(CATCH_UP_INTERVAL) => true,
             true => {
@@ -230,6 +232,12 @@ impl Caller {
         }
         self.grant = tenant.confine(&self.grant);
         Ok(self)
+    }
+
+    /// Whether the caller would belong to a tenant that this node does not have.
+    fn may_have_unknown_tenant(&self) -> bool {
+        let named = self.user.as_deref().and_then(Tenant::name_in_user);
+        self.tenant.is_none() && named.is_some()
     }
 
     /// Whether the rights of the caller depend on a user, a token or a tenant of the cluster.

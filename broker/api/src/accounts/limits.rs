@@ -18,6 +18,10 @@ const RULES_MAX: usize = 200_000;
 const TOKENS_MAX: usize = 1000;
 const TENANT_TOKENS_MAX: usize = 100;
 const TENANT_RULES_MAX: usize = 20_000;
+/// For a tenant without the limit `users`.
+const TENANT_USERS_MAX: usize = 20_000;
+/// The last users and rules of the cluster, which only the provider may add.
+const RESERVED_RECORDS: usize = 20_000;
 
 /// Numbers of the records of one tenant.
 pub(crate) struct TenantRecordCounts {
@@ -55,13 +59,19 @@ pub(super) fn check(plan: &AccountPlan, access: &AccountAccess) -> Result<(), Ht
     let token_count = (known.tokens().iter())
         .filter(|token| is_providers(&token.name))
         .count();
+    let reserved = access.tenant.as_ref().map_or(0, |_| RESERVED_RECORDS);
     for (kind, before, added, limit) in [
-        ("users", known.user_count(), users, USERS_MAX),
+        ("users", known.user_count(), users, USERS_MAX - reserved),
         ("tokens", token_count, tokens, TOKENS_MAX),
-        ("access rules", rules.count(), rule_growth, RULES_MAX),
+        (
+            "access rules",
+            rules.count(),
+            rule_growth,
+            RULES_MAX - reserved,
+        ),
     ] {
         let count = before + added;
-        if count <= limit {
+        if added == 0 || count <= limit {
             continue;
         }
         return Err(HttpProblem::conflict(match access.tenant {
@@ -102,7 +112,12 @@ fn check_tenant(plan: &AccountPlan, node: &Node, tenant: &Tenant) -> Result<(), 
     let rules = growth(&plan.rules, has_rule, |id, _| tenant.owns_id(id));
     let users_max = (tenant.limits.users).and_then(|limit| usize::try_from(limit).ok());
     for (kind, before, added, limit) in [
-        ("users", before.users, users, users_max.unwrap_or(USERS_MAX)),
+        (
+            "users",
+            before.users,
+            users,
+            users_max.unwrap_or(TENANT_USERS_MAX),
+        ),
         ("tokens", before.tokens, tokens, TENANT_TOKENS_MAX),
         ("access rules", before.rules, rules, TENANT_RULES_MAX),
     ] {

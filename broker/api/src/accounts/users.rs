@@ -67,7 +67,8 @@ struct UserChange {
     /// Only with `role`: the regions that the user sees. Without it, all.
     regions: Option<Vec<String>>,
     /// The tenant of a user whose name does not end with `@TENANT`. An empty text gives the user
-    /// back to the provider. Only an admin of the cluster changes it.
+    /// back to the provider. Only an admin of the cluster changes it. A user that leaves a tenant
+    /// needs a password in the same request, and `role` if it has one.
     tenant: Option<String>,
 }
 
@@ -123,7 +124,11 @@ pub(super) fn settle_tenant(
                 let detail = format!("by its name, the user {name} belongs to {}", tenant.name);
                 return Err(HttpProblem::invalid("/tenant", detail));
             }
-            None => user.tenant = owner,
+            None if user.tenant == owner => {}
+            None => {
+                check_departure(name, wanted, user)?;
+                user.tenant = owner;
+            }
         }
     }
     if user.tenant.is_some() {
@@ -141,6 +146,19 @@ pub(super) fn settle_tenant(
         (Some(tenant), Some(Some(grant))) => {
             fields::check_regions_of(&tenant, grant, &format!("{at}/regions"))
         }
+        _ => Ok(()),
+    }
+}
+
+/// The admin of a tenant may have chosen the password and the role of a user. With them, that admin
+/// must not follow the user to the provider or to another tenant.
+fn check_departure(name: &str, wanted: &WantedUser, user: &ClusterUser) -> Result<(), HttpProblem> {
+    let keeps_role = wanted.grant.is_none() && user.grant.is_some();
+    match &user.tenant {
+        Some(tenant) if wanted.hash.is_none() || keeps_role => Err(HttpProblem::conflict(format!(
+            "the user {name} would leave the tenant {tenant}, whose admins may know its password: \
+             give it a new password too, and name its role if it has one"
+        ))),
         _ => Ok(()),
     }
 }
