@@ -34,7 +34,7 @@ class Fleet:
 
     @property
     def secret(self) -> str:
-        """The marker in the contents of objects. No request that reads has it."""
+        """The marker in the contents of objects."""
         return f"{self.name}-secret"
 
     def whole_id(self, short: str) -> str:

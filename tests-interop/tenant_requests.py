@@ -65,7 +65,7 @@ READS: dict[str, list[str]] = {
     "getTenantUsage": ["tenants/$name/usage"],
     "exportTenantUsage": ["tenants/$name/usage.csv"],
     "listTokens": ["tokens"],
-    "listUsers": ["users"],
+    "listUsers": ["users", "users?q=$name@"],
     "getUser": ["users/$user", "users/$only", "users/van@$name"],
     "listVehicles": ["vehicles"],
     "exportVehicles": ["vehicles.csv"],
@@ -74,8 +74,8 @@ READS: dict[str, list[str]] = {
 }
 
 # Parameters that the test adds to each of these reads, if its description has them.
-FILTERS = {"region": "$region", "device": "$only", "group": "$only", "fence": "$id", "q": "$name",
-           "tenant": "$name"}
+FILTERS = {"region": "$region", "device": "$only", "group": "$only", "fence": "$id", "tenant": "$name",
+           "q": "$name-secret"}
 
 # They show nothing of any fleet, or only the caller itself.
 NEUTRAL: dict[str, list[Request]] = {
@@ -162,7 +162,7 @@ def writes() -> dict[str, list[Request]]:
         "putFence": [*by_id("fences/{}", circle("changed")),
                      ("fences/new", circle("changed", regions=["$region"])),
                      ("fences/new", circle("changed", regions=["$name:*"])),
-                     ("fences/new", circle("changed", vehicle_groups=["$only"]))],
+                     ("fences/of-$name", circle("changed", vehicle_groups=["$only"]))],
         "addFences": [("fences", collection("$id")),
                       ("fences", collection("new", regions=["$region"])),
                       ("fences?dry_run=true", collection("trial", devices=["$only"])),
@@ -200,10 +200,10 @@ QUERIES = {
     "positions": ["(filter: {bbox: [24, 59, 26, 61]})", "(filter: {near: [25, 60]})",
                   '(filter: {fence: "$id"})', '(filter: {fence: "$id", at: "$past"})'],
     "devices": ["", '(filter: {region: "$region"})', '(filter: {fence: "$id"})',
-                '(filter: {group: "$only"})', '(filter: {q: "$name"})'],
+                '(filter: {group: "$only"})', '(filter: {q: "$name-secret"})'],
     "device": ['(id: "$only", region: "$region")', '(id: "van", region: "$region")',
                '(id: "$only")', '(id: "van")'],
-    "vehicles": ["", '(filter: {group: "$only"})', '(filter: {q: "$name"})'],
+    "vehicles": ["", '(filter: {group: "$only"})', '(filter: {q: "$name-secret"})'],
     "vehicle": ['(device: "$only", region: "$region")', '(device: "van", region: "$region")',
                 '(device: "$only")', '(device: "van")'],
     "track": ['(device: "$only", filter: {region: "$region"})', '(device: "$only")',
@@ -224,6 +224,6 @@ MUTATIONS = {
 SUBSCRIPTIONS = {
     "positions": ["", '(region: "$region")', '(device: "van")', '(fence: "$id")'],
     "alerts": ["", '(region: "$region")', '(device: "van")', '(fence: "$id")', '(group: "north")'],
-    "devices": ["", '(region: "$region")', '(fence: "$id")', '(q: "$name")'],
+    "devices": ["", '(region: "$region")', '(fence: "$id")', '(q: "$name-secret")'],
     "fences": [""],
 }

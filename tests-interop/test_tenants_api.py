@@ -5,6 +5,7 @@ Two tenants and the provider have devices with equal names at equal places. The 
 `tenant_requests.py`. The last test changes and removes objects.
 """
 
+import difflib
 import json
 import re
 from collections.abc import Iterator
@@ -50,7 +51,10 @@ class Call(NamedTuple):
             text = body.decode() if isinstance(body, bytes) else json.dumps(body)
             body = about.fill_in(text).encode()
         answer = caller.api.call(self.method, about.fill_in(self.path), body)
-        return Answer(answer.status, lasting(answer.text))
+        if self[:2] == ("POST", "jobs") and answer.status == 201:
+            # A tenant has room for only a few running jobs.
+            caller.api.done("POST", f"jobs/{answer.json['id']}/cancel")
+        return answer
 
     @property
     def names_a_fleet(self) -> bool:
@@ -150,11 +154,11 @@ def succeeds(answer: Answer) -> bool:
 def differences(call: Call, tenant: Fleet, other: Fleet) -> list[str]:
     """Compares the answer about objects of `other` with that about objects that do not exist."""
     def general(answer: Answer) -> Answer:
-        # A change in the caller's own objects gets a new revision, id or token.
-        if call.method != "GET" and answer.status < 300:
-            fresh = r'"(id|token|url|rev)":("[^"]*"|\d+)'
-            answer = Answer(answer.status, re.sub(fresh, "NEW", answer.text))
-        return answer
+        text = lasting(answer.text)
+        if call.method != "GET":
+            # A change in the caller's own objects gets a new revision, id or token.
+            text = re.sub(r'"(id|token|url|rev)":("[^"]*"|\d+)|ETag \S+', "NEW", text)
+        return Answer(answer.status, text)
 
     theirs, absent = call.send(tenant, other), call.send(tenant, other.ghost())
     if general(Answer(theirs.status, other.as_ghost(theirs.text))) == general(absent):
@@ -318,7 +322,7 @@ def test_the_same_requests_show_each_object_to_its_owner_and_to_the_provider(wor
                 answer = call.send(caller, tenant)
                 if call.names_a_fleet:
                     absent = call.send(caller, tenant.ghost())
-                    is_shown = tenant.as_ghost(answer.text) != absent.text
+                    is_shown = lasting(tenant.as_ghost(answer.text)) != lasting(absent.text)
                 else:
                     is_shown = tenant.is_named_in(answer.text)
                 if not (succeeds(answer) and is_shown):
@@ -331,7 +335,7 @@ def test_no_change_by_a_tenant_reaches_the_objects_of_others(world: World) -> No
     def state(fleet: Fleet) -> dict[str, str]:
         """The provider's lists have the objects of all, so it is asked for single ones."""
         firsts = [calls[0] for name, calls in world.reads().items() if name not in COUNTERS]
-        return {str(call): call.send(fleet, fleet).text for call in firsts
+        return {str(call): lasting(call.send(fleet, fleet).text) for call in firsts
                 if fleet.is_tenant or call.names_a_fleet}
 
     writes = {name: world.calls(name, requests) for name, requests in table.writes().items()}
@@ -356,6 +360,8 @@ def test_no_change_by_a_tenant_reaches_the_objects_of_others(world: World) -> No
             if not call.names_a_fleet:
                 findings += world.leaks(tenant, call, call.send(tenant, tenant).text)
     for other in world.others(tenant):
-        findings += [f"{call} of {other.name} has changed:\n  {before[other.name][call]}\n  {text}"
-                     for call, text in state(other).items() if text != before[other.name][call]]
+        for call, text in state(other).items():
+            lines = difflib.ndiff(before[other.name][call].split(","), text.split(","))
+            if changed := [line for line in lines if line[0] in "+-"]:
+                findings.append(f"{call} of {other.name} has changed: {changed}")
     expect_none(findings)

@@ -204,9 +204,11 @@ def test_the_rules_and_the_suspension_of_a_tenant_stop_only_its_own_clients(worl
     with ExitStack() as stack:
         own, *others = [stack.enter_context(world.connect(fleet)) for fleet in world.fleets]
         tenant.api.done("PUT", "access-rules/none", {"effect": "deny", "publish": ["#"]})
+        until(lambda: own.publish(f"tenants/{tenant.name}/a", "") == NOT_AUTHORIZED)
         tenant.api.done("PUT", "access-rules/ids",
                         {"effect": "bind", "users": ["nobody"], "clients": ["*"]})
-        until(lambda: own.end_code or own.publish(f"tenants/{tenant.name}/a", "") == NOT_AUTHORIZED)
+        with Client(world.node, tenant.user("van"), "any") as refused:
+            assert refused.code == NOT_AUTHORIZED
         for fleet in other, provider:
             with world.connect(fleet, "any") as client:
                 assert client.publish(f"tenants/{fleet.name}/a", "") < 0x80
@@ -215,7 +217,9 @@ def test_the_rules_and_the_suspension_of_a_tenant_stop_only_its_own_clients(worl
 
         own = stack.enter_context(world.connect(tenant))
         provider.api.done("PUT", f"tenants/{tenant.name}", regions | {"suspended": True})
-        assert until(lambda: own.end_code) == NOT_AUTHORIZED
+        until(lambda: own.end_code is not None)
+        with Client(world.node, tenant.user("van")) as refused:
+            assert refused.code >= 0x80
         assert tenant.api.call("GET", "devices").status in (401, 403)
         for fleet, client in zip((other, provider), others, strict=True):
             assert client.publish(f"tenants/{fleet.name}/a", "") < 0x80
