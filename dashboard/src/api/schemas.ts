@@ -8,6 +8,7 @@ export interface components {
       id: string;
       publish?: string[];
       subscribe?: string[];
+      tenant?: string;
       users?: string[];
     };
     AccessEffect: 'allow' | 'deny' | 'bind';
@@ -58,6 +59,7 @@ export interface components {
       regions: string[] | null;
       requests_per_s: number | null;
       role: components['schemas']['Role'];
+      tenant?: string;
     };
     Role: 'viewer' | 'dispatcher' | 'operator' | 'admin';
     NotificationChannels: {
@@ -153,6 +155,7 @@ export interface components {
       name: string;
       regions: string[] | null;
       role?: components['schemas']['Role'];
+      tenant?: string;
     };
     Command: {
       answer: string | null;
@@ -179,6 +182,7 @@ export interface components {
       regions: string[] | null;
       requests_per_s: number | null;
       role: components['schemas']['Role'];
+      tenant?: string;
       token: string;
     };
     CustomerLink: {
@@ -320,6 +324,7 @@ export interface components {
       regions: string[] | null;
       state: components['schemas']['JobState'];
       target: components['schemas']['JobTarget'] | null;
+      tenant?: string;
       totals: components['schemas']['JobTotals'];
       wait_for_connection: boolean;
     };
@@ -497,6 +502,20 @@ export interface components {
     };
     ReportRhythm: 'day' | 'week';
     ReportKind: 'trips' | 'stops' | 'distance' | 'visits' | 'speeding' | 'groups';
+    SavedTenant: {
+      limits: components['schemas']['TenantLimits'];
+      name: string;
+      regions: string[];
+      suspended: boolean;
+      warnings: string[];
+    };
+    TenantLimits: {
+      connections?: number;
+      devices?: number;
+      fences?: number;
+      publish_rate?: number;
+      users?: number;
+    };
     Shard: {
       applied_index: number;
       devices: number;
@@ -557,6 +576,34 @@ export interface components {
     };
     ReplayState: 'waiting' | 'running' | 'done' | 'stopped' | 'incomplete';
     SinkState: 'running' | 'retrying' | 'blocked' | 'paused';
+    Tenant: {
+      limits: components['schemas']['TenantLimits'];
+      name: string;
+      regions: string[];
+      suspended: boolean;
+    };
+    TenantUsage: {
+      days: components['schemas']['UsageDay'][];
+      from: string;
+      tenant: string;
+      to: string;
+      total: components['schemas']['UsageCounts'];
+    };
+    UsageDay: {
+      bytes_received: number;
+      bytes_sent: number;
+      day: string;
+      devices: number;
+      messages_received: number;
+      messages_sent: number;
+    };
+    UsageCounts: {
+      bytes_received: number;
+      bytes_sent: number;
+      devices: number;
+      messages_received: number;
+      messages_sent: number;
+    };
     TestMessage: {
       error: string | null;
       recipient: components['schemas']['RuleRecipient'];
