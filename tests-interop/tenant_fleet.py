@@ -116,7 +116,7 @@ class Client:
         self.paho.on_subscribe = lambda *event: self.acks.put(event[3:])
         self.paho.on_publish = lambda *event: self.acks.put(event[3])
         self.paho.on_message = lambda *event: self.messages.append(event[2])
-        self.paho.on_disconnect = lambda *event: setattr(self, "end_code", event[3].value)
+        self.paho.on_disconnect = self.note_end
         if will:
             self.paho.will_set(*will, qos=1)
         properties = Properties(PacketTypes.CONNECT)
@@ -127,6 +127,11 @@ class Client:
         self.paho.loop_start()
         flags, reason, self.properties = self.acks.get(timeout=WAIT_S)
         self.code, self.has_session = reason.value, flags.session_present
+
+    def note_end(self, _client: Any, _data: Any, flags: Any, reason: Any, _properties: Any) -> None:
+        # Paho does not read the code of a DISCONNECT without properties.
+        packet = self.paho._in_packet["packet"] if flags.is_disconnect_packet_from_server else b""
+        self.end_code = packet[0] if packet else reason.value
 
     def __enter__(self) -> "Client":
         return self

@@ -335,8 +335,9 @@ def test_no_change_by_a_tenant_reaches_the_objects_of_others(world: World) -> No
     def state(fleet: Fleet) -> dict[str, str]:
         """The provider's lists have the objects of all, so it is asked for single ones."""
         firsts = [calls[0] for name, calls in world.reads().items() if name not in COUNTERS]
-        return {str(call): lasting(call.send(fleet, fleet).text) for call in firsts
-                if fleet.is_tenant or call.names_a_fleet}
+        # The cursor `next` is the end of the shard's log, which all fleets share.
+        return {str(call): re.sub(r'"next":"[^"]*"', "", lasting(call.send(fleet, fleet).text))
+                for call in firsts if fleet.is_tenant or call.names_a_fleet}
 
     writes = {name: world.calls(name, requests) for name, requests in table.writes().items()}
     mutations = {field: world.graphql("Mutation", field, arguments)

@@ -217,7 +217,7 @@ def test_the_rules_and_the_suspension_of_a_tenant_stop_only_its_own_clients(worl
 
         own = stack.enter_context(world.connect(tenant))
         provider.api.done("PUT", f"tenants/{tenant.name}", regions | {"suspended": True})
-        until(lambda: own.end_code is not None)
+        assert until(lambda: own.end_code) == NOT_AUTHORIZED
         with Client(world.node, tenant.user("van")) as refused:
             assert refused.code >= 0x80
         assert tenant.api.call("GET", "devices").status in (401, 403)
