@@ -30,8 +30,8 @@ def without_fences(provider: Api) -> None:
     provider.done("PUT", "fences", collection())
 
 
-def circle(name: str, **properties: Any) -> dict[str, Any]:
-    return {"type": "Feature", "id": name, "properties": {"radius_m": 500} | properties,
+def circle(fence_id: str, **properties: Any) -> dict[str, Any]:
+    return {"type": "Feature", "id": fence_id, "properties": {"radius_m": 500} | properties,
             "geometry": {"type": "Point", "coordinates": [25, 60]}}
 
 
@@ -104,6 +104,11 @@ def test_a_group_has_only_the_vehicles_of_the_tenant(acme: Api, bolt: Api) -> No
     assert bolt.done("PUT", "fences/yard", fence)["warnings"] == []
     assert acme.done("PUT", "fences/yard", fence)["warnings"] == [
         'no vehicle is in the group "North"']
+    # The members count for the 8 MiB of the tenant.
+    note = "x" * ((8 << 20) - 2000)
+    acme.done("PUT", "fences/yard", circle("yard", vehicle_groups=["North"], note=note))
+    rows = "".join(f"vehicle-{number},acme:hel,North\n" for number in range(200))
+    assert acme.call("POST", "vehicles", f"device,region,group\n{rows}".encode()).status == 413
 
 
 def test_a_tenant_publishes_and_deletes_only_inside_its_own_data(
@@ -117,7 +122,8 @@ def test_a_tenant_publishes_and_deletes_only_inside_its_own_data(
         assert publish(acme, topic) == status, topic
     statuses = [publish(bolt, f"gps/bolt:hel/{name}/position") for name in ("van", "bus", "car")]
     assert statuses == [204, 204, 403]
-    until(lambda: provider.call("GET", "devices/bus").status == 422)
+    until(lambda: all(api.call("GET", "devices/bus").status == 200 for api in (acme, bolt)))
+    assert provider.call("DELETE", "devices/bus").status == 404
     for path in ("devices/bus?region=bolt:hel", "devices/bolt%2Fbus"):
         assert acme.call("DELETE", path).status == 404, path
     assert acme.done("DELETE", "devices/bus")["devices"] == 1
@@ -132,7 +138,10 @@ def test_a_tenant_that_moves_over_keeps_its_fences(tmp_path: Path) -> None:
         acme = add_tenant(provider, "acme", "south")
         acme.done("PUT", "fences/depot", circle("depot", regions=["south"], name="Depot"))
         acme.done("PUT", "fences/yard", circle("yard"))
+        as_array = ["FeatureCollection", [circle("bolt:depot", regions=["acme"])]]
+        assert acme.call("POST", "fences", as_array).status == 422
         assert ids(provider) == ["acme:yard", "depot"]
         assert regions_in(provider, "acme:yard") == []
         provider.done("PUT", "tenants/acme", {"regions": ["south", "west"]})
         until(lambda: regions_in(acme, "yard") == ["west"])
+        assert provider.call("DELETE", "devices/van").status == 422

@@ -24,7 +24,7 @@ use utoipa::ToSchema;
 
 use crate::access::caller::Caller;
 use crate::devices::{
-    DeviceSelection, commands, forget_feeds, key, links, matching, unknown, vehicles,
+    DeviceSelection, commands, forget_feeds, key, links, matching, unknown, vehicles, view,
     without_internals,
 };
 use crate::history::events;
@@ -181,6 +181,19 @@ pub(crate) async fn forget(
 ) -> Result<Json<DeletedDevices>, HttpProblem> {
     // Only an admin forgets devices, and sees all regions of the cluster or of its tenant.
     let key = key(&api, caller.regions(), &device, &parameters)?;
+    let accounts = api.node.broker.auth.cluster();
+    if caller.tenant.is_none()
+        && parameters.get("region").is_none()
+        && let Some(view) = view(&api.node, &key)
+        && accounts.tenant_of_region(&view.region).is_some()
+    {
+        // The request may repeat one for the provider's device of this name.
+        let detail = format!(
+            "is required for a tenant's device: {device} is in {}",
+            view.region
+        );
+        return Err(HttpProblem::invalid("region", detail));
+    }
     let deleted = Box::pin(forget_one(&api, &device, key)).await;
     deleted.map_err(|problem| without_internals(&caller, problem))
 }

@@ -438,22 +438,18 @@ pub(crate) fn key(
     let possible: BTreeSet<String> = match seen.names() {
         Some(names) => names.iter().map(in_region).collect(),
         None if keys.by_region => regions(&api.node).iter().map(in_region).collect(),
-        None => {
-            let tenants = api.node.broker.auth.cluster().tenant_records().into_keys();
-            let of_tenants = tenants.map(|tenant| format!("{tenant}/{device}"));
-            of_tenants.chain([device.to_owned()]).collect()
-        }
+        None => BTreeSet::from([device.to_owned()]),
     };
+    // The provider's requests reach no device of a tenant by accident, also not after a deletion.
+    if possible.contains(device) {
+        return Ok(device.to_owned());
+    }
     let with_region = |key: &String| {
         let view = view(&api.node, key).filter(|view| seen.has(&view.region))?;
         Some((view.region, key.clone()))
     };
     let mut found: Vec<(String, String)> = possible.iter().filter_map(with_region).collect();
     found.sort_unstable();
-    // No tenant can make the name of one of the provider's devices ambiguous.
-    if possible.contains(device) && (found.is_empty() || found.iter().any(|one| one.1 == device)) {
-        return Ok(device.to_owned());
-    }
     match &found[..] {
         [(_, key)] => Ok(key.clone()),
         // The history may have the device. The regions of a tenant leave only one key for it.

@@ -156,6 +156,14 @@ fn check_regions(
     for record in &change.upserts {
         let fence = parse(record)?;
         if let Some(tenant) = scope.tenant
+            && scope.whole_id(fences, fence.id()) != fence.id()
+        {
+            // The body has a form in which its Features could not be given their prefix.
+            let whole = tenant.own_id(fence.id());
+            let detail = format!("fence {} needs the id {whole}", fence.id());
+            return Err(HttpProblem::forbidden(detail));
+        }
+        if let Some(tenant) = scope.tenant
             && fence.regions().iter().all(|one| tenant.owns_id(one))
             && !tenant.owns_id(fence.id())
         {
@@ -195,7 +203,7 @@ fn check_owners(change: &log::PutFences, scope: FenceScope<'_>) -> Result<(), Ht
 
 /// Refuses a change of a tenant after which it has too many fences, or too large ones. A tenant
 /// that is above a limit can still make changes that add nothing.
-fn check_limits(
+pub(super) fn check_limits(
     fences: &FenceStore,
     change: &log::PutFences,
     tenant: &Tenant,

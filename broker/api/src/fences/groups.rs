@@ -19,7 +19,7 @@ use meridian_shard::{FenceStore, MemoryStore, log};
 use prost::Message as _;
 use serde_json::json;
 
-use super::change::check_size;
+use super::change::{check_limits, check_size};
 use super::owners::{self, has_device, owner};
 
 const PROPERTY: &str = "vehicle_groups";
@@ -174,7 +174,21 @@ pub(crate) fn check_room(node: &Node, changes: &log::ChangeVehicles) -> Result<(
     }
     long_work(usize::MAX, || {
         vehicles.apply(changes, &mut MemoryStore::default());
-        outdated(&fences, &vehicles, node.broker.auth.cluster()).map(drop)
+        let accounts = node.broker.auth.cluster();
+        let mut by_owner: HashMap<Arc<str>, (Arc<Tenant>, log::PutFences)> = HashMap::new();
+        for record in outdated(&fences, &vehicles, accounts)?
+            .unwrap_or_default()
+            .upserts
+        {
+            let found = fences.get(&record.id);
+            if let Some(tenant) = found.and_then(|(_, fence)| owner(accounts, fence)) {
+                let entry = by_owner.entry(Arc::clone(&tenant.name));
+                let (_, change) = entry.or_insert((tenant, log::PutFences::default()));
+                change.upserts.push(record);
+            }
+        }
+        let mut changes = by_owner.values();
+        changes.try_for_each(|(tenant, change)| check_limits(&fences, change, tenant))
     })
 }
 

@@ -120,6 +120,13 @@ fn read_collection(
             .into();
     }
     if scope.accounts.has_tenants() {
+        // `split_collection` also reads an array, whose Features would keep their ids and regions.
+        if text.trim_start().starts_with('[') {
+            return Err(HttpProblem::invalid(
+                "/",
+                "must be a FeatureCollection, not an array",
+            ));
+        }
         let adopted = change_features(&text, |feature, _| scope.adopt(feature, stored));
         text = adopted.map_or(text, Into::into);
     }
