@@ -3,7 +3,6 @@
 import os
 import subprocess
 from collections.abc import Callable, Iterator
-from pathlib import Path
 
 import pytest
 from plain_node import until
@@ -66,31 +65,31 @@ def test_the_bill_counts_each_message_once_over_restarts(provider: Api) -> None:
     assert sum(int(day[heading.index("bytes_sent")]) for day in days) == 25
 
 
-def sign_in_on(page: Page, user: str) -> None:
+def signed_in(open_page: Callable[..., Page], url: str, user: str, refused: list[str]) -> Page:
+    """Opens a page without a map, which is slow to draw. Adds forbidden calls to `refused`."""
+    page = open_page("about:blank")
+    page.add_init_script("HTMLCanvasElement.prototype.getContext = () => null")
+    page.on("response", lambda answer: answer.status == 403 and refused.append(answer.url))
+    page.goto(url)
     page.get_by_label("User name").fill(user)
     page.get_by_label("Password").fill(PASSWORD)
     page.get_by_role("button", name="Sign in", exact=True).click()
-
-
-def take_picture(page: Page, name: str) -> None:
-    if folder := os.environ.get("MERIDIAN_PICTURES"):
-        page.screenshot(path=Path(folder) / f"{name}.png")
+    return page
 
 
 def test_a_provider_adds_a_tenant_whose_admin_uses_the_dashboard(
     provider: Api, open_page: Callable[..., Page]
 ) -> None:
     add_user(provider, "root", role="admin")
-    page = open_page(f"{provider.node.url}/#/access/tenants")
-    sign_in_on(page, "root")
+    refused: list[str] = []
+    page = signed_in(open_page, f"{provider.node.url}/#/access/tenants", "root", refused)
     page.get_by_role("button", name="New tenant").click()
     page.get_by_label("Name", exact=True).fill("nord")
     page.get_by_label("Regions").fill("nord:oulu")
     page.get_by_label("Devices").fill("50")
-    take_picture(page, "new")
     page.get_by_role("button", name="Save").click()
     expect(page.get_by_role("row", name="nord")).to_contain_text("Devices ≤ 50")
-    take_picture(page, "list")
+    provider.report("nord:oulu", "plough")
     page.get_by_role("button", name="Users").click()
     page.get_by_role("button", name="New user").click()
     page.get_by_label("Name", exact=True).fill("nora")
@@ -99,23 +98,16 @@ def test_a_provider_adds_a_tenant_whose_admin_uses_the_dashboard(
     page.get_by_role("combobox", name="Role").select_option("admin")
     page.get_by_role("button", name="Save").click()
     expect(page.get_by_role("row", name="nora")).to_contain_text("nord")
-    take_picture(page, "users")
     page.close()
 
-    provider.report("nord:oulu", "plough")
-    page = open_page(f"{provider.node.url}/#/fleet")
-    refused: list[str] = []
-    page.on("response", lambda answer: answer.status == 403 and refused.append(answer.url))
-    sign_in_on(page, "nora")
+    page = signed_in(open_page, f"{provider.node.url}/#/fleet", "nora", refused)
     expect(page.locator("nav .state.live")).to_be_visible()
     provider.report("nord:oulu", "sander")
     expect(page.get_by_role("option")).to_contain_text(["plough", "sander"])
-    take_picture(page, "fleet")
     expect(page.get_by_role("link", name="Operations")).to_have_count(0)
     until(lambda: provider.get(f"tenants/nord/usage?{ALL_DAYS}")["total"]["devices"])
     page.get_by_role("link", name="Access").click()
     page.get_by_role("button", name="Usage").click()
     page.get_by_label("First day").fill("2000-01-01")
     expect(page.get_by_role("row", name="Total")).to_be_visible()
-    take_picture(page, "usage")
     assert refused == []

@@ -125,7 +125,7 @@ function TenantEditor({ edited, onClose, onSaved }: EditorProps<Tenant>) {
     <FormDialog title={edited?.name ?? t('access.tenants.new')} onClose={onClose} onSave={save}>
       {!edited && <NameField form="tenant" value={name} onChange={setName} />}
       <ListField
-        label={t('rule.regions')}
+        label={t('access.regions')}
         autoCapitalize="none"
         value={regions}
         onChange={setRegions}

@@ -2,7 +2,9 @@
 //
 // devices, positions, alerts ─► **vehicle** ─► fleet ─► map, list, details
 
-import type { Alert, Config,
+import type {
+  Alert,
+  Config,
   DescribedVehicle,
   Description,
   Device,

@@ -26,7 +26,7 @@ const DAY_MS: i64 = 86_400_000;
 /// A node that crashes loses the counts of this time.
 const SAVE_INTERVAL: Duration = Duration::from_secs(5);
 /// The last nodes of a cluster that stops have no quorum to wait for.
-const LAST_SAVE_TIMEOUT: Duration = Duration::from_secs(3);
+const LAST_SAVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The newest days are kept, whatever the date is: a wrong clock must not delete the bill.
 const DAYS_KEPT: usize = 400;
 
