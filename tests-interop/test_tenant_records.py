@@ -119,7 +119,7 @@ def test_a_report_has_only_own_vehicles_and_names_no_mail_server(fleets: Fleets)
     sent, refused = fleets.acme.done("POST", "report-schedules/km/test")["data"]
     assert sent["error"] is None and "127.0.0.1" not in refused["error"]
     text = text_of(smtp.to(addresses[0])[0])
-    assert "van" in text and "beta" not in text
+    assert "van" in text and "/van" not in text and "beta" not in text
 
 
 def test_vehicles_with_equal_ids_are_two_and_need_no_region(fleets: Fleets) -> None:

@@ -1,6 +1,6 @@
 //! Reads the trips or alerts of a report from the history, as the routes of the API do.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use meridian_auth::VisibleRegions;
 use meridian_gateways::http::HttpProblem;
@@ -72,14 +72,22 @@ async fn vehicles(node: &Node, schedule: &ReportSchedule) -> BTreeMap<String, Ve
         groups: &schedule.groups,
         regions: &schedule.regions,
     };
+    let keys = node.cluster.agreed.device_keys();
+    let prefixes = schedule.regions.iter().map(|region| keys.prefix(region));
+    let is_of_one_tenant = prefixes.collect::<HashSet<_>>().len() == 1;
     let (all, mut chosen) = (DeviceSelection::default(), BTreeMap::new());
     for shard in node.shards.iter() {
         for (key, device) in devices::matching(shard, &all, "", usize::MAX).await {
             let meta = node.cluster.meta.lock();
             let vehicle = known_vehicle(&meta, &device.region, device_name(&key));
             if choice.has(&vehicle) {
+                let id = match keys.tenant(&device.region) {
+                    // All keys of the tenant begin with its name.
+                    Some(_) if is_of_one_tenant => device_name(&key),
+                    _ => key.as_str(),
+                };
                 let history = VehicleHistory {
-                    name: vehicle.name.clone().unwrap_or_else(|| key.clone()),
+                    name: vehicle.name.clone().unwrap_or_else(|| id.to_owned()),
                     known: vehicle,
                     ..VehicleHistory::default()
                 };

@@ -9,6 +9,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use meridian_auth::ClusterAccounts;
 use meridian_base::clock::wall_ms;
 use meridian_base::problems::Problems;
 use meridian_shard::{MetaState, facts, log};
@@ -49,7 +50,7 @@ async fn run(node: Arc<Node>, channels: Arc<Channels>) {
             problems.replace(Vec::new());
             continue;
         }
-        let state = NotifierState::read(&node.cluster.meta.lock());
+        let state = NotifierState::read(&node.cluster.meta.lock(), node.broker.auth.cluster());
         problems.replace(state.failing_ids());
         for id in state.ids_with_work(wall_ms()) {
             running.entry(id.clone()).or_insert_with(|| {
@@ -74,13 +75,13 @@ struct NotifierState {
 }
 
 impl NotifierState {
-    fn read(meta: &MetaState) -> Self {
+    fn read(meta: &MetaState, accounts: &ClusterAccounts) -> Self {
         #[derive(Deserialize)]
         struct BacklogId {
             id: String,
         }
         let mut rules = SavedSettings::<AlertRule>::all(meta);
-        rules.retain(|rule| rule.settings.enabled);
+        rules.retain(|rule| is_switched_on(rule, accounts));
         let with_backlog = |rule| {
             let backlog = RuleBacklog::of(meta, &rule);
             (rule, backlog)
@@ -121,6 +122,12 @@ impl NotifierState {
     }
 }
 
+/// A tenant that this node does not know yet must not lose the alerts that wait.
+fn is_switched_on(rule: &SavedSettings<AlertRule>, accounts: &ClusterAccounts) -> bool {
+    let tenant = accounts.tenant_of_id(&rule.id);
+    rule.settings.enabled && tenant.is_none_or(|tenant| tenant.is_active())
+}
+
 fn in_order(batches: &[PendingBatch]) -> Vec<&PendingAlert> {
     let mut alerts: Vec<&PendingAlert> = batches.iter().flat_map(|of| &of.alerts).collect();
     alerts.sort_by_key(|alert| alert.place);
@@ -129,7 +136,8 @@ fn in_order(batches: &[PendingBatch]) -> Vec<&PendingAlert> {
 
 async fn clean_up(node: &Node) -> Result<(), String> {
     confirm_lead(node).await?;
-    let keys = NotifierState::read(&node.cluster.meta.lock()).superfluous();
+    let keys =
+        NotifierState::read(&node.cluster.meta.lock(), node.broker.auth.cluster()).superfluous();
     let deletions = keys.iter().map(|key| change(node, facts::delete(key)));
     futures::future::try_join_all(deletions).await.map(drop)
 }

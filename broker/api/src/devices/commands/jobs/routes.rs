@@ -37,7 +37,8 @@ const RUNNING_MAX: usize = 20;
 /// The same for each tenant, and the devices of these jobs.
 const RUNNING_OF_TENANT_MAX: usize = 5;
 const DEVICES_OF_TENANT_MAX: usize = 10_000;
-/// Jobs that are kept, and their devices. A new job displaces the oldest ones that have ended.
+/// Jobs that are kept, and their devices: of the provider, and again of all tenants together. A new
+/// job displaces the oldest ones that have ended.
 const JOBS_MAX: usize = 100;
 const ALL_DEVICES_MAX: usize = 50_000;
 
@@ -354,7 +355,9 @@ fn displaced(
     new_devices: usize,
 ) -> Result<Vec<String>, HttpProblem> {
     let with_count = |job: JobRecord| (roster::devices(node, &job.id).len(), job);
-    let jobs: Vec<(usize, JobRecord)> = JobRecord::all(node).into_iter().map(with_count).collect();
+    let mut jobs = JobRecord::all(node);
+    jobs.retain(|job| job.tenant.is_some() == tenant.is_some());
+    let jobs: Vec<(usize, JobRecord)> = jobs.into_iter().map(with_count).collect();
     let jobs = largest_owner_first(jobs, |(_, job)| job.tenant.clone());
     let all_devices: usize = jobs.iter().map(|(count, _)| count).sum();
     let (mut ids, mut devices) = (Vec::new(), new_devices + all_devices);
