@@ -159,7 +159,7 @@ def add_work(fleet: Fleet) -> Client:
         link = api.done("POST", "customer-links", {
             "device": device, "region": region, "label": secret,
             "until": int(time.time() + HOUR_S) * 1000})
-    job = api.done("POST", "jobs", {"name": "lock", "payload": secret, "include_later": True,
+    job = api.done("POST", "jobs", {"name": "lock", "payload": secret,
                                     "target": {"bbox": [24, 59, 26, 61]}} | own_regions(fleet))
     until(lambda: api.get(f"jobs/{job['id']}/devices")["data"])
     fleet.chosen |= {"alert": alert, "job": job["id"], "link": link["id"],
@@ -170,6 +170,7 @@ def add_work(fleet: Fleet) -> Client:
 
 
 def lasting(text: str) -> str:
-    """An answer without the values that depend on the time of the request."""
-    text = re.sub(r'"age_s":\d+', '"age_s":0', text)
+    """An answer without the values that depend on the time of the request. The cursor `next` is
+    one of them: it is the end of a log that all fleets share."""
+    text = re.sub(r'"age_s":\d+|"next":"[^"]*"', "NOW", text)
     return re.sub(r"\b\d{13}\b", "TIME", text)

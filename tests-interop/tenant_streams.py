@@ -1,6 +1,7 @@
 """Readers of the answers of the API that do not end: events, lines and GraphQL subscriptions."""
 
 import json
+import re
 import socket
 import struct
 import threading
@@ -59,6 +60,11 @@ class Subscriptions(Stream):
         self.wait_for("connection_ack")
         for number, query in enumerate(queries):
             self.send({"type": "subscribe", "id": str(number), "payload": {"query": query}})
+
+    def answered(self) -> set[int]:
+        """The numbers of the queries that have had an event."""
+        found = re.findall(r'"type":"next","id":"(\d+)","payload":\{"data":\{', self.heard())
+        return set(map(int, found))
 
     def send(self, message: Any) -> None:
         # The padding gives each frame a length of two bytes, and a mask of zeros changes nothing.

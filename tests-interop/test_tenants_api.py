@@ -132,6 +132,7 @@ regions = ["otter:oulu", "otters:oulu"]
 default_shards = 1
 [geo]
 proximity = "100m"
+stop_after = "1h"
 [push]
 key_file = "push.key"
 contact = "mailto:ops@example.com"
@@ -247,7 +248,7 @@ def test_mails_and_notifications_tell_a_tenant_only_of_its_own(world: World) -> 
 
 
 def open_streams(world: World, fleet: Fleet) -> list[Stream]:
-    """The first two streams are about all that the fleet may see."""
+    """The first two streams are about all that the fleet may see, the others about one fleet."""
     everyone = [fleet, *world.others(fleet)]
     queries = [about.fill_in(call.body["query"]) for about in everyone
                for field, arguments in table.SUBSCRIPTIONS.items()
@@ -260,9 +261,12 @@ def open_streams(world: World, fleet: Fleet) -> list[Stream]:
 
 
 def test_streams_and_subscriptions_carry_only_a_tenants_own_events(world: World) -> None:
-    def act(fleet: Fleet, mark: str) -> None:
+    def act(fleet: Fleet, number: int) -> None:
+        mark = f"{fleet.name}-{number}"
         fleet.api.report(fleet.region, mark, attrs={"load": fleet.secret})
         fleet.api.report(fleet.region, mark, -1, alarm=f"alarm-{mark}")
+        # The van moves, so that the subscriptions to it have events.
+        fleet.api.report(fleet.region, "van", -10 * number, lat=60 + number / 1000, alarm="again")
         far = circle(fleet.secret, devices=["none"], **own_regions(fleet))
         fleet.api.done("PUT", f"fences/fence-{mark}", far)
 
@@ -277,12 +281,14 @@ def test_streams_and_subscriptions_carry_only_a_tenants_own_events(world: World)
         # A stream that has the events of the second round has passed all those of the first.
         for number in 1, 2:
             for fleet in world.fleets:
-                act(fleet, f"{fleet.name}-{number}")
+                act(fleet, number)
         control.wait_for(*(f"{fleet.name}-2" for fleet in world.fleets))
         for tenant in world.tenants:
             graphql, area, *_ = streams[tenant.name]
             graphql.wait_for(f"alarm-{tenant.name}-2", f"fence-{tenant.name}-2")
             area.wait_for(f"{tenant.name}-2")
+            own = sum(map(len, table.SUBSCRIPTIONS.values()))
+            until(lambda: graphql.answered() >= set(range(own)))  # noqa: B023
             for stream in streams[tenant.name]:
                 # A refusal may repeat the names in its request, but has no contents of objects.
                 for other in world.others(tenant):
@@ -335,9 +341,8 @@ def test_no_change_by_a_tenant_reaches_the_objects_of_others(world: World) -> No
     def state(fleet: Fleet) -> dict[str, str]:
         """The provider's lists have the objects of all, so it is asked for single ones."""
         firsts = [calls[0] for name, calls in world.reads().items() if name not in COUNTERS]
-        # The cursor `next` is the end of the shard's log, which all fleets share.
-        return {str(call): re.sub(r'"next":"[^"]*"', "", lasting(call.send(fleet, fleet).text))
-                for call in firsts if fleet.is_tenant or call.names_a_fleet}
+        return {str(call): lasting(call.send(fleet, fleet).text) for call in firsts
+                if fleet.is_tenant or call.names_a_fleet}
 
     writes = {name: world.calls(name, requests) for name, requests in table.writes().items()}
     mutations = {field: world.graphql("Mutation", field, arguments)

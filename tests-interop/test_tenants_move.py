@@ -65,7 +65,7 @@ def seen_by(api: Api) -> dict[str, Any]:
 
 
 def test_the_customer_keeps_its_devices_fences_history_users_and_sessions(tmp_path: Path) -> None:
-    sections = '[sharding]\nregions = ["acme"]\n[geo]\ndevice_scope = "region"\n'
+    sections = '[sharding]\nregions = ["acme"]\n[geo]\ndevice_scope = "region"\nstop_after = "1h"\n'
     with provider_of_node(tmp_path, sections) as provider:
         node = provider.node
         fill(provider)
