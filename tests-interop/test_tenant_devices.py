@@ -55,6 +55,9 @@ def test_a_device_crosses_between_shards_of_its_tenant_beside_its_namesakes(tmp_
             for step, (region, lat) in enumerate(way[:3]):
                 fix = position(700 - 100 * step, lat=lat)
                 assert bus.publish(f"gps/{region}/bus/position", fix) < 0x80
+        until(lambda: track(acme) == way[:3])
+        first = acme.get("devices/bus/track?since=0&limit=2")["meta"]["cursor"]
+        later = acme.get("devices/bus/track?since=0")["meta"]["next"]
         provider.node.kill()
         provider.node.start()
         acme, bolt = (sign_in(provider.node, f"admin@{name}") for name in ("acme", "bolt"))
@@ -63,6 +66,13 @@ def test_a_device_crosses_between_shards_of_its_tenant_beside_its_namesakes(tmp_
 
         until(lambda: track(acme)[-1:] == way[-1:])
         assert track(acme) == way
+        assert track(acme, f"&cursor={first}") == way[2:3]
+        assert track(acme, f"&cursor={later}") == way[3:]
+        # Only the provider's cursors show the ends of all event logs.
+        ends = provider.get("alerts")["meta"]["next"]
+        assert "." in ends and "." not in first + later
+        for wrong in (ends, later[1:], "A" * len(later)):
+            assert acme.call("GET", f"alerts?cursor={wrong}").status == 422
         assert visits(acme) == [("geofenceEnter", "acme:hel", "acme:yard"),
                                 ("geofenceExit", "acme:tku", "acme:yard")]
         assert len({one["shard"] for one in alerts(acme, "geofence")}) == 2

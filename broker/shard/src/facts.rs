@@ -21,6 +21,8 @@ pub const SETTINGS: &str = "settings";
 /// Exists for good from the first tenant on: see `Settings.devices_by_tenant`. Its value is the
 /// number 1.
 pub const DEVICES_BY_TENANT: &str = "devices-by-tenant";
+/// From the first tenant on: the 32 bytes with which the cursors of tenants are encrypted.
+pub const CURSOR_KEY: &str = "cursor-key";
 /// The nodes that the quorum of a group may depend on, as numbers.
 pub const ACCEPTED: &str = "accepted";
 /// Exists while the second region serves. Its value is the number 1.

@@ -132,12 +132,7 @@ impl MetaState {
             }
             log::MetaEntry {
                 fact: Some(fact), ..
-            } => {
-                self.move_facts(writes);
-                self.facts.apply(fact, writes);
-                self.vehicles.by_tenant = self.facts.has_devices_by_tenant();
-                return MetaReply::Done;
-            }
+            } => return self.change_fact(fact, writes),
             log::MetaEntry {
                 move_facts: true, ..
             } => {
@@ -206,6 +201,13 @@ impl MetaState {
             facts_are_moved: self.facts_are_moved,
         };
         writes.put(keys::META, &record.encode_to_vec());
+    }
+
+    fn change_fact(&mut self, fact: &log::Fact, writes: &mut dyn Writes) -> MetaReply {
+        self.move_facts(writes);
+        self.facts.apply(fact, writes);
+        self.vehicles.by_tenant = self.facts.has_devices_by_tenant();
+        MetaReply::Done
     }
 
     fn place(&mut self, placement: &log::Placement, writes: &mut dyn Writes) -> MetaReply {

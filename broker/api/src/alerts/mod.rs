@@ -174,5 +174,5 @@ pub(crate) async fn find(
         shown["acknowledged"] = json!(acknowledged.map(|one| one.answer()));
         Some((alert.ts_ms, shown))
     };
-    history::page(api, parameters, (rows, limit), pick).await
+    history::page(api, (parameters, regions), (rows, limit), pick).await
 }

@@ -398,6 +398,7 @@ pub(crate) async fn track_of<T: Send + 'static>(
     let limit = parameters.limit(LIMIT)?;
     let region = parameters.get("region").map(str::to_owned);
     let regions = regions.clone();
+    let seen = regions.clone();
     let rows = StoredEvents::Tracks(keys_of(&api.node, &regions, &device, region.as_deref()));
     let pick = move |event: &log::Event| match &event.body {
         Some(log::event::Body::Position(position))
@@ -411,7 +412,7 @@ pub(crate) async fn track_of<T: Send + 'static>(
         }
         _ => None,
     };
-    history::page(api, parameters, (rows, limit), pick).await
+    history::page(api, (parameters, &seen), (rows, limit), pick).await
 }
 
 /// The key of the device that a request names. `seen`: the regions that the caller sees. In a

@@ -5,6 +5,7 @@ pub(crate) mod events;
 pub(crate) mod nearby;
 pub(crate) mod newest;
 pub(crate) mod schemas;
+mod sealed;
 pub(crate) mod stored;
 
 use std::io;
@@ -12,6 +13,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use events::{TimeRange, from_disk, read_page, since, time};
+use meridian_auth::VisibleRegions;
 use meridian_gateways::http::HttpProblem;
 use meridian_node::node::Node;
 use meridian_shard::{Offset, log};
@@ -19,12 +21,32 @@ use meridian_shard::{Offset, log};
 use crate::Api;
 use crate::http::answer::{Long, Paged};
 use crate::http::request::{Parameters, wrong_cursor};
+use sealed::CursorSeal;
 use stored::{StoredCursor, StoredEvents};
 
 /// One page of the results of `pick`, by the parameters `since`, `until`, `order` and `cursor`.
+/// `seen`: the regions of the caller that gets the cursors.
 pub(crate) async fn page<T: Send + 'static>(
     api: &Api,
-    parameters: &Parameters,
+    (parameters, seen): (&Parameters, &VisibleRegions),
+    wanted: (StoredEvents, usize),
+    pick: impl Fn(&log::Event) -> Option<(i64, T)> + Send + 'static,
+) -> Result<Paged<T>, HttpProblem> {
+    let cursor = parameters.get("cursor");
+    let Some(seal) = CursorSeal::of(&api.node, seen)? else {
+        return page_after(api, (parameters, cursor), wanted, pick).await;
+    };
+    let cursor = cursor.map(|sealed| seal.open(sealed)).transpose()?;
+    let mut page = page_after(api, (parameters, cursor.as_deref()), wanted, pick).await?;
+    page.meta.next = page.meta.next.map(|next| seal.seal(&next));
+    page.meta.cursor = page.meta.cursor.map(|more| seal.seal(&more));
+    Ok(page)
+}
+
+/// Like [`page`], with cursors that are not encrypted.
+async fn page_after<T: Send + 'static>(
+    api: &Api,
+    (parameters, given): (&Parameters, Option<&str>),
     (rows, limit): (StoredEvents, usize),
     pick: impl Fn(&log::Event) -> Option<(i64, T)> + Send + 'static,
 ) -> Result<Paged<T>, HttpProblem> {
@@ -37,7 +59,7 @@ pub(crate) async fn page<T: Send + 'static>(
         Some("newest") => true,
         Some(_) => return Err(HttpProblem::invalid("order", "must be oldest or newest")),
     };
-    let cursor = match parameters.get("cursor") {
+    let cursor = match given {
         None if stored::is_complete(&api.node) => {
             Some(StoredCursor::first(&api.node, newest_first))
         }
@@ -50,7 +72,7 @@ pub(crate) async fn page<T: Send + 'static>(
     let shards = map.founding()..=map.names().len();
     // A moving region waits until the map is no longer in use.
     drop(map);
-    let from = match parameters.get("cursor") {
+    let from = match given {
         None => None,
         Some(cursor) => {
             let offsets = match newest_first {

@@ -8,13 +8,15 @@ use meridian_geo_engine::{device_name, tenant_in_region};
 use meridian_node::node::Node;
 use meridian_shard::facts;
 
+use crate::access::sessions::random;
+
 /// How long the leaders of the groups may take for one step.
 const STEP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval between two looks at this node's replicas.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Switches on `Settings.devices_by_tenant` for good, and returns when all shards have it. The log
-/// must have the newest format.
+/// must have the newest format. Also makes the key for the cursors of tenants.
 pub(crate) async fn separate_tenant_devices(node: &Node) -> Result<(), HttpProblem> {
     let meta = &node.cluster.meta;
     let has_begun = meta.lock().facts().has_devices_by_tenant();
@@ -25,6 +27,9 @@ pub(crate) async fn separate_tenant_devices(node: &Node) -> Result<(), HttpProbl
             return Err(not_yet());
         }
         refuse_changed_keys(node)?;
+        // First, so that it exists whenever a tenant does.
+        let key = facts::put(facts::CURSOR_KEY, random::<32>().to_vec());
+        meta.change_fact(key).await.map_err(|_| not_yet())?;
         let entry = facts::put_numbers(facts::DEVICES_BY_TENANT, &[1]);
         meta.change_fact(entry).await.map_err(|_| not_yet())?;
     }

@@ -58,11 +58,10 @@ impl ShardState {
         if let Some(raw) = fixes.raw {
             self.message(raw, writes, effects);
         }
-        self.engine
-            .compare_all_neighbours(fixes.compare_all_neighbours);
-        self.engine
-            .keep_tenants_apart(self.settings.devices_by_tenant);
-        self.engine.report_every_exit(fixes.report_every_exit);
+        let engine = &mut self.engine;
+        engine.compare_all_neighbours(fixes.compare_all_neighbours);
+        engine.keep_tenants_apart(self.settings.devices_by_tenant);
+        engine.report_every_exit(fixes.report_every_exit);
         let part = Some(fixes.part).filter(|part| *part != 0);
         // The device sends a large message again as a whole, though parts of it are here.
         let is_known = part.is_some_and(|part| self.engine.has_received(&key, part));

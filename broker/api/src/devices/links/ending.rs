@@ -8,6 +8,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use meridian_auth::VisibleRegions;
 use meridian_base::clock::wall_ms;
 use meridian_gateways::http::HttpProblem;
 use meridian_geo_engine::{AlertKind, DeviceView};
@@ -75,7 +76,13 @@ async fn first_entry_ms(
     for _ in 0..PAGES_MAX {
         let parameters = Parameters::of([since.clone()].into_iter().chain(cursor).collect());
         let rows = StoredEvents::AlertsOfDevices(vec![link.device_key.clone()]);
-        let page = history::page(api, &parameters, (rows, 1), pick.clone()).await?;
+        let page = history::page(
+            api,
+            (&parameters, &VisibleRegions::default()),
+            (rows, 1),
+            pick.clone(),
+        )
+        .await?;
         match (page.data.first(), page.meta.cursor) {
             (None, Some(next)) => cursor = Some(("cursor".to_owned(), next)),
             (found, _) => return Ok(found.copied()),
