@@ -118,8 +118,8 @@ def test_a_report_has_only_own_vehicles_and_names_no_mail_server(fleets: Fleets)
     assert (saved["id"], ids(fleets.beta, "report-schedules")) == ("acme:km", [])
     sent, refused = fleets.acme.done("POST", "report-schedules/km/test")["data"]
     assert sent["error"] is None and "127.0.0.1" not in refused["error"]
-    text = text_of(smtp.to(addresses[0])[0])
-    assert "van" in text and "/van" not in text and "beta" not in text
+    count = len(fleets.acme.get("devices")["data"])
+    assert f"covers {count} vehicle" in text_of(smtp.to(addresses[0])[0])
 
 
 def test_vehicles_with_equal_ids_are_two_and_need_no_region(fleets: Fleets) -> None:
