@@ -118,7 +118,7 @@ pub fn start_tasks(node: &Arc<Node>) {
     node.spawn(accounts::rehash::replace_foreign_hashes(Arc::clone(node)));
     node.spawn(fences::groups::keep_updated(Arc::clone(node)));
     devices::commands::jobs::start(node);
-    meridian_node::tenant_bill::start(node);
+    node.start_tenant_bill();
 }
 
 /// Starts the tasks that send the messages of rules and the reports, also on a node without an API.

@@ -117,7 +117,7 @@ pub struct Node {
     pub broker: Arc<Broker>,
     /// Its part in the cluster.
     pub cluster: Arc<Member>,
-    pub(crate) tenant_bill: TenantBill,
+    tenant_bill: TenantBill,
     stop: watch::Sender<bool>,
     tasks: Arc<Tasks>,
 }
@@ -141,6 +141,12 @@ impl Node {
     /// Runs a task until the node stops.
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.tasks.spawn(task);
+    }
+
+    /// Keeps the bill of the tenants until the node stops.
+    pub fn start_tenant_bill(self: &Arc<Self>) {
+        let node = Arc::clone(self);
+        self.spawn(async move { node.tenant_bill.run(&node.broker, &node.cluster.meta).await });
     }
 
     /// Waits until the node has ended its connections, and is about to close the store.
@@ -180,7 +186,9 @@ impl Node {
                 "Stopping before all unacknowledged messages of shared subscriptions were in the log: the rest is lost"
             );
         }
-        self.tenant_bill.save_last(self, half_of_the_rest()).await;
+        self.tenant_bill
+            .save_last(&self.broker, &self.cluster.meta, half_of_the_rest())
+            .await;
         self.stop.send_replace(true);
         if let Some(storage) = self.cluster.groups.backend.storage() {
             storage.stop_waiting();

@@ -9,10 +9,9 @@ use std::time::Duration;
 
 use meridian_auth::ClusterAccounts;
 use meridian_base::runtime;
+use meridian_core::broker::Broker;
 
-use crate::node::Node;
-
-const PAUSE_MIN: Duration = Duration::from_secs(1);
+const COUNT_DELAY_MIN: Duration = Duration::from_secs(1);
 /// The pause is so many times as long as the count before it, which limits its share of a core.
 const PAUSE_FACTOR: u32 = 50;
 /// Keys that are copied while a shard is locked.
@@ -21,13 +20,13 @@ const CHUNK: usize = 2000;
 /// The keys of devices by tenant. A device that is just moving is in two shards, and counts once.
 type KeysByTenant = HashMap<Arc<str>, HashSet<Arc<str>>>;
 
-/// Keeps the meters current, until the node stops.
-pub(super) async fn run(node: Arc<Node>) {
+/// Keeps the meters current, for ever.
+pub(super) async fn run(broker: &Broker) {
     loop {
         let mut busy = Duration::ZERO;
-        if node.broker.auth.cluster().has_tenants() {
-            let mut keys = keys_by_tenant(&node, &mut busy).await;
-            let usage = &node.broker.tenant_usage;
+        if broker.auth.cluster().has_tenants() {
+            let mut keys = keys_by_tenant(broker, &mut busy).await;
+            let usage = &broker.tenant_usage;
             for (tenant, meter) in usage.meters() {
                 meter.set_devices(&keys.remove(&tenant).unwrap_or_default());
             }
@@ -36,21 +35,21 @@ pub(super) async fn run(node: Arc<Node>) {
                 usage.meter(&tenant).set_devices(&own);
             }
         }
-        runtime::sleep(PAUSE_MIN.max(busy * PAUSE_FACTOR)).await;
+        runtime::sleep(COUNT_DELAY_MIN.max(busy * PAUSE_FACTOR)).await;
     }
 }
 
 /// Adds the time of its own work to `busy`.
-async fn keys_by_tenant(node: &Node, busy: &mut Duration) -> KeysByTenant {
+async fn keys_by_tenant(broker: &Broker, busy: &mut Duration) -> KeysByTenant {
     let mut found = KeysByTenant::new();
-    for shard in node.shards.iter() {
+    for shard in broker.shards.iter() {
         let mut after: Arc<str> = "".into();
         loop {
             let keys = shard.state.lock().positions().names_after(&after, CHUNK);
             let Some(last) = keys.last() else { break };
             after = Arc::clone(last);
             let begun = runtime::now();
-            add_keys(node.broker.auth.cluster(), &keys, &mut found);
+            add_keys(broker.auth.cluster(), &keys, &mut found);
             *busy += runtime::since(begun);
             tokio::task::yield_now().await;
         }

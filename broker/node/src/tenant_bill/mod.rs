@@ -9,59 +9,58 @@ mod sheet;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use meridian_base::clock::wall_ms;
 use meridian_base::runtime;
+use meridian_cluster::MetaLog;
+use meridian_core::broker::Broker;
 use meridian_core::shards::CommandRefusal;
 use meridian_shard::facts::{self, ClusterFacts};
 
 use self::ledger::Ledger;
 pub use self::sheet::DailyUsage;
 use self::sheet::UsageSheet;
-use crate::node::Node;
 
 const DAY_MS: i64 = 86_400_000;
 /// A node that crashes loses the counts of this time.
 const SAVE_INTERVAL: Duration = Duration::from_secs(5);
 /// The last nodes of a cluster that stops have no quorum to wait for.
 const LAST_SAVE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The newest days are kept, whatever the date is: a wrong clock must not delete the bill.
+/// Old days are counted from the newest, not from today: a wrong clock must not delete the bill.
 const DAYS_KEPT: usize = 400;
 
 /// The part of the bill that this node counts.
 #[derive(Default)]
 pub(crate) struct TenantBill(tokio::sync::Mutex<Ledger>);
 
-/// Counts the devices of tenants and saves their usage, until the node stops.
-pub fn start(node: &Arc<Node>) {
-    node.spawn(census::run(Arc::clone(node)));
-    node.spawn(keep_saved(Arc::clone(node)));
-}
+impl TenantBill {
+    /// Counts the devices of tenants and saves their usage, for ever.
+    pub(crate) async fn run(&self, broker: &Broker, meta: &MetaLog) {
+        futures::future::join(census::run(broker), self.keep_saved(broker, meta)).await;
+    }
 
-async fn keep_saved(node: Arc<Node>) {
-    loop {
-        runtime::sleep(SAVE_INTERVAL).await;
-        if !node.broker.auth.cluster().has_tenants() {
-            continue;
-        }
-        if let Err(error) = node.tenant_bill.save(&node).await {
-            tracing::debug!(%error, "Could not save the usage of tenants yet");
-        } else if let Err(error) = delete_old_days(&node).await {
-            tracing::debug!(%error, "Could not delete the old usage of tenants yet");
+    async fn keep_saved(&self, broker: &Broker, meta: &MetaLog) {
+        loop {
+            runtime::sleep(SAVE_INTERVAL).await;
+            if !broker.auth.cluster().has_tenants() {
+                continue;
+            }
+            if let Err(error) = self.save(broker, meta).await {
+                tracing::debug!(%error, "Could not save the usage of tenants yet");
+            } else if let Err(error) = delete_old_days(meta).await {
+                tracing::debug!(%error, "Could not delete the old usage of tenants yet");
+            }
         }
     }
-}
 
-impl TenantBill {
     /// Saves the last counts of a node that stops.
-    pub(crate) async fn save_last(&self, node: &Node, deadline: Instant) {
-        if !node.broker.auth.cluster().has_tenants() {
+    pub(crate) async fn save_last(&self, broker: &Broker, meta: &MetaLog, deadline: Instant) {
+        if !broker.auth.cluster().has_tenants() {
             return;
         }
         let left = deadline.saturating_duration_since(runtime::now());
-        let saved = runtime::timeout(left.min(LAST_SAVE_TIMEOUT), self.save(node)).await;
+        let saved = runtime::timeout(left.min(LAST_SAVE_TIMEOUT), self.save(broker, meta)).await;
         if !matches!(saved, Ok(Ok(()))) {
             tracing::warn!(
                 "Stopping before the cluster has the latest usage of tenants: their bill lacks it"
@@ -69,14 +68,14 @@ impl TenantBill {
         }
     }
 
-    async fn save(&self, node: &Node) -> Result<(), CommandRefusal> {
+    async fn save(&self, broker: &Broker, meta: &MetaLog) -> Result<(), CommandRefusal> {
         let mut ledger = self.0.lock().await;
-        let (meta, today) = (&node.cluster.meta, today());
-        for (tenant, meter) in node.broker.tenant_usage.meters() {
+        let today = today();
+        for (tenant, meter) in broker.tenant_usage.meters() {
             ledger.note(today, &tenant, meter.traffic(), meter.counted_devices());
         }
         for (day, open) in &mut ledger.days {
-            let key = format!("{}{day}/{}", facts::TENANT_USAGE, node.id.0);
+            let key = format!("{}{day}/{}", facts::TENANT_USAGE, broker.id.0);
             if !open.has_earlier_runs {
                 if !meta.catch_up().await {
                     return Err(CommandRefusal::Unavailable);
@@ -94,8 +93,7 @@ impl TenantBill {
     }
 }
 
-async fn delete_old_days(node: &Node) -> Result<(), CommandRefusal> {
-    let meta = &node.cluster.meta;
+async fn delete_old_days(meta: &MetaLog) -> Result<(), CommandRefusal> {
     if meta.group().is_leader() {
         let old = old_keys(meta.lock().facts());
         for key in old {
