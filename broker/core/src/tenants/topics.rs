@@ -109,7 +109,13 @@ impl TenantScope for TenantTopics {
     fn placeholders<'a>(&'a self, client: RuleClient<'a>) -> RuleClient<'a> {
         let tenant = &self.tenant;
         let id = tenant.short_id(client.id);
-        let region = self.tracking.shards.map().client_region(id);
+        let map = self.tracking.shards.map();
+        // In the id `acme:van` of a device that has moved over, `acme` is the region.
+        let of_whole_id = || {
+            map.client_region(client.id)
+                .filter(|one| tenant.has_region(one))
+        };
+        let region = map.client_region(id).or_else(of_whole_id);
         let whole = region.and_then(|region| tenant.regions.get(&tenant.own_id(region)));
         let is_own = region.is_some_and(|region| tenant.has_region(region));
         RuleClient {

@@ -199,7 +199,13 @@ impl Publishing<'_> {
             self.refuse_publication(&publication, refusal);
             return None;
         }
-        match decide(&facts, || self.destination(map, &publication)) {
+        let decision = decide(&facts, || self.destination(map, &publication));
+        if let Some(of_client) = &context.tenant
+            && let Decision::Deliver | Decision::Log(_) | Decision::Judge { .. } = decision
+        {
+            of_client.meter.received(message.payload.len());
+        }
+        match decision {
             Decision::Refuse(refusal) => self.refuse_publication(&publication, refusal),
             Decision::SendAgain => self.scope.disconnect_unavailable(),
             Decision::Deliver => broker.deliver_without_log(message, is_for_sinks),
@@ -217,7 +223,7 @@ impl Publishing<'_> {
         None
     }
 
-    /// Counts a publication for its device, for the client's tenant, and as the answer to a
+    /// Counts a publication in the rates of its device and its tenant, and as the answer to a
     /// command. Refuses it if the tenant may have no further device.
     fn count(
         &mut self,
@@ -232,11 +238,10 @@ impl Publishing<'_> {
         if !facts.is_authorized {
             return Ok(());
         }
-        if let Some(of_client) = tenant.filter(|_| !facts.is_over_quota) {
-            if !broker.admits_device(&of_client.tenant, &message.topic) {
-                return Err(PublicationRefusal::TooManyDevices);
-            }
-            of_client.meter.received(message.payload.len());
+        if let Some(of_client) = tenant.filter(|_| !facts.is_over_quota)
+            && !broker.admits_device(&of_client.tenant, &message.topic)
+        {
+            return Err(PublicationRefusal::TooManyDevices);
         }
         if let Some((_, device)) = facts.input {
             self.rates.published_about(device, tenant, broker);
