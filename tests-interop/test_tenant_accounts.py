@@ -123,7 +123,10 @@ def test_the_cluster_keeps_an_admin_of_its_own(tmp_path: Path) -> None:
         assert root.get("tenants/acme")["regions"] == ["acme", "south"]
         root.done("PUT", "users/admin@acme", {"password_hash": HASH, "role": "admin"})
         root.done("POST", "tokens", {"name": "acme:erp", "role": "admin"})
+        root.report("west", "van")
+        until(lambda: root.get("devices")["data"])
         for method, path, body in [
+            ("PUT", "tenants/west", {}),
             ("DELETE", "users/root@corp", None),
             ("PUT", "users/root@corp", {"tenant": "acme"}),
             ("PUT", "tenants/corp?adopt=true", {}),

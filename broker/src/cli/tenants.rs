@@ -17,7 +17,7 @@ pub(super) enum TenantCommand {
     Add {
         #[command(flatten)]
         tenant: TenantArgs,
-        /// Confirm that it gets the users …@NAME and the fences NAME:… that exist
+        /// Confirm that it gets the users …@NAME, the fences NAME:… and the region NAME that exist
         #[arg(long)]
         adopt: bool,
     },

@@ -67,6 +67,9 @@ impl TenantChange {
         if former.is_none() {
             check_new(access, &records, name)?;
             check_adopted(&access.api.node, &before, adopts)?;
+            if !adopts && !self.regions.iter().flatten().any(|region| region == name) {
+                check_namesake(&access.api.node, name)?;
+            }
         }
         if let Some(regions) = &self.regions {
             check_regions(&records, &before, regions, by_region)?;
@@ -140,6 +143,20 @@ fn check_adopted(node: &Node, tenant: &Tenant, adopts: bool) -> Result<(), HttpP
     let detail = format!(
         "the tenant would get the users that end with @{name} ({users}), and the fences that begin \
          with {name}: ({fences}). To confirm that, add adopt=true, or --adopt to the command"
+    );
+    Err(HttpProblem::conflict(detail).at("adopt"))
+}
+
+/// Refuses a name that would silently give the tenant a region with devices of the provider.
+fn check_namesake(node: &Node, name: &str) -> Result<(), HttpProblem> {
+    let is_namesake = |region: &str| region == name;
+    let mut shards = node.shards.iter();
+    if shards.all(|shard| shard.state.lock().device_in(is_namesake).is_none()) {
+        return Ok(());
+    }
+    let detail = format!(
+        "the region {name} has devices, and belongs to a tenant of that name whenever \
+         geo.device_scope is \"region\". To confirm that, add adopt=true, or --adopt to the command"
     );
     Err(HttpProblem::conflict(detail).at("adopt"))
 }

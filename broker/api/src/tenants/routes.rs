@@ -110,8 +110,8 @@ pub(crate) async fn get(
     params(
         TenantInPath,
         ("adopt" = Option<bool>, Query,
-            description = "Confirms that a new tenant gets the users `…@NAME` and the fences \
-            `NAME:…` that exist. Without it, the answer is then 409"),
+            description = "Confirms that a new tenant gets the users `…@NAME`, the fences \
+            `NAME:…` and the region `NAME` that exist. Without it, the answer is then 409"),
     ),
     request_body = TenantChange,
     responses(
