@@ -74,8 +74,8 @@ READS: dict[str, list[str]] = {
 }
 
 # Parameters that the test adds to each of these reads, if its description has them.
-FILTERS = {"region": "$region", "device": "$only", "group": "$only", "fence": "$id", "tenant": "$name",
-           "q": "$name-secret"}
+FILTERS = {"region": "$region", "device": "$only", "group": "$only", "fence": "$id",
+           "tenant": "$name", "q": "$name-secret"}
 
 # They show nothing of any fleet, or only the caller itself.
 NEUTRAL: dict[str, list[Request]] = {
