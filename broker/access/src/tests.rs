@@ -12,9 +12,9 @@ fn rights(rules: &str, id: &str, user: Option<&str>) -> Rights {
         own: None,
     };
     for rule in AccessRules::parse(rules).unwrap().about_topics() {
-        rule.grant(client, &mut granted);
+        rule.grant(NamedClient::new(client, None), &mut granted);
     }
-    Rights::granted(granted)
+    Rights::granted(granted, None)
 }
 fn publishes(rights: &Rights, topic: &str) -> bool {
     rights.may_publish(&TopicName::new(Text::try_from(topic).unwrap()).unwrap())
