@@ -330,7 +330,6 @@ impl Agreed {
 
 #[cfg(test)]
 mod tests {
-    use meridian_auth::ClusterAccounts;
     use meridian_geo_engine::{Coordinate, Fix, RejectReason};
     use meridian_shard::log::command::Body;
     use meridian_shard::{Admission, FenceCatalog, FixVerdict, MemoryStore, NewFixes, ShardState};
