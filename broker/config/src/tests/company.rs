@@ -13,7 +13,7 @@ fn groups_close_the_api_and_secrets_are_not_shown() {
         let config = load(text, &[]).unwrap();
         let auth = config.auth.authentication();
         assert!(auth.gives_roles());
-        assert_eq!(auth.has_configured_admin(), has_admin);
+        assert_eq!(auth.has_configured_admin(|_| true), has_admin);
         assert!(!config.shown(NodeId(1)).to_string().contains("hunter2"));
         assert!(!format!("{config:?}").contains("hunter2"));
     }
