@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use meridian_geo_engine::Area;
 use meridian_mqtt::topic::TopicName;
 use meridian_proto::v1;
-use meridian_shard::Offset;
+use meridian_shard::{DeviceKeys, Offset};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -43,6 +43,10 @@ fn topic_of(position: &v1::EnrichedPosition) -> TopicName {
 }
 
 impl PositionLog for FakePositions {
+    fn device_keys(&self) -> DeviceKeys {
+        DeviceKeys::BY_NAME
+    }
+
     fn shards(&self) -> Vec<ShardIndex> {
         vec![SHARD]
     }

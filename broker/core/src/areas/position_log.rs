@@ -101,6 +101,9 @@ pub trait PositionLog: Send + Sync {
 
     /// Where the device of this topic is, if its position was deleted.
     fn successor(&self, topic: &TopicName) -> NextLocation;
+
+    /// The rule for the keys of devices.
+    fn device_keys(&self) -> DeviceKeys;
 }
 
 /// The region and the device in the topic of a position.
@@ -149,7 +152,7 @@ impl LocalPositions {
             let Some((position, next)) = state.reported_position(&topic) else {
                 continue;
             };
-            let is_inside = place_of(position).is_some_and(|at| area.contains(region, device, at));
+            let is_inside = place_of(position).is_some_and(|at| area.contains(region, name, at));
             if is_inside && !map.has_left(shard.index, region, device) {
                 let ts_ms = time_of(position);
                 found.devices.push(LastPosition { topic, ts_ms, next });
@@ -163,6 +166,12 @@ impl LocalPositions {
 }
 
 impl PositionLog for LocalPositions {
+    fn device_keys(&self) -> DeviceKeys {
+        let of_shard = |shard: &Shard| DeviceKeys::of(shard.state.lock().settings());
+        let first = self.shards.iter().next();
+        first.map(|shard| of_shard(shard)).unwrap_or_default()
+    }
+
     fn shards(&self) -> Vec<ShardIndex> {
         self.shards.iter().map(|shard| shard.index).collect()
     }

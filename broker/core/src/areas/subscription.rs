@@ -14,7 +14,7 @@ use meridian_events::json::{POSITION_SCHEMA, write_position};
 use meridian_geo_engine::{Coordinate, Fence};
 use meridian_mqtt::topic::{TopicFilter, TopicName};
 use meridian_proto::v1;
-use meridian_shard::Offset;
+use meridian_shard::{DeviceKeys, Offset};
 use parking_lot::{Mutex, MutexGuard};
 use serde_json::json;
 
@@ -284,12 +284,14 @@ impl AreaSubscription {
             ..
         } = &mut *state;
         let area = self.place.area(fence.as_deref());
+        let keys = self.keys_for(fence.as_deref());
         let taken = members.take(|topic| {
             let Some(position) = self.log.position(topic) else {
                 return Location::Outside(None);
             };
             let (region, device) = device_of(topic);
-            let is_inside = |at| area.is_some_and(|area| area.contains(region, device, at));
+            let key = keys.key(region, device);
+            let is_inside = |at| area.is_some_and(|area| area.contains(region, &key, at));
             let is_here = place_of(&position).is_some_and(is_inside);
             if is_here && self.has(device, sharing) {
                 let ts_ms = time_of(&position);
@@ -313,6 +315,14 @@ impl AreaSubscription {
         })
     }
 
+    /// Only the groups of a fence tell equal names apart. Other areas take the name, which is free.
+    fn keys_for(&self, fence: Option<&Fence>) -> DeviceKeys {
+        match fence.and_then(Fence::group_members) {
+            Some(_) => self.log.device_keys(),
+            None => DeviceKeys::BY_NAME,
+        }
+    }
+
     /// Examines devices whose position has changed. `until` is the offset after their events.
     pub(super) fn observe(&self, news: &[News], until: Option<(ShardIndex, Offset)>) {
         let mut state = self.state.lock();
@@ -326,8 +336,10 @@ impl AreaSubscription {
             ..
         } = &mut *state;
         let area = self.place.area(fence.as_deref());
+        let keys = self.keys_for(fence.as_deref());
         for of in news {
-            let has = |at| area.is_some_and(|area| area.contains(&of.region, &of.device, at));
+            let key = keys.key(&of.region, &of.device);
+            let has = |at| area.is_some_and(|area| area.contains(&of.region, &key, at));
             let is_inside = of.at.is_some_and(has) && self.selects(&of.topic, sharing);
             members.observe(&of.topic, is_inside);
         }

@@ -43,8 +43,8 @@ pub fn group_of_tenant(tenant: &Tenant, filter: &TopicFilter) -> Option<TopicFil
     format!("$share/{group}/{pattern}").parse().ok()
 }
 
-/// Gives a fence in a subscription of `tenant` its whole id: that of the tenant's own fence, unless
-/// there is none and the provider has one for a region of the tenant.
+/// Gives a fence in a subscription of `tenant` its whole id. As in the API, an id without a prefix
+/// means the fence that has exactly this id, if that applies to a region of the tenant.
 pub fn own_fence(
     accounts: &ClusterAccounts,
     tracking: &Tracking,
@@ -62,7 +62,7 @@ pub fn own_fence(
     let meta = tracking.meta.lock();
     let plain = meta.fences().get(id).filter(|_| is_of_provider);
     let is_visible = plain.is_some_and(|(_, fence)| applies(fence.regions()));
-    if !is_visible || meta.fences().get(&whole).is_some() {
+    if !is_visible {
         *id = whole.into();
     }
 }
