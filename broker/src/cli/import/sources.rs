@@ -187,6 +187,8 @@ fn read(path: &Path) -> Result<SourceFile, String> {
         Ok(_) => Err(format!(
             "{name}: the file has more than {FILE_BYTES_MAX} bytes"
         )),
-        Err(error) => Err(format!("{name}: {error}")),
+        Err(error) => Err(format!(
+            "cannot read {name}: {error}; check its path and its owner"
+        )),
     }
 }
