@@ -169,7 +169,7 @@ impl PositionLog for LocalPositions {
     fn device_keys(&self) -> DeviceKeys {
         let of_shard = |shard: &Shard| DeviceKeys::of(shard.state.lock().settings());
         let first = self.shards.iter().next();
-        first.map(|shard| of_shard(shard)).unwrap_or_default()
+        first.map(of_shard).unwrap_or_default()
     }
 
     fn shards(&self) -> Vec<ShardIndex> {
