@@ -63,6 +63,7 @@ def test_the_bill_counts_each_message_once_over_restarts(provider: Api) -> None:
     heading, *days = (line.split(",") for line in lines("--csv"))
     assert set(heading) == {"day", *total}
     assert sum(int(day[heading.index("bytes_sent")]) for day in days) == 25
+    assert sum(int(row.split("\t")[4]) for row in lines()[1:-1]) == 25
 
 
 def signed_in(open_page: Callable[..., Page], url: str, user: str, refused: list[str]) -> Page:

@@ -4,7 +4,7 @@ use clap::Args;
 use serde_json::json;
 
 use super::CommandResult;
-use super::api::{ApiArgs, escaped, list, table};
+use super::api::{ApiArgs, escaped, table};
 
 const COLUMNS: [&str; 6] = [
     "day",
@@ -48,7 +48,8 @@ pub(super) fn run(args: &UsageArgs) -> CommandResult {
         print_stdout!("{usage}");
         return Ok(());
     }
-    let (mut rows, mut total) = (list(&usage["days"]), usage["total"].clone());
+    let mut rows = usage["days"].as_array().cloned().unwrap_or_default();
+    let mut total = usage["total"].clone();
     total["day"] = "total".into();
     rows.push(total);
     table(&json!({ "data": rows }), &COLUMNS);
