@@ -135,3 +135,11 @@ def test_the_cluster_keeps_an_admin_of_its_own(tmp_path: Path) -> None:
             ("PUT", "tenants/zeta", {"regions": ["acme"]}),
         ]:
             assert root.call(method, path, body).status == 409, (method, path, body)
+
+
+def test_users_of_the_cluster_end_the_notice_that_no_client_can_connect(tmp_path: Path) -> None:
+    with provider_of_node(tmp_path) as provider:
+        assert "auth.allow_anonymous" in provider.call("GET", "problems").text
+        add_user(provider, "van")
+        assert "auth.allow_anonymous" not in provider.call("GET", "problems").text
+        assert "auth.allow_anonymous" not in provider.call("GET", "config").text

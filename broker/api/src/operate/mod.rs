@@ -292,7 +292,7 @@ pub(crate) async fn kick(
     ),
 )]
 pub(crate) async fn config(State(api): ApiState, caller: Caller) -> Json<Value> {
-    let mut config = api.config.clone();
+    let mut config = shown_config(&api);
     let is_provider = caller.tenant.is_none();
     if is_provider && api.node.broker.auth.cluster().has_tenants() {
         // The page must then tell equal names of devices apart.
@@ -312,6 +312,21 @@ pub(crate) async fn config(State(api): ApiState, caller: Caller) -> Json<Value> 
         dashboard["map"] = "map.pmtiles".into();
     }
     Json(json!({ "node": { "id": config["node"]["id"] }, "geo": geo, "dashboard": dashboard }))
+}
+
+/// The configuration without the warnings about missing users and rules, if the cluster has those.
+fn shown_config(api: &Api) -> Value {
+    let (mut config, broker) = (api.config.clone(), &api.node.broker);
+    let is_closed = config["auth"]["allow_anonymous"] == false;
+    let is_settled = |warning: &Value| match warning["key"].as_str() {
+        Some("auth.allow_anonymous") => is_closed && broker.auth.cluster().user_count() > 0,
+        Some("auth.acl_file") => broker.access.cluster().is_enforced(),
+        _ => false,
+    };
+    if let Some(warnings) = config.get_mut("warnings").and_then(Value::as_array_mut) {
+        warnings.retain(|warning| !is_settled(warning));
+    }
+    config
 }
 
 #[derive(Serialize, ToSchema)]

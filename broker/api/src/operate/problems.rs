@@ -39,10 +39,10 @@ pub(crate) async fn list(State(api): ApiState, caller: Caller) -> Json<ClusterPr
     // Lower roles may read neither the sinks nor this part of the configuration.
     let (sinks, config) = if caller.grant.role >= Role::Operator {
         let sinks = api.sinks.status().into_iter().map(|sink| json!(sink));
-        (sinks.collect(), &api.config)
+        (sinks.collect(), operate::shown_config(&api))
     } else {
-        (Vec::new(), &Value::Null)
+        (Vec::new(), Value::Null)
     };
-    let data = find_problems(&nodes, &shards, &sinks, config);
+    let data = find_problems(&nodes, &shards, &sinks, &config);
     Json(ClusterProblems { data })
 }
