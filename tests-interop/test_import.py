@@ -1,11 +1,14 @@
-"""Imports the files of other products, and connects with the old credentials. mosquitto is real.
-The files of the other products are written here, with hashes from hashlib."""
+"""Imports the files of other products, and connects with the old credentials. mosquitto is real,
+and a real Traccar wrote its files. Those of the others are written here, with hashes from hashlib.
+"""
 
 import base64
+import csv
 import hashlib
 import json
 import os
 import re
+import shutil
 import struct
 import subprocess
 import time
@@ -18,9 +21,10 @@ import pytest
 from awscrt import mqtt as aws_mqtt
 from awsiot import mqtt_connection_builder
 from conftest import configure, free_port, openssl
-from fleet_api import WAIT_S, done, drive, get, running, until
+from fleet_api import WAIT_S, done, get, running, until
 
 PAGE = Path(__file__).parents[1] / "docs/operating/moving-in.md"
+TRACCAR = Path(__file__).parents[1] / "testdata/traccar"
 CLOSED = "[auth]\nallow_anonymous = false\n"
 
 
@@ -47,7 +51,7 @@ class Client:
     """A client of MQTT 5 whose calls return whether the broker has agreed."""
 
     def __init__(self, port, user, password, client_id=None, tls=None):
-        self.answers, self.received, self.payload = [], [], None
+        self.answers, self.received = [], []
         self.paho = mqtt.Client(mqtt.CallbackAPIVersion.VERSION2, client_id or user,
                                 protocol=mqtt.MQTTv5)
         self.paho.on_connect = self.paho.on_publish = lambda *facts: self.answers.append(facts[3])
@@ -68,7 +72,6 @@ class Client:
 
     def keep(self, _client, _data, message):
         self.received.append(message.topic)
-        self.payload = message.payload
 
     def wait_for(self, condition):
         deadline = time.monotonic() + WAIT_S
@@ -512,40 +515,38 @@ def test_a_certificate_of_aws_iot_keeps_the_rights_of_its_policies(certified):
     own.disconnect().result(WAIT_S)
 
 
-def test_the_fleet_of_traccar_becomes_vehicles_and_fences(node, tmp_path):
-    areas = ["CIRCLE (60 25, 300)", "POLYGON ((59.9 24.9, 59.9 25.1, 60.1 25.1, 60.1 24.9))",
-             "LINESTRING (60 24.9, 60 25.1)", "CIRCLE (60 25, 50)",
-             "POLYGON ((0 0, 1 1, 0 1, 1 0))"]
-    files = {
-        "devices": [
-            {"id": 1, "uniqueId": "0356938", "name": 'Van "7", old', "groupId": 2,
-             "category": "camper", "phone": "+358 1", "model": None, "disabled": False},
-            {"id": 2, "uniqueId": "bike", "name": "Bike", "groupId": 0, "category": "animal"},
-            {"id": 3, "uniqueId": "a/b", "name": "Slash", "groupId": 0}],
-        "groups": [{"id": 1, "name": "All", "groupId": 0},
-                   {"id": 2, "name": "North", "groupId": 1}],
-        "drivers": [{"id": 1, "name": "Aino", "uniqueId": "1"}, {"id": 2, "name": "Eero"}],
-        "geofences": [{"id": number, "name": f"Area {number}", "area": area, "calendarId": 0,
-                       "attributes": {"speedLimit": 36} if number == 1 else {}}
-                      for number, area in enumerate(areas, 1)],
-        "links": [{"groupid": 1, "geofenceid": 1}, {"DEVICEID": 2, "GEOFENCEID": 2},
-                  {"groupId": 2, "geofenceId": 3}, {"deviceId": 2, "geofenceId": 3},
-                  {"deviceId": 2, "geofenceId": 5}, {"deviceId": 1, "driverId": 1}]}
-    for name, objects in files.items():
-        (tmp_path / f"{name}.json").write_text(json.dumps(objects))
-    report = imported(node, "traccar", tmp_path)
+def test_the_fleet_of_traccar_becomes_vehicles_and_fences_with_the_same_events(node, tmp_path):
+    report = imported(node, "traccar", TRACCAR)
     assert sorted(places(report, "left_out", "")) == ["Area 4", "Area 5", "Eero", "Traccar", "b"]
     expected = {"name": 'Van "7", old', "group": "North", "driver": "Aino", "icon": "van",
                 "notes": "phone: +358 1"}
     assert expected.items() <= get(node, "vehicles/0356938").items()
+    assert {"name": "Bus Töölö", "driver": "Ilona"}.items() <= get(node, "vehicles/bus").items()
     assert get(node, "fences/traccar-1")["properties"]["speed_limit_mps"] == pytest.approx(18.52)
-    done(node, "PUT", "users/map", {"password": "secret"})
-    devices = {"0356938": ["traccar-1", "traccar-3"], "bike": ["traccar-2", "traccar-3"],
-               "other": []}
-    for device, fences in devices.items():
-        with Client(node.tcp, "map", "secret") as reader:
-            assert reader.subscribes(f"geo/hel/{device}/position")
-            drive(node, device, 60.0001)
-            reader.wait_for(lambda: reader.received)
-            assert json.loads(reader.payload)["fences"] == fences
-    assert imported(node, "traccar", tmp_path)["stored"]["vehicles"]["unchanged"] == 2
+
+    rows = list(csv.DictReader((TRACCAR / "events.csv").read_text().splitlines()))
+    start_s = int(time.time()) - 600 * len(rows)
+    fixes = [{"ts": (start_s + 600 * number) * 1000, "lat": float(row["lat"]),
+              "lon": float(row["lon"])} for number, row in enumerate(rows)]
+    # The unknown device is first, so that its alerts would be there before the others.
+    devices = ["other", "0356938", "bike", "bus"]
+    for device in devices:
+        done(node, "POST", "publish",
+             {"topic": f"gps/hel/{device}/position", "qos": 1, "payload": json.dumps(fixes)})
+    types = {"+": "geofenceEnter", "-": "geofenceExit"}
+    theirs = sorted((device, fix["ts"], types[event[0]], f"traccar-{event[1:]}")
+                    for device in devices for fix, row in zip(fixes, rows, strict=True)
+                    for event in row.get(device, "").split())
+
+    def ours():
+        return sorted((alert["device"], alert["ts"], alert["type"], alert["fence"]["id"])
+                      for alert in get(node, "alerts?limit=500")["data"] if "fence" in alert)
+
+    until(lambda: len(ours()) >= len(theirs))
+    assert ours() == theirs
+
+    earlier = shutil.copytree(TRACCAR, tmp_path / "earlier")
+    (earlier / "links-by-jq.json").replace(earlier / "links.json")
+    again = imported(node, "traccar", earlier)
+    assert again["stored"]["vehicles"]["unchanged"] == 3
+    assert again["findings"] == report["findings"]
