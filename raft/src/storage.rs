@@ -25,7 +25,7 @@ pub use state::{StateReader, StateWrites};
 use crate::database::collected::StateWriter;
 use crate::database::flush_times::FlushTimes;
 use crate::database::keys::{applied_key, prefix};
-use crate::database::space::Space;
+use crate::database::space::{MeasuringThread, Space};
 use crate::database::writer::{ColumnChange, WriteCallback, WriteQueue, WriteSubmission};
 use crate::database::{COLUMNS, DIVERGED_KEY, Database, Family, OpenError};
 use crate::versions::Versions;
@@ -41,6 +41,7 @@ pub struct Storage {
     boot: u64,
     versions: Versions,
     _state_writer: Arc<StateWriter>,
+    _measuring: Arc<MeasuringThread>,
     // Comes after the queue: the thread ends when the queue is dropped.
     _writer: Arc<WriterThread>,
 }

@@ -11,7 +11,9 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
+use std::sync::{Arc, OnceLock};
+use std::thread::JoinHandle;
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -198,36 +200,38 @@ impl Space {
         self.shared.min_free / 8
     }
 
-    /// Starts a thread that measures the volume while the store is open. It calls `on_tight` each
+    /// Starts a thread that measures the volume until the result is dropped. It calls `on_tight` each
     /// time that the space becomes [tight](Space::is_tight).
     pub(crate) fn keep_measuring(
         &self,
         store: &Arc<Database>,
         on_tight: impl Fn() + Send + 'static,
-    ) -> io::Result<()> {
+    ) -> io::Result<MeasuringThread> {
         let directory = OpenDirectory::of(&store.path)?;
         self.shared.directory.get_or_init(|| directory);
-        let (space, store) = (self.clone(), Arc::downgrade(store));
-        std::thread::Builder::new()
-            .name("disk-space".to_owned())
-            .spawn(move || {
-                let mut was_tight = false;
-                while let Some(unwritten) = unwritten(&store) {
-                    let shared = &space.shared;
-                    shared.unwritten.store(unwritten, Ordering::Relaxed);
-                    if space.notice_loss() {
-                        return keep_files(&store);
-                    }
-                    space.measure_free();
-                    let is_tight = space.is_tight();
-                    if is_tight && !was_tight {
-                        on_tight();
-                    }
-                    was_tight = is_tight;
-                    std::thread::sleep(POLL_INTERVAL);
+        let (space, store) = (self.clone(), Arc::clone(store));
+        let (running, stopped) = channel::<()>();
+        let measure = move || {
+            let mut was_tight = false;
+            loop {
+                let shared = &space.shared;
+                shared.unwritten.store(unwritten(&store), Ordering::Relaxed);
+                if space.notice_loss() {
+                    return keep_files(&store);
                 }
-            })?;
-        Ok(())
+                space.measure_free();
+                let is_tight = space.is_tight();
+                if is_tight && !was_tight {
+                    on_tight();
+                }
+                was_tight = is_tight;
+                if stopped.recv_timeout(POLL_INTERVAL) != Err(RecvTimeoutError::Timeout) {
+                    return;
+                }
+            }
+        };
+        let thread = std::thread::Builder::new().name("disk-space".to_owned());
+        Ok(MeasuringThread(Some((running, thread.spawn(measure)?))))
     }
 
     /// Waits until a write of `bytes` surely fits. Blocks, so it must not be called from async
@@ -328,26 +332,36 @@ impl Space {
     }
 }
 
+/// The thread that measures the volume. It uses the store, so its drop waits for its end: the next
+/// attempt to open the directory would find it locked otherwise.
+pub(crate) struct MeasuringThread(Option<(Sender<()>, JoinHandle<()>)>);
+
+impl Drop for MeasuringThread {
+    fn drop(&mut self) {
+        if let Some((running, thread)) = self.0.take() {
+            drop(running);
+            // The panic was printed.
+            let _panicked = thread.join();
+        }
+    }
+}
+
 /// Keeps RocksDB from deleting files by their names, which may now be those of another store.
-fn keep_files(store: &Weak<Database>) {
-    if let Some(Err(error)) = store
-        .upgrade()
-        .map(|store| store.db.disable_file_deletions())
-    {
+fn keep_files(store: &Database) {
+    if let Err(error) = store.db.disable_file_deletions() {
         tracing::warn!(%error, "Could not keep the store from deleting files");
     }
 }
 
-/// Bytes in the memory tables, and on their way there; `None` once the store is closed.
-fn unwritten(store: &Weak<Database>) -> Option<u64> {
-    let store = store.upgrade()?;
+/// Bytes in the memory tables, and on their way there.
+fn unwritten(store: &Database) -> u64 {
     let columns = [Family::Log, Family::Meta, Family::State, Family::Events];
     let of = |column| {
         let name = "rocksdb.cur-size-all-mem-tables";
         let found = store.db.property_int_value_cf(&store.column(column), name);
         found.ok().flatten().unwrap_or(0)
     };
-    Some(columns.into_iter().map(of).sum::<u64>() + store.collected.bytes() as u64)
+    columns.into_iter().map(of).sum::<u64>() + store.collected.bytes() as u64
 }
 
 /// Changes to a better level only with an eighth to spare, so that the level does not flap with

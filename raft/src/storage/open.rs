@@ -109,7 +109,7 @@ impl Storage {
         };
         let (queue, thread) = writer.start().map_err(|error| engine(&error))?;
         let measuring = space.keep_measuring(&inner, compaction_trigger(&queue));
-        measuring.map_err(|error| engine(&error))?;
+        let measuring = measuring.map_err(|error| engine(&error))?;
         let writer = Arc::new(WriterThread {
             space: space.clone(),
             thread: Some(thread),
@@ -123,6 +123,7 @@ impl Storage {
             flush_times,
             fsync: options.fsync,
             boot,
+            _measuring: Arc::new(measuring),
             _writer: writer,
         })
     }

@@ -334,3 +334,20 @@ async fn the_writer_frees_the_files_of_purged_entries_and_more_when_the_disk_fil
     }
     assert_whole(&storage, 10, 100);
 }
+
+#[test]
+fn the_drop_of_a_store_waits_for_the_thread_that_measures_its_volume() {
+    let folder = tempfile::tempdir().unwrap();
+    let user = Arc::new(());
+    let used = Arc::clone(&user);
+    let options = StorageOptions {
+        measure: Arc::new(move |path| {
+            let _used = &used;
+            Volume::of(path)
+        }),
+        ..StorageOptions::default()
+    };
+    drop(Storage::open(folder.path(), options).unwrap());
+    assert_eq!(Arc::strong_count(&user), 1, "a thread still runs");
+    Storage::open(folder.path(), StorageOptions::default()).unwrap();
+}
