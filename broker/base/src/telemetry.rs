@@ -108,6 +108,7 @@ const METRICS: &[(&str, MetricKind, &str)] = &[
     ("meridian_replicas_verified_total", MetricKind::Counter, "Comparisons of all replicas of a group, by result: equal, differs or incomplete."),
     ("meridian_retained_purged_total", MetricKind::Counter, "Retained messages that were deleted, because their publishers are no longer authorized."),
     ("meridian_shard_entries_total", MetricKind::Counter, "Log entries proposed to shards."),
+    ("meridian_shard_questions_total", MetricKind::Counter, "Questions to other nodes about shards without a replica here, by `question`."),
     ("meridian_sink_dead_letters_total", MetricKind::Counter, "Events that the destination of a sink rejected permanently, kept as dead letters with the reason."),
     ("meridian_sink_failed_total", MetricKind::Counter, "Failed attempts of a sink to write."),
     ("meridian_sink_lag_events", MetricKind::Gauge, "Events that a sink has not read yet."),

@@ -16,7 +16,7 @@ use meridian_mqtt::reason::ReasonCode;
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1::{self, notice, reply, request};
 use meridian_raft::{Handler, long_copy};
-use meridian_shard::{MetaReply, log};
+use meridian_shard::{MetaReply, NodeRun, log};
 use parking_lot::Mutex;
 use prost::Message as _;
 use serde_json::{Value, json};
@@ -119,7 +119,11 @@ fn refuse_for_good(reason: String) -> reply::Body {
 async fn answer(node: &Member, from: NodeId, request: request::Body) -> Option<reply::Body> {
     let (groups, tracking) = (&node.groups, &node.tracking);
     Some(match request {
-        request::Body::Append(append) => append_entry(groups, append).await,
+        request::Body::Append(append) => append_entry(groups, from, append).await,
+        request::Body::Ask(ask) => match groups.shards.answer(ask).await {
+            Ok(answer) => reply::Body::Answer(answer),
+            Err(reason) => refuse(&reason, None),
+        },
         request::Body::Fixes(fixes) => judge_fixes(tracking, fixes).await,
         request::Body::Change(entry) => {
             let changed = node.meta.change_here(entry).await;
@@ -225,13 +229,18 @@ async fn transfer_leadership(
     }
 }
 
-async fn append_entry(groups: &LocalGroups, append: v1::Append) -> reply::Body {
+async fn append_entry(groups: &LocalGroups, node: NodeId, append: v1::Append) -> reply::Body {
     let Some(shard) = groups.shards.named(&append.shard) else {
         return refuse("this node does not have the shard", None);
     };
-    match shard.leader.append_here(append.entry).await {
-        Ok(()) => reply::Body::Done(true),
-        Err(_) => refuse(
+    let appended = shard.leader.append_here(append.entry).await.ok();
+    let reply = appended.and_then(|()| match append.answers_for_boot {
+        Some(boot) => (shard.answers_for(NodeRun { node, boot })).map(reply::Body::Answers),
+        None => Some(reply::Body::Done(true)),
+    });
+    match reply {
+        Some(reply) => reply,
+        None => refuse(
             "this node is not the leader, or cannot confirm it",
             shard.group.status().leader,
         ),

@@ -22,6 +22,8 @@ use prost::Message as _;
 use tokio::sync::watch;
 
 use super::machine::ShardMachine;
+use super::remote::Remote;
+use super::replica_use::ReplicaUse;
 use super::serving_lease::ServingLease;
 
 /// Maximum time for appending an entry. After it, the outcome counts as unknown.
@@ -56,6 +58,8 @@ pub struct Leader {
     transport: Transport,
     serving: Arc<ServingLease>,
     watch: watch::Receiver<Option<NodeId>>,
+    usage: Arc<ReplicaUse>,
+    remote: Arc<Remote>,
     entries: metrics::Counter,
 }
 
@@ -66,6 +70,7 @@ impl Leader {
         clock: Arc<Mutex<LeaderClock>>,
         transport: Transport,
         serving: Arc<ServingLease>,
+        (usage, remote): (Arc<ReplicaUse>, Arc<Remote>),
     ) -> Self {
         Leader {
             shard: shard.into(),
@@ -74,18 +79,45 @@ impl Leader {
             clock,
             transport,
             serving,
+            usage,
+            remote,
             entries: metrics::counter!("meridian_shard_entries_total"),
         }
     }
 
-    /// Appends an entry, and returns when it is committed. The caller gives up after
-    /// [`APPEND_TIMEOUT`].
-    pub(crate) async fn append(&self, entry: Bytes) -> Result<(), AppendError> {
-        let leader = *self.watch.borrow();
-        match leader {
-            Some(leader) if leader == self.transport.node() => self.propose(entry, None).await,
-            Some(leader) => self.append_at(leader, entry).await,
-            None => Err(AppendError::NotNow),
+    /// The leader, as the replica of this node knows it, or else by the last report of a leader.
+    pub fn node(&self) -> Option<NodeId> {
+        match self.usage.is_in_use() {
+            true => *self.watch.borrow(),
+            false => self.remote.leader(),
+        }
+    }
+
+    /// Whether [`Leader::node`] is this node.
+    pub fn is_here(&self) -> bool {
+        self.node() == Some(self.transport.node())
+    }
+
+    /// Appends an entry of the run `boot` of this node, and returns when it is committed. Without a
+    /// replica here, the leader answers its commands. The caller gives up after [`APPEND_TIMEOUT`].
+    pub(crate) async fn append(
+        &self,
+        entry: Bytes,
+        boot: u64,
+    ) -> Result<Option<v1::Answers>, AppendError> {
+        let leader = self.node().ok_or(AppendError::NotNow)?;
+        if leader == self.transport.node() {
+            return self.propose(entry, None).await.map(|()| None);
+        }
+        let append = v1::request::Body::Append(v1::Append {
+            shard: self.shard.to_string(),
+            entry,
+            answers_for_boot: (!self.usage.is_in_use()).then_some(boot),
+        });
+        match self.request(leader, append, APPEND_TIMEOUT).await {
+            Ok(v1::reply::Body::Done(true)) => Ok(None),
+            Ok(v1::reply::Body::Answers(answers)) => Ok(Some(answers)),
+            _ => Err(AppendError::NotNow),
         }
     }
 
@@ -135,24 +167,19 @@ impl Leader {
         clock.knows_time().then(|| clock.stamp())
     }
 
-    async fn append_at(&self, leader: NodeId, entry: Bytes) -> Result<(), AppendError> {
-        let bytes = entry.len();
-        let request = v1::Request {
-            body: Some(v1::request::Body::Append(v1::Append {
-                shard: self.shard.to_string(),
-                entry,
-            })),
-        };
-        let request = long_copy(bytes, || Bytes::from(request.encode_to_vec()));
-        let reply = self
-            .transport
-            .request(leader, request, APPEND_TIMEOUT)
-            .await
-            .map_err(|_| AppendError::NotNow)?;
-        match v1::Reply::decode(reply).map(|reply| reply.body) {
-            Ok(Some(v1::reply::Body::Done(true))) => Ok(()),
-            _ => Err(AppendError::NotNow),
-        }
+    /// Sends a request about the shard to another node. An error is in words.
+    pub(super) async fn request(
+        &self,
+        node: NodeId,
+        body: v1::request::Body,
+        timeout: Duration,
+    ) -> Result<v1::reply::Body, String> {
+        let request = v1::Request { body: Some(body) };
+        let request = long_copy(request.encoded_len(), || request.encode_to_vec().into());
+        let reply = self.transport.request(node, request, timeout).await;
+        let reply = v1::Reply::decode(reply.map_err(|error| error.to_string())?);
+        let body = reply.map_err(|error| error.to_string())?.body;
+        body.ok_or_else(|| "the outcome of the request is unknown".to_owned())
     }
 
     /// Returns the time of the log, as far as this node knows it, epoch milliseconds.
@@ -171,8 +198,11 @@ impl Leader {
     }
 
     /// Waits until this node's replica has applied everything that was acknowledged before on any
-    /// node. Returns whether it has.
+    /// node. Returns whether it has; false if this node uses no replica.
     pub(crate) async fn catch_up(&self, leading: &Leading) -> bool {
+        if !self.usage.is_in_use() {
+            return false;
+        }
         let leader = *self.watch.borrow();
         let index = match leader {
             Some(leader) if leader == self.transport.node() => self.read_index(leading).await,
@@ -191,23 +221,25 @@ impl Leader {
     }
 
     async fn ask_index(&self, leader: NodeId) -> Option<u64> {
-        let request = v1::Request {
-            body: Some(v1::request::Body::ReadIndex(self.shard.to_string())),
-        };
-        let request = Bytes::from(request.encode_to_vec());
-        let reply = self.transport.request(leader, request, READ_TIMEOUT).await;
-        match v1::Reply::decode(reply.ok()?).ok()?.body? {
+        let read = v1::request::Body::ReadIndex(self.shard.to_string());
+        match self.request(leader, read, READ_TIMEOUT).await.ok()? {
             v1::reply::Body::Index(index) => Some(index),
             _ => None,
         }
     }
 
-    /// Waits until the leader changes.
-    pub(crate) async fn changed(&self) {
-        let mut watch = self.watch.clone();
-        watch.mark_unchanged();
-        if watch.changed().await.is_err() {
-            std::future::pending::<()>().await;
+    /// Waits until the leader changes, or the way in which this node learns of it.
+    pub async fn changed(&self) {
+        let mut usage = self.usage.watch();
+        let mut leader = match *usage.borrow() {
+            true => self.watch.clone(),
+            false => self.remote.watch_leader(),
+        };
+        leader.mark_unchanged();
+        tokio::select! {
+            biased;
+            Ok(()) = leader.changed() => {}
+            _ = usage.changed() => {}
         }
     }
 }
@@ -306,6 +338,7 @@ pub(crate) async fn follow(
 ) {
     let (group, node) = (leader.group.clone(), leader.transport.node());
     let mut watch = group.leader_watch();
+    let mut usage = leader.usage.watch();
     let mut follows = false;
     while !*stop.borrow() {
         let leads = *watch.borrow_and_update() == Some(node);
@@ -329,7 +362,10 @@ pub(crate) async fn follow(
                 follows = true;
             }
         }
-        if leads && !leading.leads() && group.linearize(APPEND_TIMEOUT).await.is_ok() {
+        // A replica that is aside may be elected, but the shard does not show its state yet.
+        let is_in_use = *usage.borrow_and_update();
+        let begins = leads && is_in_use && !leading.leads();
+        if begins && group.linearize(APPEND_TIMEOUT).await.is_ok() {
             admission.lock().forget_pending();
             leading.renew(group.quorum_acked());
             leading.set(term);
@@ -343,11 +379,12 @@ pub(crate) async fn follow(
             leading.caught_up.store(true, Ordering::Release);
         }
         // A follower that has caught up only waits for a change of the leader.
-        let rests = follows && follower && leading.has_caught_up();
+        let rests = follows && follower && leading.has_caught_up() || !is_in_use && !leads;
         tokio::select! {
             biased;
             () = runtime::sleep(POLL_INTERVAL), if !rests => {}
             changed = watch.changed() => if changed.is_err() { return },
+            _ = usage.changed() => {}
             _ = stop.changed() => {}
         }
     }

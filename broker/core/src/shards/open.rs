@@ -17,6 +17,7 @@ use super::machine::{EffectSink, ShardMachine};
 use super::pipeline::{QUEUE_BYTES_MAX, QUEUE_MAX, run as run_pipeline};
 use super::queue::{Queued, queue};
 use super::redirect::Redirects;
+use super::remote::Remote;
 use super::rounds::Rounds;
 use super::serving_lease::ServingLease;
 use super::unapplied::Unapplied;
@@ -90,7 +91,9 @@ impl ShardContext {
         let name = name.to_owned();
         let core = Core::new(&name, self);
         let machine = self.machine(&core, effects(&core));
-        let (group, reader) = backend.open(&name, init, machine, &self.transport).await?;
+        let opening = backend.open(&name, init, machine.clone(), &self.transport);
+        let (group, reader) = opening.await?;
+        let remote = Arc::new(Remote::default());
         core.tail.start_at(core.state.lock().next_offset());
         let leader = Leader::new(
             &name,
@@ -98,6 +101,7 @@ impl ShardContext {
             Arc::clone(&core.clock),
             self.transport.clone(),
             Arc::clone(&self.lease),
+            (Arc::clone(&machine.usage), Arc::clone(&remote)),
         );
         let (proposals, commands) = queue(QUEUE_MAX, QUEUE_BYTES_MAX);
         let (fixes, fixes_queue) = queue(QUEUE_MAX, QUEUE_BYTES_MAX);
@@ -110,6 +114,8 @@ impl ShardContext {
             tail: core.tail,
             relayed: core.relayed,
             group,
+            machine,
+            remote,
             leader,
             leading: core.leading,
             handed_over: AtomicU64::new(0),
