@@ -106,4 +106,5 @@ pub use successors::hand_over_leads;
 pub use survey::{Beginning, Survey};
 pub use takeover::run as run_takeover;
 pub use verify::{ReplicaComparison, compare_replicas, run as run_verify};
+pub use vitals::Vitals;
 pub use witness::start_witness;

@@ -157,6 +157,7 @@ impl Node {
         let cluster = &node.cluster;
         node.refuse_missing_section()?;
         cluster.others.know_members();
+        crate::backup::answer_other_nodes(&node);
         calls.serve(cluster);
         node.run_membership(&stopped);
         node.run_accounts(accounts);
