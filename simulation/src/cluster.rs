@@ -456,6 +456,7 @@ impl Cluster {
             server_reference: false,
             replication,
             zone: String::new(),
+            copies: meridian_cluster::copies::Copies::All,
         }
     }
 }
@@ -468,6 +469,7 @@ fn cluster_options(id: u64) -> ClusterOptions {
         seeds: Vec::new(),
         bootstrap: true,
         verify_every: None,
+        replica_drop_delay: Duration::from_secs(1),
         join_token: None,
         witness: None,
         tls: None,

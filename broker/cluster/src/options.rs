@@ -25,6 +25,8 @@ pub struct ClusterOptions {
     pub bootstrap: bool,
     /// How often the copies of the groups are compared, if at all.
     pub verify_every: Option<Duration>,
+    /// How long a light node keeps a replica that it no longer uses.
+    pub replica_drop_delay: Duration,
     /// Certificate, key and authority, PEM.
     pub tls: Option<(PathBuf, PathBuf, PathBuf)>,
     /// The witness with whose consent the site that stands by takes over, if there is one.

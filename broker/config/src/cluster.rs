@@ -33,6 +33,9 @@ keys! {
         join_token: Option<Secret<String>> = secret_key(),
         /// Replicas of each shard; never more than there are nodes.
         replication: usize = Key::count(1..=9).or(3).narrow(),
+        /// How long a light node keeps a replica that has moved to another node. If the replica
+        /// returns in this time, it only has to catch up.
+        replica_drop_delay: Duration = Key::measured(&DURATION, SECOND..=DAY).or("60s"),
         /// Tell MQTT 5 clients the node that leads their shard, and at a shutdown the other nodes,
         /// if those advertise an address for the client's kind of listener.
         server_reference: bool = Key::boolean().or(true),
@@ -113,6 +116,7 @@ pub(super) fn read(reader: &mut SettingsReader) -> ClusterConfig {
             advertise,
             seeds,
             verify_every: keys.verify,
+            replica_drop_delay: keys.replica_drop_delay,
             join_token: keys.join_token,
             tls,
             witness: keys.witness.map(|address| WitnessOptions {

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use meridian_cluster::IdentityFile;
+use meridian_cluster::copies::Copies;
 use meridian_proto::NodeId;
 use meridian_settings::{Key, SettingsReader, keys};
 
@@ -33,6 +34,9 @@ keys! {
         )),
         /// Free text, such as a data centre. Replicas are spread over the zones.
         zone: Option<String> = Key::text(),
+        /// The shards of regions that this node stores: all, its share of them, or none. It
+        /// counts when the node founds or joins a cluster; later, use `meridian cluster copies`.
+        copies: Copies = Key::parsed("`all`, `share` or `sessions`", str::parse::<Copies>).or("all"),
         /// This node belongs to the site that stands by: it has all data, but neither votes nor
         /// serves clients before `meridian cluster promote`.
         standby: bool = Key::boolean().or(false),

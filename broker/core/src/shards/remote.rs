@@ -14,6 +14,8 @@ use tokio::sync::watch;
 
 /// A source that has not answered is asked last for this long.
 const AVOID_TIME: Duration = Duration::from_secs(5);
+/// Without a report for this long, a shard counts as having no leader.
+const REPORT_LIFETIME: Duration = Duration::from_secs(3);
 
 /// The reports on one shard.
 #[derive(Default)]
@@ -21,6 +23,8 @@ pub struct Remote {
     report: watch::Sender<Option<Arc<v1::ShardReport>>>,
     leader: watch::Sender<Option<NodeId>>,
     sources: Mutex<Vec<NodeId>>,
+    /// When the newest report has arrived.
+    noted: Mutex<Option<Instant>>,
     /// When each source has last failed.
     failures: Mutex<BTreeMap<NodeId, Instant>>,
 }
@@ -37,6 +41,7 @@ impl Remote {
             let leader = Some(NodeId(report.leader));
             (self.leader).send_if_modified(|known| std::mem::replace(known, leader) != leader);
             *self.sources.lock() = sources;
+            *self.noted.lock() = Some(runtime::now());
             *known = Some(Arc::new(report));
             true
         });
@@ -45,6 +50,14 @@ impl Remote {
     /// The newest report.
     pub fn report(&self) -> Option<Arc<v1::ShardReport>> {
         self.report.borrow().clone()
+    }
+
+    /// The newest report, if its leader is likely to lead still: it repeats the report each second
+    /// while a majority answers.
+    pub fn current_report(&self) -> Option<Arc<v1::ShardReport>> {
+        let noted = (*self.noted.lock())?;
+        self.report()
+            .filter(|_| runtime::since(noted) < REPORT_LIFETIME)
     }
 
     /// Watches the value of [`Remote::report`].
