@@ -330,6 +330,12 @@ impl ShardState {
         self.retained.count_of(user)
     }
 
+    /// [`ShardState::retained_count_of`] for each user that has such messages, in any order.
+    pub fn retained_counts(&self) -> impl Iterator<Item = (&str, usize)> {
+        self.expect_replica();
+        self.retained.counts()
+    }
+
     /// The retained message that a client has published to `topic`.
     #[must_use]
     pub fn retained_message(&self, topic: &TopicName) -> Option<&log::Message> {
