@@ -15,7 +15,7 @@ BUILT := $(or $(CARGO_TARGET_DIR),$(CURDIR)/target)
 # The fault campaigns of `make chaos`. `meridian-chaos --help` explains them.
 CAMPAIGNS := kill-leader kill-follower pause-leader kill-all power-cut power-cut-one power-cut-control failing-disk \
 	full-disk slow-disk partition one-way clocks damage positions out-of-memory members careless members-partition \
-	rolling region takeover restore sessions flows sinks
+	rolling region takeover restore sessions flows sinks light-nodes light-nodes-partition
 # The traces of `make bench-traces`, and the program that replays them.
 TRACES := liverpool_bus helsinki_quick edge_synthetic austin_raworder austin_dups austin_disorder austin_bus
 REPLAY := scripts/cargo-release test --release -p meridian --test tests --
