@@ -105,6 +105,14 @@ impl Shard {
         self.replica().ok_or_else(gone)
     }
 
+    /// Calls `read`, and returns its result if this node has used a replica all the while. Without
+    /// one, the tail may have empty records in the place of events.
+    pub fn with_replica<T>(&self, read: impl FnOnce() -> T) -> Option<T> {
+        let usage = self.watch_replica();
+        let result = self.has_replica().then(read);
+        result.filter(|_| usage.has_changed().is_ok_and(|has_changed| !has_changed))
+    }
+
     /// Whether this node has a replica in use, or an outline from a leader.
     #[must_use]
     pub fn is_known(&self) -> bool {
