@@ -41,6 +41,7 @@ mod questions;
 mod readiness;
 mod reads;
 mod region_moves;
+mod region_questions;
 mod region_removal;
 mod region_routing;
 mod region_steps;

@@ -37,6 +37,7 @@ use super::options::ClusterOptions;
 use super::other_nodes::OtherNodes;
 use super::passwords::PasswordExchange;
 use super::readiness::Readiness;
+use super::region_questions;
 use super::regions::{ConfiguredRegions, RegionShards};
 use super::removal::Membership;
 use super::standby::Standby;
@@ -247,6 +248,7 @@ fn regions(
     membership: &Membership,
 ) -> RegionShards {
     let (groups, vitals) = (&links.groups, &links.vitals);
+    region_questions::register(&groups.shards);
     RegionShards {
         groups: Arc::clone(groups),
         placer: Arc::new(GroupPlacer {

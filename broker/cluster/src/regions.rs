@@ -19,7 +19,7 @@ use meridian_shard::{MetaReply, MetaState, is_whole, log, region_of};
 use parking_lot::Mutex;
 
 use super::groups::LocalGroups;
-use super::members::{GroupPlacer, voters, wanted};
+use super::members::{GroupPlacer, voters};
 
 /// Interval between two checks while a region is moving.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -254,7 +254,7 @@ impl RegionShards {
 
     /// Whether this node's copies show that the region's shard serves it, and no other shard does.
     pub(super) fn has_arrived(&self, region: &log::Region) -> bool {
-        let is_open = |shard: &Shard| shard.state.lock().is_open();
+        let is_open = |shard: &Shard| is_past_move(region, shard) || shard.state.lock().is_open();
         self.groups.shards.named(&region.name).is_some_and(is_open) && self.has_left(region)
     }
 
@@ -267,25 +267,19 @@ impl RegionShards {
             .filter(|source| !map.has_removed(source));
         sources.all(|source| {
             let source = self.groups.shards.named(source);
-            source.is_some_and(|source| source.state.lock().sealed_at(&region.name).is_some())
+            source.is_some_and(|source| {
+                is_past_move(region, source)
+                    || source.state.lock().sealed_at(&region.name).is_some()
+            })
         })
     }
 
     /// Whether this node will keep the leadership of a shard. A transfer would make publishers send
     /// again.
     fn stays_leader(&self, shard: &Shard) -> bool {
-        let meta = self.groups.meta.lock();
-        let group = (shard.index.at() + 1, shard.name.as_str());
-        let placement = meta.placement(&shard.name);
-        let unfit = self.placer.vitals.unfit(self.groups.id);
-        let wanted = wanted(
-            group,
-            meta.nodes(),
-            &self.placer.voting(&meta),
-            &unfit,
-            placement,
-        )
-        .leader;
+        let nodes = self.groups.meta.lock().nodes().clone();
+        let at = shard.index.at() + 1;
+        let wanted = self.placer.wanted(&nodes, at, &shard.name).leader;
         let peers = self.groups.transport.peers();
         let is_there = |id: NodeId| {
             let peer = peers.iter().find(|peer| peer.node == id);
@@ -329,7 +323,7 @@ impl RegionShards {
         let (Some(region), Some(shard)) = (region, self.groups.shards.named(name)) else {
             return v1::RegionStanding::default();
         };
-        let open = match shard.group.status().leader {
+        let open = match shard.leader.node() {
             Some(leader) if leader == self.groups.id => {
                 let revision = self.groups.meta.lock().fences().revision;
                 let has_all =
@@ -456,6 +450,12 @@ impl RegionShards {
         };
         self.groups.meta.change_here(entry).await.map(|_| ())
     }
+}
+
+/// Whether this node need not see the move of `region` in `shard`. Without a replica, a node reads
+/// only new events, so it need not wait for the report of a leader once the move is over.
+fn is_past_move(region: &log::Region, shard: &Shard) -> bool {
+    region.settled && !shard.has_replica()
 }
 
 /// Founds the group, unless another node has.

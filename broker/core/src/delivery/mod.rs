@@ -27,6 +27,7 @@ pub use dispatch::Dispatch;
 pub use effects::{ShardEffects, end_subscribers};
 pub use follow_ups::{FollowUp, FollowUps, run as run_follow_ups};
 pub use handover::run as run_handover;
+pub use homes::may_have_sessions;
 pub use offline_queue::OfflineQueueLimit;
 pub use peers::{Peers, received_within};
 pub use purge::run as run_purge;
