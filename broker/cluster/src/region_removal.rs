@@ -19,6 +19,7 @@ use meridian_proto::NodeId;
 use meridian_proto::cluster::v1;
 use meridian_shard::{Contents, MetaState, Offset, Reply, Unremovable, log, region_of};
 
+use super::copies::copies_of;
 use super::region_questions::{self, has_events_for_sinks};
 use super::region_steps::{import, standings};
 use super::regions::{POLL_INTERVAL, RegionShards, is_drained};
@@ -234,7 +235,9 @@ async fn needed_by_sinks(
     for (node, standing) in standings {
         let (written, needed) = match standing {
             Some(standing) => (standing.written, NeededBySinks::Behind(*node)),
-            None if has_own_sinks => (0, NeededBySinks::Unreachable(*node)),
+            None if has_own_sinks && may_store(local, shard, *node) => {
+                (0, NeededBySinks::Unreachable(*node))
+            }
             None => continue,
         };
         if written < u64::MAX && has_events_for_sinks(shards, shard, Offset(written)).await? {
@@ -242,6 +245,14 @@ async fn needed_by_sinks(
         }
     }
     Ok(None)
+}
+
+/// Whether `node` may have a replica of `shard`, which its file sinks would write.
+fn may_store(local: &RegionShards, shard: &Shard, node: NodeId) -> bool {
+    let status = local.groups.shard_status(shard);
+    let is_member = status.voters.contains_key(&node) || status.learners.contains_key(&node);
+    let is_full = !copies_of(&local.groups.meta.lock(), node).is_light();
+    is_full || is_member || status.voters.is_empty()
 }
 
 /// Whether no other node uses the shard of the region any more.
