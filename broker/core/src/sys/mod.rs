@@ -4,8 +4,8 @@
 //! counts all messages of the cluster that are retained or queued for sessions. `clients/expired`
 //! and `shared_subscriptions` count all sessions of the cluster. `clients/active`,
 //! `clients/inactive` and `messages/stored` are mosquitto's earlier names of `clients/connected`,
-//! `clients/disconnected` and `store/messages/count`, which it publishes too. The numbers of a shard
-//! without a replica here are those of its leader's last report.
+//! `clients/disconnected` and `store/messages/count`, which it publishes too. The numbers of a
+//! shard without a replica here are those of its leader's last report.
 
 mod load;
 
