@@ -67,7 +67,9 @@ const METRICS: &[(&str, MetricKind, &str)] = &[
     ("meridian_disk_full", MetricKind::Gauge, "0: enough free space. 1: less than the minimum; publications are refused if no other node can lead. 2: less than half of the minimum; the log of this node stops."),
     ("meridian_disk_min_free_bytes", MetricKind::Gauge, "Minimum of free space on the volume of the data directory."),
     ("meridian_disk_slow", MetricKind::Gauge, "1 if flushes take much longer than on other nodes, so that this node leads only shards that no other node can lead; otherwise 0."),
+    ("meridian_event_sources_left_total", MetricKind::Counter, "Times that this node left the node from which it read the events of a shard, because that node failed or lagged."),
     ("meridian_events_dropped_unread_total", MetricKind::Counter, "Events that were deleted before a sink had read them, because the limit of unread events was reached, by shard."),
+    ("meridian_events_served_total", MetricKind::Counter, "Events that this node sent to the subscribers of nodes without a replica, by shard."),
     ("meridian_events_unread_alarm", MetricKind::Gauge, "Unread events of sinks, compared with their limit, on the leader of the shard. 0: below 80 %. 1: 80 % or more. 2: the limit is reached, and events are deleted."),
     ("meridian_fences", MetricKind::Gauge, "Fences."),
     ("meridian_handshakes_failed_total", MetricKind::Counter, "Handshakes of TLS and WebSocket, and PROXY headers, that failed or timed out."),
@@ -171,6 +173,7 @@ const RELOADS: [&str; 2] = ["done", "refused"];
 /// Creates counters with the value 0 before the first count, so that `rate()` and `increase()` see
 /// that count, too.
 fn begin_at_zero() {
+    metrics::counter!("meridian_event_sources_left_total").increment(0);
     for kind in AlertKind::ALL {
         metrics::counter!("meridian_alerts_total", "type" => kind.as_str()).increment(0);
     }

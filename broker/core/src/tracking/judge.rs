@@ -108,7 +108,8 @@ impl Tracking {
                     fixes,
                     next_offset: self.shards.get(index).tail.head().0,
                 });
-                self.dispatch.everywhere(message, seen);
+                self.dispatch
+                    .everywhere(message, seen.map(|seen| (index, seen)));
                 None
             }
             Judgement::Plain => {
