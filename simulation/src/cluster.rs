@@ -469,6 +469,7 @@ fn cluster_options(id: u64) -> ClusterOptions {
         seeds: Vec::new(),
         bootstrap: true,
         verify_every: None,
+        balance: meridian_cluster::BalanceOptions::default(),
         replica_drop_delay: Duration::from_secs(1),
         join_token: None,
         witness: None,

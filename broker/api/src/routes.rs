@@ -63,7 +63,7 @@ pub(crate) fn guarded() -> Routes {
         "graphql": graphql::open, graphql::answer;
         "push": push::key, push::list, push::subscribe, push::unsubscribe;
         "operate": operate::nodes, cluster::change_node, cluster::rebalance, cluster::promote;
-        "operate": problems::list;
+        "operate": problems::list, operate::load::show;
         "operate": regions::list, regions::add, regions::remove, regions::split;
         "operate": operate::shards, cluster::transfer, cluster::verify, cluster::move_copy;
         "operate": clients::list, clients::show, operate::kick, trace::trace;

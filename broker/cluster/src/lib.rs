@@ -9,6 +9,8 @@
 
 mod accepted;
 mod admission;
+mod balance;
+mod balanced;
 mod bootstrap;
 mod calls;
 mod clients;
@@ -24,6 +26,7 @@ mod kept_out;
 mod lease;
 mod leaving;
 mod links;
+mod load;
 mod lost_connections;
 mod lost_directory;
 mod member;
@@ -68,6 +71,7 @@ mod vitals;
 mod witness;
 
 pub use accepted::accept_node;
+pub use balance::{ClusterLoad, cluster_load, run as run_balance};
 pub use bootstrap::{FirstStart, JoiningNode, bootstrap_or_join, founding_marker, role_on_disk};
 pub use calls::Calls;
 pub use clients::{BacklogReport, NodeClients};
@@ -87,7 +91,7 @@ pub use missing_section::{missing_section, missing_section_in};
 pub use new_regions::{find_new_regions, run as run_new_regions, set_configured_regions};
 pub use node_report::{NodeReport, RaftReport};
 pub use not_ready::{NotReady, disk_full};
-pub use options::{ClusterOptions, WitnessOptions};
+pub use options::{BalanceOptions, ClusterOptions, WitnessOptions};
 pub use passwords::{HashOfUser, PasswordExchange, PasswordFetcher};
 pub use presence::{end_drain, run_presence};
 pub use readiness::{QUORUM_TIMEOUT, run as run_readiness, run_kept_out};

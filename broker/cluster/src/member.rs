@@ -31,9 +31,10 @@ use super::dead_letters::DeadLetterEraser;
 use super::groups::LocalGroups;
 use super::lease::LeaseKeeper;
 use super::links::{HalfLinks, Links};
+use super::load::LoadMeter;
 use super::members::GroupPlacer;
 use super::meta_log::MetaLog;
-use super::options::ClusterOptions;
+use super::options::{BalanceOptions, ClusterOptions};
 use super::other_nodes::OtherNodes;
 use super::passwords::PasswordExchange;
 use super::readiness::Readiness;
@@ -69,6 +70,7 @@ pub struct Member {
     pub member: Option<log::ClusterNode>,
     /// Token that new nodes must send.
     pub(super) join_token: Option<Secret<String>>,
+    pub(super) balance: BalanceOptions,
 
     pub meta: Arc<MetaLog>,
     pub groups: Arc<LocalGroups>,
@@ -85,6 +87,7 @@ pub struct Member {
     pub clients: LocalClients,
     pub dead_letters: Arc<DeadLetterEraser>,
     pub passwords: Arc<PasswordExchange>,
+    pub(super) load: LoadMeter,
 
     /// The fixes that it judges as a leader.
     pub tracking: Arc<Tracking>,
@@ -130,6 +133,8 @@ impl Member {
             data_dir: options.data_dir.to_owned(),
             member: options.entry,
             join_token: options.cluster.and_then(|of| of.join_token.clone()),
+            balance: options.cluster.map(|of| of.balance).unwrap_or_default(),
+            load: LoadMeter::default(),
             meta: Arc::clone(&groups.meta),
             groups: Arc::clone(groups),
             others: Arc::clone(&standby.others),

@@ -22,6 +22,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::accepted::accepted;
+use super::balanced::{self, BalancedPlace};
 use super::forks::{forked_groups, present_forks};
 use super::groups::LocalGroups;
 use super::leaving::{keep_last, remove_left};
@@ -116,16 +117,33 @@ impl GroupPlacer {
                 .collect();
             unfit.extend(worse_linked(&able, &one_way));
         }
-        let placement = meta.placement(group);
+        let placement = self.placement(&meta, group);
+        let placement = placement.as_ref();
         wanted((at, group), nodes, &self.voting(&meta), &unfit, placement)
     }
 
     /// Returns the voters that a group is to have. They may not vote yet.
     pub fn wanted_voters(&self, meta: &MetaState, group: &str) -> Vec<NodeId> {
-        let (voting, placement) = (self.voting(meta), meta.placement(group));
+        let placement = self.placement(meta, group);
+        let (voting, placement) = (self.voting(meta), placement.as_ref());
         // Neither the number of the group nor unfit nodes matter for the voters.
         let (group, unfit) = ((0, group), BTreeSet::new());
         wanted(group, meta.nodes(), &voting, &unfit, placement).voters
+    }
+
+    /// The placement of a group by an operator, or else by the balance.
+    fn placement(&self, meta: &MetaState, group: &str) -> Option<Placement> {
+        balanced::merged(meta.placement(group), self.balanced(meta, group))
+    }
+
+    /// The place to which the balance has moved a group, while it is in force.
+    pub(super) fn balanced(&self, meta: &MetaState, group: &str) -> Option<BalancedPlace> {
+        balanced::in_force(meta, group, || self.voters_by_rule(meta, group))
+    }
+
+    /// The voters of a group without any placement.
+    pub(super) fn voters_by_rule(&self, meta: &MetaState, group: &str) -> Vec<NodeId> {
+        voters(group, meta.nodes(), &self.voting(meta))
     }
 
     /// The nodes that should lead no group, as long as others can: by their vitals, or because they

@@ -9,6 +9,8 @@ use meridian_raft::{GroupStatus, SpaceLevel};
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use super::load::LeaderLoad;
+
 /// The status that a node reports.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct NodeReport {
@@ -65,6 +67,8 @@ pub struct NodeReport {
     pub(super) cluster_id: String,
     pub(super) disk: DiskReport,
     pub(super) groups: Vec<GroupReport>,
+    /// The shards that the node leads, as soon as it has measured them.
+    pub(super) load: Vec<LeaderLoad>,
     /// Time since the last moment whose acknowledged messages are all on the node; null if it
     /// serves clients, or has not caught up since its start.
     #[schema(required)]

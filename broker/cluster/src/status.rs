@@ -78,6 +78,7 @@ pub fn own_status(node: &Member) -> Value {
             flush_ms: flush.map(|flush| flush.as_secs_f64() * 1000.0),
         },
         groups,
+        load: node.load.report(),
         standby_lag_s: standby_lag.map(|lag| lag.as_secs_f64()),
     })
 }

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use super::CommandResult;
 use super::api::{ApiArgs, display, list};
+use super::cluster_load;
 use super::terminal::{counted, printable};
 
 pub(super) fn status(api: &ApiArgs) -> CommandResult {
@@ -13,15 +14,19 @@ pub(super) fn status(api: &ApiArgs) -> CommandResult {
     let shards = list(&api.list("/api/v1/shards")?);
     if api.json {
         let nodes = list(&api.list("/api/v1/nodes")?);
-        let status = json!({ "nodes": nodes, "shards": shards, "warnings": config["warnings"] });
+        let (load, warnings) = (cluster_load::read(api)?, &config["warnings"]);
+        let status =
+            json!({ "nodes": nodes, "shards": shards, "load": load, "warnings": warnings });
         print_stdout!("{status}");
         return Ok(());
     }
-    // Both routes wait for nodes that do not answer, so they are called at the same time.
-    let (nodes, reported) = std::thread::scope(|scope| {
+    // These routes wait for nodes that do not answer, so they are called at the same time.
+    let (nodes, reported, load) = std::thread::scope(|scope| {
         let reported = scope.spawn(|| api.get_unless("/api/v1/problems", 404));
-        (api.list("/api/v1/nodes"), reported.join())
+        let load = scope.spawn(|| cluster_load::read(api));
+        (api.list("/api/v1/nodes"), reported.join(), load.join())
     });
+    let load = load.unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
     let nodes = list(&nodes?);
     let problems = match reported.unwrap_or_else(|panic| std::panic::resume_unwind(panic))? {
         Some(answer) => Vec::from_iter(list(&answer).iter().map(|one| display(&one["text"]))),
@@ -41,8 +46,14 @@ pub(super) fn status(api: &ApiArgs) -> CommandResult {
     for problem in problems {
         print_stdout!("! {problem}");
     }
-    print_stdout!("\n{}", aligned(&node_table(&nodes, &shards)));
-    print_stdout!("\n{}", aligned(&shard_table(&nodes, &shards)));
+    let (mut of_nodes, mut of_shards) = (node_table(&nodes, &shards), shard_table(&nodes, &shards));
+    if let Some(load) = &load {
+        cluster_load::add_columns(load, &mut of_nodes, &mut of_shards);
+    }
+    print_stdout!("\n{}\n\n{}", aligned(&of_nodes), aligned(&of_shards));
+    if let Some(load) = &load {
+        print_stdout!("\n{}", cluster_load::advice(load));
+    }
     Ok(())
 }
 

@@ -6,6 +6,7 @@ pub(crate) mod clients;
 pub(crate) mod cluster;
 pub(crate) mod end_session;
 pub(crate) mod health;
+pub(crate) mod load;
 pub(crate) mod problems;
 pub(crate) mod regions;
 pub(crate) mod sinks;

@@ -21,6 +21,7 @@ use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::sync::watch;
 
+use super::load::LoadCounter;
 use super::machine::ShardMachine;
 use super::remote::Remote;
 use super::replica_use::ReplicaUse;
@@ -61,6 +62,8 @@ pub struct Leader {
     usage: Arc<ReplicaUse>,
     remote: Arc<Remote>,
     entries: metrics::Counter,
+    /// The work that this node has done as the leader.
+    pub load: Arc<LoadCounter>,
 }
 
 impl Leader {
@@ -82,6 +85,7 @@ impl Leader {
             usage,
             remote,
             entries: metrics::counter!("meridian_shard_entries_total"),
+            load: Arc::new(LoadCounter::new(shard)),
         }
     }
 
@@ -149,6 +153,7 @@ impl Leader {
         let now_ms = self.clock.lock().stamp();
         let stamped = long_copy(entry.len(), || stamp(entry, now_ms));
         self.entries.increment(1);
+        self.load.add_bytes(stamped.len());
         match self.group.propose_with(stamped, attachment).await {
             Ok(()) => Ok(()),
             Err(ProposeError::Stopped) => Err(AppendError::Stopped),

@@ -10,10 +10,10 @@ use meridian_base::runtime;
 use meridian_base::startup::{REACH_TIMEOUT, StartError, Startup};
 use meridian_cluster::{
     Calls, FirstStart, JoiningNode, PasswordFetcher, QUORUM_TIMEOUT, absent_nodes, adopt_settings,
-    adopt_sink_topics, bootstrap_or_join, missing_section_in, role_on_disk, run_exports,
-    run_kept_out, run_links, run_lost_directory, run_members, run_new_regions, run_presence,
-    run_readiness, run_region_moves, run_regions, run_removal, run_seeds, run_standby, run_verify,
-    run_vitals, watch_lease,
+    adopt_sink_topics, bootstrap_or_join, missing_section_in, role_on_disk, run_balance,
+    run_exports, run_kept_out, run_links, run_lost_directory, run_members, run_new_regions,
+    run_presence, run_readiness, run_region_moves, run_regions, run_removal, run_seeds,
+    run_standby, run_verify, run_vitals, watch_lease,
 };
 use meridian_core::accounts::CurrentAccounts;
 use meridian_core::areas;
@@ -358,6 +358,7 @@ impl Node {
             let (membership, vitals) = (Arc::clone(&node.membership), Arc::clone(&node.vitals));
             self.spawn(run_new_regions(regions(), membership, stopped.clone()));
             self.spawn(run_exports(groups(), stopped.clone()));
+            self.spawn(run_balance(Arc::clone(node), stopped.clone()));
             self.spawn(run_standby(Arc::clone(&node.standby), stopped.clone()));
             self.spawn(run_lost_directory(groups(), vitals, stopped.clone()));
         }
