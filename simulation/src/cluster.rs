@@ -21,8 +21,8 @@ use meridian_core::session::SharedStrategy;
 use meridian_gateways::connection;
 use meridian_node::node::{Node, NodeOptions, RunIdentity};
 use meridian_proto::NodeId;
-use meridian_raft::stand_in::{AnyMachine, NodeStandIn, SimulatedGroup};
-use meridian_raft::{ClusterId, GroupInit, OpenGroupError, Transport};
+use meridian_raft::stand_in::{AnyMachine, NodeStandIn, StateStandIn};
+use meridian_raft::{AnyGroup, ClusterId, GroupInit, OpenGroupError, Transport};
 use meridian_shard::{META_GROUP, log};
 use parking_lot::Mutex;
 use prost::Message as _;
@@ -547,13 +547,28 @@ impl NodeStandIn for NodeGroups {
         }
     }
 
-    fn open_group<'a>(
+    fn has_group(&self, name: &str) -> bool {
+        let cluster = self.cluster.upgrade();
+        cluster.is_some_and(|cluster| cluster.groups[name].has_data(self.node))
+    }
+
+    fn has_dropped(&self, name: &str) -> bool {
+        let cluster = self.cluster.upgrade();
+        cluster.is_some_and(|cluster| cluster.groups[name].has_dropped(self.node))
+    }
+
+    fn state(&self, name: &str) -> Arc<dyn StateStandIn> {
+        let cluster = self.cluster.upgrade().expect("it starts its nodes");
+        cluster.groups[name].state(self.node)
+    }
+
+    fn open_replica<'a>(
         &'a self,
-        name: &'a str,
+        vacant: &'a AnyGroup,
         machine: Box<dyn AnyMachine>,
         transport: &'a Transport,
         init: GroupInit,
-    ) -> BoxFuture<'a, Result<SimulatedGroup, OpenGroupError>> {
+    ) -> BoxFuture<'a, Result<(), OpenGroupError>> {
         async move {
             let cluster = self.cluster.upgrade().expect("it starts its nodes");
             let takes = {
@@ -561,8 +576,10 @@ impl NodeStandIn for NodeGroups {
                 rng.u64(..*longest)
             };
             cluster.sim.sleep(takes).await;
-            let group = &cluster.groups[name];
-            group.open(self.node, machine, transport, init).await
+            let group = &cluster.groups[vacant.name()];
+            group
+                .open(self.node, vacant, machine, transport, init)
+                .await
         }
         .boxed()
     }

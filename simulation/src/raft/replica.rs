@@ -38,6 +38,8 @@ pub(super) struct Flushed {
     pub(super) is_apart: bool,
     /// Whether the provoked defect would forget a part of `state`.
     pub(super) is_exposed: bool,
+    /// The record of the last replica that the node has dropped.
+    pub(super) tombstone: Option<v1::Tombstone>,
 }
 
 /// See the module.
@@ -58,7 +60,7 @@ impl Replica {
     pub(super) fn open(
         group: &Arc<Group>,
         node: u64,
-        flushed: Arc<Mutex<Flushed>>,
+        (flushed, store): (Arc<Mutex<Flushed>>, Shared),
         machine: Box<dyn AnyMachine>,
     ) -> Self {
         let (log, state) = {
@@ -71,7 +73,7 @@ impl Replica {
             flushed,
             has_crashed: Arc::default(),
             log: Mutex::new(log),
-            store: Shared::default(),
+            store,
             position: Mutex::default(),
             machine: Mutex::new(machine),
         };
@@ -241,6 +243,18 @@ impl ReplicaStandIn for Replica {
             self.store_state(state.clone());
             self.restore(state);
             self.observe(last + 1);
+        }
+        .boxed()
+    }
+
+    fn tombstone(&self) -> Option<v1::Tombstone> {
+        self.flushed.lock().tombstone
+    }
+
+    fn delete(&self, tombstone: v1::Tombstone) -> BoxFuture<'_, ()> {
+        async move {
+            self.write_tables().await;
+            self.group.delete(self.node, tombstone);
         }
         .boxed()
     }

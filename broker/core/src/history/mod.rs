@@ -85,6 +85,7 @@ impl HistoryKeeper {
                 _ = stop.changed() => return,
                 changed = leads.changed() => if changed.is_err() { return },
                 _ = work, if is_leader => {}
+                () = retention::run_as_follower(&self, shard), if !is_leader => {}
             }
             for name in [
                 "meridian_history_bytes",

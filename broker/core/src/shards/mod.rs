@@ -105,6 +105,8 @@ pub struct Shard {
     /// Its Raft group.
     pub group: Group<ShardMachine>,
     pub(crate) machine: ShardMachine,
+    /// Locked while this node gains or drops its replica.
+    pub(crate) replica_change: tokio::sync::Mutex<()>,
     /// The reports of its leaders, which count while this node uses no replica.
     pub remote: Arc<Remote>,
     /// All events below this offset are in the queues of the persistent sessions that subscribe to

@@ -80,19 +80,27 @@ impl Core {
 
 impl ShardContext {
     /// Opens the shard and starts to process its log. `effects` creates the receiver of the effects
-    /// of its log.
+    /// of its log. Without `init`, the shard has no replica.
     pub(crate) async fn open_shard(
         &self,
         (index, name): (ShardIndex, &str),
         effects: impl FnOnce(&Core) -> Arc<dyn EffectSink> + Send,
         backend: &GroupBackend,
-        init: GroupInit,
+        init: Option<GroupInit>,
     ) -> Result<OpenedShard, OpenGroupError> {
         let name = name.to_owned();
         let core = Core::new(&name, self);
         let machine = self.machine(&core, effects(&core));
-        let opening = backend.open(&name, init, machine.clone(), &self.transport);
-        let (group, reader) = opening.await?;
+        let (group, reader) = match init {
+            Some(init) => {
+                let opening = backend.open(&name, init, machine.clone(), &self.transport);
+                opening.await?
+            }
+            None => {
+                machine.usage.begin_without_replica(&core.state);
+                backend.open_vacant(&name).await?
+            }
+        };
         let remote = Arc::new(Remote::default());
         core.tail.start_at(core.state.lock().next_offset());
         let leader = Leader::new(
@@ -115,6 +123,7 @@ impl ShardContext {
             relayed: core.relayed,
             group,
             machine,
+            replica_change: Default::default(),
             remote,
             leader,
             leading: core.leading,
