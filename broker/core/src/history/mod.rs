@@ -69,6 +69,7 @@ impl HistoryKeeper {
     pub async fn run(self: Arc<Self>, index: ShardIndex, mut stop: watch::Receiver<bool>) {
         let shard = self.shards.get(index);
         let mut leads = shard.leading.watch();
+        let is_limited = self.bytes_max < u64::MAX;
         while !*stop.borrow() {
             let is_leader = *leads.borrow_and_update();
             let work = async {
@@ -85,7 +86,7 @@ impl HistoryKeeper {
                 _ = stop.changed() => return,
                 changed = leads.changed() => if changed.is_err() { return },
                 _ = work, if is_leader => {}
-                () = retention::run_as_follower(&self, shard), if !is_leader => {}
+                () = retention::run_as_follower(&self, shard), if !is_leader && is_limited => {}
             }
             for name in [
                 "meridian_history_bytes",

@@ -42,10 +42,12 @@ pub(super) async fn run(keeper: &HistoryKeeper, shard: &Shard) {
 /// Keeps the limit of this node while another one leads `shard`. In a cluster with light nodes, the
 /// leader may store fewer shards, and does not see that this node is full. Never returns.
 pub(super) async fn run_as_follower(keeper: &HistoryKeeper, shard: &Shard) {
-    // Leaders report only in such a cluster. The shard owns the sender, so it is not closed.
-    let _reported = shard.remote.watch().wait_for(Option::is_some).await.is_ok();
+    let is_light = |node: &log::ClusterNode| node.copies() != log::Copies::All;
     loop {
         runtime::sleep(FOLLOWER_CHECK_INTERVAL).await;
+        if !keeper.meta.lock().nodes().values().any(is_light) {
+            continue;
+        }
         let surplus = || surplus_days(keeper, shard, shard.leader.log_ms() / DAY_MS);
         if !shard.has_replica() || surplus().is_empty() {
             continue;
