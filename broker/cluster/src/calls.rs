@@ -141,6 +141,9 @@ async fn answer(node: &Member, from: NodeId, request: request::Body) -> Option<r
             Ok(index) => reply::Body::Index(index),
             Err(error) => refuse(&error.to_string(), None),
         },
+        request::Body::SearchDevices(search) => {
+            reply::Body::SearchedDevices(tracking.search_as_leader(&search.devices).await)
+        }
         request::Body::Explain(device) => {
             let explained = json!(tracking.dispatch.fix_history.explain(&device));
             reply::Body::Explanation(explained.to_string().into())
@@ -282,6 +285,7 @@ async fn judge_fixes(tracking: &Tracking, fixes: v1::Fixes) -> reply::Body {
             connection: item.connection,
             carrier: item.carrier,
             part: item.part,
+            presumes_home: item.presumes_home,
         };
         Some((item, None))
     });
@@ -294,6 +298,8 @@ async fn judge_fixes(tracking: &Tracking, fixes: v1::Fixes) -> reply::Body {
         refused: results.iter().map(is_refused).collect(),
         moved: results.iter().map(is_moved).collect(),
         applied_index: shard.group.status().applied_index,
+        // The status may not show the entry yet whose replies have just come.
+        acknowledged_index: shard.acknowledged_index(),
     })
 }
 

@@ -203,9 +203,9 @@ impl Drop for TenantConnection {
     }
 }
 
-/// The meters, by tenant. No tenant's name is ever freed, so no meter is removed.
-#[derive(Debug, Default)]
-pub struct TenantUsage(RwLock<BTreeMap<Arc<str>, Arc<TenantMeter>>>);
+/// The meters, by tenant. No tenant's name is ever freed, so no meter is removed. Cheap to clone.
+#[derive(Debug, Clone, Default)]
+pub struct TenantUsage(Arc<RwLock<BTreeMap<Arc<str>, Arc<TenantMeter>>>>);
 
 impl TenantUsage {
     /// The meter of `tenant`, which must be the name of a tenant of the cluster.

@@ -29,7 +29,7 @@ use meridian_core::shards::{
 };
 use meridian_core::sys::SysTopics;
 use meridian_core::tenants::TenantTopicsByUser;
-use meridian_core::tracking::{Crossed, Freshness, LargeMessages, Tracking};
+use meridian_core::tracking::{Crossed, Freshness, LargeMessages, Tracking, register_questions};
 use meridian_mqtt::topic::TopicFilter;
 use meridian_raft::{Group, OpenGroupError, Transport};
 use meridian_shard::{FenceCatalog, META_GROUP, MemoryStore, MetaState, NodeRun, Offset};
@@ -176,6 +176,7 @@ fn tracking(
         transport.clone(),
         base.dispatch.peers.clone(),
     );
+    register_questions(&base.shards);
     Tracking {
         id: options.id,
         is_alone: options.cluster.is_none(),
@@ -193,6 +194,8 @@ fn tracking(
         redirects: base.shared.redirects.clone(),
         freshness: Freshness::default(),
         crossed: Crossed::default(),
+        places: Default::default(),
+        searches: Default::default(),
         large_messages: LargeMessages::default(),
         fence_attachments: Default::default(),
     }

@@ -337,6 +337,7 @@ impl Node {
         let (broker, dispatch) = (&self.broker, &self.broker.dispatch);
         self.spawn(run_follow_ups(
             Arc::clone(&self.shards),
+            Arc::clone(&broker.tracking.meta),
             Arc::clone(&broker.access),
             Arc::clone(&broker.retained_quota),
             Arc::clone(&dispatch.clocks),
@@ -372,7 +373,8 @@ impl Node {
         self.spawn(sys::run(observed, stopped.clone()));
         self.spawn(areas::run(Arc::clone(&broker.areas), stopped.clone()));
         let tracking = || Arc::clone(&broker.tracking);
-        self.spawn(run_redirects(tracking(), inboxes.redirected));
+        let usage = broker.tenant_usage.clone();
+        self.spawn(run_redirects(tracking(), usage, inboxes.redirected));
         self.spawn(run_crossings(tracking(), stopped.clone()));
         self.spawn(run_regions(regions(), stopped.clone()));
         self.spawn(run_region_moves(regions(), stopped.clone()));
