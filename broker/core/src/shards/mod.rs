@@ -25,6 +25,7 @@ mod load;
 mod machine;
 mod open;
 mod pipeline;
+mod progress;
 mod proposal;
 mod questions;
 mod queue;
@@ -390,6 +391,8 @@ pub struct Shards {
 impl Shards {
     /// Creates the list without shards.
     pub fn new(current_map: Arc<CurrentMap>) -> Self {
+        let questions = Questions::default();
+        questions.register(progress::AskProgress);
         Shards {
             current_map,
             list: (0..SHARDS_MAX).map(|_| OnceLock::new()).collect(),
@@ -397,7 +400,7 @@ impl Shards {
             by_name: RwLock::default(),
             revision: AtomicU64::new(0),
             has_own_sinks: AtomicBool::new(false),
-            questions: Questions::default(),
+            questions,
         }
     }
 
