@@ -7,15 +7,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_proto::NodeId;
+use meridian_shard::facts::BALANCED;
 use meridian_shard::log::{ClusterNode, MetaEntry, Placement};
 use meridian_shard::{MetaState, facts, standby};
 use serde::{Deserialize, Serialize};
 
 use super::accepted::accepted;
 use super::copies::{Copies, copies_of};
-
-/// Prefix of facts, by shard: a [`BalancedPlace`] as JSON.
-const FACT: &str = "balanced-";
 
 /// The voters and the leader that the balance has chosen for a shard.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,13 +38,13 @@ pub(super) fn place(shard: &str, rule: &[NodeId], voters: &[NodeId], leader: Nod
         voters: voters.iter().map(|id| id.0).collect(),
         leader: leader.0,
     };
-    facts::put_json(&format!("{FACT}{shard}"), &place)
+    facts::put_json(&format!("{BALANCED}{shard}"), &place)
 }
 
 /// The entries that delete the places of all shards for which `is_in_force` returns false.
 pub(super) fn deletions(meta: &MetaState, is_in_force: impl Fn(&str) -> bool) -> Vec<MetaEntry> {
-    let keys = meta.facts().entries_below(FACT).map(|(key, _)| key);
-    let ended = keys.filter(|key| !is_in_force(&key[FACT.len()..]));
+    let keys = meta.facts().entries_below(BALANCED).map(|(key, _)| key);
+    let ended = keys.filter(|key| !is_in_force(&key[BALANCED.len()..]));
     ended.map(facts::delete).collect()
 }
 
@@ -56,7 +54,7 @@ pub(super) fn in_force(
     group: &str,
     rule: impl FnOnce() -> Vec<NodeId>,
 ) -> Option<BalancedPlace> {
-    let place: BalancedPlace = meta.facts().json(&format!("{FACT}{group}"))?;
+    let place: BalancedPlace = meta.facts().json(&format!("{BALANCED}{group}"))?;
     let (accepted, standbys) = (accepted(meta), standby::standbys(meta));
     let may_be_added = |id: NodeId| {
         let serves = accepted.contains(&id) && !standbys.contains(&id);
