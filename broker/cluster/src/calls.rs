@@ -137,17 +137,11 @@ async fn answer(node: &Member, from: NodeId, request: request::Body) -> Option<r
         request::Body::Version(version) => {
             reply::Body::Done(tracking.log_format.be_ready_for(version))
         }
-        request::Body::ReleaseDevice(release) => match tracking.release_here(release).await {
-            Ok(index) => reply::Body::Index(index),
-            Err(error) => refuse(&error.to_string(), None),
-        },
+        request::Body::ReleaseDevice(release) => release_device(tracking, release).await,
         request::Body::SearchDevices(search) => {
             reply::Body::SearchedDevices(tracking.search_as_leader(&search.devices).await)
         }
-        request::Body::Explain(device) => {
-            let explained = json!(tracking.dispatch.fix_history.explain(&device));
-            reply::Body::Explanation(explained.to_string().into())
-        }
+        request::Body::Explain(device) => explain_fixes(tracking, &device),
         request::Body::EraseDeadLetters(erase) => erase_dead_letters(node, erase).await,
         request::Body::AskClients(asked) => {
             reply::Body::Clients(json!(node.clients.own_clients(&asked)).to_string().into())
@@ -188,6 +182,18 @@ async fn answer(node: &Member, from: NodeId, request: request::Body) -> Option<r
             reply::Body::Verdict(node.takeover.answer_takeover(from, &asked))
         }
     })
+}
+
+async fn release_device(tracking: &Tracking, release: v1::ReleaseDevice) -> reply::Body {
+    match tracking.release_here(release).await {
+        Ok(index) => reply::Body::Index(index),
+        Err(error) => refuse(&error.to_string(), None),
+    }
+}
+
+fn explain_fixes(tracking: &Tracking, device: &str) -> reply::Body {
+    let explained = json!(tracking.dispatch.fix_history.explain(device));
+    reply::Body::Explanation(explained.to_string().into())
 }
 
 fn audit_entries(node: &Member, tenant: Option<&str>, limit: u32) -> reply::Body {

@@ -329,13 +329,7 @@ async fn publish_will(
     if let Some(outgoing) = outgoing.filter(|_| message.retain) {
         match quota.reserve(&outgoing, shards).await {
             Ok(Ok(room)) => reserved = room,
-            // Subscribers still get the will, but it is not retained.
-            Ok(Err(OverQuota)) => {
-                metrics::counter!("meridian_messages_dropped_total", "reason" => "retained_quota")
-                    .increment(1);
-                Limit::Retained.count();
-                message.retain = false;
-            }
+            Ok(Err(OverQuota)) => retain_no_more(&mut message),
             Err(error) => {
                 tracing::warn!(client = once.client_id, %error, "Could not publish a will yet");
                 return;
@@ -363,6 +357,13 @@ async fn publish_will(
     if shards.get(home).propose(confirm).await.is_ok() {
         release(shards, index, (home, Some(term)), once).await;
     }
+}
+
+/// Subscribers still get a will for which its user has no room, but it is not retained.
+fn retain_no_more(will: &mut log::Message) {
+    metrics::counter!("meridian_messages_dropped_total", "reason" => "retained_quota").increment(1);
+    Limit::Retained.count();
+    will.retain = false;
 }
 
 /// Whether the client may publish its will. Rights may have been taken away since CONNECT.

@@ -44,8 +44,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const RETURN_DELAY: Duration = Duration::from_secs(2);
 /// A warning is logged after each such number of moves: several vehicles may share one name.
 const MOVES_NOTED: u64 = 100;
-/// Number of devices whose moves are completed at the same time, if other nodes must be asked: their
-/// searches then share the requests.
+/// Number of devices whose moves are completed at the same time, if other nodes must be asked:
+/// their searches then share the requests.
 const SEARCHES_AT_ONCE: usize = 256;
 
 /// Lets concurrent callers that need the newest state of all shards share the requests.

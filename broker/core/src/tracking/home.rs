@@ -1,8 +1,8 @@
 //! Tells whether the state of a device is where its next fixes go, without asking another node.
 //!
-//! `publish ─► **home** ─► the leader, or first the crossing`. With a replica of the shard, the node
-//! looks into it. Without one, it presumes the place where it has last found the device, and the
-//! leader checks that.
+//! `publish ─► **home** ─► the leader, or first the crossing`. With a replica of the shard, the
+//! node looks into it. Without one, it presumes the place where it has last found the device, and
+//! the leader checks that.
 
 use std::collections::BTreeSet;
 

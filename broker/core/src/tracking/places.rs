@@ -20,7 +20,7 @@ const GENERATION_DEVICES_MAX: usize = 50_000;
 const STATELESS: u64 = 0;
 
 /// A shard, and a region in it.
-pub(super) type Place<'a> = (ShardIndex, &'a str);
+pub(super) type ShardRegion<'a> = (ShardIndex, &'a str);
 
 /// See the module.
 #[derive(Debug, Default)]
@@ -58,7 +58,7 @@ impl Generations {
 
 impl DevicePlaces {
     /// Whether a device was last found in `place`; `None` if it is not remembered.
-    pub(super) fn is_in(&self, device: &str, place: Place<'_>) -> Option<bool> {
+    pub(super) fn is_in(&self, device: &str, place: ShardRegion<'_>) -> Option<bool> {
         let known = self.with_used(device, Generations::get)??;
         Some(known == hash(place))
     }
@@ -68,14 +68,14 @@ impl DevicePlaces {
     }
 
     /// Notes that the state of a device is in `place`.
-    pub(super) fn found(&self, device: &str, place: Place<'_>) {
+    pub(super) fn found(&self, device: &str, place: ShardRegion<'_>) {
         self.is_used.store(true, Ordering::Release);
         self.with_used(device, |part, device| part.set(device, hash(place)));
     }
 
     /// Notes that the next message of a device is to create its state in `place`. If an earlier one
     /// has failed to, nothing is presumed: the leader would return each message.
-    pub(super) fn expected(&self, device: &str, place: Place<'_>) {
+    pub(super) fn expected(&self, device: &str, place: ShardRegion<'_>) {
         self.is_used.store(true, Ordering::Release);
         self.with_used(device, |part, device| {
             let presumed = part.get(device).map_or(hash(place), |_| STATELESS);

@@ -1,7 +1,7 @@
 //! The facts about a publication that only the shards have.
 //!
-//! `PUBLISH ─► **lookups** ─► decision`. A node with all replicas knows them at once. Any other node
-//! mostly does, too. If it must ask, the connection reads no further packet meanwhile.
+//! `PUBLISH ─► **lookups** ─► decision`. A node with all replicas knows them at once. Any other
+//! node mostly does, too. If it must ask, the connection reads no further packet meanwhile.
 
 use meridian_auth::Tenant;
 use meridian_core::broker::Broker;
