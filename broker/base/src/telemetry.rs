@@ -107,6 +107,7 @@ const METRICS: &[(&str, MetricKind, &str)] = &[
     ("meridian_reloads_total", MetricKind::Counter, "Reloads of changed files, by result."),
     ("meridian_repairs_total", MetricKind::Counter, "Repairs of a device after late positions, by result: done, repeated (the device changed meanwhile) or abandoned."),
     ("meridian_repairs_waiting", MetricKind::Gauge, "Devices whose late positions are not judged yet, on the leader of the shard, by shard."),
+    ("meridian_replicas", MetricKind::Gauge, "Replicas of shards on this node, by state: in_use, gaining (wanted, and not in use yet) or dropping (to be deleted)."),
     ("meridian_replicas_verified_total", MetricKind::Counter, "Comparisons of all replicas of a group, by result: equal, differs or incomplete."),
     ("meridian_retained_purged_total", MetricKind::Counter, "Retained messages that were deleted, because their publishers are no longer authorized."),
     ("meridian_shard_entries_total", MetricKind::Counter, "Log entries proposed to shards."),

@@ -21,11 +21,14 @@ use parking_lot::Mutex;
 use prost::Message as _;
 use serde_json::{Value, json};
 
-use super::admission::admit;
+use super::admission::{admit, knows_token};
+use super::copies::Copies;
 use super::groups::LocalGroups;
 use super::member::Member;
 use super::questions::{STARTING, WAITS, refuse};
 use super::reads::answer_position;
+use super::replica_release::answer_release;
+use super::role_change::{RoleRefusal, allow_light_nodes};
 use super::status::own_status;
 use super::verify::{answer_fingerprint, stop_if_diverged, take_fingerprints};
 
@@ -129,7 +132,10 @@ async fn answer(node: &Member, from: NodeId, request: request::Body) -> Option<r
             let changed = node.meta.change_here(entry).await;
             return reply_to_change(changed, node.meta.group().status().leader);
         }
-        request::Body::Join(join) => join_cluster(node, join).await,
+        request::Body::Join(join) | request::Body::JoinLight(join) => {
+            join_cluster(node, join).await
+        }
+        request::Body::ReleaseReplica(asked) => answer_release(&node.placer, from, &asked).await,
         request::Body::Membership(_) if node.meta.lock().is_removed(from) => {
             refuse_for_good(format!("node {from} was removed from the cluster"))
         }
@@ -335,7 +341,17 @@ async fn join_cluster(node: &Member, join: v1::Join) -> reply::Body {
     let Some(member) = join.node else {
         return refuse("the request does not describe the node", None);
     };
-    match admit(&node.groups, node.join_token.as_ref(), member, &join.token).await {
+    let is_new = !node.meta.lock().nodes().contains_key(&NodeId(member.id));
+    let token = node.join_token.as_ref();
+    // A node without the token must not make the cluster begin the new log format.
+    if is_new && Copies::of(&member).is_light() && knows_token(token, &join.token) {
+        match allow_light_nodes(node).await {
+            Ok(()) => {}
+            Err(wait @ RoleRefusal::OlderMembers(_)) => return refuse(&wait.to_string(), None),
+            Err(refusal) => return refuse_for_good(format!("node.copies must be all: {refusal}")),
+        }
+    }
+    match admit(&node.groups, token, member, &join.token).await {
         Ok(nodes) => reply::Body::Welcome(v1::Welcome {
             nodes,
             cluster_id: node.groups.cluster_id(),
@@ -349,6 +365,11 @@ fn handle_notice(node: &Member, from: NodeId, notice: notice::Body) {
         notice::Body::Vitals(vitals) => {
             node.vitals.record(from, &vitals);
             node.groups.peers.record_interest(from, vitals.interest);
+        }
+        notice::Body::ShardReports(sent) => node.placer.reporter.take_reports(sent.reports),
+        notice::Body::WantReports(wanted) => {
+            node.placer.reporter.take_request(from, &wanted);
+            node.start_replica_tasks();
         }
         notice::Body::BusyDevices(busy) => {
             let now = runtime::now();

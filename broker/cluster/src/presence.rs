@@ -45,6 +45,7 @@ pub async fn run_presence(node: Arc<Member>, mut stop: watch::Receiver<bool>) {
         changed.mark_unchanged();
         let leads = leads_meta(groups, &mut caught_up).await;
         node.others.know_members();
+        node.start_replica_tasks();
         agree(&node, leads, drawn).await;
         close_own(groups, node.boot, &mut closed).await;
         if runtime::since(begun) > NODE_LOST_TIMEOUT {

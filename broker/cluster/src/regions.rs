@@ -18,6 +18,7 @@ use meridian_raft::OpenGroupError;
 use meridian_shard::{MetaReply, MetaState, is_whole, log, region_of};
 use parking_lot::Mutex;
 
+use super::copies::{Copies, copies_of, is_session_shard};
 use super::groups::LocalGroups;
 use super::members::{GroupPlacer, voters};
 
@@ -57,6 +58,8 @@ pub struct RegionShards {
     pub(super) tasks: Arc<Tasks>,
     /// Topics to shards, by this node's configuration at its start.
     pub sharding: Sharding,
+    /// `node.copies`.
+    pub(super) configured_copies: Copies,
     pub configured: Mutex<ConfiguredRegions>,
 }
 
@@ -81,11 +84,10 @@ impl RegionShards {
                     continue;
                 }
                 let index = ShardIndex(u16::try_from(at).unwrap_or(u16::MAX));
-                opened.push(
-                    self.replicas
-                        .open(index, name, &[], self.groups.backend.group_init())
-                        .await?,
-                );
+                let init = self.groups.backend.group_init();
+                let with_replica = self.begins_with_replica(name, false);
+                let opening = self.replicas.open(index, name, &[], init, with_replica);
+                opened.push(opening.await?);
             }
         }
         for region in map
@@ -124,6 +126,20 @@ impl RegionShards {
             .vitals
             .open_and_close(&self.groups, &self.references);
         Ok(())
+    }
+
+    /// Whether a shard gets a replica at once if the node has none. Otherwise `replica_moves` gains
+    /// one if it is wanted, while the node serves. `founds`: the group may need this node to begin.
+    fn begins_with_replica(&self, shard: &str, founds: bool) -> bool {
+        let (own, meta) = (self.groups.id, self.groups.meta.lock());
+        // A node that has just joined may not have its own entry yet.
+        let copies = match meta.nodes().contains_key(&own) {
+            true => copies_of(&meta, own),
+            false => self.configured_copies,
+        };
+        drop(meta);
+        let is_wanted = founds || !copies.is_light();
+        is_session_shard(shard) || is_wanted && !self.replicas.has_dropped(shard)
     }
 
     /// Returns the map of the shards that the cluster began with.
@@ -168,6 +184,8 @@ impl RegionShards {
         let Some(index) = next.named(&region.name) else {
             return Ok(None);
         };
+        let is_founder = (region.founders.iter()).any(|node| node.id == self.groups.id.0);
+        let with_replica = self.begins_with_replica(&region.name, is_founder && !region.settled);
         let opened = self
             .replicas
             .open(
@@ -175,6 +193,7 @@ impl RegionShards {
                 &region.name,
                 &region.sources,
                 meridian_raft::GroupInit::Join,
+                with_replica,
             )
             .await?;
         self.groups.shards.current_map.replace(next);
@@ -183,7 +202,8 @@ impl RegionShards {
             .iter()
             .map(|node| (NodeId(node.id), node.address.clone()))
             .collect();
-        if let Some(rank) = founders.keys().position(|id| *id == self.groups.id) {
+        let rank = founders.keys().position(|id| *id == self.groups.id);
+        if let Some(rank) = rank.filter(|_| with_replica) {
             let shards = Arc::clone(&self.groups.shards);
             let rank = u32::try_from(rank).unwrap_or(u32::MAX);
             self.tasks.spawn(async move {
@@ -462,7 +482,7 @@ fn is_past_move(region: &log::Region, shard: &Shard) -> bool {
 async fn found(shard: &Shard, voters: &BTreeMap<NodeId, String>) {
     loop {
         let status = shard.group.status();
-        if status.leader.is_some() || !status.voters.is_empty() {
+        if status.leader.is_some() || !status.voters.is_empty() || !shard.has_replica() {
             return;
         }
         match shard.group.initialize(voters).await {

@@ -59,7 +59,8 @@ pub(super) fn status(api: &ApiArgs) -> CommandResult {
 
 fn node_table(nodes: &[Value], shards: &[Value]) -> Vec<Vec<String>> {
     let mut table = vec![text_row(&[
-        "node", "state", "leads", "lag", "clients", "zone", "address", "version",
+        "node", "state", "leads", "lag", "clients", "zone", "address", "version", "copies",
+        "replicas",
     ])];
     table.extend(nodes.iter().map(|node| {
         let leads = shards.iter().filter(|shard| shard["leader"] == node["id"]);
@@ -72,9 +73,21 @@ fn node_table(nodes: &[Value], shards: &[Value]) -> Vec<Vec<String>> {
             display(&node["zone"]),
             display(&node["address"]),
             display(&node["version"]),
+            display(&node["copies"]),
+            replicas_of(node),
         ]
     }));
     table
+}
+
+/// The number of replicas that a node uses, and of those that come and go: `7 (+2, -1)`.
+fn replicas_of(node: &Value) -> String {
+    let count = |key: &str| node[key].as_array().map_or(0, Vec::len);
+    let in_use = display(&node["replicas"]);
+    match (count("replicas_gaining"), count("replicas_dropping")) {
+        (0, 0) => in_use,
+        (gaining, dropping) => format!("{in_use} (+{gaining}, -{dropping})"),
+    }
 }
 
 /// The shards, below the meta group.
@@ -164,8 +177,9 @@ pub(super) fn lag(node: &Value, nodes: &[Value]) -> Option<u64> {
         let mut groups = node["groups"].as_array()?.iter();
         groups.find(|found| found["group"] == group["group"])?["applied_index"].as_u64()
     };
-    let groups = node["groups"].as_array()?;
-    let behind = groups.iter().map(|group| {
+    let groups = node["groups"].as_array()?.iter();
+    let replicas = groups.filter(|group| group["has_replica"] != false);
+    let behind = replicas.map(|group| {
         let most = nodes.iter().filter_map(|other| applied(other, group)).max();
         most.unwrap_or(0)
             .saturating_sub(group["applied_index"].as_u64().unwrap_or(0))

@@ -98,6 +98,7 @@ pub(crate) const TABLE: &[(&str, &str, Option<Role>, &str, Callers)] = &[
     ("post",   "/api/v1/graphql", VIEWER, "", ALL),
     ("get",    "/api/v1/nodes", VIEWER, "", PROVIDER),
     ("post",   "/api/v1/nodes/{id}/{what}", OPERATOR, "node.change", PROVIDER),
+    ("post",   "/api/v1/nodes/{id}/copies/{copies}", OPERATOR, "node.copies", PROVIDER),
     ("post",   "/api/v1/cluster/promote", ADMIN, "cluster.promote", PROVIDER),
     ("get",    "/api/v1/cluster/load", VIEWER, "", PROVIDER),
     ("post",   "/api/v1/cluster/rebalance", OPERATOR, "cluster.rebalance", PROVIDER),

@@ -310,6 +310,11 @@ impl Leading {
         self.caught_up.load(Ordering::Acquire)
     }
 
+    /// Records that the replica has caught up while it was aside.
+    pub fn note_caught_up(&self) {
+        self.caught_up.store(true, Ordering::Release);
+    }
+
     /// Watches the value of [`Leading::leads`].
     pub fn watch(&self) -> watch::Receiver<bool> {
         self.changed.subscribe()

@@ -156,6 +156,8 @@ impl Node {
         let node = Arc::new(Node::new(options, identity.incarnation, backend, parts));
         let cluster = &node.cluster;
         node.refuse_missing_section()?;
+        let prepared = meridian_cluster::prepare_role(cluster).await;
+        prepared.map_err(StartError::Configuration)?;
         cluster.others.know_members();
         crate::backup::answer_other_nodes(&node);
         calls.serve(cluster);
@@ -181,6 +183,7 @@ impl Node {
             });
         }
         node.run_beside(inboxes, verify_every, &stopped);
+        cluster.allow_replica_tasks();
         node.wait_for_right_to_serve(asked, startup).await?;
         node.wait_until_served(startup).await?;
         Ok(node)
