@@ -28,6 +28,9 @@ pub trait NodeStandIn: Send + Sync {
     /// Same as [`crate::Storage::set_cluster_id`].
     fn set_cluster_id(&self, id: ClusterId);
 
+    /// Whether the nodes change the members and the leaders of their groups, as real ones do.
+    fn changes_members(&self) -> bool;
+
     /// Same as [`crate::Storage::has_group`].
     fn has_group(&self, name: &str) -> bool;
 

@@ -305,8 +305,7 @@ impl RegionShards {
             let peer = peers.iter().find(|peer| peer.node == id);
             peer.is_some_and(|peer| peer.connected && received_within(peer, SILENCE_TIMEOUT))
         };
-        // In a simulation, no leadership is handed over.
-        let stays = self.groups.is_alone || self.groups.backend.storage().is_none();
+        let stays = self.groups.is_alone || !self.groups.backend.changes_members();
         stays || wanted.is_none_or(|wanted| wanted == self.groups.id || !is_there(wanted))
     }
 

@@ -2,7 +2,8 @@
 //!
 //! `broker ─► meridian-raft, openraft ─► **replicas** ─► disks`. The guarantees of Raft are
 //! checked, too: two entries applied at one index, replicas that differ, a fork, or a crash that
-//! loses entries that the leader has counted, fail the run.
+//! loses entries that the leader has counted, fail the run. So does a replica that is dropped while
+//! a voter has none.
 
 mod disk;
 mod log;
@@ -92,7 +93,15 @@ impl Group {
     /// Makes `nodes` the voters, before any of them runs. Their logs begin with `commands`.
     pub fn found(&self, nodes: &[u64], commands: &[Bytes]) {
         for node in nodes {
-            let log = Log::founded(nodes, commands);
+            let log = Log::founded(&[(nodes, &[])], commands);
+            self.with(*node, |member| member.flushed.lock().log = log);
+        }
+    }
+
+    /// The same with `learners`. As in a real cluster, the first voter has begun alone.
+    pub fn found_with_learners(&self, voters: &[u64], learners: &[u64], commands: &[Bytes]) {
+        for node in voters.iter().chain(learners) {
+            let log = Log::founded(&[(&voters[..1], &[]), (voters, learners)], commands);
             self.with(*node, |member| member.flushed.lock().log = log);
         }
     }
@@ -151,6 +160,7 @@ impl Group {
     /// Replaces the replica of `node` by `tombstone`. Flushes that are still in progress go to the
     /// former data.
     fn delete(&self, node: u64, tombstone: v1::Tombstone) {
+        self.check_other_copies(node);
         let mut flushed = Flushed {
             tombstone: Some(tombstone),
             ..Flushed::default()
@@ -173,6 +183,16 @@ impl Group {
         self.sim.record(event);
     }
 
+    /// Checks that the group has all its copies without that of `node`.
+    fn check_other_copies(&self, node: u64) {
+        let voters = self.observer.lock().voters();
+        let lacks_copy = |voter: &u64| *voter == node || !self.has_data(*voter);
+        if let Some(voter) = voters.into_iter().find(lacks_copy) {
+            let fault = format!("node {node} drops its replica, and the voter {voter} has none");
+            self.observer.lock().faults.push(fault);
+        }
+    }
+
     /// The options of the broker, but with logs so short that a run has flushes and snapshots.
     fn options(&self, node: u64) -> GroupOptions {
         let mut rng = self.rng.lock();
@@ -184,7 +204,11 @@ impl Group {
         };
         GroupOptions {
             flush_after_entries: rng.u64(flush_after),
-            keep_entries: rng.u64(keep),
+            keep_entries: match self.plan.provoked() {
+                // A replica that returns must get the log from its beginning.
+                Some(Defect::ForgetsRemoval) => 100_000,
+                _ => rng.u64(keep),
+            },
             stores_each_commit: self.name == META_GROUP,
             ..GroupOptions::new(NodeId(node))
         }

@@ -30,6 +30,15 @@ impl GroupBackend {
         }
     }
 
+    /// Whether leaders change the members of their groups, and hand the leadership over. Only some
+    /// simulations do not.
+    pub fn changes_members(&self) -> bool {
+        match self {
+            GroupBackend::Disk { .. } => true,
+            GroupBackend::StandIn(node) => node.changes_members(),
+        }
+    }
+
     /// How an initial group of the cluster starts on a node without data.
     pub fn group_init(&self) -> GroupInit {
         match self {

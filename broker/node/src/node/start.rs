@@ -121,7 +121,7 @@ impl Node {
     }
 
     /// Starts a node of a cluster in a simulation, with the groups and the transport of the
-    /// simulation. Its members are those that the meta group begins with, and do not change.
+    /// simulation. Its nodes are those that the meta group begins with.
     ///
     /// # Errors
     /// [`StartError`].
@@ -300,6 +300,9 @@ impl Node {
             stopped.clone(),
         ));
         self.spawn(run_presence(Arc::clone(node), stopped.clone()));
+        if node.member.is_some() && node.groups.backend.changes_members() {
+            self.spawn(run_members(Arc::clone(&node.placer), stopped.clone()));
+        }
         if self.cluster.member.is_some() && self.cluster.groups.backend.storage().is_some() {
             self.spawn(run_links(links(), membership(), stopped.clone()));
             let (readiness, registry) = (
@@ -307,7 +310,6 @@ impl Node {
                 Arc::clone(&node.clients.registry),
             );
             self.spawn(run_kept_out(readiness, registry, stopped.clone()));
-            self.spawn(run_members(Arc::clone(&node.placer), stopped.clone()));
             self.spawn(run_removal(membership(), stopped.clone()));
             self.spawn(run_seeds(Arc::clone(&node.others), stopped.clone()));
         }
