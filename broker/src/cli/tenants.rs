@@ -115,11 +115,14 @@ pub(super) fn run(command: TenantCommand) -> CommandResult {
             tenant.save("", &body)
         }
         TenantCommand::Assign { name, users, api } => {
+            let path = |user: &str| format!("/api/v1/users/{}", escaped(user));
+            // An unknown user ends the command before any change. The answer to its change would
+            // only ask for a password.
             for user in &users {
-                let path = format!("/api/v1/users/{}", escaped(user));
-                // Without it, the answer for an unknown user would ask for a password.
-                api.get(&path)?;
-                api.exchange("PUT", &path, &json!({ "tenant": name }))?;
+                api.get(&path(user))?;
+            }
+            for user in &users {
+                api.exchange("PUT", &path(user), &json!({ "tenant": name }))?;
                 print_stdout!("user {} belongs to {}", printable(user), printable(&name));
             }
             Ok(())
