@@ -9,6 +9,13 @@ pub(super) fn read(api: &ApiArgs) -> Result<Option<Value>, String> {
     api.get_unless("/api/v1/cluster/load", 404)
 }
 
+/// Whether the balance has chosen the place of a shard.
+pub(super) fn is_balanced(load: Option<&Value>, shard: &Value) -> bool {
+    let loads = load.and_then(|load| load["shards"].as_array());
+    let mut loads = loads.into_iter().flatten();
+    loads.any(|load| load["shard"] == shard["shard"] && load["balanced"] == true)
+}
+
 /// Adds a last column to the tables, whose first columns name the node and the shard.
 pub(super) fn add_columns(load: &Value, nodes: &mut [Vec<String>], shards: &mut [Vec<String>]) {
     add_column(nodes, "work", (&load["nodes"], "id"), |node| {

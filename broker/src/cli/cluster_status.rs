@@ -46,7 +46,10 @@ pub(super) fn status(api: &ApiArgs) -> CommandResult {
     for problem in problems {
         print_stdout!("! {problem}");
     }
-    let (mut of_nodes, mut of_shards) = (node_table(&nodes, &shards), shard_table(&nodes, &shards));
+    let (mut of_nodes, mut of_shards) = (
+        node_table(&nodes, &shards),
+        shard_table(&nodes, &shards, load.as_ref()),
+    );
     if let Some(load) = &load {
         cluster_load::add_columns(load, &mut of_nodes, &mut of_shards);
     }
@@ -91,7 +94,7 @@ fn replicas_of(node: &Value) -> String {
 }
 
 /// The shards, below the meta group.
-fn shard_table(nodes: &[Value], shards: &[Value]) -> Vec<Vec<String>> {
+fn shard_table(nodes: &[Value], shards: &[Value], load: Option<&Value>) -> Vec<Vec<String>> {
     let mut table = vec![text_row(&[
         "shard", "leader", "voters", "learners", "applied", "devices", "sessions", "retained",
         "events", "placed",
@@ -120,7 +123,7 @@ fn shard_table(nodes: &[Value], shards: &[Value]) -> Vec<Vec<String>> {
             display(&shard["sessions"]),
             display(&shard["retained"]),
             display(&shard["events_next"]),
-            placed(shard).to_owned(),
+            placed(shard, cluster_load::is_balanced(load, shard)).to_owned(),
         ]
     }));
     table
@@ -141,13 +144,17 @@ fn replicas(members: &Value) -> String {
     }
 }
 
-/// Whether a shard was placed by hand or by rule.
-fn placed(shard: &Value) -> &'static str {
+/// Whether a shard was placed by hand, by its load or by rule.
+fn placed(shard: &Value, is_balanced: bool) -> &'static str {
     let by_hand = !shard["placed_leader"].is_null()
         || shard["placed_voters"]
             .as_array()
             .is_some_and(|placed| !placed.is_empty());
-    if by_hand { "by hand" } else { "by rule" }
+    match (by_hand, is_balanced) {
+        (true, _) => "by hand",
+        (false, true) => "by load",
+        (false, false) => "by rule",
+    }
 }
 
 pub(super) fn state(node: &Value) -> &'static str {
@@ -227,7 +234,7 @@ mod tests {
         assert_eq!(nodes.each_ref().map(state), states);
         assert_eq!(lag(&nodes[2], &nodes), Some(5));
         assert_eq!(lag(&nodes[1], &nodes), None);
-        assert_eq!(placed(&json!({ "shard": "hel" })), "by rule");
+        assert_eq!(placed(&json!({ "shard": "hel" }), false), "by rule");
         let members = ["1 (1)", "3 (1,2,7)", "0"];
         let given = [
             json!({"1": "a"}),
