@@ -38,7 +38,7 @@ impl fmt::Display for Failed {
         }
         write!(
             f,
-            "to repeat the run with all its events: MERIDIAN_STORY=1 cargo run --bin meridian-simulation --"
+            "to repeat the run with all its events: MERIDIAN_STORY=1 cargo run -p meridian-simulation --"
         )?;
         if self.scenario == Scenario::Light {
             write!(f, " --light")?;

@@ -1,5 +1,5 @@
-//! When the faults have ended, each group has its voters, and its replicas are on these nodes and on
-//! the full ones. No other node has one, unless the group is on every node.
+//! When the faults have ended, each group has its voters, and its replicas are on these nodes and
+//! on the full ones. No other node has one, unless the group is on every node.
 
 use std::collections::BTreeSet;
 
