@@ -77,8 +77,8 @@ impl FromStr for Copies {
     }
 }
 
-/// The role that is in force for a node. A node that stands by stores everything, whatever its
-/// entry says, because it may have to begin a new cluster alone.
+/// The role that is in force for a node. A node that stands by stores everything with any role,
+/// because it may have to begin a new cluster alone.
 #[must_use]
 pub fn copies_of(meta: &MetaState, node: NodeId) -> Copies {
     let copies = meta.nodes().get(&node).map_or(Copies::All, Copies::of);

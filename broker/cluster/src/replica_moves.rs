@@ -42,7 +42,7 @@ enum ReplicaState {
 
 /// The place of this node in a group, by the current report of its leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Place {
+enum GroupSeat {
     NoReport,
     Outside,
     Learner,
@@ -64,15 +64,17 @@ enum MoveStep {
     Release,
 }
 
-fn next_step(is_wanted: bool, state: ReplicaState, place: Place) -> MoveStep {
+fn next_step(is_wanted: bool, state: ReplicaState, seat: GroupSeat) -> MoveStep {
     use ReplicaState::{Aside, InUse, Missing};
-    match (is_wanted || place == Place::Voter, state, place) {
+    match (is_wanted || seat == GroupSeat::Voter, state, seat) {
+        // The rule has changed again before this node opened the replica.
+        (false, Missing, GroupSeat::Learner) => MoveStep::Release,
         (true, InUse, _) | (false, Missing, _) => MoveStep::Rest,
-        (true, Missing, Place::NoReport) => MoveStep::GainWithoutLeader,
-        (true, Missing, Place::Learner | Place::Voter) => MoveStep::Gain,
+        (true, Missing, GroupSeat::NoReport) => MoveStep::GainWithoutLeader,
+        (true, Missing, GroupSeat::Learner | GroupSeat::Voter) => MoveStep::Gain,
         (true, Aside { has_caught_up }, _) if has_caught_up => MoveStep::Use,
-        (true, Aside { .. }, Place::Learner | Place::Voter) => MoveStep::CatchUp,
-        (true, ..) | (false, InUse, Place::NoReport) => MoveStep::Wait,
+        (true, Aside { .. }, GroupSeat::Learner | GroupSeat::Voter) => MoveStep::CatchUp,
+        (true, ..) | (false, InUse, GroupSeat::NoReport) => MoveStep::Wait,
         (false, InUse, _) => MoveStep::SetAside,
         (false, Aside { .. }, _) => MoveStep::Release,
     }
@@ -94,14 +96,18 @@ struct ReplicaMover {
 }
 
 impl ReplicaMover {
-    fn place(&self, report: Option<&v1::ShardReport>) -> Place {
+    fn seat(&self, report: Option<&v1::ShardReport>) -> GroupSeat {
         let own = self.regions.groups.id.0;
         match report {
-            None => Place::NoReport,
-            Some(report) if report.voters.contains(&own) => Place::Voter,
-            Some(report) if report.learners.contains(&own) => Place::Learner,
-            Some(_) => Place::Outside,
+            None => GroupSeat::NoReport,
+            Some(report) if report.voters.contains(&own) => GroupSeat::Voter,
+            Some(report) if report.learners.contains(&own) => GroupSeat::Learner,
+            Some(_) => GroupSeat::Outside,
         }
+    }
+
+    fn seat_in(&self, shard: &Shard) -> GroupSeat {
+        self.seat(shard.remote.current_report().as_deref())
     }
 
     fn step_of(&self, shard: &Shard) -> MoveStep {
@@ -110,7 +116,7 @@ impl ReplicaMover {
             return MoveStep::Rest;
         };
         let (report, leads) = (shard.remote.current_report(), shard.group.is_leader());
-        let place = self.place(report.as_deref());
+        let seat = self.seat(report.as_deref());
         let state = if shard.has_replica() {
             ReplicaState::InUse
         } else if shard.group.is_vacant() {
@@ -121,10 +127,10 @@ impl ReplicaMover {
                 status.leader == Some(NodeId(report.leader))
                     && status.applied_index >= report.applied_index
             });
-            let has_caught_up = leads || follows && place != Place::Outside;
+            let has_caught_up = leads || follows && seat != GroupSeat::Outside;
             ReplicaState::Aside { has_caught_up }
         };
-        next_step(is_wanted || leads, state, place)
+        next_step(is_wanted || leads, state, seat)
     }
 
     /// Opens, uses and sets aside replicas. Returns the pause before the next call.
@@ -172,7 +178,9 @@ impl ReplicaMover {
     async fn release_replicas(&self, unused: &mut BTreeMap<String, UnusedReplica>) {
         let mut before = std::mem::take(unused);
         let shards = self.regions.groups.shards.iter();
-        let shards = shards.filter(|shard| !shard.has_replica() && !shard.group.is_vacant());
+        let is_learner = |shard: &Shard| self.seat_in(shard) == GroupSeat::Learner;
+        let is_held = |shard: &Shard| !shard.group.is_vacant() || is_learner(shard);
+        let shards = shards.filter(|shard| !shard.has_replica() && is_held(shard));
         let shards = shards.filter(|shard| self.step_of(shard) == MoveStep::Release);
         let released: Vec<_> = shards
             .map(|shard| {
@@ -187,13 +195,13 @@ impl ReplicaMover {
     }
 
     async fn release(&self, shard: &Shard, mut replica: UnusedReplica) -> (String, UnusedReplica) {
-        let place = self.place(shard.remote.current_report().as_deref());
-        let is_due = place == Place::Outside && runtime::since(replica.since) >= self.drop_delay;
+        let seat = self.seat_in(shard);
+        let is_due = seat == GroupSeat::Outside && runtime::since(replica.since) >= self.drop_delay;
         if is_due && !replica.is_drained {
             replica.is_drained = is_drained(shard).await;
         }
         let asks_to_drop = is_due && replica.is_drained;
-        if asks_to_drop || place == Place::Learner {
+        if asks_to_drop || seat == GroupSeat::Learner {
             let asked = runtime::now();
             let dropped = match self.ask_leader(shard, asks_to_drop).await {
                 Ok(removed_at) => self.drop_replica(shard, removed_at, asked).await,
@@ -276,11 +284,11 @@ mod tests {
         use MoveStep::{CatchUp, Gain, GainWithoutLeader, Release, Rest, SetAside, Use, Wait};
         use ReplicaState::{Aside, InUse, Missing};
         let aside = |has_caught_up| Aside { has_caught_up };
-        let places = [
-            Place::NoReport,
-            Place::Outside,
-            Place::Learner,
-            Place::Voter,
+        let seats = [
+            GroupSeat::NoReport,
+            GroupSeat::Outside,
+            GroupSeat::Learner,
+            GroupSeat::Voter,
         ];
         for (is_wanted, state, steps) in [
             (true, Missing, [GainWithoutLeader, Wait, Gain, Gain]),
@@ -289,9 +297,9 @@ mod tests {
             (true, InUse, [Rest; 4]),
             (false, InUse, [Wait, SetAside, SetAside, Rest]),
             (false, aside(true), [Release, Release, Release, Use]),
-            (false, Missing, [Rest, Rest, Rest, Gain]),
+            (false, Missing, [Rest, Rest, Release, Gain]),
         ] {
-            let found = places.map(|place| next_step(is_wanted, state, place));
+            let found = seats.map(|seat| next_step(is_wanted, state, seat));
             assert_eq!(found, steps, "{is_wanted} {state:?}");
         }
     }

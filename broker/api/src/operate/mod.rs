@@ -189,7 +189,7 @@ pub(crate) async fn shards(
 
 /// All shards, each with its place in the shard map.
 pub(crate) async fn shard_answers(api: &Api) -> Vec<(usize, ShardAnswer)> {
-    // A shard whose leader does not answer is shown with its last report, and soon without a leader.
+    // A shard whose leader does not answer shows its last report, and soon no leader.
     let remote = api.node.shards.iter().filter(|shard| !shard.has_replica());
     let reporter = &api.node.cluster.placer.reporter;
     let refreshed: Vec<_> = remote.map(|shard| reporter.refresh(shard)).collect();
