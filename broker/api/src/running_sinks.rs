@@ -16,7 +16,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cursors::SinkCursors;
-pub(crate) use event_log::ShardEvents;
+use event_log::ShardEvents;
 use meridian_base::{small_file, telemetry};
 use meridian_config::{Config, SinkConfig, SinkKind};
 use meridian_core::dead_letters::{DEAD_LETTERS, SINKS_FOLDER};

@@ -42,9 +42,9 @@ pub trait Reads {
 /// The keys of one call of [`Rows`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RowKeys {
-    /// Of [`Rows::get`].
+    /// The key for [`Rows::get`].
     One(Vec<u8>),
-    /// Of [`Rows::scan_range`], forwards.
+    /// The range for [`Rows::scan_range`], forwards.
     Range(Range<Vec<u8>>),
 }
 

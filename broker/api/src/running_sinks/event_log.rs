@@ -6,7 +6,6 @@
 //! stores.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -70,34 +69,6 @@ impl ShardEvents {
             from.get_or_insert_with(|| shard.state.lock().first_offset().0);
         }
         true
-    }
-
-    /// Calls `visit` for the next records from offset `from` on, without copying them. Returns the
-    /// offset to continue from: the same one if there are no more.
-    ///
-    /// # Errors
-    /// [`ReadError::Storage`], also if the next record was deleted.
-    pub(crate) fn visit(
-        &self,
-        shard: &str,
-        from: u64,
-        visit: impl FnMut(&log::event::Body),
-    ) -> Result<u64, ReadError> {
-        let Some(of) = self.shards.named(shard) else {
-            return Ok(from);
-        };
-        let events = of.events(Offset(from), READ_MAX).and_then(|events| {
-            let first = events.first().map(|(first, _)| *first);
-            check_first(Offset(from), first)?;
-            Ok(events)
-        });
-        let events = events.map_err(|source| ReadError::Storage {
-            shard: shard.to_owned(),
-            source,
-        })?;
-        let bodies = events.iter().filter_map(|(_, event)| event.body.as_ref());
-        bodies.for_each(visit);
-        Ok(events.last().map_or(from, |(last, _)| last.next().0))
     }
 }
 
@@ -236,17 +207,6 @@ fn released(shard: &str, exports: Exports, from: u64) -> Result<usize, ReadError
     Ok(usize::try_from(end.0.saturating_sub(from)).unwrap_or(usize::MAX))
 }
 
-/// Checks that a read from offset `from` on begins there. The log may delete its oldest events at
-/// any time, also after the reader has looked at its bounds.
-fn check_first(from: Offset, first: Option<Offset>) -> io::Result<()> {
-    match first {
-        Some(first) if first > from => Err(io::Error::other(
-            "the next events were just deleted: query what you missed, and subscribe again",
-        )),
-        _ => Ok(()),
-    }
-}
-
 /// Returns what a sink gets of a log record, if anything.
 fn content(
     shard: &str,
@@ -381,12 +341,6 @@ async fn any_changed<T>(watched: &mut Vec<watch::Receiver<T>>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_reader_notices_that_its_next_events_were_deleted() {
-        let check = |first: Option<u64>| check_first(Offset(5), first.map(Offset)).is_ok();
-        assert_eq!([None, Some(5), Some(6)].map(check), [true, true, false]);
-    }
 
     #[test]
     fn events_that_the_second_region_lacks_wait_and_a_long_wait_has_its_reason() {

@@ -26,9 +26,9 @@ const THREADS_MAX: usize = 256;
 static THREADS: Semaphore = Semaphore::const_new(THREADS_MAX);
 
 /// Ranges to read, each list with the place of its shard among the remote ones.
-type Queries = Vec<(usize, Vec<HistoryKeys>)>;
-/// The pages for each of [`Queries`]; `None` if its shard has not answered.
-type Answers = Vec<Option<Vec<HistoryPage>>>;
+type WantedRanges = Vec<(usize, Vec<HistoryKeys>)>;
+/// The pages for each of [`WantedRanges`]; `None` if its shard has not answered.
+type FetchedPages = Vec<Option<Vec<HistoryPage>>>;
 
 /// The purpose of a read, which decides how other nodes are asked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,7 +50,7 @@ pub(super) async fn read<T: Send + 'static>(
 ) -> std::io::Result<T> {
     let place = THREADS.acquire().await;
     let ((to_task, mut from_thread), (to_thread, from_task)) = (mpsc::channel(), mpsc::channel());
-    let ask = move |queries: Queries| -> Option<Answers> {
+    let ask = move |queries: WantedRanges| -> Option<FetchedPages> {
         to_task.send(queries).ok()?;
         from_task.recv().ok()
     };
@@ -134,14 +134,14 @@ pub(super) struct RemoteHistory {
     shards: RefCell<Vec<FetchedRows>>,
     purpose: ReadPurpose,
     /// Returns `None` if the caller has gone.
-    ask: Box<dyn Fn(Queries) -> Option<Answers>>,
+    ask: Box<dyn Fn(WantedRanges) -> Option<FetchedPages>>,
 }
 
 impl RemoteHistory {
     fn new(
         count: usize,
         purpose: ReadPurpose,
-        ask: Box<dyn Fn(Queries) -> Option<Answers>>,
+        ask: Box<dyn Fn(WantedRanges) -> Option<FetchedPages>>,
     ) -> Self {
         RemoteHistory {
             shards: RefCell::new((0..count).map(|_| FetchedRows::default()).collect()),
@@ -177,7 +177,7 @@ impl RemoteHistory {
 
     /// Asks the shards at `places` for `range`, and all shards for their announced rows.
     fn fetch(&self, shards: &mut [FetchedRows], places: Range<usize>, range: &HistoryKeys) {
-        let mut queries = Queries::new();
+        let mut queries = WantedRanges::new();
         for (at, shard) in shards.iter_mut().enumerate() {
             let mut ranges = std::mem::take(&mut shard.announced);
             if places.contains(&at) && !shard.has(range) {
@@ -281,7 +281,7 @@ mod tests {
     fn three_shards() -> (RemoteHistory, Rc<Cell<usize>>) {
         let (store, trips) = (store(), Rc::new(Cell::new(0)));
         let counted = Rc::clone(&trips);
-        let ask = move |queries: Queries| -> Option<Answers> {
+        let ask = move |queries: WantedRanges| -> Option<FetchedPages> {
             counted.set(counted.get() + 1);
             let queries = queries.iter();
             let answers = queries.map(|(at, of)| (*at < 2).then(|| first_pages(&store, of)));
