@@ -315,7 +315,7 @@ impl Tracking {
     }
 
     /// Waits until all replicas of this node have applied everything that was acknowledged on any
-    /// node. Returns whether they have.
+    /// node, and so will each replica that answers its questions. Returns whether they have.
     pub async fn catch_up_all(&self) -> bool {
         let wanted = self.freshness.asked.fetch_add(1, Ordering::AcqRel) + 1;
         let mut answered = self.freshness.answered.lock().await;
@@ -324,7 +324,7 @@ impl Tracking {
         }
         let covers = self.freshness.asked.load(Ordering::Acquire);
         let shards = self.shards.iter();
-        let caught_up = shards.map(|shard| shard.catch_up(NEW_LEADER_TIMEOUT));
+        let caught_up = shards.map(|shard| self.shards.catch_up_with(shard, NEW_LEADER_TIMEOUT));
         let caught_up = join_all(caught_up).await;
         let have_all = caught_up.into_iter().all(|has_caught_up| has_caught_up);
         if have_all {

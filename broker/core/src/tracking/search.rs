@@ -46,7 +46,7 @@ pub enum Whereabouts {
 
 impl Tracking {
     /// Whether this node uses a replica of each shard.
-    pub fn has_all_replicas(&self) -> bool {
+    pub(super) fn has_all_replicas(&self) -> bool {
         self.shards.iter().all(Shard::has_replica)
     }
 
@@ -188,11 +188,6 @@ impl Tracking {
     /// Whether a replica of this node has a state of the device, or a trace of one.
     pub fn knows_device(&self, device: &str) -> bool {
         self.search_replicas(device).newest().is_some()
-    }
-
-    /// The shard that has the state of a device, as far as the replicas of this node know.
-    pub fn shard_of_device(&self, device: &str) -> Option<ShardIndex> {
-        self.search_replicas(device).shard()
     }
 
     /// Whether a device exists, as far as the replicas of this node know. A deleted one does not.
