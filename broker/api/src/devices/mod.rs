@@ -216,7 +216,10 @@ pub(crate) async fn page(
 #[utoipa::path(
     get, path = "/api/v1/devices/{device}", operation_id = "getDevice",
     params(DeviceInPath, RegionOfDevice),
-    responses((status = 200, body = DeviceAnswer, description = "The device"), (status = 404)),
+    responses(
+        (status = 200, body = DeviceAnswer, description = "The device"),
+        (status = 404), (status = 503),
+    ),
 )]
 pub(crate) async fn get(
     State(api): ApiState,
@@ -247,7 +250,10 @@ pub(crate) async fn find_one(
 #[utoipa::path(
     get, path = "/api/v1/devices/{device}/explain", operation_id = "explainDevice",
     params(DeviceInPath, RegionOfDevice),
-    responses((status = 200, body = ExplanationPage, description = "The fixes"), (status = 404)),
+    responses(
+        (status = 200, body = ExplanationPage, description = "The fixes"),
+        (status = 404), (status = 503),
+    ),
 )]
 pub(crate) async fn explain(
     State(api): ApiState,

@@ -81,7 +81,10 @@ fn shown(command: CommandRecord) -> CommandAnswer {
 #[utoipa::path(
     get, path = "/api/v1/devices/{device}/commands", operation_id = "listCommands",
     params(DeviceInPath, RegionOfDevice),
-    responses((status = 200, body = CommandPage, description = "The commands"), (status = 404)),
+    responses(
+        (status = 200, body = CommandPage, description = "The commands"),
+        (status = 404), (status = 503),
+    ),
 )]
 pub(crate) async fn list(
     State(api): ApiState,

@@ -108,7 +108,10 @@ impl From<StoredLink> for CustomerLink {
         ("device" = Option<String>, Query, description = "Only the links of this device"),
         Paging<LIMIT_MAX>,
     ),
-    responses((status = 200, body = CustomerLinkPage, description = "One page")),
+    responses(
+        (status = 200, body = CustomerLinkPage, description = "One page"),
+        (status = 503),
+    ),
 )]
 pub(crate) async fn list(
     State(api): ApiState,

@@ -202,7 +202,10 @@ fn refusal(mut mistakes: Vec<LineMistake>) -> Response {
         ("separator" = Option<String>, Query,
             description = "`comma`, the default, or `semicolon`"),
     ),
-    responses((status = 200, body = String, content_type = "text/csv", description = "The file")),
+    responses(
+        (status = 200, body = String, content_type = "text/csv", description = "The file"),
+        (status = 503),
+    ),
 )]
 pub(crate) async fn export(
     State(api): ApiState,

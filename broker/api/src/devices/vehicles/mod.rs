@@ -86,6 +86,7 @@ fn shown(key: &str, vehicle: &Vehicle) -> VehicleAnswer {
     responses(
         (status = 200, body = VehiclePage, headers(("ETag" = String)), description = "One page"),
         (status = 304, description = "Nothing has changed since the answer with this `ETag`"),
+        (status = 503),
     ),
 )]
 pub(crate) async fn list(
@@ -151,7 +152,10 @@ pub(crate) async fn find(
 #[utoipa::path(
     get, path = "/api/v1/vehicles/{device}", operation_id = "getVehicle",
     params(DeviceInPath, RegionOfDevice),
-    responses((status = 200, body = VehicleAnswer, description = "The vehicle"), (status = 404)),
+    responses(
+        (status = 200, body = VehicleAnswer, description = "The vehicle"),
+        (status = 404), (status = 503),
+    ),
 )]
 pub(crate) async fn get(
     State(api): ApiState,
