@@ -118,8 +118,8 @@ def test_subscriptions_and_streams_have_the_events_of_their_tenant(cluster: Clus
     queries = ["subscription { positions { device region } }",
                "subscription { alerts { device region } }",
                'subscription { devices(q: "scout") { device region } }']
-    subscriptions, stream = Subscriptions(otter.api, queries), Stream(otter.api,
-                                                                      f"positions/stream?{BOX}")
+    subscriptions = Subscriptions(otter.api, queries)
+    stream = Stream(otter.api, f"positions/stream?{BOX}")
     numbers = iter(range(10_000))
 
     def have_answered() -> bool:
@@ -157,11 +157,13 @@ def test_a_light_leader_sends_the_commands_of_a_job(cluster: Cluster) -> None:
 
     until(leads)
     for devices in {"target": {"fence": "yard"}}, {"devices": ["van", "only-otter"]}:
-        job = otter.api.done("POST", "jobs", {"name": "lock", "wait_for_connection": False} | devices)
+        wanted = {"name": "lock", "wait_for_connection": False} | devices
+        job = otter.api.done("POST", "jobs", wanted)
         path = f"jobs/{job['id']}/devices"
         assert [one["device"] for one in otter.api.get(path)["data"]] == ["only-otter", "van"]
     until(lambda: len(otter.api.get("devices/van/commands")["data"]) == 2)
-    assert otter.api.call("POST", "jobs", {"name": "lock", "devices": ["only-otters"]}).status == 404
+    foreign = {"name": "lock", "devices": ["only-otters"]}
+    assert otter.api.call("POST", "jobs", foreign).status == 404
 
 
 def test_lists_continue_on_either_node(cluster: Cluster) -> None:
