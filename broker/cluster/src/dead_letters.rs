@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_core::dead_letters::erase_dead_letters;
+use meridian_core::shards::Shard;
 use meridian_core::tracking::Tracking;
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1::{self, reply, request};
@@ -70,6 +71,11 @@ impl DeadLetterEraser {
 
     /// Deletes the events of the devices with these keys from the dead letters of this node.
     pub(crate) async fn erase_own(self: &Arc<Self>, devices: Vec<String>) -> io::Result<u64> {
+        // This node may have judged their fixes in a shard whose log it no longer applies.
+        if !self.tracking.shards.iter().all(Shard::has_replica) {
+            let judged = &self.tracking.dispatch.fix_history;
+            devices.iter().for_each(|device| judged.forget(device));
+        }
         let eraser = Arc::clone(self);
         let erase = move || {
             let devices: HashSet<String> = devices.into_iter().collect();
