@@ -13,9 +13,11 @@ use std::time::{Duration, Instant};
 
 use futures::future::{join, join_all};
 use meridian_base::runtime;
+use meridian_core::router::ShardIndex;
 use meridian_core::shards::Shard;
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1::{self, reply, request};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::regions::{RegionShards, is_drained};
@@ -93,6 +95,15 @@ struct ReplicaMover {
     started: Instant,
     /// Held while a replica changes its state.
     turn: tokio::sync::Mutex<()>,
+    wanted: Mutex<WantedReplicas>,
+}
+
+/// The results of the rule. Finding them at each check would be most of the cost of an idle node.
+#[derive(Default)]
+struct WantedReplicas {
+    /// The number of changes of the meta group, and `cluster.replication`, from which they follow.
+    basis: (u64, usize),
+    by_shard: BTreeMap<ShardIndex, Option<bool>>,
 }
 
 impl ReplicaMover {
@@ -110,9 +121,23 @@ impl ReplicaMover {
         self.seat(shard.remote.current_report().as_deref())
     }
 
+    fn is_to_store(&self, shard: &Shard) -> Option<bool> {
+        let RegionShards {
+            placer, replicas, ..
+        } = &*self.regions;
+        let changes = *replicas.meta_changed.borrow();
+        let basis = (changes, placer.agreed.settings().replication);
+        let mut wanted = self.wanted.lock();
+        if std::mem::replace(&mut wanted.basis, basis) != basis {
+            wanted.by_shard.clear();
+        }
+        let known = wanted.by_shard.entry(shard.index);
+        *known.or_insert_with(|| placer.is_to_store(shard))
+    }
+
     fn step_of(&self, shard: &Shard) -> MoveStep {
         // A new node does not know its role yet, and a removed one has none.
-        let Some(is_wanted) = self.regions.placer.is_to_store(shard) else {
+        let Some(is_wanted) = self.is_to_store(shard) else {
             return MoveStep::Rest;
         };
         let (report, leads) = (shard.remote.current_report(), shard.group.is_leader());
@@ -258,6 +283,7 @@ pub(super) async fn run(
         drop_delay,
         started: runtime::now(),
         turn: tokio::sync::Mutex::default(),
+        wanted: Mutex::default(),
     };
     // A replica that leads must not wait until the leader of another shard has answered.
     let changes = async {
