@@ -25,7 +25,7 @@ use meridian_shard::Reply;
 use crate::areas::Areas;
 use crate::command_receipts::CommandReceipts;
 use crate::decision::{Decision, PublicationFacts, PublicationRefusal, PublicationTarget, decide};
-use crate::delivery::Dispatch;
+use crate::delivery::{Dispatch, Following};
 use crate::limits::LimitsConfig;
 use crate::references::References;
 use crate::router::{RoutedMessage, ShardIndex, text};
@@ -51,6 +51,8 @@ pub struct Broker {
     pub shards: Arc<Shards>,
     /// Live delivery.
     pub dispatch: Arc<Dispatch>,
+    /// Serves subscribers from the shards without a replica.
+    pub following: Arc<Following>,
     /// The sessions that the node knows.
     pub registry: Arc<Registry>,
     /// Geo-subscriptions.

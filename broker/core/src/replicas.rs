@@ -13,7 +13,7 @@ use meridian_shard::{MetaState, ShardState};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::delivery::{Dispatch, FollowUps, SessionRoutes, ShardEffects, run_handover};
+use crate::delivery::{Dispatch, FollowUps, Following, SessionRoutes, ShardEffects, run_handover};
 use crate::history::HistoryKeeper;
 use crate::router::ShardIndex;
 use crate::session::Registry;
@@ -32,6 +32,8 @@ pub struct Replicas {
     pub shards: Arc<Shards>,
     pub registry: Arc<Registry>,
     pub dispatch: Arc<Dispatch>,
+    /// Serves subscribers from the shards without a replica.
+    pub following: Arc<Following>,
     pub follow_ups: FollowUps,
     pub tracking: Arc<Tracking>,
     /// State of the meta group, which has the fences.
@@ -83,6 +85,7 @@ impl Replicas {
     pub fn run(&self, opened: IdleShard) {
         let IdleShard { index, fixes } = opened;
         let (shards, stopped) = (&self.shards, &self.shared.stopped);
+        self.following.begin(shards.get(index));
         let mut tasks = self.tasks.lock();
         let tasks = tasks.entry(index).or_default();
         tasks.push(runtime::spawn_vital(run_fixes(
@@ -245,6 +248,7 @@ impl Replicas {
 
     /// Ends the tasks of all shards.
     pub fn abort(&self) {
+        self.following.abort();
         let tasks = std::mem::take(&mut *self.tasks.lock());
         tasks.values().flatten().for_each(Task::abort);
     }

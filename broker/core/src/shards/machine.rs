@@ -9,8 +9,8 @@ use meridian_proto::NodeId;
 use meridian_raft::{Committed, StateMachine, StateReader, StateWrites, long_work};
 use meridian_shard::facts::DEVICES_BY_TENANT;
 use meridian_shard::{
-    Applied, Effect, FenceCatalog, MetaReply, MetaState, NodeRun, PreparedFences, Reads, Rows,
-    ShardState, Writes, log, take_only_fences,
+    Applied, Effect, FenceCatalog, MetaReply, MetaState, NodeRun, Offset, PreparedFences, Reads,
+    Rows, ShardState, Writes, log, take_only_fences,
 };
 use parking_lot::Mutex;
 use prost::Message as _;
@@ -29,6 +29,10 @@ pub trait EffectSink: Send + Sync + 'static {
     fn effects(&self, effects: Vec<Effect>);
     /// The whole state was replaced, so all data derived from it must be derived again.
     fn restored(&self);
+    /// Without a replica: `events` are all wanted ones since the last call and below `upto`.
+    fn followed(&self, _events: &[(Offset, Arc<log::Event>)], _upto: Offset) {}
+    /// Without a replica: wanted events are lost for this node.
+    fn skipped(&self) {}
 }
 
 /// The state machine of one shard on this node. A clone is the machine for the next replica.

@@ -8,15 +8,17 @@
 //! - `machine` runs the state machine of the crate `meridian_shard` in the Raft group.
 //! - `tail` has the newest events in memory; `retention` decides which ones stay on disk.
 //! - Without a replica (`replica_use`), the leader sends the `answers` to commands, `remote` knows
-//!   the other nodes, and these answer `questions`.
+//!   the other nodes, and these answer `questions`. `feed` has the cursor of this node in the events.
 
 mod answers;
 mod backend;
 mod device_counts;
 mod device_hold;
+mod event_reads;
 mod exports;
 #[cfg(test)]
 mod fake_publisher;
+mod feed;
 mod fixes_queue;
 mod held_ids;
 mod intake;
@@ -37,6 +39,7 @@ mod retained_counts;
 mod retained_quota;
 mod retention;
 mod rounds;
+mod selection;
 mod serving_lease;
 mod tail;
 mod unapplied;
@@ -51,7 +54,9 @@ pub use backend::GroupBackend;
 use bytes::Bytes;
 use device_counts::DeviceCounts;
 use device_hold::DeviceHold;
+pub use event_reads::EventWatch;
 pub use exports::Exports;
+use feed::EventFeed;
 pub use fixes_queue::{FixesItem, FixesPublish, FixesQueue, FixesWaiter, RedirectRound};
 pub(crate) use held_ids::{HeldIds, WillIds};
 pub use intake::{Gate, Intake};
@@ -78,6 +83,7 @@ pub(crate) use retained_counts::RetainedUsage;
 pub use retained_quota::{OverQuota, Reservation, Reserved, RetainedQuota};
 pub use retention::EventLimits;
 pub use rounds::Rounds;
+pub use selection::EventSelection;
 pub use serving_lease::ServingLease;
 pub use tail::{EventTail, TailMemory};
 use tokio::sync::{oneshot, watch};
@@ -105,6 +111,8 @@ pub struct Shard {
     pub admission: Arc<Mutex<Admission>>,
     /// Its newest events.
     pub tail: Arc<EventTail>,
+    /// The events that this node follows while it uses no replica.
+    pub(crate) feed: Arc<EventFeed>,
     /// Fixes from its leader that are in no log, and wait for its events.
     pub(crate) relayed: Arc<RelayedFixes>,
     /// Its Raft group.

@@ -120,6 +120,7 @@ impl ShardContext {
             state: core.state,
             admission: core.admission,
             tail: core.tail,
+            feed: Arc::default(),
             relayed: core.relayed,
             group,
             machine,

@@ -158,15 +158,27 @@ impl Shard {
         query: &Q::Query,
         respondent: Respondent,
     ) -> Result<Q::Answer, String> {
+        let demands = (respondent, self.acknowledged_index());
+        (self.ask_within::<Q>(node, query, demands, Q::ATTEMPT_TIMEOUT)).await
+    }
+
+    /// The same with another timeout, for a replica that has applied the entry `at_least`.
+    pub(crate) async fn ask_within<Q: Question>(
+        &self,
+        node: NodeId,
+        query: &Q::Query,
+        (respondent, at_least): (Respondent, u64),
+        timeout: Duration,
+    ) -> Result<Q::Answer, String> {
         let ask = request::Body::Ask(v1::Ask {
             shard: self.name.clone(),
             question: Q::NAME.to_owned(),
             query: query.encode_to_vec().into(),
             respondent: respondent.into(),
-            at_least: self.acknowledged_index(),
+            at_least,
         });
         metrics::counter!("meridian_shard_questions_total", "question" => Q::NAME).increment(1);
-        let answer = match self.leader.request(node, ask, Q::ATTEMPT_TIMEOUT).await {
+        let answer = match self.leader.request(node, ask, timeout).await {
             Ok(reply::Body::Answer(answer)) => {
                 Q::Answer::decode(answer).map_err(|error| error.to_string())
             }

@@ -98,7 +98,12 @@ impl ClientSubscriptions {
         let filters = subscribe.filters.iter().map(|wanted| &wanted.filter);
         let reached = reached(&map, filters);
         if !scope.broker.is_alone || reached.iter().any(|shard| published.may_include(*shard)) {
-            Box::pin(published.catch_up(scope.broker, reached)).await;
+            Box::pin(published.catch_up(scope.broker, &reached)).await;
+        }
+        // Without any word from a shard, this node cannot tell its new events from old ones.
+        let shards = &scope.broker.shards;
+        if !reached.iter().all(|at| shards.get(*at).has_event_cursor()) {
+            return scope.disconnect_unavailable();
         }
         let mut results = SubscribeResults::default();
         let mut reasons = Vec::with_capacity(subscribe.filters.len());
@@ -127,7 +132,7 @@ impl ClientSubscriptions {
         } else {
             0
         };
-        let page = self.scans.next_page(&scope, room);
+        let page = self.scans.next_page(scope.broker, link, room).await;
         let is_nothing = results.subscriptions.is_empty() && page.queued.is_empty();
         if !is_nothing
             && let Some(command) = link.add_to_session(results.subscriptions, page.queued)
@@ -306,16 +311,12 @@ fn put_in_place(
     if is_new {
         handle.filters.lock().insert(filter.clone());
     }
-    let place = |shard: &ShardIndex| {
-        // The lock keeps entries from being applied between the two reads of the offset. They would
-        // be neither events nor retained messages.
-        let state = broker.shards.get(*shard).state.lock();
-        if !is_continued {
-            route.place(*shard, state.next_offset());
-        }
-        (*shard, state.next_offset())
-    };
-    reach.shards().iter().map(place).collect()
+    // One offset is the first event and the end of the retained messages. Between two offsets,
+    // messages would be neither.
+    let place = |shard: &ShardIndex| (*shard, broker.following.place(route, *shard, is_continued));
+    let placed = reach.shards().iter().map(place).collect();
+    broker.following.follow_moves(route);
+    placed
 }
 
 /// The shards that have topics of these filters. A geo-subscription needs no shard to catch up,

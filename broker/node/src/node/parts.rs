@@ -17,7 +17,8 @@ use meridian_core::agreed::{Agreed, LogFormat, SinkTopics};
 use meridian_core::areas::{Areas, LocalPositions};
 use meridian_core::broker::Broker;
 use meridian_core::delivery::{
-    Dispatch, FollowUp, FollowUps, OfflineQueueLimit, Peers, RedeliveryQueue, ReturnedMessage,
+    Dispatch, FollowUp, FollowUps, Following, OfflineQueueLimit, Peers, RedeliveryQueue,
+    ReturnedMessage,
 };
 use meridian_core::geo::{FixHistory, GeoInputs};
 use meridian_core::limits::MAILBOX_LIMITS;
@@ -215,8 +216,15 @@ fn replicas(
         .or_else(quarter)
         .unwrap_or(u64::MAX);
     let history = HistoryKeeper::new(Arc::clone(&base.shards), Arc::clone(&meta.state), bytes_max);
+    let following = Following::new(
+        options.id,
+        Arc::clone(&base.shards),
+        Arc::clone(&base.registry),
+        Arc::clone(&base.dispatch),
+    );
     Replicas {
         history: Arc::new(history),
+        following: Arc::new(following),
         backend: Arc::clone(backend),
         shared: base.shared,
         event_limits: options.limits.of_events(),
@@ -276,6 +284,7 @@ fn broker(options: NodeOptions, cluster: &Member) -> Broker {
         counters: Arc::clone(&dispatch.counters),
         dispatch,
         registry: Arc::clone(&cluster.clients.registry),
+        following: Arc::clone(&cluster.regions.replicas.following),
         areas: Arc::new(areas),
         tracking: Arc::clone(&cluster.tracking),
         references: Arc::clone(&cluster.references),
