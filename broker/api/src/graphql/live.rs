@@ -108,7 +108,7 @@ impl EventCursor {
     /// Begins with the next event of each shard.
     async fn new(node: &Arc<Node>, selection: EventSelection) -> Result<Self, QueryFailure> {
         let map = node.shards.current_map.watch();
-        let begin = |shard| LogCursor::new(node, shard, selection.clone());
+        let begin = |shard| LogCursor::new(node, shard, selection);
         let logs = read_all(node, begin).await?;
         Ok(EventCursor {
             logs: logs.into_iter().map(|(_, log)| log).collect(),
@@ -146,7 +146,7 @@ impl EventCursor {
         logs.retain(|log| !node.shards.get(log.shard).is_removed());
         for shard in node.shards.iter() {
             if logs.last().is_none_or(|last| last.shard < shard.index) {
-                let mut log = LogCursor::new(node, shard, self.selection.clone()).await?;
+                let mut log = LogCursor::new(node, shard, self.selection).await?;
                 // All events of a shard that was added meanwhile are new.
                 log.next = shard.state.lock().first_offset();
                 logs.push(log);
