@@ -14,7 +14,7 @@ use meridian_base::throttle::SharedRates;
 use meridian_cluster::{Member, MemberOptions};
 use meridian_core::accounts::CurrentAccounts;
 use meridian_core::agreed::{Agreed, LogFormat, SinkTopics};
-use meridian_core::areas::{Areas, LocalPositions};
+use meridian_core::areas::{Areas, ShardPositions};
 use meridian_core::broker::Broker;
 use meridian_core::delivery::{
     Dispatch, FollowUp, FollowUps, Following, OfflineQueueLimit, Peers, RedeliveryQueue,
@@ -261,7 +261,7 @@ fn broker(options: NodeOptions, cluster: &Member) -> Broker {
     let limits = options.limits;
     let (client_rates, user_rates) = limits.publish_rates();
     let retained_quota = RetainedQuota::new(limits.max_retained_per_user, Arc::clone(&memory));
-    let positions = Arc::new(LocalPositions::new(Arc::clone(&cluster.groups.shards)));
+    let positions = Arc::new(ShardPositions::new(Arc::clone(&cluster.groups.shards)));
     let connected_members = {
         let dispatch = Arc::clone(&dispatch);
         move |group: &TopicFilter| dispatch.subscriptions.connected_members(group)
