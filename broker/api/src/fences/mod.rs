@@ -16,7 +16,6 @@ pub(crate) mod trial;
 pub(crate) mod visible;
 
 use std::borrow::Cow;
-use std::sync::Arc;
 
 use async_graphql::SimpleObject;
 use axum::Json;

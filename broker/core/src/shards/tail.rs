@@ -151,7 +151,7 @@ impl EventTail {
     }
 
     /// Drops the events below `offset`.
-    pub(crate) fn drop_below(&self, offset: Offset) {
+    pub fn drop_below(&self, offset: Offset) {
         let mut kept = self.events.lock();
         let count = kept.events.partition_point(|(known, _)| *known < offset);
         let dropped = kept.events.drain(..count);
