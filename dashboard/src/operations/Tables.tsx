@@ -4,6 +4,7 @@ import { useState } from 'react';
 
 import type { Node, Shard, Sink } from '../api/types';
 import { useShared } from '../context';
+import type { Format } from '../i18n/format';
 import { useWords } from '../settings';
 import { ScrollArea } from '../ui/ScrollArea';
 import { useValue } from '../ui/observable';
@@ -16,20 +17,23 @@ interface Props {
   onAsk: AskQuestion;
 }
 
+function changes(node: Node): NodeChange[] {
+  if (!node.up) return ['evict'];
+  return node.draining || node.leaving ? ['undrain'] : ['drain', 'leave'];
+}
+
+/** The work of a node beside the average one. */
+function workOf(node: Node, { load }: Cluster, format: Format): string {
+  const percent = load.nodes.find(({ id }) => id === node.id)?.work_percent ?? null;
+  return percent === null ? '–' : format.percent(percent);
+}
+
 export function Nodes({ cluster, onAsk }: Props) {
   const { t, format } = useWords();
-  const changes = (node: Node): NodeChange[] => {
-    if (!node.up) return ['evict'];
-    return node.draining || node.leaving ? ['undrain'] : ['drain', 'leave'];
-  };
   const state = (node: Node) => {
     if (!node.up) return t('node.down');
     if (node.leaving) return t('node.leaving');
     return node.draining ? t('node.draining') : t('node.up');
-  };
-  const work = (node: Node) => {
-    const percent = cluster.load.nodes.find(({ id }) => id === node.id)?.work_percent ?? null;
-    return percent === null ? '–' : format.percent(percent);
   };
   return (
     <section>
@@ -65,7 +69,7 @@ export function Nodes({ cluster, onAsk }: Props) {
                 <td className="number">
                   {cluster.shards.filter((shard) => shard.leader === node.id).length}
                 </td>
-                <td className="number">{work(node)}</td>
+                <td className="number">{workOf(node, cluster, format)}</td>
                 <td className="number">{node.connections ?? '–'}</td>
                 <td>{node.zone || '–'}</td>
                 <td>
