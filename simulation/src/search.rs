@@ -36,10 +36,9 @@ impl fmt::Display for Failed {
         for fault in self.faults.iter().take(8) {
             writeln!(f, "- {fault}")?;
         }
-        write!(
-            f,
-            "to repeat the run with all its events: MERIDIAN_STORY=1 cargo run -p meridian-simulation --"
-        )?;
+        let program = "cargo run --profile test -p meridian-simulation --";
+        writeln!(f, "to repeat the run with all its events:")?;
+        write!(f, "MERIDIAN_STORY=1 {program}")?;
         if self.scenario == Scenario::Light {
             write!(f, " --light")?;
         }
