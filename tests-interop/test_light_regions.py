@@ -11,7 +11,7 @@ from light_fleet import configure_cluster
 from plain_node import Node, until
 from tenant_fleet import PROVIDER_TOKEN, Api, Client, add_tenant, add_user, position
 
-LIGHT = 4
+LIGHT = 3
 SECTIONS = f"""
 [auth]
 api_token = "{PROVIDER_TOKEN}"
@@ -21,16 +21,23 @@ path = "events.ndjson"
 """
 
 
-def shard(api: Api, name: str) -> dict[str, Any]:
-    return next(one for one in api.get("shards")["data"] if one["shard"] == name)
+def members(api: Api, name: str) -> set[str]:
+    shard = next(one for one in api.get("shards")["data"] if one["shard"] == name)
+    return {*shard["voters"], *shard["learners"]}
+
+
+def meta_group(light: Api) -> dict[str, Any]:
+    own = until(lambda: [node for node in light.get("nodes")["data"] if node["id"] == LIGHT])
+    return next(group for group in own[0]["groups"] if group["group"] == "meta")
 
 
 def lead_the_meta_group(light: Api) -> None:
-    until(lambda: len(shard(light, "meta")["voters"]) == 3)
+    until(lambda: len(meta_group(light)["voters"]) == 2)
 
     def leads() -> bool:
-        meta = shard(light, "meta")
-        step = f"transfer/{LIGHT}" if LIGHT in meta["voters"] else f"move/1/{LIGHT}"
+        meta = meta_group(light)
+        voter = min(meta["voters"])
+        step = f"transfer/{LIGHT}" if str(LIGHT) in meta["voters"] else f"move/{voter}/{LIGHT}"
         light.call("POST", f"shards/meta/{step}")
         return bool(meta["leader"] == LIGHT)
 
@@ -40,8 +47,8 @@ def lead_the_meta_group(light: Api) -> None:
 @pytest.fixture(scope="module")
 def light(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Api]:
     """A node that stores no region, and leads the meta group."""
-    roles = ["share", "share", "share", "sessions"]
-    brokers = configure_cluster(tmp_path_factory.mktemp("regions"), roles, ["hel"], 3, SECTIONS)
+    roles = ["share", "share", "sessions"]
+    brokers = configure_cluster(tmp_path_factory.mktemp("regions"), roles, ["hel"], 2, SECTIONS)
     nodes = [Node(**vars(broker)) for broker in brokers]
     try:
         for node in nodes:
@@ -136,7 +143,7 @@ def test_a_file_sink_writes_a_shard_once_while_its_replica_comes_and_goes(light:
         become("all")
         until(lambda: written() == ["first"])
         become("sessions")
-        until(lambda: LIGHT not in shard(light, "hel")["learners"] + shard(light, "hel")["voters"])
+        until(lambda: str(LIGHT) not in members(light, "hel"))
         assert client.publish("gps/hel/second/position", position()) < 0x80
         assert written() == ["first"]
         become("all")
