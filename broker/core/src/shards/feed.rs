@@ -168,9 +168,12 @@ impl Shard {
     /// The log has the events below `end`: brings the cursor there soon.
     pub(crate) fn expect_events(&self, end: Offset) {
         let mut state = self.feed.state.lock();
+        let is_new = Some(end) > state.until;
         state.until = state.until.max(Some(end));
         state.settle(self);
-        if end > self.tail.head() {
+        // The reader repeats the end of a pending outline after each wake-up. It must not wake
+        // itself with that.
+        if is_new && end > self.tail.head() {
             self.feed.changed.notify_one();
         }
     }
