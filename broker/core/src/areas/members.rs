@@ -64,7 +64,7 @@ pub(super) struct Members<K> {
     changed: VecDeque<K>,
     /// Further such devices, which wait for their positions from another node.
     parked: VecDeque<K>,
-    /// All these devices. The value is true for a device that was found when the subscription began.
+    /// All these devices. The value is true for one that was found when the subscription began.
     waiting: HashMap<K, bool>,
     /// Whether the devices that are found may have been reported to another client, because the
     /// client shares the area with a group.
@@ -173,8 +173,8 @@ impl<K: Clone + Eq + Hash> Members<K> {
         self.parked.iter()
     }
 
-    /// Goes on with the first devices that wait, as far as their positions are `fetched`. The others
-    /// wait behind the rest.
+    /// Goes on with the first devices that wait, as far as their positions are `fetched`. The
+    /// others wait behind the rest.
     pub(super) fn unpark(&mut self, fetched: &[bool]) {
         for is_fetched in fetched {
             let first = self.parked.pop_front();

@@ -1,6 +1,6 @@
 //! The last reported positions that this node has seen in shards without a replica.
 //!
-//! `events, answers ─► **position cache** ─► subscriptions`. Pure code. An entry is right as long as
+//! `events, answers ─► **position cache** ─► subscriptions`. Pure code. An entry is right while
 //! this node reads all events of its shard. Any entry may be dropped: it is then asked for again.
 
 use std::collections::{BTreeMap, HashMap};
@@ -15,7 +15,7 @@ use crate::router::ShardIndex;
 const GENERATION_MAX: usize = 50_000;
 
 #[derive(Debug)]
-struct CachedPosition {
+struct PositionEntry {
     shard: ShardIndex,
     /// It shows the events of the shard below this offset.
     end: Offset,
@@ -25,8 +25,8 @@ struct CachedPosition {
 
 #[derive(Debug, Default)]
 pub(super) struct PositionMemory {
-    newer: HashMap<TopicName, CachedPosition>,
-    older: HashMap<TopicName, CachedPosition>,
+    newer: HashMap<TopicName, PositionEntry>,
+    older: HashMap<TopicName, PositionEntry>,
     /// Answers have shown the events of each shard below this offset.
     answered: BTreeMap<ShardIndex, Offset>,
 }
@@ -37,7 +37,7 @@ impl PositionMemory {
         Some(self.entry(topic)?.position.as_ref())
     }
 
-    fn entry(&self, topic: &TopicName) -> Option<&CachedPosition> {
+    fn entry(&self, topic: &TopicName) -> Option<&PositionEntry> {
         self.newer.get(topic).or_else(|| self.older.get(topic))
     }
 
@@ -79,7 +79,7 @@ impl PositionMemory {
         if self.newer.len() >= GENERATION_MAX {
             self.older = std::mem::take(&mut self.newer);
         }
-        let cached = CachedPosition {
+        let cached = PositionEntry {
             shard,
             end,
             position,

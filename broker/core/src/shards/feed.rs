@@ -42,7 +42,7 @@ struct FeedState {
     survey: SurveyStage,
     /// The number of readers of the tail with each selection.
     watches: BTreeMap<EventSelection, usize>,
-    /// Whether the cursor was taken from the log. Until then it is 0, whatever the log has.
+    /// Whether the cursor was taken from the log. Until then it is 0, even if the log is long.
     is_anchored: bool,
     /// The cursor must reach this offset without a wait for wanted events.
     until: Option<Offset>,
@@ -281,7 +281,10 @@ impl Shard {
     pub(crate) fn hand_events_to_replica(&self, kept_from: Offset) -> bool {
         let mut state = self.feed.state.lock();
         let cursor = self.tail.head();
-        state.is_held = cursor >= kept_from;
+        // After a snapshot, the replica keeps its events from a later offset on.
+        if std::mem::replace(&mut state.is_held, cursor >= kept_from) && cursor < kept_from {
+            self.feed.changed.notify_one();
+        }
         state.is_held && self.use_replica(Some(cursor))
     }
 

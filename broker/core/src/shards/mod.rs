@@ -8,7 +8,7 @@
 //! - `machine` runs the state machine of the crate `meridian_shard` in the Raft group.
 //! - `tail` has the newest events in memory; `retention` decides which ones stay on disk.
 //! - Without a replica (`replica_use`), the leader sends the `answers` to commands, `remote` knows
-//!   the other nodes, and these answer `questions`. `feed` has the cursor of this node in the events.
+//!   the other nodes, and these answer `questions`. `feed` has the cursor in the events.
 
 mod answers;
 mod backend;

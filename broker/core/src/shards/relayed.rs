@@ -43,7 +43,7 @@ impl RelayedQueue {
 
 impl RelayedFixes {
     /// Takes a fix that waits for the events below `behind`, for at most `timeout`. Returns the
-    /// time at which the caller must call [`RelayedFixes::expire`], unless another caller does that.
+    /// time at which the caller must call [`RelayedFixes::expire`], unless another caller does.
     pub(crate) fn add(
         &self,
         (message, behind): (RoutedMessage, Offset),

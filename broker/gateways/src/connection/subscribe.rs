@@ -97,12 +97,7 @@ impl ClientSubscriptions {
         let map = scope.broker.shards.map();
         let filters = subscribe.filters.iter().map(|wanted| &wanted.filter);
         let reached = reached(&map, filters);
-        if !scope.broker.is_alone || reached.iter().any(|shard| published.may_include(*shard)) {
-            Box::pin(published.catch_up(scope.broker, &reached)).await;
-        }
-        // Without any word from a shard, this node cannot tell its new events from old ones.
-        let shards = &scope.broker.shards;
-        if !reached.iter().all(|at| shards.get(*at).has_event_cursor()) {
+        if !catch_up(scope.broker, published, &reached).await {
             return scope.disconnect_unavailable();
         }
         let mut results = SubscribeResults::default();
@@ -244,6 +239,20 @@ impl ClientSubscriptions {
         }
         self.scans.push(scan);
     }
+}
+
+/// Waits for the earlier publications in the `reached` shards. Returns false if this node has not
+/// heard of one of them yet, and so cannot tell its new events from old ones.
+async fn catch_up(
+    broker: &Broker,
+    published: &mut PendingShards,
+    reached: &BTreeSet<ShardIndex>,
+) -> bool {
+    if !broker.is_alone || reached.iter().any(|shard| published.may_include(*shard)) {
+        Box::pin(published.catch_up(broker, reached)).await;
+    }
+    let has_cursor = |shard: &ShardIndex| broker.shards.get(*shard).has_event_cursor();
+    reached.iter().all(has_cursor)
 }
 
 /// Checks whether the client may have a subscription. Returns its filter, and whether it is

@@ -1,7 +1,7 @@
 //! Asks the sources of one shard for its events, and shows the outlines of its leaders.
 //!
-//! `source, reports ─► **reader** ─► feed`. One query is under way at a time. A source keeps nothing
-//! between two of them, so any other source can go on at the cursor.
+//! `source, reports ─► **reader** ─► feed`. One query is under way at a time. A source keeps
+//! nothing between two of them, so any other source can go on at the cursor.
 
 use std::pin::pin;
 use std::sync::Arc;

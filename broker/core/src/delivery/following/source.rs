@@ -1,7 +1,7 @@
 //! Sends the events of a replica to a node that has none.
 //!
-//! `tail, event log ─► **source** ─► reader`. The events are applied, and so committed: none is ever
-//! taken back, and each has the same offset on all replicas.
+//! `tail, event log ─► **source** ─► reader`. The events are applied, and so committed: none is
+//! ever taken back, and each has the same offset on all replicas.
 
 use std::sync::Arc;
 use std::time::Duration;
