@@ -196,7 +196,7 @@ def test_the_source_is_paused(nodes: list[Broker]) -> None:
         source = source_of("hel", nodes[:3])
         source.process.send_signal(signal.SIGSTOP)
         try:
-            # Of each pair, the second fix changes nothing, and is in no log.
+            # Each second fix changes nothing, and is in no log.
             fixes = [fix(60 * (at // 2) + at % 2, 55 + at // 2 / 100) for at in range(10)]
             for one in fixes:
                 device.publish("gps/hel/bus/position", one)

@@ -75,7 +75,7 @@ impl FeedState {
             self.advance(shard, Vec::new(), until.max(cursor));
         } else if !self.is_anchored {
             // Nothing says which of these events came after the subscriptions.
-            skip(shard, until);
+            self.skip(shard, until);
         }
         self.is_anchored = true;
     }
@@ -93,13 +93,16 @@ impl FeedState {
         });
         shard.tail.push(all);
     }
-}
 
-/// Moves the cursor over events that were wanted, and ends the subscribers that miss them.
-fn skip(shard: &Shard, to: Offset) {
-    shard.machine.effects.skipped();
-    shard.machine.effects.followed(&[], to);
-    shard.tail.restart_at(to);
+    /// Moves the cursor over events that were wanted, and ends the subscribers that miss them.
+    /// Readers of the tail notice the gap themselves.
+    fn skip(&self, shard: &Shard, to: Offset) {
+        if self.subscribed != EventSelection::NONE {
+            shard.machine.effects.skipped();
+        }
+        shard.machine.effects.followed(&[], to);
+        shard.tail.restart_at(to);
+    }
 }
 
 impl EventFeed {
@@ -246,7 +249,7 @@ impl Shard {
             && query.from == self.tail.head().0
             && EventSelection::of_query(query).covers(state.wanted());
         if is_current && answer.is_purged {
-            skip(self, Offset(answer.end));
+            state.skip(self, Offset(answer.end));
         } else if is_current && answer.upto > query.from {
             state.advance(self, from_numbered(answer.events), Offset(answer.upto));
         }
