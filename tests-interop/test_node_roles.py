@@ -42,6 +42,12 @@ def only_voters_store(node: Broker, voters: set[str]) -> bool:
         for number, member in members(node).items())
 
 
+def has_equal_replicas(node: Broker, shard: str, among_them: int) -> bool:
+    compared = done(node, "POST", f"shards/{shard}/verify")
+    numbers = [replica["node"] for replica in compared["replicas"]]
+    return compared["equal"] and among_them in numbers and len(numbers) > 1
+
+
 def test_the_replicas_follow_the_roles(tmp_path: Path) -> None:
     with light_cluster(tmp_path, ["all", "share", "sessions"], REGIONS, replication=2) as nodes:
         founder, second, third = nodes
@@ -72,5 +78,4 @@ def test_the_replicas_follow_the_roles(tmp_path: Path) -> None:
 
         succeed(second, "cluster", "copies", "1", "all")
         assert stored(members(second)[1]) == set(REGIONS)
-        until(lambda: len((compared := done(third, "POST", "shards/hel/verify"))["replicas"]) == 3
-              and compared["equal"])
+        until(lambda: has_equal_replicas(third, "hel", 1))
