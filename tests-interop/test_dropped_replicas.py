@@ -29,7 +29,7 @@ def own_entry(node: Broker) -> Any:
 
 def test_the_founder_frees_its_disk_cannot_continue_alone_and_returns(tmp_path: Path) -> None:
     with light_cluster(tmp_path, ["all", "all"], ["hel"], replication=1) as (founder, other):
-        drive(founder, "van", 60.1)
+        drive(founder, "van", 60.1, seconds_ago=60)
         for number in range(MESSAGES):
             payload = base64.b64encode(os.urandom(MESSAGE_BYTES)).decode()
             done(founder, "POST", "publish",
@@ -51,9 +51,9 @@ def test_the_founder_frees_its_disk_cannot_continue_alone_and_returns(tmp_path: 
 
         founder.start()
         assert own_entry(founder)["replicas"] == replicas - 1
-        drive(founder, "van", 60.1001)
+        drive(founder, "van", 60.101, seconds_ago=30)
         done(other, "POST", "nodes/1/copies/all")
         until(lambda: own_entry(founder)["replicas"] == replicas)
-        drive(founder, "van", 60.1002)
+        drive(founder, "van", 60.102)
         founder.stop()
         assert table_bytes(founder) > MESSAGES * MESSAGE_BYTES
