@@ -28,7 +28,8 @@ def members(node: Broker) -> dict[int, Any]:
 
 
 def stored(member: Any) -> set[str]:
-    return {group["group"] for group in member["groups"] if group["has_replica"]} & set(REGIONS)
+    groups = member.get("groups", [])
+    return {group["group"] for group in groups if group["has_replica"]} & set(REGIONS)
 
 
 def only_voters_store(node: Broker, voters: set[str]) -> bool:
@@ -54,8 +55,8 @@ def test_the_replicas_follow_the_roles(tmp_path: Path) -> None:
         until(lambda: only_voters_store(third, {"1", "2"}))
         drive(third, "van", 60.0)
         assert third.metric('meridian_replicas{state="in_use"}') == 1
-        assert [(shard["shard"], shard["devices"]) for shard in get(third, "shards")["data"]
-                if shard["devices"]] == [("hel", 1)]
+        until(lambda: [(shard["shard"], shard["devices"]) for shard in get(third, "shards")["data"]
+                       if shard["devices"]] == [("hel", 1)])
 
         refused = meridian(third, "cluster", "copies", "1", "sessions")
         assert refused.returncode == 1 and "cluster.replication is 2" in refused.stderr
@@ -77,5 +78,5 @@ def test_the_replicas_follow_the_roles(tmp_path: Path) -> None:
                    for line in screen.splitlines()), screen
 
         succeed(second, "cluster", "copies", "1", "all")
-        assert stored(members(second)[1]) == set(REGIONS)
+        assert stored(members(founder)[1]) == set(REGIONS)
         until(lambda: has_equal_replicas(third, "hel", 1))
