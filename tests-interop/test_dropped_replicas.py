@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from conftest import Broker
-from fleet_api import done, drive, get, until
+from fleet_api import call, done, drive, get, until
 from light_fleet import light_cluster
 
 MESSAGES = 20
@@ -27,6 +27,11 @@ def own_entry(node: Broker) -> Any:
     return next(member for member in get(node, "nodes")["data"] if member["id"] == 1)
 
 
+def change_role(node: Broker, role: str) -> None:
+    """Changes the role of node 1. That may be refused while the nodes connect again."""
+    until(lambda: call(node, "POST", f"nodes/1/copies/{role}")[0] == 202)
+
+
 def test_the_founder_frees_its_disk_cannot_continue_alone_and_returns(tmp_path: Path) -> None:
     with light_cluster(tmp_path, ["all", "all"], ["hel"], replication=1) as (founder, other):
         drive(founder, "van", 60.1, seconds_ago=60)
@@ -40,7 +45,7 @@ def test_the_founder_frees_its_disk_cannot_continue_alone_and_returns(tmp_path: 
         assert table_bytes(founder) > MESSAGES * MESSAGE_BYTES
         replicas = own_entry(founder)["replicas"]
 
-        done(other, "POST", "nodes/1/copies/sessions")
+        change_role(other, "sessions")
         until(lambda: table_bytes(founder) < MESSAGE_BYTES)
         founder.kill()
         command = [os.environ["MERIDIAN_BIN"], "cluster", "recover", "--yes", "--force",
@@ -52,7 +57,7 @@ def test_the_founder_frees_its_disk_cannot_continue_alone_and_returns(tmp_path: 
         founder.start()
         assert own_entry(founder)["replicas"] == replicas - 1
         drive(founder, "van", 60.101, seconds_ago=30)
-        done(other, "POST", "nodes/1/copies/all")
+        change_role(other, "all")
         until(lambda: own_entry(founder)["replicas"] == replicas)
         drive(founder, "van", 60.102)
         founder.stop()
