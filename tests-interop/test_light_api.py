@@ -71,7 +71,10 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 
 
 def meta_group(provider: Api) -> dict[str, Any]:
-    return next(one for one in provider.get("shards")["data"] if one["shard"] == "meta")
+    """The meta group as the light node knows it."""
+    (node,) = (one for one in provider.get("nodes")["data"] if one["id"] == 2)
+    (meta,) = (one for one in node["groups"] if one["group"] == "meta")
+    return dict(meta)
 
 
 def lasting(value: Any) -> Any:
