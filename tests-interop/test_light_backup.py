@@ -25,7 +25,8 @@ def restored_positions(folder, backups):
     meridian("backup", "restore", backups, "-c", folder / "meridian.toml")
     node.start()
     try:
-        return {found["device"]: found["lat"] for found in get(node, "positions")["data"]}
+        positions = get(node, "positions?bbox=20,50,30,70")["data"]
+        return {found["device"]: found["lat"] for found in positions}
     finally:
         node.kill()
 
