@@ -200,8 +200,8 @@ impl Space {
         self.shared.min_free / 8
     }
 
-    /// Starts a thread that measures the volume until the result is dropped. It calls `on_tight` each
-    /// time that the space becomes [tight](Space::is_tight).
+    /// Starts a thread that measures the volume until the result is dropped. It calls `on_tight`
+    /// each time that the space becomes [tight](Space::is_tight).
     pub(crate) fn keep_measuring(
         &self,
         store: &Arc<Database>,

@@ -8,8 +8,8 @@
 //!
 //! A batch is sent again, with the same numbers and to the present leader, until this node has
 //! applied it. Nothing is lost in a failover, and commands that are already in the log are skipped
-//! there. A waiter gets its answer when this node's own replica has applied the command, or, without
-//! a replica, when the leader has.
+//! there. A waiter gets its answer when this node's own replica has applied the command, or,
+//! without a replica, when the leader has.
 
 mod incoming;
 

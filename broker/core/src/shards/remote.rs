@@ -1,4 +1,4 @@
-//! What this node knows of a shard without a replica: its leader, and the nodes to read it from.
+//! The leader of a shard without a replica here, and the nodes to read the shard from.
 //!
 //! `the leader's report ─► **remote** ─► leader, questions, outline`.
 
@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 /// A source that has not answered is asked last for this long.
-const AVOID_TIME: Duration = Duration::from_secs(5);
+const FAILURE_LIFETIME: Duration = Duration::from_secs(5);
 /// Without a report for this long, a shard counts as having no leader.
 const REPORT_LIFETIME: Duration = Duration::from_secs(3);
 
@@ -78,7 +78,7 @@ impl Remote {
     /// one whose failure is oldest.
     pub fn source(&self) -> Option<NodeId> {
         let mut failures = self.failures.lock();
-        failures.retain(|_, failed| runtime::since(*failed) < AVOID_TIME);
+        failures.retain(|_, failed| runtime::since(*failed) < FAILURE_LIFETIME);
         let sources = self.sources.lock();
         let failed = |source: &NodeId| failures.get(source).copied();
         sources.iter().copied().min_by_key(failed)

@@ -60,7 +60,7 @@ pub enum ExportError {
 }
 
 /// Lets this node read its shards for the backups of nodes that do not store them.
-pub(crate) fn answer_other_nodes(node: &Node) {
+pub fn answer_other_nodes(node: &Node) {
     if let Some(storage) = node.cluster.groups.backend.storage() {
         node.shards.questions.register(Progress(storage.clone()));
         node.shards.questions.register(RemoteExport {

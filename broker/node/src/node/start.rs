@@ -159,7 +159,6 @@ impl Node {
         let prepared = meridian_cluster::prepare_role(cluster).await;
         prepared.map_err(StartError::Configuration)?;
         cluster.others.know_members();
-        crate::backup::answer_other_nodes(&node);
         calls.serve(cluster);
         node.run_membership(&stopped);
         node.run_accounts(accounts);
