@@ -124,6 +124,12 @@ impl Cluster {
         })
     }
 
+    /// Whether this is a light run that provokes a defect. Its steps have fixed times, so its nodes
+    /// must serve soon after their start.
+    pub(crate) fn has_timed_steps(&self) -> bool {
+        self.layout.is_light() && self.plan.provoked().is_some()
+    }
+
     /// One of the nodes, drawn from `rng`.
     pub fn any_node(&self, rng: &mut Rng) -> u64 {
         self.ids[rng.usize(..self.ids.len())]
@@ -243,7 +249,8 @@ impl Cluster {
         let mut rng = self.sim.rng(&format!("start {boot} of node {id}"));
         // Drawn for each start: some nodes are busy or have much data, so that each shard takes
         // long to open.
-        let longest = if rng.u8(..8) == 0 { 3 * SECOND } else { 5 * MS };
+        let is_slow = rng.u8(..8) == 0 && !self.has_timed_steps();
+        let longest = if is_slow { 3 * SECOND } else { 5 * MS };
         let groups = Arc::new(NodeGroups {
             cluster: Arc::downgrade(self),
             node: id,

@@ -6,7 +6,7 @@ use futures::FutureExt as _;
 
 use crate::clients::{Environment, read_retained};
 use crate::cluster::{Cluster, Times};
-use crate::defect::Plan;
+use crate::defect::{Defect, Plan};
 use crate::history::{History, Shared};
 use crate::invariants::{self, View};
 use crate::layout::{Layout, Scenario};
@@ -45,6 +45,8 @@ pub(crate) fn run_in(sim: &Arc<Sim>, scenario: Scenario, plan: Plan) -> Outcome 
     let faults_from = 3 * SECOND;
     let heal_from = match plan {
         Plan::Ordinary => faults_from + sim.rng("times").u64(4 * SECOND..16 * SECOND),
+        // A replica must move twice.
+        _ if plan.provoked() == Some(Defect::ForgetsRemoval) => faults_from + 16 * SECOND,
         Plan::Planted(_) | Plan::Control(_) => faults_from + 10 * SECOND,
     };
     let times = Times {

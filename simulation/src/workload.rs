@@ -78,7 +78,7 @@ fn aim_traffic(name: &str, traffic: &mut Traffic, defect: Option<Defect>) {
         (Some(Defect::CountsReturnedAsDone | Defect::ReportsSealEarly), "once") => {
             // Both halves of the region have some of these.
             traffic.topics = ('a'..='f').map(|last| format!("t/once/{last}")).collect();
-            (traffic.count, traffic.pause) = (120, 150 * MS);
+            (traffic.count, traffic.pause) = (180, 150 * MS);
         }
         (Some(Defect::PlacesRouteEarly), "state") => {
             (traffic.count, traffic.pause) = (60, 400 * MS);
@@ -248,8 +248,7 @@ async fn add_regions(environment: Environment, mut rng: Rng) {
     for region in cluster.new_regions().iter().copied() {
         let pause = rng.u64(..environment.times.heal_from / cluster.new_regions().len() as u64);
         // The clients need some seconds to subscribe.
-        let is_aimed = cluster.layout.is_light() && cluster.plan.provoked().is_some();
-        let pause = if is_aimed {
+        let pause = if cluster.has_timed_steps() {
             5 * SECOND + pause / 8
         } else {
             pause

@@ -83,5 +83,5 @@ pub(super) async fn fail_sources(cluster: &Cluster, history: &Shared, times: Tim
 /// Lets the events of a region come late to the nodes without a replica, as from busy sources.
 pub(super) fn delay_events(cluster: &Cluster) {
     let region = &cluster.layout.sharding.regions[0];
-    cluster.network.delay_events(region, 600 * MS);
+    cluster.network.delay_events(region, 500 * MS);
 }

@@ -56,12 +56,15 @@ pub async fn interrupt_moves(cluster: Arc<Cluster>, history: Shared, times: Time
 /// the first entry. That entry makes it the only voter.
 pub(super) async fn isolate_returning(cluster: &Arc<Cluster>, history: &Shared, times: Times) {
     let sim = &cluster.sim;
-    while sim.now() < times.heal_from {
+    // The disk hangs until the restart, so this goes on when the other faults have ended.
+    loop {
         let is_exposed = |id: &u64| (cluster.groups().values()).any(|it| it.is_exposed(*id));
         if let Some(node) = cluster.ids.iter().copied().find(is_exposed) {
-            disturb(cluster, history, times.heal_from);
-            crash(cluster, node, sim.now() + 50 * MS);
-            isolate(cluster, node, times.heal_from);
+            let restart_at = sim.now() + 50 * MS;
+            let until = times.heal_from.max(restart_at);
+            disturb(cluster, history, until);
+            crash(cluster, node, restart_at);
+            isolate(cluster, node, until);
             return;
         }
         sim.sleep(20 * MS).await;

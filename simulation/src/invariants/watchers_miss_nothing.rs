@@ -23,7 +23,12 @@ pub(super) fn check(view: &View<'_>, faults: &mut Vec<String>) {
             let sent = view.history.published.values();
             let acked = sent.filter(|one| one.topic == topic && one.acked.is_some());
             let acked: Vec<&Published> = acked.collect();
-            let fault = gap(watch, &acked, &arrived).or_else(|| stale(watch, &acked, &arrived));
+            // A node that has not heard of the move of a region asks the former shard.
+            let region = topic.split('/').nth(1).unwrap_or_default();
+            let stays = !view.cluster.new_regions().contains(&region);
+            let fault = gap(watch, &acked, &arrived)
+                .or_else(|| disorder(&acked, &arrived))
+                .or_else(|| stale(watch, &acked, &arrived).filter(|_| stays));
             found.extend(fault.map(|fault| format!("{fault} on {topic}")));
         }
         let named = |fault| format!("watch {number} at node {} {fault}", watch.node);
@@ -90,13 +95,16 @@ fn gap(watch: &Watch, acked: &[&Published], arrived: &[u64]) -> Option<String> {
     })
 }
 
-/// Describes a retained message that came after a newer one, or that was replaced before SUBSCRIBE.
+/// Describes retained messages of which one came after a newer one.
+fn disorder(acked: &[&Published], arrived: &[u64]) -> Option<String> {
+    let is_wrong = acked.first()?.retain && !arrived.is_sorted();
+    is_wrong.then(|| format!("had the retained messages {arrived:?}"))
+}
+
+/// Describes a retained message that was replaced before SUBSCRIBE.
 fn stale(watch: &Watch, acked: &[&Published], arrived: &[u64]) -> Option<String> {
     if !acked.first()?.retain {
         return None;
-    }
-    if !arrived.is_sorted() {
-        return Some(format!("had the retained messages {arrived:?}"));
     }
     let is_confirmed = watch.granted? < watch.asked + CONFIRMED_WITHIN;
     let before = acked.iter().filter(|one| one.acked < Some(watch.asked));

@@ -24,6 +24,7 @@ const ATTEMPTS_MAX: usize = 4;
 #[derive(Debug, Clone)]
 enum Change {
     Role(u64, Copies),
+    /// A group and its voters. The first one is to lead.
     Voters(String, Vec<u64>),
 }
 
@@ -83,13 +84,13 @@ async fn move_away_and_back(environment: Environment) {
     let region = &cluster.layout.sharding.regions[0];
     let first = cluster.layout.first_voters(region);
     let founder = first[0];
-    let others = cluster.others(founder).filter(|id| *id != SESSIONS_NODE);
-    let others: Vec<u64> = others.collect();
-    let new = others.iter().find(|id| !first.contains(id));
-    if let (Some(Defect::DropsTooEarly), Some(new)) = (cluster.plan.defect(), new) {
-        cluster.network.feign_member(region, *new);
+    let is_free = |id: &u64| !first.contains(id) && *id != SESSIONS_NODE;
+    let new = cluster.others(founder).find(is_free);
+    let new = new.expect("four nodes can vote");
+    if cluster.plan.defect() == Some(Defect::DropsTooEarly) {
+        cluster.network.feign_member(region, new);
     }
-    let away = Change::Voters(region.clone(), others);
+    let away = Change::Voters(region.clone(), [&first[1..], &[new]].concat());
     cluster.sim.sleep_until(environment.times.faults_from).await;
     make(cluster, &away, &mut rng).await;
     let has_replica = || {
@@ -129,8 +130,8 @@ async fn request(node: Arc<Node>, change: Change) {
             let entry = log::MetaEntry {
                 place: Some(log::Placement {
                     group,
+                    leader: voters[0],
                     voters,
-                    leader: 0,
                 }),
                 ..Default::default()
             };
