@@ -129,6 +129,15 @@ def source_of(shard: str, nodes: list[Broker]) -> Broker:
     return until(changed)[0]
 
 
+def following_source(shard: str, nodes: list[Broker]) -> Broker | None:
+    """The source of `shard`, unless it leads the shard or may soon. The loss of a leader leaves
+    the outcome of fixes unknown, and their publisher is disconnected."""
+    source = source_of(shard, nodes)
+    status = next(one for one in get(source, "shards")["data"] if one["shard"] == shard)
+    follows = status["settled"] and status["leader"] not in (None, nodes.index(source) + 1)
+    return source if follows else None
+
+
 def fix(second: int, lat: float, begun_s: int = int(time.time()) - 3000) -> dict[str, Any]:
     return {"ts": (begun_s + second) * 1000, "lat": lat, "lon": 25}
 
@@ -193,7 +202,7 @@ def test_the_source_is_paused(nodes: list[Broker]) -> None:
             Client(light) as watcher:
         subscribers += [join(light, counter, "queued"), join(light, counter, "direct", 0)]
         watcher.subscribe("gps/hel/bus/position")
-        source = source_of("hel", nodes[:3])
+        source = until(lambda: following_source("hel", nodes[:3]))
         source.process.send_signal(signal.SIGSTOP)
         try:
             # Each second fix changes nothing, and is in no log.
