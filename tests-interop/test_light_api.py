@@ -175,7 +175,7 @@ def test_lists_continue_on_either_node(cluster: Cluster) -> None:
     both = [otter.api, cluster.on_full_node(otter).api]
     for path in LISTS:
         def are_pages_whole(path: str = path) -> bool:
-            whole = same_result(cluster, otter, "GET", path.rstrip("?&"))[1]["data"]
+            whole = same_result(cluster, otter, "GET", f"{path}limit=1000")[1]["data"]
             return bool(whole) and pages(both, path) == whole
 
         until(are_pages_whole)
@@ -227,7 +227,7 @@ def test_a_forgotten_device_leaves_nothing_on_the_full_node(cluster: Cluster) ->
         client.subscribe("geo/otter:hel/only-otter/position")
         client.wait_for("only-otter")
         assert "/van/" not in client.heard()
-    count = len(full.get("devices")["data"])
+    count = len(full.get("devices?limit=1000")["data"])
     assert otter.api.done("DELETE", "devices?silent_for=1ms")["devices"] == count > 0
     until(lambda: full.get("devices")["data"] == full.get("alerts")["data"] == [])
     for fleet in otters, hoster:

@@ -23,6 +23,8 @@ use tokio::sync::{SemaphorePermit, watch};
 
 use super::refused;
 use crate::Api;
+use crate::history::event_log::ShardEventLog;
+use crate::history::events::from_disk;
 use crate::questions::{QueryFailure, read_all, unanswered};
 
 /// How long the first of several new events waits for the others. A thousand subscriptions would
@@ -60,17 +62,29 @@ impl LogCursor {
     /// Calls `visit` with each of the next events. Returns whether there were any.
     async fn read(
         &mut self,
-        node: &Node,
+        node: &Arc<Node>,
         mut visit: impl FnMut(&Body),
     ) -> Result<bool, HttpProblem> {
         if *self.head.borrow_and_update() <= self.next {
             return Ok(false);
         }
-        let events = self.watch.read(&node.shards, self.next, READ_MAX).await;
-        let events = events.map_err(|error| unanswered(&error))?;
+        let (index, from) = (self.shard, self.next);
+        let shard = node.shards.get(index);
+        let events = if shard.has_replica() && shard.tail.read(from, 0).is_none() {
+            // Events that are no longer in memory come from the disk.
+            let owned = Arc::clone(node);
+            let read = move || {
+                let (node, shard) = (&*owned, owned.shards.get(index));
+                ShardEventLog { node, shard }.events(from, READ_MAX)
+            };
+            from_disk(read).await?
+        } else {
+            let events = self.watch.read(&node.shards, from, READ_MAX).await;
+            events.map_err(|error| unanswered(&error))?
+        };
         let first = match events.first() {
             Some((first, _)) => *first,
-            None => node.shards.get(self.shard).state.lock().first_offset(),
+            None => shard.state.lock().first_offset(),
         };
         check_first(self.next, first)?;
         for (offset, event) in &events {
