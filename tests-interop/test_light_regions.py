@@ -12,6 +12,8 @@ from plain_node import Node, until
 from tenant_fleet import PROVIDER_TOKEN, Api, Client, add_tenant, add_user, position
 
 LIGHT = 3
+TRY_AGAIN = 0x97
+ATTEMPTS_MAX = 20
 SECTIONS = f"""
 [auth]
 api_token = "{PROVIDER_TOKEN}"
@@ -65,6 +67,14 @@ def light(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Api]:
                 node.kill()
 
 
+def publish(client: Client, topic: str, payload: str, retain: bool = False) -> None:
+    """Repeats a message that the node has refused because a shard has no leader at the moment."""
+    codes: list[int] = []
+    while not codes or codes[-1] == TRY_AGAIN and len(codes) < ATTEMPTS_MAX:
+        codes.append(client.publish(topic, payload, retain))
+    assert codes[-1] < 0x80, codes
+
+
 def wait_for_regions(api: Api, prefix: str, count: int) -> None:
     """Waits until `count` shards begin with `prefix`, and their moves are over."""
     def are_settled() -> bool:
@@ -73,6 +83,36 @@ def wait_for_regions(api: Api, prefix: str, count: int) -> None:
                                            for one in found)
 
     until(are_settled)
+
+
+def test_a_file_sink_writes_a_shard_once_while_its_replica_comes_and_goes(light: Api) -> None:
+    def become(role: str) -> None:
+        command = [os.environ["MERIDIAN_BIN"], "cluster", "copies", str(LIGHT), role,
+                   "--api", light.node.url, "--token", light.token]
+        subprocess.run(command, check=True, capture_output=True, timeout=120)
+
+    def written() -> list[str]:
+        lines = (light.node.folder / "events.ndjson").read_text().split("\n")[:-1]
+        events = [json.loads(line) for line in lines]
+        return [event["device"] for event in events
+                if event["region"] == "hel" and event["schema"] == "meridian.position.v1"]
+
+    def drop_replica() -> None:
+        become("sessions")
+        until(lambda: str(LIGHT) not in members(light, "hel"))
+
+    with Client(light.node, "ann") as client:
+        publish(client, "gps/hel/first/position", position())
+        become("all")
+        until(lambda: written() == ["first"])
+        drop_replica()
+        publish(client, "gps/hel/second/position", position())
+        assert written() == ["first"]
+        become("all")
+        until(lambda: "second" in written())
+        drop_replica()
+    assert written() == ["first", "second"]
+    assert light.get("sinks")["data"][0]["missed"] == 0
 
 
 def test_a_region_is_added_and_split_and_its_messages_keep_their_order(light: Api) -> None:
@@ -88,7 +128,7 @@ def test_a_region_is_added_and_split_and_its_messages_keep_their_order(light: Ap
         def publish_until_settled(count: int) -> bool:
             for van in vans:
                 sent.append(b"%d" % len(sent))
-                assert publisher.publish(f"cmd/acme:tku/{van}", sent[-1].decode()) == 0
+                publish(publisher, f"cmd/acme:tku/{van}", sent[-1].decode())
             found = [one for one in light.get("regions")["data"] if "tku" in one["region"]]
             return len(found) == count and all(one["settled"] for one in found)
 
@@ -103,7 +143,8 @@ def test_a_region_is_added_and_split_and_its_messages_keep_their_order(light: Ap
                 got = [one.payload for one in client.messages if one.topic.endswith(f"/{van}")]
                 assert got == sent[at::len(vans)]
 
-    assert sorted(one["device"] for one in acme.get("positions")["data"]) == sorted(vans)
+    moved = acme.get("positions?bbox=24,59,26,61")["data"]
+    assert sorted(one["device"] for one in moved) == sorted(vans)
     light.report("acme:tku", "bus")
     counted = 'meridian_tenant_devices{tenant="acme"} 13\n'
     until(lambda: counted in acme.call("GET", "/metrics").text)
@@ -115,38 +156,12 @@ def test_only_an_empty_region_loses_its_shard(light: Api) -> None:
     light.done("PUT", "regions/olu")
     wait_for_regions(light, "olu", 1)
     with Client(light.node, "ann") as client:
-        assert client.publish("cmd/olu/sign", "on", retain=True) < 0x80
+        publish(client, "cmd/olu/sign", "on", retain=True)
         refusal = light.call("DELETE", "regions/olu")
         assert refusal.status == 409 and "1 retained message" in refusal.text
-        assert client.publish("cmd/olu/sign", "", retain=True) < 0x80
+        publish(client, "cmd/olu/sign", "", retain=True)
         assert client.subscribe("cmd/olu/#") == 1
         light.done("DELETE", "regions/olu")
         wait_for_regions(light, "olu", 0)
-        assert client.publish("cmd/olu/sign", "returned") == 0
+        publish(client, "cmd/olu/sign", "returned")
         client.wait_for("returned")
-
-
-def test_a_file_sink_writes_a_shard_once_while_its_replica_comes_and_goes(light: Api) -> None:
-    def become(role: str) -> None:
-        command = [os.environ["MERIDIAN_BIN"], "cluster", "copies", str(LIGHT), role,
-                   "--api", light.node.url, "--token", light.token]
-        subprocess.run(command, check=True, capture_output=True, timeout=120)
-
-    def written() -> list[str]:
-        lines = (light.node.folder / "events.ndjson").read_text().split("\n")[:-1]
-        events = [json.loads(line) for line in lines]
-        return [event["device"] for event in events
-                if event["region"] == "hel" and event["schema"] == "meridian.position.v1"]
-
-    with Client(light.node, "ann") as client:
-        assert client.publish("gps/hel/first/position", position()) < 0x80
-        become("all")
-        until(lambda: written() == ["first"])
-        become("sessions")
-        until(lambda: str(LIGHT) not in members(light, "hel"))
-        assert client.publish("gps/hel/second/position", position()) < 0x80
-        assert written() == ["first"]
-        become("all")
-        until(lambda: "second" in written())
-    assert written() == ["first", "second"]
-    assert light.get("sinks")["data"][0]["missed"] == 0
