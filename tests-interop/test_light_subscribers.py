@@ -118,7 +118,8 @@ def join(node: Broker, counter: Counter, name: str = "", qos: int = 1) -> Client
 def source_of(shard: str, nodes: list[Broker]) -> Broker:
     """The node that sends the events of `shard` to the light node, while there are some."""
     def served(node: Broker) -> str | None:
-        line = re.search(f'meridian_events_served_total{{shard="{shard}"}} .*', node.get("/metrics"))
+        metrics = node.get("/metrics")
+        line = re.search(f'meridian_events_served_total{{shard="{shard}"}} .*', metrics)
         return line and line[0]
 
     def changed() -> list[Broker]:
