@@ -15,7 +15,7 @@ use crate::report::Report;
 /// The shard whose leader is the target of most faults.
 pub const SHARD: &str = "hel";
 /// All topics of the publishers, which belong to that shard.
-pub const FILTER: &str = "cmd/hel/+/numbers";
+const FILTER: &str = "cmd/hel/+/numbers";
 
 /// The topic of one publisher.
 fn topic(publisher: usize) -> String {
@@ -339,8 +339,7 @@ fn add_counts(report: &mut Report, verdict: &Verdict) {
 }
 
 /// All acknowledged publications, as publisher and number.
-#[must_use]
-pub fn acknowledged(published: &[Published]) -> Vec<(usize, u64)> {
+fn acknowledged(published: &[Published]) -> Vec<(usize, u64)> {
     let of = |(publisher, published): (usize, &Published)| {
         let numbered = (0..).zip(&published.publications);
         let acknowledged = numbered.filter(|(_, publication)| publication.is_acknowledged());

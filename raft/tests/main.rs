@@ -5,7 +5,6 @@ mod backup;
 mod cluster;
 mod members;
 mod one_voter;
-mod returning;
 mod set_back;
 mod snapshots;
 mod space;

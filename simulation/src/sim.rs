@@ -131,16 +131,6 @@ impl Sim {
         event_texts.map_or_else(Vec::new, |event_texts| event_texts.lock().clone())
     }
 
-    /// Whether the events are recorded.
-    pub(crate) fn records_events(&self) -> bool {
-        self.event_texts.is_some()
-    }
-
-    /// The node whose task or event runs now.
-    pub(crate) fn current_node(&self) -> u64 {
-        self.current.load(Ordering::Relaxed)
-    }
-
     /// The true time.
     #[must_use]
     pub fn now(&self) -> Nanos {
@@ -386,7 +376,7 @@ impl SimRuntime {
     }
 
     fn node(&self) -> u64 {
-        self.0.current_node()
+        self.0.current.load(Ordering::Relaxed)
     }
 }
 

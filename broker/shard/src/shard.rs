@@ -11,7 +11,6 @@ mod forget;
 mod history;
 mod history_work;
 mod messages;
-mod outline;
 mod presence;
 mod recording;
 mod region;
@@ -82,7 +81,6 @@ pub struct ShardState {
     history: Option<log::HistoryMeta>,
     days: HistoryDays,
     work: history_work::HistoryWork,
-    is_outline: bool,
 }
 
 impl ShardState {
@@ -146,7 +144,6 @@ impl ShardState {
             history: meta.history,
             days: HistoryDays::restore(store),
             work,
-            is_outline: false,
         }
     }
 

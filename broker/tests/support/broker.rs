@@ -108,13 +108,7 @@ impl Broker {
     }
 
     /// `node` is added to the section `node` of the configuration.
-    pub(super) fn start_at(
-        own: &str,
-        id: usize,
-        node: &str,
-        addresses: &[String],
-        more: &str,
-    ) -> Broker {
+    fn start_at(own: &str, id: usize, node: &str, addresses: &[String], more: &str) -> Broker {
         let folder = tempfile::tempdir().unwrap();
         let (mqtt, http) = (free_port(), free_port());
         let config = format!(

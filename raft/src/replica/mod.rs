@@ -19,4 +19,3 @@ pub(crate) mod status;
 #[cfg(test)]
 mod suite;
 pub(crate) mod term_starts;
-pub(crate) mod tombstone;

@@ -8,7 +8,7 @@ use std::time::SystemTime;
 
 use rocksdb::DB;
 
-use super::{Storage, WriterThread, vacancies};
+use super::{Storage, WriterThread};
 use crate::database::collected::StateWriter;
 use crate::database::directory_lock::DirectoryLock;
 use crate::database::flush_times::FlushTimes;
@@ -100,14 +100,12 @@ impl Storage {
         let flush_times = FlushTimes::default();
         let options = append_options(&space, options.fsync, options.on_failure);
         let target = log_target(&inner, &space, &options, &versions, recovered);
-        let mut target = target.map_err(|error| engine(&error))?;
-        vacancies::finish_interrupted(&inner, &mut target).map_err(|error| engine(&error))?;
         let writer = Writer {
             store: Arc::clone(&inner),
             space: space.clone(),
             flush_times: flush_times.clone(),
             options: options.clone(),
-            target,
+            target: target.map_err(|error| engine(&error))?,
         };
         let (queue, thread) = writer.start().map_err(|error| engine(&error))?;
         let measuring = space.keep_measuring(&inner, compaction_trigger(&queue));
@@ -116,7 +114,7 @@ impl Storage {
             space: space.clone(),
             thread: Some(thread),
         });
-        let storage = Storage {
+        Ok(Storage {
             versions,
             _state_writer: Arc::new(StateWriter::start(&inner).map_err(|error| engine(&error))?),
             inner,
@@ -127,9 +125,7 @@ impl Storage {
             boot,
             _measuring: Arc::new(measuring),
             _writer: writer,
-        };
-        storage.reclaim_vacancies()?;
-        Ok(storage)
+        })
     }
 }
 

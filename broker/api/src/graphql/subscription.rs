@@ -2,7 +2,6 @@
 
 use async_graphql::{Context, Result, Subscription as Subscriptions};
 use futures::stream::BoxStream;
-use meridian_core::shards::EventSelection;
 use meridian_shard::log::event::Body;
 use serde_json::{Value, json};
 
@@ -47,7 +46,7 @@ impl SubscriptionRoot {
             }
             _ => None,
         };
-        follow(api(ctx), place, (EventSelection::POSITIONS, pick)).await
+        Ok(follow(api(ctx), place, pick))
     }
 
     /// Alerts from now on
@@ -72,7 +71,7 @@ impl SubscriptionRoot {
             Body::Alert(alert) if filter.has(alert) => Some(typed(filter.json(alert))),
             _ => None,
         };
-        follow(api(ctx), place, (EventSelection::ALERTS, pick)).await
+        Ok(follow(api(ctx), place, pick))
     }
 
     /// The present devices, then each whose state, region or fences have changed
@@ -89,9 +88,10 @@ impl SubscriptionRoot {
         let others =
             json!({ "q": q, "region": region, "fence": fence, "state": state, "group": group });
         let parameters = parameters(&Value::Null, &others);
-        let filter = devices::selection(&api(ctx).node, &parameters, caller(ctx).regions())
-            .map_err(refused)?;
-        device_changes::follow(api(ctx), place, filter).await
+        let filter =
+            devices::DeviceSelection::read(&api(ctx).node, &parameters, caller(ctx).regions())
+                .map_err(refused)?;
+        Ok(device_changes::follow(api(ctx), place, filter))
     }
 
     /// The present fences, then each that is added, changed or removed

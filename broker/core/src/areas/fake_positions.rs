@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::position_log::{
-    AreaDevices, Events, LastPosition, NextLocation, NotFetched, PositionLog, place_of, time_of,
+    AreaDevices, Events, LastPosition, NextLocation, PositionLog, place_of, time_of,
 };
 use crate::router::{ShardIndex, position_topic, topic};
 
@@ -51,10 +51,6 @@ impl PositionLog for FakePositions {
         vec![SHARD]
     }
 
-    fn follow(&self) {}
-
-    fn rest(&self) {}
-
     fn head(&self, _: ShardIndex) -> Offset {
         Offset(self.0.lock().head)
     }
@@ -79,12 +75,7 @@ impl PositionLog for FakePositions {
         watch::channel(()).1
     }
 
-    fn find<'a>(
-        &'a self,
-        _: ShardIndex,
-        area: Area<'a>,
-        _: &'a str,
-    ) -> BoxFuture<'a, Option<AreaDevices>> {
+    fn find<'a>(&'a self, _: ShardIndex, area: Area<'a>, _: &'a str) -> BoxFuture<'a, AreaDevices> {
         let replica = self.0.lock();
         let is_inside = |position: &&v1::EnrichedPosition| {
             let at = place_of(position);
@@ -100,21 +91,17 @@ impl PositionLog for FakePositions {
             devices: devices.collect(),
             more_after: None,
         };
-        Box::pin(ready(Some(found)))
+        Box::pin(ready(found))
     }
 
-    fn position(&self, topic: &TopicName) -> Result<Option<v1::EnrichedPosition>, NotFetched> {
+    fn position(&self, topic: &TopicName) -> Option<v1::EnrichedPosition> {
         let replica = self.0.lock();
         let mut positions = replica.positions.iter();
         let found = positions.find(|position| topic_of(position) == *topic);
-        Ok(found.cloned())
+        found.cloned()
     }
 
-    fn fetch<'a>(&'a self, topics: &'a [TopicName]) -> BoxFuture<'a, Vec<bool>> {
-        Box::pin(ready(vec![true; topics.len()]))
-    }
-
-    fn successors<'a>(&'a self, topics: &'a [TopicName]) -> BoxFuture<'a, Vec<NextLocation>> {
-        Box::pin(ready(vec![NextLocation::Nowhere; topics.len()]))
+    fn successor(&self, _: &TopicName) -> NextLocation {
+        NextLocation::Nowhere
     }
 }

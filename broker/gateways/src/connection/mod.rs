@@ -30,7 +30,6 @@ mod feed;
 mod gathering;
 mod groups;
 mod link;
-mod lookups;
 mod mail;
 mod opening;
 mod pace;

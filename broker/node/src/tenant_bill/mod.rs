@@ -5,7 +5,6 @@
 
 mod census;
 mod ledger;
-mod shard_census;
 mod sheet;
 
 use std::collections::{BTreeMap, BTreeSet};

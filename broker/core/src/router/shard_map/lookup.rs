@@ -207,7 +207,7 @@ impl ShardMap {
         self.roots.iter().any(|root| root == level)
     }
 
-    pub(crate) fn defaults(&self) -> impl Iterator<Item = ShardIndex> + use<> {
+    fn defaults(&self) -> impl Iterator<Item = ShardIndex> + use<> {
         self.defaults.clone().map(index)
     }
 
