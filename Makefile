@@ -15,7 +15,7 @@ BUILT := $(or $(CARGO_TARGET_DIR),$(CURDIR)/target)
 # The fault campaigns of `make chaos`. `meridian-chaos --help` explains them.
 CAMPAIGNS := kill-leader kill-follower pause-leader kill-all power-cut power-cut-one power-cut-control failing-disk \
 	full-disk slow-disk partition one-way clocks damage positions out-of-memory members careless members-partition \
-	rolling region takeover restore sessions flows sinks
+	rolling region takeover restore sessions flows sinks light-nodes light-nodes-partition
 # The traces of `make bench-traces`, and the program that replays them.
 TRACES := liverpool_bus helsinki_quick edge_synthetic austin_raworder austin_dups austin_disorder austin_bus
 REPLAY := scripts/cargo-release test --release -p meridian --test tests --
@@ -25,7 +25,7 @@ SELECTED := grep ': test$$' || { echo "no test was found with the name in the Ma
 # Hides the variables of `make fuzz` from the compilers and shells that it starts.
 unexport TARGET SECONDS
 
-.PHONY: help run check test nightly lint unit interop simulate bench bench-traces fuzz chaos release package fmt clean
+.PHONY: help run check test nightly lint unit interop simulate simulate-light bench bench-traces fuzz chaos release package fmt clean
 
 help: ## lists the targets
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 20
@@ -67,6 +67,11 @@ simulate: ## a cluster in one thread, from many seeds; SEEDS=0..1000
 	@scripts/setup --check
 	@cargo test --locked --workspace --test tests -- --list every_seed | $(SELECTED)
 	@MERIDIAN_SEEDS="$(or $(SEEDS),0..1000)" cargo test --locked --workspace --test tests -- every_seed
+
+simulate-light: ## the same with light nodes, and replicas that move; SEEDS=0..300
+	@scripts/setup --check
+	@cargo test --locked --workspace --test tests -- --list light_nodes_keep | $(SELECTED)
+	@MERIDIAN_LIGHT_SEEDS="$(or $(SEEDS),0..300)" cargo test --locked --workspace --test tests -- --ignored light_nodes_keep
 
 bench: ## criterion benchmarks, and the load generator beside mosquitto
 	@scripts/setup --tests

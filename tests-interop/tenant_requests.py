@@ -102,6 +102,8 @@ CLOSED = """
 listNodes changeNode promote rebalance listProblems addRegion removeRegion listShards splitShard
 transferShard verifyShard moveShard listSinks pauseSink resumeSink replaySink stopReplay testSink
 getBackupSchedule createBackup noteBackup reload traceClient putTenant removeTenant
+changeCopies
+getClusterLoad
 """.split()
 
 # Tests of their own make these calls.

@@ -47,6 +47,14 @@ pub(crate) struct Load {
     /// Address that subscribers connect to instead: another node of the cluster.
     #[arg(long)]
     pub(crate) subscribe_at: Option<SocketAddr>,
+    /// Addresses that publishers connect to instead, separated by commas. The devices of each
+    /// region are spread over all of them.
+    #[arg(long, value_delimiter = ',')]
+    pub(crate) publish_at: Vec<SocketAddr>,
+    /// The number in the names of clients, topics and devices, so that two runs can have the same
+    /// ones. By default the process id.
+    #[arg(long)]
+    pub(crate) tag: Option<u32>,
     /// Use TLS 1.3 with full handshakes. The broker's certificate must be issued by this CA (PEM)
     /// and carry the name `localhost`.
     #[arg(long)]

@@ -61,7 +61,7 @@ struct Run {
 
 /// Runs `shape` and returns its report.
 pub(crate) async fn run(shape: Shape, load: &Load) -> io::Result<Value> {
-    let tag = std::process::id();
+    let tag = load.tag.unwrap_or_else(std::process::id);
     let (receiving, sending) = connect(shape, load, tag).await?;
     let broker = Processes::new(&load.broker_pid);
     let cpu_before = broker.as_ref().map(Processes::cpu_seconds).transpose()?;
@@ -144,7 +144,10 @@ async fn connect(shape: Shape, load: &Load, tag: u32) -> io::Result<(Vec<Client>
     }
     let mut sending = Vec::new();
     for index in 0..publishers {
-        sending.push(Client::connect(load.broker, tls, &format!("bench-{tag}-pub-{index}")).await?);
+        let turn = (index / load.regions.unwrap_or(1)) as usize;
+        let at = load.publish_at.get(turn % load.publish_at.len().max(1));
+        let at = at.copied().unwrap_or(load.broker);
+        sending.push(Client::connect(at, tls, &format!("bench-{tag}-pub-{index}")).await?);
     }
     Ok((receiving, sending))
 }

@@ -100,6 +100,7 @@ impl Server {
         let node = Node::start(config.node_options(), &startup).await?;
         // Before the listeners: the clients of a lost site are already trying to connect.
         kept_passwords::restore(&node);
+        meridian_node::backup::answer_other_nodes(&node);
         node.cluster.configured_id.get_or_init(|| config.node.id);
         trace_publications(config, node.id);
         refresh_token_keys(config, &node);

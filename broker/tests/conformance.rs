@@ -29,6 +29,11 @@ fn every_conversation_is_the_same_where_each_client_is_on_another_node() {
     let leads: Vec<(&str, usize)> = shards.map(|(shard, at)| (&**shard, at)).collect();
     cluster.lead(&[&leads[..], &[("meta", 1)]].concat());
     let ports = [2, 0, 1].map(|at: usize| cluster.nodes[at].mqtt);
+    every_conversation(|conversation| play(&ports, conversation));
+}
+
+/// Calls `play` with each conversation that works in a cluster, with several at a time.
+fn every_conversation(play: impl Fn(&Conversation) + Sync) {
     let all: Vec<&Conversation> = [
         bridges::ALL,
         connecting::ALL,
@@ -44,7 +49,7 @@ fn every_conversation_is_the_same_where_each_client_is_on_another_node() {
         while let Some(conversation) =
             all.get(next.fetch_add(1, std::sync::atomic::Ordering::Relaxed))
         {
-            play(&ports, conversation);
+            play(conversation);
         }
     };
     std::thread::scope(|scope| {

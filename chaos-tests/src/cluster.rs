@@ -237,6 +237,32 @@ impl Cluster {
             .checked_sub(1)
     }
 
+    /// The indexes of the voters and learners of `shard`, as node `of` reports them.
+    #[must_use]
+    pub fn members_of(&self, shard: &str, of: usize) -> Vec<usize> {
+        let shard = self.nodes[of].shard(shard).unwrap_or_default();
+        let members = ["voters", "learners"].map(|role| shard[role].as_object());
+        let ids = members
+            .into_iter()
+            .flatten()
+            .flat_map(serde_json::Map::keys);
+        ids.filter_map(|id| id.parse::<usize>().ok()?.checked_sub(1))
+            .collect()
+    }
+
+    /// Gives node `at` the `role`, a value of `node.copies`.
+    ///
+    /// # Errors
+    /// Returns the last message of the command, if it fails for two minutes.
+    pub fn set_copies(&self, at: usize, role: &str) -> Result<(), String> {
+        let mut last = Ok(String::new());
+        let set = self.wait_until("the role is refused", |cluster| {
+            last = cluster.nodes[at].set_copies(at + 1, role);
+            last.is_ok()
+        });
+        last.and(set)
+    }
+
     /// Creates the fence that the devices of [`crate::fixes`] cross.
     ///
     /// # Errors
@@ -291,7 +317,7 @@ impl Cluster {
     }
 
     /// Makes the nodes compare all replicas of every shard at one log entry. Fails if they differ,
-    /// or cannot be compared within a minute.
+    /// are fewer than the `members`, or cannot be compared within a minute.
     ///
     /// # Errors
     /// Describes the difference.
@@ -318,7 +344,7 @@ impl Cluster {
                 let compared = node.verify(name);
                 let is_equal = |compared: &Value| {
                     let replicas = compared["replicas"].as_array().map(Vec::len);
-                    compared["equal"] == true && replicas == Some(members.len())
+                    compared["equal"] == true && replicas >= Some(members.len())
                 };
                 if compared.as_ref().is_some_and(is_equal) {
                     break;

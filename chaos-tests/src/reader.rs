@@ -41,6 +41,8 @@ pub struct Reader {
     /// Number of received messages, valid or not.
     message_count: Arc<AtomicU64>,
     connections: usize,
+    /// The only connection of a reader without a persistent session, between two uses.
+    open: Option<Client>,
 }
 
 impl Reader {
@@ -53,8 +55,18 @@ impl Reader {
         addresses: &[SocketAddr],
         filter: &str,
     ) -> Result<Self, String> {
+        let (reader, client) = Self::subscribed(Hello::persistent(id), addresses, filter).await?;
+        client.leave().await?;
+        Ok(reader)
+    }
+
+    async fn subscribed(
+        hello: Hello,
+        addresses: &[SocketAddr],
+        filter: &str,
+    ) -> Result<(Self, Client), String> {
         let mut reader = Reader {
-            hello: Hello::persistent(id),
+            hello,
             addresses: addresses.to_vec(),
             at: 0,
             received: Received::default(),
@@ -63,6 +75,7 @@ impl Reader {
             progress: Instant::now(),
             message_count: Arc::default(),
             connections: 0,
+            open: None,
         };
         let mut client = reader.connect().await?;
         let filter = Filter::new(filter, QoS::AtLeastOnce);
@@ -74,8 +87,7 @@ impl Reader {
                 if ack.return_codes == [SubscribeReasonCode::Success(QoS::AtLeastOnce)] => {}
             other => return Err(format!("{other:?} instead of SUBACK")),
         }
-        client.leave().await?;
-        Ok(reader)
+        Ok((reader, client))
     }
 
     /// Makes `address` the next one to connect to, if it is in the reader's list.
@@ -92,6 +104,12 @@ impl Reader {
     }
 
     async fn connect(&mut self) -> Result<Client, String> {
+        if let Some(client) = self.open.take() {
+            return Ok(client);
+        }
+        if self.hello.clean && self.connections > 0 {
+            return Err(format!("{} has lost its connection", self.hello.id));
+        }
         let deadline = Instant::now() + CONNECT_MAX;
         loop {
             let address = self.addresses[self.at % self.addresses.len()];
@@ -149,6 +167,10 @@ impl Reader {
                         break;
                     }
                 }
+            }
+            if self.hello.clean && is_over(self) {
+                self.open = Some(client);
+                break;
             }
             // If the connection is lost here, the server redelivers with DUP.
             let _lost = client.leave().await;
@@ -210,7 +232,30 @@ impl LiveReader {
     /// # Errors
     /// Returns a description of the failure.
     pub async fn start(id: &str, addresses: &[SocketAddr], filter: &str) -> Result<Self, String> {
-        let mut reader = Reader::subscribe(id, addresses, filter).await?;
+        Ok(Self::of(Reader::subscribe(id, addresses, filter).await?))
+    }
+
+    /// The same without a persistent session, so that its node delivers the messages directly. The
+    /// loss of its connection is a failure.
+    ///
+    /// # Errors
+    /// Returns a description of the failure.
+    pub async fn without_session(
+        id: &str,
+        address: SocketAddr,
+        filter: &str,
+    ) -> Result<Self, String> {
+        let hello = Hello {
+            clean: true,
+            expiry_s: 0,
+            ..Hello::persistent(id)
+        };
+        let (mut reader, client) = Reader::subscribed(hello, &[address], filter).await?;
+        reader.open = Some(client);
+        Ok(Self::of(reader))
+    }
+
+    fn of(mut reader: Reader) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let wanted: Arc<Mutex<Vec<(usize, u64)>>> = Arc::default();
         let (stopped, waited) = (Arc::clone(&stop), Arc::clone(&wanted));
@@ -224,12 +269,12 @@ impl LiveReader {
             reader.read(&wanted, QUIET).await?;
             Ok(reader)
         });
-        Ok(LiveReader {
+        LiveReader {
             stop,
             wanted,
             message_count,
             run,
-        })
+        }
     }
 
     /// Waits until no message has come for a while, and ends. Returns the payloads that are not

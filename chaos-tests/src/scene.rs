@@ -15,7 +15,7 @@ use crate::report::Report;
 /// The shard whose leader is the target of most faults.
 pub const SHARD: &str = "hel";
 /// All topics of the publishers, which belong to that shard.
-const FILTER: &str = "cmd/hel/+/numbers";
+pub const FILTER: &str = "cmd/hel/+/numbers";
 
 /// The topic of one publisher.
 fn topic(publisher: usize) -> String {
@@ -339,7 +339,8 @@ fn add_counts(report: &mut Report, verdict: &Verdict) {
 }
 
 /// All acknowledged publications, as publisher and number.
-fn acknowledged(published: &[Published]) -> Vec<(usize, u64)> {
+#[must_use]
+pub fn acknowledged(published: &[Published]) -> Vec<(usize, u64)> {
     let of = |(publisher, published): (usize, &Published)| {
         let numbered = (0..).zip(&published.publications);
         let acknowledged = numbered.filter(|(_, publication)| publication.is_acknowledged());

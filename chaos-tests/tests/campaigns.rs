@@ -93,6 +93,7 @@ campaigns! { campaign:
     restore "restore --rounds 1"
     rolling "rolling --rounds 1"
     sessions "sessions --rounds 2 --clients 500"
+    light_nodes "light-nodes --rounds 2"
 }
 
 /// The mistakes take turns, so that several commits make all of them.

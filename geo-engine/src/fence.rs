@@ -171,6 +171,28 @@ impl Fence {
             || self.max_accuracy_m.is_some()
     }
 
+    /// A box around the whole fence: west, south, east and north in degrees.
+    #[must_use]
+    pub fn envelope(&self) -> [f64; 4] {
+        let mut sides = [f64::MAX, f64::MAX, f64::MIN, f64::MIN];
+        for bounds in self.bounds() {
+            let ([west, south], [east, north]) = (bounds.lower(), bounds.upper());
+            sides = [
+                sides[0].min(west),
+                sides[1].min(south),
+                sides[2].max(east),
+                sides[3].max(north),
+            ];
+        }
+        let degrees = |units: f64| units / f64::from(crate::UNITS_PER_DEGREE);
+        let [west, south, east, north] = sides.map(degrees);
+        let (south, north) = (south.clamp(-90.0, 90.0), north.clamp(-90.0, 90.0));
+        match -180.0 <= west && west <= east && east <= 180.0 {
+            true => [west, south, east, north],
+            false => [-180.0, south, 180.0, north],
+        }
+    }
+
     /// Boxes that together contain the fence.
     pub(crate) fn bounds(&self) -> impl Iterator<Item = Bounds> {
         self.parts.iter().flat_map(|part| part.bounds(0.0))

@@ -2,6 +2,7 @@
 
 mod deletion;
 mod options;
+mod slot;
 pub(crate) mod stand_in;
 mod start;
 mod tasks;
@@ -10,20 +11,21 @@ use std::collections::BTreeMap;
 use std::marker::PhantomData;
 use std::ops::Deref;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use meridian_proto::NodeId;
+use openraft::ReadPolicy;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::error::{ClientWriteError, InitializeError, LinearizableReadError, RaftError};
 use openraft::impls::BasicNode;
 use openraft::raft::ClientWriteResponse;
-use openraft::{Raft, ReadPolicy};
 pub use options::GroupOptions;
+pub use slot::DropError;
+use slot::{GroupSlot, RaftGroup};
 pub use start::OpenGroupError;
-use tasks::GroupTasks;
 use tokio::sync::watch;
 
 use crate::attachment::Attachment;
@@ -31,9 +33,7 @@ use crate::codec::{ProposedPayload, Types};
 use crate::database::space::SpaceLevel;
 use crate::group::stand_in::GroupStandIn;
 use crate::propose_error::ProposeError;
-use crate::replica::backend::{ReplicaMachine, ReplicaSpace};
-use crate::replica::fingerprint::{FingerprintOf, Fingerprints};
-use crate::replica::forks::Forks;
+use crate::replica::fingerprint::FingerprintOf;
 use crate::replica::log_copy::LogCopy;
 use crate::replica::members::{self, MembersProgress, TargetMembers};
 use crate::replica::status::{self, GroupStatus};
@@ -58,24 +58,8 @@ pub struct AnyGroup {
 /// The implementation behind a group.
 #[derive(Clone)]
 enum GroupImplementation {
-    Raft(Arc<RaftGroup>),
+    Raft(Arc<GroupSlot>),
     StandIn(Arc<dyn GroupStandIn>, Arc<str>),
-}
-
-struct RaftGroup {
-    name: Arc<str>,
-    raft: Raft<Types, ReplicaMachine>,
-    transport: Transport,
-    fingerprints: Fingerprints,
-    space: ReplicaSpace,
-    log_copy: Option<LogCopy>,
-    leader: watch::Receiver<Option<NodeId>>,
-    /// See [`members::transfer_leader`].
-    transfer_term: AtomicU64,
-    forks: Forks,
-    /// Serialises changes of the members.
-    members: tokio::sync::Mutex<()>,
-    tasks: GroupTasks,
 }
 
 impl<S> Clone for Group<S> {
@@ -100,6 +84,14 @@ impl<S> Group<S> {
             group,
             machine: PhantomData,
         }
+    }
+
+    /// The group `name` without a replica on this node. It has no tasks, and knows no leader.
+    #[must_use]
+    pub fn vacant(name: &str) -> Self {
+        Self::of(AnyGroup {
+            backend: GroupImplementation::Raft(Arc::new(GroupSlot::vacant(name))),
+        })
     }
 
     /// The group `name`, implemented by a test.
@@ -127,9 +119,28 @@ impl<S: StateMachine + Sync> Group<S> {
         transport: &Transport,
         init: GroupInit,
     ) -> Result<Self, OpenGroupError> {
+        let group = Self::vacant(name);
+        let opening = group.open_replica(storage, options, machine, transport, init);
+        opening.await?;
+        Ok(group)
+    }
+
+    /// Gives a vacant group a replica, as [`Group::open`] does. Changes nothing if it has one. A
+    /// node that has dropped a replica always joins. The future must be awaited to its end.
+    ///
+    /// # Errors
+    /// [`OpenGroupError`].
+    pub async fn open_replica(
+        &self,
+        storage: &Storage,
+        options: &GroupOptions,
+        machine: S,
+        transport: &Transport,
+        init: GroupInit,
+    ) -> Result<(), OpenGroupError> {
         let machine = Box::new(machine);
-        let opened = AnyGroup::open(storage, name, options, machine, transport, init);
-        Ok(Self::of(opened.await?))
+        let opening = (self.group).open_stored(storage, options, machine, transport, init);
+        opening.await
     }
 
     /// Proposes a command. Returns when it is applied on this node.
@@ -164,11 +175,42 @@ impl<S: StateMachine + Sync> Group<S> {
 // it, and these bodies contain openraft.
 impl AnyGroup {
     /// Returns an error for a stand-in, which has no members to change and no store to compare.
-    fn raft(&self) -> Result<&RaftGroup, ProposeError> {
+    fn slot(&self) -> Result<&Arc<GroupSlot>, ProposeError> {
         match &self.backend {
-            GroupImplementation::Raft(shared) => Ok(shared),
+            GroupImplementation::Raft(slot) => Ok(slot),
             GroupImplementation::StandIn(..) => Err(ProposeError::Stopped),
         }
+    }
+
+    fn raft(&self) -> Result<Arc<RaftGroup>, ProposeError> {
+        let replica = self.slot()?.replica();
+        replica.ok_or(ProposeError::NotLeader { leader: None })
+    }
+
+    /// Calls `read` with the replica. `None` for a vacant group, and for a stand-in.
+    fn read<T>(&self, read: impl FnOnce(&RaftGroup) -> T) -> Option<T> {
+        self.slot().ok()?.read(read)
+    }
+
+    /// Whether this node has no replica of the group.
+    #[must_use]
+    pub fn is_vacant(&self) -> bool {
+        self.slot().is_ok_and(|slot| slot.replica.read().is_none())
+    }
+
+    /// Stops the replica and deletes its data, except for a tombstone. The group is vacant then.
+    /// `removed_at`: a committed entry at which this node is no member, as the leader has just
+    /// confirmed. A later replica takes no part in elections until its log has that entry.
+    ///
+    /// # Errors
+    /// [`DropError`]. The group may be vacant all the same, and its data can be opened again.
+    pub fn drop_replica(&self, removed_at: u64) -> BoxFuture<'_, Result<(), DropError>> {
+        Box::pin(async move {
+            let slot = Arc::clone(self.slot().map_err(|_| DropError::Stopped)?);
+            // The task goes on if the caller stops waiting.
+            let dropped = runtime::spawn(async move { slot.drop_replica(removed_at).await });
+            dropped.await.unwrap_or(Err(DropError::Stopped))
+        })
     }
 
     fn propose_any(
@@ -207,10 +249,8 @@ impl AnyGroup {
     /// This node's fingerprint at log entry `index`.
     #[must_use]
     pub fn fingerprint(&self, index: u64) -> FingerprintOf {
-        match &self.backend {
-            GroupImplementation::Raft(shared) => shared.fingerprints.at(index),
-            GroupImplementation::StandIn(..) => FingerprintOf::Unknown,
-        }
+        let taken = self.read(|shared| shared.fingerprints.at(index));
+        taken.unwrap_or(FingerprintOf::Unknown)
     }
 
     async fn write(
@@ -242,7 +282,8 @@ impl AnyGroup {
     pub fn wait_until_leader(&self, timeout: Duration) -> BoxFuture<'_, Result<(), ProposeError>> {
         Box::pin(async move {
             let until = Instant::now() + timeout;
-            let raft = &self.raft()?.raft;
+            let shared = self.raft()?;
+            let raft = &shared.raft;
             let own = *raft.node_id();
             let waited = raft
                 .wait(Some(timeout))
@@ -265,11 +306,11 @@ impl AnyGroup {
     /// majority answers within `timeout`.
     pub fn linearize(&self, timeout: Duration) -> BoxFuture<'_, Result<(), ProposeError>> {
         Box::pin(async move {
-            let raft = match &self.backend {
-                GroupImplementation::Raft(shared) => &shared.raft,
+            let shared = match &self.backend {
+                GroupImplementation::Raft(_) => self.raft()?,
                 GroupImplementation::StandIn(group, _) => return group.linearize(timeout).await,
             };
-            let current = raft.ensure_linearizable(ReadPolicy::ReadIndex);
+            let current = shared.raft.ensure_linearizable(ReadPolicy::ReadIndex);
             match runtime::timeout(timeout, current).await {
                 Ok(Ok(_)) => Ok(()),
                 Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward)))) => {
@@ -299,11 +340,16 @@ impl AnyGroup {
                 // A stand-in has no members.
                 return Ok(());
             }
+            let shared = self.raft()?;
+            // The group exists, though the new replica may not show that yet.
+            if shared.has_tombstone {
+                return Ok(());
+            }
             let members: BTreeMap<u64, BasicNode> = voters
                 .iter()
                 .map(|(id, addr)| (id.0, BasicNode::new(addr)))
                 .collect();
-            match self.raft()?.raft.initialize(members).await {
+            match shared.raft.initialize(members).await {
                 Ok(()) => Ok(()),
                 Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
                 Err(RaftError::APIError(error)) => {
@@ -319,17 +365,19 @@ impl AnyGroup {
     #[must_use]
     pub fn is_leader(&self) -> bool {
         match &self.backend {
-            GroupImplementation::Raft(shared) => shared.raft.is_leader(),
+            GroupImplementation::Raft(slot) => {
+                slot.read(|shared| shared.raft.is_leader()) == Some(true)
+            }
             GroupImplementation::StandIn(group, _) => group.status().quorum_acked.is_some(),
         }
     }
 
-    /// Follows the leader that this node knows. `None` while there is no leader, and after the
-    /// group has stopped.
+    /// Follows the leader that this node knows. `None` while there is no leader or no replica. The
+    /// channel closes when the group is shut down.
     #[must_use]
     pub fn leader_watch(&self) -> watch::Receiver<Option<NodeId>> {
         match &self.backend {
-            GroupImplementation::Raft(shared) => shared.leader.clone(),
+            GroupImplementation::Raft(slot) => slot.leader.clone(),
             GroupImplementation::StandIn(group, _) => group.leader_watch(),
         }
     }
@@ -338,24 +386,27 @@ impl AnyGroup {
     #[must_use]
     pub fn name(&self) -> &str {
         match &self.backend {
-            GroupImplementation::Raft(shared) => &shared.name,
+            GroupImplementation::Raft(slot) => &slot.name,
             GroupImplementation::StandIn(_, name) => name,
         }
     }
 
     /// Access to the log for its copy, if [`GroupOptions::uncopied_bytes_max`] is set.
     #[must_use]
-    pub fn log_copy(&self) -> Option<&LogCopy> {
-        self.raft().ok()?.log_copy.as_ref()
+    pub fn log_copy(&self) -> Option<LogCopy> {
+        self.read(|shared| shared.log_copy.clone())?
     }
 
     /// The status of the group on this node.
     #[must_use]
     pub fn status(&self) -> GroupStatus {
         match &self.backend {
-            GroupImplementation::Raft(shared) => {
-                let refused = shared.forks.refused_leader();
-                GroupStatus::of(&shared.raft.metrics().borrow_watched(), refused)
+            GroupImplementation::Raft(slot) => {
+                let status = slot.read(|shared| {
+                    let refused = shared.forks.refused_leader();
+                    GroupStatus::of(&shared.raft.metrics().borrow_watched(), refused)
+                });
+                status.unwrap_or_default()
             }
             GroupImplementation::StandIn(group, _) => group.status(),
         }
@@ -365,10 +416,8 @@ impl AnyGroup {
     /// on older copies of its disks. They may have left the group since.
     #[must_use]
     pub fn forks(&self) -> BTreeMap<NodeId, Fork> {
-        match &self.backend {
-            GroupImplementation::Raft(shared) => shared.forks.members(),
-            GroupImplementation::StandIn(..) => BTreeMap::new(),
-        }
+        let forks = self.read(|shared| shared.forks.members());
+        forks.unwrap_or_default()
     }
 
     /// On the leader: time since a majority last answered. Equals [`GroupStatus::quorum_acked`],
@@ -376,8 +425,8 @@ impl AnyGroup {
     #[must_use]
     pub fn quorum_acked(&self) -> Option<Duration> {
         match &self.backend {
-            GroupImplementation::Raft(shared) => {
-                status::quorum_acked(&shared.raft.metrics().borrow_watched())
+            GroupImplementation::Raft(slot) => {
+                slot.read(|shared| status::quorum_acked(&shared.raft.metrics().borrow_watched()))?
             }
             GroupImplementation::StandIn(group, _) => group.status().quorum_acked,
         }
@@ -388,9 +437,7 @@ impl AnyGroup {
     #[must_use]
     pub fn is_transferring(&self, term: u64) -> bool {
         match &self.backend {
-            GroupImplementation::Raft(shared) => {
-                shared.transfer_term.load(Ordering::Acquire) == term
-            }
+            GroupImplementation::Raft(slot) => slot.transfer_term.load(Ordering::Acquire) == term,
             GroupImplementation::StandIn(group, _) => group.is_transferring(term),
         }
     }
@@ -412,7 +459,7 @@ impl AnyGroup {
             let shared = self.raft()?;
             let _one_at_a_time = shared.members.lock().await;
             let target = TargetMembers { voters, learners };
-            members::change_members(&shared.raft, &target, &shared.transfer_term).await
+            members::change_members(&shared.raft, &target, &self.slot()?.transfer_term).await
         })
     }
 
@@ -424,7 +471,7 @@ impl AnyGroup {
     pub fn transfer_leader(&self, to: NodeId) -> BoxFuture<'_, Result<(), ProposeError>> {
         Box::pin(async move {
             let shared = self.raft()?;
-            members::transfer_leader(&shared.raft, to.0, &shared.transfer_term).await
+            members::transfer_leader(&shared.raft, to.0, &self.slot()?.transfer_term).await
         })
     }
 
@@ -443,15 +490,9 @@ impl AnyGroup {
     /// Stops the group. Commands that were not acknowledged may or may not survive.
     pub fn shutdown(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            let GroupImplementation::Raft(shared) = &self.backend else {
-                return;
-            };
-            shared.transport.unregister(&shared.name);
-            shared.tasks.stopped.cancel();
-            if let Err(error) = shared.raft.shutdown().await {
-                tracing::warn!(group = %shared.name, %error, "Could not stop the group in order");
+            if let Ok(slot) = self.slot() {
+                slot.shutdown().await;
             }
-            shared.tasks.tracker.wait().await;
         })
     }
 }

@@ -20,9 +20,6 @@ pub use crate::storage::stand_in::{StateStandIn, WritesStandIn};
 use crate::transport::Transport;
 pub use crate::transport::stand_in::TransportStandIn;
 
-/// An open group, and its state for readers.
-pub type SimulatedGroup = (AnyGroup, Arc<dyn StateStandIn>);
-
 /// Replaces the store of one node.
 pub trait NodeStandIn: Send + Sync {
     /// Same as [`crate::Storage::cluster_id`].
@@ -31,12 +28,25 @@ pub trait NodeStandIn: Send + Sync {
     /// Same as [`crate::Storage::set_cluster_id`].
     fn set_cluster_id(&self, id: ClusterId);
 
-    /// Calls [`AnyMachine::restore`], and opens a group with [`AnyGroup::open_simulated`].
-    fn open_group<'a>(
+    /// Whether the nodes change the members and the leaders of their groups, as real ones do.
+    fn changes_members(&self) -> bool;
+
+    /// Same as [`crate::Storage::has_group`].
+    fn has_group(&self, name: &str) -> bool;
+
+    /// Same as [`crate::Storage::has_dropped`].
+    fn has_dropped(&self, name: &str) -> bool;
+
+    /// The state of a group for readers, whichever replica the node has in this run.
+    fn state(&self, name: &str) -> Arc<dyn StateStandIn>;
+
+    /// Calls [`AnyMachine::restore`], and gives the vacant `group` a replica with
+    /// [`AnyGroup::open_simulated`].
+    fn open_replica<'a>(
         &'a self,
-        name: &'a str,
+        group: &'a AnyGroup,
         machine: Box<dyn AnyMachine>,
         transport: &'a Transport,
         init: GroupInit,
-    ) -> BoxFuture<'a, Result<SimulatedGroup, OpenGroupError>>;
+    ) -> BoxFuture<'a, Result<(), OpenGroupError>>;
 }

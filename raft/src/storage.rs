@@ -13,6 +13,7 @@ pub(crate) mod open_checks;
 mod ownership;
 pub(crate) mod stand_in;
 mod state;
+mod vacancies;
 
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};

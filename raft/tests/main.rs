@@ -5,6 +5,7 @@ mod backup;
 mod cluster;
 mod members;
 mod one_voter;
+mod returning;
 mod set_back;
 mod snapshots;
 mod space;

@@ -16,42 +16,23 @@ use meridian_cluster::{Calls, ClusterOptions};
 use meridian_core::agreed::SharedSettings;
 use meridian_core::geo::{DeviceRegions, Encoding, InputPattern};
 use meridian_core::limits::LimitsConfig;
-use meridian_core::router::Sharding;
 use meridian_core::session::SharedStrategy;
 use meridian_gateways::connection;
 use meridian_node::node::{Node, NodeOptions, RunIdentity};
 use meridian_proto::NodeId;
-use meridian_raft::stand_in::{AnyMachine, NodeStandIn, SimulatedGroup};
-use meridian_raft::{ClusterId, GroupInit, OpenGroupError, Transport};
+use meridian_raft::stand_in::{AnyMachine, NodeStandIn, StateStandIn};
+use meridian_raft::{AnyGroup, ClusterId, GroupInit, GroupStatus, OpenGroupError, Transport};
 use meridian_shard::{META_GROUP, log};
 use parking_lot::Mutex;
 use prost::Message as _;
 
 use crate::defect::{Defect, Plan};
+use crate::layout::Layout;
 use crate::network::{Network, NodeTransport};
 use crate::newcomer::{Reason, wait_until_it_founds};
 use crate::raft::{Disks, Group};
 use crate::sim::{CLIENTS, MS, Nanos, SECOND, Sim};
 use crate::stream::{Stream, Wire};
-
-/// The ids of the nodes in most runs.
-pub const THREE_NODES: &[u64] = &[1, 2, 3];
-/// The ids of the nodes in the other runs. All of them vote.
-pub const FIVE_NODES: &[u64] = &[1, 2, 3, 4, 5];
-
-/// Regions that get their own shard during some runs: regions of topics, and regions of sessions by
-/// the prefix of the client id. A name with `#` is one half of the region before the `#`.
-const NEW_REGIONS: [&str; 9] = [
-    "eu", "once", "twice", "x", "group", "mortal", "eu#8", "once#8", "group#8",
-];
-
-/// New regions without devices, sessions and retained messages: their shards can be removed.
-const REMOVABLE: [&str; 2] = ["once", "twice"];
-
-/// The region that `region` is a part of, or `region` itself.
-pub(crate) fn whole(region: &str) -> &str {
-    region.split('#').next().unwrap_or(region)
-}
 
 /// The data with which a node starts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -90,10 +71,9 @@ pub struct Cluster {
     pub disks: Arc<Disks>,
     /// The defect and the faults of the run.
     pub plan: Plan,
+    /// The roles of the nodes at the start, and the regions.
+    pub layout: Layout,
     groups: BTreeMap<String, Arc<Group>>,
-    sharding: Sharding,
-    new_regions: Vec<&'static str>,
-    removed_region: Option<&'static str>,
     nodes: Mutex<BTreeMap<u64, Running>>,
     connections: Mutex<u64>,
     /// The node with mistakes in its file, if any.
@@ -105,40 +85,13 @@ pub struct Cluster {
 impl Cluster {
     /// Creates the nodes without starting them.
     #[must_use]
-    pub fn new(sim: &Arc<Sim>, ids: &'static [u64], plan: Plan) -> Arc<Self> {
-        let defect = plan.defect();
+    pub fn new(sim: &Arc<Sim>, layout: Layout, plan: Plan) -> Arc<Self> {
+        let (ids, defect) = (layout.ids, plan.defect());
         let network = Network::new(sim, ids, defect);
         let disks = Arc::new(Disks::new(sim, ids));
-        let mut rng = sim.rng("regions");
-        let has_new = rng.bool();
-        let is_new = |_: &&str| has_new && rng.bool();
-        let mut new_regions: Vec<&str> = NEW_REGIONS.into_iter().filter(is_new).collect();
-        let first = (!new_regions.contains(&"eu")).then(|| "eu".to_owned());
-        // Only an existing region can be split.
-        let known: Vec<&str> = first
-            .as_deref()
-            .into_iter()
-            .chain(new_regions.clone())
-            .collect();
-        new_regions.retain(|region| known.contains(&whole(region)));
-        let mut rng = sim.rng("removed region");
-        let removed_region = REMOVABLE.into_iter().find(|removable| {
-            let mut parts = new_regions
-                .iter()
-                .filter(|region| whole(region) == *removable);
-            parts.next() == Some(removable) && parts.next().is_none() && rng.bool()
-        });
-        let client_region = regex::Regex::new("^(?<region>[a-z]+)-").expect("a pattern");
-        let sharding = Sharding {
-            roots: ["gps", "geo", "cmd", "t", "state"]
-                .map(String::from)
-                .to_vec(),
-            regions: first.into_iter().collect(),
-            default_shards: 2,
-            client_region: Some(client_region),
-        };
-        let members = ids.iter().map(|node| member(*node));
-        let noted = (defect != Some(Defect::LosesSettings)).then(|| settings(ids.len()).to_entry());
+        let members = layout.members().into_values().map(member);
+        let settings = settings(layout.replication());
+        let noted = (defect != Some(Defect::LosesSettings)).then(|| settings.to_entry());
         let known: Vec<Bytes> = members
             .chain(noted)
             .map(|entry| entry.encode_to_vec().into())
@@ -147,30 +100,34 @@ impl Cluster {
         let has_careless = files.bool() || plan.provoked() == Some(Defect::LosesSettings);
         let careless = has_careless.then(|| ids[files.usize(..ids.len())]);
         let group = |name: &str| (name.to_owned(), Group::new(name, sim, &disks, plan));
-        let first = sharding.map();
+        let first = layout.sharding.map();
         let first: Vec<&str> = first.names().iter().map(String::as_str).collect();
-        let names = first.iter().chain(&new_regions).chain(&[META_GROUP]);
+        let names = first.iter().chain(&layout.new_regions).chain(&[META_GROUP]);
         let groups: BTreeMap<String, Arc<Group>> = names.map(|name| group(name)).collect();
         // The brokers found the groups of new regions themselves.
         for name in first {
-            groups[name].found(ids, &[]);
+            found(&groups[name], &layout, &[]);
         }
-        groups[META_GROUP].found(ids, &known);
+        found(&groups[META_GROUP], &layout, &known);
         Arc::new(Cluster {
             ids,
             sim: Arc::clone(sim),
             network,
             disks,
             plan,
+            layout,
             groups,
-            sharding,
-            new_regions,
-            removed_region,
             nodes: Mutex::default(),
             connections: Mutex::default(),
             careless,
             founded_in_error: Mutex::default(),
         })
+    }
+
+    /// Whether this is a light run that provokes a defect. Its steps have fixed times, so its nodes
+    /// must serve soon after their start.
+    pub(crate) fn has_timed_steps(&self) -> bool {
+        self.layout.is_light() && self.plan.provoked().is_some()
     }
 
     /// One of the nodes, drawn from `rng`.
@@ -189,16 +146,32 @@ impl Cluster {
         &self.groups
     }
 
+    /// The node that leads `group` in the newest term, and its view of the group.
+    #[must_use]
+    pub fn leader_of(&self, group: &str) -> Option<(Arc<Node>, GroupStatus)> {
+        let led = |node: Arc<Node>| {
+            let raft: &AnyGroup = match node.shards.named(group) {
+                Some(shard) => &shard.group,
+                None if group == META_GROUP => node.cluster.meta.group(),
+                None => return None,
+            };
+            let status = raft.is_leader().then(|| raft.status())?;
+            Some((node, status))
+        };
+        let nodes = self.ids.iter().filter_map(|id| self.node(*id));
+        nodes.filter_map(led).max_by_key(|(_, status)| status.term)
+    }
+
     /// The regions that get their own shards in this run.
     #[must_use]
     pub fn new_regions(&self) -> &[&'static str] {
-        &self.new_regions
+        &self.layout.new_regions
     }
 
     /// One of the new regions, if it loses its shard again in this run.
     #[must_use]
     pub fn removed_region(&self) -> Option<&'static str> {
-        self.removed_region
+        self.layout.removed_region
     }
 
     /// Descriptions of the clusters that were founded although the nodes knew of the first one.
@@ -276,7 +249,8 @@ impl Cluster {
         let mut rng = self.sim.rng(&format!("start {boot} of node {id}"));
         // Drawn for each start: some nodes are busy or have much data, so that each shard takes
         // long to open.
-        let longest = if rng.u8(..8) == 0 { 3 * SECOND } else { 5 * MS };
+        let is_slow = rng.u8(..8) == 0 && !self.has_timed_steps();
+        let longest = if is_slow { 3 * SECOND } else { 5 * MS };
         let groups = Arc::new(NodeGroups {
             cluster: Arc::downgrade(self),
             node: id,
@@ -344,9 +318,8 @@ impl Cluster {
     /// [`meridian_shard::ShardState::check`].
     pub fn check_states(&self, id: u64) {
         if let Some(node) = self.node(id) {
-            node.shards
-                .iter()
-                .for_each(|shard| shard.state.lock().check());
+            let replicas = node.shards.iter().filter_map(|shard| shard.replica());
+            replicas.for_each(|state| state.check());
         }
     }
 
@@ -398,7 +371,7 @@ impl Cluster {
 
     /// The settings in the file of a node that all nodes should share.
     fn file(&self, id: u64) -> SharedSettings {
-        let settings = settings(self.ids.len());
+        let settings = settings(self.layout.replication());
         if self.careless != Some(id) {
             return settings;
         }
@@ -427,7 +400,7 @@ impl Cluster {
             fsync: true,
             min_free: None,
             history_bytes_max: None,
-            sharding: self.sharding.clone(),
+            sharding: self.layout.sharding.clone(),
             inputs,
             device_regions: DeviceRegions::default(),
             settings: shards,
@@ -456,6 +429,7 @@ impl Cluster {
             server_reference: false,
             replication,
             zone: String::new(),
+            copies: self.layout.role(id),
         }
     }
 }
@@ -468,6 +442,8 @@ fn cluster_options(id: u64) -> ClusterOptions {
         seeds: Vec::new(),
         bootstrap: true,
         verify_every: None,
+        balance: meridian_cluster::BalanceOptions::default(),
+        replica_drop_delay: Duration::from_secs(1),
         join_token: None,
         witness: None,
         tls: None,
@@ -511,14 +487,20 @@ fn settings(replication: usize) -> SharedSettings {
     }
 }
 
+/// Gives the first members of `group` their logs, which begin with `commands`.
+fn found(group: &Group, layout: &Layout, commands: &[Bytes]) {
+    if !layout.is_light() {
+        return group.found(layout.ids, commands);
+    }
+    let voters = layout.first_voters(&group.name);
+    let stores = |id: &u64| !layout.is_region(&group.name) || !layout.role(*id).is_light();
+    let others = layout.ids.iter().copied().filter(|id| !voters.contains(id));
+    let learners: Vec<u64> = others.filter(stores).collect();
+    group.found_with_learners(&voters, &learners, commands);
+}
+
 /// An entry at the start of the meta group's log, which adds a node.
-fn member(id: u64) -> log::MetaEntry {
-    let node = log::ClusterNode {
-        id,
-        address: format!("node-{id}"),
-        incarnation: id,
-        ..Default::default()
-    };
+fn member(node: log::ClusterNode) -> log::MetaEntry {
     log::MetaEntry {
         put_node: Some(log::PutNode { node: Some(node) }),
         ..Default::default()
@@ -544,13 +526,33 @@ impl NodeStandIn for NodeGroups {
         }
     }
 
-    fn open_group<'a>(
+    fn changes_members(&self) -> bool {
+        let cluster = self.cluster.upgrade();
+        cluster.is_some_and(|cluster| cluster.layout.is_light())
+    }
+
+    fn has_group(&self, name: &str) -> bool {
+        let cluster = self.cluster.upgrade();
+        cluster.is_some_and(|cluster| cluster.groups[name].has_data(self.node))
+    }
+
+    fn has_dropped(&self, name: &str) -> bool {
+        let cluster = self.cluster.upgrade();
+        cluster.is_some_and(|cluster| cluster.groups[name].has_dropped(self.node))
+    }
+
+    fn state(&self, name: &str) -> Arc<dyn StateStandIn> {
+        let cluster = self.cluster.upgrade().expect("it starts its nodes");
+        cluster.groups[name].state(self.node)
+    }
+
+    fn open_replica<'a>(
         &'a self,
-        name: &'a str,
+        vacant: &'a AnyGroup,
         machine: Box<dyn AnyMachine>,
         transport: &'a Transport,
         init: GroupInit,
-    ) -> BoxFuture<'a, Result<SimulatedGroup, OpenGroupError>> {
+    ) -> BoxFuture<'a, Result<(), OpenGroupError>> {
         async move {
             let cluster = self.cluster.upgrade().expect("it starts its nodes");
             let takes = {
@@ -558,8 +560,10 @@ impl NodeStandIn for NodeGroups {
                 rng.u64(..*longest)
             };
             cluster.sim.sleep(takes).await;
-            let group = &cluster.groups[name];
-            group.open(self.node, machine, transport, init).await
+            let group = &cluster.groups[vacant.name()];
+            group
+                .open(self.node, vacant, machine, transport, init)
+                .await
         }
         .boxed()
     }

@@ -30,6 +30,18 @@ pub enum Defect {
     MixesClusters,
     /// The meta group does not store the settings of the cluster, so each node uses its own file.
     LosesSettings,
+    /// A node deletes its replica before the node that replaces it has a copy.
+    DropsTooEarly,
+    /// A node that has deleted a replica forgets the entry of its removal from the group.
+    ForgetsRemoval,
+    /// A light node that changes its source continues at the end of the new one.
+    ContinuesAtEnd,
+    /// A light node places a subscription without the leader's answer about the end of the events.
+    PlacesRouteEarly,
+    /// A light node counts a command as done that the log has returned, because its region moved.
+    CountsReturnedAsDone,
+    /// A light node shows the seal of a region before it has read the events up to it.
+    ReportsSealEarly,
 }
 
 impl Defect {
@@ -46,7 +58,7 @@ impl Defect {
     }
 }
 
-/// All defects.
+/// The defects that runs of full nodes must find.
 pub const ALL: [Defect; 13] = [
     Defect::CommitsAlone,
     Defect::AcknowledgesUnflushed,
@@ -61,6 +73,19 @@ pub const ALL: [Defect; 13] = [
     Defect::ForgetsReleased,
     Defect::MixesClusters,
     Defect::LosesSettings,
+];
+
+/// The defects that light runs must find.
+pub const LIGHT: [Defect; 9] = [
+    Defect::DropsTooEarly,
+    Defect::ForgetsRemoval,
+    Defect::ContinuesAtEnd,
+    Defect::PlacesRouteEarly,
+    Defect::CountsReturnedAsDone,
+    Defect::ReportsSealEarly,
+    Defect::ForgetsReleased,
+    Defect::ForgetsChoices,
+    Defect::ForgetsNames,
 ];
 
 /// Whether a run has a defect, and which faults it has.

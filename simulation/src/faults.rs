@@ -6,11 +6,13 @@
 
 mod aimed;
 mod mix;
+mod moving;
 
 use std::sync::Arc;
 
 use fastrand::Rng;
 use mix::{Fault, FaultMix};
+pub use moving::interrupt_moves;
 
 use crate::cluster::{Cluster, Times, first_cluster};
 use crate::defect::{Defect, Plan};
@@ -53,6 +55,8 @@ pub fn set_clocks(cluster: &Cluster) {
 fn has_missing_volume(cluster: &Cluster) -> bool {
     match cluster.plan.provoked() {
         Some(defect) => defect == Defect::MixesClusters,
+        // A second cluster would have no roles.
+        None if cluster.layout.is_light() => false,
         None => !has_wrong_clocks(cluster) && cluster.sim.rng("missing volume").u8(..3) == 0,
     }
 }
@@ -121,10 +125,26 @@ pub async fn inject_faults(cluster: Arc<Cluster>, history: Shared, times: Times)
         Some(Defect::ForgetsConnections) => {
             return aimed::delay_command(&cluster, &history, times).await;
         }
+        Some(Defect::ForgetsRemoval) => {
+            return moving::isolate_returning(&cluster, &history, times).await;
+        }
+        Some(Defect::ContinuesAtEnd) => {
+            return aimed::fail_sources(&cluster, &history, times).await;
+        }
+        Some(
+            Defect::PlacesRouteEarly | Defect::CountsReturnedAsDone | Defect::ReportsSealEarly,
+        ) => return aimed::delay_events(&cluster),
+        // `interrupt_moves` causes its faults.
+        Some(Defect::DropsTooEarly) => return,
         // These need no fault, or only the mistake of an operator.
         Some(Defect::SkipsEntries | Defect::MixesClusters | Defect::LosesSettings) => return,
     };
     let mut rng = cluster.sim.rng("faults");
+    let regions = &cluster.layout.sharding.regions;
+    if cluster.layout.is_light() && !regions.is_empty() && rng.u8(..3) == 0 {
+        let region = &regions[rng.usize(..regions.len())];
+        cluster.network.delay_events(region, rng.u64(..800 * MS));
+    }
     let pause_max = rng.u64(mix.pause_max.clone());
     while cluster.sim.now() < times.heal_from {
         one(&cluster, &history, &mix, &mut rng, times);

@@ -68,6 +68,21 @@ pub struct Subscriber {
     pub connected: bool,
 }
 
+/// One connection of a [watcher](crate::clients::Watcher).
+#[derive(Debug, Clone, Default)]
+pub struct Watch {
+    /// The node of the connection.
+    pub node: u64,
+    /// Time of the SUBSCRIBE.
+    pub asked: Nanos,
+    /// Time of the SUBACK.
+    pub granted: Option<Nanos>,
+    /// Arrived messages in order.
+    pub arrivals: Vec<Arrival>,
+    /// Time at which the client ended the connection, or noticed its end.
+    pub ended: Option<Nanos>,
+}
+
 /// The end of a connection with a will, as its client observed it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WillEnd {
@@ -120,6 +135,8 @@ pub struct History {
     pub published: BTreeMap<String, Published>,
     /// Subscribers, by client id.
     pub subscribers: BTreeMap<String, Subscriber>,
+    /// Connections of watchers, in order.
+    pub watches: Vec<Watch>,
     /// Connections with a will, by the payload of the will.
     pub wills: BTreeMap<String, Will>,
     /// Connections with shared client ids, in order.
@@ -128,7 +145,7 @@ pub struct History {
     pub retained: Vec<(u64, String, String)>,
     /// The nodes that returned their retained messages.
     pub read_retained: BTreeSet<u64>,
-    /// Publishers that have not finished.
+    /// Publishers and operators that have not finished.
     pub unfinished: BTreeSet<String>,
     /// Times at which a node was cut off, paused or crashed: node, start, end.
     pub disturbed: Vec<(u64, Nanos, Nanos)>,

@@ -7,10 +7,10 @@
 //!
 //! - `sim`: time, tasks and random choices. `network`: messages between nodes. `stream`:
 //!   connections of clients. `raft`: the data of a group on all nodes, and their disks. `cluster`:
-//!   the nodes. `newcomer`: a node without its data.
+//!   the nodes. `layout`: their roles, and the regions. `newcomer`: a node without its data.
 //! - `clients`: models of clients. `workload`: the clients and operators of a run. `faults`: faults
 //!   and their times. `history`: the observations of the clients. `run`: one run from its seed to
-//!   its result.
+//!   its result. `search`: many runs. `log_lines`: the logs of the brokers.
 //! - `invariants`: the properties that must hold, one file each. `defect`: planted defects, which
 //!   prove that the simulation finds defects.
 #![forbid(unsafe_code)]
@@ -21,12 +21,15 @@ pub mod defect;
 pub mod faults;
 pub mod history;
 pub mod invariants;
+pub mod layout;
+mod log_lines;
 pub mod network;
 mod newcomer;
 pub mod raft;
 pub mod run;
+pub mod search;
 pub mod sim;
 pub mod stream;
 mod workload;
 
-pub use run::{Outcome, run};
+pub use run::Outcome;

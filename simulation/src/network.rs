@@ -6,6 +6,8 @@
 //! outcome of pending requests is unknown. When two nodes connect, they compare their clusters with
 //! the code of the transport.
 
+mod tampering;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,6 +23,7 @@ use meridian_proto::raft::v1::{self, frame, group_request, group_response};
 use meridian_raft::stand_in::TransportStandIn;
 use meridian_raft::{ClusterId, Handler as _, NamedCluster, PeerStatus, RequestError, Transport};
 use parking_lot::Mutex;
+use tampering::Tampering;
 use tokio::sync::oneshot;
 
 use crate::defect::Defect;
@@ -59,7 +62,12 @@ pub struct Network {
     peers: Mutex<BTreeMap<u64, Peer>>,
     /// The cluster to which the data of each node belong, if that is known.
     cluster_ids: Mutex<BTreeMap<u64, ClusterId>>,
+    /// A shard whose events come late to the nodes without a replica, and the delay.
+    late_events: Mutex<Option<(String, Nanos)>>,
+    /// A group, and a new member of it for which a defect feigns the answers.
+    feigned_member: Mutex<Option<(String, u64)>>,
     defect: Option<Defect>,
+    tampering: Option<Tampering>,
 }
 
 impl Network {
@@ -89,7 +97,10 @@ impl Network {
             links: Mutex::new(links),
             peers: Mutex::default(),
             cluster_ids: Mutex::default(),
+            late_events: Mutex::default(),
+            feigned_member: Mutex::default(),
             defect,
+            tampering: defect.map(Tampering::new),
         })
     }
 
@@ -225,6 +236,26 @@ impl Network {
         for link in self.links.lock().values_mut() {
             link.delay_max = 2 * MS;
         }
+        *self.late_events.lock() = None;
+    }
+
+    /// Lets each source of `shard` take `delay` longer for an answer with events.
+    pub fn delay_events(&self, shard: &str, delay: Nanos) {
+        let event = || format!("the events of {shard} come {} ms late", delay / MS);
+        self.sim.record(event);
+        *self.late_events.lock() = Some((shard.to_owned(), delay));
+    }
+
+    /// The additional time that the answer to `request` takes, if any.
+    fn delay_of(&self, request: &Bytes) -> Option<Nanos> {
+        let (shard, delay) = self.late_events.lock().clone()?;
+        let ask = tampering::question(request)?;
+        (ask.shard == shard && ask.question == tampering::FOLLOW).then_some(delay)
+    }
+
+    /// Lets the leaders of `group` believe that `node` has the entries that they send to it.
+    pub(crate) fn feign_member(&self, group: &str, node: u64) {
+        *self.feigned_member.lock() = Some((group.to_owned(), node));
     }
 
     /// Delays further messages by up to `delay_max`.
@@ -361,11 +392,16 @@ impl Network {
 
     /// Whether a defect acknowledges `request` in place of a follower that does not get it.
     fn feigns_answer(&self, direction: (u64, u64), request: &frame::Body) -> bool {
+        let frame::Body::GroupRequest(request) = request else {
+            return false;
+        };
         let is_cut = |link: &Link| link.cut_since.is_some();
-        self.defect == Some(Defect::CommitsAlone)
-            && self.links.lock().get(&direction).is_some_and(is_cut)
-            && matches!(request, frame::Body::GroupRequest(request)
-                if matches!(request.body, Some(group_request::Body::Append(_))))
+        let is_feigned =
+            |(group, node): &(String, u64)| *group == request.group && *node == direction.1;
+        matches!(request.body, Some(group_request::Body::Append(_)))
+            && (self.defect == Some(Defect::CommitsAlone)
+                && self.links.lock().get(&direction).is_some_and(is_cut)
+                || self.feigned_member.lock().as_ref().is_some_and(is_feigned))
     }
 }
 
@@ -390,14 +426,17 @@ impl TransportStandIn for NodeTransport {
                 reason: reason.to_owned(),
             };
             let (answered, answer) = oneshot::channel();
-            let back = Arc::clone(&network);
+            let (back, request) = (Arc::clone(&network), body.clone());
             let sent = network.send(own, node, move |sim| {
                 let Some(calls) = back.calls(node) else {
                     return;
                 };
-                let reply = calls.request(NodeId(own), body);
+                let reply = calls.request(NodeId(own), body.clone());
                 let answering = async move {
                     let reply = reply.await;
+                    if let Some(delay) = back.delay_of(&body) {
+                        back.sim.sleep(delay).await;
+                    }
                     back.send(node, own, move |_| {
                         // The caller may have stopped waiting.
                         let _gone = answered.send(reply);
@@ -411,7 +450,11 @@ impl TransportStandIn for NodeTransport {
                 });
             }
             match runtime::timeout(timeout, answer).await {
-                Ok(Ok(reply)) => Ok(reply),
+                Ok(Ok(reply)) => {
+                    let tampering = network.tampering.as_ref();
+                    let changed = tampering.and_then(|it| it.reply((own, node), &request, &reply));
+                    Ok(changed.unwrap_or(reply))
+                }
                 Ok(Err(_)) => Err(unknown("the connection was lost")),
                 Err(_) => Err(unknown("it has not answered in time")),
             }
@@ -422,6 +465,8 @@ impl TransportStandIn for NodeTransport {
     fn notify(&self, NodeId(node): NodeId, body: Bytes) -> bool {
         let (own, network) = (self.node, Arc::clone(&self.network));
         let at = Arc::clone(&network);
+        let changed = network.tampering.as_ref().and_then(|it| it.notice(&body));
+        let body = changed.unwrap_or(body);
         network.send(own, node, move |_| {
             if let Some(calls) = at.calls(node) {
                 calls.notify(NodeId(own), body);

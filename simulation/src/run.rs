@@ -5,20 +5,18 @@ use std::sync::Arc;
 use futures::FutureExt as _;
 
 use crate::clients::{Environment, read_retained};
-use crate::cluster::{Cluster, FIVE_NODES, THREE_NODES, Times};
-use crate::defect::Plan;
+use crate::cluster::{Cluster, Times};
+use crate::defect::{Defect, Plan};
 use crate::history::{History, Shared};
 use crate::invariants::{self, View};
+use crate::layout::{Layout, Scenario};
+use crate::log_lines::LogLines;
 use crate::sim::{CLIENTS, Nanos, SECOND, Sim, SimRuntime};
 use crate::{faults, workload};
 
 /// Maximum number of steps. An ordinary run takes about 100,000. Replicas that repeat the same
 /// messages without an end take many times as many, and never settle.
 const STEPS_MAX: u64 = 5_000_000;
-
-/// One ordinary run in so many has five nodes. Such a run takes twice as long, so they are not
-/// drawn: each range of seeds has its share of them, and no more.
-const FIVE_NODES_ONE_IN: u64 = 8;
 
 /// The result of a run.
 #[derive(Debug)]
@@ -37,18 +35,18 @@ pub struct Outcome {
     pub arrived: usize,
     /// Number of comparisons between replicas.
     pub compared: u64,
-    /// The events of the run as text, if requested.
-    pub event_texts: Vec<String>,
 }
 
-/// Runs seed `seed`.
-#[must_use]
-pub fn run(seed: u64, plan: Plan) -> Outcome {
-    let sim = Sim::new(seed);
-    let _guard = SimRuntime::enter(&sim);
+/// Runs the seed of `sim`, which has not run yet.
+pub(crate) fn run_in(sim: &Arc<Sim>, scenario: Scenario, plan: Plan) -> Outcome {
+    let _guard = SimRuntime::enter(sim);
+    let log_lines = sim.records_events().then(|| LogLines(Arc::clone(sim)));
+    let _logging = log_lines.map(tracing::subscriber::set_default);
     let faults_from = 3 * SECOND;
     let heal_from = match plan {
         Plan::Ordinary => faults_from + sim.rng("times").u64(4 * SECOND..16 * SECOND),
+        // A replica must move twice.
+        _ if plan.provoked() == Some(Defect::ForgetsRemoval) => faults_from + 16 * SECOND,
         Plan::Planted(_) | Plan::Control(_) => faults_from + 10 * SECOND,
     };
     let times = Times {
@@ -56,9 +54,7 @@ pub fn run(seed: u64, plan: Plan) -> Outcome {
         heal_from,
         end: heal_from + 90 * SECOND,
     };
-    let has_five = plan == Plan::Ordinary && seed % FIVE_NODES_ONE_IN == FIVE_NODES_ONE_IN - 1;
-    let ids = if has_five { FIVE_NODES } else { THREE_NODES };
-    let cluster = Cluster::new(&sim, ids, plan);
+    let cluster = Cluster::new(sim, Layout::of_run(sim, scenario, plan), plan);
     faults::set_clocks(&cluster);
     faults::set_cluster_ids(&cluster);
     let history = Shared::default();
@@ -67,7 +63,7 @@ pub fn run(seed: u64, plan: Plan) -> Outcome {
         history: Arc::clone(&history),
         times,
     };
-    for &node in ids {
+    for &node in cluster.ids {
         cluster.start(node);
     }
     sim.spawn(
@@ -78,6 +74,10 @@ pub fn run(seed: u64, plan: Plan) -> Outcome {
         CLIENTS,
         faults::miss_volume(Arc::clone(&cluster), Arc::clone(&history), times).boxed(),
     );
+    if cluster.layout.is_light() {
+        let crashing = faults::interrupt_moves(Arc::clone(&cluster), Arc::clone(&history), times);
+        sim.spawn(CLIENTS, crashing.boxed());
+    }
     workload::start(&environment);
     let faults = play(&environment).err().unwrap_or_default();
     let outcome = outcome(&cluster, &history.lock(), faults);
@@ -148,7 +148,6 @@ fn outcome(cluster: &Cluster, history: &History, faults: Vec<String>) -> Outcome
         took: cluster.sim.now(),
         acked: acked(history),
         arrived: arrived(history),
-        event_texts: cluster.sim.event_texts(),
         compared: groups.map(|group| group.compared()).sum(),
     }
 }

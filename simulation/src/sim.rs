@@ -131,6 +131,16 @@ impl Sim {
         event_texts.map_or_else(Vec::new, |event_texts| event_texts.lock().clone())
     }
 
+    /// Whether the events are recorded.
+    pub(crate) fn records_events(&self) -> bool {
+        self.event_texts.is_some()
+    }
+
+    /// The node whose task or event runs now.
+    pub(crate) fn current_node(&self) -> u64 {
+        self.current.load(Ordering::Relaxed)
+    }
+
     /// The true time.
     #[must_use]
     pub fn now(&self) -> Nanos {
@@ -376,7 +386,7 @@ impl SimRuntime {
     }
 
     fn node(&self) -> u64 {
-        self.0.current.load(Ordering::Relaxed)
+        self.0.current_node()
     }
 }
 

@@ -1,5 +1,7 @@
 //! The clients and operators of a run, and their work.
 
+mod moves;
+
 use std::sync::Arc;
 
 use fastrand::Rng;
@@ -7,8 +9,10 @@ use futures::FutureExt as _;
 use meridian_mqtt::packet::QoS;
 use meridian_shard::log;
 
-use crate::clients::{Claimant, Environment, Publisher, Subscriber, Traffic, WillClient};
-use crate::cluster::{Cluster, whole};
+use crate::clients::{Claimant, Environment, Publisher, Subscriber, Traffic, Watcher, WillClient};
+use crate::cluster::Cluster;
+use crate::defect::Defect;
+use crate::layout::whole;
 use crate::sim::{CLIENTS, EPOCH_MS, MS, SECOND};
 
 /// The fence that the device enters and leaves.
@@ -48,6 +52,38 @@ pub(crate) fn start(environment: &Environment) {
             CLIENTS,
             remove_region(environment.clone(), region, rng).boxed(),
         );
+    }
+    if environment.cluster.layout.is_light() {
+        start_watchers(environment);
+        moves::start(environment);
+    }
+}
+
+fn start_watchers(environment: &Environment) {
+    let count = match environment.cluster.plan.provoked() {
+        Some(_) => 1,
+        None => 3,
+    };
+    for name in (1..=count).map(|number| format!("watcher{number}")) {
+        let rng = rng(environment, &name);
+        let run = Watcher { name, rng }.run(environment.clone());
+        environment.cluster.sim.spawn(CLIENTS, run.boxed());
+    }
+}
+
+/// Changes the traffic of the publisher `name` for a run that provokes `defect`. Some defects show
+/// only in messages that are on their way at a certain moment.
+fn aim_traffic(name: &str, traffic: &mut Traffic, defect: Option<Defect>) {
+    match (defect, name) {
+        (Some(Defect::CountsReturnedAsDone | Defect::ReportsSealEarly), "once") => {
+            // Both halves of the region have some of these.
+            traffic.topics = ('a'..='f').map(|last| format!("t/once/{last}")).collect();
+            (traffic.count, traffic.pause) = (180, 150 * MS);
+        }
+        (Some(Defect::PlacesRouteEarly), "state") => {
+            (traffic.count, traffic.pause) = (60, 400 * MS);
+        }
+        _ => {}
     }
 }
 
@@ -96,12 +132,13 @@ fn start_publishers(environment: &Environment) {
         payloads: fixes(&mut rng(environment, "truck fixes")),
         ..plain
     };
-    for (name, traffic) in [
+    for (name, mut traffic) in [
         ("once", once),
         ("twice", twice),
         ("state", state),
         ("truck", truck),
     ] {
+        aim_traffic(name, &mut traffic, environment.cluster.plan.provoked());
         let publisher = Publisher {
             name: name.to_owned(),
             traffic,
@@ -210,6 +247,12 @@ async fn add_regions(environment: Environment, mut rng: Rng) {
     };
     for region in cluster.new_regions().iter().copied() {
         let pause = rng.u64(..environment.times.heal_from / cluster.new_regions().len() as u64);
+        // The clients need some seconds to subscribe.
+        let pause = if cluster.has_timed_steps() {
+            5 * SECOND + pause / 8
+        } else {
+            pause
+        };
         cluster.sim.sleep(pause).await;
         while !knows(region) {
             let id = cluster.any_node(&mut rng);

@@ -9,11 +9,13 @@ use meridian_shard::log::{self, event};
 use meridian_simulation::clients::{
     Client, Environment, Publisher, Traffic, connect_packet, publish_packet,
 };
-use meridian_simulation::cluster::{Cluster, THREE_NODES, Times};
+use meridian_simulation::cluster::{Cluster, Times};
+use meridian_simulation::layout::THREE_NODES;
+use meridian_simulation::search::on_all_cores;
 use meridian_simulation::sim::{CLIENTS, EPOCH_MS, MS, SECOND, Sim, SimRuntime};
 use prost::Message as _;
 
-use crate::support::{WAIT_MAX, on_all_cores, start};
+use crate::support::{WAIT_MAX, start};
 
 const EU: &str = "gps/eu/truck/position";
 const US: &str = "gps/us/truck/position";

@@ -6,7 +6,8 @@ use futures::FutureExt as _;
 use meridian_cluster::Member;
 use meridian_proto::NodeId;
 use meridian_shard::log::ClusterNode;
-use meridian_simulation::cluster::{Cluster, THREE_NODES};
+use meridian_simulation::cluster::Cluster;
+use meridian_simulation::layout::THREE_NODES;
 use meridian_simulation::sim::{SECOND, Sim, SimRuntime};
 use parking_lot::Mutex;
 

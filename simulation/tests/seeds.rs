@@ -3,23 +3,27 @@
 use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use meridian_simulation::Outcome;
 use meridian_simulation::defect::Plan;
+use meridian_simulation::layout::Scenario;
+use meridian_simulation::search::{on_all_cores, try_seed};
 use meridian_simulation::sim::SECOND;
-use meridian_simulation::{Outcome, run};
 
-use crate::support::{on_all_cores, range, try_seed};
+use crate::support::range;
 
 /// The seeds of a test run without `MERIDIAN_SEEDS`.
 const SEEDS: Range<u64> = 0..60;
+/// The same for light runs, and `MERIDIAN_LIGHT_SEEDS`. Each set of roles has two of them.
+const LIGHT_SEEDS: Range<u64> = 0..10;
 /// No further seed is begun when so many have failed.
 const FAILED_MAX: usize = 5;
 
 /// Runs `seeds`, and panics if one fails.
-fn pass(seeds: Range<u64>) -> Vec<Outcome> {
+fn pass(scenario: Scenario, seeds: Range<u64>) -> Vec<Outcome> {
     let failures = AtomicUsize::new(0);
     let seeds = seeds.take_while(|_| failures.load(Ordering::Relaxed) < FAILED_MAX);
     let results = on_all_cores(seeds, |seed| {
-        let result = try_seed(seed, Plan::Ordinary);
+        let result = try_seed(seed, scenario, Plan::Ordinary);
         failures.fetch_add(usize::from(result.is_err()), Ordering::Relaxed);
         result
     });
@@ -30,9 +34,20 @@ fn pass(seeds: Range<u64>) -> Vec<Outcome> {
 }
 
 #[test]
-#[allow(clippy::print_stdout, reason = "it shows the size of each run")]
 fn every_seed_keeps_every_invariant() {
-    let outcomes = pass(range("MERIDIAN_SEEDS").unwrap_or(SEEDS));
+    pass_with_work(Scenario::Full, range("MERIDIAN_SEEDS").unwrap_or(SEEDS));
+}
+
+#[test]
+#[ignore = "not known to pass yet: see docs/internals/simulation.md"]
+fn light_nodes_keep_every_invariant() {
+    let seeds = range("MERIDIAN_LIGHT_SEEDS").unwrap_or(LIGHT_SEEDS);
+    pass_with_work(Scenario::Light, seeds);
+}
+
+#[allow(clippy::print_stdout, reason = "it shows the size of each run")]
+fn pass_with_work(scenario: Scenario, seeds: Range<u64>) {
+    let outcomes = pass(scenario, seeds);
     for outcome in &outcomes {
         let (seed, steps, took) = (outcome.seed, outcome.steps, outcome.took / SECOND);
         println!("seed {seed}: {steps} steps in {took} s of virtual time");
@@ -44,15 +59,19 @@ fn every_seed_keeps_every_invariant() {
 /// In this run all nodes crash, so one may serve again before it has opened the shard of a device.
 #[test]
 fn a_device_keeps_one_state_while_a_node_opens_its_shard() {
-    pass(1048..1049);
+    pass(Scenario::Full, 1048..1049);
 }
 
 #[test]
 fn the_same_seed_is_the_same_run() {
-    let runs = on_all_cores([3, 3, 4, 4].into_iter(), |seed| {
-        let run = run(seed, Plan::Ordinary);
+    let seeds = [(Scenario::Full, 3), (Scenario::Full, 4)];
+    let twice = seeds.into_iter().flat_map(|seed| [seed, seed]);
+    let runs = on_all_cores(twice, |(scenario, seed)| {
+        let run = try_seed(seed, scenario, Plan::Ordinary);
+        let run = run.unwrap_or_else(|failed| panic!("{failed}"));
         (run.steps, run.took, run.acked, run.arrived, run.compared)
     });
-    assert_eq!(runs[0], runs[1], "seed 3");
-    assert_eq!(runs[2], runs[3], "seed 4");
+    for (seed, runs) in seeds.iter().zip(runs.chunks(2)) {
+        assert_eq!(runs[0], runs[1], "{seed:?}");
+    }
 }

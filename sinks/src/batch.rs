@@ -49,7 +49,7 @@ pub(crate) fn collect<E: EventSource>(
         let end = ends.get(shard).copied().unwrap_or(head).min(head);
         let cursor = collected.next.get(shard).copied().unwrap_or(0);
         let mut from = cursor.max(first).min(end.max(cursor));
-        collected.missed += from - cursor;
+        collected.missed += from.saturating_sub(cursor.max(source.owed_from(shard)));
         let is_full = room == 0 || bytes >= MESSAGE_BYTES_MAX;
         collected.is_partial |= from < end && is_full;
         if from < end && !is_full {

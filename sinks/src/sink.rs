@@ -313,6 +313,13 @@ pub trait EventSource: Send + Sync + 'static {
     /// Returns the first offset in the log, and the offset of the next event.
     fn bounds(&self, shard: &str) -> (u64, u64);
 
+    /// The first offset of `shard` that this node has to write. Earlier events were the work of
+    /// other nodes, so they do not count as missed if the log no longer has them.
+    fn owed_from(&self, shard: &str) -> u64 {
+        let _all_events = shard;
+        0
+    }
+
     /// Reads events from offset `from` on, out of at most `max` records. Returns them with the
     /// offset to continue from. Skips records that are not events for sinks.
     ///

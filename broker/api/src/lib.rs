@@ -12,6 +12,8 @@ mod alerts;
 mod bridges;
 mod company;
 mod dashboard;
+mod device_list;
+mod device_states;
 mod devices;
 mod displacement;
 mod fences;
@@ -23,6 +25,7 @@ mod notifications;
 mod openapi;
 mod operate;
 mod publish;
+mod questions;
 mod reports;
 mod routes;
 pub mod running_sinks;
@@ -114,6 +117,7 @@ type ApiState = State<Arc<Api>>;
 
 /// Starts the work that follows from requests, which a node does also without an HTTP listener.
 pub fn start_tasks(node: &Arc<Node>) {
+    questions::register(node);
     node.spawn(devices::commands::fate::record_receipts(Arc::clone(node)));
     node.spawn(accounts::rehash::replace_foreign_hashes(Arc::clone(node)));
     node.spawn(fences::groups::keep_updated(Arc::clone(node)));

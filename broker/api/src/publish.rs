@@ -100,8 +100,11 @@ async fn publish_for(
     let of_caller = caller.tenant.as_ref().map(join);
     let mut _reserved = None;
     if let Some(of_caller) = &of_caller {
-        take_limits(broker, of_caller, &message.topic)?;
+        take_limits(broker, of_caller, &message.topic).await?;
         let reserved = broker.retained_quota.reserve(&message, &broker.shards);
+        let reserved = reserved.await.map_err(|error| {
+            without_internals(caller, HttpProblem::unavailable(error.to_string()))
+        })?;
         _reserved = reserved.map_err(|_| {
             count_refused(PublicationRefusal::OverQuota);
             HttpProblem::too_many("the node has no room for further retained messages")
@@ -118,7 +121,7 @@ async fn publish_for(
 }
 
 /// Counts a message to `topic` against the limits of a tenant, or refuses it.
-fn take_limits(
+async fn take_limits(
     broker: &Broker,
     of_caller: &ClientTenant,
     topic: &TopicName,
@@ -129,7 +132,8 @@ fn take_limits(
         let wait = ready.saturating_duration_since(runtime::now());
         return Err(HttpProblem::too_many(detail).retry_after(wait));
     }
-    if !broker.admits_device(&of_caller.tenant, topic) {
+    let is_admitted = broker.admits_device(&of_caller.tenant, topic).await;
+    if !is_admitted.map_err(|error| HttpProblem::unavailable(error.to_string()))? {
         count_refused(PublicationRefusal::TooManyDevices);
         return Err(HttpProblem::forbidden(format!(
             "tenant {name} has as many devices as its limit allows: delete one, or have the limit raised"

@@ -62,8 +62,9 @@ pub(crate) fn guarded() -> Routes {
         "reports": schedules::list, schedules::put, schedules::remove, schedules::test;
         "graphql": graphql::open, graphql::answer;
         "push": push::key, push::list, push::subscribe, push::unsubscribe;
-        "operate": operate::nodes, cluster::change_node, cluster::rebalance, cluster::promote;
-        "operate": problems::list;
+        "operate": operate::nodes, cluster::change_node, cluster::change_copies,
+            cluster::rebalance, cluster::promote;
+        "operate": problems::list, operate::load::show;
         "operate": regions::list, regions::add, regions::remove, regions::split;
         "operate": operate::shards, cluster::transfer, cluster::verify, cluster::move_copy;
         "operate": clients::list, clients::show, operate::kick, trace::trace;

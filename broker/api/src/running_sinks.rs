@@ -16,7 +16,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cursors::SinkCursors;
-pub(crate) use event_log::ShardEvents;
+use event_log::ShardEvents;
 use meridian_base::{small_file, telemetry};
 use meridian_config::{Config, SinkConfig, SinkKind};
 use meridian_core::dead_letters::{DEAD_LETTERS, SINKS_FOLDER};
@@ -184,9 +184,9 @@ async fn report_unread(shards: Arc<Shards>, sinks: Vec<(DestinationScope, Pipeli
             let cursors = cursors.map(|(_, sink)| sink.confirmed_cursor(&shard.name));
             shard.unread.store(cursors.min().map(Offset));
             // Destinations that all nodes share are written by the shard's leader.
-            let leads = shard.leading.leads();
+            let (leads, stores) = (shard.leading.leads(), shard.has_replica());
             let here = sinks.iter();
-            let here = here.filter(|(scope, _)| leads || *scope == DestinationScope::Own);
+            let here = here.filter(|(scope, _)| leads || stores && *scope == DestinationScope::Own);
             let written = here.map(|(_, sink)| sink.cursor(&shard.name)).min();
             shard.written.store(written.map(Offset));
         }

@@ -38,7 +38,7 @@ pub use cluster_user::ClusterUser;
 pub use error::LoginError;
 pub use foreign_hashes::{ForeignHashes, ProvedPassword};
 pub use groups::GroupGrants;
-use http::{AuthDecision, Question, ServiceGrant};
+use http::{AuthDecision, AuthQuestion, ServiceGrant};
 pub use http::{HttpAuth, HttpOptions};
 use meridian_access::OwnRules;
 use meridian_mqtt::packet::Version;
@@ -348,7 +348,7 @@ impl Authenticator {
         let Some(service) = &self.service else {
             return Ok(None);
         };
-        let question = Question::new(credentials, attempt);
+        let question = AuthQuestion::new(credentials, attempt);
         match service.ask(&question, attempt.until).await {
             Ok(AuthDecision::Allow(granted)) => by_service(*granted, credentials).map(Some),
             Ok(AuthDecision::Deny) => Err(LoginError::Denied),

@@ -67,7 +67,9 @@ const METRICS: &[(&str, MetricKind, &str)] = &[
     ("meridian_disk_full", MetricKind::Gauge, "0: enough free space. 1: less than the minimum; publications are refused if no other node can lead. 2: less than half of the minimum; the log of this node stops."),
     ("meridian_disk_min_free_bytes", MetricKind::Gauge, "Minimum of free space on the volume of the data directory."),
     ("meridian_disk_slow", MetricKind::Gauge, "1 if flushes take much longer than on other nodes, so that this node leads only shards that no other node can lead; otherwise 0."),
+    ("meridian_event_sources_left_total", MetricKind::Counter, "Times that this node left the node from which it read the events of a shard, because that node failed or lagged."),
     ("meridian_events_dropped_unread_total", MetricKind::Counter, "Events that were deleted before a sink had read them, because the limit of unread events was reached, by shard."),
+    ("meridian_events_served_total", MetricKind::Counter, "Events that this node sent to the subscribers of nodes without a replica, by shard."),
     ("meridian_events_unread_alarm", MetricKind::Gauge, "Unread events of sinks, compared with their limit, on the leader of the shard. 0: below 80 %. 1: 80 % or more. 2: the limit is reached, and events are deleted."),
     ("meridian_fences", MetricKind::Gauge, "Fences."),
     ("meridian_handshakes_failed_total", MetricKind::Counter, "Handshakes of TLS and WebSocket, and PROXY headers, that failed or timed out."),
@@ -105,9 +107,11 @@ const METRICS: &[(&str, MetricKind, &str)] = &[
     ("meridian_reloads_total", MetricKind::Counter, "Reloads of changed files, by result."),
     ("meridian_repairs_total", MetricKind::Counter, "Repairs of a device after late positions, by result: done, repeated (the device changed meanwhile) or abandoned."),
     ("meridian_repairs_waiting", MetricKind::Gauge, "Devices whose late positions are not judged yet, on the leader of the shard, by shard."),
+    ("meridian_replicas", MetricKind::Gauge, "Replicas of shards on this node, by state: in_use, gaining (wanted, and not in use yet) or dropping (to be deleted)."),
     ("meridian_replicas_verified_total", MetricKind::Counter, "Comparisons of all replicas of a group, by result: equal, differs or incomplete."),
     ("meridian_retained_purged_total", MetricKind::Counter, "Retained messages that were deleted, because their publishers are no longer authorized."),
     ("meridian_shard_entries_total", MetricKind::Counter, "Log entries proposed to shards."),
+    ("meridian_shard_questions_total", MetricKind::Counter, "Questions to other nodes about shards without a replica here, by `question`."),
     ("meridian_sink_dead_letters_total", MetricKind::Counter, "Events that the destination of a sink rejected permanently, kept as dead letters with the reason."),
     ("meridian_sink_failed_total", MetricKind::Counter, "Failed attempts of a sink to write."),
     ("meridian_sink_lag_events", MetricKind::Gauge, "Events that a sink has not read yet."),
@@ -170,6 +174,7 @@ const RELOADS: [&str; 2] = ["done", "refused"];
 /// Creates counters with the value 0 before the first count, so that `rate()` and `increase()` see
 /// that count, too.
 fn begin_at_zero() {
+    metrics::counter!("meridian_event_sources_left_total").increment(0);
     for kind in AlertKind::ALL {
         metrics::counter!("meridian_alerts_total", "type" => kind.as_str()).increment(0);
     }

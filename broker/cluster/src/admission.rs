@@ -24,7 +24,7 @@ enum Objection {
 }
 
 /// The cluster's entry for `member`, which has the entry `known` now. Operators set two of its
-/// marks, not the node itself.
+/// marks and its role, not the node itself.
 pub(super) fn described(
     member: &log::ClusterNode,
     known: Option<&log::ClusterNode>,
@@ -32,6 +32,7 @@ pub(super) fn described(
     log::ClusterNode {
         draining: known.is_some_and(|known| known.draining),
         leaving: known.is_some_and(|known| known.leaving),
+        copies: known.unwrap_or(member).copies,
         ..member.clone()
     }
 }
@@ -56,6 +57,11 @@ fn admission(
     Ok(entry_of(described(member, known)))
 }
 
+/// Whether `given` is the join token of the cluster, if it has one.
+pub(super) fn knows_token(join_token: Option<&Secret<String>>, given: &str) -> bool {
+    join_token.is_none_or(|wanted| same(wanted.expose().as_bytes(), given.as_bytes()))
+}
+
 /// Takes a node into the cluster, or returns the reason for the refusal.
 pub(crate) async fn admit(
     groups: &LocalGroups,
@@ -68,8 +74,7 @@ pub(crate) async fn admit(
         r#final: is_final,
         ..Default::default()
     };
-    let is_given = |wanted: &Secret<String>| same(wanted.expose().as_bytes(), token.as_bytes());
-    let knows_token = join_token.is_none_or(is_given);
+    let knows_token = knows_token(join_token, token);
     let admitted = groups
         .meta
         .update(|meta| admission(meta, groups.id, &member, knows_token));

@@ -18,6 +18,7 @@ use meridian_raft::{ClusterId, DIALLED_ITSELF, GroupInit, OpenError, Storage, Tr
 use meridian_shard::{META_GROUP, log};
 use serde_json::json;
 
+use super::copies::Copies;
 use super::founding::{FOUNDS, Founding, LOST_DATA, SeedAnswer};
 use super::questions::ask;
 use super::replacement::Replacement;
@@ -195,11 +196,7 @@ impl JoiningNode<'_> {
         loop {
             let (mut reasons, mut lacks_nodes) = (Vec::new(), false);
             for seed in self.options.others() {
-                let request = request::Body::Join(v1::Join {
-                    node: Some(self.member.clone()),
-                    token: self.options.join_token_text(),
-                });
-                match ask(self.transport, seed, request, ADMISSION_TIMEOUT).await {
+                match ask(self.transport, seed, self.join_request(), ADMISSION_TIMEOUT).await {
                     Ok(reply::Body::Welcome(welcome)) => {
                         self.enter(&welcome)?;
                         let nodes = welcome.nodes.len();
@@ -246,6 +243,18 @@ impl JoiningNode<'_> {
                 }
             };
             self.wait(reason, next_step, lacks_nodes).await;
+        }
+    }
+
+    fn join_request(&self) -> request::Body {
+        let join = v1::Join {
+            node: Some(self.member.clone()),
+            token: self.options.join_token_text(),
+        };
+        match Copies::of(self.member).is_light() {
+            // A member of release 56a3658 would admit this node without its role.
+            true => request::Body::JoinLight(join),
+            false => request::Body::Join(join),
         }
     }
 

@@ -16,16 +16,19 @@ use meridian_mqtt::reason::ReasonCode;
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1::{self, notice, reply, request};
 use meridian_raft::{Handler, long_copy};
-use meridian_shard::{MetaReply, log};
+use meridian_shard::{MetaReply, NodeRun, log};
 use parking_lot::Mutex;
 use prost::Message as _;
 use serde_json::{Value, json};
 
-use super::admission::admit;
+use super::admission::{admit, knows_token};
+use super::copies::Copies;
 use super::groups::LocalGroups;
 use super::member::Member;
 use super::questions::{STARTING, WAITS, refuse};
 use super::reads::answer_position;
+use super::replica_release::answer_release;
+use super::role_change::{RoleRefusal, allow_light_nodes};
 use super::status::own_status;
 use super::verify::{answer_fingerprint, stop_if_diverged, take_fingerprints};
 
@@ -119,13 +122,20 @@ fn refuse_for_good(reason: String) -> reply::Body {
 async fn answer(node: &Member, from: NodeId, request: request::Body) -> Option<reply::Body> {
     let (groups, tracking) = (&node.groups, &node.tracking);
     Some(match request {
-        request::Body::Append(append) => append_entry(groups, append).await,
+        request::Body::Append(append) => append_entry(groups, from, append).await,
+        request::Body::Ask(ask) => match groups.shards.answer(ask).await {
+            Ok(answer) => reply::Body::Answer(answer),
+            Err(reason) => refuse(&reason, None),
+        },
         request::Body::Fixes(fixes) => judge_fixes(tracking, fixes).await,
         request::Body::Change(entry) => {
             let changed = node.meta.change_here(entry).await;
             return reply_to_change(changed, node.meta.group().status().leader);
         }
-        request::Body::Join(join) => join_cluster(node, join).await,
+        request::Body::Join(join) | request::Body::JoinLight(join) => {
+            join_cluster(node, join).await
+        }
+        request::Body::ReleaseReplica(asked) => answer_release(&node.placer, from, &asked).await,
         request::Body::Membership(_) if node.meta.lock().is_removed(from) => {
             refuse_for_good(format!("node {from} was removed from the cluster"))
         }
@@ -133,14 +143,11 @@ async fn answer(node: &Member, from: NodeId, request: request::Body) -> Option<r
         request::Body::Version(version) => {
             reply::Body::Done(tracking.log_format.be_ready_for(version))
         }
-        request::Body::ReleaseDevice(release) => match tracking.release_here(release).await {
-            Ok(index) => reply::Body::Index(index),
-            Err(error) => refuse(&error.to_string(), None),
-        },
-        request::Body::Explain(device) => {
-            let explained = json!(tracking.dispatch.fix_history.explain(&device));
-            reply::Body::Explanation(explained.to_string().into())
+        request::Body::ReleaseDevice(release) => release_device(tracking, release).await,
+        request::Body::SearchDevices(search) => {
+            reply::Body::SearchedDevices(tracking.search_as_leader(&search.devices).await)
         }
+        request::Body::Explain(device) => explain_fixes(tracking, &device),
         request::Body::EraseDeadLetters(erase) => erase_dead_letters(node, erase).await,
         request::Body::AskClients(asked) => {
             reply::Body::Clients(json!(node.clients.own_clients(&asked)).to_string().into())
@@ -181,6 +188,18 @@ async fn answer(node: &Member, from: NodeId, request: request::Body) -> Option<r
             reply::Body::Verdict(node.takeover.answer_takeover(from, &asked))
         }
     })
+}
+
+async fn release_device(tracking: &Tracking, release: v1::ReleaseDevice) -> reply::Body {
+    match tracking.release_here(release).await {
+        Ok(index) => reply::Body::Index(index),
+        Err(error) => refuse(&error.to_string(), None),
+    }
+}
+
+fn explain_fixes(tracking: &Tracking, device: &str) -> reply::Body {
+    let explained = json!(tracking.dispatch.fix_history.explain(device));
+    reply::Body::Explanation(explained.to_string().into())
 }
 
 fn audit_entries(node: &Member, tenant: Option<&str>, limit: u32) -> reply::Body {
@@ -225,13 +244,18 @@ async fn transfer_leadership(
     }
 }
 
-async fn append_entry(groups: &LocalGroups, append: v1::Append) -> reply::Body {
+async fn append_entry(groups: &LocalGroups, node: NodeId, append: v1::Append) -> reply::Body {
     let Some(shard) = groups.shards.named(&append.shard) else {
         return refuse("this node does not have the shard", None);
     };
-    match shard.leader.append_here(append.entry).await {
-        Ok(()) => reply::Body::Done(true),
-        Err(_) => refuse(
+    let appended = shard.leader.append_here(append.entry).await.ok();
+    let reply = appended.and_then(|()| match append.answers_for_boot {
+        Some(boot) => (shard.answers_for(NodeRun { node, boot })).map(reply::Body::Answers),
+        None => Some(reply::Body::Done(true)),
+    });
+    match reply {
+        Some(reply) => reply,
+        None => refuse(
             "this node is not the leader, or cannot confirm it",
             shard.group.status().leader,
         ),
@@ -273,6 +297,7 @@ async fn judge_fixes(tracking: &Tracking, fixes: v1::Fixes) -> reply::Body {
             connection: item.connection,
             carrier: item.carrier,
             part: item.part,
+            presumes_home: item.presumes_home,
         };
         Some((item, None))
     });
@@ -285,6 +310,8 @@ async fn judge_fixes(tracking: &Tracking, fixes: v1::Fixes) -> reply::Body {
         refused: results.iter().map(is_refused).collect(),
         moved: results.iter().map(is_moved).collect(),
         applied_index: shard.group.status().applied_index,
+        // The status may not show the entry yet whose replies have just come.
+        acknowledged_index: shard.acknowledged_index(),
     })
 }
 
@@ -314,7 +341,17 @@ async fn join_cluster(node: &Member, join: v1::Join) -> reply::Body {
     let Some(member) = join.node else {
         return refuse("the request does not describe the node", None);
     };
-    match admit(&node.groups, node.join_token.as_ref(), member, &join.token).await {
+    let is_new = !node.meta.lock().nodes().contains_key(&NodeId(member.id));
+    let token = node.join_token.as_ref();
+    // A node without the token must not make the cluster begin the new log format.
+    if is_new && Copies::of(&member).is_light() && knows_token(token, &join.token) {
+        match allow_light_nodes(node).await {
+            Ok(()) => {}
+            Err(wait @ RoleRefusal::OlderMembers(_)) => return refuse(&wait.to_string(), None),
+            Err(refusal) => return refuse_for_good(format!("node.copies must be all: {refusal}")),
+        }
+    }
+    match admit(&node.groups, token, member, &join.token).await {
         Ok(nodes) => reply::Body::Welcome(v1::Welcome {
             nodes,
             cluster_id: node.groups.cluster_id(),
@@ -328,6 +365,11 @@ fn handle_notice(node: &Member, from: NodeId, notice: notice::Body) {
         notice::Body::Vitals(vitals) => {
             node.vitals.record(from, &vitals);
             node.groups.peers.record_interest(from, vitals.interest);
+        }
+        notice::Body::ShardReports(sent) => node.placer.reporter.take_reports(sent.reports),
+        notice::Body::WantReports(wanted) => {
+            node.placer.reporter.take_request(from, &wanted);
+            node.start_replica_tasks();
         }
         notice::Body::BusyDevices(busy) => {
             let now = runtime::now();

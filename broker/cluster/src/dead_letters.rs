@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_core::dead_letters::erase_dead_letters;
+use meridian_core::shards::Shard;
 use meridian_core::tracking::Tracking;
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1::{self, reply, request};
@@ -68,8 +69,22 @@ impl DeadLetterEraser {
         }
     }
 
+    /// This node does not apply the deletion in a shard without a replica. It may have the newest
+    /// events of such a shard, and fixes that it has judged as a former leader.
+    fn forget_unapplied(&self, devices: &[String]) {
+        let shards = &self.tracking.shards;
+        for shard in shards.iter().filter(|shard| !shard.has_replica()) {
+            shard.tail.drop_below(shard.tail.head());
+        }
+        if !shards.iter().all(Shard::has_replica) {
+            let judged = &self.tracking.dispatch.fix_history;
+            devices.iter().for_each(|device| judged.forget(device));
+        }
+    }
+
     /// Deletes the events of the devices with these keys from the dead letters of this node.
     pub(crate) async fn erase_own(self: &Arc<Self>, devices: Vec<String>) -> io::Result<u64> {
+        self.forget_unapplied(&devices);
         let eraser = Arc::clone(self);
         let erase = move || {
             let devices: HashSet<String> = devices.into_iter().collect();

@@ -1,5 +1,6 @@
 //! The groups of this node, and its connections to their other members.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,7 +8,7 @@ use meridian_base::runtime;
 use meridian_core::delivery::{Peers, received_within};
 use meridian_core::shards::{CommandRefusal, GroupBackend, Shard, Shards};
 use meridian_proto::NodeId;
-use meridian_raft::{AnyGroup, Transport};
+use meridian_raft::{AnyGroup, GroupStatus, Transport};
 use meridian_shard::{META_GROUP, MetaReply, log};
 
 use super::meta_log::MetaLog;
@@ -41,12 +42,44 @@ impl LocalGroups {
             .collect()
     }
 
-    /// Returns the status of a group on this node.
+    /// Returns the status of a group, as this node knows it.
     #[must_use]
-    pub fn status(&self, group: &str) -> Option<meridian_raft::GroupStatus> {
+    pub fn status(&self, group: &str) -> Option<GroupStatus> {
         match self.shards.named(group) {
-            Some(shard) => Some(shard.group.status()),
+            Some(shard) => Some(self.shard_status(shard)),
             None => (group == META_GROUP).then(|| self.meta.group().status()),
+        }
+    }
+
+    /// The status of a shard's group, from the replica in use, or else from the last report of a
+    /// leader. It is empty before the first report. The meta group must not be locked.
+    #[must_use]
+    pub fn shard_status(&self, shard: &Shard) -> GroupStatus {
+        if shard.has_replica() || shard.group.is_leader() {
+            return shard.group.status();
+        }
+        let report = shard.remote.report().unwrap_or_default();
+        let leader = (shard.remote.current_report()).map(|report| NodeId(report.leader));
+        let meta = self.meta.lock();
+        let with_addresses = |ids: &[u64]| {
+            let address = |id| meta.nodes().get(&id).map(|node| node.address.clone());
+            let ids = ids.iter().copied().map(NodeId);
+            ids.map(|id| (id, address(id).unwrap_or_default()))
+                .collect()
+        };
+        GroupStatus {
+            leader: leader.filter(|leader| *leader != self.id),
+            term: report.term,
+            last_index: report.last_index,
+            committed_index: report.applied_index,
+            applied_index: report.applied_index,
+            purged_index: report.purged_index,
+            voters: with_addresses(&report.voters),
+            learners: with_addresses(&report.learners),
+            joint: report.joint,
+            refused_leader: None,
+            quorum_acked: None,
+            matched: BTreeMap::new(),
         }
     }
 

@@ -1,9 +1,10 @@
 //! Removes nodes that have left from the list of members.
 //!
 //! `members: no group has the node any more ─► **leaving** ─► meta group`. The leader of the meta
-//! group decides by its own replicas. They show the members of each group only when all shards are
-//! open and have caught up, which takes a while after a start. A node that was removed too early
-//! would still vote, and its operator would stop it and delete its data.
+//! group decides by its own replicas, and by the reports on the other shards. They show the members
+//! of each group only when all shards are open and have caught up, which takes a while after a
+//! start. A node that was removed too early would still vote, and its operator would stop it and
+//! delete its data.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,12 +16,20 @@ use meridian_raft::GroupStatus;
 use meridian_shard::log::{ClusterNode, MetaEntry};
 
 use super::groups::LocalGroups;
+use super::shard_reports::ShardReporter;
 
 /// Removes leaving nodes that have neither replicas nor clients any more. Called on the leader of
 /// the meta group.
-pub(super) async fn remove_left(groups: &LocalGroups, nodes: &BTreeMap<NodeId, ClusterNode>) {
+pub(super) async fn remove_left(
+    groups: &LocalGroups,
+    reporter: &ShardReporter,
+    nodes: &BTreeMap<NodeId, ClusterNode>,
+) {
     for (leaving, _) in nodes.iter().filter(|(_, member)| member.leaving) {
-        if !is_out(groups, *leaving) || !have_caught_up(groups).await || !is_out(groups, *leaving) {
+        if !is_out(groups, *leaving)
+            || !have_caught_up(groups, reporter).await
+            || !is_out(groups, *leaving)
+        {
             continue;
         }
         let entry = MetaEntry {
@@ -53,7 +62,7 @@ fn statuses(groups: &LocalGroups) -> Vec<Option<GroupStatus>> {
     };
     let is_closed = |region: &String| groups.shards.named(region).is_none();
     let is_one_closed = !groups.shards.are_open() || regions.iter().any(is_closed);
-    let shards = groups.shards.iter().map(|shard| shard.group.status());
+    let shards = groups.shards.iter().map(|shard| groups.shard_status(shard));
     let open = std::iter::once(groups.meta.group().status()).chain(shards);
     open.map(Some)
         .chain(is_one_closed.then_some(None))
@@ -73,15 +82,22 @@ fn has_no_replica(leaving: NodeId, groups: &[Option<GroupStatus>]) -> bool {
     groups.all(|group| group.as_ref().is_some_and(is_without))
 }
 
-/// Whether the replicas of this node have all entries that their leaders had at the call. Until
-/// then, they may show former members.
-async fn have_caught_up(groups: &LocalGroups) -> bool {
+/// Whether the replicas and the reports on this node show all entries that the leaders had at the
+/// call. Until then, they may show former members.
+async fn have_caught_up(groups: &LocalGroups, reporter: &ShardReporter) -> bool {
     let shards = groups.shards.iter();
-    let shards: Vec<_> = shards.map(|shard| shard.catch_up(Duration::ZERO)).collect();
+    let shards: Vec<_> = shards.map(|shard| has_caught_up(shard, reporter)).collect();
     join_all(shards)
         .await
         .into_iter()
         .all(|is_current| is_current)
+}
+
+async fn has_caught_up(shard: &Shard, reporter: &ShardReporter) -> bool {
+    match shard.has_replica() {
+        true => shard.catch_up(Duration::ZERO).await && shard.has_replica(),
+        false => reporter.refresh(shard).await && !shard.has_replica(),
+    }
 }
 
 /// Keeps this node, which leads the meta group, if all nodes that serve clients are leaving. That

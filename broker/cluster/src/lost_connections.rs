@@ -7,9 +7,10 @@ use futures::future::join_all;
 use meridian_base::runtime;
 use meridian_core::router::ShardIndex;
 use meridian_core::session::Registry;
-use meridian_core::shards::CommandRefusal;
+use meridian_core::shards::{CommandRefusal, Question, Respondent, Shard, Shards};
 use meridian_proto::NodeId;
-use meridian_shard::{ConnectionEpoch, NodeRun, log};
+use meridian_proto::cluster::v1;
+use meridian_shard::{ConnectionEpoch, NodeRun, ShardState, log};
 
 use super::groups::LocalGroups;
 use super::other_nodes::{LIVE_PEERS, OtherNodes};
@@ -18,6 +19,44 @@ use super::other_nodes::{LIVE_PEERS, OtherNodes};
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long to wait for other CONNECTs of a refused client that connects again and again.
 const TURN_TIMEOUT: Duration = Duration::from_secs(1);
+/// Number of devices in one part of a report: an entry for all devices would block the shard.
+const DEVICES_MAX: usize = 1000;
+
+/// The connections to earlier runs of a node through which devices of a shard have published.
+pub(super) struct EndedRuns;
+
+impl Question for EndedRuns {
+    const NAME: &'static str = "ended_runs";
+    /// The other shards wait meanwhile, and the question is repeated anyway.
+    const TIMEOUT: Duration = Duration::ZERO;
+    type Query = v1::EndedRunsQuery;
+    type Answer = v1::EndedRunsAnswer;
+
+    async fn answer(
+        &self,
+        _: &Shards,
+        shard: &Shard,
+        query: Self::Query,
+    ) -> Result<Self::Answer, String> {
+        let present = NodeRun {
+            node: NodeId(query.node),
+            boot: query.boot,
+        };
+        let state = shard.answering_replica()?;
+        let dead = |run: NodeRun| is_before(run, present);
+        let runs = state.carrying_runs().filter(|run| dead(*run)).count() as u64;
+        let (ended, last) = match runs {
+            0 => (Vec::new(), None),
+            _ => state.lost_connections((&query.after, DEVICES_MAX), dead),
+        };
+        Ok(v1::EndedRunsAnswer { runs, ended, last })
+    }
+}
+
+/// Whether `run` is an earlier one of the node whose run is `present`.
+fn is_before(run: NodeRun, present: NodeRun) -> bool {
+    run.node == NodeId(0) || run.node == present.node && run.boot != present.boot
+}
 
 /// Closes the sessions of connections that ended with earlier runs of this node. `closed` has the
 /// shards that are done. Shards are opened one after the other, which takes long if they have much
@@ -28,11 +67,21 @@ pub(super) async fn close_own(groups: &LocalGroups, boot: u64, closed: &mut BTre
         if closed.contains(&index) {
             continue;
         }
+        let node = groups.id;
+        let present = NodeRun { node, boot };
+        // Such a shard has no sessions.
+        if !shard.has_replica() {
+            if shard.remote.current_report().is_some() && leave_remote(groups, shard, present).await
+            {
+                closed.insert(index);
+            }
+            continue;
+        }
         // The entries that this replica still lacks may hold more of them.
         if !shard.leading.has_caught_up() || shard.group.status().leader.is_none() {
             continue;
         }
-        let own = |run: NodeRun| run.node == NodeId(0) || run.node == groups.id && run.boot != boot;
+        let own = |run: NodeRun| is_before(run, present);
         if close(groups, index, own).await + leave(groups, index, own).await == 0 {
             closed.insert(index);
         }
@@ -127,36 +176,63 @@ pub(super) async fn close_lost(others: &OtherNodes) {
 }
 
 /// Reports to the devices of a shard that the connections to a `dead` run of a node have ended.
-/// Returns the number of such runs. Goes in parts: an entry for all devices would block the shard.
+/// Returns the number of such runs, or 1 if the replica is gone.
 async fn leave(groups: &LocalGroups, index: ShardIndex, dead: impl Fn(NodeRun) -> bool) -> usize {
-    const DEVICES_MAX: usize = 1000;
     let shard = groups.shards.get(index);
-    let runs = {
-        let state = shard.state.lock();
-        let runs = state.carrying_runs();
-        runs.filter(|run| dead(*run)).count()
-    };
+    let count = |state: &ShardState| state.carrying_runs().filter(|run| dead(*run)).count();
+    let runs = shard.replica().map_or(1, |state| count(&state));
     let mut after = (runs > 0).then(String::new);
     while let Some(behind) = after {
-        let (mut ended, last) = {
-            let state = shard.state.lock();
-            state.lost_connections((behind.as_str(), DEVICES_MAX), &dead)
-        };
+        let part = (shard.replica())
+            .map(|state| state.lost_connections((behind.as_str(), DEVICES_MAX), &dead));
+        let Some((ended, last)) = part else { break };
         after = last;
-        let Some(awaited) = ended.pop() else {
-            tokio::task::yield_now().await;
-            continue;
-        };
-        for left in ended {
-            shard.submit(log::command::Body::DevicesLeft(left)).await;
-        }
-        let awaited = log::command::Body::DevicesLeft(awaited);
-        if let Err(error) = shard.propose(awaited).await {
-            tracing::debug!(shard = shard.name, %error, "Could not report devices of lost connections yet");
+        if !report_ended(shard, ended).await {
             break;
         }
     }
     runs
+}
+
+/// Does the same for the earlier runs of this node, in a shard of which it has no replica. Returns
+/// whether the shard knows no such run.
+async fn leave_remote(groups: &LocalGroups, shard: &Shard, present: NodeRun) -> bool {
+    let mut after = Some(String::new());
+    while let Some(behind) = after {
+        let query = v1::EndedRunsQuery {
+            node: present.node.0,
+            boot: present.boot,
+            after: behind,
+        };
+        let asked = (groups.shards).ask(shard, &EndedRuns, query, Respondent::CurrentReplica);
+        let Ok(part) = asked.await else { break };
+        if part.runs == 0 {
+            return true;
+        }
+        after = part.last;
+        if !report_ended(shard, part.ended).await {
+            break;
+        }
+    }
+    false
+}
+
+/// Reports connections that have ended. Returns whether the shard has applied that.
+async fn report_ended(shard: &Shard, mut ended: Vec<log::DevicesLeft>) -> bool {
+    let Some(awaited) = ended.pop() else {
+        tokio::task::yield_now().await;
+        return true;
+    };
+    for left in ended {
+        shard.submit(log::command::Body::DevicesLeft(left)).await;
+    }
+    let reported = shard
+        .propose(log::command::Body::DevicesLeft(awaited))
+        .await;
+    if let Err(error) = &reported {
+        tracing::debug!(shard = shard.name, %error, "Could not report devices of lost connections yet");
+    }
+    reported.is_ok()
 }
 
 /// The run of the node that serves the session, or served it last.

@@ -4,7 +4,7 @@
 //! the answers to other nodes, the status and the presence task need all of it.
 
 use std::path::{Path, PathBuf};
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -27,21 +27,26 @@ use meridian_shard::log;
 use parking_lot::Mutex;
 
 use super::clients::LocalClients;
+use super::copies::Copies;
 use super::dead_letters::DeadLetterEraser;
 use super::groups::LocalGroups;
 use super::lease::LeaseKeeper;
 use super::links::{HalfLinks, Links};
+use super::load::LoadMeter;
 use super::members::GroupPlacer;
 use super::meta_log::MetaLog;
-use super::options::ClusterOptions;
+use super::options::{BalanceOptions, ClusterOptions};
 use super::other_nodes::OtherNodes;
 use super::passwords::PasswordExchange;
 use super::readiness::Readiness;
+use super::region_questions;
 use super::regions::{ConfiguredRegions, RegionShards};
 use super::removal::Membership;
+use super::shard_reports::ShardReporter;
 use super::standby::Standby;
 use super::takeover::TakeoverVoter;
 use super::vitals::Vitals;
+use super::{replica_moves, shard_reports};
 
 /// The configuration of a [`Member`].
 pub struct MemberOptions<'a> {
@@ -68,6 +73,7 @@ pub struct Member {
     pub member: Option<log::ClusterNode>,
     /// Token that new nodes must send.
     pub(super) join_token: Option<Secret<String>>,
+    pub(super) balance: BalanceOptions,
 
     pub meta: Arc<MetaLog>,
     pub groups: Arc<LocalGroups>,
@@ -84,6 +90,7 @@ pub struct Member {
     pub clients: LocalClients,
     pub dead_letters: Arc<DeadLetterEraser>,
     pub passwords: Arc<PasswordExchange>,
+    pub(super) load: LoadMeter,
 
     /// The fixes that it judges as a leader.
     pub tracking: Arc<Tracking>,
@@ -101,6 +108,9 @@ pub struct Member {
     pub audit: Arc<AuditLog>,
     /// Its lasting problems that do not make it unready.
     pub problems: Problems,
+    replica_drop_delay: Duration,
+    /// Whether the shards run, and the tasks for light nodes do not.
+    may_start_replica_tasks: AtomicBool,
 }
 
 impl Member {
@@ -129,6 +139,8 @@ impl Member {
             data_dir: options.data_dir.to_owned(),
             member: options.entry,
             join_token: options.cluster.and_then(|of| of.join_token.clone()),
+            balance: options.cluster.map(|of| of.balance).unwrap_or_default(),
+            load: LoadMeter::default(),
             meta: Arc::clone(&groups.meta),
             groups: Arc::clone(groups),
             others: Arc::clone(&standby.others),
@@ -158,8 +170,29 @@ impl Member {
             configured_id: OnceLock::new(),
             audit: Arc::default(),
             problems,
+            replica_drop_delay: (options.cluster).map_or(Duration::MAX, |of| of.replica_drop_delay),
+            may_start_replica_tasks: AtomicBool::new(false),
             readiness,
         }
+    }
+
+    /// Lets this node report its shards and move its replicas. All shards must be running.
+    pub fn allow_replica_tasks(&self) {
+        self.may_start_replica_tasks.store(true, Ordering::Release);
+        self.start_replica_tasks();
+    }
+
+    /// Starts these tasks when the first node may lack a replica. Other clusters do without them.
+    pub(super) fn start_replica_tasks(&self) {
+        let (may_start, reporter) = (&self.may_start_replica_tasks, &self.placer.reporter);
+        let is_due = may_start.load(Ordering::Acquire) && reporter.is_needed();
+        if !is_due || !may_start.swap(false, Ordering::AcqRel) {
+            return;
+        }
+        let (regions, delay) = (Arc::clone(&self.regions), self.replica_drop_delay);
+        let (tasks, stop) = (&self.regions.tasks, &self.regions.replicas.shared.stopped);
+        tasks.spawn(shard_reports::run(Arc::clone(reporter), stop.clone()));
+        tasks.spawn(replica_moves::run(regions, delay, stop.clone()));
     }
 
     /// Whether this is a cluster of one that no other node can join.
@@ -247,6 +280,7 @@ fn regions(
     membership: &Membership,
 ) -> RegionShards {
     let (groups, vitals) = (&links.groups, &links.vitals);
+    region_questions::register(&groups.shards);
     RegionShards {
         groups: Arc::clone(groups),
         placer: Arc::new(GroupPlacer {
@@ -255,6 +289,8 @@ fn regions(
             vitals: Arc::clone(vitals),
             links: Arc::clone(links),
             forked_nodes: Mutex::default(),
+            reporter: Arc::new(ShardReporter::new(groups)),
+            releases: Mutex::default(),
         }),
         references: Arc::new(References {
             id: groups.id,
@@ -268,6 +304,7 @@ fn regions(
         }),
         tasks: Arc::default(),
         sharding: options.sharding.clone(),
+        configured_copies: options.entry.as_ref().map_or(Copies::All, Copies::of),
         configured: Mutex::new(ConfiguredRegions {
             names: options.sharding.regions.clone(),
             unadded: Vec::new(),

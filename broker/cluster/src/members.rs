@@ -11,9 +11,11 @@ use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use meridian_base::runtime;
 use meridian_core::agreed::Agreed;
 use meridian_core::delivery::received_within;
 use meridian_core::router::fnv1a;
+use meridian_core::shards::Shard;
 use meridian_proto::NodeId;
 use meridian_raft::{AnyGroup, MembersProgress};
 use meridian_shard::log::{ClusterNode, Placement};
@@ -22,10 +24,13 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::accepted::accepted;
+use super::balanced::{self, BalancedPlace};
+use super::copies::{copies_of, is_session_shard, light_nodes, may_vote};
 use super::forks::{forked_groups, present_forks};
 use super::groups::LocalGroups;
 use super::leaving::{keep_last, remove_left};
 use super::links::Links;
+use super::shard_reports::ShardReporter;
 use super::vitals::Vitals;
 
 /// Interval between two checks of a group.
@@ -36,6 +41,10 @@ const TRANSFER_INTERVAL: Duration = Duration::from_secs(5);
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Entries that a new leader may still lack.
 const LAG_MAX: u64 = 64;
+/// A light node that has given up its replica repeats that within this time, until it is no member.
+const RELEASE_LIFETIME: Duration = Duration::from_secs(3);
+/// A light node that was silent for this long is no longer kept as a learner.
+const LEARNER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The number of voters in each group, and the nodes on which its majority may depend.
 #[derive(Debug, Clone)]
@@ -49,7 +58,8 @@ pub struct Voting {
 }
 
 /// Returns the nodes that vote in a group, best first, from as many zones as possible. Without
-/// those that are not accepted, the rest is always a majority.
+/// those that are not accepted, the rest is always a majority. Nodes that store only sessions vote
+/// in the shard of a region only if no accepted node could.
 #[must_use]
 pub fn voters(group: &str, nodes: &BTreeMap<NodeId, ClusterNode>, voting: &Voting) -> Vec<NodeId> {
     let Voting {
@@ -58,6 +68,11 @@ pub fn voters(group: &str, nodes: &BTreeMap<NodeId, ClusterNode>, voting: &Votin
         standbys,
     } = voting;
     let stays = |(id, node): &(&NodeId, &ClusterNode)| !node.leaving && !standbys.contains(*id);
+    let mut staying = nodes.iter().filter(stays);
+    let roles_count = staying.any(|(id, node)| accepted.contains(id) && may_vote(node, group));
+    let stays = |entry: &(&NodeId, &ClusterNode)| {
+        stays(entry) && (!roles_count || may_vote(entry.1, group))
+    };
     let trusted = nodes
         .iter()
         .filter(stays)
@@ -95,6 +110,9 @@ pub struct GroupPlacer {
     pub(super) links: Arc<Links>,
     /// The nodes whose data contradict those of the majority.
     pub(super) forked_nodes: Mutex<BTreeSet<NodeId>>,
+    pub reporter: Arc<ShardReporter>,
+    /// When light nodes have last said that they no longer use their replica of a group.
+    pub(super) releases: Mutex<BTreeMap<(String, NodeId), Instant>>,
 }
 
 impl GroupPlacer {
@@ -116,16 +134,74 @@ impl GroupPlacer {
                 .collect();
             unfit.extend(worse_linked(&able, &one_way));
         }
-        let placement = meta.placement(group);
+        let placement = self.placement(&meta, group);
+        let placement = placement.as_ref();
         wanted((at, group), nodes, &self.voting(&meta), &unfit, placement)
     }
 
     /// Returns the voters that a group is to have. They may not vote yet.
     pub fn wanted_voters(&self, meta: &MetaState, group: &str) -> Vec<NodeId> {
-        let (voting, placement) = (self.voting(meta), meta.placement(group));
+        let placement = self.placement(meta, group);
+        let (voting, placement) = (self.voting(meta), placement.as_ref());
         // Neither the number of the group nor unfit nodes matter for the voters.
         let (group, unfit) = ((0, group), BTreeSet::new());
         wanted(group, meta.nodes(), &voting, &unfit, placement).voters
+    }
+
+    /// The placement of a group by an operator, or else by the balance.
+    fn placement(&self, meta: &MetaState, group: &str) -> Option<Placement> {
+        balanced::merged(meta.placement(group), self.balanced(meta, group))
+    }
+
+    /// The place to which the balance has moved a group, while it is in force.
+    pub(super) fn balanced(&self, meta: &MetaState, group: &str) -> Option<BalancedPlace> {
+        balanced::in_force(meta, group, || self.voters_by_rule(meta, group))
+    }
+
+    /// The voters of a group without any placement.
+    pub(super) fn voters_by_rule(&self, meta: &MetaState, group: &str) -> Vec<NodeId> {
+        voters(group, meta.nodes(), &self.voting(meta))
+    }
+
+    /// Whether this node is to have a replica of `shard`; `None` while it is no member of the
+    /// cluster, as far as it knows.
+    pub(super) fn is_to_store(&self, shard: &Shard) -> Option<bool> {
+        let (own, meta) = (self.groups.id, self.groups.meta.lock());
+        meta.nodes().contains_key(&own).then(|| {
+            is_session_shard(&shard.name)
+                || !copies_of(&meta, own).is_light()
+                || self.wanted_voters(&meta, &shard.name).contains(&own)
+        })
+    }
+
+    /// Records that `node` no longer uses its replica of `group`.
+    pub(super) fn note_release(&self, group: &str, node: NodeId) {
+        let mut releases = self.releases.lock();
+        releases.retain(|_, at| runtime::since(*at) < RELEASE_LIFETIME);
+        releases.insert((group.to_owned(), node), runtime::now());
+    }
+
+    /// The nodes that are no learners of `group`: the light ones, except members that still use
+    /// their replica. Their clients would get no events until they notice the removal.
+    fn without_replica(&self, group: &AnyGroup) -> BTreeSet<NodeId> {
+        let mut light = light_nodes(&self.groups.meta.lock());
+        if light.is_empty() || is_session_shard(group.name()) {
+            return BTreeSet::new();
+        }
+        let (status, releases) = (group.status(), self.releases.lock().clone());
+        for member in status.voters.keys().chain(status.learners.keys()) {
+            let released = releases.get(&(group.name().to_owned(), *member));
+            let is_released = released.is_some_and(|at| runtime::since(*at) < RELEASE_LIFETIME);
+            if *member == self.groups.id || !is_released && self.has_heard(*member) {
+                light.remove(member);
+            }
+        }
+        light
+    }
+
+    fn has_heard(&self, node: NodeId) -> bool {
+        let peers = self.groups.transport.peers();
+        (peers.iter()).any(|peer| peer.node == node && received_within(peer, LEARNER_TIMEOUT))
     }
 
     /// The nodes that should lead no group, as long as others can: by their vitals, or because they
@@ -177,8 +253,8 @@ pub(crate) fn wanted(
     placement: Option<&Placement>,
 ) -> TargetPlacement {
     let stays = |id: &NodeId| {
-        let is_member = nodes.get(id).is_some_and(|node| !node.leaving);
-        is_member && !voting.standbys.contains(id)
+        let can_vote = (nodes.get(id)).is_some_and(|node| !node.leaving && may_vote(node, group));
+        can_vote && !voting.standbys.contains(id)
     };
     let placed = |placement: &Placement| -> Vec<NodeId> {
         placement.voters.iter().copied().map(NodeId).collect()
@@ -264,10 +340,11 @@ pub async fn run(placer: Arc<GroupPlacer>, mut stop: watch::Receiver<bool>) {
         }
         if placer.groups.meta.group().is_leader() {
             keep_last(&placer.groups, &nodes).await;
-            remove_left(&placer.groups, &nodes).await;
+            remove_left(&placer.groups, &placer.reporter, &nodes).await;
         }
         tokio::select! {
-            () = tokio::time::sleep(POLL_INTERVAL) => {}
+            biased;
+            () = runtime::sleep(POLL_INTERVAL) => {}
             _ = vitals.changed() => {}
             _ = stop.changed() => return,
         }
@@ -309,9 +386,11 @@ async fn step(
     }
     let address = |id: &NodeId| (*id, nodes[id].address.clone());
     let voting: BTreeMap<NodeId, String> = wanted.voters.iter().map(address).collect();
+    let without_replica = placer.without_replica(group);
     let learning: BTreeMap<NodeId, String> = nodes
         .iter()
         .filter(|(id, member)| !voting.contains_key(id) && !member.leaving)
+        .filter(|(id, _)| !without_replica.contains(id))
         .map(|(id, _)| address(id))
         .collect();
     if voting.is_empty() {
@@ -323,7 +402,9 @@ async fn step(
         && group.status().voters.contains_key(&to)
         && is_ready(placer, group, to)
     {
-        hand_over(group, to).await;
+        if uses_replica(placer, group, to).await {
+            hand_over(group, to).await;
+        }
         return;
     }
     match group.set_members(&voting, &learning).await {
@@ -344,11 +425,11 @@ async fn step(
     let Some(to) = wanted.leader.filter(|to| *to != placer.groups.id) else {
         return;
     };
-    let recently = transferred.is_some_and(|when| when.elapsed() < TRANSFER_INTERVAL);
-    if recently || !is_ready(placer, group, to) {
+    let recently = transferred.is_some_and(|when| runtime::since(when) < TRANSFER_INTERVAL);
+    if recently || !is_ready(placer, group, to) || !uses_replica(placer, group, to).await {
         return;
     }
-    *transferred = Some(Instant::now());
+    *transferred = Some(runtime::now());
     hand_over(group, to).await;
 }
 
@@ -365,6 +446,14 @@ async fn hand_over(group: &AnyGroup, to: NodeId) {
                 "Could not transfer the leadership"
             )
         }
+    }
+}
+
+/// Whether `node` uses its replica of `group`. A new voter may still have it aside.
+async fn uses_replica(placer: &GroupPlacer, group: &AnyGroup, node: NodeId) -> bool {
+    match placer.groups.shards.named(group.name()) {
+        Some(shard) => placer.reporter.is_used_by(shard, node).await,
+        None => true,
     }
 }
 
@@ -517,6 +606,28 @@ mod tests {
         let promoted = wanted((1, "hel"), &nodes, &voting, &BTreeSet::new(), None);
         let expected = BTreeSet::from([4, 5].map(NodeId));
         assert_eq!(BTreeSet::from_iter(promoted.voters), expected);
+    }
+
+    #[test]
+    fn a_node_that_stores_only_sessions_votes_in_a_region_only_if_no_other_node_can() {
+        let mut nodes = nodes(&["", "", ""]);
+        let placement = Placement {
+            voters: vec![1, 2, 3],
+            ..Default::default()
+        };
+        let voting = three(&nodes);
+        let mut without = |id, group| {
+            let node = nodes.get_mut(&NodeId(id)).expect("there");
+            node.set_copies(meridian_shard::log::Copies::Sessions);
+            let fit = BTreeSet::new();
+            let wanted = wanted((1, group), &nodes, &voting, &fit, Some(&placement));
+            Vec::from_iter(BTreeSet::from_iter(wanted.voters.iter().map(|id| id.0)))
+        };
+        assert_eq!(without(3, "hel"), [1, 2]);
+        assert_eq!(without(3, "default-0"), [1, 2, 3]);
+        assert_eq!(without(2, META_GROUP), [1, 2, 3]);
+        assert_eq!(without(2, "hel"), [1]);
+        assert_eq!(without(1, "hel"), [1, 2, 3]);
     }
 
     #[test]

@@ -9,6 +9,10 @@ use meridian_raft::{GroupStatus, SpaceLevel};
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use super::copies::Copies;
+
+use super::load::LeaderLoad;
+
 /// The status that a node reports.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct NodeReport {
@@ -65,10 +69,27 @@ pub struct NodeReport {
     pub(super) cluster_id: String,
     pub(super) disk: DiskReport,
     pub(super) groups: Vec<GroupReport>,
+    #[serde(flatten)]
+    pub(super) replicas: ReplicaReport,
+    /// The shards that the node leads, as soon as it has measured them.
+    pub(super) load: Vec<LeaderLoad>,
     /// Time since the last moment whose acknowledged messages are all on the node; null if it
     /// serves clients, or has not caught up since its start.
     #[schema(required)]
     pub(super) standby_lag_s: Option<f64>,
+}
+
+/// The replicas of shards on a node.
+#[derive(Debug, Default, Serialize, ToSchema)]
+pub struct ReplicaReport {
+    /// The role of the node, as far as the node itself knows it. The lists below follow from it.
+    pub known_copies: Copies,
+    /// Number of the shards for which the node uses a replica of its own.
+    pub replicas: usize,
+    /// Shards of which the node is to have a replica, and uses none yet.
+    pub replicas_gaining: Vec<String>,
+    /// Shards whose replica the node is to delete.
+    pub replicas_dropping: Vec<String>,
 }
 
 /// A link between two nodes that works in one direction only.
@@ -125,6 +146,9 @@ impl From<SpaceLevel> for DiskLevel {
 #[schema(as = Group)]
 pub(super) struct GroupReport {
     pub(super) group: String,
+    /// Whether the node uses a replica of its own. If not, the other members are those of the last
+    /// report of the leader.
+    pub(super) has_replica: bool,
     #[serde(flatten)]
     pub(super) raft: RaftReport,
 }

@@ -25,6 +25,9 @@ pub struct ClusterOptions {
     pub bootstrap: bool,
     /// How often the copies of the groups are compared, if at all.
     pub verify_every: Option<Duration>,
+    /// How long a light node keeps a replica that it no longer uses.
+    pub replica_drop_delay: Duration,
+    pub balance: BalanceOptions,
     /// Certificate, key and authority, PEM.
     pub tls: Option<(PathBuf, PathBuf, PathBuf)>,
     /// The witness with whose consent the site that stands by takes over, if there is one.
@@ -52,6 +55,15 @@ impl ClusterOptions {
         let seeds = self.seeds.iter().map(String::as_str);
         seeds.filter(|seed| *seed != self.advertise)
     }
+}
+
+/// `cluster.balance` and `cluster.split_above`. Those of the leader of the meta group count.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct BalanceOptions {
+    /// The time between two moves of a replica or a leadership, if there are any.
+    pub interval: Option<Duration>,
+    /// The fixes a second above which the shard of a region is split, if at all.
+    pub split_above: Option<u64>,
 }
 
 /// `cluster.witness` and `cluster.takeover_after`

@@ -16,7 +16,7 @@ use super::accepted::accept_nodes;
 use super::admission::described;
 use super::groups::LocalGroups;
 use super::identity::keep_cluster_id;
-use super::lost_connections::{close_lost, close_own, close_unanswered};
+use super::lost_connections::{EndedRuns, close_lost, close_own, close_unanswered};
 use super::member::Member;
 use super::meta_log::entry_of;
 use super::other_nodes::NODE_LOST_TIMEOUT;
@@ -35,6 +35,7 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 /// ended with their node.
 pub async fn run_presence(node: Arc<Member>, mut stop: watch::Receiver<bool>) {
     let (groups, registry) = (&node.groups, &node.clients.registry);
+    groups.shards.questions.register(EndedRuns);
     let mut changed = node.meta.changed();
     let begun = runtime::now();
     let mut closed = BTreeSet::new();
@@ -44,6 +45,7 @@ pub async fn run_presence(node: Arc<Member>, mut stop: watch::Receiver<bool>) {
         changed.mark_unchanged();
         let leads = leads_meta(groups, &mut caught_up).await;
         node.others.know_members();
+        node.start_replica_tasks();
         agree(&node, leads, drawn).await;
         close_own(groups, node.boot, &mut closed).await;
         if runtime::since(begun) > NODE_LOST_TIMEOUT {

@@ -11,7 +11,7 @@ use meridian_core::session::Registry;
 use meridian_core::shards::Shard;
 use meridian_mqtt::reason::ReasonCode;
 use meridian_proto::NodeId;
-use meridian_raft::{GroupStatus, SpaceLevel};
+use meridian_raft::SpaceLevel;
 use meridian_shard::META_GROUP;
 use tokio::sync::watch;
 
@@ -68,10 +68,14 @@ impl Readiness {
             if shard.state.lock().is_closed() {
                 return false;
             }
-            let status = shard.group.status();
+            let status = self.groups.shard_status(shard);
+            let is_current = match shard.has_replica() {
+                true => shard.leading.has_caught_up(),
+                false => shard.is_known(),
+            };
             let has_settings = || shard.leading.leads() && self.regions.has_settings(shard);
             !is_led(&status)
-                || !shard.leading.has_caught_up()
+                || !is_current
                 || status.leader == Some(self.groups.id) && !has_settings()
         };
         let shards = self
@@ -154,14 +158,23 @@ impl Readiness {
             **id == self.groups.id
                 || peers.any(|peer| peer.node == **id && received_within(peer, REACH_TIMEOUT))
         };
-        let lacks_majority = |status: GroupStatus| {
-            let voters = status.voters;
+        let lacks_majority = |voters: Vec<NodeId>| {
             // A node that has just joined does not know them yet.
-            !voters.is_empty() && 2 * voters.keys().filter(&is_reached).count() <= voters.len()
+            !voters.is_empty() && 2 * voters.iter().filter(&is_reached).count() <= voters.len()
         };
         let groups = self.groups.names().into_iter();
-        let mut groups = groups.filter_map(|name| self.groups.status(&name));
-        groups.any(lacks_majority)
+        groups.map(|name| self.voters(&name)).any(lacks_majority)
+    }
+
+    /// The voters of a group. Without a replica and a report, they are likely those of the rule.
+    fn voters(&self, group: &str) -> Vec<NodeId> {
+        let shard = self.groups.shards.named(group);
+        if shard.is_some_and(|shard| !shard.has_replica() && shard.remote.report().is_none()) {
+            let meta = self.groups.meta.lock();
+            return self.regions.placer.wanted_voters(&meta, group);
+        }
+        let status = self.groups.status(group).unwrap_or_default();
+        status.voters.into_keys().collect()
     }
 
     /// The reason why this node cannot serve, if that is a refusal or a one-way link.

@@ -48,7 +48,7 @@ pub async fn read_position(
 ) -> Result<ReplicaPosition, String> {
     let begun = runtime::now();
     loop {
-        let read = match shard.group.status().leader {
+        let read = match shard.leader.node() {
             Some(leader) if leader == groups.id => read_position_here(shard, device).await,
             Some(leader) => read_position_at(groups, leader, shard, device).await,
             None => Err("the shard has no leader at the moment".to_owned()),
@@ -68,7 +68,7 @@ async fn read_position_here(shard: &Shard, device: &str) -> Result<ReplicaPositi
     let linearized = shard.group.linearize(ATTEMPT_TIMEOUT).await;
     linearized.map_err(|error| error.to_string())?;
     let applied_index = shard.group.status().applied_index;
-    let state = shard.state.lock();
+    let state = shard.answering_replica()?;
     let residence = state.residence(device);
     Ok(ReplicaPosition {
         located: state.positions().get(device),
@@ -131,9 +131,8 @@ pub(super) async fn answer_position(
 /// itself, since the last answer of a majority. `None` if none has arrived.
 #[must_use]
 pub fn leader_silence_ms(groups: &LocalGroups, shard: &Shard) -> Option<u64> {
-    let status = shard.group.status();
-    let silence = match status.leader? {
-        leader if leader == groups.id => status.quorum_acked?,
+    let silence = match shard.leader.node()? {
+        leader if leader == groups.id => shard.group.status().quorum_acked?,
         leader => {
             let peers = groups.transport.peers();
             let peer = peers.iter().find(|peer| peer.node == leader)?;

@@ -16,6 +16,7 @@ use meridian_shard::log::command::Body;
 use meridian_shard::log::{self};
 use tokio::sync::watch;
 
+use super::region_questions::progress;
 use super::region_removal::Removals;
 use super::region_steps::{import, proposed, standings};
 use super::regions::RegionShards;
@@ -99,7 +100,7 @@ async fn advance(local: &RegionShards, region: &log::Region) -> Result<(), Strin
         }
         wait_for_order(local, &region.name).await;
         for source in &sources {
-            import(shard, source, region, false).await?;
+            import(&local.groups.shards, (shard, source), region, false).await?;
         }
     }
     let standings = standings(local, &region.name).await;
@@ -120,7 +121,9 @@ async fn advance(local: &RegionShards, region: &log::Region) -> Result<(), Strin
 }
 
 async fn seal(local: &RegionShards, source: &Shard, region: &log::Region) -> Result<(), String> {
-    if source.state.lock().sealed_at(&region.name).is_some() {
+    let known = progress(&local.groups.shards, source).await;
+    let seals = known.map_err(|error| error.to_string())?.seals;
+    if seals.iter().any(|seal| seal.region == region.name) {
         return Ok(());
     }
     let roots = {

@@ -12,13 +12,15 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use meridian_base::runtime;
-use meridian_core::delivery::end_subscribers;
+use meridian_core::delivery::{end_subscribers, may_have_sessions};
 use meridian_core::router::MoveStage;
-use meridian_core::shards::{CommandRefusal, Shard};
+use meridian_core::shards::{CommandRefusal, Shard, Unanswered};
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1;
 use meridian_shard::{Contents, MetaState, Offset, Reply, Unremovable, log, region_of};
 
+use super::copies::copies_of;
+use super::region_questions::{self, has_events_for_sinks};
 use super::region_steps::{import, standings};
 use super::regions::{POLL_INTERVAL, RegionShards, is_drained};
 
@@ -26,8 +28,6 @@ use super::regions::{POLL_INTERVAL, RegionShards, is_drained};
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long this node waits for its own copy of the meta group and of the region's shard.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
-/// Events read from the disk at a time.
-const EVENTS_READ: usize = 512;
 
 type Standings = BTreeMap<NodeId, Option<v1::RegionStanding>>;
 
@@ -64,6 +64,9 @@ pub enum NotRemoved {
         /// The sinks that need them.
         needed: NeededBySinks,
     },
+    /// Nothing was done, because no replica of the shard has answered.
+    #[error(transparent)]
+    Unanswered(#[from] Unanswered),
     /// The outcome is not known, or nothing was done.
     #[error("it is unknown whether region {region} was removed ({source}): repeat the command")]
     Unconfirmed {
@@ -148,7 +151,7 @@ pub async fn remove_region(local: &RegionShards, name: &str) -> Result<(), NotRe
         contents,
     };
     // The shard's log has the last word. This look spares the cluster the steps before that.
-    let contents = shard.state.lock().contents();
+    let contents = region_questions::contents(&local.groups.shards, shard).await?;
     if !contents.is_empty() {
         return Err(not_empty(contents));
     }
@@ -165,7 +168,7 @@ pub async fn remove_region(local: &RegionShards, name: &str) -> Result<(), NotRe
             nodes,
         });
     }
-    if let Some(needed) = needed_by_sinks(local, shard, &standings).await {
+    if let Some(needed) = needed_by_sinks(local, shard, &standings).await? {
         return Err(NotRemoved::Unwritten {
             region: region.clone(),
             needed,
@@ -225,20 +228,31 @@ async fn needed_by_sinks(
     local: &RegionShards,
     shard: &Shard,
     standings: &Standings,
-) -> Option<NeededBySinks> {
+) -> Result<Option<NeededBySinks>, Unanswered> {
+    let shards = &local.groups.shards;
     // Other nodes usually have the same sinks.
-    let has_own_sinks = local.groups.shards.has_own_sinks.load(Ordering::Acquire);
+    let has_own_sinks = shards.has_own_sinks.load(Ordering::Acquire);
     for (node, standing) in standings {
         let (written, needed) = match standing {
             Some(standing) => (standing.written, NeededBySinks::Behind(*node)),
-            None if has_own_sinks => (0, NeededBySinks::Unreachable(*node)),
+            None if has_own_sinks && may_store(local, shard, *node) => {
+                (0, NeededBySinks::Unreachable(*node))
+            }
             None => continue,
         };
-        if has_events_for_sinks(shard, Offset(written)).await {
-            return Some(needed);
+        if written < u64::MAX && has_events_for_sinks(shards, shard, Offset(written)).await? {
+            return Ok(Some(needed));
         }
     }
-    None
+    Ok(None)
+}
+
+/// Whether `node` may have a replica of `shard`, which its file sinks would write.
+fn may_store(local: &RegionShards, shard: &Shard, node: NodeId) -> bool {
+    let status = local.groups.shard_status(shard);
+    let is_member = status.voters.contains_key(&node) || status.learners.contains_key(&node);
+    let is_full = !copies_of(&local.groups.meta.lock(), node).is_light();
+    is_full || is_member || status.voters.is_empty()
 }
 
 /// Whether no other node uses the shard of the region any more.
@@ -246,38 +260,6 @@ fn is_region_gone(local: &RegionShards, region: &log::Region) -> bool {
     let meta = local.groups.meta.lock();
     let mut regions = meta.regions();
     regions.all(|known| known.name != region.name)
-}
-
-/// Whether the event log of a shard has positions or alerts from offset `from` on.
-async fn has_events_for_sinks(shard: &Shard, from: Offset) -> bool {
-    let (first, end) = {
-        let state = shard.state.lock();
-        (state.first_offset(), state.next_offset())
-    };
-    let mut next = from.max(first);
-    while next < end {
-        let events = match shard.events(next, EVENTS_READ) {
-            Ok(events) => events,
-            Err(error) => {
-                tracing::error!(shard = shard.name, %error, "Could not read the event log");
-                return true;
-            }
-        };
-        let is_for_sinks = |event: &log::Event| {
-            use log::event::Body::{Alert, Position};
-            matches!(event.body, Some(Position(_) | Alert(_)))
-        };
-        if events.iter().any(|(_, event)| is_for_sinks(event)) {
-            return true;
-        }
-        let Some((last, _)) = events.last() else {
-            return false;
-        };
-        next = last.next();
-        // There may be many events: other tasks have their turn.
-        tokio::task::yield_now().await;
-    }
-    false
 }
 
 /// Does this node's part of the removals: sends the topics to other shards, and deletes the copies
@@ -436,17 +418,20 @@ async fn advance(local: &RegionShards, region: &log::Region) -> Result<(), Strin
     if let Some(id) = lacks(|standing| standing.closed, &standings_now) {
         return Err(format!("node {id} does not hold its messages back yet"));
     }
-    let has_all = |home: &&Shard| home.state.lock().handed(&region.name) >= end;
-    if let Some(home) = local.groups.shards.iter().find(|home| !has_all(home)) {
+    let shards = &local.groups.shards;
+    let lacks_events = |home: &&Shard| {
+        may_have_sessions(shards, home) && home.state.lock().handed(&region.name) < end
+    };
+    if let Some(home) = shards.iter().find(lacks_events) {
         return Err(format!(
             "the sessions of {} still receive its last messages",
             home.name
         ));
     }
     for name in &to {
-        let to = local.groups.shards.named(name);
+        let to = shards.named(name);
         let to = to.ok_or_else(|| format!("{name} is starting"))?;
-        import(to, shard, region, true).await?;
+        import(shards, (to, shard), region, true).await?;
     }
     let standings_now = standings(local, &region.name).await;
     if let Some(id) = lacks(|standing| standing.returned, &standings_now) {
@@ -455,7 +440,8 @@ async fn advance(local: &RegionShards, region: &log::Region) -> Result<(), Strin
         ));
     }
     // Events may have come between the first look and the end of the log.
-    if let Some(needed) = needed_by_sinks(local, shard, &standings_now).await {
+    let needed = needed_by_sinks(local, shard, &standings_now).await;
+    if let Some(needed) = needed.map_err(|error| error.to_string())? {
         return Err(needed.to_string());
     }
     let entry = log::MetaEntry {

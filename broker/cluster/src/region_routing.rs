@@ -5,7 +5,7 @@
 //! moment: its copy of the region's shard has everything, and its copies of the region's earlier
 //! shards take nothing more of it. Until then, publications go to the earlier shards. If they come
 //! too late, the log refuses them there, and they follow the region. `region_moves` brings the
-//! shards to that state.
+//! shards to that state. A node without a replica goes by the outline of the shard.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -4,20 +4,19 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use meridian_core::delivery::received_within;
-use meridian_core::shards::{CommandRefusal, Shard};
+use meridian_core::shards::{CommandRefusal, Shard, Shards};
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1::{self, reply, request};
 use meridian_shard::log::command::Body;
 use meridian_shard::log::{self};
 
+use super::region_questions::{export, progress};
 use super::regions::RegionShards;
 
 /// A node is waited for if a message of it arrived within this time.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a node may take to report its progress.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
-/// Size of one part of an export, in bytes.
-const PART_BYTES: usize = 1 << 20;
 
 /// Returns the progress of every member; `None` for a member that is away.
 pub(super) async fn standings(
@@ -57,20 +56,24 @@ pub(super) async fn standings(
 /// Copies the region's data from `source`, from the position that the import has reached.
 /// `returns`: the region loses its own shard, which is `source`.
 pub(super) async fn import(
-    shard: &Shard,
-    source: &Shard,
+    shards: &Shards,
+    (shard, source): (&Shard, &Shard),
     region: &log::Region,
     returns: bool,
 ) -> Result<(), String> {
     loop {
-        let stands = shard.state.lock().imported(&source.name);
+        let known = progress(shards, shard).await;
+        let mut imported = known.map_err(|error| error.to_string())?.imported;
+        let stands = imported.remove(&source.name).unwrap_or_default();
         if stands.complete {
             return Ok(());
         }
-        let mut part = {
-            let state = source.state.lock();
-            state.export(&region.name, &stands.upto, PART_BYTES)
+        let query = v1::RegionExportQuery {
+            region: region.name.clone(),
+            after: stands.upto,
         };
+        let part = export(shards, source, query).await;
+        let mut part = part.map_err(|error| error.to_string())?;
         part.sources.clone_from(&region.sources);
         part.returns = returns;
         proposed(shard, Body::ImportRegion(part)).await?;

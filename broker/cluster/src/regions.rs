@@ -18,8 +18,9 @@ use meridian_raft::OpenGroupError;
 use meridian_shard::{MetaReply, MetaState, is_whole, log, region_of};
 use parking_lot::Mutex;
 
+use super::copies::{Copies, copies_of, is_session_shard};
 use super::groups::LocalGroups;
-use super::members::{GroupPlacer, voters, wanted};
+use super::members::{GroupPlacer, voters};
 
 /// Interval between two checks while a region is moving.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -57,6 +58,8 @@ pub struct RegionShards {
     pub(super) tasks: Arc<Tasks>,
     /// Topics to shards, by this node's configuration at its start.
     pub sharding: Sharding,
+    /// `node.copies`.
+    pub(super) configured_copies: Copies,
     pub configured: Mutex<ConfiguredRegions>,
 }
 
@@ -81,11 +84,10 @@ impl RegionShards {
                     continue;
                 }
                 let index = ShardIndex(u16::try_from(at).unwrap_or(u16::MAX));
-                opened.push(
-                    self.replicas
-                        .open(index, name, &[], self.groups.backend.group_init())
-                        .await?,
-                );
+                let init = self.groups.backend.group_init();
+                let with_replica = self.begins_with_replica(name, false);
+                let opening = self.replicas.open(index, name, &[], init, with_replica);
+                opened.push(opening.await?);
             }
         }
         for region in map
@@ -124,6 +126,20 @@ impl RegionShards {
             .vitals
             .open_and_close(&self.groups, &self.references);
         Ok(())
+    }
+
+    /// Whether a shard gets a replica at once if the node has none. Otherwise `replica_moves` gains
+    /// one if it is wanted, while the node serves. `founds`: the group may need this node to begin.
+    fn begins_with_replica(&self, shard: &str, founds: bool) -> bool {
+        let (own, meta) = (self.groups.id, self.groups.meta.lock());
+        // A node that has just joined may not have its own entry yet.
+        let copies = match meta.nodes().contains_key(&own) {
+            true => copies_of(&meta, own),
+            false => self.configured_copies,
+        };
+        drop(meta);
+        let is_wanted = founds || !copies.is_light();
+        is_session_shard(shard) || is_wanted && !self.replicas.has_dropped(shard)
     }
 
     /// Returns the map of the shards that the cluster began with.
@@ -168,6 +184,8 @@ impl RegionShards {
         let Some(index) = next.named(&region.name) else {
             return Ok(None);
         };
+        let is_founder = (region.founders.iter()).any(|node| node.id == self.groups.id.0);
+        let with_replica = self.begins_with_replica(&region.name, is_founder && !region.settled);
         let opened = self
             .replicas
             .open(
@@ -175,6 +193,7 @@ impl RegionShards {
                 &region.name,
                 &region.sources,
                 meridian_raft::GroupInit::Join,
+                with_replica,
             )
             .await?;
         self.groups.shards.current_map.replace(next);
@@ -183,7 +202,8 @@ impl RegionShards {
             .iter()
             .map(|node| (NodeId(node.id), node.address.clone()))
             .collect();
-        if let Some(rank) = founders.keys().position(|id| *id == self.groups.id) {
+        let rank = founders.keys().position(|id| *id == self.groups.id);
+        if let Some(rank) = rank.filter(|_| with_replica) {
             let shards = Arc::clone(&self.groups.shards);
             let rank = u32::try_from(rank).unwrap_or(u32::MAX);
             self.tasks.spawn(async move {
@@ -254,7 +274,7 @@ impl RegionShards {
 
     /// Whether this node's copies show that the region's shard serves it, and no other shard does.
     pub(super) fn has_arrived(&self, region: &log::Region) -> bool {
-        let is_open = |shard: &Shard| shard.state.lock().is_open();
+        let is_open = |shard: &Shard| is_past_move(region, shard) || shard.state.lock().is_open();
         self.groups.shards.named(&region.name).is_some_and(is_open) && self.has_left(region)
     }
 
@@ -267,32 +287,25 @@ impl RegionShards {
             .filter(|source| !map.has_removed(source));
         sources.all(|source| {
             let source = self.groups.shards.named(source);
-            source.is_some_and(|source| source.state.lock().sealed_at(&region.name).is_some())
+            source.is_some_and(|source| {
+                is_past_move(region, source)
+                    || source.state.lock().sealed_at(&region.name).is_some()
+            })
         })
     }
 
     /// Whether this node will keep the leadership of a shard. A transfer would make publishers send
     /// again.
     fn stays_leader(&self, shard: &Shard) -> bool {
-        let meta = self.groups.meta.lock();
-        let group = (shard.index.at() + 1, shard.name.as_str());
-        let placement = meta.placement(&shard.name);
-        let unfit = self.placer.vitals.unfit(self.groups.id);
-        let wanted = wanted(
-            group,
-            meta.nodes(),
-            &self.placer.voting(&meta),
-            &unfit,
-            placement,
-        )
-        .leader;
+        let nodes = self.groups.meta.lock().nodes().clone();
+        let at = shard.index.at() + 1;
+        let wanted = self.placer.wanted(&nodes, at, &shard.name).leader;
         let peers = self.groups.transport.peers();
         let is_there = |id: NodeId| {
             let peer = peers.iter().find(|peer| peer.node == id);
             peer.is_some_and(|peer| peer.connected && received_within(peer, SILENCE_TIMEOUT))
         };
-        // In a simulation, no leadership is handed over.
-        let stays = self.groups.is_alone || self.groups.backend.storage().is_none();
+        let stays = self.groups.is_alone || !self.groups.backend.changes_members();
         stays || wanted.is_none_or(|wanted| wanted == self.groups.id || !is_there(wanted))
     }
 
@@ -329,7 +342,7 @@ impl RegionShards {
         let (Some(region), Some(shard)) = (region, self.groups.shards.named(name)) else {
             return v1::RegionStanding::default();
         };
-        let open = match shard.group.status().leader {
+        let open = match shard.leader.node() {
             Some(leader) if leader == self.groups.id => {
                 let revision = self.groups.meta.lock().fences().revision;
                 let has_all =
@@ -458,11 +471,17 @@ impl RegionShards {
     }
 }
 
+/// Whether this node need not see the move of `region` in `shard`. Without a replica, a node reads
+/// only new events, so it need not wait for the report of a leader once the move is over.
+fn is_past_move(region: &log::Region, shard: &Shard) -> bool {
+    region.settled && !shard.has_replica()
+}
+
 /// Founds the group, unless another node has.
 async fn found(shard: &Shard, voters: &BTreeMap<NodeId, String>) {
     loop {
         let status = shard.group.status();
-        if status.leader.is_some() || !status.voters.is_empty() {
+        if status.leader.is_some() || !status.voters.is_empty() || !shard.has_replica() {
             return;
         }
         match shard.group.initialize(voters).await {

@@ -38,11 +38,13 @@ pub async fn run(
         vitals.clocks.count(groups.meta.lock().nodes().len().max(1));
         let one_way_links = links.half.one_way().len();
         let own = vitals.own(agreed.fingerprint(), one_way_links, dispatch.interest());
-        let state = |report: v1::Vitals| (report.disk, report.slow, report.stopping);
-        let differs = |last| state(last) != state(own);
-        let has_changed = last_report.is_some_and(|(_, last)| differs(last));
-        if has_changed || last_report.is_none_or(|(at, _)| runtime::since(at) >= REPORT_INTERVAL) {
-            groups.peers.vitals(own);
+        let state = |report: &v1::Vitals| (report.disk, report.slow, report.stopping);
+        let differs = |last: &v1::Vitals| state(last) != state(&own);
+        let has_changed = last_report.as_ref().is_some_and(|(_, last)| differs(last));
+        if has_changed
+            || (last_report.as_ref()).is_none_or(|(at, _)| runtime::since(*at) >= REPORT_INTERVAL)
+        {
+            groups.peers.vitals(own.clone());
             let busy = device_rates.report();
             groups.peers.busy_devices(busy);
             last_report = Some((runtime::now(), own));

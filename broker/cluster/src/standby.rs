@@ -75,6 +75,12 @@ pub enum NotPromoted {
         "the site that serves clients does not answer, or this node is too far behind it to take over without a loss"
     )]
     Behind,
+    /// The node was light before its site began to stand by.
+    #[error(
+        "this node has no replica of {} yet, so a new cluster would lack these shards: promote a node that has all",
+        .0.join(", ")
+    )]
+    LacksShards(Vec<String>),
     /// The change was not recorded.
     #[error("could not record the promotion: {0}; try again")]
     Change(#[from] CommandRefusal),
@@ -142,6 +148,7 @@ impl Standby {
         if !self.groups.meta.is_standby() {
             return Err(NotPromoted::Serves);
         }
+        self.check_replicas()?;
         let mut addresses = self.others.member_addresses();
         addresses.extend(self.others.seeds.iter().cloned());
         addresses.extend(self.witness.iter().map(|witness| witness.address.clone()));
@@ -163,6 +170,20 @@ impl Standby {
             return Err(NotPromoted::Answers(objections));
         }
         Ok(self.start_again_alone(&survey.replacement())?)
+    }
+
+    /// Fails if this node could not begin a new cluster with all shards.
+    pub(super) fn check_replicas(&self) -> Result<(), NotPromoted> {
+        let lacking = self
+            .groups
+            .shards
+            .iter()
+            .filter(|shard| !shard.has_replica());
+        let names: Vec<String> = lacking.map(|shard| shard.name.clone()).collect();
+        match names.is_empty() {
+            true => Ok(()),
+            false => Err(NotPromoted::LacksShards(names)),
+        }
     }
 
     pub(super) fn start_again_alone(&self, replacement: &Replacement) -> std::io::Result<()> {
@@ -209,7 +230,7 @@ impl Standby {
 
     /// Waits until this replica has the present log of the shard's leader.
     async fn reaches_leader(&self, shard: &Shard) -> bool {
-        let Some(leader) = shard.group.status().leader else {
+        let Some(leader) = (shard.group.status().leader).filter(|_| shard.has_replica()) else {
             return false;
         };
         let question = request::Body::ReadIndex(shard.name.clone());

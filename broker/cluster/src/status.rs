@@ -8,26 +8,16 @@ use meridian_shard::{META_GROUP, label_of};
 use serde_json::{Value, json};
 
 use super::accepted::accepted;
+use super::copies::Copies;
 use super::links::Links;
 use super::member::Member;
-use super::node_report::{DiskReport, GroupReport, NodeReport};
+use super::node_report::{DiskReport, GroupReport, NodeReport, ReplicaReport};
 use super::questions::ask_status;
 use super::unreachable::{ONE_WAY_STEP, UnreachableCause, without_data};
 
 /// Returns the status of this node and its groups, as it sees them.
 #[must_use]
 pub fn own_status(node: &Member) -> Value {
-    let group = |name: &str, status: meridian_raft::GroupStatus| GroupReport {
-        group: name.to_owned(),
-        raft: status.into(),
-    };
-    let mut groups = vec![group(META_GROUP, node.meta.group().status())];
-    groups.extend(
-        node.groups
-            .shards
-            .iter()
-            .map(|shard| group(&shard.name, shard.group.status())),
-    );
     let counters = &node.tracking.dispatch.counters;
     let space = node.vitals.space();
     let (missing, unknown) = node.regions.region_differences();
@@ -65,7 +55,7 @@ pub fn own_status(node: &Member) -> Value {
         regions_unrouted: unrouted,
         regions_not_configured: missing,
         regions_only_configured: unknown,
-        settings_differ: node.agreed.differences(),
+        settings_differ: differing_keys(node),
         settings_unusable: node.agreed.mistakes(),
         configured_id: node.configured_id.get().copied(),
         accepted,
@@ -77,9 +67,54 @@ pub fn own_status(node: &Member) -> Value {
             slow: node.vitals.is_slow(),
             flush_ms: flush.map(|flush| flush.as_secs_f64() * 1000.0),
         },
-        groups,
+        groups: groups(node),
+        replicas: replica_report(node),
+        load: node.load.report(),
         standby_lag_s: standby_lag.map(|lag| lag.as_secs_f64()),
     })
+}
+
+fn groups(node: &Member) -> Vec<GroupReport> {
+    let meta = GroupReport {
+        group: META_GROUP.to_owned(),
+        has_replica: true,
+        raft: node.meta.group().status().into(),
+    };
+    let shards = node.groups.shards.iter().map(|shard| GroupReport {
+        group: shard.name.clone(),
+        has_replica: shard.has_replica(),
+        raft: node.groups.shard_status(shard).into(),
+    });
+    std::iter::once(meta).chain(shards).collect()
+}
+
+/// Returns the replicas of this node, and those that come or go.
+#[must_use]
+pub fn replica_report(node: &Member) -> ReplicaReport {
+    let known = node.meta.lock().nodes().get(&node.id).map(Copies::of);
+    let mut report = ReplicaReport {
+        known_copies: known.unwrap_or(node.regions.configured_copies),
+        ..Default::default()
+    };
+    for shard in node.groups.shards.iter() {
+        report.replicas += usize::from(shard.has_replica());
+        let names = match node.placer.is_to_store(shard) {
+            Some(true) if !shard.has_replica() => &mut report.replicas_gaining,
+            Some(false) if !shard.group.is_vacant() => &mut report.replicas_dropping,
+            _ => continue,
+        };
+        names.push(shard.name.clone());
+    }
+    report
+}
+
+/// The keys of the configuration for which the cluster has other values, which apply.
+fn differing_keys(node: &Member) -> Vec<&'static str> {
+    let copies = node.meta.lock().nodes().get(&node.id).map(Copies::of);
+    let differs = copies.is_some_and(|copies| copies != node.regions.configured_copies);
+    let mut keys = node.agreed.differences();
+    keys.extend(differs.then_some("node.copies"));
+    keys
 }
 
 /// Asks a member for its status over a connection of its own. If that fails, the reason and the

@@ -114,9 +114,8 @@ impl TakeoverVoter {
     }
 
     fn log_entries(&self) -> u64 {
-        let groups = self.groups.names().into_iter();
-        let groups = groups.filter_map(|name| self.groups.status(&name));
-        groups.map(|status| status.last_index).sum()
+        let groups = self.groups.iter();
+        groups.map(|group| group.status().last_index).sum()
     }
 
     fn takeover_request(&self, witness: &WitnessOptions, trial: bool) -> v1::Takeover {
@@ -132,6 +131,8 @@ impl TakeoverVoter {
 
     /// Asks all nodes that stand by. An error says why too few of them agree.
     async fn ask_standbys(&self, witness: &WitnessOptions, trial: bool) -> Result<(), String> {
+        let has_all = self.keeper.standby.check_replicas();
+        has_all.map_err(|error| error.to_string())?;
         let takeover = self.takeover_request(witness, trial);
         let own = self.answer_takeover(self.groups.id, &takeover);
         if !own.granted {

@@ -12,6 +12,7 @@ use meridian_proto::cluster::v1::{self, reply, request};
 use meridian_raft::{Fingerprint, FingerprintOf};
 use tokio::sync::watch;
 
+use super::copies::{is_session_shard, light_nodes};
 use super::groups::LocalGroups;
 
 /// How long a replica may take to reach the entry, and to read all its data.
@@ -89,7 +90,13 @@ pub async fn compare_replicas(
         }
         None => return Err("the group has no leader at the moment".to_owned()),
     };
-    let members = status.voters.keys().chain(status.learners.keys());
+    // The replica of a light node that does not vote is about to come or to go.
+    let light = light_nodes(&groups.meta.lock());
+    let stays = |node: &&NodeId| is_session_shard(group) || !light.contains(*node);
+    let members = status
+        .voters
+        .keys()
+        .chain(status.learners.keys().filter(stays));
     let taken = members.map(|node| async move {
         let taken = fingerprint_of(groups, *node, group, index).await;
         (*node, taken)
@@ -215,6 +222,10 @@ pub(super) fn answer_fingerprint(groups: &LocalGroups, at: &v1::FingerprintAt) -
             free_number: 0,
         })
     };
+    let shard = groups.shards.named(&at.group);
+    if shard.is_some_and(|shard| shard.group.is_vacant()) {
+        return refuse("the node has no replica at the moment".to_owned(), true);
+    }
     match fingerprint(groups, &at.group, at.index) {
         FingerprintOf::Unknown => {
             refuse("the replica has not reached that entry".to_owned(), false)

@@ -239,7 +239,7 @@ impl Vitals {
             let intake = if all_ample {
                 Intake::All
             } else {
-                let status = shard.group.status();
+                let status = groups.shard_status(shard);
                 let of = |id: &NodeId| disks.get(id).copied().unwrap_or(SpaceLevel::Ample);
                 let leader = status.leader;
                 let others = status.voters.keys().filter(|id| Some(**id) != leader);

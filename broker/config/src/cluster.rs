@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use meridian_base::secret::Secret;
-use meridian_cluster::{ClusterOptions, WitnessOptions};
-use meridian_settings::units::{DAY, DURATION, SECOND};
+use meridian_cluster::{BalanceOptions, ClusterOptions, WitnessOptions};
+use meridian_settings::units::{DAY, DURATION, RATE, SECOND};
 use meridian_settings::{Key, SettingsReader, keys};
 
 use crate::address::{host_port_mistake, read_bind};
@@ -33,11 +33,20 @@ keys! {
         join_token: Option<Secret<String>> = secret_key(),
         /// Replicas of each shard; never more than there are nodes.
         replication: usize = Key::count(1..=9).or(3).narrow(),
+        /// How long a light node keeps a replica that has moved to another node. If the replica
+        /// returns in this time, it only has to catch up.
+        replica_drop_delay: Duration = Key::measured(&DURATION, SECOND..=DAY).or("60s"),
         /// Tell MQTT 5 clients the node that leads their shard, and at a shutdown the other nodes,
         /// if those advertise an address for the client's kind of listener.
         server_reference: bool = Key::boolean().or(true),
         /// How often the replicas are compared. Each comparison reads all data of a node once.
         verify: Option<Duration> = Key::measured_or_off(&DURATION, SECOND..=30 * DAY).or("6h"),
+        /// How often one replica or leadership may move from a busy node to an idle one, if some
+        /// node has the role `share`. Give all nodes the same value.
+        balance: Option<Duration> = Key::measured_or_off(&DURATION, SECOND..=DAY).or("1m"),
+        /// The shard of a region is split when it gets more positions than this for two intervals
+        /// of `balance`. A split cannot be undone. Give all nodes the same value.
+        split_above: Option<u64> = Key::measured_or_off(&RATE, 10..=1_000_000).or("off"),
         /// PEM; the certificate of this node. Required, with `key` and `ca`, unless all nodes are
         /// on loopback.
         cert: Option<PathBuf> = Key::path(),
@@ -113,6 +122,11 @@ pub(super) fn read(reader: &mut SettingsReader) -> ClusterConfig {
             advertise,
             seeds,
             verify_every: keys.verify,
+            balance: BalanceOptions {
+                interval: keys.balance,
+                split_above: keys.split_above,
+            },
+            replica_drop_delay: keys.replica_drop_delay,
             join_token: keys.join_token,
             tls,
             witness: keys.witness.map(|address| WitnessOptions {

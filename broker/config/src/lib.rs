@@ -290,6 +290,7 @@ fn read(reader: &mut SettingsReader, base: &Path) -> Config {
     let cluster = cluster::read(reader);
     node::check(reader, &node, &cluster);
     let sharding = Sharding::read(reader, "sharding");
+    node::check_copies(reader, &node, &sharding);
     let listeners = Listeners::read(reader);
     let is_private = !listeners.for_clients().any(ListenerConfig::is_open);
     let mut sinks = read_sinks(reader, node.id);

@@ -3,6 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use meridian_cluster::IdentityFile;
+use meridian_cluster::copies::Copies;
+use meridian_core::router::Sharding;
 use meridian_proto::NodeId;
 use meridian_settings::{Key, SettingsReader, keys};
 
@@ -33,6 +35,9 @@ keys! {
         )),
         /// Free text, such as a data centre. Replicas are spread over the zones.
         zone: Option<String> = Key::text(),
+        /// The shards of regions that this node stores: all, its share of them, or none. It
+        /// counts when the node founds or joins a cluster; later, use `meridian cluster copies`.
+        copies: Copies = Key::parsed("`all`, `share` or `sessions`", str::parse::<Copies>).or("all"),
         /// This node belongs to the site that stands by: it has all data, but neither votes nor
         /// serves clients before `meridian cluster promote`.
         standby: bool = Key::boolean().or(false),
@@ -76,6 +81,20 @@ fn default_identity_file(data_dir: &Path, base: &Path, is_in_cluster: bool) -> O
     let mut name = data_dir.file_name().filter(|_| is_in_cluster)?.to_owned();
     name.push(".identity");
     Some(data_dir.with_file_name(name))
+}
+
+/// Checks that the node can have the role in `node.copies`.
+pub(super) fn check_copies(reader: &mut SettingsReader, node: &NodeConfig, sharding: &Sharding) {
+    let detail = if !node.copies.is_light() {
+        return;
+    } else if !reader.is_given("cluster.bind") {
+        "must be all without cluster.bind: no other node could store the other shards"
+    } else if sharding.client_region.is_some() {
+        "must be all with sharding.client_region, which puts sessions into the shards of regions"
+    } else {
+        return;
+    };
+    reader.mistake("node.copies", detail.to_owned());
 }
 
 pub(super) fn check(reader: &mut SettingsReader, node: &NodeConfig, cluster: &ClusterConfig) {

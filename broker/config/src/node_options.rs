@@ -25,6 +25,7 @@ impl Config {
             data_dir: self.node.data_dir.clone(),
             identity_file: self.node.identity_file.clone(),
             zone: self.node.zone.clone().unwrap_or_default(),
+            copies: self.node.copies,
             fsync: self.durability.fsync,
             min_free: self.durability.min_free,
             sharding: self.sharding.clone(),

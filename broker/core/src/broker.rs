@@ -25,7 +25,7 @@ use meridian_shard::Reply;
 use crate::areas::Areas;
 use crate::command_receipts::CommandReceipts;
 use crate::decision::{Decision, PublicationFacts, PublicationRefusal, PublicationTarget, decide};
-use crate::delivery::Dispatch;
+use crate::delivery::{Dispatch, Following};
 use crate::limits::LimitsConfig;
 use crate::references::References;
 use crate::router::{RoutedMessage, ShardIndex, text};
@@ -34,7 +34,7 @@ use crate::shards::{CommandRefusal, FixesItem, RetainedQuota, Shards};
 use crate::sys::SysTopics;
 use crate::tenant_usage::TenantUsage;
 use crate::tenants::{self, ClientTenant, TenantRates};
-use crate::tracking::Tracking;
+use crate::tracking::{DeviceHome, Tracking};
 
 /// How long a publish waits for the new shard of its region.
 const NEW_SHARD_TIMEOUT: Duration = Duration::from_secs(5);
@@ -51,6 +51,8 @@ pub struct Broker {
     pub shards: Arc<Shards>,
     /// Live delivery.
     pub dispatch: Arc<Dispatch>,
+    /// Serves subscribers from the shards without a replica.
+    pub following: Arc<Following>,
     /// The sessions that the node knows.
     pub registry: Arc<Registry>,
     /// Geo-subscriptions.
@@ -143,17 +145,28 @@ impl Broker {
         session.map(|session| session.record.owner.clone())
     }
 
-    /// See [`tenants::admits_device`].
+    /// See [`tenants::try_admit_device`].
     #[must_use]
-    pub fn admits_device(&self, tenant: &Tenant, topic: &TopicName) -> bool {
-        tenants::admits_device(&self.tracking, &self.tenant_usage, tenant, topic)
+    pub fn try_admit_device(&self, tenant: &Tenant, topic: &TopicName) -> Option<bool> {
+        tenants::try_admit_device(&self.tracking, &self.tenant_usage, tenant, topic)
+    }
+
+    /// See [`tenants::admits_device`].
+    pub async fn admits_device(
+        &self,
+        tenant: &Tenant,
+        topic: &TopicName,
+    ) -> Result<bool, CommandRefusal> {
+        tenants::admits_device(&self.tracking, &self.tenant_usage, tenant, topic).await
     }
 
     /// See [`tenants::allowed_reports`].
-    #[must_use]
-    pub fn reports(&self, message: &RoutedMessage) -> Vec<RoutedMessage> {
+    pub async fn reports(
+        &self,
+        message: &RoutedMessage,
+    ) -> Result<Vec<RoutedMessage>, CommandRefusal> {
         let accounts = self.auth.cluster();
-        tenants::allowed_reports(accounts, &self.tracking, &self.tenant_usage, message)
+        tenants::allowed_reports(accounts, &self.tracking, &self.tenant_usage, message).await
     }
 
     /// Whether `user` may connect as `client_id`: the id is of no other tenant, and the access
@@ -307,7 +320,7 @@ impl Broker {
         resend: bool,
     ) -> Result<(), CommandRefusal> {
         let reports = match self.tracking.geo.is_feed(&message.topic) {
-            true => self.reports(&message),
+            true => self.reports(&message).await?,
             false => Vec::new(),
         };
         self.publish_one(message, resend).await?;
@@ -377,7 +390,7 @@ impl Broker {
                 region,
                 device,
             } => {
-                let device = self.bring_device(shard, region, device).await?;
+                let (device, presumes_home) = self.bring_device(shard, region, device).await?;
                 let item = FixesItem {
                     message,
                     once: None,
@@ -385,31 +398,30 @@ impl Broker {
                     connection: None,
                     carrier: None,
                     part: None,
+                    presumes_home,
                 };
                 self.tracking.publish_fixes(shard, device, item).await
             }
         }
     }
 
-    /// Moves the state of a device to `shard`, unless it is there. Returns the key of the device.
+    /// Moves the state of a device to `shard`, unless it is there. Returns the key of the device,
+    /// and the value of [`FixesItem::presumes_home`].
     async fn bring_device(
         &self,
         shard: ShardIndex,
         region: &str,
         device: &str,
-    ) -> Result<String, CommandRefusal> {
+    ) -> Result<(String, bool), CommandRefusal> {
         let tracking = &self.tracking;
         let key = tracking.device_key(region, device);
-        let is_there = tracking.is_at_home(self.shards.get(shard), region, device)
-            && tracking.is_newest_in(shard, &key);
-        if !is_there {
-            match tracking.bring(&key, region, shard).await {
-                // A region that moves now returns the fixes, and they follow it.
-                Ok(()) | Err(CommandRefusal::Moved) => {}
-                Err(refused) => return Err(refused),
-            }
-        }
-        Ok(key.into_owned())
+        let home = tracking.home(self.shards.get(shard), region, device);
+        let presumes_home = match home != DeviceHome::Unknown && tracking.is_newest_in(shard, &key)
+        {
+            true => home == DeviceHome::Presumed,
+            false => tracking.bring_for_fixes(&key, region, shard).await?,
+        };
+        Ok((key.into_owned(), presumes_home))
     }
 
     /// Proposes the message to the shard to which its region moves, and waits for that shard.

@@ -1,5 +1,5 @@
-//! The replicas of the shards on this node: opened with all their tasks, and deleted when their
-//! region is removed.
+//! The replicas of the shards on this node: opened with all their tasks, gained and dropped when
+//! they move between nodes, and deleted when their region is removed.
 //!
 //! `shard map ─► cluster ─► **replicas** ─► shards, delivery, tracking`.
 
@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use meridian_base::runtime::{self, Task};
-use meridian_raft::{GroupInit, OpenGroupError};
+use meridian_raft::{DropError, GroupInit, OpenGroupError, long_work};
 use meridian_shard::{MetaState, ShardState};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::delivery::{Dispatch, FollowUps, SessionRoutes, ShardEffects, run_handover};
+use crate::delivery::{Dispatch, FollowUps, Following, SessionRoutes, ShardEffects, run_handover};
 use crate::history::HistoryKeeper;
 use crate::router::ShardIndex;
 use crate::session::Registry;
@@ -32,6 +32,8 @@ pub struct Replicas {
     pub shards: Arc<Shards>,
     pub registry: Arc<Registry>,
     pub dispatch: Arc<Dispatch>,
+    /// Serves subscribers from the shards without a replica.
+    pub following: Arc<Following>,
     pub follow_ups: FollowUps,
     pub tracking: Arc<Tracking>,
     /// State of the meta group, which has the fences.
@@ -51,14 +53,17 @@ pub struct IdleShard {
 
 impl Replicas {
     /// Opens a shard, the next one of the map. Its region moves there from the shards named
-    /// `sources`.
+    /// `sources`. Regardless of `with_replica`, the shard has a replica in use if this node
+    /// [stores](Replicas::stores) it, or founds it alone.
     pub async fn open(
         &self,
         index: ShardIndex,
         name: &str,
         sources: &[String],
         init: GroupInit,
+        with_replica: bool,
     ) -> Result<IdleShard, OpenGroupError> {
+        let init = (with_replica || self.backend.needs_replica(name, init)).then_some(init);
         let sources = sources.iter().filter_map(|name| self.shards.named(name));
         let sources = sources.map(|shard| Arc::clone(&shard.state)).collect();
         let effects = |core: &Core| self.effects(index, core, sources);
@@ -80,6 +85,7 @@ impl Replicas {
     pub fn run(&self, opened: IdleShard) {
         let IdleShard { index, fixes } = opened;
         let (shards, stopped) = (&self.shards, &self.shared.stopped);
+        self.following.begin(shards.get(index));
         let mut tasks = self.tasks.lock();
         let tasks = tasks.entry(index).or_default();
         tasks.push(runtime::spawn_vital(run_fixes(
@@ -107,6 +113,60 @@ impl Replicas {
             index,
             stopped.clone(),
         )));
+    }
+
+    /// Whether this node has a replica of a shard: in use, aside, or on disk and not open yet.
+    pub fn stores(&self, shard: &str) -> bool {
+        match self.shards.named(shard) {
+            Some(shard) => !shard.group.is_vacant(),
+            None => self.backend.has_group(shard),
+        }
+    }
+
+    /// Whether this node has ever dropped a replica of a shard. It may have another one by now.
+    pub fn has_dropped(&self, shard: &str) -> bool {
+        self.backend.has_dropped(shard)
+    }
+
+    /// Opens an empty replica aside, unless the shard has one. It waits for its leader. The future
+    /// must be awaited to its end.
+    ///
+    /// # Errors
+    /// [`OpenGroupError`]; it may be tried again.
+    pub async fn gain(&self, shard: &Shard) -> Result<(), OpenGroupError> {
+        let _turn = shard.replica_change.lock().await;
+        self.open_aside(shard).await
+    }
+
+    async fn open_aside(&self, shard: &Shard) -> Result<(), OpenGroupError> {
+        if !shard.group.is_vacant() {
+            return Ok(());
+        }
+        let (machine, transport) = (shard.machine.clone(), &self.shared.transport);
+        let backend = &self.backend;
+        let opening = backend.open_replica(&shard.group, GroupInit::Join, machine, transport);
+        opening.await
+    }
+
+    /// Stops the replica that is aside, and frees its disk space and its memory. `removed_at`: a
+    /// committed entry at which this node is no member, as the leader has just confirmed.
+    ///
+    /// # Errors
+    /// [`DropError`]; the replica stays. Ask the leader again before the next attempt.
+    pub async fn drop_replica(&self, shard: &Shard, removed_at: u64) -> Result<(), DropError> {
+        let _turn = shard.replica_change.lock().await;
+        if shard.has_replica() {
+            return Err(DropError::InUse);
+        }
+        let dropped = shard.group.drop_replica(removed_at).await;
+        if dropped.is_ok() {
+            long_work(usize::MAX, || shard.free_replica());
+        } else if !matches!(dropped, Err(DropError::Stopped))
+            && let Err(error) = self.open_aside(shard).await
+        {
+            tracing::error!(shard = shard.name, %error, "Could not start a replica again that this node has kept");
+        }
+        dropped
     }
 
     /// Stops a shard whose region was removed, and deletes its data.
@@ -188,6 +248,7 @@ impl Replicas {
 
     /// Ends the tasks of all shards.
     pub fn abort(&self) {
+        self.following.abort();
         let tasks = std::mem::take(&mut *self.tasks.lock());
         tasks.values().flatten().for_each(Task::abort);
     }

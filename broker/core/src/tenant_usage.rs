@@ -129,12 +129,26 @@ impl TenantMeter {
 
     /// Notes a count of the tenant's devices in the shards, by their keys.
     pub fn set_devices(&self, keys: &HashSet<Arc<str>>) {
+        self.set_device_count(keys.len() as u64, |key| keys.contains(key));
+    }
+
+    /// Notes a count of the tenant's devices in the shards. `is_counted` tells whether it includes
+    /// one of the [new devices](TenantMeter::new_devices).
+    pub fn set_device_count(&self, count: u64, is_counted: impl Fn(&str) -> bool) {
         let mut devices = self.devices.lock();
-        devices.counted = keys.len() as u64;
+        devices.counted = count;
         devices.admitted.retain(|key, counts| {
             *counts += 1;
-            *counts < ADMITTED_COUNTS_MAX && !keys.contains(&**key)
+            *counts < ADMITTED_COUNTS_MAX && !is_counted(key)
         });
+    }
+
+    /// The keys of the devices that this node has admitted, and that no count has found yet.
+    #[must_use]
+    pub fn new_devices(&self) -> Vec<String> {
+        let devices = self.devices.lock();
+        let keys = devices.admitted.keys();
+        keys.map(|key| (**key).to_owned()).collect()
     }
 
     /// The tenant's devices in the whole cluster at the last count.
@@ -189,9 +203,9 @@ impl Drop for TenantConnection {
     }
 }
 
-/// The meters, by tenant. No tenant's name is ever freed, so no meter is removed.
-#[derive(Debug, Default)]
-pub struct TenantUsage(RwLock<BTreeMap<Arc<str>, Arc<TenantMeter>>>);
+/// The meters, by tenant. No tenant's name is ever freed, so no meter is removed. Cheap to clone.
+#[derive(Debug, Clone, Default)]
+pub struct TenantUsage(Arc<RwLock<BTreeMap<Arc<str>, Arc<TenantMeter>>>>);
 
 impl TenantUsage {
     /// The meter of `tenant`, which must be the name of a tenant of the cluster.

@@ -222,6 +222,18 @@ impl<V> TopicMap<V> {
     }
 }
 
+impl From<String> for ScanCursor {
+    fn from(text: String) -> Self {
+        Self(text)
+    }
+}
+
+impl From<ScanCursor> for String {
+    fn from(cursor: ScanCursor) -> Self {
+        cursor.0
+    }
+}
+
 impl ScanCursor {
     /// Cursor at the next possible name, `topic/`.
     fn behind(topic: &str) -> Self {

@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use meridian_access::Access;
 use meridian_auth::Authenticator;
 use meridian_base::runtime::{self, Tasks};
+use meridian_cluster::copies::Copies;
 use meridian_cluster::{ClusterOptions, IdentityFile, Member};
 use meridian_core::agreed::SharedSettings;
 use meridian_core::broker::Broker;
@@ -80,6 +81,8 @@ pub struct NodeOptions {
     pub replication: usize,
     /// Its zone; empty for none.
     pub zone: String,
+    /// The role with which it founds or joins a cluster.
+    pub copies: Copies,
 }
 
 impl NodeOptions {
@@ -93,6 +96,7 @@ impl NodeOptions {
             draining: false,
             leaving: false,
             incarnation,
+            copies: self.copies.to_log(),
             client_addresses: self.client_addresses.clone(),
         })
     }

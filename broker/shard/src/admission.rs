@@ -129,6 +129,8 @@ struct PendingProposals {
     outliers: Option<Vec<Fix>>,
     /// Ids of the positions and alarms, oldest first.
     ids: Vec<u32>,
+    /// Whether these fixes are the first ones of a device that the shard does not know.
+    creates: bool,
 }
 
 /// Limit of [`PendingProposals::ids`]: as many as messages may be in flight.
@@ -199,8 +201,8 @@ impl Admission {
         };
         // Most fixes of a device that stands still need no command.
         let moves = match parts.is_empty() {
-            true => 0,
-            false => state.residence(device).moves().unwrap_or_default(),
+            true => Some(0),
+            false => state.residence(device).moves(),
         };
         admitted.commands.reserve_exact(parts.len());
         for part in parts {
@@ -208,7 +210,8 @@ impl Admission {
             let pending = pending.map(|pending| self.with_held(device, &pending));
             let under_way = self.set_out(device, front, logged.clone());
             under_way.add_ids(part.fixes.iter().flat_map(ids_of));
-            let command = arrival.command(&part.fixes, pending, moves);
+            under_way.creates |= moves.is_none() && !state.is_sealed(region, device);
+            let command = arrival.command(&part.fixes, pending, moves.unwrap_or_default());
             admitted.commands.push(command);
         }
         if let Some(sign) = sign {
@@ -346,6 +349,12 @@ impl Admission {
     /// Whether a proposal of fixes of `device` is not yet applied.
     pub fn is_under_way(&self, device: &str) -> bool {
         self.under_way.contains_key(device)
+    }
+
+    /// Whether a proposal that is not yet applied has the first fixes of `device`.
+    #[must_use]
+    pub fn is_creating(&self, device: &str) -> bool {
+        self.under_way.get(device).is_some_and(|sent| sent.creates)
     }
 
     /// Ends a proposal of [`Admission::admit`], which was applied or never will be.

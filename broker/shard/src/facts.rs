@@ -33,6 +33,8 @@ pub const BACKUP: &str = "backup";
 pub const SCHEDULED_BACKUP: &str = "backup-scheduled";
 /// The clusters in the folder of the backups that a restored cluster has replaced, as JSON.
 pub const BACKUP_ANCESTRY: &str = "backup-ancestry";
+/// Prefix, by shard: the place to which the balance has moved it, as JSON.
+pub const BALANCED: &str = "balanced-";
 /// Prefix, by node: the topics whose messages its sinks get, as JSON.
 pub const SINK_TOPICS: &str = "sink-topics-";
 /// Prefix, by node: how far it has copied the logs to the backups, as JSON.

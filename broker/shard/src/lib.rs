@@ -74,5 +74,5 @@ pub use replaced::{replacing, still_replaces};
 pub use restored::{extend_events, fences_revision, taken_events};
 pub use session::{QueueSearch, StoredSession, packet_id_of};
 pub use shard::{ShardState, for_each_stored_device};
-pub use store::{MemoryStore, Reads, Rows, Writes};
+pub use store::{MemoryStore, Reads, RowKeys, Rows, Writes};
 pub use topic_pattern::{PatternError, TopicNames, TopicPattern};

@@ -166,6 +166,11 @@ impl RetainedMessages {
         self.of_user.get(user).copied().unwrap_or_default()
     }
 
+    /// The users that have messages, each with their number, in any order.
+    pub(crate) fn counts(&self) -> impl Iterator<Item = (&str, usize)> {
+        (self.of_user.iter()).map(|(user, count)| (user.as_str(), *count))
+    }
+
     /// The retained message of `topic`, if a client published it.
     pub(crate) fn message(&self, topic: &TopicName) -> Option<&log::Message> {
         self.by_topic.get(topic).and_then(message_of)

@@ -11,6 +11,7 @@ mod forget;
 mod history;
 mod history_work;
 mod messages;
+mod outline;
 mod presence;
 mod recording;
 mod region;
@@ -81,6 +82,7 @@ pub struct ShardState {
     history: Option<log::HistoryMeta>,
     days: HistoryDays,
     work: history_work::HistoryWork,
+    is_outline: bool,
 }
 
 impl ShardState {
@@ -144,6 +146,7 @@ impl ShardState {
             history: meta.history,
             days: HistoryDays::restore(store),
             work,
+            is_outline: false,
         }
     }
 

@@ -39,6 +39,15 @@ pub trait Reads {
     }
 }
 
+/// The keys of one call of [`Rows`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum RowKeys {
+    /// The key for [`Rows::get`].
+    One(Vec<u8>),
+    /// The range for [`Rows::scan_range`], forwards.
+    Range(Range<Vec<u8>>),
+}
+
 /// Reads single rows and ranges of a state, for its history.
 pub trait Rows {
     /// The value of `key`.
@@ -50,6 +59,9 @@ pub trait Rows {
         is_reverse: bool,
         visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
     );
+
+    /// Announces the next calls, so that rows of another node can come in one message.
+    fn read_ahead(&self, _keys: &dyn Fn() -> Vec<RowKeys>) {}
 
     /// Why rows were missing since the last call, if any were.
     fn take_failure(&self) -> Option<String> {

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use clap::Subcommand;
+use meridian_cluster::copies::Copies;
 use serde_json::Value;
 
 use super::CommandResult;
@@ -30,8 +31,8 @@ pub(super) enum NodeCommand {
 pub(super) enum ClusterCommand {
     /// Show problems, nodes and shards with their leaders and replicas
     Status(#[command(flatten)] ApiArgs),
-    /// Wait until a new node is a member and has replicas of all shards. A node joins by itself
-    /// when it starts with a member in `cluster.seeds`
+    /// Wait until a new node is a member and has its replicas. A node joins by itself when it
+    /// starts with a member in `cluster.seeds`
     Join {
         #[command(flatten)]
         of: Of,
@@ -43,6 +44,16 @@ pub(super) enum ClusterCommand {
     Drain {
         #[command(flatten)]
         of: Of,
+        #[command(flatten)]
+        wait: Wait,
+    },
+    /// Choose the shards of regions that a node stores. Returns when its replicas have moved
+    Copies {
+        #[command(flatten)]
+        of: Of,
+        /// `all`; `share`: only those in which it votes; `sessions`: none
+        #[arg(value_parser = str::parse::<Copies>)]
+        role: Copies,
         #[command(flatten)]
         wait: Wait,
     },
@@ -136,7 +147,7 @@ pub(super) fn node(NodeCommand::List(api): NodeCommand) -> CommandResult {
     )
 }
 
-/// The reason why a node is not yet a member with a copy of all data.
+/// The reason why a node is not yet a member with all its replicas.
 fn missing_of(id: u64, nodes: &[Value]) -> Option<String> {
     let Some(node) = nodes.iter().find(|node| node["id"] == id) else {
         let renumbered = nodes.iter().find(|node| node["configured_id"] == id);
@@ -156,9 +167,10 @@ fn missing_of(id: u64, nodes: &[Value]) -> Option<String> {
     let groups = node["groups"].as_array().into_iter().flatten();
     let without = groups.filter(|group| {
         let has = |role: &str| group[role].get(id.to_string()).is_some();
-        !has("voters") && !has("learners")
+        group["has_replica"] != false && !has("voters") && !has("learners")
     });
-    let without: Vec<String> = without.map(|group| display(&group["group"])).collect();
+    let mut without: Vec<String> = without.map(|group| display(&group["group"])).collect();
+    without.extend(names(&node["replicas_gaining"]));
     if !without.is_empty() {
         return Some(format!(
             "node {id} has no replica of {} yet",
@@ -172,16 +184,51 @@ fn missing_of(id: u64, nodes: &[Value]) -> Option<String> {
     }
 }
 
+fn names(list: &Value) -> impl Iterator<Item = String> {
+    list.as_array().into_iter().flatten().map(display)
+}
+
+/// The reason why the replicas of a node do not fit its new role yet.
+fn unmoved(id: u64, role: Copies, nodes: &[Value]) -> Option<String> {
+    let node = nodes.iter().find(|node| node["id"] == id);
+    let Some(node) = node.filter(|node| node["up"] == true) else {
+        return Some(format!("node {id} does not answer"));
+    };
+    if node["copies"] != role.name() || node["known_copies"] != role.name() {
+        return Some(format!("node {id} does not know its new role yet"));
+    }
+    let moving = |key: &str, state: &str| {
+        let shards = Vec::from_iter(names(&node[key])).join(", ");
+        (!shards.is_empty()).then(|| format!("node {id} {state} {shards}"))
+    };
+    let dropping = "waits for the other replicas and for cluster.replica_drop_delay to delete";
+    moving("replicas_gaining", "is getting").or_else(|| moving("replicas_dropping", dropping))
+}
+
+fn copies(of: &Of, role: Copies, wait: &Wait) -> CommandResult {
+    let node = change(of, &format!("copies/{role}"))?;
+    let done = format!(
+        "node {node} has the replicas of its role: also write copies = \"{role}\" below [node] in its configuration"
+    );
+    wait.until(&of.api, &done, |api| {
+        Ok(unmoved(node, role, &list(&api.list("/api/v1/nodes")?)))
+    })
+}
+
+fn join(of: &Of, wait: &Wait) -> CommandResult {
+    let node = of.number()?;
+    let done =
+        format!("node {node} is a member and has replicas of all shards that it is to store");
+    wait.until(&of.api, &done, |api| {
+        Ok(missing_of(node, &list(&api.list("/api/v1/nodes")?)))
+    })
+}
+
 pub(super) fn cluster(command: ClusterCommand) -> CommandResult {
     match command {
         ClusterCommand::Status(api) => status(&api),
-        ClusterCommand::Join { of, wait } => {
-            let node = of.number()?;
-            let done = format!("node {node} is a member and has replicas of all shards");
-            wait.until(&of.api, &done, |api| {
-                Ok(missing_of(node, &list(&api.list("/api/v1/nodes")?)))
-            })
-        }
+        ClusterCommand::Join { of, wait } => join(&of, &wait),
+        ClusterCommand::Copies { of, role, wait } => copies(&of, role, &wait),
         ClusterCommand::Rebalance { wait, api } => {
             api.send("POST", "/api/v1/cluster/rebalance", None)?;
             wait.until(&api, "all replicas and leaders are in place", |api| {

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use super::CommandResult;
 use super::api::{ApiArgs, display, list};
+use super::cluster_load;
 use super::terminal::{counted, printable};
 
 pub(super) fn status(api: &ApiArgs) -> CommandResult {
@@ -13,15 +14,19 @@ pub(super) fn status(api: &ApiArgs) -> CommandResult {
     let shards = list(&api.list("/api/v1/shards")?);
     if api.json {
         let nodes = list(&api.list("/api/v1/nodes")?);
-        let status = json!({ "nodes": nodes, "shards": shards, "warnings": config["warnings"] });
+        let (load, warnings) = (cluster_load::read(api)?, &config["warnings"]);
+        let status =
+            json!({ "nodes": nodes, "shards": shards, "load": load, "warnings": warnings });
         print_stdout!("{status}");
         return Ok(());
     }
-    // Both routes wait for nodes that do not answer, so they are called at the same time.
-    let (nodes, reported) = std::thread::scope(|scope| {
+    // These routes wait for nodes that do not answer, so they are called at the same time.
+    let (nodes, reported, load) = std::thread::scope(|scope| {
         let reported = scope.spawn(|| api.get_unless("/api/v1/problems", 404));
-        (api.list("/api/v1/nodes"), reported.join())
+        let load = scope.spawn(|| cluster_load::read(api));
+        (api.list("/api/v1/nodes"), reported.join(), load.join())
     });
+    let load = load.unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
     let nodes = list(&nodes?);
     let problems = match reported.unwrap_or_else(|panic| std::panic::resume_unwind(panic))? {
         Some(answer) => Vec::from_iter(list(&answer).iter().map(|one| display(&one["text"]))),
@@ -41,14 +46,24 @@ pub(super) fn status(api: &ApiArgs) -> CommandResult {
     for problem in problems {
         print_stdout!("! {problem}");
     }
-    print_stdout!("\n{}", aligned(&node_table(&nodes, &shards)));
-    print_stdout!("\n{}", aligned(&shard_table(&nodes, &shards)));
+    let (mut of_nodes, mut of_shards) = (
+        node_table(&nodes, &shards),
+        shard_table(&nodes, &shards, load.as_ref()),
+    );
+    if let Some(load) = &load {
+        cluster_load::add_columns(load, &mut of_nodes, &mut of_shards);
+    }
+    print_stdout!("\n{}\n\n{}", aligned(&of_nodes), aligned(&of_shards));
+    if let Some(load) = &load {
+        print_stdout!("\n{}", cluster_load::advice(load));
+    }
     Ok(())
 }
 
 fn node_table(nodes: &[Value], shards: &[Value]) -> Vec<Vec<String>> {
     let mut table = vec![text_row(&[
-        "node", "state", "leads", "lag", "clients", "zone", "address", "version",
+        "node", "state", "leads", "lag", "clients", "zone", "address", "version", "copies",
+        "replicas",
     ])];
     table.extend(nodes.iter().map(|node| {
         let leads = shards.iter().filter(|shard| shard["leader"] == node["id"]);
@@ -61,13 +76,25 @@ fn node_table(nodes: &[Value], shards: &[Value]) -> Vec<Vec<String>> {
             display(&node["zone"]),
             display(&node["address"]),
             display(&node["version"]),
+            display(&node["copies"]),
+            replicas_of(node),
         ]
     }));
     table
 }
 
+/// The number of replicas that a node uses, and of those that come and go: `7 (+2, -1)`.
+fn replicas_of(node: &Value) -> String {
+    let count = |key: &str| node[key].as_array().map_or(0, Vec::len);
+    let in_use = display(&node["replicas"]);
+    match (count("replicas_gaining"), count("replicas_dropping")) {
+        (0, 0) => in_use,
+        (gaining, dropping) => format!("{in_use} (+{gaining}, -{dropping})"),
+    }
+}
+
 /// The shards, below the meta group.
-fn shard_table(nodes: &[Value], shards: &[Value]) -> Vec<Vec<String>> {
+fn shard_table(nodes: &[Value], shards: &[Value], load: Option<&Value>) -> Vec<Vec<String>> {
     let mut table = vec![text_row(&[
         "shard", "leader", "voters", "learners", "applied", "devices", "sessions", "retained",
         "events", "placed",
@@ -96,7 +123,7 @@ fn shard_table(nodes: &[Value], shards: &[Value]) -> Vec<Vec<String>> {
             display(&shard["sessions"]),
             display(&shard["retained"]),
             display(&shard["events_next"]),
-            placed(shard).to_owned(),
+            placed(shard, cluster_load::is_balanced(load, shard)).to_owned(),
         ]
     }));
     table
@@ -117,13 +144,17 @@ fn replicas(members: &Value) -> String {
     }
 }
 
-/// Whether a shard was placed by hand or by rule.
-fn placed(shard: &Value) -> &'static str {
+/// Whether a shard was placed by hand, by its load or by rule.
+fn placed(shard: &Value, is_balanced: bool) -> &'static str {
     let by_hand = !shard["placed_leader"].is_null()
         || shard["placed_voters"]
             .as_array()
             .is_some_and(|placed| !placed.is_empty());
-    if by_hand { "by hand" } else { "by rule" }
+    match (by_hand, is_balanced) {
+        (true, _) => "by hand",
+        (false, true) => "by load",
+        (false, false) => "by rule",
+    }
 }
 
 pub(super) fn state(node: &Value) -> &'static str {
@@ -153,8 +184,9 @@ pub(super) fn lag(node: &Value, nodes: &[Value]) -> Option<u64> {
         let mut groups = node["groups"].as_array()?.iter();
         groups.find(|found| found["group"] == group["group"])?["applied_index"].as_u64()
     };
-    let groups = node["groups"].as_array()?;
-    let behind = groups.iter().map(|group| {
+    let groups = node["groups"].as_array()?.iter();
+    let replicas = groups.filter(|group| group["has_replica"] != false);
+    let behind = replicas.map(|group| {
         let most = nodes.iter().filter_map(|other| applied(other, group)).max();
         most.unwrap_or(0)
             .saturating_sub(group["applied_index"].as_u64().unwrap_or(0))
@@ -202,7 +234,7 @@ mod tests {
         assert_eq!(nodes.each_ref().map(state), states);
         assert_eq!(lag(&nodes[2], &nodes), Some(5));
         assert_eq!(lag(&nodes[1], &nodes), None);
-        assert_eq!(placed(&json!({ "shard": "hel" })), "by rule");
+        assert_eq!(placed(&json!({ "shard": "hel" }), false), "by rule");
         let members = ["1 (1)", "3 (1,2,7)", "0"];
         let given = [
             json!({"1": "a"}),

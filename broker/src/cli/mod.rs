@@ -30,6 +30,7 @@ mod backup;
 mod client;
 mod clients;
 mod cluster;
+mod cluster_load;
 mod cluster_status;
 mod cluster_users;
 mod core_dumps;

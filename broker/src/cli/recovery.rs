@@ -15,7 +15,7 @@ use meridian_cluster::{Beginning, ClusterOptions, Replacement, founding_marker, 
 use meridian_config::{Config, environment};
 use meridian_proto::NodeId;
 use meridian_raft::{
-    ClusterId, NEWEST_VERSION, StoppedGroup, Storage, StorageOptions, all_closed,
+    ClusterId, NEWEST_VERSION, StoppedGroup, Storage, StorageOptions, all_closed, lacking_groups,
     recover_as_only_member, stopped_groups, wait_until_free,
 };
 use meridian_shard::log::MetaEntry;
@@ -173,6 +173,16 @@ impl Survivor {
             .and_then(|_| storage.given_number());
         let own = number.map_err(|error| error.to_string())?;
         let own = own.unwrap_or(config.node.id);
+        let lacking = runtime.block_on(lacking_groups(&storage, own));
+        let lacking = lacking.map_err(|error| error.to_string())?;
+        if !lacking.is_empty() {
+            return Err(format!(
+                "node {own} does not store the shards {}, so it cannot continue alone; nothing was changed. Run this \
+                 command on a node that stores all shards. Without such a node, bring the lost nodes back, or restore \
+                 a backup with `meridian backup restore`",
+                printable(&lacking.join(", "))
+            ));
+        }
         let groups = runtime.block_on(stopped_groups(&storage));
         let groups = groups.map_err(|error| error.to_string())?;
         let members = groups

@@ -4,13 +4,15 @@
 //! gaps, one node is killed, and they continue while it dies: their next packets race with its end.
 //! In `elsewhere` the clients are on a node that leads nothing, and the conversation must continue
 //! as if nothing had happened; in `own_node` the killed node is the client's own, and the client
-//! reconnects to another.
+//! reconnects to another. `light_node` is `elsewhere` on a node without the shard of the topics.
 //!
 //! `MERIDIAN_GAPS=all` plays every gap, a number selects that many for each kill; `MERIDIAN_SEED`
 //! chooses others.
 
 #[path = "gaps/elsewhere.rs"]
 mod elsewhere;
+#[path = "gaps/light_node.rs"]
+mod light_node;
 #[path = "gaps/own_node.rs"]
 mod own_node;
 
@@ -124,6 +126,16 @@ fn round<G: std::fmt::Debug + Sync>(
     gaps: &[G],
     hold: impl Fn(&G, BarrierPlace<'_>, &[u16], u64) + Sync,
 ) -> Vec<String> {
+    round_of((cluster, &LEADS), victim, gaps, hold)
+}
+
+/// The same for a cluster with other leaders than [`LEADS`].
+fn round_of<G: std::fmt::Debug + Sync>(
+    (cluster, leads): (&mut Cluster, &[(&str, usize)]),
+    victim: usize,
+    gaps: &[G],
+    hold: impl Fn(&G, BarrierPlace<'_>, &[u16], u64) + Sync,
+) -> Vec<String> {
     let ports: Vec<u16> = cluster.nodes.iter().map(|node| node.mqtt).collect();
     let barrier = KillBarrier::default();
     let failed = std::thread::scope(|scope| {
@@ -147,7 +159,7 @@ fn round<G: std::fmt::Debug + Sync>(
     });
     cluster.nodes[victim].restart();
     cluster.wait_for_all_replicas();
-    cluster.lead(&LEADS);
+    cluster.lead(leads);
     failed
 }
 

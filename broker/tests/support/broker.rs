@@ -108,7 +108,13 @@ impl Broker {
     }
 
     /// `node` is added to the section `node` of the configuration.
-    fn start_at(own: &str, id: usize, node: &str, addresses: &[String], more: &str) -> Broker {
+    pub(super) fn start_at(
+        own: &str,
+        id: usize,
+        node: &str,
+        addresses: &[String],
+        more: &str,
+    ) -> Broker {
         let folder = tempfile::tempdir().unwrap();
         let (mqtt, http) = (free_port(), free_port());
         let config = format!(

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::{Broker, free_port};
 
-/// Real nodes that replicate everything, on loopback.
+/// Real nodes on loopback.
 pub struct Cluster {
     pub nodes: Vec<Broker>,
 }
@@ -20,11 +20,22 @@ fn items(list: &Value) -> impl Iterator<Item = &Value> {
 impl Cluster {
     /// `more` is added to the configuration of each.
     pub fn start(count: usize, more: &str) -> Cluster {
-        let addresses: Vec<String> = (0..count)
-            .map(|_| format!("127.0.0.1:{}", free_port()))
-            .collect();
-        let nodes = (1..=count)
-            .map(|id| Broker::start_node(id, &addresses, more))
+        Cluster::start_with(&vec![String::new(); count], more)
+    }
+
+    /// The same with a value of `node.copies` for each node.
+    pub fn with_roles(roles: &[&str], more: &str) -> Cluster {
+        let keys = roles.iter().map(|role| format!("copies = \"{role}\"\n"));
+        Cluster::start_with(&keys.collect::<Vec<_>>(), more)
+    }
+
+    /// `keys` are added to the section `node` of each node.
+    fn start_with(keys: &[String], more: &str) -> Cluster {
+        let address = |_| format!("127.0.0.1:{}", free_port());
+        let addresses: Vec<String> = keys.iter().map(address).collect();
+        let nodes = (1..).zip(addresses.iter().zip(keys));
+        let nodes = nodes
+            .map(|(id, (own, keys))| Broker::start_at(own, id, keys, &addresses, more))
             .collect();
         let cluster = Cluster { nodes };
         cluster.wait_for_all_replicas();

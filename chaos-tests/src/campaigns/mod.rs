@@ -5,6 +5,7 @@ mod clocks;
 mod damage;
 mod disk;
 mod flows;
+mod light_nodes;
 mod members;
 mod one_node;
 mod one_way;
@@ -92,6 +93,11 @@ pub enum Campaign {
     Restore,
     /// Kafka and PostgreSQL are killed, paused and cut off, and leaders are killed meanwhile (P27)
     Sinks,
+    /// No node stores all shards. The sources of the clients' node are killed and paused, and
+    /// replicas move (P1, P7, P10, P12, P24)
+    LightNodes,
+    /// The same, and the sources are cut off (P6, P7, P10, P12)
+    LightNodesPartition,
 }
 
 /// Options of a campaign.
@@ -160,6 +166,7 @@ impl Campaign {
                 | Campaign::OneWay
                 | Campaign::FullDisk
                 | Campaign::MembersPartition
+                | Campaign::LightNodesPartition
         )
     }
 
@@ -168,7 +175,8 @@ impl Campaign {
     pub fn rounds(self) -> u32 {
         match self {
             Campaign::PowerCutControl => 1,
-            Campaign::Sessions => 3,
+            Campaign::Sessions | Campaign::LightNodesPartition => 3,
+            Campaign::LightNodes => 9,
             Campaign::Rolling | Campaign::OneWay => 4,
             Campaign::Nothing | Campaign::SlowDisk | Campaign::Restore => 5,
             Campaign::Careless => careless::ROUNDS,
@@ -238,6 +246,10 @@ impl Campaign {
             Campaign::Takeover => region::run(options, report, Decider::Witness).await,
             Campaign::Restore => restore::run(options, report).await,
             Campaign::Sinks => sinks::run(options, report).await,
+            Campaign::LightNodes => light_nodes::run(options, report, &light_nodes::FAULTS).await,
+            Campaign::LightNodesPartition => {
+                light_nodes::run(options, report, &light_nodes::LINK_FAULTS).await
+            }
         }
     }
 }

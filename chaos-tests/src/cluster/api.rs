@@ -49,6 +49,15 @@ impl Node {
         value?.parse().ok()
     }
 
+    /// The sum of the counter `name` over all its labels.
+    #[must_use]
+    pub fn metric_sum(&self, name: &str) -> u64 {
+        let (_, text) = self.api_client().request("metrics").unwrap_or_default();
+        let lines = text.lines().filter(|line| line.starts_with(name));
+        let values = lines.filter_map(|line| line.rsplit_once(' ')?.1.parse::<u64>().ok());
+        values.sum()
+    }
+
     /// Sends a POST request to the API. Returns the status, if the node answers.
     #[must_use]
     pub fn post(&self, what: &str) -> Option<u16> {

@@ -38,6 +38,12 @@ impl Node {
         self.run(&["promote", "--accept-loss", "--api", &api, "--token", TOKEN])
     }
 
+    /// Runs `meridian cluster copies` for the node with the number `id`.
+    pub(super) fn set_copies(&self, id: usize, role: &str) -> Result<String, String> {
+        let (id, api) = (id.to_string(), format!("http://{}", self.http));
+        self.run(&["copies", &id, role, "--api", &api, "--token", TOKEN])
+    }
+
     /// Runs a command of `meridian backup`, such as `restore`, for the node's configuration.
     ///
     /// # Errors

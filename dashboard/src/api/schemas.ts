@@ -103,6 +103,42 @@ export interface components {
       times: number;
       user: string;
     };
+    ClusterLoad: {
+      advice: components['schemas']['ScaleAdvice'][];
+      balancing: boolean;
+      even: boolean;
+      nodes: components['schemas']['NodeLoad'][];
+      shards: components['schemas']['ShardLoad'][];
+    };
+    ScaleAdvice: {
+      code: components['schemas']['ScaleAdviceCode'];
+      name: string;
+      percent: number;
+      text: string;
+    };
+    ScaleAdviceCode:
+      | 'add_replica'
+      | 'unmeasured'
+      | 'no_load'
+      | 'add_node'
+      | 'share_first'
+      | 'add_to_each_zone'
+      | 'add_region'
+      | 'split_shard';
+    NodeLoad: {
+      copies: components['schemas']['Copies'];
+      devices: number;
+      id: number;
+      replicas: number;
+      work_percent: number | null;
+    };
+    Copies: 'all' | 'share' | 'sessions';
+    ShardLoad: {
+      balanced: boolean;
+      bytes_per_s: number | null;
+      fixes_per_s: number | null;
+      shard: string;
+    };
     ClusterProblem: {
       code: components['schemas']['ProblemCode'];
       severity: components['schemas']['ProblemSeverity'];
@@ -390,13 +426,16 @@ export interface components {
       configured_id?: number | null;
       connected_to?: number[];
       connections?: number;
+      copies: components['schemas']['Copies'];
       disk?: components['schemas']['DiskReport'];
       draining: boolean;
       groups?: components['schemas']['Group'][];
       heard_ms_ago?: number;
       hears?: number[];
       id: number;
+      known_copies?: components['schemas']['Copies'];
       leaving: boolean;
+      load?: components['schemas']['LeaderLoad'][];
       messages_received?: number;
       messages_sent?: number;
       not_ready?: components['schemas']['Remedy'] | null;
@@ -405,6 +444,9 @@ export interface components {
       regions_not_configured?: string[];
       regions_only_configured?: string[];
       regions_unrouted?: string[];
+      replicas?: number;
+      replicas_dropping?: string[];
+      replicas_gaining?: string[];
       settings_differ?: string[];
       settings_unusable?: string[];
       shards: number;
@@ -434,6 +476,7 @@ export interface components {
     Group: {
       applied_index: number;
       group: string;
+      has_replica: boolean;
       joint: boolean;
       last_index: number;
       leader: number | null;
@@ -444,6 +487,15 @@ export interface components {
       voters: {
         [key: string]: string;
       };
+    };
+    LeaderLoad: {
+      bytes_per_s: number;
+      devices: number;
+      fixes_per_s: number;
+      regions: {
+        [key: string]: number;
+      };
+      shard: string;
     };
     Remedy: {
       code: string;

@@ -16,6 +16,7 @@ export type AlertRule = Required<Schemas['AlertRule']>;
 export type ApiToken = Schemas['ApiToken'];
 export type Channels = Schemas['NotificationChannels'];
 export type Client = Schemas['Client'];
+export type ClusterLoad = Schemas['ClusterLoad'];
 export type ClusterProblem = Schemas['ClusterProblem'];
 export type ClusterUser = Schemas['User'];
 export type Command = Schemas['Command'];

@@ -701,6 +701,30 @@ export const de: Record<keyof typeof en, string> = {
   'shard.move': 'Verschieben …',
   'shard.leadOn': 'Auf Knoten {node} führen',
   'shard.copyTo': 'Stimme von Knoten {from} an Knoten {to}',
+  'col.stores': 'Speichert',
+  'col.replicas': 'Replikate',
+  'col.work': 'Last',
+  'col.fixes': 'Positionen/s',
+  'copies.all': 'alles',
+  'copies.share': 'seinen Anteil',
+  'copies.sessions': 'nur Sitzungen',
+  'shard.byLoad': 'nach Last',
+  'capacity.title': 'Kapazität',
+  'capacity.work': 'Der durchschnittliche Knoten hat 100 % Last. Verbindungen zählen nicht.',
+  'capacity.balancing': 'Der Cluster verschiebt Shards von ausgelasteten zu freien Knoten.',
+  'advice.add_replica':
+    'Ein weiterer Knoten würde ein weiteres Replikat jedes Shards speichern. Er brächte Sicherheit, aber kaum Kapazität.',
+  'advice.unmeasured': 'Die Last einiger Shards ist im Moment nicht bekannt.',
+  'advice.no_load':
+    'Die Geräte senden weniger als eine Position pro Sekunde. Ein weiterer Knoten brächte nur Platz für Verbindungen.',
+  'advice.add_node':
+    'Ein weiterer Knoten nähme dem am stärksten belasteten Knoten {percent} der Last ab.',
+  'advice.share_first': 'Wenn jeder Knoten nur seinen Anteil speicherte, wären es {percent}.',
+  'advice.add_to_each_zone': 'Ein weiterer Knoten in jeder Zone nähme {percent} ab.',
+  'advice.add_region':
+    'Region {name} hat {percent} der Positionen, und jeder Knoten speichert sie. Ein eigener Shard würde helfen.',
+  'advice.split_shard':
+    'Shard {name} hat {percent} der Positionen. Weitere Knoten können sie erst nach einer Teilung übernehmen.',
   'sink.none': 'Dieser Knoten hat keine Senken. Die Ereignisse bleiben im Log des Clusters.',
   'sink.running': 'Läuft',
   'sink.retrying': 'Versucht es erneut',

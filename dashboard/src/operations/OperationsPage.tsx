@@ -10,6 +10,7 @@ import { Ask } from '../ui/Ask';
 import { Icon } from '../ui/Icon';
 import { NodeWords } from '../ui/messages';
 import { useValue } from '../ui/observable';
+import { Capacity } from './Capacity';
 import { Chart } from './Chart';
 import { Clients } from './Clients';
 import { Nodes, Shards, Sinks } from './Tables';
@@ -45,6 +46,7 @@ export function OperationsPage() {
         {done}
       </p>
       <Nodes cluster={cluster} onAsk={setQuestion} />
+      <Capacity load={cluster.load} />
       <Rates />
       <Shards cluster={cluster} onAsk={setQuestion} />
       <Sinks cluster={cluster} onAsk={setQuestion} onDone={finish} />

@@ -4,6 +4,7 @@ import { useState } from 'react';
 
 import type { Node, Shard, Sink } from '../api/types';
 import { useShared } from '../context';
+import type { Format } from '../i18n/format';
 import { useWords } from '../settings';
 import { ScrollArea } from '../ui/ScrollArea';
 import { useValue } from '../ui/observable';
@@ -16,12 +17,19 @@ interface Props {
   onAsk: AskQuestion;
 }
 
+function changes(node: Node): NodeChange[] {
+  if (!node.up) return ['evict'];
+  return node.draining || node.leaving ? ['undrain'] : ['drain', 'leave'];
+}
+
+/** The work of a node beside the average one. */
+function workOf(node: Node, { load }: Cluster, format: Format): string {
+  const percent = load.nodes.find(({ id }) => id === node.id)?.work_percent ?? null;
+  return percent === null ? '–' : format.percent(percent);
+}
+
 export function Nodes({ cluster, onAsk }: Props) {
   const { t, format } = useWords();
-  const changes = (node: Node): NodeChange[] => {
-    if (!node.up) return ['evict'];
-    return node.draining || node.leaving ? ['undrain'] : ['drain', 'leave'];
-  };
   const state = (node: Node) => {
     if (!node.up) return t('node.down');
     if (node.leaving) return t('node.leaving');
@@ -36,7 +44,10 @@ export function Nodes({ cluster, onAsk }: Props) {
             <tr>
               <th>{t('col.node')}</th>
               <th>{t('col.state')}</th>
+              <th>{t('col.stores')}</th>
+              <th className="number">{t('col.replicas')}</th>
               <th className="number">{t('col.leads')}</th>
+              <th className="number">{t('col.work')}</th>
               <th className="number">{t('col.clients')}</th>
               <th>{t('col.zone')}</th>
               <th>{t('col.disk')}</th>
@@ -53,9 +64,12 @@ export function Nodes({ cluster, onAsk }: Props) {
                   {node.id} <span className="quiet">{node.address}</span>
                 </th>
                 <td>{state(node)}</td>
+                <td>{node.copies ? t(`copies.${node.copies}`) : '–'}</td>
+                <td className="number">{node.replicas ?? '–'}</td>
                 <td className="number">
                   {cluster.shards.filter((shard) => shard.leader === node.id).length}
                 </td>
+                <td className="number">{workOf(node, cluster, format)}</td>
                 <td className="number">{node.connections ?? '–'}</td>
                 <td>{node.zone || '–'}</td>
                 <td>
@@ -87,6 +101,15 @@ export function Shards({ cluster, onAsk }: Props) {
   const { t, format } = useWords();
   const isPlaced = (shard: Shard) => shard.placed_leader !== null || shard.placed_voters.length > 0;
   const canMove = cluster.nodes.length > 1;
+  const loads = new Map(cluster.load.shards.map((load) => [load.shard, load]));
+  const rate = (shard: Shard) => {
+    const fixes = loads.get(shard.shard)?.fixes_per_s ?? null;
+    return fixes === null ? '–' : format.number(fixes);
+  };
+  const placed = (shard: Shard) => {
+    if (isPlaced(shard)) return t('shard.byHand');
+    return loads.get(shard.shard)?.balanced ? t('shard.byLoad') : t('shard.byRule');
+  };
   return (
     <section>
       <div className="title">
@@ -104,6 +127,7 @@ export function Shards({ cluster, onAsk }: Props) {
               <th>{t('col.shard')}</th>
               <th>{t('col.leader')}</th>
               <th>{t('col.voters')}</th>
+              <th className="number">{t('col.fixes')}</th>
               <th className="number">{t('col.devices')}</th>
               <th className="number">{t('col.sessions')}</th>
               <th className="number">{t('col.events')}</th>
@@ -119,10 +143,11 @@ export function Shards({ cluster, onAsk }: Props) {
                 <th scope="row">{shard.shard}</th>
                 <td>{shard.leader ?? t('shard.noLeader')}</td>
                 <td>{Object.keys(shard.voters).join(', ')}</td>
+                <td className="number">{rate(shard)}</td>
                 <td className="number">{format.number(shard.devices)}</td>
                 <td className="number">{format.number(shard.sessions)}</td>
                 <td className="number">{format.number(shard.events_next)}</td>
-                <td>{isPlaced(shard) ? t('shard.byHand') : t('shard.byRule')}</td>
+                <td>{placed(shard)}</td>
                 <td className="actions">
                   {canMove && <Placing shard={shard} cluster={cluster} onAsk={onAsk} />}
                 </td>
@@ -139,7 +164,10 @@ export function Shards({ cluster, onAsk }: Props) {
 function Placing({ shard, cluster, onAsk }: Props & { shard: Shard }) {
   const { t } = useWords();
   const voters = Object.keys(shard.voters).map(Number);
-  const others = cluster.nodes.filter((node) => !voters.includes(node.id) && !node.leaving);
+  const mayVote = (node: Node) => node.copies !== 'sessions' || shard.shard.startsWith('default-');
+  const others = cluster.nodes.filter(
+    (node) => !voters.includes(node.id) && !node.leaving && mayVote(node),
+  );
   const leaders = cluster.nodes.filter(
     (node) =>
       voters.includes(node.id) &&

@@ -4,7 +4,7 @@
 import { useCallback, useEffect, useState } from 'react';
 
 import { call, metrics, segment } from '../api/client';
-import type { Client, ClusterProblem, Node, Page, Shard, Sink } from '../api/types';
+import type { Client, ClusterLoad, ClusterProblem, Node, Page, Shard, Sink } from '../api/types';
 import { user } from '../api/user';
 import type { Translate } from '../i18n/text';
 import { Observable } from '../ui/observable';
@@ -19,6 +19,7 @@ export interface Cluster {
   shards: Shard[];
   sinks: Sink[];
   problems: ClusterProblem[];
+  load: ClusterLoad;
 }
 
 export const samples = new Observable<Sample[]>([]);
@@ -60,17 +61,19 @@ export function startSampling(): () => void {
 export function useCluster(): { cluster: Cluster | null; readAgain: () => void } {
   const [cluster, setCluster] = useState<Cluster | null>(null);
   const read = useCallback(async () => {
-    const [nodes, shards, sinks, problems] = await Promise.all([
+    const [nodes, shards, sinks, problems, load] = await Promise.all([
       call<Page<Node>>('nodes'),
       call<Page<Shard>>('shards'),
       call<Page<Sink>>('sinks'),
       call<{ data: ClusterProblem[] }>('problems'),
+      call<ClusterLoad>('cluster/load'),
     ]);
     setCluster({
       nodes: nodes.data,
       shards: shards.data,
       sinks: sinks.data,
       problems: problems.data,
+      load,
     });
   }, []);
   useEffect(() => {

@@ -8,6 +8,10 @@ pub(crate) const ATTACHED: u8 = b'v';
 /// Sorts before [`USER`], so that a snapshot begins with it.
 pub(crate) const TERM_STARTS: u8 = b't';
 const INSTALLING: &[u8] = b"installing";
+/// Precedes the name of a group in a [`vacancy_key`].
+pub(crate) const VACANCY: &[u8] = b"\0vacancy";
+/// Precedes the name of a group in a [`dropping_mark`].
+pub(crate) const DROPPING: &[u8] = b"\0dropping";
 /// The key of the name of the store's format.
 pub(crate) const FORMAT_KEY: &[u8] = b"\0format";
 
@@ -34,6 +38,17 @@ pub(crate) fn prefix_end(group: &str) -> Vec<u8> {
 /// The key that notes the deletion of a group. No group has a name that begins with a NUL.
 pub(crate) fn deleted_key(group: &str) -> Vec<u8> {
     [b"\0deleted", &prefix(group)[..]].concat()
+}
+
+/// The key that notes that this node has been without a replica of a group. The value is the
+/// tombstone, or empty if the node has dropped no replica.
+pub(crate) fn vacancy_key(group: &str) -> Vec<u8> {
+    [VACANCY, &prefix(group)[..]].concat()
+}
+
+/// The key that is set from the deletion of a replica's state until its log is gone, too.
+pub(crate) fn dropping_mark(group: &str) -> Vec<u8> {
+    [DROPPING, &prefix(group)[..]].concat()
 }
 
 /// The key of a group's applied index and membership.

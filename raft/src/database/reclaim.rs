@@ -1,5 +1,5 @@
-//! Frees the disk space of deleted rows while the disk is nearly full. Otherwise RocksDB frees it
-//! at its next compaction, which never comes without writes.
+//! Frees the disk space of deleted rows while the disk is nearly full, and that of a dropped
+//! replica. Otherwise RocksDB frees it at its next compaction, which never comes without writes.
 
 use std::sync::Arc;
 

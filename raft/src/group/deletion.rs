@@ -1,6 +1,6 @@
 //! Deletes the data of a group for good.
 
-use crate::database::keys::{deleted_key, prefix, prefix_end};
+use crate::database::keys::{deleted_key, prefix, prefix_end, vacancy_key};
 use crate::database::writer::ColumnChange;
 use crate::database::{Family, OpenError};
 use crate::replica::snapshot;
@@ -25,7 +25,11 @@ impl Storage {
         let delete = |column| ColumnChange::DeleteRange(column, from.clone(), to.clone());
         let deleted = ColumnChange::Put(Family::Meta, deleted_key(group), Vec::new());
         let log = ColumnChange::Log(group.into(), LogUpdate::Delete);
-        let changes = columns.map(delete).into_iter().chain([deleted, log]);
+        let vacancy = ColumnChange::Delete(Family::Meta, vacancy_key(group));
+        let changes = columns
+            .map(delete)
+            .into_iter()
+            .chain([deleted, vacancy, log]);
         self.write_blocking(changes.collect())?;
         snapshot::remove_files(self, group)
     }

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 
 use futures::future::BoxFuture;
 use openraft::async_runtime::watch::WatchReceiver as _;
@@ -13,8 +12,9 @@ use openraft::raft::VoteRequest;
 use openraft::{Config, Raft, SnapshotPolicy, Vote};
 use tokio::task::spawn_blocking;
 
+use super::slot::{LeaderSender, RaftGroup};
 use super::tasks::GroupTasks;
-use super::{AnyGroup, GroupImplementation, GroupOptions, RaftGroup};
+use super::{AnyGroup, GroupImplementation, GroupOptions};
 use crate::codec::Types;
 use crate::replica::backend::{ReplicaLog, ReplicaMachine, ReplicaStore};
 use crate::replica::fingerprint::Fingerprints;
@@ -29,6 +29,7 @@ use crate::replica::snapshot::SnapshotTargets;
 use crate::replica::stand_in::{
     ReplicaStandIn, SimulatedLog, SimulatedMachine, SimulatedTransfers,
 };
+use crate::replica::tombstone::Tombstone;
 use crate::state_machine::AnyMachine;
 use crate::storage::{GroupInit, Storage};
 use crate::transport::Transport;
@@ -70,123 +71,134 @@ struct OpenReplica {
     log: ReplicaLog,
     machine: ReplicaMachine,
     fingerprints: Fingerprints,
+    tombstone: Tombstone,
 }
 
 impl AnyGroup {
-    pub(super) fn open<'a>(
+    pub(super) fn open_stored<'a>(
+        &'a self,
         storage: &'a Storage,
-        name: &'a str,
         options: &'a GroupOptions,
         machine: Box<dyn AnyMachine>,
         transport: &'a Transport,
         init: GroupInit,
-    ) -> BoxFuture<'a, Result<Self, OpenGroupError>> {
-        Box::pin(async move {
-            let fingerprints = Fingerprints::default();
-            let opened = open_stored(storage, name, machine, &fingerprints).await;
-            let (log, machine) = opened.map_err(|source| OpenGroupError::Storage {
-                group: name.to_owned(),
-                source,
-            })?;
-            if options.stores_each_commit {
-                log.store_each_commit();
-            }
-            let replica = OpenReplica {
-                storage: ReplicaStore::Disk(storage.clone()),
-                log: ReplicaLog::Disk(log),
-                machine: ReplicaMachine::Disk(Box::new(machine)),
-                fingerprints,
-            };
-            Self::start(replica, name, options, transport, init).await
-        })
+    ) -> BoxFuture<'a, Result<(), OpenGroupError>> {
+        let opening = Box::pin(read_stored(storage, self.name(), machine, options));
+        Box::pin(self.occupy(opening, options, transport, init))
     }
 
-    /// Like [`crate::Group::open`], with the log and the state in a simulation.
+    /// Like [`crate::Group::open_replica`], with the log and the state in a simulation.
     ///
     /// # Errors
     /// [`OpenGroupError`].
     pub fn open_simulated<'a>(
+        &'a self,
         replica: Arc<dyn ReplicaStandIn>,
-        name: &'a str,
         options: &'a GroupOptions,
         transport: &'a Transport,
         init: GroupInit,
-    ) -> BoxFuture<'a, Result<Self, OpenGroupError>> {
-        Box::pin(async move {
+    ) -> BoxFuture<'a, Result<(), OpenGroupError>> {
+        let opening = Box::pin(async move {
             let log = SimulatedLog::new(Arc::clone(&replica), options.stores_each_commit);
-            let machine = SimulatedMachine::open(Arc::clone(&replica), log.clone());
-            let machine = machine.map_err(|source| OpenGroupError::Storage {
-                group: name.to_owned(),
-                source,
-            })?;
-            let replica = OpenReplica {
+            let machine = SimulatedMachine::open(Arc::clone(&replica), log.clone())?;
+            Ok(OpenReplica {
+                tombstone: Tombstone(replica.tombstone()),
                 storage: ReplicaStore::Simulated(SimulatedTransfers::new(replica)),
                 log: ReplicaLog::Simulated(log),
                 machine: ReplicaMachine::Simulated(Box::new(machine)),
                 fingerprints: Fingerprints::default(),
-            };
-            Self::start(replica, name, options, transport, init).await
-        })
+            })
+        });
+        Box::pin(self.occupy(opening, options, transport, init))
     }
 
-    async fn start(
-        replica: OpenReplica,
-        group: &str,
+    /// Starts the replica that `opening` returns, unless the group has one.
+    async fn occupy(
+        &self,
+        opening: BoxFuture<'_, io::Result<OpenReplica>>,
         options: &GroupOptions,
         transport: &Transport,
         init: GroupInit,
-    ) -> Result<Self, OpenGroupError> {
-        let failed = |error: &dyn ToString| OpenGroupError::Start {
-            group: group.to_owned(),
-            message: error.to_string(),
+    ) -> Result<(), OpenGroupError> {
+        let GroupImplementation::Raft(slot) = &self.backend else {
+            return Ok(());
         };
-        let (storage, log, machine) = (replica.storage, replica.log, replica.machine);
-        let (name, space): (Arc<str>, _) = (group.into(), storage.space());
-        let forks = Forks::new(Arc::clone(&name), machine.term_starts());
-        let targets = SnapshotTargets::default();
-        let network = || Network::new(&name, &storage, transport, &forks, &targets);
-        let started = start_raft(&name, options, network(), log.clone(), machine).await;
-        let raft = started.map_err(|error| failed(&error))?;
-        let is_initialized = raft.is_initialized().await;
-        let is_initialized = is_initialized.map_err(|error| failed(&error))?;
-        let others = other_voters(&raft);
-        let voters = others.keys().copied().collect();
-        let checks = LeaderChecks {
-            log: log.clone(),
-            forks: forks.clone(),
-            first_election: FirstElection::new(transport.clone(), log.last(), voters),
+        let failed = |message: String| OpenGroupError::Start {
+            group: self.name().to_owned(),
+            message,
         };
-        raft.runtime_config().elect(others.is_empty());
-        // From here on, this node answers other members.
-        let handler = GroupRpcHandler::new(&name, storage.clone(), raft.clone(), checks.clone());
-        transport.register(&name, Arc::new(handler));
-        let own = BasicNode::new(transport.advertise());
-        let result = initialize_or_elect(&raft, is_initialized, init, own).await;
-        result.map_err(|error| failed(&error))?;
-        let tasks = GroupTasks::default();
-        if !others.is_empty() {
-            let group = Arc::clone(&name);
-            let waiting = wait_to_elect(group, raft.clone(), network(), others, checks);
-            tasks.spawn(waiting);
+        let turn = slot.leader_sender.lock().await;
+        let Some(leader) = turn.clone() else {
+            return Err(failed("the group has stopped".to_owned()));
+        };
+        if !self.is_vacant() {
+            return Ok(());
         }
-        let log_copy = tasks.start_purge((&raft, &log), &space, targets, options);
-        let leader = tasks.start(&raft, log, &space, options.flush_after_bytes);
-        Ok(AnyGroup {
-            backend: GroupImplementation::Raft(Arc::new(RaftGroup {
-                name,
-                raft,
-                transport: transport.clone(),
-                fingerprints: replica.fingerprints,
-                space,
-                log_copy,
-                leader,
-                transfer_term: AtomicU64::new(0),
-                forks,
-                members: tokio::sync::Mutex::new(()),
-                tasks,
-            })),
-        })
+        let replica = opening.await.map_err(|source| OpenGroupError::Storage {
+            group: self.name().to_owned(),
+            source,
+        })?;
+        let started = start(replica, (&slot.name, leader), options, transport, init).await;
+        *slot.replica.write() = Some(Arc::new(started.map_err(failed)?));
+        Ok(())
     }
+}
+
+async fn start(
+    replica: OpenReplica,
+    (name, leader): (&Arc<str>, LeaderSender),
+    options: &GroupOptions,
+    transport: &Transport,
+    init: GroupInit,
+) -> Result<RaftGroup, String> {
+    let (storage, log, machine) = (replica.storage, replica.log, replica.machine);
+    let (space, machine_running) = (storage.space(), machine.running());
+    let forks = Forks::new(Arc::clone(name), machine.term_starts());
+    let targets = SnapshotTargets::default();
+    let network = || Network::new(name, &storage, transport, &forks, &targets);
+    let raft = start_raft(name, options, network(), log.clone(), machine).await?;
+    let is_initialized = raft.is_initialized().await;
+    let is_initialized = is_initialized.map_err(|error| error.to_string())?;
+    let others = other_voters(&raft);
+    let voters = others.keys().copied().collect();
+    let checks = LeaderChecks {
+        log: log.clone(),
+        forks: forks.clone(),
+        first_election: FirstElection::new(transport.clone(), log.last(), voters),
+        tombstone: replica.tombstone,
+    };
+    let may_campaign = checks.tombstone.is_passed_by(log.last());
+    let waits = !may_campaign || !others.is_empty();
+    raft.runtime_config().elect(!waits);
+    // From here on, this node answers other members.
+    let handler = GroupRpcHandler::new(name, storage.clone(), raft.clone(), checks.clone());
+    let registered = Arc::new(handler);
+    let handler = Arc::downgrade(&registered);
+    transport.register(name, registered);
+    if may_campaign {
+        let own = BasicNode::new(transport.advertise());
+        initialize_or_elect(&raft, is_initialized, init, own).await?;
+    }
+    let tasks = GroupTasks::default();
+    if waits {
+        let waiting = wait_to_elect(Arc::clone(name), raft.clone(), network(), others, checks);
+        tasks.spawn(waiting);
+    }
+    let log_copy = tasks.start_purge((&raft, &log), &space, targets, options);
+    tasks.start(&raft, log, &space, options.flush_after_bytes, leader);
+    Ok(RaftGroup {
+        raft,
+        transport: transport.clone(),
+        handler,
+        machine_running,
+        has_tombstone: replica.tombstone.0.is_some(),
+        fingerprints: replica.fingerprints,
+        space,
+        log_copy,
+        forks,
+        members: tokio::sync::Mutex::new(()),
+        tasks,
+    })
 }
 
 /// The settings of openraft for the group `name`.
@@ -237,19 +249,40 @@ async fn start_raft(
 
 /// Opens the log and the state of a group, after finishing an interrupted installation of a
 /// snapshot.
-async fn open_stored(
+async fn read_stored(
     storage: &Storage,
     group: &str,
     machine: Box<dyn AnyMachine>,
-    fingerprints: &Fingerprints,
-) -> io::Result<(LogStore, Machine)> {
+    options: &GroupOptions,
+) -> io::Result<OpenReplica> {
+    // The next start would delete the log of this replica.
+    if storage.is_dropping(group)? {
+        return Err(io::Error::other(
+            "the deletion of its former replica has failed: restart this node",
+        ));
+    }
     let (of, name) = (storage.clone(), group.to_owned());
     let finished = spawn_blocking(move || snapshot::finish_interrupted(&of, &name)).await;
     finished.map_err(io::Error::other)??;
     let log = LogStore::open(storage, group)?;
-    let (storage, fingerprints) = (storage.clone(), fingerprints.clone());
-    let machine = Machine::open(machine, storage, group, log.clone(), fingerprints)?;
-    Ok((log, machine))
+    let fingerprints = Fingerprints::default();
+    let machine = Machine::open(
+        machine,
+        storage.clone(),
+        group,
+        log.clone(),
+        fingerprints.clone(),
+    )?;
+    if options.stores_each_commit {
+        log.store_each_commit();
+    }
+    Ok(OpenReplica {
+        storage: ReplicaStore::Disk(storage.clone()),
+        log: ReplicaLog::Disk(log),
+        machine: ReplicaMachine::Disk(Box::new(machine)),
+        fingerprints,
+        tombstone: Tombstone(storage.tombstone(group)?),
+    })
 }
 
 /// Creates a new group if `init` says so. The only voter of an existing group campaigns at once: it
@@ -304,5 +337,6 @@ async fn wait_to_elect(
     };
     let first_election = checks.first_election;
     first_election.wait(&group, members, &question).await;
+    checks.tombstone.passed(&checks.log).await;
     raft.runtime_config().elect(true);
 }

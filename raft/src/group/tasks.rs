@@ -67,21 +67,20 @@ impl GroupTasks {
         copy
     }
 
-    /// Starts the tasks that each group has, as the last ones. Returns the leader, which one of
-    /// them follows.
+    /// Starts the tasks that each group has, as the last ones. One of them tells `leader` of each
+    /// change.
     pub(super) fn start(
         &self,
         raft: &Raft<Types, ReplicaMachine>,
         log: ReplicaLog,
         space: &ReplicaSpace,
         flush_after_bytes: u64,
-    ) -> watch::Receiver<Option<NodeId>> {
-        let (leader_sender, leader) = watch::channel(None);
-        self.spawn(send_heartbeats(raft.clone(), leader.clone()));
+        leader: watch::Sender<Option<NodeId>>,
+    ) {
+        self.spawn(send_heartbeats(raft.clone(), leader.subscribe()));
         self.spawn(upkeep(raft.clone(), log, space.clone(), flush_after_bytes));
-        self.spawn(watch_leader(raft.clone(), leader_sender));
+        self.spawn(watch_leader(raft.clone(), leader));
         self.tracker.close();
-        leader
     }
 }
 

@@ -21,6 +21,7 @@ use crate::database::cluster_id::ClusterId;
 use crate::replica::log_store::LogStore;
 use crate::replica::machine::read_applied;
 use crate::replica::snapshot;
+use crate::replica::tombstone::Tombstone;
 use crate::storage::{GroupInit, Storage};
 use crate::stored_log::Mark;
 
@@ -60,17 +61,43 @@ pub async fn stopped_groups(storage: &Storage) -> io::Result<Vec<StoppedGroup>> 
     Ok(groups)
 }
 
+/// The groups of the cluster of which the stopped `node` has no replica, or one that was still
+/// catching up.
+///
+/// # Errors
+/// The store cannot be read.
+pub async fn lacking_groups(storage: &Storage, NodeId(node): NodeId) -> io::Result<Vec<String>> {
+    let mut lacking = Vec::new();
+    for name in storage.vacancies()? {
+        complete_state(storage, &name).await?;
+        let last = LogStore::open(storage, &name)?.last();
+        let has_entries = last.is_some() && Tombstone(storage.tombstone(&name)?).is_passed_by(last);
+        // A replica has caught up once it has the entry that has added its node.
+        if !has_entries || read(storage, &name).await?.2.get_node(&node).is_none() {
+            lacking.push(name);
+        }
+    }
+    Ok(lacking)
+}
+
 /// Makes `node` the only member of every group, and assigns the data to a new cluster, which
 /// replaces the one that the store names. `commands` holds, by group name, the first commands that
 /// are applied to the group afterwards. Can be repeated after an interruption.
 ///
 /// # Errors
-/// The store cannot be read or written.
+/// The store cannot be read or written, or has [`lacking_groups`].
 pub async fn recover_as_only_member(
     storage: &Storage,
     (NodeId(node), address): (NodeId, &str),
     commands: &BTreeMap<String, Vec<Bytes>>,
 ) -> io::Result<ClusterId> {
+    let lacking = lacking_groups(storage, NodeId(node)).await?;
+    if !lacking.is_empty() {
+        let lacking = lacking.join(", ");
+        return Err(io::Error::other(format!(
+            "this node has no replica of {lacking}"
+        )));
+    }
     // The new cluster id comes first, so that no node of the old cluster can join after an
     // interruption.
     let id = storage.begin_new_cluster().map_err(io::Error::other)?;

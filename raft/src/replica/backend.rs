@@ -13,6 +13,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 pub(crate) use log::ReplicaLog;
 pub(crate) use machine::ReplicaMachine;
+use meridian_proto::raft::v1;
 use openraft::alias::StoredMembershipOf;
 use tokio::sync::mpsc;
 
@@ -48,6 +49,28 @@ impl ReplicaStore {
             ReplicaStore::Disk(storage) => read_applied(storage, group),
             ReplicaStore::Simulated(transfers) => {
                 codec::applied_from_disk(&transfers.replica.position().applied)
+            }
+        }
+    }
+
+    /// Replaces all data of `group`, which must have stopped, by `tombstone`.
+    pub(crate) async fn drop_replica(
+        &self,
+        group: &str,
+        tombstone: v1::Tombstone,
+    ) -> io::Result<()> {
+        match self {
+            ReplicaStore::Disk(storage) => {
+                let (storage, group) = (storage.clone(), group.to_owned());
+                let dropped = tokio::task::spawn_blocking(move || {
+                    storage.drop_replica(&group, &tombstone)?;
+                    snapshot::remove_files(&storage, &group)
+                });
+                dropped.await.map_err(io::Error::other)?
+            }
+            ReplicaStore::Simulated(transfers) => {
+                transfers.replica.delete(tombstone).await;
+                Ok(())
             }
         }
     }

@@ -118,6 +118,12 @@ impl Forks {
         known.lacks_leader = false;
     }
 
+    /// Whether a leader has just continued the log of this node, or sent it a heartbeat.
+    pub(crate) fn has_followed_lately(&self) -> bool {
+        let followed_at = self.known.lock().followed_at;
+        followed_at.is_some_and(|at| at.elapsed() <= LEADER_TIMEOUT)
+    }
+
     /// The leader that this node refuses, if it follows no other one.
     pub(crate) fn refused_leader(&self) -> Option<u64> {
         let known = self.known.lock();

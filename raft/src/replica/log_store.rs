@@ -164,6 +164,10 @@ impl LogStore {
         let vote = self.read(|logs| logs.mark(&self.group, Mark::Vote))?;
         let vote = vote.map(v1::Vote::decode).transpose();
         let mut vote = vote.map_err(io::Error::other)?;
+        if vote.is_none() {
+            let tombstone = self.storage.tombstone(&self.group)?;
+            vote = tombstone.and_then(|tombstone| tombstone.vote);
+        }
         // Without fsync, a power cut may leave a state that is newer than the vote.
         if !self.storage.fsync
             && let Some(applied) = self.storage.applied(&self.group)?

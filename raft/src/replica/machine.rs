@@ -11,6 +11,7 @@ use openraft::entry::{EntryPayload, RaftEntry};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{OptionalSend, Snapshot, SnapshotMeta, StoredMembership};
 use prost::Message as _;
+use tokio::sync::watch;
 
 use crate::codec::{self, ApplyReply, Id, ProposedPayload, Types};
 use crate::long_work::long_work;
@@ -41,6 +42,8 @@ pub(crate) struct Machine {
     membership: StoredMembershipOf<Types>,
     /// Metadata of the last flushed state.
     flushed: Option<SnapshotMetaOf<Types>>,
+    /// Closes with the drop of this machine.
+    pub(crate) running: watch::Sender<()>,
 }
 
 impl Machine {
@@ -82,6 +85,7 @@ impl Machine {
             term_starts: Arc::new(parking_lot::Mutex::new(term_starts)),
             membership,
             flushed,
+            running: watch::Sender::new(()),
         })
     }
 

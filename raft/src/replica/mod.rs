@@ -19,3 +19,4 @@ pub(crate) mod status;
 #[cfg(test)]
 mod suite;
 pub(crate) mod term_starts;
+pub(crate) mod tombstone;

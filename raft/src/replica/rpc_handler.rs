@@ -21,6 +21,7 @@ use crate::replica::first_election::FirstElection;
 use crate::replica::forks::Forks;
 use crate::replica::snapshot::{IncomingSnapshot, SnapshotData};
 use crate::replica::term_starts::TermStarts;
+use crate::replica::tombstone::Tombstone;
 use crate::transport::RpcHandler;
 
 /// Answers the messages of one group.
@@ -38,12 +39,13 @@ struct RpcTarget {
 }
 
 /// The data by which this node refuses leaders and candidates that openraft would accept, because
-/// they run on older copies of their disks.
+/// they run on older copies of their disks, or because this node has dropped a replica.
 #[derive(Clone)]
 pub(crate) struct LeaderChecks {
     pub(crate) log: ReplicaLog,
     pub(crate) forks: Forks,
     pub(crate) first_election: FirstElection,
+    pub(crate) tombstone: Tombstone,
 }
 
 impl GroupRpcHandler {
@@ -63,6 +65,11 @@ impl GroupRpcHandler {
         GroupRpcHandler {
             inner: Arc::new(inner),
         }
+    }
+
+    /// The store of the replica, and its log.
+    pub(crate) fn data(&self) -> (&ReplicaStore, &LeaderChecks) {
+        (&self.inner.storage, &self.inner.checks)
     }
 }
 
@@ -105,13 +112,17 @@ impl RpcTarget {
                 if !first_election.permits(ballot.last_log_id) {
                     return Err("this node waits for the voter with the newest log".into());
                 }
+                if !self.checks.tombstone.is_passed_by(ballot.last_log_id) {
+                    return Err("the log is older than a replica that this node has dropped".into());
+                }
                 let answer = raft.vote(ballot).await?;
                 Ok(Response::Ballot(messages::vote_response_to_wire(&answer)))
             }
             Request::PreVote(ballot) => {
                 let ballot = messages::vote_request_from_wire(&ballot)?;
                 first_election.record_answer(from, ballot.last_log_id);
-                let is_permitted = first_election.permits(ballot.last_log_id);
+                let is_permitted = first_election.permits(ballot.last_log_id)
+                    && self.checks.tombstone.is_passed_by(ballot.last_log_id);
                 let mut answer = raft.pre_vote(ballot).await?;
                 answer.vote_granted &= is_permitted;
                 Ok(Response::Ballot(messages::vote_response_to_wire(&answer)))

@@ -40,6 +40,12 @@ pub trait ReplicaStandIn: Send + Sync {
     fn export(&self) -> Bytes;
     /// Replaces the state by an exported one. Returns when that would survive a crash.
     fn install(&self, exported: Bytes) -> BoxFuture<'_, ()>;
+
+    /// The record of the last replica that the node has dropped.
+    fn tombstone(&self) -> Option<v1::Tombstone>;
+    /// Replaces the log and the state by `tombstone`, whose vote is that of the next log. Returns
+    /// when that would survive a crash.
+    fn delete(&self, tombstone: v1::Tombstone) -> BoxFuture<'_, ()>;
 }
 
 /// The records of a log beside its entries.

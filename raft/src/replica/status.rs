@@ -8,8 +8,9 @@ use openraft::RaftMetrics;
 
 use crate::codec::Types;
 
-/// The status of a group on this node, as far as the node knows it.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// The status of a group on this node, as far as the node knows it. That of a vacant group is the
+/// default.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct GroupStatus {
     /// The leader, if one is known.
     pub leader: Option<NodeId>,

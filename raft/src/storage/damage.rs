@@ -6,7 +6,7 @@ use meridian_proto::raft::v1;
 use prost::Message as _;
 use rocksdb::{DB, DBRecoveryMode, ErrorKind};
 
-use crate::database::keys::{applied_key, deleted_key, installation_mark};
+use crate::database::keys::{applied_key, deleted_key, dropping_mark, installation_mark};
 use crate::database::{Family, column_of, columns, database_options};
 use crate::stored_log::{LogReader, Mark};
 
@@ -45,7 +45,8 @@ pub(crate) fn missing_entry(
 ) -> Result<Option<String>, Box<dyn std::error::Error>> {
     let [meta, state] = [Family::Meta, Family::State].map(|column| column_of(store, column));
     for group in logs.groups()? {
-        if store.get_cf(&meta, deleted_key(&group))?.is_some() {
+        let is_deleted = store.get_cf(&meta, deleted_key(&group))?.is_some();
+        if is_deleted || store.get_cf(&meta, dropping_mark(&group))?.is_some() {
             continue;
         }
         let applied = store.get_cf(&state, applied_key(&group))?;

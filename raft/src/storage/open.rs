@@ -8,7 +8,7 @@ use std::time::SystemTime;
 
 use rocksdb::DB;
 
-use super::{Storage, WriterThread};
+use super::{Storage, WriterThread, vacancies};
 use crate::database::collected::StateWriter;
 use crate::database::directory_lock::DirectoryLock;
 use crate::database::flush_times::FlushTimes;
@@ -100,12 +100,14 @@ impl Storage {
         let flush_times = FlushTimes::default();
         let options = append_options(&space, options.fsync, options.on_failure);
         let target = log_target(&inner, &space, &options, &versions, recovered);
+        let mut target = target.map_err(|error| engine(&error))?;
+        vacancies::finish_interrupted(&inner, &mut target).map_err(|error| engine(&error))?;
         let writer = Writer {
             store: Arc::clone(&inner),
             space: space.clone(),
             flush_times: flush_times.clone(),
             options: options.clone(),
-            target: target.map_err(|error| engine(&error))?,
+            target,
         };
         let (queue, thread) = writer.start().map_err(|error| engine(&error))?;
         let measuring = space.keep_measuring(&inner, compaction_trigger(&queue));
@@ -114,7 +116,7 @@ impl Storage {
             space: space.clone(),
             thread: Some(thread),
         });
-        Ok(Storage {
+        let storage = Storage {
             versions,
             _state_writer: Arc::new(StateWriter::start(&inner).map_err(|error| engine(&error))?),
             inner,
@@ -125,7 +127,9 @@ impl Storage {
             boot,
             _measuring: Arc::new(measuring),
             _writer: writer,
-        })
+        };
+        storage.reclaim_vacancies()?;
+        Ok(storage)
     }
 }
 

@@ -5,6 +5,7 @@ mod connection;
 mod publisher;
 mod reader;
 mod subscriber;
+mod watcher;
 mod will_client;
 
 use std::sync::Arc;
@@ -15,6 +16,7 @@ use fastrand::Rng;
 pub use publisher::{Publisher, Traffic};
 pub use reader::read_retained;
 pub use subscriber::Subscriber;
+pub use watcher::Watcher;
 pub use will_client::WillClient;
 
 use crate::cluster::{Cluster, Times};

@@ -7,6 +7,7 @@ use meridian_mqtt::packet::QoS;
 use super::{crash, disturb, isolate};
 use crate::cluster::{Cluster, Times};
 use crate::history::{Published, Shared};
+use crate::layout::SESSIONS_NODE;
 use crate::sim::{MS, SECOND};
 use crate::workload::WILL_CLIENTS;
 
@@ -62,4 +63,25 @@ pub(super) async fn delay_command(cluster: &Arc<Cluster>, history: &Shared, time
             return;
         }
     }
+}
+
+/// Pauses the node from which the node without replicas reads a region, again and again.
+pub(super) async fn fail_sources(cluster: &Cluster, history: &Shared, times: Times) {
+    let (sim, region) = (&cluster.sim, &cluster.layout.sharding.regions[0]);
+    while sim.now() < times.heal_from {
+        let node = cluster.node(SESSIONS_NODE);
+        if let Some(source) = node.and_then(|node| node.shards.named(region)?.remote.source()) {
+            let until = (sim.now() + 2500 * MS).min(times.heal_from);
+            sim.record(|| format!("the source of {region}, node {source}, pauses"));
+            disturb(cluster, history, until);
+            sim.stop(source.0, until);
+        }
+        sim.sleep(4 * SECOND).await;
+    }
+}
+
+/// Lets the events of a region come late to the nodes without a replica, as from busy sources.
+pub(super) fn delay_events(cluster: &Cluster) {
+    let region = &cluster.layout.sharding.regions[0];
+    cluster.network.delay_events(region, 500 * MS);
 }

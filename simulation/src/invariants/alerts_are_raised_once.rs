@@ -33,7 +33,16 @@ pub(super) fn check(view: &View<'_>, faults: &mut Vec<String>) {
     let expected = sequential(view);
     let mut by_node: BTreeMap<u64, Vec<(i64, String)>> = BTreeMap::new();
     for group in view.cluster.groups().values() {
-        for (node, events) in group.events() {
+        let mut replicas = group.events();
+        // No node need have all shards. The newest replica of each counts then, as node 0.
+        if view.cluster.layout.is_light() {
+            let newest = replicas
+                .into_iter()
+                .map(|(_, events)| events)
+                .max_by_key(Vec::len);
+            replicas = newest.map(|events| (0, events)).into_iter().collect();
+        }
+        for (node, events) in replicas {
             let bodies = events
                 .iter()
                 .filter_map(|record| log::Event::decode(&record[..]).ok()?.body);

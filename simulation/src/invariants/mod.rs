@@ -6,10 +6,12 @@ mod exactly_once_is_once;
 mod order_is_kept;
 mod refused_messages_never_arrive;
 mod replicas_agree;
+mod replicas_are_in_place;
 mod retained_is_the_last_acknowledged;
 mod sessions_have_one_owner;
 mod shared_messages_have_one_member;
 mod there_is_one_cluster;
+mod watchers_miss_nothing;
 mod wills_come_once;
 
 use meridian_core::router::MoveStage;
@@ -37,7 +39,7 @@ pub fn check(view: &View<'_>, settled: bool) -> Vec<String> {
         faults.push(format!("it heals: {}", unsettled(view).join("; ")));
     }
     type Check = fn(&View<'_>, &mut Vec<String>);
-    let all: [(&str, Check); 11] = [
+    let all: [(&str, Check); 12] = [
         (
             "acknowledged messages are delivered",
             acknowledged_messages_are_delivered::check,
@@ -61,6 +63,7 @@ pub fn check(view: &View<'_>, settled: bool) -> Vec<String> {
         ("wills come once", wills_come_once::check),
         ("alerts are raised once", alerts_are_raised_once::check),
         ("there is one cluster", there_is_one_cluster::check),
+        ("watchers miss nothing", watchers_miss_nothing::check),
     ];
     for (name, check) in all {
         let mut found = Vec::new();
@@ -80,6 +83,9 @@ pub fn check_so_far(view: &View<'_>) -> Vec<String> {
     let mut repeated = Vec::new();
     exactly_once_is_once::check(view, &mut repeated);
     faults.extend((repeated.iter()).map(|fault| format!("exactly once is once: {fault}")));
+    let mut missed = Vec::new();
+    watchers_miss_nothing::check(view, &mut missed);
+    faults.extend((missed.iter()).map(|fault| format!("watchers miss nothing: {fault}")));
     faults
 }
 
@@ -96,6 +102,7 @@ fn unsettled(view: &View<'_>) -> Vec<String> {
     let mut missing = Vec::new();
     acknowledged_messages_are_delivered::check(view, &mut missing);
     shared_messages_have_one_member::check_none_is_lost(view, &mut missing);
+    watchers_miss_nothing::check_open(view, &mut missing);
     left.extend(missing.into_iter().take(3));
     there_is_one_cluster::check(view, &mut left);
     groups_left(view.cluster, &mut left);
@@ -133,8 +140,13 @@ fn groups_left(cluster: &Cluster, left: &mut Vec<String>) {
         }
         let statuses = group.statuses();
         let leaders = statuses.iter().filter(|one| one.leads).count();
-        if leaders != 1 || statuses.len() < cluster.ids.len() {
+        if leaders != 1 {
             left.push(format!("{name} has {leaders} leaders: {statuses:?}"));
+        }
+        let wanted = replicas_are_in_place::wanted_nodes(cluster, name, left);
+        let nodes: Vec<u64> = statuses.iter().map(|one| one.node).collect();
+        if nodes != wanted {
+            left.push(format!("{name} is on the nodes {nodes:?}, not {wanted:?}"));
         }
         let last = statuses.iter().map(|one| one.last).max();
         let is_behind = |one: &ReplicaStatus| Some(one.applied) != last;
@@ -159,7 +171,9 @@ fn node_left(cluster: &Cluster, id: u64, node: &Node, left: &mut Vec<String>) {
         }
     }
     for shard in node.shards.iter() {
-        let state = shard.state.lock();
+        let Some(state) = shard.replica() else {
+            continue;
+        };
         for run in state.connected_runs() {
             if run.boot != cluster.boot(run.node.0) {
                 left.push(format!(

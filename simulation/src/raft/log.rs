@@ -14,19 +14,21 @@ pub(super) struct Log {
 }
 
 impl Log {
-    /// The log of a group that node 1 has founded with the voters `nodes`, and led in term 1 for
-    /// `commands`. The next election has begun.
-    pub(super) fn founded(nodes: &[u64], commands: &[bytes::Bytes]) -> Self {
+    /// The log of a group that node 1 has led in term 1, for the changes to these `members`, each
+    /// with its voters and its learners, and for `commands`. The next election has begun.
+    pub(super) fn founded(members: &[(&[u64], &[u64])], commands: &[bytes::Bytes]) -> Self {
         let address = |node: &u64| (*node, format!("node-{node}"));
-        let members = v1::entry::Payload::Membership(v1::Membership {
-            configs: vec![v1::Voters {
-                nodes: nodes.to_vec(),
-            }],
-            nodes: nodes.iter().map(address).collect(),
+        let members = members.iter().map(|(voters, learners)| {
+            v1::entry::Payload::Membership(v1::Membership {
+                configs: vec![v1::Voters {
+                    nodes: voters.to_vec(),
+                }],
+                nodes: voters.iter().chain(*learners).map(address).collect(),
+            })
         });
         let commands = commands.iter().cloned().map(v1::entry::Payload::Command);
         let mut log = Log::default();
-        for (index, payload) in (0..).zip([members].into_iter().chain(commands)) {
+        for (index, payload) in (0..).zip(members.chain(commands)) {
             let (term, node) = (u64::from(index > 0), 1);
             log.change(LogChange::Append(v1::Entry {
                 log_id: Some(v1::LogId { term, node, index }),

@@ -2,7 +2,8 @@
 //!
 //! `broker ─► meridian-raft, openraft ─► **replicas** ─► disks`. The guarantees of Raft are
 //! checked, too: two entries applied at one index, replicas that differ, a fork, or a crash that
-//! loses entries that the leader has counted, fail the run.
+//! loses entries that the leader has counted, fail the run. So does a replica that is dropped while
+//! a voter has none.
 
 mod disk;
 mod log;
@@ -21,12 +22,14 @@ pub use disk::Disks;
 use fastrand::Rng;
 use log::Log;
 use meridian_proto::NodeId;
-use meridian_raft::stand_in::{AnyMachine, LogChange, SimulatedGroup};
+use meridian_proto::raft::v1;
+use meridian_raft::stand_in::{AnyMachine, LogChange, StateStandIn};
 use meridian_raft::{AnyGroup, GroupInit, GroupOptions, OpenGroupError, Transport};
 use meridian_shard::META_GROUP;
 use observer::Observer;
 use parking_lot::Mutex;
 use replica::{Flushed, Replica};
+use store::Shared;
 
 use crate::defect::{Defect, Plan};
 use crate::sim::Sim;
@@ -52,7 +55,9 @@ struct Member {
     flushed: Arc<Mutex<Flushed>>,
     /// The node's own data, while it runs with others.
     set_aside: Option<Arc<Mutex<Flushed>>>,
-    /// Set from the moment in which the node opens the group, until it crashes.
+    /// The state in memory, for all replicas that the node has until it crashes.
+    store: Shared,
+    /// Set from the moment in which the node opens a replica, until it drops it or crashes.
     replica: Option<Arc<Replica>>,
     /// Set once Raft has started.
     raft: Option<AnyGroup>,
@@ -88,7 +93,15 @@ impl Group {
     /// Makes `nodes` the voters, before any of them runs. Their logs begin with `commands`.
     pub fn found(&self, nodes: &[u64], commands: &[Bytes]) {
         for node in nodes {
-            let log = Log::founded(nodes, commands);
+            let log = Log::founded(&[(nodes, &[])], commands);
+            self.with(*node, |member| member.flushed.lock().log = log);
+        }
+    }
+
+    /// The same with `learners`. As in a real cluster, the first voter has begun alone.
+    pub fn found_with_learners(&self, voters: &[u64], learners: &[u64], commands: &[Bytes]) {
+        for node in voters.iter().chain(learners) {
+            let log = Log::founded(&[(&voters[..1], &[]), (voters, learners)], commands);
             self.with(*node, |member| member.flushed.lock().log = log);
         }
     }
@@ -100,17 +113,84 @@ impl Group {
     pub async fn open(
         self: &Arc<Self>,
         node: u64,
+        vacant: &AnyGroup,
         machine: Box<dyn AnyMachine>,
         transport: &Transport,
         init: GroupInit,
-    ) -> Result<SimulatedGroup, OpenGroupError> {
-        let flushed = self.with(node, |member| Arc::clone(&member.flushed));
-        let replica = Arc::new(Replica::open(self, node, flushed, machine));
-        self.with(node, |member| member.replica = Some(Arc::clone(&replica)));
-        let (store, options) = (Arc::new(replica.store.clone()), self.options(node));
-        let raft = AnyGroup::open_simulated(replica, &self.name, &options, transport, init).await?;
-        self.with(node, |member| member.raft = Some(raft.clone()));
-        Ok((raft, store))
+    ) -> Result<(), OpenGroupError> {
+        let (flushed, store) = self.with(node, |member| {
+            (Arc::clone(&member.flushed), member.store.clone())
+        });
+        // All other groups were founded by the run, or by the cluster.
+        let init = match flushed.lock().is_apart {
+            true => init,
+            false => GroupInit::Join,
+        };
+        let replica = Arc::new(Replica::open(self, node, (flushed, store), machine));
+        let _former = self.with(node, |member| member.replica.replace(Arc::clone(&replica)));
+        let options = self.options(node);
+        let opening = vacant.open_simulated(replica, &options, transport, init);
+        opening.await?;
+        self.with(node, |member| member.raft = Some(vacant.clone()));
+        Ok(())
+    }
+
+    /// The state on `node` for readers, until the node crashes.
+    #[must_use]
+    pub fn state(&self, node: u64) -> Arc<dyn StateStandIn> {
+        Arc::new(self.with(node, |member| member.store.clone()))
+    }
+
+    /// Whether the disk of `node` has a replica.
+    #[must_use]
+    pub fn has_data(&self, node: u64) -> bool {
+        self.with(node, |member| {
+            let flushed = member.flushed.lock();
+            let last = flushed.log.last_index().max(flushed.state.applied_index());
+            flushed.is_apart || last.is_some()
+        })
+    }
+
+    /// Whether `node` has ever dropped a replica.
+    #[must_use]
+    pub fn has_dropped(&self, node: u64) -> bool {
+        self.with(node, |member| member.flushed.lock().tombstone.is_some())
+    }
+
+    /// Replaces the replica of `node` by `tombstone`. Flushes that are still in progress go to the
+    /// former data.
+    fn delete(&self, node: u64, tombstone: v1::Tombstone) {
+        self.check_other_copies(node);
+        let mut flushed = Flushed {
+            tombstone: Some(tombstone),
+            ..Flushed::default()
+        };
+        if let Some(vote) = tombstone.vote {
+            flushed.log.change(LogChange::Vote(vote));
+        }
+        // The state machine is dropped without a lock.
+        let _former = self.with(node, |member| {
+            member.flushed = Arc::new(Mutex::new(flushed));
+            *member.store.0.lock() = Default::default();
+            (member.replica.take(), member.raft.take())
+        });
+        let event = || {
+            format!(
+                "node {node} drops {} at entry {}",
+                self.name, tombstone.removed_at
+            )
+        };
+        self.sim.record(event);
+    }
+
+    /// Checks that the group has all its copies without that of `node`.
+    fn check_other_copies(&self, node: u64) {
+        let voters = self.observer.lock().voters();
+        let lacks_copy = |voter: &u64| *voter == node || !self.has_data(*voter);
+        if let Some(voter) = voters.into_iter().find(lacks_copy) {
+            let fault = format!("node {node} drops its replica, and the voter {voter} has none");
+            self.observer.lock().faults.push(fault);
+        }
     }
 
     /// The options of the broker, but with logs so short that a run has flushes and snapshots.
@@ -124,7 +204,11 @@ impl Group {
         };
         GroupOptions {
             flush_after_entries: rng.u64(flush_after),
-            keep_entries: rng.u64(keep),
+            keep_entries: match self.plan.provoked() {
+                // A replica that returns must get the log from its beginning.
+                Some(Defect::ForgetsRemoval) => 100_000,
+                _ => rng.u64(keep),
+            },
             stores_each_commit: self.name == META_GROUP,
             ..GroupOptions::new(NodeId(node))
         }
@@ -156,6 +240,7 @@ impl Group {
         // The state machine is dropped without a lock.
         let (replica, _raft, flushed) = self.with(node, |member| {
             let flushed = Arc::clone(&member.flushed);
+            member.store = Shared::default();
             (member.replica.take(), member.raft.take(), flushed)
         });
         let Some(replica) = replica else { return };
@@ -207,7 +292,8 @@ impl Group {
     /// The replicas of the running nodes, and their Raft.
     fn running(&self) -> Vec<(u64, Arc<Replica>, AnyGroup)> {
         let running = |(node, member): (&u64, &Member)| {
-            Some((*node, member.replica.clone()?, member.raft.clone()?))
+            let raft = member.raft.clone().filter(|raft| !raft.is_vacant())?;
+            Some((*node, member.replica.clone()?, raft))
         };
         self.members.lock().iter().filter_map(running).collect()
     }

@@ -35,6 +35,17 @@ impl Observer {
         false
     }
 
+    /// The voters by the last change of the members that any node has applied.
+    pub(super) fn voters(&self) -> Vec<u64> {
+        let mut entries = self.applied.values().rev();
+        let members = entries.find_map(|(entry, _)| match &entry.payload {
+            Some(v1::entry::Payload::Membership(members)) => Some(&members.configs),
+            _ => None,
+        });
+        let configs = members.into_iter().flatten();
+        configs.flat_map(|voters| voters.nodes.clone()).collect()
+    }
+
     /// Notes the fingerprint of the state of `node` after the entry `index`.
     pub(super) fn compare(&mut self, node: u64, index: u64, fingerprint: u64) {
         match self.fingerprints.get(&index).copied() {

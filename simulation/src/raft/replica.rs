@@ -36,8 +36,10 @@ pub(super) struct Flushed {
     pub(super) state: State,
     /// Whether the node has begun these data by itself, as a second cluster.
     pub(super) is_apart: bool,
-    /// Whether the provoked defect would forget a part of `state`.
+    /// Whether the provoked defect would forget a part of `state`, or misread `log`.
     pub(super) is_exposed: bool,
+    /// The record of the last replica that the node has dropped.
+    pub(super) tombstone: Option<v1::Tombstone>,
 }
 
 /// See the module.
@@ -58,7 +60,7 @@ impl Replica {
     pub(super) fn open(
         group: &Arc<Group>,
         node: u64,
-        flushed: Arc<Mutex<Flushed>>,
+        (flushed, store): (Arc<Mutex<Flushed>>, Shared),
         machine: Box<dyn AnyMachine>,
     ) -> Self {
         let (log, state) = {
@@ -71,7 +73,7 @@ impl Replica {
             flushed,
             has_crashed: Arc::default(),
             log: Mutex::new(log),
-            store: Shared::default(),
+            store,
             position: Mutex::default(),
             machine: Mutex::new(machine),
         };
@@ -102,7 +104,31 @@ impl Replica {
         }
     }
 
+    /// Lets the disk fail in the middle of `changes`, if these begin the log of a replica that
+    /// returns, and the run provokes that. It has flushed the first entry then, and nothing more.
+    fn tear(&self, changes: &[LogChange]) {
+        let is_provoked = self.group.plan.provoked() == Some(Defect::ForgetsRemoval);
+        if !is_provoked || self.flushed.lock().tombstone.is_none() {
+            return;
+        }
+        let is_first = |change: &LogChange| match change {
+            LogChange::Append(entry) => entry.log_id.is_some_and(|id| id.index == 0),
+            _ => false,
+        };
+        if let Some(first) = changes.iter().position(is_first) {
+            let mut flushed = self.flushed.lock();
+            for change in &changes[..=first] {
+                flushed.log.change(change.clone());
+            }
+            flushed.is_exposed = true;
+            self.crash();
+        }
+    }
+
     fn store_state(&self, state: State) {
+        if self.has_crashed.load(Ordering::Relaxed) {
+            return;
+        }
         let provoked = self.group.plan.provoked();
         let mut flushed = self.flushed.lock();
         flushed.is_exposed = provoked.is_some_and(|defect| forgets_part_of(defect, &state.store));
@@ -173,6 +199,7 @@ impl ReplicaStandIn for Replica {
             self.inspect(change);
             self.log.lock().change(change.clone());
         }
+        self.tear(&changes);
         let (sim, node) = (&self.group.sim, self.node);
         let (flushed, has_crashed) = (Arc::clone(&self.flushed), Arc::clone(&self.has_crashed));
         sim.at(self.group.disks.flush(node, sim.now()), move |sim| {
@@ -241,6 +268,19 @@ impl ReplicaStandIn for Replica {
             self.store_state(state.clone());
             self.restore(state);
             self.observe(last + 1);
+        }
+        .boxed()
+    }
+
+    fn tombstone(&self) -> Option<v1::Tombstone> {
+        let forgets = self.group.plan.defect() == Some(Defect::ForgetsRemoval);
+        self.flushed.lock().tombstone.filter(|_| !forgets)
+    }
+
+    fn delete(&self, tombstone: v1::Tombstone) -> BoxFuture<'_, ()> {
+        async move {
+            self.write_tables().await;
+            self.group.delete(self.node, tombstone);
         }
         .boxed()
     }

@@ -98,7 +98,9 @@ pub(crate) const TABLE: &[(&str, &str, Option<Role>, &str, Callers)] = &[
     ("post",   "/api/v1/graphql", VIEWER, "", ALL),
     ("get",    "/api/v1/nodes", VIEWER, "", PROVIDER),
     ("post",   "/api/v1/nodes/{id}/{what}", OPERATOR, "node.change", PROVIDER),
+    ("post",   "/api/v1/nodes/{id}/copies/{copies}", OPERATOR, "node.copies", PROVIDER),
     ("post",   "/api/v1/cluster/promote", ADMIN, "cluster.promote", PROVIDER),
+    ("get",    "/api/v1/cluster/load", VIEWER, "", PROVIDER),
     ("post",   "/api/v1/cluster/rebalance", OPERATOR, "cluster.rebalance", PROVIDER),
     ("get",    "/api/v1/problems", VIEWER, "", PROVIDER),
     ("get",    "/api/v1/regions", VIEWER, "", ALL),
@@ -155,7 +157,7 @@ pub(crate) const TABLE: &[(&str, &str, Option<Role>, &str, Callers)] = &[
 /// Whether a call serves to find out why a node does not reach its cluster, or to repair that. No
 /// such call shows the data of devices, or changes a cluster that works.
 pub(crate) fn is_for_repair(method: &Method, path: &str) -> bool {
-    const SHOWN: &str = "nodes shards regions problems sinks clients config audit";
+    const SHOWN: &str = "nodes shards cluster/load regions problems sinks clients config audit";
     let Some(path) = path.strip_prefix("/api/v1/") else {
         return true;
     };

@@ -25,6 +25,7 @@ use utoipa::ToSchema;
 use crate::access::caller::Caller;
 use crate::access::recording::AuditedObject;
 use crate::displacement::largest_owner_first;
+use crate::history::event_log::ShardEventLog;
 use crate::history::schemas::Acknowledged;
 use crate::history::{events, stored};
 use crate::http::answer::{Long, Paged};
@@ -302,7 +303,8 @@ fn split(event_id: &str) -> Option<(&str, Offset)> {
 
 /// Reads an alert from the history, or else from the event log.
 async fn find(api: &Api, id: String) -> Result<Option<v1::Alert>, HttpProblem> {
-    if let Some((shard, offset)) = split(&id).filter(|_| stored::is_complete(&api.node)) {
+    let is_ready = stored::is_ready(&api.node).await?;
+    if let Some((shard, offset)) = split(&id).filter(|_| is_ready) {
         let shard = shard.to_owned();
         let found = stored::read(&api.node, move |history| history.alert(&shard, offset.0));
         if let Some(alert) = found.await?.filter(|alert| alert.event_id == id) {
@@ -316,14 +318,11 @@ async fn find(api: &Api, id: String) -> Result<Option<v1::Alert>, HttpProblem> {
         let Some((shard, offset)) = place else {
             return Ok(None);
         };
-        let logged = {
-            let state = shard.state.lock();
-            state.first_offset()..state.next_offset()
-        };
-        if !logged.contains(&offset) {
+        let log = ShardEventLog { node: &node, shard };
+        if !log.offsets()?.contains(&offset) {
             return Ok(None);
         }
-        let events = shard.events(offset, 1)?;
+        let events = log.events(offset, 1)?;
         Ok(events.first().and_then(|(_, event)| match &event.body {
             Some(log::event::Body::Alert(alert)) if alert.event_id == id => Some(alert.clone()),
             _ => None,

@@ -148,12 +148,10 @@ pub(crate) async fn find(
     let known = acknowledgements::by_event(&api.node.cluster.meta.lock());
     let places = PlaceFences::new(api.node.cluster.meta.lock().fences().clone());
     let rows = match &filter.device {
-        Some(device) => StoredEvents::AlertsOfDevices(keys_of(
-            &api.node,
-            regions,
-            device,
-            filter.region.as_deref(),
-        )),
+        Some(device) => {
+            let keys = keys_of(&api.node, regions, device, filter.region.as_deref());
+            StoredEvents::AlertsOfDevices(keys.await?)
+        }
         None => StoredEvents::Alerts(filter.fence.clone().filter(|fence| !fence.is_empty())),
     };
     let pick = move |event: &log::Event| {

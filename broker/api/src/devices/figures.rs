@@ -140,8 +140,10 @@ pub(crate) async fn list(
     filter.since = filter.since.max(first_ms);
     filter.fence = (filter.fence).map(|id| fences::whole_id(&api.node, caller.regions(), &id));
     let region = filter.region.as_deref();
-    let keys = (filter.device.as_deref())
-        .map(|device| stored::keys_of(&api.node, caller.regions(), device, region));
+    let keys = match &filter.device {
+        Some(device) => Some(stored::keys_of(&api.node, caller.regions(), device, region).await?),
+        None => None,
+    };
     let regions = caller.regions().clone();
     let find = move |history: &HistoryReader<'_>| {
         let mut periods = filter.periods(history, keys);

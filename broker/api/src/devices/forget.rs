@@ -6,40 +6,29 @@
 //! more at the end.
 
 use std::collections::HashSet;
-use std::io;
-use std::sync::Arc;
-use std::time::Duration;
 
 use axum::Json;
 use axum::extract::State;
 use meridian_base::clock::wall_ms;
-use meridian_base::runtime;
 use meridian_core::shards::Shard;
 use meridian_gateways::http::HttpProblem;
-use meridian_geo_engine::{DeviceView, Residence};
+use meridian_geo_engine::DeviceView;
 use meridian_node::node::Node;
-use meridian_shard::{DeviceTopics, QueueSearch, log};
+use meridian_shard::{QueueSearch, log};
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use super::forget_search::{DEVICES_MAX, Forgotten};
 use crate::access::caller::Caller;
-use crate::devices::{
-    DeviceSelection, commands, forget_feeds, key, links, matching, unknown, vehicles, view,
-    without_internals,
-};
-use crate::history::events;
+use crate::device_list::DeviceSelection;
+use crate::device_states::view;
+use crate::devices::{commands, forget_feeds, key, links, unknown, vehicles, without_internals};
 use crate::http::request::{Name, Parameters};
 use crate::http::shared_parameters::{DeviceInPath, RegionOfDevice};
 use crate::located::moving_region;
+use crate::questions::QueryFailure;
 use crate::{Api, ApiState};
-use meridian_core::history;
-use std::collections::BTreeSet;
 
-/// Devices that one command forgets.
-const DEVICES_MAX: usize = 500;
-/// How long the search for their retained messages may take in total. The replicas search again
-/// when they apply the command, and serve no client of the shard meanwhile.
-const SEARCH_TIMEOUT: Duration = Duration::from_millis(10);
 /// Events, or rows of the history, that one command erases.
 const EVENTS_MAX: usize = 10_000;
 /// Messages in queues that one command looks at, approximately.
@@ -52,104 +41,61 @@ const REPORTS_IN_PROTOBUF: [&str; 4] = [
     "$protobuf/geo/{region}/{device}/figures",
 ];
 
-/// The devices to delete.
-struct Forgotten {
-    keys: HashSet<String>,
-    /// The patterns of `geo.input`, of the other settings for input topics, of the topics of sinks,
-    /// and of reports in protobuf.
-    inputs: Vec<String>,
-    topics: DeviceTopics,
+/// The devices with these keys, and the topics that they have in this cluster.
+fn with_topics(node: &Node, keys: HashSet<String>) -> Forgotten {
+    let settings = node.cluster.agreed.settings();
+    let device_keys = node.cluster.agreed.device_keys();
+    let (of_devices, feeds): (Vec<_>, Vec<_>) = settings
+        .inputs
+        .iter()
+        .partition(|input| input.is_of_one_device());
+    let mut inputs: Vec<String> = of_devices.iter().map(ToString::to_string).collect();
+    inputs.extend(node.broker.tracking.sink_topics.device_patterns());
+    inputs.extend(REPORTS_IN_PROTOBUF.map(String::from));
+    let feeds: Vec<String> = feeds
+        .iter()
+        .filter_map(|feed| feed.for_log(device_keys.by_region))
+        .collect();
+    if !feeds.is_empty() {
+        // The first pattern that matches counts, and that of a feed may match reports.
+        let reports = REPORTS_IN_PROTOBUF.map(|report| report.replace("$protobuf/", ""));
+        inputs.extend(reports.into_iter().chain(feeds));
+    }
+    Forgotten::new(node, keys, inputs)
 }
 
-impl Forgotten {
-    fn new(node: &Node, keys: HashSet<String>) -> Arc<Self> {
-        let settings = node.cluster.agreed.settings();
-        let device_keys = node.cluster.agreed.device_keys();
-        let (of_devices, feeds): (Vec<_>, Vec<_>) = settings
-            .inputs
-            .iter()
-            .partition(|input| input.is_of_one_device());
-        let mut inputs: Vec<String> = of_devices.iter().map(ToString::to_string).collect();
-        inputs.extend(node.broker.tracking.sink_topics.device_patterns());
-        inputs.extend(REPORTS_IN_PROTOBUF.map(String::from));
-        let feeds: Vec<String> = feeds
-            .iter()
-            .filter_map(|feed| feed.for_log(device_keys.by_region))
-            .collect();
-        if !feeds.is_empty() {
-            // The first pattern that matches counts, and that of a feed may match reports.
-            let reports = REPORTS_IN_PROTOBUF.map(|report| report.replace("$protobuf/", ""));
-            inputs.extend(reports.into_iter().chain(feeds));
-        }
-        let topics = DeviceTopics::new(&inputs, device_keys);
-        Arc::new(Forgotten {
-            keys,
-            inputs,
-            topics,
-        })
-    }
-
-    /// The device that a message is about, if it is one of these.
-    fn device_of(&self, message: &log::Message) -> Option<String> {
-        let device = self.topics.device_of(message)?;
-        self.keys.contains(&*device).then(|| device.into_owned())
-    }
-
-    /// Whether a shard knows a device, or has retained messages of it.
-    fn is_known_in(&self, shard: &Shard, key: &str) -> bool {
-        let state = shard.state.lock();
-        state.residence(key) != Residence::Unknown
-            || !state.retained_topics_of(key, &self.topics).is_empty()
-    }
-
-    /// Deletes the state and the retained messages of those devices in a shard that `is_meant`
-    /// selects.
-    async fn delete_states(
-        &self,
-        shard: &Shard,
-        is_meant: fn(&Self, &Shard, &str) -> bool,
-    ) -> Result<(), HttpProblem> {
-        let mut keys = self.keys.iter();
+/// Deletes the states and the retained messages of the devices in all shards or, with `only_moved`,
+/// of those that have come from another shard.
+async fn delete_states(
+    node: &Node,
+    forgotten: &Forgotten,
+    only_moved: bool,
+) -> Result<(), HttpProblem> {
+    for shard in node.shards.iter() {
+        let mut next = 0;
         loop {
-            let devices = self.next_in(shard, &mut keys, is_meant).await;
+            let devices = forgotten.next_states((node, shard), only_moved, &mut next);
+            let devices = devices.await.map_err(unfinished)?;
             if devices.is_empty() {
-                return Ok(());
+                break;
             }
-            let inputs = self.inputs.clone();
+            let inputs = forgotten.inputs.clone();
             let forget = log::ForgetDevices { devices, inputs };
             propose(shard, log::command::Body::ForgetDevices(forget)).await?;
         }
     }
+    Ok(())
+}
 
-    /// Takes devices from `keys` until one command has enough of those that `is_meant` selects.
-    /// Returns none if no such device is left.
-    async fn next_in<'a>(
-        &self,
-        shard: &Shard,
-        keys: &mut impl Iterator<Item = &'a String>,
-        is_meant: fn(&Self, &Shard, &str) -> bool,
-    ) -> Vec<String> {
-        let mut meant = Vec::new();
-        let mut searched = Duration::ZERO;
-        while meant.len() < DEVICES_MAX
-            && searched < SEARCH_TIMEOUT
-            && let Some(key) = keys.next()
-        {
-            let begun = runtime::now();
-            if is_meant(self, shard, key) {
-                searched += runtime::since(begun);
-                meant.push(key.clone());
-            }
-            tokio::task::yield_now().await;
-        }
-        meant
-    }
+/// Searches the queues of the sessions after client id `after`. Each node has all shards that have
+/// sessions.
+fn search_queues(forgotten: &Forgotten, shard: &Shard, after: &str) -> Option<QueueSearch> {
+    let state = shard.replica()?;
+    state.search_queues(after, QUEUED_MAX, |message| forgotten.device_of(message))
+}
 
-    /// Searches the queues of the sessions after client id `after`.
-    fn search_queues(&self, shard: &Shard, after: &str) -> Option<QueueSearch> {
-        let state = shard.state.lock();
-        state.search_queues(after, QUEUED_MAX, |message| self.device_of(message))
-    }
+fn unfinished(failure: QueryFailure) -> HttpProblem {
+    HttpProblem::unavailable(format!("only some data were deleted, because {failure}"))
 }
 
 #[derive(Serialize, ToSchema)]
@@ -180,11 +126,11 @@ pub(crate) async fn forget(
     parameters: Parameters,
 ) -> Result<Json<DeletedDevices>, HttpProblem> {
     // Only an admin forgets devices, and sees all regions of the cluster or of its tenant.
-    let key = key(&api, caller.regions(), &device, &parameters)?;
+    let key = key(&api, caller.regions(), &device, &parameters).await?;
     let accounts = api.node.broker.auth.cluster();
     if caller.tenant.is_none()
         && parameters.get("region").is_none()
-        && let Some(view) = view(&api.node, &key)
+        && let Some(view) = view(&api.node, &key).await?
         && accounts.tenant_of_region(&view.region).is_some()
     {
         // The request may repeat one for the provider's device of this name.
@@ -204,7 +150,7 @@ async fn forget_one(
     key: String,
 ) -> Result<Json<DeletedDevices>, HttpProblem> {
     catch_up(api).await?;
-    let forgotten = Forgotten::new(&api.node, HashSet::from([key]));
+    let forgotten = with_topics(&api.node, HashSet::from([key]));
     if has_data(api, &forgotten).await? {
         return forget_all(api, &forgotten).await;
     }
@@ -244,32 +190,25 @@ pub(crate) async fn forget_silent(
     };
     catch_up(&api).await?;
     let since_ms = wall_ms().saturating_sub(i64::try_from(silent.as_millis()).unwrap_or(i64::MAX));
-    let (mut keys, own) = (
-        HashSet::new(),
-        DeviceSelection::of_regions(caller.regions()),
-    );
-    for shard in api.node.shards.iter() {
-        let devices = matching(shard, &own, "", usize::MAX).await;
-        let is_silent =
-            |device: &DeviceView| device.heard_ms.unwrap_or(device.last.ts_ms) < since_ms;
-        keys.extend(
-            devices
-                .into_iter()
-                .filter(|(_, device)| is_silent(device))
-                .map(|(key, _)| key),
-        );
-    }
+    let mut keys = HashSet::new();
+    let add_if_silent = |key: String, device: DeviceView| {
+        if device.heard_ms.unwrap_or(device.last.ts_ms) < since_ms {
+            keys.insert(key);
+        }
+    };
+    let own = DeviceSelection::of_regions(caller.regions());
+    own.for_each(&api.node, add_if_silent).await?;
     if keys.is_empty() {
         return Ok(Json(DeletedDevices {
             devices: 0,
             events: 0,
         }));
     }
-    let deleted = forget_all(&api, &Forgotten::new(&api.node, keys)).await;
+    let deleted = forget_all(&api, &with_topics(&api.node, keys)).await;
     deleted.map_err(|problem| without_internals(&caller, problem))
 }
 
-/// Data that this node's replicas do not have yet would not be found.
+/// Data that this node's replicas and sources do not have yet would not be found.
 async fn catch_up(api: &Api) -> Result<(), HttpProblem> {
     if api.node.broker.tracking.catch_up_all().await && api.node.cluster.meta.catch_up().await {
         return Ok(());
@@ -281,22 +220,24 @@ async fn catch_up(api: &Api) -> Result<(), HttpProblem> {
 
 /// Whether there is anything of the devices. An earlier deletion may have ended after the state,
 /// and before the messages.
-async fn has_data(api: &Api, forgotten: &Arc<Forgotten>) -> Result<bool, HttpProblem> {
-    let is_known = |shard: &Shard| {
-        let mut keys = forgotten.keys.iter();
-        keys.any(|key| forgotten.is_known_in(shard, key))
-    };
-    if api.node.shards.iter().any(is_known) {
-        return Ok(true);
+async fn has_data(api: &Api, forgotten: &Forgotten) -> Result<bool, HttpProblem> {
+    let node = &*api.node;
+    for shard in node.shards.iter() {
+        let mut next = 0;
+        let known = forgotten.next_states((node, shard), false, &mut next);
+        if !known.await?.is_empty() {
+            return Ok(true);
+        }
     }
-    for shard in api.node.shards.iter() {
-        if !events_of(api, shard, forgotten).await?.is_empty()
-            || erase_history(shard, forgotten, false).await?
+    for shard in node.shards.iter() {
+        let mut rows = forgotten.row_searches(shard);
+        if !forgotten.events(node, shard).await?.is_empty()
+            || !rows.next(node, shard).await?.is_empty()
         {
             return Ok(true);
         }
         let mut after = String::new();
-        while let Some(search) = forgotten.search_queues(shard, &after) {
+        while let Some(search) = search_queues(forgotten, shard, &after) {
             if !search.devices.is_empty() {
                 return Ok(true);
             }
@@ -324,10 +265,7 @@ async fn erase_in_meta_group(node: &Node, forgotten: &Forgotten) -> Result<bool,
     vehicles::store::erase(node, &forgotten.keys).await
 }
 
-async fn forget_all(
-    api: &Api,
-    forgotten: &Arc<Forgotten>,
-) -> Result<Json<DeletedDevices>, HttpProblem> {
+async fn forget_all(api: &Api, forgotten: &Forgotten) -> Result<Json<DeletedDevices>, HttpProblem> {
     if let Some(region) = moving_region(&api.node) {
         return Err(HttpProblem::unavailable(format!(
             "the data of region {region} are moving to its own shard, so nothing was deleted: try again when \
@@ -339,12 +277,8 @@ async fn forget_all(
     erase_dead_letters(api, forgotten).await?;
     links::remove_of_devices(&api.node, &forgotten.keys).await?;
     erase_in_meta_group(&api.node, forgotten).await?;
-    for shard in api.node.shards.iter() {
-        forgotten
-            .delete_states(shard, Forgotten::is_known_in)
-            .await?;
-    }
-    let cleared = forget_feeds::clear_retained(&api.node, &forgotten.keys).await;
+    delete_states(&api.node, forgotten, false).await?;
+    let cleared = forget_feeds::clear_retained(&api.node, &forgotten.sorted).await;
     cleared.map_err(|error| {
         HttpProblem::unavailable(format!(
             "a retained message was not deleted: {error}; repeat the request to delete the remaining data"
@@ -352,7 +286,8 @@ async fn forget_all(
     })?;
     let mut erased = 0;
     for shard in api.node.shards.iter() {
-        let found = events_of(api, shard, forgotten).await?;
+        let found = forgotten.events(&api.node, shard).await;
+        let found = found.map_err(unfinished)?;
         erased += found.len();
         for events in found.chunks(EVENTS_MAX) {
             let events = events.to_vec();
@@ -365,14 +300,9 @@ async fn forget_all(
     }
     // From now on, no shard takes a device that another one released before the deletion. Some may
     // have done so after the first search.
+    delete_states(&api.node, forgotten, true).await?;
     for shard in api.node.shards.iter() {
-        let has_come = |_: &Forgotten, shard: &Shard, key: &str| {
-            shard.state.lock().residence(key).moves() > Some(0)
-        };
-        forgotten.delete_states(shard, has_come).await?;
-    }
-    for shard in api.node.shards.iter() {
-        erase_history(shard, forgotten, true).await?;
+        erase_history(&api.node, shard, forgotten).await?;
     }
     // Sinks may have read the events before these were erased.
     let erased_letters = api.node.cluster.dead_letters.erase(&forgotten.keys).await;
@@ -389,26 +319,19 @@ async fn forget_all(
     }))
 }
 
-/// Returns whether the history of a shard has rows of the devices, and deletes them if `deletes`.
+/// Deletes the rows of the devices from the history of a shard.
 async fn erase_history(
+    node: &Node,
     shard: &Shard,
-    forgotten: &Arc<Forgotten>,
-    deletes: bool,
-) -> Result<bool, HttpProblem> {
-    let days: Vec<i64> = {
-        let state = shard.state.lock();
-        state.history_days().sizes().map(|(day, _)| day).collect()
-    };
-    let keys: Arc<BTreeSet<String>> = Arc::new(forgotten.keys.iter().cloned().collect());
-    let mut has_rows = false;
-    for day in days {
-        let keys = Arc::clone(&keys);
-        let rows = history::read_stored(shard, move |own| own.erasure(&keys, day));
-        let rows = rows.await.ok_or_else(|| {
-            HttpProblem::unavailable("this node is replacing a shard: repeat the request")
-        })?;
-        has_rows |= !rows.is_empty();
-        for rows in rows.chunks(EVENTS_MAX).filter(|_| deletes) {
+    forgotten: &Forgotten,
+) -> Result<(), HttpProblem> {
+    let mut searches = forgotten.row_searches(shard);
+    loop {
+        let rows = searches.next(node, shard).await.map_err(unfinished)?;
+        if rows.is_empty() {
+            return Ok(());
+        }
+        for rows in rows.chunks(EVENTS_MAX) {
             let change = log::ChangeHistory {
                 rows: rows.to_vec(),
                 ..Default::default()
@@ -416,7 +339,6 @@ async fn erase_history(
             propose(shard, log::command::Body::ChangeHistory(change)).await?;
         }
     }
-    Ok(has_rows)
 }
 
 /// Erases messages from the queues of the sessions with this home shard.
@@ -429,7 +351,7 @@ async fn erase_queued(shard: &Shard, forgotten: &Forgotten) -> Result<(), HttpPr
     };
     propose(shard, log::command::Body::EraseQueued(refuse)).await?;
     let mut after = String::new();
-    while let Some(QueueSearch { upto, devices }) = forgotten.search_queues(shard, &after) {
+    while let Some(QueueSearch { upto, devices }) = search_queues(forgotten, shard, &after) {
         let devices: Vec<String> = devices.into_iter().collect();
         for devices in devices.chunks(DEVICES_MAX) {
             let erase = log::EraseQueued {
@@ -455,53 +377,4 @@ async fn propose(shard: &Shard, command: log::command::Body) -> Result<(), HttpP
             "{shard}: {error}; repeat the request to delete the remaining data"
         ))
     })
-}
-
-/// The events of the devices in one shard: positions, alerts, and messages about them.
-async fn events_of(
-    api: &Api,
-    shard: &Shard,
-    forgotten: &Arc<Forgotten>,
-) -> Result<Vec<log::ErasedEvent>, HttpProblem> {
-    let (node, index) = (Arc::clone(&api.node), shard.index);
-    let forgotten = Arc::clone(forgotten);
-    let read = move || find_events(&node, node.shards.get(index), &forgotten);
-    events::from_disk(read).await
-}
-
-fn find_events(
-    node: &Node,
-    shard: &Shard,
-    forgotten: &Forgotten,
-) -> io::Result<Vec<log::ErasedEvent>> {
-    let is_of = |region: &str, device: &str| {
-        forgotten
-            .keys
-            .contains(&*node.broker.tracking.device_key(region, device))
-    };
-    let tracking = &node.broker.tracking;
-    let is_about = |message: &log::Message| {
-        forgotten.device_of(message).is_some()
-            || forget_feeds::is_about(tracking, &forgotten.keys, message)
-    };
-    let mut found = Vec::new();
-    events::for_each(shard, |offset, event| {
-        let is_meant = match &event.body {
-            Some(log::event::Body::Position(position)) => is_of(&position.region, &position.device),
-            Some(log::event::Body::Alert(alert)) => is_of(&alert.region, &alert.device),
-            Some(log::event::Body::Correction(one)) => is_of(&one.region, &one.device),
-            Some(log::event::Body::Figures(figures)) => is_of(&figures.region, figures.device()),
-            Some(log::event::Body::Message(message)) => is_about(message),
-            Some(log::event::Body::Returned(queued)) => {
-                queued.message.as_ref().is_some_and(is_about)
-            }
-            None => false,
-        };
-        if is_meant {
-            let at_ms = event.at_ms;
-            let offset = offset.0;
-            found.push(log::ErasedEvent { offset, at_ms });
-        }
-    })?;
-    Ok(found)
 }

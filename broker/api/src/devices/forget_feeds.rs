@@ -6,20 +6,26 @@
 
 use std::collections::HashSet;
 use std::ops::ControlFlow;
+use std::time::Duration;
 
 use bytes::Bytes;
 use meridian_base::clock::wall_ms;
-use meridian_core::router::{Owner, RoutedMessage};
-use meridian_core::shards::{CommandRefusal, Shard};
+use meridian_core::router::{Owner, RoutedMessage, topic};
+use meridian_core::shards::Shard;
 use meridian_core::tracking::Tracking;
 use meridian_mqtt::packet::{PublishProperties, QoS};
 use meridian_mqtt::text::Text;
 use meridian_mqtt::topic::{TopicFilter, TopicName};
 use meridian_node::node::Node;
+use meridian_proto::cluster::v1;
 use meridian_shard::{Offset, log};
+
+use crate::questions::{LONG_TIMEOUT, ShardQuery, ask};
 
 /// Retained messages that are looked at while the shard is locked.
 const VISITS_MAX: usize = 1000;
+/// Keys in one query that searches all messages or events of a shard.
+pub(super) const KEYS_MAX: usize = 100_000;
 
 /// Whether a message to a feed is about one of these devices.
 pub(crate) fn is_about(
@@ -35,19 +41,38 @@ pub(crate) fn is_about(
 }
 
 /// Clears the retained messages of feeds that are about these devices.
-pub(crate) async fn clear_retained(
-    node: &Node,
-    keys: &HashSet<String>,
-) -> Result<(), CommandRefusal> {
-    let tracking = &node.broker.tracking;
-    for filter in tracking.geo.feed_filters() {
-        for shard in node.shards.iter() {
-            for topic in retained(tracking, shard, &filter, keys).await {
-                node.broker.publish(clearing(topic)).await?;
+pub(crate) async fn clear_retained(node: &Node, keys: &[String]) -> Result<(), String> {
+    for filter in node.broker.tracking.geo.feed_filters() {
+        for keys in keys.chunks(KEYS_MAX) {
+            let query = v1::ForgottenFeedsQuery {
+                keys: keys.to_vec(),
+                filter: filter.as_str().to_owned(),
+            };
+            for shard in node.shards.iter() {
+                let found = ask(node, shard, &query).await;
+                for name in found.map_err(|failure| failure.to_string())?.names {
+                    let topic = topic(&name).ok_or("its topic is not valid")?;
+                    let cleared = node.broker.publish(clearing(topic)).await;
+                    cleared.map_err(|error| error.to_string())?;
+                }
             }
         }
     }
     Ok(())
+}
+
+impl ShardQuery for v1::ForgottenFeedsQuery {
+    const NAME: &'static str = "api_forgotten_feeds";
+    const TIMEOUT: Duration = LONG_TIMEOUT;
+    type Answer = v1::NameList;
+
+    async fn answer(&self, node: &Node, shard: &Shard) -> Result<v1::NameList, String> {
+        let filter = self.filter.parse::<TopicFilter>().ok();
+        let filter = filter.ok_or("the query has no valid topic filter")?;
+        let keys = self.keys.iter().cloned().collect();
+        let names = retained(&node.broker.tracking, shard, &filter, &keys).await?;
+        Ok(v1::NameList { names })
+    }
 }
 
 /// The topics that match `filter` and have a retained message about one of the devices.
@@ -56,7 +81,7 @@ async fn retained(
     shard: &Shard,
     filter: &TopicFilter,
     keys: &HashSet<String>,
-) -> Vec<TopicName> {
+) -> Result<Vec<String>, String> {
     let mut found = Vec::new();
     let mut cursor = None;
     loop {
@@ -64,18 +89,18 @@ async fn retained(
             if let Some(log::retained::Body::Message(message)) = &retained.body
                 && is_about(tracking, keys, message)
             {
-                found.push(topic.clone());
+                found.push(topic.as_str().to_owned());
             }
             ControlFlow::Continue(())
         };
         let from = (cursor, VISITS_MAX);
         let below = Offset(u64::MAX);
         cursor = {
-            let state = shard.state.lock();
+            let state = shard.answering_replica()?;
             state.scan_retained(filter, from, below, wall_ms(), visit)
         };
         if cursor.is_none() {
-            return found;
+            return Ok(found);
         }
         tokio::task::yield_now().await;
     }

@@ -4,6 +4,8 @@ pub(crate) mod commands;
 pub(crate) mod figures;
 pub(crate) mod forget;
 pub(crate) mod forget_feeds;
+mod forget_search;
+mod keys;
 pub(crate) mod links;
 mod past_positions;
 pub(crate) mod position_stream;
@@ -11,8 +13,6 @@ pub(crate) mod positions;
 pub(crate) mod trips;
 pub(crate) mod vehicles;
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
 use async_graphql::{InputObject, SimpleObject};
@@ -24,12 +24,10 @@ use meridian_auth::VisibleRegions;
 use meridian_base::clock::wall_ms;
 use meridian_base::runtime;
 use meridian_core::geo::ExplainedFix;
-use meridian_core::shards::Shard;
-use meridian_core::vehicles::CurrentVehicles;
 use meridian_gateways::http::HttpProblem;
 use meridian_geo_engine::{DeviceView, device_name};
 use meridian_node::node::Node;
-use meridian_proto::cluster::v1::{reply, request};
+use meridian_proto::cluster::v1::{DeviceConditions, reply, request};
 use meridian_proto::v1::EnrichedPosition;
 use meridian_shard::log;
 use serde::Serialize;
@@ -37,21 +35,21 @@ use serde_json::Value;
 use utoipa::openapi::ObjectBuilder;
 use utoipa::{IntoParams, ToSchema};
 
+use self::keys::KeySearch;
 use self::vehicles::fields::VehicleDescription;
-use self::vehicles::{is_found_by, is_in_group};
 use crate::access::caller::Caller;
+use crate::device_list::{DeviceSelection, motion};
+use crate::device_states::{DeviceStates, view};
 use crate::history::schemas::{FixAnswer, ReportedPosition, page_of_texts, position_text};
 use crate::history::stored::{StoredEvents, keys_of};
 use crate::http::answer::{Long, Paged, one_of};
 use crate::http::request::{Name, Parameters};
 use crate::http::shared_parameters::{DeviceInPath, OrderParameter, Paging, RegionOfDevice};
-use crate::located::regions;
+use crate::questions::caller_regions;
 use crate::{Api, ApiState, fences, history};
 
 /// Default number of results in one answer.
 const LIMIT: usize = 100;
-/// Devices that are visited while the shard is locked.
-const CHUNK: usize = 2000;
 /// Fixes in one explanation.
 const EXPLAINED_MAX: usize = 50;
 /// Time limit for the answer of one node.
@@ -143,68 +141,28 @@ pub(crate) struct TrackFilter {
     until: Option<String>,
 }
 
-/// Selects the devices of a list.
-#[derive(Default)]
-pub(crate) struct DeviceSelection {
-    text: String,
-    group: Option<String>,
-    vehicles: CurrentVehicles,
-    region: Option<String>,
-    fence: Option<String>,
-    state: Option<String>,
-    /// The regions that the caller sees.
-    regions: VisibleRegions,
-}
-
-impl DeviceSelection {
-    /// Reads the parameters of [`DeviceFilter`]. `regions`: those that the caller sees.
-    pub(crate) fn read(
-        node: &Node,
-        parameters: &Parameters,
-        regions: &VisibleRegions,
-    ) -> Result<Self, HttpProblem> {
-        let given = |name| parameters.get(name).map(str::to_owned);
-        let states = [&PRESENCES[..], &MOTIONS].concat();
-        if given("state").is_some_and(|state| !states.contains(&state.as_str())) {
-            return Err(HttpProblem::invalid(
-                "state",
-                format!("must be one of {}", states.join(", ")),
-            ));
-        }
-        Ok(DeviceSelection {
-            text: given("q").unwrap_or_default().to_lowercase(),
-            group: given("group"),
-            vehicles: node.vehicles().clone(),
-            region: given("region"),
-            fence: (parameters.get("fence")).map(|id| fences::whole_id(node, regions, id)),
-            state: given("state"),
-            regions: regions.clone(),
-        })
+/// Reads the parameters of [`DeviceFilter`]. `regions`: those that the caller sees.
+pub(crate) fn selection(
+    node: &Node,
+    parameters: &Parameters,
+    regions: &VisibleRegions,
+) -> Result<DeviceSelection, HttpProblem> {
+    let given = |name| parameters.get(name).map(str::to_owned);
+    let states = [&PRESENCES[..], &MOTIONS].concat();
+    if given("state").is_some_and(|state| !states.contains(&state.as_str())) {
+        return Err(HttpProblem::invalid(
+            "state",
+            format!("must be one of {}", states.join(", ")),
+        ));
     }
-
-    /// Selects all devices of these regions.
-    pub(crate) fn of_regions(regions: &VisibleRegions) -> Self {
-        DeviceSelection {
-            regions: regions.clone(),
-            ..DeviceSelection::default()
-        }
-    }
-
-    pub(crate) fn has(&self, name: &str, device: &DeviceView) -> bool {
-        let is_state =
-            |wanted: &str| wanted == device.presence.as_str() || wanted == motion(device);
-        let vehicle = self.vehicles.of(&device.region, name);
-        is_found_by(&self.text, name, vehicle.as_deref())
-            && is_in_group(self.group.as_deref(), vehicle.as_deref())
-            && self.regions.has(&device.region)
-            && self
-                .region
-                .as_deref()
-                .is_none_or(|region| region == device.region)
-            && self.state.as_deref().is_none_or(is_state)
-            && (self.fence.as_deref())
-                .is_none_or(|fence| device.fences.iter().any(|known| **known == *fence))
-    }
+    Ok(DeviceSelection(DeviceConditions {
+        regions: caller_regions(regions),
+        text: given("q").unwrap_or_default().to_lowercase(),
+        group: given("group"),
+        region: given("region"),
+        fence: (parameters.get("fence")).map(|id| fences::whole_id(node, regions, id)),
+        state: given("state"),
+    }))
 }
 
 /// Devices, by id.
@@ -213,7 +171,7 @@ impl DeviceSelection {
 #[utoipa::path(
     get, path = "/api/v1/devices", operation_id = "listDevices",
     params(DeviceFilter, Paging<LIMIT>),
-    responses((status = 200, body = DevicePage, description = "One page")),
+    responses((status = 200, body = DevicePage, description = "One page"), (status = 503)),
 )]
 pub(crate) async fn list(
     State(api): ApiState,
@@ -230,9 +188,9 @@ pub(crate) async fn find(
     parameters: &Parameters,
 ) -> Result<DevicePage, HttpProblem> {
     let limit = parameters.limit(LIMIT)?;
-    let filter = DeviceSelection::read(&api.node, parameters, regions)?;
+    let filter = selection(&api.node, parameters, regions)?;
     let after = parameters.get("cursor").unwrap_or_default();
-    Ok(page(api, &filter, after, limit).await)
+    page(api, &filter, after, limit).await
 }
 
 /// Up to `limit` devices of all shards after the key `after`, and the cursor of the next page.
@@ -241,12 +199,8 @@ pub(crate) async fn page(
     filter: &DeviceSelection,
     after: &str,
     limit: usize,
-) -> DevicePage {
-    let mut found: Vec<(String, DeviceView)> = Vec::new();
-    for shard in api.node.shards.iter() {
-        found.extend(matching(shard, filter, after, limit + 1).await);
-    }
-    found.sort_by(|a, b| a.0.cmp(&b.0));
+) -> Result<DevicePage, HttpProblem> {
+    let mut found = filter.first(&api.node, after, limit + 1).await?;
     let more = found.len() > limit;
     found.truncate(limit);
     let cursor = found.last().filter(|_| more).map(|(key, _)| key.clone());
@@ -255,44 +209,17 @@ pub(crate) async fn page(
         .iter()
         .map(|(key, device)| shown(api, key, device, now_ms))
         .collect();
-    Paged::new(data, cursor)
-}
-
-/// Up to `limit` devices of a shard after the key `after`. Lets other tasks run between the parts
-/// of a large shard.
-pub(crate) async fn matching(
-    shard: &Shard,
-    filter: &DeviceSelection,
-    after: &str,
-    limit: usize,
-) -> Vec<(String, DeviceView)> {
-    let mut found = Vec::new();
-    let mut behind: Arc<str> = after.into();
-    loop {
-        tokio::task::yield_now().await;
-        let state = shard.state.lock();
-        let names = state.positions().names_after(&behind, CHUNK);
-        for key in &names {
-            let device = state.device(key);
-            if let Some(device) = device.filter(|device| filter.has(device_name(key), device)) {
-                found.push((key.to_string(), device));
-                if found.len() == limit {
-                    return found;
-                }
-            }
-        }
-        match names.last() {
-            Some(last) => behind = Arc::clone(last),
-            None => return found,
-        }
-    }
+    Ok(Paged::new(data, cursor))
 }
 
 /// All data about one device.
 #[utoipa::path(
     get, path = "/api/v1/devices/{device}", operation_id = "getDevice",
     params(DeviceInPath, RegionOfDevice),
-    responses((status = 200, body = DeviceAnswer, description = "The device"), (status = 404)),
+    responses(
+        (status = 200, body = DeviceAnswer, description = "The device"),
+        (status = 404), (status = 503),
+    ),
 )]
 pub(crate) async fn get(
     State(api): ApiState,
@@ -300,28 +227,22 @@ pub(crate) async fn get(
     Name(device): Name,
     parameters: Parameters,
 ) -> Result<Json<DeviceAnswer>, HttpProblem> {
-    find_one(&api, caller.regions(), &device, &parameters).map(Json)
+    let found = find_one(&api, caller.regions(), &device, &parameters);
+    found.await.map(Json)
 }
 
 /// The answer of [`get`] for a caller with these regions.
-pub(crate) fn find_one(
+pub(crate) async fn find_one(
     api: &Api,
     regions: &VisibleRegions,
     device: &str,
     parameters: &Parameters,
 ) -> Result<DeviceAnswer, HttpProblem> {
-    let key = key(api, regions, device, parameters)?;
-    let view = view(&api.node, &key).filter(|view| regions.has(&view.region));
+    let key = key(api, regions, device, parameters).await?;
+    let view = view(&api.node, &key).await?;
+    let view = view.filter(|view| regions.has(&view.region));
     let view = view.ok_or_else(|| unknown(device))?;
     Ok(shown(api, &key, &view, wall_ms()))
-}
-
-/// The state of the device with this key.
-pub(crate) fn view(node: &Node, key: &str) -> Option<DeviceView> {
-    let views = node.shards.iter();
-    let views = views.filter_map(|shard| shard.state.lock().device(key));
-    // After an upgrade from an earlier release, several shards may have the device.
-    views.max_by_key(|view| view.last.ts_ms)
 }
 
 /// Reasons why the last 50 fixes of the device were reported, filtered, late or rejected, oldest
@@ -329,7 +250,10 @@ pub(crate) fn view(node: &Node, key: &str) -> Option<DeviceView> {
 #[utoipa::path(
     get, path = "/api/v1/devices/{device}/explain", operation_id = "explainDevice",
     params(DeviceInPath, RegionOfDevice),
-    responses((status = 200, body = ExplanationPage, description = "The fixes"), (status = 404)),
+    responses(
+        (status = 200, body = ExplanationPage, description = "The fixes"),
+        (status = 404), (status = 503),
+    ),
 )]
 pub(crate) async fn explain(
     State(api): ApiState,
@@ -337,10 +261,11 @@ pub(crate) async fn explain(
     Name(device): Name,
     parameters: Parameters,
 ) -> Result<Json<Paged<Value>>, HttpProblem> {
-    let key = key(&api, caller.regions(), &device, &parameters)?;
+    let key = key(&api, caller.regions(), &device, &parameters).await?;
+    let region = view(&api.node, &key).await?.map(|view| view.region);
     // The region of a device without an accepted fix is not known.
     if caller.regions().names().is_some()
-        && !view(&api.node, &key).is_some_and(|view| caller.regions().has(&view.region))
+        && !(region.as_ref()).is_some_and(|region| caller.regions().has(region))
     {
         return Err(unknown(&device));
     }
@@ -365,7 +290,7 @@ pub(crate) async fn explain(
     fixes.sort_by_key(|fix| fix["heard"].as_i64());
     let surplus = fixes.len().saturating_sub(EXPLAINED_MAX);
     fixes.drain(..surplus);
-    if fixes.is_empty() && api.node.broker.tracking.shard_of_device(&key).is_none() {
+    if fixes.is_empty() && region.is_none() {
         return Err(unknown(&device));
     }
     Ok(Json(Paged::new(fixes, None)))
@@ -399,7 +324,8 @@ pub(crate) async fn track_of<T: Send + 'static>(
     let region = parameters.get("region").map(str::to_owned);
     let regions = regions.clone();
     let seen = regions.clone();
-    let rows = StoredEvents::Tracks(keys_of(&api.node, &regions, &device, region.as_deref()));
+    let keys = keys_of(&api.node, &regions, &device, region.as_deref()).await?;
+    let rows = StoredEvents::Tracks(keys);
     let pick = move |event: &log::Event| match &event.body {
         Some(log::event::Body::Position(position))
             if position.device == device
@@ -417,54 +343,18 @@ pub(crate) async fn track_of<T: Send + 'static>(
 
 /// The key of the device that a request names. `seen`: the regions that the caller sees. In a
 /// cluster with tenants, it is a key that a device of these regions can have.
-pub(crate) fn key(
+pub(crate) async fn key(
     api: &Api,
     seen: &VisibleRegions,
     device: &str,
     parameters: &Parameters,
 ) -> Result<String, HttpProblem> {
-    let keys = api.node.cluster.agreed.device_keys();
-    if keys.are_names() {
-        return Ok(device.to_owned());
+    let search = KeySearch::new(&api.node, seen, parameters.get("region")).await?;
+    if let Some(key) = search.by_name_alone(device) {
+        return key;
     }
-    let region = parameters.get("region");
-    // No name has a `/`. With one, it would be the key of a tenant's device.
-    if keys.by_tenant && (device.contains('/') || region.is_some_and(|region| !seen.has(region))) {
-        return Err(unknown(device));
-    }
-    if let Some(region) = region {
-        return Ok(keys.key(region, device).into_owned());
-    }
-    let in_region = |region: &String| keys.key(region, device).into_owned();
-    let possible: BTreeSet<String> = match seen.names() {
-        Some(names) => names.iter().map(in_region).collect(),
-        None if keys.by_region => regions(&api.node).iter().map(in_region).collect(),
-        None => BTreeSet::from([device.to_owned()]),
-    };
-    // The provider's requests reach no device of a tenant by accident, also not after a deletion.
-    if possible.contains(device) {
-        return Ok(device.to_owned());
-    }
-    let with_region = |key: &String| {
-        let view = view(&api.node, key).filter(|view| seen.has(&view.region))?;
-        Some((view.region, key.clone()))
-    };
-    let mut found: Vec<(String, String)> = possible.iter().filter_map(with_region).collect();
-    found.sort_unstable();
-    match &found[..] {
-        [(_, key)] => Ok(key.clone()),
-        // The history may have the device. The regions of a tenant leave only one key for it.
-        [] if keys.by_tenant && seen.names().is_some() && possible.len() == 1 => {
-            possible.first().cloned().ok_or_else(|| unknown(device))
-        }
-        [] => Err(unknown(device)),
-        several => {
-            let regions: Vec<&str> = several.iter().map(|(region, _)| &**region).collect();
-            let regions = regions.join(", ");
-            let detail = format!("is required: {device} exists in the regions {regions}");
-            Err(HttpProblem::invalid("region", detail))
-        }
-    }
+    let states = DeviceStates::read(&api.node, &search.possible(device)).await?;
+    search.key(device, &states)
 }
 
 /// Replaces the reason of a 503 for a tenant, because it may name a shard or a region of another.
@@ -477,10 +367,6 @@ pub(crate) fn without_internals(caller: &Caller, problem: HttpProblem) -> HttpPr
 
 pub(crate) fn unknown(device: &str) -> HttpProblem {
     HttpProblem::not_found(format!("no device \"{device}\""))
-}
-
-fn motion(device: &DeviceView) -> &'static str {
-    if device.stopped { "parked" } else { "moving" }
 }
 
 /// A device as the answers show it.

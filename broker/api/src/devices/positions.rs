@@ -8,8 +8,8 @@ use axum::response::{IntoResponse as _, Response};
 use meridian_auth::VisibleRegions;
 use meridian_core::shards::Shard;
 use meridian_gateways::http::HttpProblem;
-use meridian_geo_engine::{Area, AreaPage, Coordinate, Located, device_name};
-use meridian_shard::ShardState;
+use meridian_geo_engine::{Area, Coordinate, Located, device_name};
+use meridian_proto::cluster::v1::{self, area_positions_query as by_area};
 use serde::Serialize;
 use utoipa::openapi::ObjectBuilder;
 use utoipa::{IntoParams, ToSchema};
@@ -17,19 +17,19 @@ use utoipa::{IntoParams, ToSchema};
 use super::past_positions::{self, PastArea};
 use super::without_internals;
 use crate::access::caller::Caller;
+use crate::device_states::located_of;
 use crate::history::events;
 use crate::history::schemas::FixAnswer;
 use crate::http::answer::{Paged, one_of};
 use crate::http::request::{LIMIT_MAX, Name, Parameters, wrong_cursor};
 use crate::http::shared_parameters::{DeviceInPath, Paging, RegionOfDevice};
-use crate::located::{by_distance, each, nearest, present, sort_by_distance};
+use crate::located::{self, by_distance, nearest, sort_by_distance};
+use crate::questions::ask_all;
 use crate::{Api, ApiState, fences};
 use meridian_geo_engine::Circle;
 
 /// Default number of results in one answer.
 const LIMIT: usize = 100;
-/// Devices that are visited while the shard is locked.
-const VISITS_MAX: usize = 5000;
 /// How often the shards are asked for a device that is just moving between shards, and the pause
 /// between the attempts.
 const READS_MAX: u32 = 100;
@@ -92,6 +92,7 @@ struct PositionRead<'a> {
 
 fn consistencies() -> ObjectBuilder {
     let description = "`cache`: the replica of this node, which is milliseconds behind the leader. \
+        A node without one asks another node. \
         `linearizable`: the state of the leaders, after a majority has confirmed them (ReadIndex), \
         with every acknowledged fix. Without a majority, the answer is 503 within 5 s.";
     let names = one_of(&["cache", "linearizable"]).default(Some("cache".into()));
@@ -113,7 +114,7 @@ pub(crate) async fn get(
     Name(device): Name,
     parameters: Parameters,
 ) -> Result<Response, HttpProblem> {
-    let device = crate::devices::key(&api, caller.regions(), &device, &parameters)?;
+    let device = crate::devices::key(&api, caller.regions(), &device, &parameters).await?;
     let read = PositionRead {
         consistency: parameters.get("consistency"),
         at: parameters.get("at"),
@@ -137,7 +138,7 @@ pub(crate) async fn get(
         return Ok(Json(position(&found)).into_response());
     }
     let answer = match read.consistency {
-        None | Some("cache") => cached(&api, &device, caller.regions()),
+        None | Some("cache") => cached(&api, &device, caller.regions()).await,
         Some("linearizable") => linearizable(&api, &device, caller.regions()).await,
         Some(_) => Err(HttpProblem::invalid(
             "consistency",
@@ -154,21 +155,26 @@ pub(crate) async fn get(
     Ok(answer)
 }
 
-fn cached(api: &Api, device: &str, regions: &VisibleRegions) -> Result<Response, HttpProblem> {
-    let of_shard = |shard| {
-        let shard: &Shard = shard;
-        // Read first, so that the position is at least as new.
-        let applied_index = shard.group.status().applied_index;
-        let located = shard.state.lock().positions().get(device)?;
-        Some((shard, located, applied_index))
+async fn cached(
+    api: &Api,
+    device: &str,
+    regions: &VisibleRegions,
+) -> Result<Response, HttpProblem> {
+    let query = v1::DevicesByKeyQuery {
+        keys: vec![device.to_owned()],
+        with_progress: true,
     };
-    let newest = api.node.shards.iter().filter_map(of_shard);
+    let mut found = Vec::new();
+    for (shard, mut read) in ask_all(&api.node, &query).await? {
+        let position = read.devices.pop().and_then(|entry| entry.position);
+        found.extend(position.and_then(located_of).map(|one| (shard, one, read)));
+    }
     // A device that changed its region is known to both shards; the newer fix is the last one.
-    let newest = newest.max_by_key(|(_, located, _)| located.fix.ts_ms);
+    let newest = found.iter().max_by_key(|(_, located, _)| located.fix.ts_ms);
     let newest = newest.filter(|(_, located, _)| regions.has(&located.region));
-    let (shard, located, applied_index) = newest.ok_or_else(|| unknown(device))?;
-    let mut response = answer("cache", shard, &located, applied_index);
-    if let Some(silence_ms) = meridian_cluster::leader_silence_ms(&api.node.cluster.groups, shard) {
+    let (shard, located, read) = newest.ok_or_else(|| unknown(device))?;
+    let mut response = answer("cache", shard, located, read.applied_index);
+    if let Some(silence_ms) = read.leader_heard_ms {
         let headers = response.headers_mut();
         headers.insert("meridian-leader-heard-ms", HeaderValue::from(silence_ms));
     }
@@ -290,29 +296,27 @@ pub(crate) async fn find(
         return Ok(Paged::new(found.iter().map(position).collect(), cursor));
     }
     let (found, cursor) = match &place {
-        QueryArea::Nearest(at) => (nearest(api, *at, limit, regions), None),
+        QueryArea::Nearest(at) => {
+            let found = nearest(&api.node, (*at, None), (None, limit), regions);
+            (found.await?, None)
+        }
         QueryArea::Within(at, radius_m) => {
-            within(api, parameters, (*at, *radius_m), limit, regions)?
+            within(api, parameters, (*at, *radius_m), limit, regions).await?
         }
         QueryArea::Box(sides) => {
-            let ask = |state: &ShardState, after: &str, limit| {
-                let area = Area::Box(*sides);
-                state.positions().page(area, after, limit, VISITS_MAX)
-            };
-            page(api, parameters, limit, regions, ask).await?
+            let area = located::area_in_query(Area::Box(*sides));
+            page(api, parameters, limit, regions, area).await?
         }
         QueryArea::Fence(id) => {
             fences::check_parameter(api, regions, id)?;
-            let ask = |state: &ShardState, after: &str, limit| {
-                state.positions_in_fence(id, after, limit, VISITS_MAX)
-            };
-            page(api, parameters, limit, regions, ask).await?
+            let area = by_area::Area::Fence(id.clone());
+            page(api, parameters, limit, regions, area).await?
         }
     };
     let mut page = Paged::new(found.iter().map(position).collect(), cursor);
     // With `since`, an empty answer only says that nothing has moved.
     if parameters.get("since").is_none() {
-        page.meta.hint = hint(api, &place, &found, regions);
+        page.meta.hint = hint(api, &place, &found, regions).await;
     }
     Ok(page)
 }
@@ -394,7 +398,7 @@ const FARTHER: &str = "farther:";
 
 /// One page of the devices within a distance of a place, the nearest first, and the cursor of the
 /// next page.
-fn within(
+async fn within(
     api: &Api,
     parameters: &Parameters,
     (at, radius_m): (Coordinate, f64),
@@ -408,22 +412,9 @@ fn within(
         // Release 4864ffe counts the results that were returned.
         None => skip(parameters)?,
     };
-    let mut wanted = skipped + limit + 1;
-    let mut found = loop {
-        let mut found = each(api, wanted, regions, |state, count| {
-            state.positions().within(at, radius_m, count)
-        });
-        let are_all = found.len() < wanted;
-        sort_by_distance(&mut found);
-        // Some shards may have more of the farther devices.
-        found.truncate(wanted);
-        found.drain(..skipped.min(found.len()));
-        found.retain(|located| last.is_none_or(|last| by_distance(located, last).is_gt()));
-        if are_all || found.len() > limit {
-            break found;
-        }
-        wanted = wanted.saturating_mul(4);
-    };
+    let part = (last, skipped + limit + 1);
+    let mut found = nearest(&api.node, (at, Some(radius_m)), part, regions).await?;
+    found.drain(..skipped.min(found.len()));
     let more = found.len() > limit;
     found.truncate(limit);
     let last = found.last().filter(|_| more);
@@ -448,7 +439,7 @@ async fn page(
     parameters: &Parameters,
     limit: usize,
     regions: &VisibleRegions,
-    ask: impl Fn(&ShardState, &str, usize) -> AreaPage,
+    area: by_area::Area,
 ) -> Result<(Vec<Located>, Option<String>), HttpProblem> {
     let cursor = parameters.get("cursor").unwrap_or(AFTER);
     let (begin, skipped) = match cursor.strip_prefix(AFTER) {
@@ -457,25 +448,12 @@ async fn page(
         None => ("", skip(parameters)?),
     };
     let limit = skipped + limit;
-    let since_ms = events::since(parameters)?;
-    let mut all: Vec<Located> = Vec::new();
-    for shard in api.node.shards.iter() {
-        let (mut after, mut count) = (begin.to_owned(), 0);
-        loop {
-            let page = ask(&shard.state.lock(), &after, limit + 1 - count);
-            let mut found = present(api, shard, page.found, regions);
-            found.retain(|located| located.fix.ts_ms >= since_ms);
-            count += found.len();
-            all.extend(found);
-            match page.more_after {
-                Some(name) if count <= limit => after = name,
-                _ => break,
-            }
-            // Yields to other tasks between two parts of a large area.
-            tokio::task::yield_now().await;
-        }
-    }
-    all.sort_by(|a, b| a.device.cmp(&b.device));
+    let query = v1::AreaPositionsQuery {
+        after: begin.to_owned(),
+        since_ms: events::since(parameters)?,
+        ..located::area_query(area, limit + 1, regions)
+    };
+    let mut all = located::in_area(&api.node, &query).await?;
     let more = all.len() > limit;
     all.truncate(limit);
     let cursor = all.last().filter(|_| more);
@@ -485,7 +463,7 @@ async fn page(
 }
 
 /// A hint if nothing was found near a place: the client may have swapped latitude and longitude.
-fn hint(
+async fn hint(
     api: &Api,
     place: &QueryArea,
     found: &[Located],
@@ -498,7 +476,9 @@ fn hint(
         }
         QueryArea::Box(_) | QueryArea::Fence(_) => return None,
     };
-    meridian_geo_engine::swapped_hint(asked, |at| nearest(api, at, 1, regions).pop())
+    let hint =
+        |nearest: located::FindNearest<'_>| meridian_geo_engine::swapped_hint(asked, nearest);
+    located::hint_by_nearest(&api.node, regions, hint).await?
 }
 
 fn place(parameters: &Parameters) -> Result<QueryArea, HttpProblem> {

@@ -91,12 +91,12 @@ pub(crate) async fn list(
         since_ms => since_ms,
     };
     let region = parameters.get("region").map(str::to_owned);
-    let keys = stored::keys_of(&api.node, caller.regions(), &device, region.as_deref());
+    let keys = stored::keys_of(&api.node, caller.regions(), &device, region.as_deref()).await?;
     let regions = caller.regions().clone();
     let is_wanted = move |its_region: &str| {
         regions.has(its_region) && region.as_deref().is_none_or(|region| region == its_region)
     };
-    let mut trips: Vec<Trip> = if stored::is_complete(&api.node) {
+    let mut trips: Vec<Trip> = if stored::is_ready(&api.node).await? {
         let of_each = move |history: &HistoryReader<'_>| {
             let of = |key: &String| stored_trips(history, key, since_ms..=until_ms, &is_wanted);
             keys.iter().flat_map(of).collect()

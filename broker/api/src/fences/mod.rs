@@ -16,7 +16,6 @@ pub(crate) mod trial;
 pub(crate) mod visible;
 
 use std::borrow::Cow;
-use std::sync::Arc;
 
 use async_graphql::SimpleObject;
 use axum::Json;
@@ -222,7 +221,7 @@ pub(crate) async fn store(
         ..Default::default()
     };
     warnings.extend(groups::add_members(&api.node, scope.tenant, &mut wanted).await?);
-    warnings.extend(swapped_fences(api, scope.regions, &wanted));
+    warnings.extend(swapped_fences(api, scope.regions, &wanted).await);
     let changed = change(api, scope, wanted, condition, Some(&id)).await?;
     Ok(StoredFence {
         is_new,
@@ -233,13 +232,21 @@ pub(crate) async fn store(
 }
 
 /// Warnings about fences whose latitudes and longitudes seem to be swapped.
-fn swapped_fences(api: &Api, regions: &VisibleRegions, wanted: &log::PutFences) -> Vec<String> {
-    let features = wanted.upserts.iter();
-    let features = features.map(|record| (&*record.id, &*record.feature_json));
-    long_work(wanted.encoded_len(), || {
-        let nearest = |at| located::nearest(api, at, 1, regions).pop();
-        meridian_geo_engine::swapped_fences(features, nearest)
-    })
+async fn swapped_fences(
+    api: &Api,
+    regions: &VisibleRegions,
+    wanted: &log::PutFences,
+) -> Vec<String> {
+    let bytes = wanted.encoded_len();
+    let warn = |nearest: located::FindNearest<'_>| {
+        let features = wanted.upserts.iter();
+        let features = features.map(|record| (&*record.id, &*record.feature_json));
+        long_work(bytes, || {
+            meridian_geo_engine::swapped_fences(features, nearest)
+        })
+    };
+    let warnings = located::hint_by_nearest(&api.node, regions, warn);
+    warnings.await.unwrap_or_default()
 }
 
 /// Replace all fences by those of a FeatureCollection, or change nothing.
@@ -306,7 +313,7 @@ async fn put_all(
     let (scope, regions) = (FenceScope::new(&api.node, caller), caller.regions());
     let (mut wanted, mut warnings) =
         read_change(api, caller, body, id_property, replace_all).await?;
-    warnings.extend(swapped_fences(api, regions, &wanted));
+    warnings.extend(swapped_fences(api, regions, &wanted).await);
     let mut answer = StoredFences {
         fences: Long::from(wanted.upserts.len() as u64),
         warnings,
@@ -329,12 +336,7 @@ async fn put_all(
     if is_dry {
         let fences = api.node.cluster.meta.lock().fences().clone();
         scope.narrow(&mut wanted, &fences);
-        let node = Arc::clone(&api.node);
-        let regions = regions.clone();
-        let compare = move || trial::compare(&node, &wanted, &regions);
-        let changes = tokio::task::spawn_blocking(compare).await;
-        let changes = changes.map_err(|error| HttpProblem::unavailable(error.to_string()))?;
-        answer.dry_run = Some(changes);
+        answer.dry_run = Some(trial::compare(&api.node, wanted, regions).await?);
         return Ok(Json(answer).into_response());
     }
     let changed = change(api, scope, wanted, &condition, None).await?;
@@ -351,7 +353,7 @@ pub(crate) async fn store_all(
 ) -> Result<StoredFences, HttpProblem> {
     let (wanted, mut warnings) = read_change(api, caller, body, None, replace_all).await?;
     let scope = FenceScope::new(&api.node, caller);
-    warnings.extend(swapped_fences(api, scope.regions, &wanted));
+    warnings.extend(swapped_fences(api, scope.regions, &wanted).await);
     let fences = Long::from(wanted.upserts.len() as u64);
     change(api, scope, wanted, &Condition::default(), None).await?;
     Ok(StoredFences {

@@ -5,17 +5,18 @@
 use std::sync::Arc;
 
 use meridian_auth::VisibleRegions;
-use meridian_core::shards::Shard;
-use meridian_geo_engine::{Fence, FenceIndex, device_name};
+use meridian_base::runtime;
+use meridian_geo_engine::{DeviceView, Fence, FenceIndex, device_name};
 use meridian_node::node::Node;
 use meridian_shard::log;
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use crate::device_list::DeviceSelection;
+use crate::questions::{ANSWER_DEVICES_MAX, QueryFailure};
+
 /// Devices that an answer lists.
 const DEVICES_MAX: usize = 1_000;
-/// Devices that are compared while their shard is locked.
-const CHUNK: usize = 2_000;
 
 /// The devices that would enter or leave a fence.
 #[derive(Serialize, ToSchema)]
@@ -36,79 +37,71 @@ struct AffectedDevice {
 
 /// The changes for all devices of `regions` if the fences of `change` were put. Its `removes` are
 /// sorted.
-pub(crate) fn compare(
+pub(crate) async fn compare(
     node: &Node,
-    change: &log::PutFences,
+    change: log::PutFences,
     regions: &VisibleRegions,
-) -> FenceTrial {
+) -> Result<FenceTrial, QueryFailure> {
+    let present = node.cluster.meta.lock().fences().clone();
+    let index = move || Arc::new(indexes(present.iter().cloned().collect(), &change));
+    let indexes = runtime::blocking(index).await;
+    let selection = DeviceSelection::of_regions(regions);
+    let (mut listed, mut affected) = (Vec::new(), 0usize);
+    for shard in node.shards.iter() {
+        let mut next = Some(String::new());
+        while let Some(after) = next {
+            let part = selection.part(node, shard, (after, ANSWER_DEVICES_MAX));
+            let devices;
+            (devices, next) = part.await?;
+            let indexes = Arc::clone(&indexes);
+            let compare = move || {
+                let devices = devices.iter();
+                Vec::from_iter(devices.filter_map(|(key, device)| change_of(key, device, &indexes)))
+            };
+            let found = runtime::blocking(compare).await;
+            affected += found.len();
+            listed.extend(found);
+            listed.truncate(DEVICES_MAX);
+        }
+    }
+    Ok(FenceTrial {
+        affected,
+        devices: listed,
+    })
+}
+
+/// The present fences, and those after a change.
+fn indexes(present: Vec<Arc<Fence>>, change: &log::PutFences) -> [FenceIndex; 2] {
     let put = change.upserts.iter();
     // They were validated before.
     let put =
         put.filter_map(|record| Fence::from_record(&record.feature_json, 0, record.extended).ok());
-    let present = node.cluster.meta.lock().fences().clone();
-    let present: Vec<Arc<Fence>> = present.iter().cloned().collect();
     let mut fences = match change.replace_all {
         true => Vec::new(),
         false => present.clone(),
     };
     fences.retain(|fence| (change.removes.binary_search_by(|id| (**id).cmp(fence.id()))).is_err());
     fences.extend(put.map(Arc::new));
-    let indexes = [present, fences].map(FenceIndex::new);
-    let (mut listed, mut affected) = (Vec::new(), 0usize);
-    for shard in node.shards.iter() {
-        for_each_change(shard, &indexes, regions, |device| {
-            affected += 1;
-            if listed.len() < DEVICES_MAX {
-                listed.push(device);
-            }
-        });
-    }
-    FenceTrial {
-        affected,
-        devices: listed,
-    }
+    [present, fences].map(FenceIndex::new)
 }
 
-/// Compares the areas at the last position of each device, without the times and the tolerances of
-/// the fences.
-fn for_each_change(
-    shard: &Shard,
-    indexes: &[FenceIndex; 2],
-    regions: &VisibleRegions,
-    mut found: impl FnMut(AffectedDevice),
-) {
-    let mut after: Arc<str> = "".into();
-    loop {
-        let state = shard.state.lock();
-        let keys = state.positions().names_after(&after, CHUNK);
-        for key in &keys {
-            let device = state.device(key);
-            let Some(device) = device.filter(|device| regions.has(&device.region)) else {
-                continue;
-            };
-            let name = device_name(key);
-            let [now, inside] = indexes.each_ref().map(|index| {
-                let around = index
-                    .containing_where(device.last.at, |fence| fence.concerns(&device.region, key));
-                let ids = around.fences.iter().map(|fence| fence.id());
-                ids.collect::<Vec<&str>>()
-            });
-            if inside != now {
-                let only_in = |ids: &[&str], others: &[&str]| -> Vec<String> {
-                    let only = ids.iter().filter(|id| !others.contains(id));
-                    only.map(|id| (*id).to_owned()).collect()
-                };
-                found(AffectedDevice {
-                    device: name.to_owned(),
-                    region: device.region.clone(),
-                    enters: only_in(&inside, &now),
-                    leaves: only_in(&now, &inside),
-                });
-            }
-        }
-        match keys.last() {
-            Some(last) => after = Arc::clone(last),
-            None => return,
-        }
-    }
+/// Compares the areas at the last position of a device, without the times and the tolerances of the
+/// fences.
+fn change_of(key: &str, device: &DeviceView, indexes: &[FenceIndex; 2]) -> Option<AffectedDevice> {
+    let [now, inside] = indexes.each_ref().map(|index| {
+        let around =
+            index.containing_where(device.last.at, |fence| fence.concerns(&device.region, key));
+        let ids = around.fences.iter().map(|fence| fence.id());
+        ids.collect::<Vec<&str>>()
+    });
+    let only_in = |ids: &[&str], others: &[&str]| -> Vec<String> {
+        let only = ids.iter().filter(|id| !others.contains(id));
+        only.map(|id| (*id).to_owned()).collect()
+    };
+    (inside != now).then(|| AffectedDevice {
+        device: device_name(key).to_owned(),
+        region: device.region.clone(),
+        enters: only_in(&inside, &now),
+        leaves: only_in(&now, &inside),
+    })
 }

@@ -1,8 +1,8 @@
 //! The devices for subscriptions: first the present ones, then each that changes.
 //!
 //! `events ─► **device changes** ─► subscription ─► WebSocket`. An event tells which device has
-//! changed, and the replica of this node has its state. The state is read when the client takes it,
-//! so a slow client gets the newest one.
+//! changed, and a replica has its state. The state is read when the client takes it, so a slow
+//! client gets the newest one.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -13,17 +13,18 @@ use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
 use meridian_base::clock::wall_ms;
 use meridian_base::runtime;
-use meridian_core::areas::{LocalPositions, NextLocation, PositionLog as _};
-use meridian_core::router::{position_topic, topic};
-use meridian_geo_engine::{AlertKind, DeviceView, Residence};
+use meridian_core::shards::EventSelection;
+use meridian_geo_engine::{AlertKind, DeviceView};
 use meridian_node::node::Node;
 use meridian_shard::log::event::Body;
-use meridian_shard::{ShardState, only_clears};
-use parking_lot::Mutex;
+use meridian_shard::only_clears;
 use tokio::sync::SemaphorePermit;
 
-use super::live;
+use super::{live, refused};
+use crate::device_list::DeviceSelection;
+use crate::device_states::DeviceStates;
 use crate::devices::DeviceAnswer;
+use crate::questions::QueryFailure;
 use crate::{Api, devices};
 
 /// Number of present devices that are read at a time.
@@ -45,7 +46,7 @@ const STATE_ALERTS: [AlertKind; 7] = [
 /// A subscription with the devices that its client has not taken yet.
 struct DeviceSubscriber {
     api: Arc<Api>,
-    filter: devices::DeviceSelection,
+    filter: DeviceSelection,
     /// The key after which the next page of present devices begins; `None` after the last page.
     after: Option<String>,
     present: VecDeque<DeviceAnswer>,
@@ -56,25 +57,32 @@ struct DeviceSubscriber {
 }
 
 /// The present devices that `filter` selects, and then those that change.
-pub(super) fn follow(
+pub(super) async fn follow(
     api: &Arc<Api>,
     place: SemaphorePermit<'static>,
-    filter: devices::DeviceSelection,
-) -> BoxStream<'static, Result<DeviceAnswer>> {
+    filter: DeviceSelection,
+) -> Result<BoxStream<'static, Result<DeviceAnswer>>> {
+    let events =
+        EventSelection::POSITIONS | EventSelection::ALERTS | EventSelection::messages_below("geo");
+    let pick = |event: &Body| changed_device(event).map(Ok);
+    // Begins now, so that no change is between the present devices and the first event.
+    let changed = live::follow(api, place, (events, pick)).await?;
     let subscriber = DeviceSubscriber {
         api: Arc::clone(api),
         filter,
         after: Some(String::new()),
         present: VecDeque::new(),
-        // Begins now, so that no change is between the present devices and the first event.
-        changed: live::follow(api, place, |event: &Body| changed_device(event).map(Ok)),
+        changed,
         last: None,
     };
-    let next = |mut subscriber: DeviceSubscriber| async move {
+    // After an error, the client would lack a device without knowing which.
+    let next = |subscriber: Option<DeviceSubscriber>| async move {
+        let mut subscriber = subscriber?;
         let device = subscriber.next().await.transpose()?;
-        Some((device, subscriber))
+        let goes_on = device.is_ok().then_some(subscriber);
+        Some((device, goes_on))
     };
-    stream::unfold(subscriber, next).boxed()
+    Ok(stream::unfold(Some(subscriber), next).boxed())
 }
 
 impl DeviceSubscriber {
@@ -91,6 +99,7 @@ impl DeviceSubscriber {
                     self.api.node.broker.tracking.catch_up_all().await;
                 }
                 let page = devices::page(&self.api, &self.filter, &after, PAGE).await;
+                let page = page.map_err(refused)?;
                 self.present = page.data.into();
                 self.after = page.meta.cursor;
                 continue;
@@ -111,14 +120,10 @@ impl DeviceSubscriber {
         let node = &self.api.node;
         let keys = node.cluster.agreed.device_keys();
         let key = keys.key(region, name).into_owned();
-        let mut state = devices::view(node, &key);
-        if state.is_none() && is_known(node.shards.iter().map(|shard| &*shard.state), &key) {
-            // Another shard may have taken over the device, and its replica here may lag behind.
-            node.broker.tracking.catch_up_all().await;
-            wait_for_move(node, region, name).await;
-            state = devices::view(node, &key);
-        }
-        let Some(state) = state.filter(|state| self.filter.has(name, state)) else {
+        let state = settled_state(node, &key).await;
+        let state = state.map_err(|failure| refused(failure.into()))?;
+        let Some(state) = state.filter(|state| self.filter.has(node.vehicles(), name, state))
+        else {
             return Ok(None);
         };
         let latest = (key, state);
@@ -131,23 +136,22 @@ impl DeviceSubscriber {
     }
 }
 
-/// Whether a shard has a device, or a record of its move to another one. Such a record stays until
-/// the device is deleted, so a device that no shard knows is in none of them.
-fn is_known<'a>(mut shards: impl Iterator<Item = &'a Mutex<ShardState>>, key: &str) -> bool {
-    shards.any(|state| state.lock().residence(key) != Residence::Unknown)
-}
-
-/// Waits while a device is between two shards. The event comes when the former shard releases it,
-/// and there is none when the other one takes it over.
-async fn wait_for_move(node: &Node, region: &str, name: &str) {
-    let Some(topic) = topic(&position_topic(region, name)) else {
-        return;
-    };
-    let positions = LocalPositions::new(Arc::clone(&node.shards));
+/// The state of a device. Waits while it is between two shards: the event comes when the former
+/// shard releases it, and there is none when the other one takes it over.
+async fn settled_state(node: &Node, key: &str) -> Result<Option<DeviceView>, QueryFailure> {
+    let states = DeviceStates::of_one(node, key).await?;
+    let state = states.view(key);
+    if state.is_some() || !states.is_known(key) {
+        return Ok(state);
+    }
+    // Another shard may have taken over the device, and its replica may lag behind.
+    node.broker.tracking.catch_up_all().await;
     let began = runtime::now();
-    while positions.successor(&topic) == NextLocation::Soon
-        && runtime::since(began) < DEVICE_MOVE_TIMEOUT
-    {
+    loop {
+        let states = DeviceStates::of_one(node, key).await?;
+        if !states.is_between_shards(key) || runtime::since(began) >= DEVICE_MOVE_TIMEOUT {
+            return Ok(states.view(key));
+        }
         tokio::time::sleep(live::BATCH_DELAY).await;
     }
 }
@@ -179,68 +183,9 @@ fn changed_device(event: &Body) -> Option<(String, String)> {
 #[cfg(test)]
 mod tests {
     use meridian_proto::v1;
-    use meridian_shard::log::command::Body as Command;
-    use meridian_shard::{FenceCatalog, MemoryStore, Reply, log};
+    use meridian_shard::log;
 
     use super::*;
-
-    /// Applies a command to a shard.
-    fn apply(shard: &Mutex<ShardState>, command: Command) {
-        let command = log::Command {
-            body: Some(command),
-            ..Default::default()
-        };
-        let entry = log::Entry {
-            proposed_at_ms: 1_000_000,
-            commands: vec![command],
-            ..Default::default()
-        };
-        let (mut store, mut effects) = (MemoryStore::default(), Vec::new());
-        let applied = shard.lock().apply(entry, &mut store, &mut effects);
-        assert_eq!(applied.replies, [Reply::Done]);
-    }
-
-    #[test]
-    fn a_subscription_waits_for_a_device_that_has_moved_and_not_for_a_deleted_one() {
-        let state = ShardState::restore("hel", FenceCatalog::default(), &MemoryStore::default());
-        let shard = Mutex::new(state);
-        let waits = || {
-            let is_here = shard.lock().device("bus").is_some();
-            !is_here && is_known([&shard].into_iter(), "bus")
-        };
-        let fixes = log::Fixes {
-            device: "bus".to_owned(),
-            region: "hel".to_owned(),
-            fixes: vec![log::Fix {
-                ts_ms: 1000,
-                ..Default::default()
-            }],
-            ..Default::default()
-        };
-        apply(&shard, Command::Fixes(fixes));
-        assert!(!waits(), "it is here");
-        let release = log::ReleaseDevice {
-            device: "bus".to_owned(),
-            to: "oulu".to_owned(),
-            region: "oulu".to_owned(),
-            ..Default::default()
-        };
-        apply(&shard, Command::ReleaseDevice(release));
-        assert!(waits(), "the other shard has not taken it over");
-        let settle = log::SettleDevice {
-            device: "bus".to_owned(),
-            region: "hel".to_owned(),
-            ..Default::default()
-        };
-        apply(&shard, Command::SettleDevice(settle));
-        assert!(waits(), "the replica of the other shard may lag behind");
-        let forget = log::ForgetDevices {
-            devices: vec!["bus".to_owned()],
-            inputs: Vec::new(),
-        };
-        apply(&shard, Command::ForgetDevices(forget));
-        assert!(!waits(), "it was deleted");
-    }
 
     #[test]
     fn a_device_changes_with_its_first_position_some_alerts_and_another_region() {

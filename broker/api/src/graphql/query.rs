@@ -67,7 +67,7 @@ impl Query {
     ) -> Result<Option<DeviceAnswer>> {
         let parameters = parameters(&Value::Null, &json!({ "region": region }));
         let regions = caller(ctx).regions();
-        let found = devices::find_one(api(ctx), regions, &id, &parameters);
+        let found = devices::find_one(api(ctx), regions, &id, &parameters).await;
         found.map(Some).map_err(refused)
     }
 
@@ -95,7 +95,7 @@ impl Query {
     ) -> Result<Option<VehicleAnswer>> {
         let parameters = parameters(&Value::Null, &json!({ "region": region }));
         let found = vehicles::find_one(&api(ctx).node, caller(ctx).regions(), &device, &parameters);
-        found.map(Some).map_err(refused)
+        found.await.map(Some).map_err(refused)
     }
 
     /// Reported positions of a device between two times, as far back as the history reaches

@@ -2,6 +2,7 @@
 
 use async_graphql::{Context, Result, Subscription as Subscriptions};
 use futures::stream::BoxStream;
+use meridian_core::shards::EventSelection;
 use meridian_shard::log::event::Body;
 use serde_json::{Value, json};
 
@@ -46,7 +47,7 @@ impl SubscriptionRoot {
             }
             _ => None,
         };
-        Ok(follow(api(ctx), place, pick))
+        follow(api(ctx), place, (EventSelection::POSITIONS, pick)).await
     }
 
     /// Alerts from now on
@@ -71,7 +72,7 @@ impl SubscriptionRoot {
             Body::Alert(alert) if filter.has(alert) => Some(typed(filter.json(alert))),
             _ => None,
         };
-        Ok(follow(api(ctx), place, pick))
+        follow(api(ctx), place, (EventSelection::ALERTS, pick)).await
     }
 
     /// The present devices, then each whose state, region or fences have changed
@@ -88,10 +89,9 @@ impl SubscriptionRoot {
         let others =
             json!({ "q": q, "region": region, "fence": fence, "state": state, "group": group });
         let parameters = parameters(&Value::Null, &others);
-        let filter =
-            devices::DeviceSelection::read(&api(ctx).node, &parameters, caller(ctx).regions())
-                .map_err(refused)?;
-        Ok(device_changes::follow(api(ctx), place, filter))
+        let filter = devices::selection(&api(ctx).node, &parameters, caller(ctx).regions())
+            .map_err(refused)?;
+        device_changes::follow(api(ctx), place, filter).await
     }
 
     /// The present fences, then each that is added, changed or removed

@@ -9,12 +9,12 @@ use std::io;
 use std::sync::Arc;
 
 use meridian_base::clock::wall_ms;
-use meridian_core::shards::Shard;
 use meridian_gateways::http::HttpProblem;
 use meridian_node::node::Node;
 use meridian_shard::{Offset, log};
 
 use crate::Api;
+use crate::history::event_log::ShardEventLog;
 use crate::http::answer::Paged;
 use crate::http::request::{Parameters, time_ms};
 
@@ -99,36 +99,14 @@ pub(crate) async fn all<T: Send + 'static>(
     from_disk(read).await
 }
 
-/// Calls `visit` with each event of a shard.
-pub(crate) fn for_each(
-    shard: &Shard,
-    mut visit: impl FnMut(Offset, &log::Event),
-) -> io::Result<()> {
-    let (mut next, end) = {
-        let state = shard.state.lock();
-        (state.first_offset(), state.next_offset())
-    };
-    while next < end {
-        let events = shard.events(next, CHUNK)?;
-        let Some((last, _)) = events.last() else {
-            return Ok(());
-        };
-        next = last.next();
-        events
-            .iter()
-            .for_each(|(offset, event)| visit(*offset, event));
-    }
-    Ok(())
-}
-
 /// The offset in the log of a shard from which events can have the time `since_ms` or a later one.
-pub(crate) fn first_since(node: &Node, shard: &Shard, since_ms: i64) -> io::Result<Offset> {
+pub(crate) fn first_since(log: ShardEventLog<'_>, since_ms: i64) -> io::Result<Offset> {
     // A fix can be later than the clock by this margin, and no more; and a log's time may lag
     // behind the clock.
-    let margin_ms = node.cluster.agreed.settings().shards.max_future_ms;
-    let lag_ms = wall_ms().saturating_sub(shard.leader.log_ms()).max(0);
+    let margin_ms = log.node.cluster.agreed.settings().shards.max_future_ms;
+    let lag_ms = wall_ms().saturating_sub(log.clock_ms()).max(0);
     let logged_since_ms = since_ms.saturating_sub(margin_ms).saturating_sub(lag_ms);
-    first_logged_since(shard, logged_since_ms)
+    first_logged_since(log, logged_since_ms)
 }
 
 pub(crate) fn read_page<T>(
@@ -140,14 +118,16 @@ pub(crate) fn read_page<T>(
 ) -> io::Result<Paged<T>> {
     let mut readers = Vec::new();
     for shard in node.shards.iter() {
+        let log = ShardEventLog { node, shard };
         let next = match &from {
             Some(offsets) => Offset(offsets.get(shard.index.at()).copied().unwrap_or(0)),
-            None => first_since(node, shard, range.since_ms)?,
+            None => first_since(log, range.since_ms)?,
         };
         readers.push(EventReader {
-            shard,
+            log,
             next,
             read: VecDeque::new(),
+            has_ended: false,
         });
     }
     let mut found: Vec<(i64, T)> = Vec::new();
@@ -164,10 +144,12 @@ pub(crate) fn read_page<T>(
     };
     found.sort_by_key(|(ts_ms, _)| *ts_ms);
     let data = found.into_iter().map(|(_, value)| value).collect();
-    let places = readers.last().map_or(0, |last| last.shard.index.at() + 1);
+    let places = readers
+        .last()
+        .map_or(0, |last| last.log.shard.index.at() + 1);
     let mut offsets = vec!["0".to_owned(); places];
     for reader in &readers {
-        offsets[reader.shard.index.at()] = reader.next.0.to_string();
+        offsets[reader.log.shard.index.at()] = reader.next.0.to_string();
     }
     let next = offsets.join(".");
     let mut page = Paged::new(data, more.then(|| next.clone()));
@@ -177,16 +159,19 @@ pub(crate) fn read_page<T>(
 
 /// One shard's events from `next` on, a chunk in memory at a time.
 struct EventReader<'a> {
-    shard: &'a Shard,
+    log: ShardEventLog<'a>,
     next: Offset,
     read: VecDeque<(Offset, Arc<log::Event>)>,
+    /// Whether a source has had no further event. It is not asked again for this page.
+    has_ended: bool,
 }
 
 impl EventReader<'_> {
     /// When the next event was logged; `None` at the end.
     fn peek_ms(&mut self) -> io::Result<Option<i64>> {
-        if self.read.is_empty() {
-            self.read = self.shard.events(self.next, CHUNK)?.into();
+        if self.read.is_empty() && !self.has_ended {
+            self.read = self.log.events(self.next, CHUNK)?.into();
+            self.has_ended = self.read.is_empty() && !self.log.shard.has_replica();
         }
         Ok(self.read.front().map(|(_, event)| event.at_ms))
     }
@@ -215,14 +200,12 @@ fn next_by_time(readers: &mut [EventReader<'_>]) -> io::Result<Option<Arc<log::E
 }
 
 /// The offset of the first event that was logged at `at_ms` or later: a log's time never runs back.
-fn first_logged_since(shard: &Shard, at_ms: i64) -> io::Result<Offset> {
-    let (mut low, mut high) = {
-        let state = shard.state.lock();
-        (state.first_offset().0, state.next_offset().0)
-    };
+fn first_logged_since(log: ShardEventLog<'_>, at_ms: i64) -> io::Result<Offset> {
+    let offsets = log.offsets()?;
+    let (mut low, mut high) = (offsets.start.0, offsets.end.0);
     while low < high {
         let middle = low + (high - low) / 2;
-        match shard.events(Offset(middle), 1)?.first() {
+        match log.events(Offset(middle), 1)?.first() {
             Some((_, event)) if event.at_ms < at_ms => low = middle + 1,
             Some(_) => high = middle,
             // The event was purged meanwhile, or is not in the log yet.

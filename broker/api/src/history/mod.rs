@@ -1,6 +1,7 @@
 //! Past events, page by page: from the history, or from the event logs for a client that follows
 //! them, and while the history is not ready.
 
+pub(crate) mod event_log;
 pub(crate) mod events;
 pub(crate) mod nearby;
 pub(crate) mod newest;
@@ -12,6 +13,7 @@ use std::io;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use event_log::ShardEventLog;
 use events::{TimeRange, from_disk, read_page, since, time};
 use meridian_auth::VisibleRegions;
 use meridian_gateways::http::HttpProblem;
@@ -59,10 +61,9 @@ async fn page_after<T: Send + 'static>(
         Some("newest") => true,
         Some(_) => return Err(HttpProblem::invalid("order", "must be oldest or newest")),
     };
+    let is_ready = stored::is_ready(&api.node).await?;
     let cursor = match given {
-        None if stored::is_complete(&api.node) => {
-            Some(StoredCursor::first(&api.node, newest_first))
-        }
+        None if is_ready => Some(StoredCursor::first(&api.node, newest_first).await?),
         cursor => cursor.and_then(|cursor| StoredCursor::read(cursor, newest_first)),
     };
     if let Some(cursor) = cursor {
@@ -102,7 +103,7 @@ fn log_since(node: &Node) -> io::Result<Option<i64>> {
     for shard in node.shards.iter() {
         let first = shard.state.lock().first_offset();
         if first > Offset(0)
-            && let Some((_, event)) = shard.events(first, 1)?.first()
+            && let Some((_, event)) = (ShardEventLog { node, shard }).events(first, 1)?.first()
         {
             latest_ms = latest_ms.max(Some(event.at_ms));
         }

@@ -6,10 +6,10 @@
 use std::io;
 use std::sync::Arc;
 
-use meridian_core::shards::Shard;
 use meridian_node::node::Node;
 use meridian_shard::{Offset, log};
 
+use crate::history::event_log::ShardEventLog;
 use crate::history::events::{CHUNK, Pick, SCAN_MAX, TimeRange, first_since};
 use crate::http::answer::Paged;
 
@@ -27,14 +27,15 @@ pub(crate) fn read_page<T>(
 ) -> io::Result<Paged<T>> {
     let mut readers = Vec::new();
     for shard in node.shards.iter() {
+        let log = ShardEventLog { node, shard };
         let end = match &below {
             // A shard that was added after the first page has only newer events.
             Some(offsets) => Offset(offsets.get(shard.index.at()).copied().unwrap_or(0)),
-            None => shard.state.lock().next_offset(),
+            None => log.offsets()?.end,
         };
         readers.push(ReverseEventReader {
-            shard,
-            first: first_since(node, shard, range.since_ms)?,
+            log,
+            first: first_since(log, range.since_ms)?,
             end,
             read: Vec::new(),
         });
@@ -59,17 +60,19 @@ pub(crate) fn read_page<T>(
 
 /// The offsets at which the page ended, in the order of the shard map.
 fn cursor(readers: &[ReverseEventReader<'_>]) -> String {
-    let places = readers.last().map_or(0, |last| last.shard.index.at() + 1);
+    let places = readers
+        .last()
+        .map_or(0, |last| last.log.shard.index.at() + 1);
     let mut offsets = vec!["0".to_owned(); places];
     for reader in readers {
-        offsets[reader.shard.index.at()] = reader.end.0.to_string();
+        offsets[reader.log.shard.index.at()] = reader.end.0.to_string();
     }
     format!("{CURSOR}{}", offsets.join("."))
 }
 
 /// The events of one shard from `first` on and below `end`, a chunk in memory at a time.
 struct ReverseEventReader<'a> {
-    shard: &'a Shard,
+    log: ShardEventLog<'a>,
     first: Offset,
     end: Offset,
     /// The last events below `end`, oldest first.
@@ -81,10 +84,13 @@ impl ReverseEventReader<'_> {
     fn peek_ms(&mut self) -> io::Result<Option<i64>> {
         if self.read.is_empty() && self.first < self.end {
             let from = self.end.0.saturating_sub(CHUNK as u64).max(self.first.0);
-            self.read = self.shard.events(Offset(from), CHUNK)?;
+            self.read = self.log.events(Offset(from), CHUNK)?;
             // If events were deleted meanwhile, the log continues with later ones.
             let end = self.end;
             self.read.retain(|(offset, _)| *offset < end);
+            if self.read.is_empty() {
+                self.first = end;
+            }
         }
         Ok(self.read.last().map(|(_, event)| event.at_ms))
     }

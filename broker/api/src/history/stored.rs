@@ -13,9 +13,11 @@ use meridian_node::node::Node;
 use meridian_shard::history::{AlertsOf, EventPlace, HistoryReader};
 use meridian_shard::log;
 
+use crate::device_states::DeviceStates;
 use crate::history::events::{Pick, TimeRange};
 use crate::http::answer::{Long, Paged};
 use crate::located;
+use crate::questions::{QueryFailure, end_of_events, read_all, wait_for_outlines};
 
 /// Beginnings of the cursors: oldest first, and newest first.
 const CURSORS: [&str; 2] = ["after.", "before."];
@@ -44,17 +46,17 @@ pub(crate) struct StoredCursor {
 
 impl StoredCursor {
     /// The cursor of a first page.
-    pub(crate) fn first(node: &Node, is_reverse: bool) -> Self {
+    pub(crate) async fn first(node: &Node, is_reverse: bool) -> Result<Self, QueryFailure> {
         let mut ends = Vec::new();
-        for shard in node.shards.iter() {
+        for (shard, end) in read_all(node, |shard| end_of_events(node, shard)).await? {
             ends.resize(shard.index.at(), 0);
-            ends.push(shard.state.lock().next_offset().0);
+            ends.push(end.0);
         }
-        StoredCursor {
+        Ok(StoredCursor {
             is_reverse,
             last: None,
             ends,
-        }
+        })
     }
 
     /// `None` if the text is no cursor of this order.
@@ -116,10 +118,28 @@ pub(crate) fn is_complete(node: &Node) -> bool {
     node.shards.iter().all(|shard| {
         let state = shard.state.lock();
         let history = state.history();
-        history.map_or(state.next_offset().0 == 0, |history| {
-            history.import_next >= history.import_end
-        })
+        shard.is_known()
+            && history.map_or(state.next_offset().0 == 0, |history| {
+                history.import_next >= history.import_end
+            })
     })
+}
+
+/// [`is_complete`], as soon as this node knows each shard.
+pub(crate) async fn is_ready(node: &Node) -> Result<bool, QueryFailure> {
+    wait_for_outlines(node).await?;
+    Ok(is_complete(node))
+}
+
+/// Refuses a request that only the history can answer, unless that [`is_ready`].
+pub(crate) async fn require_ready(node: &Node) -> Result<(), HttpProblem> {
+    if is_ready(node).await? {
+        return Ok(());
+    }
+    Err(HttpProblem::unavailable(
+        "the history is not ready: it begins when all nodes run this release, and first takes over \
+         the event logs; try again later",
+    ))
 }
 
 /// The time from which the history is complete; `None` if nothing was deleted yet.
@@ -138,41 +158,37 @@ pub(crate) async fn read<T: Send + 'static>(
     node: &Node,
     read: impl FnOnce(&HistoryReader<'_>) -> T + Send + 'static,
 ) -> Result<T, HttpProblem> {
-    if !is_complete(node) {
-        return Err(HttpProblem::unavailable(
-            "the history is not ready: it begins when all nodes run this release, and first takes over \
-             the event logs; try again later",
-        ));
-    }
+    require_ready(node).await?;
     let result = node.cluster.regions.replicas.history.read(read).await;
     result.map_err(|error| HttpProblem::unavailable(error.to_string()))
 }
 
 /// The keys of the devices with a name, in `region` or in all regions that the caller has `seen`.
-pub(crate) fn keys_of(
+pub(crate) async fn keys_of(
     node: &Node,
     seen: &VisibleRegions,
     device: &str,
     region: Option<&str>,
-) -> Vec<String> {
+) -> Result<Vec<String>, QueryFailure> {
     let keys = node.cluster.agreed.device_keys();
     if keys.are_names() {
-        return vec![device.to_owned()];
+        return Ok(vec![device.to_owned()]);
     }
-    let in_region = |region: &String| keys.key(region, device).into_owned();
-    let mut found: BTreeSet<String> = match (region, seen.names()) {
-        (Some(region), _) => return vec![keys.key(region, device).into_owned()],
-        (None, Some(names)) => names.iter().map(in_region).collect(),
-        (None, None) => located::regions(node).iter().map(in_region).collect(),
+    let regions = match (region, seen.names()) {
+        (Some(region), _) => return Ok(vec![keys.key(region, device).into_owned()]),
+        (None, Some(names)) => names.clone(),
+        (None, None) => located::regions(node).await?,
     };
+    let mut found = BTreeSet::new();
+    found.extend((regions.iter()).map(|region| keys.key(region, device).into_owned()));
     if !keys.by_region && seen.names().is_none() {
         found.insert(device.to_owned());
     }
     // No tenant can add its points to the track of one of the provider's devices.
-    if found.contains(device) && node.broker.tracking.knows_device(device) {
-        return vec![device.to_owned()];
+    if found.contains(device) && DeviceStates::of_one(node, device).await?.is_known(device) {
+        return Ok(vec![device.to_owned()]);
     }
-    found.into_iter().collect()
+    Ok(found.into_iter().collect())
 }
 
 /// One page of the results of `pick`.

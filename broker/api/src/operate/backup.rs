@@ -45,7 +45,7 @@ pub(crate) async fn create(State(api): ApiState) -> Result<Response, HttpProblem
         .await
         .map_err(|error| match error {
             ExportError::Moving { .. } => HttpProblem::conflict(error.to_string()),
-            ExportError::NoStore | ExportError::Behind => {
+            ExportError::NoStore | ExportError::Behind | ExportError::Remote { .. } => {
                 HttpProblem::unavailable(error.to_string())
             }
         })?;

@@ -3,7 +3,8 @@
 use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
-use meridian_cluster::NotPromoted;
+use meridian_cluster::copies::{Copies, may_vote};
+use meridian_cluster::{NotPromoted, RoleRefusal};
 use meridian_gateways::http::HttpProblem;
 use meridian_node::node::Node;
 use meridian_proto::NodeId;
@@ -94,6 +95,46 @@ pub(crate) async fn change_node(
     match changed.map_err(|error| HttpProblem::unavailable(error.to_string()))? {
         Some(()) => Ok(StatusCode::ACCEPTED),
         None => Err(unknown_node(node, id).await),
+    }
+}
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Path)]
+pub(crate) struct NodeRole {
+    /// Number of the node.
+    #[param(value_type = u64)]
+    id: NodeId,
+    /// The shards of regions that the node is to store: all, its share of them, or none.
+    #[param(schema_with = roles)]
+    copies: String,
+}
+
+fn roles() -> ObjectBuilder {
+    one_of(&["all", "share", "sessions"])
+}
+
+/// Let a node store all shards, its share of them, or only those with sessions.
+#[utoipa::path(
+    post, path = "/api/v1/nodes/{id}/copies/{copies}", operation_id = "changeCopies",
+    params(NodeRole),
+    responses(
+        (status = 202, description = "The role is recorded; the replicas move in the background"),
+        (status = 404), (status = 409), (status = 503),
+    ),
+)]
+pub(crate) async fn change_copies(
+    State(api): ApiState,
+    Path(NodeRole { id, copies }): Path<NodeRole>,
+) -> Result<StatusCode, HttpProblem> {
+    let node = &api.node;
+    refuse_alone(node)?;
+    let copies: Copies = (copies.parse())
+        .map_err(|reason| HttpProblem::not_found(format!("unknown role; {reason}")))?;
+    match meridian_cluster::change_copies(&node.cluster, id, copies).await {
+        Ok(()) => Ok(StatusCode::ACCEPTED),
+        Err(RoleRefusal::UnknownNode(_)) => Err(unknown_node(node, id).await),
+        Err(error @ RoleRefusal::Change(_)) => Err(HttpProblem::unavailable(error.to_string())),
+        Err(error) => Err(HttpProblem::conflict(error.to_string())),
     }
 }
 
@@ -250,6 +291,9 @@ fn objection_to_move(
         Some(_) if standby::standbys(meta).contains(&to) => Some(format!(
             "node {to} stands by for another site, and cannot vote"
         )),
+        Some(member) if !may_vote(member, group) => Some(format!(
+            "node {to} stores only sessions: run `meridian cluster copies {to} share` first"
+        )),
         Some(_) => None,
     }
 }
@@ -307,9 +351,9 @@ pub(crate) async fn promote(
     };
     match promoted {
         Ok(()) => Ok(StatusCode::ACCEPTED),
-        Err(error @ (NotPromoted::Serves | NotPromoted::Answers(_))) => {
-            Err(HttpProblem::conflict(error.to_string()))
-        }
+        Err(
+            error @ (NotPromoted::Serves | NotPromoted::Answers(_) | NotPromoted::LacksShards(_)),
+        ) => Err(HttpProblem::conflict(error.to_string())),
         Err(error) => Err(HttpProblem::unavailable(error.to_string())),
     }
 }

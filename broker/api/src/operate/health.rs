@@ -161,6 +161,7 @@ fn all_metrics(api: &Api) -> String {
     }
     metrics::gauge!("meridian_subscriptions").set(node.broker.dispatch.subscriptions.len() as f64);
     measure_groups(node);
+    measure_replicas(node);
     // Also the removed ones: the recorder cannot drop a gauge, whose last value would stay.
     for tenant in node.broker.auth.cluster().tenant_records().keys() {
         usage::measure(node, tenant);
@@ -192,6 +193,17 @@ fn measure_disk(node: &Node) {
     metrics::gauge!("meridian_disk_slow").set(f64::from(u8::from(node.cluster.vitals.is_slow())));
 }
 
+fn measure_replicas(node: &Node) {
+    let report = meridian_cluster::replica_report(&node.cluster);
+    for (state, count) in [
+        ("in_use", report.replicas),
+        ("gaining", report.replicas_gaining.len()),
+        ("dropping", report.replicas_dropping.len()),
+    ] {
+        metrics::gauge!("meridian_replicas", "state" => state).set(count as f64);
+    }
+}
+
 fn measure_groups(node: &Node) {
     let joint = |group: &str, status: &meridian_raft::GroupStatus| {
         let joint = f64::from(u8::from(status.joint));
@@ -199,7 +211,7 @@ fn measure_groups(node: &Node) {
     };
     joint(META_GROUP, &node.cluster.meta.group().status());
     for shard in node.shards.iter() {
-        let status = shard.group.status();
+        let status = node.cluster.groups.shard_status(shard);
         joint(&shard.name, &status);
         let leads = if shard.group.is_leader() { 1.0 } else { 0.0 };
         metrics::gauge!("meridian_raft_leader", "shard" => shard.name.clone()).set(leads);

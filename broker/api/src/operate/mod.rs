@@ -6,8 +6,10 @@ pub(crate) mod clients;
 pub(crate) mod cluster;
 pub(crate) mod end_session;
 pub(crate) mod health;
+pub(crate) mod load;
 pub(crate) mod problems;
 pub(crate) mod regions;
+mod shard_sizes;
 pub(crate) mod sinks;
 mod tenant_clients;
 pub(crate) mod trace;
@@ -22,6 +24,7 @@ use end_session::end_session;
 use meridian_auth::Role;
 use meridian_base::problems::Remedy;
 use meridian_base::reload::ReloadOutcome;
+use meridian_cluster::copies::Copies;
 use meridian_cluster::{NodeReport, RaftReport};
 use meridian_gateways::http::HttpProblem;
 use meridian_mqtt::reason::ReasonCode;
@@ -30,6 +33,7 @@ use meridian_proto::NodeId;
 use meridian_proto::cluster::v1::{self, reply, request};
 use serde::Serialize;
 use serde_json::{Value, json};
+use shard_sizes::ShardSizes;
 use tenant_clients::SeenClients;
 use utoipa::ToSchema;
 
@@ -65,6 +69,8 @@ pub(crate) struct NodeAnswer {
     leaving: bool,
     /// Whether the node stands by for another site.
     standby: bool,
+    /// The role of the node. While it stands by, it stores all shards with any role.
+    copies: Copies,
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     heard_ms_ago: Option<u64>,
@@ -128,6 +134,7 @@ fn describe(node: &Node, mut report: Value) -> NodeAnswer {
         up: id == node.id || report.get("version").is_some(),
         report,
         unreachable,
+        copies: Copies::of(&member),
         address: member.address,
         zone: member.zone,
         draining: member.draining,
@@ -177,11 +184,16 @@ pub(crate) async fn shards(
     State(api): ApiState,
     Lenient(parameters): Lenient,
 ) -> Result<Json<ShardPage>, HttpProblem> {
-    page(&parameters, shard_answers(&api)).map(Json)
+    page(&parameters, shard_answers(&api).await).map(Json)
 }
 
 /// All shards, each with its place in the shard map.
-pub(crate) fn shard_answers(api: &Api) -> Vec<(usize, ShardAnswer)> {
+pub(crate) async fn shard_answers(api: &Api) -> Vec<(usize, ShardAnswer)> {
+    // A shard whose leader does not answer shows its last report, and soon no leader.
+    let remote = api.node.shards.iter().filter(|shard| !shard.has_replica());
+    let reporter = &api.node.cluster.placer.reporter;
+    let refreshed: Vec<_> = remote.map(|shard| reporter.refresh(shard)).collect();
+    futures::future::join_all(refreshed).await;
     let replication = if api.node.cluster.is_alone() {
         1
     } else {
@@ -189,7 +201,7 @@ pub(crate) fn shard_answers(api: &Api) -> Vec<(usize, ShardAnswer)> {
     };
     let nodes = api.node.cluster.meta.lock().nodes().clone();
     let shard = |shard: &meridian_core::shards::Shard| {
-        let status = shard.group.status();
+        let status = api.node.cluster.groups.shard_status(shard);
         let wanted = api
             .node
             .cluster
@@ -204,7 +216,7 @@ pub(crate) fn shard_answers(api: &Api) -> Vec<(usize, ShardAnswer)> {
         let meta = api.node.cluster.meta.lock();
         let placement = meta.placement(&shard.name).cloned().unwrap_or_default();
         drop(meta);
-        let state = shard.state.lock();
+        let sizes = ShardSizes::of(shard);
         let described = ShardAnswer {
             shard: shard.name.clone(),
             purged_index: status.purged_index,
@@ -214,12 +226,12 @@ pub(crate) fn shard_answers(api: &Api) -> Vec<(usize, ShardAnswer)> {
             settled: is_there,
             placed_voters: placement.voters,
             placed_leader: Some(placement.leader).filter(|leader| *leader != 0),
-            events_first: state.first_offset().0,
-            events_next: state.next_offset().0,
-            devices: state.positions().len(),
-            retained: state.retained_count(),
-            sessions: state.sessions().count(),
-            fences_revision: state.fences().revision,
+            events_first: sizes.events_first,
+            events_next: sizes.events_next,
+            devices: sizes.devices,
+            retained: sizes.retained,
+            sessions: sizes.sessions,
+            fences_revision: sizes.fences_revision,
         };
         (shard.index.at(), described)
     };

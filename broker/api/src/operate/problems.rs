@@ -34,7 +34,7 @@ pub(crate) async fn list(State(api): ApiState, caller: Caller) -> Json<ClusterPr
     let mut nodes = operate::statuses(&api.node).await;
     nodes.sort_by_key(|node| node.id);
     let nodes: Vec<Value> = nodes.iter().map(|node| json!(node)).collect();
-    let shards = operate::shard_answers(&api);
+    let shards = operate::shard_answers(&api).await;
     let shards: Vec<Value> = shards.iter().map(|(_, shard)| json!(shard)).collect();
     // Lower roles may read neither the sinks nor this part of the configuration.
     let (sinks, config) = if caller.grant.role >= Role::Operator {

@@ -188,7 +188,9 @@ pub(crate) async fn remove(
         let detail = error.to_string();
         match error {
             NotRemoved::Unremovable(Unremovable::Unknown(_)) => HttpProblem::not_found(detail),
-            NotRemoved::Unconfirmed { .. } => HttpProblem::unavailable(detail),
+            NotRemoved::Unconfirmed { .. } | NotRemoved::Unanswered(_) => {
+                HttpProblem::unavailable(detail)
+            }
             _ => HttpProblem::conflict(detail),
         }
     })?;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use meridian_auth::VisibleRegions;
 use meridian_gateways::http::HttpProblem;
-use meridian_geo_engine::{AlertKind, device_name};
+use meridian_geo_engine::{AlertKind, DeviceView, device_name};
 use meridian_node::node::Node;
 use meridian_node::notifications::{VehicleChoice, known_vehicle};
 use meridian_proto::v1::Alert;
@@ -12,7 +12,8 @@ use meridian_shard::history::{AlertsOf, DAY_MS, EventPlace, HistoryReader};
 
 use super::schedule::{ReportKind, ReportPeriod, ReportSchedule};
 use super::tables::VehicleHistory;
-use crate::devices::{self, DeviceSelection, trips};
+use crate::device_list::DeviceSelection;
+use crate::devices::trips;
 use crate::history::stored;
 
 /// Trips or alerts of one report. Its attachment then has about 10 MB, the limit of many servers.
@@ -32,7 +33,7 @@ pub(super) async fn histories(
     schedule: &ReportSchedule,
     period: ReportPeriod,
 ) -> Result<Vec<VehicleHistory>, String> {
-    let vehicles = vehicles(node, schedule).await;
+    let vehicles = vehicles(node, schedule).await?;
     let kinds = match schedule.report {
         ReportKind::Visits => [AlertKind::GeofenceEnter, AlertKind::GeofenceExit],
         ReportKind::Speeding => [AlertKind::DeviceOverspeed, AlertKind::DeviceOverspeedEnd],
@@ -66,7 +67,10 @@ pub(super) async fn histories(
     stored::read(node, read).await.map_err(unreadable)?
 }
 
-async fn vehicles(node: &Node, schedule: &ReportSchedule) -> BTreeMap<String, VehicleHistory> {
+async fn vehicles(
+    node: &Node,
+    schedule: &ReportSchedule,
+) -> Result<BTreeMap<String, VehicleHistory>, String> {
     let choice = VehicleChoice {
         devices: &schedule.devices,
         groups: &schedule.groups,
@@ -75,27 +79,28 @@ async fn vehicles(node: &Node, schedule: &ReportSchedule) -> BTreeMap<String, Ve
     let keys = node.cluster.agreed.device_keys();
     let prefixes = schedule.regions.iter().map(|region| keys.prefix(region));
     let is_of_one_tenant = prefixes.collect::<HashSet<_>>().len() == 1;
-    let (all, mut chosen) = (DeviceSelection::default(), BTreeMap::new());
-    for shard in node.shards.iter() {
-        for (key, device) in devices::matching(shard, &all, "", usize::MAX).await {
-            let meta = node.cluster.meta.lock();
-            let vehicle = known_vehicle(&meta, &device.region, device_name(&key));
-            if choice.has(&vehicle) {
-                let id = match keys.tenant(&device.region) {
-                    // All keys of the tenant begin with its name.
-                    Some(_) if is_of_one_tenant => device_name(&key),
-                    _ => key.as_str(),
-                };
-                let history = VehicleHistory {
-                    name: vehicle.name.clone().unwrap_or_else(|| id.to_owned()),
-                    known: vehicle,
-                    ..VehicleHistory::default()
-                };
-                chosen.insert(key, history);
-            }
+    let mut chosen = BTreeMap::new();
+    let choose = |key: String, device: DeviceView| {
+        let meta = node.cluster.meta.lock();
+        let vehicle = known_vehicle(&meta, &device.region, device_name(&key));
+        if choice.has(&vehicle) {
+            let id = match keys.tenant(&device.region) {
+                // All keys of the tenant begin with its name.
+                Some(_) if is_of_one_tenant => device_name(&key),
+                _ => key.as_str(),
+            };
+            let history = VehicleHistory {
+                name: vehicle.name.clone().unwrap_or_else(|| id.to_owned()),
+                known: vehicle,
+                ..VehicleHistory::default()
+            };
+            chosen.insert(key, history);
         }
-    }
-    chosen
+    };
+    let all = DeviceSelection::of_regions(&VisibleRegions::default());
+    let listed = all.for_each(node, choose).await;
+    listed.map_err(|failure| failure.to_string())?;
+    Ok(chosen)
 }
 
 async fn with_trips(

@@ -2,9 +2,10 @@
 //!
 //! `event log ─► **records** ─► pipeline of the sink ─► destination`. If all nodes write to the
 //! same destination, each reads only the shards that it leads. If a second region stands by, they
-//! read only the events that it has, too.
+//! read only the events that it has, too. A destination of one node gets the shards that the node
+//! stores.
 
-use std::io;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -20,6 +21,7 @@ use meridian_sinks::{
     Content, DestinationScope, Event, EventRecord, EventSource, Growth, ReadError, Record,
     TopicSelector,
 };
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 /// Number of log records that are in memory at a time while messages are selected.
@@ -27,12 +29,15 @@ const READ_MAX: usize = 256;
 /// A read ends when the selected messages have this many bytes.
 const MESSAGE_BYTES_MAX: usize = 16 << 20;
 
-/// Gives a sink access to the shards' event logs: to all of them, or only to those that this node
-/// leads if the nodes share the destination.
+/// Gives a sink access to the shards' event logs: to those that this node stores, or only to those
+/// that it leads if the nodes share the destination.
 pub(crate) struct ShardEvents {
     shards: Arc<Shards>,
     scope: DestinationScope,
     vehicles: CurrentVehicles,
+    /// The shards that this node has been without, each with the beginning of its log when the
+    /// replica came. `None` until then.
+    gained: Mutex<BTreeMap<String, Option<u64>>>,
 }
 
 impl ShardEvents {
@@ -43,6 +48,7 @@ impl ShardEvents {
             shards,
             scope,
             vehicles: CurrentVehicles::default(),
+            gained: Mutex::default(),
         }
     }
 
@@ -52,32 +58,17 @@ impl ShardEvents {
         ShardEvents { vehicles, ..self }
     }
 
-    /// Calls `visit` for the next records from offset `from` on, without copying them. Returns the
-    /// offset to continue from: the same one if there are no more.
-    ///
-    /// # Errors
-    /// [`ReadError::Storage`], also if the next record was deleted.
-    pub(crate) fn visit(
-        &self,
-        shard: &str,
-        from: u64,
-        visit: impl FnMut(&log::event::Body),
-    ) -> Result<u64, ReadError> {
-        let Some(of) = self.shards.named(shard) else {
-            return Ok(from);
-        };
-        let events = of.events(Offset(from), READ_MAX).and_then(|events| {
-            let first = events.first().map(|(first, _)| *first);
-            check_first(Offset(from), first)?;
-            Ok(events)
-        });
-        let events = events.map_err(|source| ReadError::Storage {
-            shard: shard.to_owned(),
-            source,
-        })?;
-        let bodies = events.iter().filter_map(|(_, event)| event.body.as_ref());
-        bodies.for_each(visit);
-        Ok(events.last().map_or(from, |(last, _)| last.next().0))
+    /// Whether this node stores `shard`. Notes where the log of a replica begins that has come.
+    fn stores(&self, shard: &Shard) -> bool {
+        let mut gained = self.gained.lock();
+        if !shard.has_replica() {
+            gained.insert(shard.name.clone(), None);
+            return false;
+        }
+        if let Some(from) = gained.get_mut(&shard.name) {
+            from.get_or_insert_with(|| shard.state.lock().first_offset().0);
+        }
+        true
     }
 }
 
@@ -85,7 +76,10 @@ impl EventSource for ShardEvents {
     type Growth = ShardGrowth;
 
     fn shards(&self) -> Vec<String> {
-        let ours = |shard: &&Shard| self.scope == DestinationScope::Own || shard.leading.leads();
+        let ours = |shard: &&Shard| match self.scope {
+            DestinationScope::Own => self.stores(shard),
+            DestinationScope::Shared => shard.leading.leads(),
+        };
         let shards = self.shards.iter().filter(ours);
         shards.map(|shard| shard.name.clone()).collect()
     }
@@ -94,7 +88,18 @@ impl EventSource for ShardEvents {
         let Some(shard) = self.shards.named(shard) else {
             return (0, 0);
         };
-        (shard.state.lock().first_offset().0, shard.tail.head().0)
+        // If the replica has just gone, the sink must not skip to the beginning of another log.
+        let first = shard.replica().map_or(0, |state| state.first_offset().0);
+        (first, shard.tail.head().0)
+    }
+
+    fn owed_from(&self, shard: &str) -> u64 {
+        self.gained
+            .lock()
+            .get(shard)
+            .copied()
+            .flatten()
+            .unwrap_or(0)
     }
 
     fn read(
@@ -124,7 +129,8 @@ impl EventSource for ShardEvents {
         }
         let mut bytes = 0;
         while left > 0 && bytes < MESSAGE_BYTES_MAX {
-            let events = of.events(Offset(next), left.min(READ_MAX));
+            let events = of.with_replica(|| of.events(Offset(next), left.min(READ_MAX)));
+            let Some(events) = events else { break };
             let events = events.map_err(|source| ReadError::Storage {
                 shard: shard.to_owned(),
                 source,
@@ -159,7 +165,7 @@ impl EventSource for ShardEvents {
 
     fn taken_at_ms(&self, shard: &str, offset: u64) -> Option<i64> {
         let shard = self.shards.named(shard)?;
-        match shard.events(Offset(offset), 1) {
+        match shard.with_replica(|| shard.events(Offset(offset), 1))? {
             Ok(events) => events.first().map(|(_, event)| event.at_ms),
             Err(error) => {
                 tracing::warn!(shard = shard.name, %error, "Could not read the age of an event");
@@ -180,7 +186,7 @@ impl EventSource for ShardEvents {
             scope: self.scope,
             watched: 0,
             heads: Vec::new(),
-            leads: Vec::new(),
+            duties: Vec::new(),
             exports: Vec::new(),
             map: self.shards.current_map.watch(),
         };
@@ -199,17 +205,6 @@ fn released(shard: &str, exports: Exports, from: u64) -> Result<usize, ReadError
         return Err(ReadError::Held { shard });
     }
     Ok(usize::try_from(end.0.saturating_sub(from)).unwrap_or(usize::MAX))
-}
-
-/// Checks that a read from offset `from` on begins there. The log may delete its oldest events at
-/// any time, also after the reader has looked at its bounds.
-fn check_first(from: Offset, first: Option<Offset>) -> io::Result<()> {
-    match first {
-        Some(first) if first > from => Err(io::Error::other(
-            "the next events were just deleted: query what you missed, and subscribe again",
-        )),
-        _ => Ok(()),
-    }
 }
 
 /// Returns what a sink gets of a log record, if anything.
@@ -278,14 +273,15 @@ fn selected(
 }
 
 /// Wakes a sink when any shard's event log has grown or more of it may leave, and when this node
-/// becomes or stops being the leader of a shard.
+/// begins or ceases to write a shard.
 pub(crate) struct ShardGrowth {
     shards: Arc<Shards>,
     scope: DestinationScope,
     /// Shards from this place on were not there at the last check.
     watched: usize,
     heads: Vec<watch::Receiver<Offset>>,
-    leads: Vec<watch::Receiver<bool>>,
+    /// Whether this node leads each shard, or, for a destination of its own, stores it.
+    duties: Vec<watch::Receiver<bool>>,
     exports: Vec<watch::Receiver<Exports>>,
     /// Signals that there may be another shard.
     map: watch::Receiver<()>,
@@ -298,8 +294,10 @@ impl ShardGrowth {
             self.watched = shard.index.at() + 1;
             self.heads.push(shard.tail.watch());
             if self.scope == DestinationScope::Shared {
-                self.leads.push(shard.leading.watch());
+                self.duties.push(shard.leading.watch());
                 self.exports.push(shard.exports.subscribe());
+            } else {
+                self.duties.push(shard.watch_replica());
             }
         }
     }
@@ -312,7 +310,7 @@ impl Growth for ShardGrowth {
         self.heads
             .iter_mut()
             .for_each(watch::Receiver::mark_unchanged);
-        self.leads
+        self.duties
             .iter_mut()
             .for_each(watch::Receiver::mark_unchanged);
         self.exports
@@ -324,7 +322,7 @@ impl Growth for ShardGrowth {
         tokio::select! {
             Ok(()) = self.map.changed() => {}
             () = any_changed(&mut self.heads) => {}
-            () = any_changed(&mut self.leads) => {}
+            () = any_changed(&mut self.duties) => {}
             () = any_changed(&mut self.exports) => {}
         }
     }
@@ -343,12 +341,6 @@ async fn any_changed<T>(watched: &mut Vec<watch::Receiver<T>>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_reader_notices_that_its_next_events_were_deleted() {
-        let check = |first: Option<u64>| check_first(Offset(5), first.map(Offset)).is_ok();
-        assert_eq!([None, Some(5), Some(6)].map(check), [true, true, false]);
-    }
 
     #[test]
     fn events_that_the_second_region_lacks_wait_and_a_long_wait_has_its_reason() {

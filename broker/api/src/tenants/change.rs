@@ -47,12 +47,13 @@ impl TenantChange {
         text
     }
 
-    /// Returns the plan, and the tenant after it.
+    /// Returns the plan, and the tenant after it. `has_namesake`: a device is in the region that
+    /// has the name of the tenant.
     pub(super) fn plan(
         &self,
         access: &AccountAccess,
         name: &str,
-        adopts: bool,
+        (adopts, has_namesake): (bool, bool),
     ) -> Result<(AccountPlan, Tenant), HttpProblem> {
         let records = access.accounts().tenant_records();
         let settings = access.api.node.cluster.agreed.settings();
@@ -68,7 +69,7 @@ impl TenantChange {
             check_new(access, &records, name)?;
             check_adopted(&access.api.node, &before, adopts)?;
             if !adopts && !self.regions.iter().flatten().any(|region| region == name) {
-                check_namesake(&access.api.node, name)?;
+                check_namesake(name, has_namesake)?;
             }
         }
         if let Some(regions) = &self.regions {
@@ -148,10 +149,8 @@ fn check_adopted(node: &Node, tenant: &Tenant, adopts: bool) -> Result<(), HttpP
 }
 
 /// Refuses a name that would silently give the tenant a region with devices of the provider.
-fn check_namesake(node: &Node, name: &str) -> Result<(), HttpProblem> {
-    let is_namesake = |region: &str| region == name;
-    let mut shards = node.shards.iter();
-    if shards.all(|shard| shard.state.lock().device_in(is_namesake).is_none()) {
+fn check_namesake(name: &str, has_namesake: bool) -> Result<(), HttpProblem> {
+    if !has_namesake {
         return Ok(());
     }
     let detail = format!(

@@ -3,16 +3,19 @@
 use std::time::Duration;
 
 use meridian_base::runtime;
+use meridian_core::shards::Shard;
 use meridian_gateways::http::HttpProblem;
 use meridian_geo_engine::{device_name, tenant_in_region};
 use meridian_node::node::Node;
+use meridian_proto::cluster::v1;
 use meridian_shard::facts;
 
 use crate::access::sessions::random;
+use crate::questions::{QueryFailure, ShardQuery, ask_all};
 
 /// How long the leaders of the groups may take for one step.
 const STEP_TIMEOUT: Duration = Duration::from_secs(5);
-/// Interval between two looks at this node's replicas.
+/// Interval between two looks at this node's replicas and outlines.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Switches on `Settings.devices_by_tenant` for good, and returns when all shards have it. The log
@@ -26,7 +29,7 @@ pub(crate) async fn separate_tenant_devices(node: &Node) -> Result<(), HttpProbl
         if !(meta.catch_up().await && node.broker.tracking.catch_up_all().await) {
             return Err(not_yet());
         }
-        refuse_changed_keys(node)?;
+        refuse_changed_keys(node).await?;
         // First, so that it exists whenever a tenant does.
         let key = facts::put(facts::CURSOR_KEY, random::<32>().to_vec());
         meta.change_fact(key).await.map_err(|_| not_yet())?;
@@ -60,8 +63,7 @@ fn not_yet() -> HttpProblem {
 }
 
 /// Refuses if a device or a vehicle would get another key: its data would stay under the old one.
-fn refuse_changed_keys(node: &Node) -> Result<(), HttpProblem> {
-    let shows_tenant = |region: &str| tenant_in_region(region).is_some();
+async fn refuse_changed_keys(node: &Node) -> Result<(), HttpProblem> {
     let refusal = |key: &str, region: &str| {
         HttpProblem::conflict(format!(
             "the device \"{}\" is in the region \"{region}\", and a name with a colon will mean a \
@@ -70,10 +72,8 @@ fn refuse_changed_keys(node: &Node) -> Result<(), HttpProblem> {
             device_name(key)
         ))
     };
-    for shard in node.shards.iter() {
-        if let Some((key, region)) = shard.state.lock().device_in(shows_tenant) {
-            return Err(refusal(key, region));
-        }
+    if let Some([key, region]) = device_in(node, None).await? {
+        return Err(refusal(&key, &region));
     }
     let vehicles = node.cluster.meta.lock().vehicles().clone();
     for (key, vehicle) in vehicles.after("") {
@@ -82,4 +82,37 @@ fn refuse_changed_keys(node: &Node) -> Result<(), HttpProblem> {
         }
     }
     Ok(())
+}
+
+fn shows_tenant(region: &str) -> bool {
+    tenant_in_region(region).is_some()
+}
+
+/// The key and the region of a device in `region`, or else in a region with the name of a tenant's.
+pub(super) async fn device_in(
+    node: &Node,
+    region: Option<&str>,
+) -> Result<Option<[String; 2]>, QueryFailure> {
+    let region = region.map(str::to_owned);
+    let query = v1::DeviceInRegionQuery { region };
+    let mut answers = ask_all(node, &query).await?.into_iter();
+    Ok(answers.find_map(|(_, answer)| answer.names.try_into().ok()))
+}
+
+impl ShardQuery for v1::DeviceInRegionQuery {
+    const NAME: &'static str = "api_device_in_region";
+    type Answer = v1::NameList;
+
+    async fn answer(&self, _: &Node, shard: &Shard) -> Result<v1::NameList, String> {
+        let is_meant = |region: &str| match &self.region {
+            Some(wanted) => wanted == region,
+            None => shows_tenant(region),
+        };
+        let state = shard.answering_replica()?;
+        let found = state.device_in(is_meant).into_iter();
+        let names = found.flat_map(|(key, region)| [key, region].map(str::to_owned));
+        Ok(v1::NameList {
+            names: names.collect(),
+        })
+    }
 }

@@ -12,7 +12,7 @@ use serde::Serialize;
 use utoipa::{IntoParams, ToSchema};
 
 use super::change::{TenantChange, removal};
-use super::device_keys::separate_tenant_devices;
+use super::device_keys::{device_in, separate_tenant_devices};
 use crate::access::recording::AuditedObject;
 use crate::accounts::access::AccountAccess;
 use crate::accounts::store;
@@ -128,14 +128,7 @@ pub(crate) async fn put(
     let wanted: TenantChange = request::object(&read_body(body, BODY_MAX).await?)?;
     let adopts = parameters.boolean("adopt")? == Some(true);
     let object = AuditedObject(wanted.describe(&name));
-    let save = |is_trial| {
-        let (wanted, name) = (wanted.clone(), name.clone());
-        store::change(&access, move |access| {
-            let (mut plan, tenant) = wanted.plan(access, &name, adopts)?;
-            plan.is_trial = is_trial;
-            Ok((plan, tenant))
-        })
-    };
+    let save = |is_trial| save(&access, (wanted.clone(), name.clone()), (adopts, is_trial));
     if access.accounts().tenant(&name).is_none() {
         // The keys of devices change for good, so a wrong request must fail before that.
         save(true).await?;
@@ -145,6 +138,23 @@ pub(crate) async fn put(
     let is_open = access.api.node.broker.auth.allows_anonymous();
     let warnings = Vec::from_iter(is_open.then(|| ANONYMOUS_WARNING.to_owned()));
     Ok((Extension(object), Json(SavedTenant { tenant, warnings })))
+}
+
+/// Changes a tenant, or with `is_trial` only checks the change.
+async fn save(
+    access: &AccountAccess,
+    (wanted, name): (TenantChange, String),
+    (adopts, is_trial): (bool, bool),
+) -> Result<Tenant, HttpProblem> {
+    let is_new = access.accounts().tenant(&name).is_none();
+    let node = &access.api.node;
+    let has_namesake = is_new && !adopts && device_in(node, Some(&name)).await?.is_some();
+    let change = move |access: &AccountAccess| {
+        let (mut plan, tenant) = wanted.plan(access, &name, (adopts, has_namesake))?;
+        plan.is_trial = is_trial;
+        Ok((plan, tenant))
+    };
+    store::change(access, change).await
 }
 
 /// Remove a tenant that has no users, tokens, access rules and fences.

@@ -18,7 +18,7 @@ use meridian_base::request_headers::RequestHeader;
 use meridian_base::secret::Secret;
 use meridian_base::telemetry;
 use meridian_http_client::HttpTarget;
-pub(super) use question::Question;
+pub(super) use question::AuthQuestion;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use ureq::http::{StatusCode, header};
 
@@ -115,7 +115,7 @@ impl HttpAuth {
     /// Asks the service. If too many calls are running, waits for a place until `until`.
     pub(super) async fn ask(
         self: &Arc<Self>,
-        question: &Question<'_>,
+        question: &AuthQuestion<'_>,
         until: Instant,
     ) -> Result<AuthDecision, AuthServiceFailure> {
         let answer = match tokio::time::timeout_at(until.into(), self.turn()).await {

@@ -12,7 +12,7 @@ use crate::{Attempt, Credentials};
 
 /// The body of a call.
 #[derive(Serialize)]
-pub(crate) struct Question<'a> {
+pub(crate) struct AuthQuestion<'a> {
     client_id: &'a str,
     /// The value in CONNECT: 4 is 3.1.1 [MQTT-3.1.2-2].
     protocol_version: u8,
@@ -30,11 +30,11 @@ pub(crate) struct Question<'a> {
     certificate: Option<&'a str>,
 }
 
-impl<'a> Question<'a> {
+impl<'a> AuthQuestion<'a> {
     pub(crate) fn new(credentials: &Credentials<'a>, attempt: &Attempt<'a>) -> Self {
         let password = credentials.password.map(|bytes| &bytes[..]);
         let text = password.and_then(|bytes| std::str::from_utf8(bytes).ok());
-        Question {
+        AuthQuestion {
             client_id: attempt.client_id,
             protocol_version: match attempt.version {
                 Version::V311 => 4,
@@ -83,7 +83,7 @@ mod tests {
             listener: "tcp",
             until: Instant::now(),
         };
-        let body = Question::new(&credentials, &attempt).to_body();
+        let body = AuthQuestion::new(&credentials, &attempt).to_body();
         serde_json::from_slice(body.expose()).unwrap()
     }
 

@@ -98,14 +98,19 @@ impl LogFormat {
 
     /// Whether a member runs release 56a3658, or has not connected since the start.
     pub fn may_have_older_release(&self) -> bool {
+        !self.older_members().is_empty()
+    }
+
+    /// The members that run release 56a3658, or have not connected since the start.
+    pub fn older_members(&self) -> Vec<NodeId> {
         // Once this node writes the new format, all members have been asked, or learn it when they
         // connect.
         let Some(storage) = self.storage.as_ref().filter(|_| !self.writes_newest()) else {
-            return false;
+            return Vec::new();
         };
         let versions = storage.versions();
         let is_older = |member: &NodeId| versions.read_by(*member) < Some(NEWEST_VERSION);
-        self.others().iter().any(is_older)
+        self.others().into_iter().filter(is_older).collect()
     }
 
     /// Whether the log may already hold such entries.

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::position_log::{
-    AreaDevices, Events, LastPosition, NextLocation, PositionLog, place_of, time_of,
+    AreaDevices, Events, LastPosition, NextLocation, NotFetched, PositionLog, place_of, time_of,
 };
 use crate::router::{ShardIndex, position_topic, topic};
 
@@ -51,6 +51,10 @@ impl PositionLog for FakePositions {
         vec![SHARD]
     }
 
+    fn follow(&self) {}
+
+    fn rest(&self) {}
+
     fn head(&self, _: ShardIndex) -> Offset {
         Offset(self.0.lock().head)
     }
@@ -75,7 +79,12 @@ impl PositionLog for FakePositions {
         watch::channel(()).1
     }
 
-    fn find<'a>(&'a self, _: ShardIndex, area: Area<'a>, _: &'a str) -> BoxFuture<'a, AreaDevices> {
+    fn find<'a>(
+        &'a self,
+        _: ShardIndex,
+        area: Area<'a>,
+        _: &'a str,
+    ) -> BoxFuture<'a, Option<AreaDevices>> {
         let replica = self.0.lock();
         let is_inside = |position: &&v1::EnrichedPosition| {
             let at = place_of(position);
@@ -91,17 +100,21 @@ impl PositionLog for FakePositions {
             devices: devices.collect(),
             more_after: None,
         };
-        Box::pin(ready(found))
+        Box::pin(ready(Some(found)))
     }
 
-    fn position(&self, topic: &TopicName) -> Option<v1::EnrichedPosition> {
+    fn position(&self, topic: &TopicName) -> Result<Option<v1::EnrichedPosition>, NotFetched> {
         let replica = self.0.lock();
         let mut positions = replica.positions.iter();
         let found = positions.find(|position| topic_of(position) == *topic);
-        found.cloned()
+        Ok(found.cloned())
     }
 
-    fn successor(&self, _: &TopicName) -> NextLocation {
-        NextLocation::Nowhere
+    fn fetch<'a>(&'a self, topics: &'a [TopicName]) -> BoxFuture<'a, Vec<bool>> {
+        Box::pin(ready(vec![true; topics.len()]))
+    }
+
+    fn successors<'a>(&'a self, topics: &'a [TopicName]) -> BoxFuture<'a, Vec<NextLocation>> {
+        Box::pin(ready(vec![NextLocation::Nowhere; topics.len()]))
     }
 }

@@ -8,16 +8,18 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use meridian_base::runtime;
-use meridian_mqtt::topic::TopicFilter;
-use meridian_shard::{MetaState, Offset, log};
+use meridian_mqtt::topic::{TopicFilter, TopicName};
+use meridian_shard::{MetaState, Offset};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
-use super::filter::{AreaError, AreaFilter, SubscribedArea, all_positions};
-use super::position_log::{Events, NextLocation, PositionLog, place_of};
+use super::filter::{AreaError, AreaFilter, SubscribedArea};
+use super::position_log::{
+    Events, FETCHED_MAX, NextLocation, PositionLog, changed_position, place_of,
+};
 use super::remembered::AreaDeviceCount;
 use super::subscription::{AreaSubscription, News, Start};
-use crate::router::{ShardIndex, position_topic, topic};
+use crate::router::ShardIndex;
 
 /// How often the fences, the shard map and the members of groups are checked without events.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -131,6 +133,7 @@ pub async fn run(areas: Arc<Areas>, mut stop: watch::Receiver<bool>) {
         let subscriptions = areas.current();
         if subscriptions.is_empty() {
             follower.next.clear();
+            areas.log.rest();
             tokio::select! {
                 biased;
                 () = areas.added.notified() => {}
@@ -139,8 +142,11 @@ pub async fn run(areas: Arc<Areas>, mut stop: watch::Receiver<bool>) {
             continue;
         }
         follower.search(&subscriptions).await;
-        let has_read = follower.read(&subscriptions).await;
-        follower.find_moved(&subscriptions);
+        let mut has_read = follower.read(&subscriptions).await;
+        follower.find_moved(&subscriptions).await;
+        for subscription in &subscriptions {
+            has_read |= subscription.fetch_parked().await;
+        }
         // A subscription ends when its client drops it.
         drop(subscriptions);
         if !has_read {
@@ -154,6 +160,15 @@ pub async fn run(areas: Arc<Areas>, mut stop: watch::Receiver<bool>) {
     }
 }
 
+/// A device whose position was deleted, and that may be on its way to another shard.
+struct MovingDevice {
+    /// The topic of that position.
+    former: TopicName,
+    since: Instant,
+    /// When it is looked for next. That may take questions to other nodes.
+    due: Instant,
+}
+
 struct AreaFollower<'a> {
     areas: &'a Areas,
     /// The first event of each shard that was not read.
@@ -163,9 +178,7 @@ struct AreaFollower<'a> {
     fences: u64,
     /// Whether events were missed, so that all areas must be searched again.
     has_missed: bool,
-    /// Devices that are moving to another shard, by their former topic, and when they began.
-    moving: Vec<(News, Instant)>,
-    positions: TopicFilter,
+    moving: Vec<MovingDevice>,
 }
 
 impl<'a> AreaFollower<'a> {
@@ -177,7 +190,6 @@ impl<'a> AreaFollower<'a> {
             fences: 0,
             has_missed: false,
             moving: Vec::new(),
-            positions: all_positions(),
         }
     }
 
@@ -192,6 +204,7 @@ impl<'a> AreaFollower<'a> {
             // arrives without an event.
             log.catch_up().await;
         }
+        log.follow();
         is_all |= self.placement.has_changed().unwrap_or(false);
         self.placement.mark_unchanged();
         let fences = self.areas.meta.lock().fences().revision;
@@ -206,6 +219,8 @@ impl<'a> AreaFollower<'a> {
             if is_all || subscription.needs_search() || is_fence && has_new_fences {
                 let fence = self.areas.fence(subscription.place());
                 subscription.search(fence).await;
+            } else {
+                subscription.search_rest().await;
             }
         }
     }
@@ -248,7 +263,8 @@ impl<'a> AreaFollower<'a> {
             let until = events.last().map_or(head, |(last, _)| last.next());
             let news: Vec<News> = events
                 .iter()
-                .filter_map(|(_, event)| self.news(event))
+                .filter_map(|(_, event)| changed_position(event))
+                .map(|(topic, position)| News::new(topic, position.and_then(place_of)))
                 .collect();
             // After missed events, a client has seen everything only when its area was searched.
             let seen = is_next.then_some((shard, until));
@@ -256,51 +272,62 @@ impl<'a> AreaFollower<'a> {
                 subscription.observe(&news, seen);
             }
             let deleted = news.into_iter().filter(|news| news.at.is_none());
-            self.moving
-                .extend(deleted.map(|news| (news, runtime::now())));
+            self.moving.extend(deleted.map(|news| MovingDevice {
+                former: news.topic,
+                since: runtime::now(),
+                due: runtime::now(),
+            }));
             self.next.insert(shard, until);
         }
         has_read
     }
 
-    /// Returns the device whose last position an event changes.
-    fn news(&self, event: &log::Event) -> Option<News> {
-        match event.body.as_ref()? {
-            log::event::Body::Position(position) if !position.late => {
-                let topic = topic(&position_topic(&position.region, &position.device))?;
-                Some(News::new(topic, place_of(position)))
-            }
-            // The position of a device that was forgotten, or is in another region now.
-            log::event::Body::Message(message) if message.retain && message.payload.is_empty() => {
-                let topic = topic(&message.topic)?;
-                let is_position = self.positions.matches(&topic);
-                is_position.then(|| News::new(topic, None))
-            }
-            _ => None,
-        }
-    }
-
     /// Finds devices that have changed their region: their last position moves there without an
     /// event. A device may also be back by now.
-    fn find_moved(&mut self, subscriptions: &[Arc<AreaSubscription>]) {
-        let log = &self.areas.log;
-        let mut found = Vec::new();
-        self.moving
-            .retain(|(news, since)| match log.successor(&news.topic) {
-                NextLocation::At(topic) => {
-                    let position = log.position(&topic);
-                    let at = position.as_ref().and_then(place_of);
-                    found.push(News::new(topic, at));
-                    false
-                }
-                NextLocation::Soon => runtime::since(*since) < DEVICE_MOVE_TIMEOUT,
-                NextLocation::Nowhere => false,
-            });
-        if !found.is_empty() {
-            for subscription in subscriptions {
+    async fn find_moved(&mut self, subscriptions: &[Arc<AreaSubscription>]) {
+        let now = runtime::now();
+        loop {
+            let due = self.moving.extract_if(.., |device| device.due <= now);
+            let due: Vec<MovingDevice> = due.take(FETCHED_MAX).collect();
+            if due.is_empty() {
+                return;
+            }
+            let found = self.locate(due, now).await;
+            for subscription in subscriptions.iter().filter(|_| !found.is_empty()) {
                 subscription.observe(&found, None);
             }
         }
+    }
+
+    /// Returns the devices that have arrived. Those that may still arrive are due after `now`.
+    async fn locate(&mut self, devices: Vec<MovingDevice>, now: Instant) -> Vec<News> {
+        let log = &self.areas.log;
+        let former: Vec<TopicName> = devices.iter().map(|device| device.former.clone()).collect();
+        let (mut arrived, mut topics, mut late) = (Vec::new(), Vec::new(), Vec::new());
+        for (device, location) in devices.into_iter().zip(log.successors(&former).await) {
+            match location {
+                NextLocation::At(topic) => {
+                    arrived.push(device);
+                    topics.push(topic);
+                }
+                NextLocation::Soon => late.push(device),
+                NextLocation::Nowhere => {}
+            }
+        }
+        let (fetched, mut found) = (log.fetch(&topics).await, Vec::new());
+        for ((device, topic), is_fetched) in arrived.into_iter().zip(topics).zip(fetched) {
+            match is_fetched.then(|| log.position(&topic)) {
+                Some(Ok(last)) => found.push(News::new(topic, last.as_ref().and_then(place_of))),
+                _ => late.push(device),
+            }
+        }
+        for mut device in late {
+            let waited = runtime::since(device.since);
+            device.due = now + (waited / 4).clamp(Duration::from_nanos(1), POLL_INTERVAL);
+            self.moving
+                .extend((waited < DEVICE_MOVE_TIMEOUT).then_some(device));
+        }
+        found
     }
 }
 
@@ -309,11 +336,10 @@ mod tests {
     use std::collections::BTreeSet;
 
     use meridian_auth::VisibleRegions;
-    use meridian_mqtt::topic::TopicName;
     use meridian_proto::v1;
 
     use super::super::fake_positions::{FakePositions, SHARD};
-    use super::super::filter::GroupMember;
+    use super::super::filter::{GroupMember, all_positions};
     use super::super::members::AreaChange;
     use super::*;
 
@@ -431,7 +457,7 @@ mod tests {
 
         log.0.lock().positions = positions(2).collect();
         let news = all.iter().map(|topic| {
-            let position = log.position(topic);
+            let position = log.position(topic).expect("it is here");
             News::new(topic.clone(), position.as_ref().and_then(place_of))
         });
         let news: Vec<News> = news.collect();

@@ -50,6 +50,8 @@ pub(super) enum Location<P> {
     Reassigned(P),
     /// Elsewhere; `None` if its position is unknown.
     Outside(Option<P>),
+    /// Another node must be asked first.
+    NotFetched,
 }
 
 /// The devices that were reported to one client as inside the area, and those that may have
@@ -60,7 +62,9 @@ pub(super) struct Members<K> {
     reported: HashMap<K, i64>,
     /// Devices that may have changed, in the order of their first change.
     changed: VecDeque<K>,
-    /// The same devices. The value is true for a device that was found when the subscription began.
+    /// Further such devices, which wait for their positions from another node.
+    parked: VecDeque<K>,
+    /// All these devices. The value is true for one that was found when the subscription began.
     waiting: HashMap<K, bool>,
     /// Whether the devices that are found may have been reported to another client, because the
     /// client shares the area with a group.
@@ -72,6 +76,7 @@ impl<K> Default for Members<K> {
         Members {
             reported: HashMap::new(),
             changed: VecDeque::new(),
+            parked: VecDeque::new(),
             waiting: HashMap::new(),
             is_shared: false,
         }
@@ -152,6 +157,10 @@ impl<K: Clone + Eq + Hash> Members<K> {
                     self.reported.remove(&device);
                     return Some((device, AreaChange::Reassigned, Some(position)));
                 }
+                Location::NotFetched => {
+                    self.waiting.insert(device.clone(), is_first);
+                    self.parked.push_back(device);
+                }
                 // The client knows the position, or the device was never reported to it.
                 Location::Inside { .. } | Location::Outside(_) | Location::Reassigned(_) => {}
             }
@@ -159,7 +168,24 @@ impl<K: Clone + Eq + Hash> Members<K> {
         None
     }
 
-    /// Whether all changes were reported to the client.
+    /// The devices that wait for their positions, in the order of [`Members::unpark`].
+    pub(super) fn parked(&self) -> impl Iterator<Item = &K> {
+        self.parked.iter()
+    }
+
+    /// Goes on with the first devices that wait, as far as their positions are `fetched`. The
+    /// others wait behind the rest.
+    pub(super) fn unpark(&mut self, fetched: &[bool]) {
+        for is_fetched in fetched {
+            let first = self.parked.pop_front();
+            match is_fetched {
+                true => self.changed.extend(first),
+                false => self.parked.extend(first),
+            }
+        }
+    }
+
+    /// Whether all changes were reported to the client, except those of parked devices.
     pub(super) fn is_settled(&self) -> bool {
         self.changed.is_empty()
     }
@@ -365,6 +391,27 @@ mod tests {
             members.observe(&"bus", false);
             assert!(members.is_settled() && members.reported().next().is_none());
         }
+    }
+
+    #[test]
+    fn a_device_waits_for_its_position_from_another_node_while_the_others_go_on() {
+        let mut members = Members::default();
+        members.found(&"far");
+        members.found(&"near");
+        let inside = Location::Inside {
+            ts_ms: 1,
+            position: 1,
+        };
+        let taken = members.take(|device| match *device {
+            "far" => Location::NotFetched,
+            _ => inside.clone(),
+        });
+        assert_eq!(taken, Some(("near", AreaChange::Present, Some(1))));
+        members.unpark(&[false]);
+        assert_eq!(members.take(|_| inside.clone()), None);
+        members.unpark(&[true]);
+        let taken = members.take(|_| inside.clone());
+        assert_eq!(taken, Some(("far", AreaChange::Present, Some(1))));
     }
 
     #[test]

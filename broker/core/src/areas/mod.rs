@@ -10,15 +10,19 @@
 //! - `members` calculates which devices entered, moved and left; pure code.
 //! - `subscription` is the view of one client; `follower` keeps all of them up to date.
 //! - `remembered` limits the devices in the areas of one client.
-//! - `position_log` is the interface to the shards, which another node could serve.
+//! - `position_log` is the interface to the shards. `shard_positions` reads the replicas of this
+//!   node, and for other shards it has `position_questions` and a `position_cache`.
 
 #[cfg(test)]
 mod fake_positions;
 mod filter;
 mod follower;
 mod members;
+mod position_cache;
 mod position_log;
+mod position_questions;
 mod remembered;
+mod shard_positions;
 mod subscription;
 
 pub use filter::{
@@ -26,8 +30,7 @@ pub use filter::{
 };
 pub use follower::{Areas, run};
 pub use members::AreaChange;
-pub use position_log::{
-    AreaDevices, Events, LastPosition, LocalPositions, NextLocation, PositionLog,
-};
+pub use position_log::{AreaDevices, Events, LastPosition, NextLocation, NotFetched, PositionLog};
 pub use remembered::{AreaDeviceCount, too_many_devices};
+pub use shard_positions::ShardPositions;
 pub use subscription::{AreaProgress, AreaSubscription, DeviceChange, Start};

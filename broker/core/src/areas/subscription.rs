@@ -20,7 +20,7 @@ use serde_json::json;
 
 use super::filter::{AreaFilter, GroupMember, SubscribedArea};
 use super::members::{AreaChange, Location, Members};
-use super::position_log::{LastPosition, PositionLog, device_of, place_of, time_of};
+use super::position_log::{FETCHED_MAX, LastPosition, PositionLog, device_of, place_of, time_of};
 use super::remembered::AreaDeviceCount;
 use crate::router::ShardIndex;
 use crate::session::has_device;
@@ -160,6 +160,8 @@ struct AreaState {
     has_taken_over: bool,
     /// Whether all devices in the area were searched for.
     is_complete: bool,
+    /// The shards that have not answered the last search, and the start of that search.
+    unsearched: Option<(Vec<ShardIndex>, Option<Start>)>,
     /// Whether the client's side knows that there is something to take.
     is_signalled: bool,
 }
@@ -228,7 +230,7 @@ impl AreaSubscription {
     /// Whether devices in the area may be unknown.
     pub(super) fn needs_search(&self) -> bool {
         let state = self.state.lock();
-        !state.is_complete || state.has_taken_over
+        !state.is_complete && state.unsearched.is_none() || state.has_taken_over
     }
 
     /// The place that the subscription is about.
@@ -259,7 +261,8 @@ impl AreaSubscription {
     #[must_use]
     pub fn progress(&self) -> Option<AreaProgress> {
         let state = self.state.lock();
-        if !state.is_complete || !state.members.is_settled() {
+        let lacks_answers = state.unsearched.is_some() || state.members.parked().next().is_some();
+        if !state.is_complete || lacks_answers || !state.members.is_settled() {
             return None;
         }
         let last = state.next.last_key_value();
@@ -286,7 +289,10 @@ impl AreaSubscription {
         let area = self.place.area(fence.as_deref());
         let keys = self.keys_for(fence.as_deref());
         let taken = members.take(|topic| {
-            let Some(position) = self.log.position(topic) else {
+            let Ok(position) = self.log.position(topic) else {
+                return Location::NotFetched;
+            };
+            let Some(position) = position else {
                 return Location::Outside(None);
             };
             let (region, device) = device_of(topic);
@@ -366,13 +372,40 @@ impl AreaSubscription {
                 true => has_taken_over.then_some(Start::Positions),
             }
         };
+        self.search_shards(self.log.shards(), fence, start).await;
+    }
+
+    /// Goes on with the search in the shards that have not answered.
+    pub(super) async fn search_rest(&self) {
+        let (unsearched, fence) = {
+            let state = self.state.lock();
+            let Some(unsearched) = state.unsearched.clone().filter(|_| !state.is_over) else {
+                return;
+            };
+            (unsearched, state.fence.clone())
+        };
+        let ((mut shards, start), present) = (unsearched, self.log.shards());
+        shards.retain(|shard| present.contains(shard));
+        self.search_shards(shards, fence, start).await;
+    }
+
+    async fn search_shards(
+        &self,
+        shards: Vec<ShardIndex>,
+        fence: Option<Arc<Fence>>,
+        start: Option<Start>,
+    ) {
         let area = self.place.area(fence.as_deref());
-        for shard in self.log.shards() {
+        let mut silent = Vec::new();
+        for shard in shards {
             // Read first: later events are examined one by one.
             let head = self.log.head(shard);
             let mut after: Option<Arc<str>> = area.is_some().then(|| "".into());
             while let (Some(behind), Some(area)) = (after, area) {
-                let found = self.log.find(shard, area, &behind).await;
+                let Some(found) = self.log.find(shard, area, &behind).await else {
+                    silent.push(shard);
+                    break;
+                };
                 self.admit(shard, found.devices, start.as_ref());
                 if self.is_over() {
                     return;
@@ -383,8 +416,31 @@ impl AreaSubscription {
             }
             self.observe(&[], Some((shard, head)));
         }
-        self.state.lock().is_complete = true;
+        let mut state = self.state.lock();
+        if !silent.is_empty() {
+            state.unsearched = Some((silent, start));
+            return;
+        }
+        (state.is_complete, state.unsearched) = (true, None);
+        drop(state);
         (self.wake)();
+    }
+
+    /// Gets some of the positions that the client waits for from other nodes. Returns whether it
+    /// has got any.
+    pub(super) async fn fetch_parked(&self) -> bool {
+        let topics: Vec<TopicName> = {
+            let state = self.state.lock();
+            state.members.parked().take(FETCHED_MAX).cloned().collect()
+        };
+        if topics.is_empty() {
+            return false;
+        }
+        let fetched = self.log.fetch(&topics).await;
+        let mut state = self.state.lock();
+        state.members.unpark(&fetched);
+        self.signal(state);
+        fetched.contains(&true)
     }
 
     /// Adds devices that were found in the area. `start`: selects those that the client is told of

@@ -14,7 +14,7 @@ use super::offline_queue::OfflineQueueLimit;
 use super::peers::Peers;
 use super::redelivery::RedeliveryQueue;
 use crate::geo::FixHistory;
-use crate::router::RoutedMessage;
+use crate::router::{RoutedMessage, ShardIndex};
 use crate::session::{
     Audience, MailboxLimits, MailboxRefusal, MessageSource, Recipient, SharedDelivery,
     Subscriptions,
@@ -54,7 +54,7 @@ struct Timing {
 
 impl Dispatch {
     /// Sends a message that is in no log to its live subscribers on all nodes.
-    pub fn everywhere(&self, message: &RoutedMessage, seen: Option<v1::Seen>) {
+    pub fn everywhere(&self, message: &RoutedMessage, seen: Option<(ShardIndex, v1::Seen)>) {
         self.peers.live(message, seen);
         self.live(message, MessageSource::Direct);
     }

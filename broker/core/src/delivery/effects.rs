@@ -81,6 +81,21 @@ impl EffectSink for ShardEffects {
             taken_back.iter().for_each(|shard| self.take_back(shard));
         }
     }
+
+    fn followed(&self, events: &[(Offset, Arc<log::Event>)], upto: Offset) {
+        if !events.is_empty() && self.is_ahead_of_sources() {
+            self.disconnect_subscribers_that_missed_events(self.shard);
+        }
+        for (offset, event) in events {
+            self.release_relayed(*offset);
+            self.deliver(*offset, event);
+        }
+        self.release_relayed(upto);
+    }
+
+    fn skipped(&self) {
+        self.disconnect_subscribers_that_missed_events(self.shard);
+    }
 }
 
 impl ShardEffects {

@@ -7,6 +7,10 @@
 //! A follow-up is only a hint. The shard states say whether there is still work to do, and are
 //! checked right before it is done. A follow-up may therefore arrive twice, late, or not at all if
 //! the queue is full. A periodic scan of the states finds the work that is left.
+//!
+//! In a cluster with light nodes, the leader of a session's home may lack the other shard. The scan
+//! of that shard's leader then finds the ids of the ended session. The id of a will needs the
+//! leader of its home, which asks for such ids now and then.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,19 +22,23 @@ use meridian_base::clock::Clocks;
 use meridian_base::limit_log::Limit;
 use meridian_base::runtime;
 use meridian_mqtt::topic::TopicName;
-use meridian_shard::{Reply, SessionEpoch, ShardState, log};
+use meridian_proto::cluster::v1;
+use meridian_shard::{MetaState, Reply, SessionEpoch, ShardState, log};
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 
 use super::lanes::Lanes;
 use crate::bridge_state;
 use crate::command_receipts::JOB_ID_MARK;
 use crate::router::{RoutedMessage, ShardIndex};
-use crate::shards::{OverQuota, RetainedQuota, Shard, Shards};
+use crate::shards::{OverQuota, Respondent, RetainedQuota, Shard, Shards, WillIds};
 
 /// Maximum number of waiting follow-ups. The next scan finds any further work.
 const FOLLOW_UPS_MAX: usize = 4096;
 /// Interval between two scans for unfinished work.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// Number of scans after which the shards that other nodes lead are asked for the ids of wills.
+const SCANS_PER_QUESTION: u64 = 12;
 
 /// Work to do in a shard.
 #[derive(Debug, PartialEq, Eq)]
@@ -49,7 +57,13 @@ pub enum FollowUp {
         /// The exactly-once id.
         once: log::Once,
     },
-    /// Delete the exactly-once ids of an ended session in all shards.
+    /// Delete those ids of wills in a shard whose wills were confirmed in a home that this node
+    /// leads.
+    ReleaseAll {
+        /// A shard that another node leads.
+        shard: ShardIndex,
+    },
+    /// Delete the exactly-once ids of an ended session in all shards with a replica here.
     Forget {
         /// The client id of the session.
         client_id: String,
@@ -82,6 +96,7 @@ impl FollowUps {
 /// write to the same shard run one after the other.
 pub async fn run(
     shards: Arc<Shards>,
+    meta: Arc<Mutex<MetaState>>,
     access: Arc<Access>,
     quota: Arc<RetainedQuota>,
     clocks: Arc<Clocks>,
@@ -98,13 +113,19 @@ pub async fn run(
         .boxed()
     });
     // The first scan is due at once.
-    let mut poll_at = runtime::now();
+    let (mut poll_at, mut scans) = (runtime::now(), 0_u64);
     loop {
         tokio::select! {
             biased;
             () = runtime::sleep_until(poll_at) => {
                 let busy = lanes.busy();
-                for follow_up in left_over(shards) {
+                let has_light_nodes = has_light_nodes(&meta.lock());
+                let mut follow_ups = left_over(shards, has_light_nodes);
+                scans += 1;
+                if has_light_nodes && scans.is_multiple_of(SCANS_PER_QUESTION) {
+                    follow_ups.extend(left_elsewhere(shards));
+                }
+                for follow_up in follow_ups {
                     let to = follow_up.leads_to(shards);
                     if !busy.contains(&to) {
                         // If there is no room, the next scan finds the work again.
@@ -137,19 +158,41 @@ impl FollowUp {
                 };
                 topic.map_or(*home, |topic| shards.map().of_topic(&topic))
             }
-            FollowUp::Release { shard, .. } => *shard,
+            FollowUp::Release { shard, .. } | FollowUp::ReleaseAll { shard } => *shard,
             FollowUp::Forget { client_id, .. } => shards.home_of(client_id),
         }
     }
 }
 
+fn has_light_nodes(meta: &MetaState) -> bool {
+    let mut nodes = meta.nodes().values();
+    nodes.any(|node| node.copies() != log::Copies::All)
+}
+
+/// The searches for ids of wills in the shards of other leaders, if this node leads a home.
+fn left_elsewhere(shards: &Shards) -> Vec<FollowUp> {
+    let map = shards.map();
+    if !map.defaults().any(|home| shards.get(home).leading.leads()) {
+        return Vec::new();
+    }
+    let others = shards.iter().filter(|shard| !shard.leading.leads());
+    let search = |shard: &Shard| FollowUp::ReleaseAll { shard: shard.index };
+    others.map(search).collect()
+}
+
 /// Scans the shard states for unfinished work.
-fn left_over(shards: &Shards) -> Vec<FollowUp> {
+fn left_over(shards: &Shards, has_light_nodes: bool) -> Vec<FollowUp> {
+    // A replica that lags may not have the session yet. Epochs only rise, so it shows that.
+    let knows = |home: &Shard, epoch: u64| {
+        home.leading.leads() || has_light_nodes && home.state.lock().latest_epoch().0 >= epoch
+    };
     let mut follow_ups = Vec::new();
     let mut ended: BTreeMap<String, u64> = BTreeMap::new();
     for shard in shards.iter().filter(|shard| shard.leading.leads()) {
         let (names, connections): (Vec<log::Once>, Vec<log::Connection>) = {
-            let state = shard.state.lock();
+            let Some(state) = shard.replica() else {
+                continue;
+            };
             follow_ups.extend(state.leaving_wills().map(|once| FollowUp::PublishWill {
                 home: shard.index,
                 once,
@@ -165,7 +208,7 @@ fn left_over(shards: &Shards) -> Vec<FollowUp> {
                 let session = state.session(&of.client_id);
                 session.is_some_and(|session| session.record.epoch <= of.session_epoch)
             };
-            if home.leading.leads() && !lives(&home.state.lock()) {
+            if knows(home, of.session_epoch) && !lives(&home.state.lock()) {
                 let epoch = ended.entry(of.client_id).or_default();
                 *epoch = of.session_epoch.max(*epoch);
             }
@@ -177,25 +220,14 @@ fn left_over(shards: &Shards) -> Vec<FollowUp> {
                 continue;
             }
             let home = shards.get(shards.home_of(&once.client_id));
-            // Another node leads this shard, and may be ahead of this replica.
-            if !home.leading.leads() {
-                continue;
-            }
-            let is_will = once.packet_id == 0;
-            // The session may have ended in its former home shard, before its region got its own.
-            let is_leaving = |of: &Shard| of.state.lock().leaving_will(&once).is_some();
-            if is_will && shards.iter().any(is_leaving) {
-                continue;
-            }
-            let state = home.state.lock();
-            if is_will {
-                follow_ups.push(FollowUp::Release {
-                    shard: shard.index,
-                    once,
-                });
-            } else if state
-                .session(&once.client_id)
-                .is_none_or(|session| session.record.epoch > once.epoch)
+            if once.packet_id == 0 {
+                if is_confirmed(shards, &once) {
+                    let shard = shard.index;
+                    follow_ups.push(FollowUp::Release { shard, once });
+                }
+            } else if knows(home, once.epoch)
+                && (home.state.lock().session(&once.client_id))
+                    .is_none_or(|session| session.record.epoch > once.epoch)
             {
                 let epoch = ended.entry(once.client_id).or_default();
                 *epoch = once.epoch.max(*epoch);
@@ -208,6 +240,15 @@ fn left_over(shards: &Shards) -> Vec<FollowUp> {
     };
     follow_ups.extend(ended.into_iter().map(forget));
     follow_ups
+}
+
+/// Whether this node leads the home of a will, and the will is confirmed. Another leader may be
+/// ahead of this replica.
+fn is_confirmed(shards: &Shards, will: &log::Once) -> bool {
+    let home = shards.get(shards.home_of(&will.client_id));
+    // The session may have ended in its former home shard, before its region got its own.
+    let is_leaving = |of: &Shard| of.state.lock().leaving_will(will).is_some();
+    home.leading.leads() && !shards.iter().any(is_leaving)
 }
 
 async fn perform(
@@ -224,9 +265,20 @@ async fn perform(
             let home = shards.home_of(&once.client_id);
             release(shards, shard, (home, None), once).await;
         }
+        FollowUp::ReleaseAll { shard } => {
+            let (of, query) = (shards.get(shard), v1::WillIdsQuery {});
+            // Without an answer, the next question finds the ids.
+            let held = shards.ask(of, &WillIds, query, Respondent::Replica).await;
+            for once in held.unwrap_or_default().ids {
+                if is_confirmed(shards, &once) {
+                    let home = shards.home_of(&once.client_id);
+                    release(shards, shard, (home, None), once).await;
+                }
+            }
+        }
         FollowUp::Forget { client_id, epoch } => {
             for shard in shards.iter() {
-                if shard.state.lock().knows_client(&client_id) {
+                if (shard.replica()).is_some_and(|state| state.knows_client(&client_id)) {
                     let forget = log::Forget {
                         client_id: client_id.clone(),
                         epoch: epoch.0,
@@ -274,17 +326,14 @@ async fn publish_will(
     let index = shards.map().of_topic(&topic);
     message.received_ms = clocks.message_ms();
     let mut reserved = None;
-    if message.retain {
-        match outgoing.map(|outgoing| quota.reserve(&outgoing, shards)) {
-            Some(Ok(room)) => reserved = room,
-            // Subscribers still get the will, but it is not retained.
-            Some(Err(OverQuota)) => {
-                metrics::counter!("meridian_messages_dropped_total", "reason" => "retained_quota")
-                    .increment(1);
-                Limit::Retained.count();
-                message.retain = false;
+    if let Some(outgoing) = outgoing.filter(|_| message.retain) {
+        match quota.reserve(&outgoing, shards).await {
+            Ok(Ok(room)) => reserved = room,
+            Ok(Err(OverQuota)) => retain_no_more(&mut message),
+            Err(error) => {
+                tracing::warn!(client = once.client_id, %error, "Could not publish a will yet");
+                return;
             }
-            None => {}
         }
     }
     if message.retain {
@@ -308,6 +357,13 @@ async fn publish_will(
     if shards.get(home).propose(confirm).await.is_ok() {
         release(shards, index, (home, Some(term)), once).await;
     }
+}
+
+/// Subscribers still get a will for which its user has no room, but it is not retained.
+fn retain_no_more(will: &mut log::Message) {
+    metrics::counter!("meridian_messages_dropped_total", "reason" => "retained_quota").increment(1);
+    Limit::Retained.count();
+    will.retain = false;
 }
 
 /// Whether the client may publish its will. Rights may have been taken away since CONNECT.

@@ -14,7 +14,7 @@
 //! own cursor once it accepts commands again.
 //!
 //! Most shards of regions never have a session. They are no homes, so a round of the handover does
-//! not visit them.
+//! not visit them. A shard of which this node has no replica is never a home.
 //!
 //! Messages that a region published before it got its own shard come first: every home confirms
 //! them from the region's old shards before the handover of its own shard begins.
@@ -33,7 +33,10 @@ use tokio::sync::watch;
 
 use super::choices;
 use super::dispatch::Dispatch;
-use super::homes::{CATCH_UP_POLL_INTERVAL, Home, RETRY_DELAY, position_of, transfer};
+use super::homes::{
+    CATCH_UP_POLL_INTERVAL, Home, RETRY_DELAY, has_sessions, may_have_sessions, position_of,
+    transfer,
+};
 use super::parts::{Items, parts, place_of, unshared_place};
 use crate::router::ShardIndex;
 use crate::session::{Audience, MessageSource};
@@ -142,14 +145,16 @@ struct Handover<'a> {
     left: Option<(ShardIndex, Offset)>,
     /// [`Shards::revision`] when `homes` was compared with the shards.
     shards_revision: u64,
+    /// Changes when this node stops using its replica of the source.
+    replica: watch::Receiver<bool>,
 }
 
 impl<'a> Handover<'a> {
     fn new(shards: &'a Shards, dispatch: &'a Dispatch, source: &'a Shard) -> Self {
-        let (shards_revision, map) = (shards.revision(), shards.map());
+        let (shards_revision, replica) = (shards.revision(), source.watch_replica());
         let homes: BTreeMap<ShardIndex, Home> = shards
             .iter()
-            .filter(|home| map.takes_sessions(home.index) || has_sessions(home))
+            .filter(|home| may_have_sessions(shards, home))
             .map(|home| (home.index, position_of(source, home)))
             .collect();
         Handover {
@@ -162,6 +167,7 @@ impl<'a> Handover<'a> {
             transfers: FuturesUnordered::new(),
             left: None,
             shards_revision,
+            replica,
         }
     }
 
@@ -186,7 +192,8 @@ impl<'a> Handover<'a> {
         });
     }
 
-    /// Notes that a region has left. Each earlier shard confirms that, also without sessions.
+    /// Notes that a region has left. Each earlier shard with a replica here confirms that, also
+    /// without sessions: release 56a3658 waits for all of them.
     fn update_left(&mut self) {
         let left = last_left(self.source, self.shards);
         let (shards, source) = (self.shards, self.source);
@@ -199,8 +206,11 @@ impl<'a> Handover<'a> {
 
     fn add_homes(&mut self, is_home: impl Fn(ShardIndex) -> bool) {
         for home in self.shards.iter().filter(|home| is_home(home.index)) {
-            let position = || position_of(self.source, home).without_subscriptions();
-            self.homes.entry(home.index).or_insert_with(position);
+            if !self.homes.contains_key(&home.index)
+                && let Some(at) = home.with_replica(|| position_of(self.source, home))
+            {
+                self.homes.insert(home.index, at.without_subscriptions());
+            }
         }
     }
 
@@ -252,6 +262,10 @@ impl<'a> Handover<'a> {
     fn transferred(&mut self, home: ShardIndex, at: Option<Home>) -> bool {
         self.busy.remove(&home);
         match at {
+            Some(_) if !self.shards.get(home).has_replica() => {
+                self.homes.remove(&home);
+                true
+            }
             Some(at) => {
                 self.next = self.next.min(at.handed);
                 self.homes.insert(home, at);
@@ -262,7 +276,7 @@ impl<'a> Handover<'a> {
     }
 
     /// Processes the next events, and waits a moment for the homes that get messages. `latest` is
-    /// the offset after the last event. Returns false if this node stops.
+    /// the offset after the last event. Returns false if this node stops, or gives up its replica.
     async fn round(&mut self, latest: Offset, stop: &mut watch::Receiver<bool>) -> bool {
         let (shards, shard) = (self.shards, self.source);
         let subscriptions = &self.dispatch.subscriptions;
@@ -279,7 +293,13 @@ impl<'a> Handover<'a> {
             }
         };
         choices::choose((shards, self.dispatch), shard, &events, &self.homes, stop).await;
-        let Some((items, upto)) = self.collect(&events, latest) else {
+        let collected = self.collect(&events, latest);
+        // The leadership may have moved meanwhile, and then the replica. An outline has no choices,
+        // so the homes would pass these events without the messages of shared subscriptions.
+        if self.replica.has_changed().unwrap_or(true) {
+            return false;
+        }
+        let Some((items, upto)) = collected else {
             // The events were purged, or cannot be read from disk yet.
             self.next = self.next.max(shard.state.lock().first_offset());
             runtime::sleep(Duration::from_millis(1)).await;
@@ -414,7 +434,8 @@ async fn wait_for_sources(shard: &Shard, shards: &Shards) {
             let sealed_at = source.state.lock().sealed_at(&shard.name);
             sealed_at.is_some_and(|offset| home.state.lock().handed(&source.name) >= offset)
         };
-        for home in shards.iter().filter(|home| home.index < shard.index) {
+        let earlier = shards.iter().filter(|home| home.index < shard.index);
+        for home in earlier.filter(|home| may_have_sessions(shards, home)) {
             // A shard is removed only when all homes have everything.
             let is_over = || [shard, source, home].iter().any(|one| one.is_removed());
             while !is_handed(home) && !is_over() {
@@ -431,8 +452,4 @@ fn start(shards: &Shards, homes: &BTreeMap<ShardIndex, Home>, head: Offset) -> O
         .iter()
         .filter(|(home, _)| has_sessions(shards.get(**home)));
     waiting.map(|(_, at)| at.handed).min().unwrap_or(head)
-}
-
-fn has_sessions(shard: &Shard) -> bool {
-    shard.state.lock().sessions().next().is_some()
 }

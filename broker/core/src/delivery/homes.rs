@@ -11,7 +11,7 @@ use tokio::sync::watch;
 
 use super::offline_queue::QueueAdmission;
 use super::parts::EnqueuePart;
-use crate::shards::Shard;
+use crate::shards::{Shard, Shards};
 
 /// Delay between two attempts while a home shard cannot take commands.
 pub(super) const RETRY_DELAY: Duration = Duration::from_millis(200);
@@ -47,6 +47,16 @@ impl Home {
     pub(super) fn has<P: AsRef<str>>(&self, offset: Offset, place: impl FnOnce() -> P) -> bool {
         offset < self.handed || offset == self.handed && place().as_ref() <= self.client.as_str()
     }
+}
+
+/// Whether `shard` has sessions, or may get some. Each node stores such a shard.
+#[must_use]
+pub fn may_have_sessions(shards: &Shards, shard: &Shard) -> bool {
+    shards.map().takes_sessions(shard.index) || has_sessions(shard)
+}
+
+pub(super) fn has_sessions(shard: &Shard) -> bool {
+    shard.state.lock().sessions().next().is_some()
 }
 
 /// Returns the position of `home`, as far as this node's replica knows.
@@ -114,7 +124,10 @@ async fn catch_up(
     stop: &mut watch::Receiver<bool>,
 ) -> Home {
     loop {
-        let now = position_of(source, home);
+        let Some(now) = home.with_replica(|| position_of(source, home)) else {
+            // The handover leaves this shard out from now on.
+            return before.clone();
+        };
         let has_moved = now.handed != before.handed || now.client != before.client;
         // Messages of forgotten devices were erased from the queues, and before that from the
         // events. This replica of the source must have erased them, too, before it is read again.

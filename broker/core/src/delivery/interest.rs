@@ -7,11 +7,13 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use meridian_base::runtime;
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1;
 use parking_lot::{Mutex, RwLock};
 
+use crate::router::ShardIndex;
 use crate::session::{Levels, SubscribedLevels};
 
 /// A node whose report is older may have new levels that have not arrived.
@@ -45,6 +47,20 @@ impl OtherInterests {
             Levels(interest.levels).covers(level) || now >= *at + REPORT_LIFETIME
         })
     }
+
+    /// Whether `node` may use a replica of `shard`.
+    pub(super) fn stores(&self, node: NodeId, shard: ShardIndex, now: Instant) -> bool {
+        self.0.read().get(&node).is_none_or(|(interest, at)| {
+            let (byte, bit) = bit_of(shard);
+            let bits = interest.absent_shards.get(byte);
+            bits.is_none_or(|bits| bits & bit == 0) || now >= *at + REPORT_LIFETIME
+        })
+    }
+}
+
+/// The byte of `shard` in a set of shards, and its bit there.
+fn bit_of(shard: ShardIndex) -> (usize, u8) {
+    (shard.at() / 8, 1 << (shard.at() % 8))
 }
 
 /// The levels that this node reports.
@@ -98,7 +114,21 @@ impl OwnInterest {
             own.reported.revision += 1;
             own.confirmed.0 &= levels;
         }
-        own.reported
+        own.reported.clone()
+    }
+
+    /// Reports from now on that this node uses no replica of these shards.
+    pub(super) fn set_absent(&self, shards: impl Iterator<Item = ShardIndex>) {
+        let mut own = self.state.lock();
+        let mut bits = Vec::new();
+        for (byte, bit) in shards.map(bit_of) {
+            bits.resize(bits.len().max(byte + 1), 0);
+            bits[byte] |= bit;
+        }
+        if own.reported.absent_shards != bits {
+            own.reported.absent_shards = Bytes::from(bits);
+            own.reported.revision += 1;
+        }
     }
 
     /// Whether the other nodes know all levels of `subscribed`.
@@ -108,9 +138,9 @@ impl OwnInterest {
     }
 
     /// Records that the other nodes have `told`, unless they may have a later report.
-    pub(super) fn confirm(&self, told: v1::Interest) {
+    pub(super) fn confirm(&self, told: &v1::Interest) {
         let mut own = self.state.lock();
-        if told == own.reported {
+        if *told == own.reported {
             own.confirmed = Levels(told.levels);
         }
     }
@@ -125,7 +155,20 @@ mod tests {
             boot,
             revision,
             levels,
+            ..Default::default()
         })
+    }
+
+    #[test]
+    fn a_node_gets_last_positions_unless_it_has_lately_reported_that_it_has_no_replica() {
+        let (own, others) = (OwnInterest::new(1), OtherInterests::default());
+        let (node, now) = (NodeId(2), runtime::now());
+        own.set_absent([9, 1].map(ShardIndex).into_iter());
+        let report = own.report(&SubscribedLevels::default(), now);
+        others.record(node, Some(report), now);
+        let stored = |at| [0, 1, 8, 9, 70].map(|shard| others.stores(node, ShardIndex(shard), at));
+        assert_eq!(stored(now), [true, false, true, false, true]);
+        assert_eq!(stored(now + REPORT_LIFETIME), [true; 5]);
     }
 
     #[test]

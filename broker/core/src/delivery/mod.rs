@@ -4,6 +4,7 @@
 //! `event log ─► **handover** ─► home shards`, on the leader, for queues of persistent sessions.
 //!
 //! - `peers` sends messages that are in no log to the other nodes, as far as `interest` says.
+//! - `following` gets the events of shards without a replica here from other nodes.
 //! - `choices` and `redelivery` choose the members of shared subscriptions.
 //! - `routes` keeps the subscriptions of this node equal to those in the state of the shards.
 //! - `follow_ups` does the work that `apply` leaves for the leader, such as publishing a will.
@@ -12,6 +13,7 @@ mod choices;
 mod dispatch;
 mod effects;
 mod follow_ups;
+mod following;
 mod handover;
 mod homes;
 mod interest;
@@ -26,7 +28,9 @@ mod routes;
 pub use dispatch::Dispatch;
 pub use effects::{ShardEffects, end_subscribers};
 pub use follow_ups::{FollowUp, FollowUps, run as run_follow_ups};
+pub use following::{Following, RetainedScanQuestion};
 pub use handover::run as run_handover;
+pub use homes::may_have_sessions;
 pub use offline_queue::OfflineQueueLimit;
 pub use peers::{Peers, received_within};
 pub use purge::run as run_purge;

@@ -15,7 +15,7 @@ use parking_lot::RwLock;
 use prost::Message as _;
 
 use super::interest::{OtherInterests, OwnInterest};
-use crate::router::RoutedMessage;
+use crate::router::{RoutedMessage, ShardIndex};
 use crate::session::{Levels, SubscribedLevels};
 use crate::shards::CommandRefusal;
 
@@ -68,20 +68,22 @@ impl Peers {
     }
 
     /// Sends a message that is in no log to the other nodes that may have subscribers for it, other
-    /// than shared ones. All nodes get the fixes in `seen`.
-    pub fn live(&self, message: &RoutedMessage, seen: Option<v1::Seen>) {
+    /// than shared ones. All nodes with a replica of their shard get the fixes in `seen`.
+    pub fn live(&self, message: &RoutedMessage, seen: Option<(ShardIndex, v1::Seen)>) {
         let others = self.others();
         if others.is_empty() {
             return;
         }
         let (level, now) = (Levels::of_topic(&message.topic), runtime::now());
+        let (shard, seen) = seen.unzip();
         let has_fixes = seen.as_ref().is_some_and(|seen| !seen.fixes.is_empty());
+        let stores = |node| shard.is_some_and(|of| self.other_interests.stores(node, of, now));
         let (mut whole, mut only_seen) = (None, None);
         for node in others.iter() {
             let is_wanted = self.other_interests.wants(*node, level, now);
             let notice = match is_wanted {
                 true => &mut whole,
-                false if has_fixes => &mut only_seen,
+                false if has_fixes && stores(*node) => &mut only_seen,
                 false => continue,
             };
             let notice = notice.get_or_insert_with(|| {
@@ -98,6 +100,18 @@ impl Peers {
     /// Records the levels below which `node` has subscriptions.
     pub fn record_interest(&self, node: NodeId, interest: Option<v1::Interest>) {
         self.other_interests.record(node, interest, runtime::now());
+    }
+
+    /// Tells the other nodes with each report that this node uses no replica of these shards.
+    pub(super) fn set_absent_shards(&self, shards: impl Iterator<Item = ShardIndex>) {
+        self.own_interest.set_absent(shards);
+    }
+
+    /// Whether no message of `node` has arrived for some time.
+    pub(super) fn is_silent(&self, node: NodeId) -> bool {
+        let peers = self.transport.peers();
+        let mut peers = peers.iter();
+        peers.any(|peer| peer.node == node && !received_within(peer, SILENCE_TIMEOUT))
     }
 
     /// Returns the levels that this node reports.
@@ -123,11 +137,11 @@ impl Peers {
                 peers.any(|peer| peer.node == node && !received_within(peer, SILENCE_TIMEOUT))
             };
             let asked = others.iter().filter(|node| !is_away(**node));
-            let request = || request::Body::Interest(interest);
+            let request = || request::Body::Interest(interest.clone());
             // A node that does not answer gets the levels with the next report. If that is late,
             // too, the node sends all messages.
             join_all(asked.map(|node| self.ask(*node, request(), INTEREST_TIMEOUT))).await;
-            own.confirm(interest);
+            own.confirm(&interest);
         };
         Box::pin(told).await;
     }

@@ -51,7 +51,8 @@ pub async fn run(shards: Arc<Shards>, access: Arc<Access>, mut stop: watch::Rece
 async fn purge(shards: &Shards, shard: &Shard, access: &Access) {
     // Copied, so that the shard is not locked while the rules are evaluated.
     let messages: Vec<(TopicName, log::ClearRetained)> = {
-        let state = shard.state.lock();
+        // Without a replica, this node leads no more, and the next leader checks the messages.
+        let Some(state) = shard.replica() else { return };
         let messages = state.retained_of_users();
         let known = messages.filter(|(topic, message)| {
             // The rules do not apply to the state of a bridge.

@@ -34,12 +34,9 @@ pub(super) async fn run(keeper: &HistoryKeeper, shard: &Shard) {
             }
         }
         let is_time = summed_at.is_none_or(|at| meridian_base::runtime::since(at) >= SUM_INTERVAL);
-        let outdated: Vec<i64> = shard
-            .state
-            .lock()
-            .history_days()
-            .outdated_periods()
-            .collect();
+        let outdated: Vec<i64> = (shard.replica())
+            .map(|state| state.history_days().outdated_periods().collect())
+            .unwrap_or_default();
         if is_time && !outdated.is_empty() {
             sum_fences(keeper, shard, outdated).await;
             summed_at = Some(meridian_base::runtime::now());
@@ -57,10 +54,10 @@ async fn close_devices(
     let (mut after, mut count) = (Some(String::new()), 0);
     while let Some(behind) = after {
         let mut due;
-        (due, after) = shard
-            .state
-            .lock()
-            .due_closings((&behind, VISITED_MAX), now_ms);
+        (due, after) = match shard.replica() {
+            Some(mut state) => state.due_closings((&behind, VISITED_MAX), now_ms),
+            None => break,
+        };
         while !due.is_empty() {
             let needs_others = due.iter().any(|(_, has_moved)| *has_moved);
             let mut close = next_command(shard);

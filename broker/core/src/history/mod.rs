@@ -6,7 +6,9 @@
 
 mod closing;
 mod import;
+mod own_rows;
 mod reading;
+mod remote_rows;
 mod repairs;
 mod retention;
 
@@ -21,7 +23,10 @@ use tokio::sync::{Semaphore, watch};
 
 use crate::router::ShardIndex;
 use crate::shards::{Shard, Shards};
-pub use reading::{HistoryError, SharedChunks, read_stored};
+use own_rows::AskRows;
+pub use own_rows::{SharedChunks, read_stored};
+pub use reading::HistoryError;
+use remote_rows::ReadPurpose;
 
 /// Interval between two looks for work.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -38,22 +43,24 @@ pub struct HistoryKeeper {
     /// One shard calculates at a time, so that clients have the other cores.
     turn: Semaphore,
     /// Set if the node has a folder for the archive.
-    pub archive: OnceLock<SharedChunks>,
+    pub archive: Arc<OnceLock<SharedChunks>>,
 }
 
 impl HistoryKeeper {
     pub fn new(shards: Arc<Shards>, meta: Arc<Mutex<MetaState>>, bytes_max: u64) -> Self {
+        let archive = Arc::default();
+        shards.questions.register(AskRows(Arc::clone(&archive)));
         HistoryKeeper {
             shards,
             meta,
             bytes_max,
             turn: Semaphore::new(1),
-            archive: OnceLock::new(),
+            archive,
         }
     }
 
     /// Calls `read` with the history of all shards, on a thread that may block. The history has all
-    /// that this node had applied at the call.
+    /// that this node had applied at the call. Shards without a replica are read from other nodes.
     ///
     /// # Errors
     /// [`HistoryError`].
@@ -61,14 +68,15 @@ impl HistoryKeeper {
         &self,
         read: impl FnOnce(&HistoryReader<'_>) -> T + Send + 'static,
     ) -> Result<T, HistoryError> {
-        let sources = (Arc::clone(&self.shards), self.archive.get().cloned());
-        reading::read_all(sources, read).await
+        let question = AskRows(Arc::clone(&self.archive));
+        reading::read_all(&self.shards, (&question, ReadPurpose::Query), read).await
     }
 
     /// Works for shard `index` while this node leads it, until `stop` is set.
     pub async fn run(self: Arc<Self>, index: ShardIndex, mut stop: watch::Receiver<bool>) {
         let shard = self.shards.get(index);
         let mut leads = shard.leading.watch();
+        let is_limited = self.bytes_max < u64::MAX;
         while !*stop.borrow() {
             let is_leader = *leads.borrow_and_update();
             let work = async {
@@ -85,6 +93,7 @@ impl HistoryKeeper {
                 _ = stop.changed() => return,
                 changed = leads.changed() => if changed.is_err() { return },
                 _ = work, if is_leader => {}
+                () = retention::run_as_follower(&self, shard), if !is_leader && is_limited => {}
             }
             for name in [
                 "meridian_history_bytes",
@@ -103,22 +112,32 @@ impl HistoryKeeper {
         (shard, needs_others): (&Shard, bool),
         calculate: impl for<'a> FnOnce(&HistoryReader<'a>, ShardRows<'a>) -> T + Send + 'static,
     ) -> Option<T> {
+        // The other nodes answer when they have caught up.
+        let stored = || Vec::from_iter(self.shards.iter().filter(|other| other.has_replica()));
+        let replicas = stored();
         if needs_others {
-            let caught_up = self
-                .shards
-                .iter()
-                .map(|other| other.catch_up(CATCH_UP_TIMEOUT));
+            let mut caught_up = Vec::new();
+            for other in &replicas {
+                caught_up.push(other.catch_up(CATCH_UP_TIMEOUT));
+            }
             if futures::future::join_all(caught_up).await.contains(&false) {
                 return None;
             }
         }
         let _turn = self.turn.acquire().await;
+        // A replica that has come meanwhile may lag.
+        if needs_others && stored().len() > replicas.len() {
+            return None;
+        }
         let name = shard.name.clone();
         let with_own = move |history: &HistoryReader<'_>| {
             let own = history.0.iter().find(|own| own.name == name);
             own.map(|own| calculate(history, *own))
         };
-        self.read(with_own).await.ok().flatten()
+        let question = AskRows(Arc::clone(&self.archive));
+        let asking = (&question, ReadPurpose::Calculation);
+        let read = reading::read_all(&self.shards, asking, with_own);
+        read.await.ok().flatten()
     }
 }
 

@@ -1,90 +1,106 @@
 //! Reads the history on a thread that may block, with all that this node had applied at the call.
+//!
+//! `own rows, remote rows ─► **reading** ─► API, repairs, closings`.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use meridian_base::runtime;
-use meridian_shard::history::{ArchivedRows, ChunkSource, HistoryReader, ShardRows};
-use meridian_shard::{ShardState, log};
+use meridian_shard::Rows;
+use meridian_shard::history::{ArchivedRows, HistoryReader, ShardRows};
 
-use crate::shards::{Shard, Shards, StateSource};
+use super::own_rows::{AskRows, SharedChunks, stored};
+use super::remote_rows::{self, ReadPurpose, RemoteHistory};
+use crate::router::ShardIndex;
+use crate::shards::{Shards, StateSource};
 
-/// How long the store may take to get what the state has. It needs milliseconds, unless a snapshot
-/// replaces it.
-const STORE_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The chunks of the archive, for any thread.
-pub type SharedChunks = Arc<dyn ChunkSource + Send + Sync>;
-
-/// Why the history cannot be read now.
+/// Why the history cannot be read now. No text names a shard, because tenants read them.
 #[derive(Debug, thiserror::Error)]
 pub enum HistoryError {
     #[error("this node is replacing a shard: try again, or ask another node")]
     Replacing,
     #[error("the positions of that time are in the archive, which this node cannot read: {0}")]
     Archive(String),
+    #[error("a part of the history is on other nodes, which have not answered: try again")]
+    Unanswered,
+    #[error("this node cannot start a thread to read the history ({0}): ask another node")]
+    Thread(#[source] std::io::Error),
 }
 
-/// The archive of a node that has no folder for it.
-struct NoArchive;
-
-impl ChunkSource for NoArchive {
-    fn chunk(&self, _: &str) -> Result<Arc<log::ArchiveChunk>, String> {
-        Err("its configuration lacks the section [backup] of the other nodes".to_owned())
-    }
+/// The shards of one read.
+struct HistoryParts {
+    shards: Arc<Shards>,
+    /// Each shard, with its place among the remote ones if this node has no replica of it.
+    places: Vec<(ShardIndex, Option<usize>)>,
+    chunks: SharedChunks,
 }
 
-/// Waits until the store of a shard has all that its state has. `None` if that takes too long.
-async fn stored(shard: &Shard, begun: Instant) -> Option<()> {
-    let applied = shard.state.lock().progress();
-    while ShardState::progress_in(&StateSource(&shard.reader)) < applied && !shard.is_removed() {
-        if runtime::since(begun) >= STORE_TIMEOUT {
-            return None;
+impl HistoryParts {
+    fn read<T>(
+        &self,
+        remote: Option<&RemoteHistory>,
+        read: impl FnOnce(&HistoryReader<'_>) -> T,
+    ) -> Result<T, HistoryError> {
+        let shards = self.places.iter().map(|(index, _)| self.shards.get(*index));
+        let states: Vec<_> = (shards.clone())
+            .map(|shard| StateSource(&shard.reader))
+            .collect();
+        let mut sources: Vec<Box<dyn Rows + '_>> = Vec::new();
+        for ((_, place), state) in self.places.iter().zip(&states) {
+            match remote.zip(*place) {
+                Some((remote, at)) => sources.push(Box::new(remote.rows(at))),
+                None => sources.push(Box::new(ArchivedRows::new(state, &*self.chunks))),
+            }
         }
-        runtime::sleep(Duration::from_millis(1)).await;
+        let rows = shards.zip(&sources).map(|(shard, rows)| ShardRows {
+            name: &shard.name,
+            rows: &**rows,
+        });
+        let history = HistoryReader(rows.collect());
+        let result = read(&history);
+        match history.take_failure() {
+            None => Ok(result),
+            Some(_) if remote.is_some_and(RemoteHistory::has_silent_shard) => {
+                Err(HistoryError::Unanswered)
+            }
+            Some(reason) => Err(HistoryError::Archive(reason)),
+        }
     }
-    Some(())
 }
 
-/// Calls `read` with the rows of one shard, without those of its archive. `None` while a snapshot
-/// replaces them.
-pub async fn read_stored<T: Send + 'static>(
-    shard: &Shard,
-    read: impl FnOnce(ShardRows<'_>) -> T + Send + 'static,
-) -> Option<T> {
-    stored(shard, runtime::now()).await?;
-    let (name, reader) = (shard.name.clone(), shard.reader.clone());
-    let read = move || {
-        let (name, rows) = (&name, &StateSource(&reader));
-        read(ShardRows { name, rows })
-    };
-    Some(runtime::blocking(read).await)
-}
-
-/// Calls `read` with the history of all shards.
+/// Calls `read` with the history of all shards. Another node is asked only for rows that it reads.
 pub(super) async fn read_all<T: Send + 'static>(
-    (shards, chunks): (Arc<Shards>, Option<SharedChunks>),
+    shards: &Arc<Shards>,
+    (question, purpose): (&AskRows, ReadPurpose),
     read: impl FnOnce(&HistoryReader<'_>) -> T + Send + 'static,
 ) -> Result<T, HistoryError> {
     let begun = runtime::now();
+    let (mut places, mut replicas, mut remote) = (Vec::new(), Vec::new(), Vec::new());
     for shard in shards.iter() {
-        stored(shard, begun).await.ok_or(HistoryError::Replacing)?;
+        let replica = shard.watch_replica();
+        if shard.has_replica() {
+            stored(shard, begun).await.ok_or(HistoryError::Replacing)?;
+            places.push((shard.index, None));
+            replicas.push(replica);
+        } else {
+            places.push((shard.index, Some(remote.len())));
+            remote.push(shard);
+        }
     }
-    let read = move || {
-        let chunks = chunks.unwrap_or_else(|| Arc::new(NoArchive));
-        let states = shards
-            .iter()
-            .map(|shard| (&shard.name, StateSource(&shard.reader)));
-        let states: Vec<_> = states.collect();
-        let sources = states
-            .iter()
-            .map(|(name, state)| (name, ArchivedRows::new(state, &*chunks)));
-        let sources: Vec<_> = sources.collect();
-        let rows = sources.iter().map(|(name, rows)| ShardRows { name, rows });
-        let history = HistoryReader(rows.collect());
-        let result = read(&history);
-        let failure = history.take_failure().map(HistoryError::Archive);
-        failure.map_or(Ok(result), Err)
+    let parts = HistoryParts {
+        shards: Arc::clone(shards),
+        places,
+        chunks: question.chunks(),
     };
-    runtime::blocking(read).await
+    let result = if remote.is_empty() {
+        runtime::blocking(move || parts.read(None, read)).await
+    } else {
+        let read = move |remote: &RemoteHistory| parts.read(Some(remote), read);
+        let result = remote_rows::read((&**shards, &remote[..]), (question, purpose), read);
+        result.await.map_err(HistoryError::Thread)?
+    };
+    // The rows of a replica that has gone meanwhile may have been deleted before they were read.
+    match (replicas.iter()).all(|replica| matches!(replica.has_changed(), Ok(false))) {
+        true => result,
+        false => Err(HistoryError::Replacing),
+    }
 }

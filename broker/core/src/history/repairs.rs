@@ -37,7 +37,9 @@ pub(super) async fn run(keeper: &HistoryKeeper, shard: &Shard) {
             .filter(|_| shard.gate.takes_publications())
         {
             let (mut due, waiting) = {
-                let mut state = shard.state.lock();
+                let Some(mut state) = shard.replica() else {
+                    break;
+                };
                 (
                     state.due_repairs((&after, DEVICES_MAX), now_ms),
                     state.awaited_repairs(),
@@ -98,7 +100,7 @@ fn fences_by_time(
     shard: &Shard,
     known: Option<FencesByTime>,
 ) -> Option<FencesByTime> {
-    let present = shard.state.lock().fences().clone();
+    let present = shard.replica()?.fences().clone();
     let known = known.filter(|known| known.revision() == present.revision);
     known.or_else(|| {
         let meta = keeper.meta.lock();
@@ -147,7 +149,7 @@ async fn propose(shard: &Shard, outcome: RepairOutcome) -> bool {
         RepairOutcome::Abandoned(repair, reason) => (repair, Some(reason)),
     };
     let device = repair.device.clone();
-    let fits = shard.state.lock().fits(&repair);
+    let fits = shard.replica().is_some_and(|state| state.fits(&repair));
     let reply = match fits {
         true => {
             shard

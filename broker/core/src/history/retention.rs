@@ -3,19 +3,24 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use meridian_base::runtime;
 use meridian_shard::history::DAY_MS;
 use meridian_shard::log;
 
-use super::{HistoryKeeper, next_round};
+use super::{CATCH_UP_TIMEOUT, HistoryKeeper, next_round};
 use crate::shards::Shard;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// The same on a follower, which acts only where the leader has room and this node has none.
+const FOLLOWER_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
 pub(super) async fn run(keeper: &HistoryKeeper, shard: &Shard) {
     loop {
         let (rules, now_ms) = next_round(shard, CHECK_INTERVAL).await;
-        let (mut change, bytes, archived_bytes) = {
-            let state = shard.state.lock();
+        let (change, bytes, archived_bytes) = {
+            let Some(state) = shard.replica() else {
+                continue;
+            };
             let days = state.history_days();
             (
                 days.expired(&rules, now_ms),
@@ -30,38 +35,66 @@ pub(super) async fn run(keeper: &HistoryKeeper, shard: &Shard) {
             None if bytes > 0 => surplus_days(keeper, shard, now_ms / DAY_MS),
             _ => Vec::new(),
         };
-        let dropped_count = dropped.len() as u64;
-        if dropped_count > 0 {
-            change.get_or_insert_default().delete_days = dropped;
-        }
-        let Some(change) = change else {
+        delete(shard, change, dropped).await;
+    }
+}
+
+/// Keeps the limit of this node while another one leads `shard`. In a cluster with light nodes, the
+/// leader may store fewer shards, and does not see that this node is full. Never returns.
+pub(super) async fn run_as_follower(keeper: &HistoryKeeper, shard: &Shard) {
+    let is_light = |node: &log::ClusterNode| node.copies() != log::Copies::All;
+    loop {
+        runtime::sleep(FOLLOWER_CHECK_INTERVAL).await;
+        if !keeper.meta.lock().nodes().values().any(is_light) {
             continue;
-        };
-        match shard
-            .propose(log::command::Body::ChangeHistory(change))
-            .await
-        {
-            Ok(_) if dropped_count > 0 => {
-                metrics::counter!("meridian_history_days_dropped_total").increment(dropped_count);
-                tracing::warn!(
-                    shard = shard.name,
-                    days = dropped_count,
-                    "Deleted the oldest days of the history before history.keep: raise history.max_bytes to keep them"
-                );
-            }
-            Ok(_) => {}
-            Err(error) => {
-                tracing::debug!(shard = shard.name, %error, "Could not delete old history yet");
-            }
+        }
+        let surplus = || surplus_days(keeper, shard, shard.leader.log_ms() / DAY_MS);
+        if !shard.has_replica() || surplus().is_empty() {
+            continue;
+        }
+        // A replica that lags may have days that are archived or deleted by now.
+        let stored = keeper.shards.iter().filter(|other| other.has_replica());
+        let caught_up: Vec<_> = stored
+            .map(|other| other.catch_up(CATCH_UP_TIMEOUT))
+            .collect();
+        if !futures::future::join_all(caught_up).await.contains(&false) {
+            delete(shard, None, surplus()).await;
         }
     }
 }
 
-/// The days of `shard` without which the histories of all shards are within the limit.
+/// Proposes `change`, and the deletion of the days for which there is no room.
+async fn delete(shard: &Shard, mut change: Option<log::ChangeHistory>, dropped: Vec<i64>) {
+    let dropped_count = dropped.len() as u64;
+    if dropped_count > 0 {
+        change.get_or_insert_default().delete_days = dropped;
+    }
+    let Some(change) = change else {
+        return;
+    };
+    match shard
+        .propose(log::command::Body::ChangeHistory(change))
+        .await
+    {
+        Ok(_) if dropped_count > 0 => {
+            metrics::counter!("meridian_history_days_dropped_total").increment(dropped_count);
+            tracing::warn!(
+                shard = shard.name,
+                days = dropped_count,
+                "Deleted the oldest days of the history before history.keep: raise history.max_bytes to keep them"
+            );
+        }
+        Ok(_) => {}
+        Err(error) => {
+            tracing::debug!(shard = shard.name, %error, "Could not delete old history yet");
+        }
+    }
+}
+
+/// The days of `shard` without which the histories on this node are within the limit.
 fn surplus_days(keeper: &HistoryKeeper, shard: &Shard, today: i64) -> Vec<i64> {
     let mut all = BTreeMap::<i64, (u64, bool)>::new();
-    for other in keeper.shards.iter() {
-        let state = other.state.lock();
+    for state in keeper.shards.iter().filter_map(Shard::replica) {
         for (day, bytes) in state.history_days().sizes() {
             all.entry(day).or_default().0 += bytes;
         }
@@ -70,7 +103,9 @@ fn surplus_days(keeper: &HistoryKeeper, shard: &Shard, today: i64) -> Vec<i64> {
         }
     }
     let surplus = surplus_of(&all, keeper.bytes_max, today);
-    let state = shard.state.lock();
+    let Some(state) = shard.replica() else {
+        return Vec::new();
+    };
     let days = state.history_days().sizes().map(|(day, _)| day);
     days.filter(|day| surplus.contains(day)).collect()
 }

@@ -14,10 +14,18 @@ use crate::router::fnv1a;
 pub struct Levels(pub u64);
 
 impl Levels {
+    pub const ALL: Levels = Levels(u64::MAX);
+
+    /// One first level.
+    #[must_use]
+    pub fn of_level(level: &str) -> Self {
+        Levels(1 << bit_of(level))
+    }
+
     /// The first level of `topic`.
     #[must_use]
     pub fn of_topic(topic: &TopicName) -> Self {
-        Levels(1 << bit_of(topic.levels().next().unwrap_or_default()))
+        Levels::of_level(topic.levels().next().unwrap_or_default())
     }
 
     /// Whether this set has all levels of `other`.

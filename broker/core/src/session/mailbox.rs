@@ -62,6 +62,8 @@ pub enum Mail {
     RightsChanged,
     /// A geo-subscription of the client has something to take.
     AreaChanged,
+    /// It is time to ask again for retained messages that no other node has sent.
+    RetainedDue,
     /// The client is connecting anew, and the new connection waits until the sender is dropped.
     /// This happens when all packets that had already arrived here are read, and, if they ended the
     /// connection, when the end is processed.

@@ -30,6 +30,15 @@ impl GroupBackend {
         }
     }
 
+    /// Whether leaders change the members of their groups, and hand the leadership over. Only some
+    /// simulations do not.
+    pub fn changes_members(&self) -> bool {
+        match self {
+            GroupBackend::Disk { .. } => true,
+            GroupBackend::StandIn(node) => node.changes_members(),
+        }
+    }
+
     /// How an initial group of the cluster starts on a node without data.
     pub fn group_init(&self) -> GroupInit {
         match self {
@@ -58,6 +67,31 @@ impl GroupBackend {
         }
     }
 
+    /// Whether the node has data of a group that is not open. True if that cannot be read: the
+    /// attempt to open the group then reports the error.
+    pub(crate) fn has_group(&self, name: &str) -> bool {
+        match self {
+            GroupBackend::Disk { storage, .. } => storage.has_group(name).unwrap_or(true),
+            GroupBackend::StandIn(node) => node.has_group(name),
+        }
+    }
+
+    /// Whether the node has ever dropped a replica of a group. False if that cannot be read, as
+    /// above.
+    pub(crate) fn has_dropped(&self, name: &str) -> bool {
+        match self {
+            GroupBackend::Disk { storage, .. } => storage.has_dropped(name).unwrap_or(false),
+            GroupBackend::StandIn(node) => node.has_dropped(name),
+        }
+    }
+
+    /// Whether a group must be opened with a replica: the node has data of it, or is the only one
+    /// that can create it. A simulation creates its groups itself.
+    pub(crate) fn needs_replica(&self, name: &str, init: GroupInit) -> bool {
+        let founds = init == GroupInit::Bootstrap && self.storage().is_some();
+        self.has_group(name) || founds && !self.has_dropped(name)
+    }
+
     /// Opens a group, and a reader for its stored state.
     pub async fn open<S: StateMachine + Sync>(
         &self,
@@ -66,23 +100,58 @@ impl GroupBackend {
         machine: S,
         transport: &Transport,
     ) -> Result<(Group<S>, StateReader), OpenGroupError> {
+        let group = Group::vacant(name);
+        self.open_replica(&group, init, machine, transport).await?;
+        Ok((group, self.reader(name)))
+    }
+
+    /// The same without a replica. The data directory notes that it lacks the group.
+    pub(crate) async fn open_vacant<S>(
+        &self,
+        name: &str,
+    ) -> Result<(Group<S>, StateReader), OpenGroupError> {
+        if let Some(storage) = self.storage().cloned() {
+            let group = name.to_owned();
+            let noted = meridian_base::runtime::blocking(move || storage.note_vacancy(&group));
+            noted.await.map_err(|source| OpenGroupError::Storage {
+                group: name.to_owned(),
+                source,
+            })?;
+        }
+        Ok((Group::vacant(name), self.reader(name)))
+    }
+
+    /// Gives a vacant group a replica.
+    pub(crate) async fn open_replica<S: StateMachine + Sync>(
+        &self,
+        group: &Group<S>,
+        init: GroupInit,
+        machine: S,
+        transport: &Transport,
+    ) -> Result<(), OpenGroupError> {
         match self {
             GroupBackend::Disk {
                 storage, options, ..
             } => {
                 let options = GroupOptions {
                     // A node must know its role after a restart, even if it reaches no leader.
-                    stores_each_commit: name == META_GROUP,
+                    stores_each_commit: group.name() == META_GROUP,
                     ..options.clone()
                 };
-                let group = Group::open(storage, name, &options, machine, transport, init).await?;
-                Ok((group, storage.reader(name)))
+                let opening = group.open_replica(storage, &options, machine, transport, init);
+                opening.await
             }
             GroupBackend::StandIn(node) => {
-                let opening = node.open_group(name, Box::new(machine), transport, init);
-                let (group, state) = opening.await?;
-                Ok((Group::of(group), StateReader::standing_in(state)))
+                let opening = node.open_replica(group, Box::new(machine), transport, init);
+                opening.await
             }
+        }
+    }
+
+    fn reader(&self, name: &str) -> StateReader {
+        match self {
+            GroupBackend::Disk { storage, .. } => storage.reader(name),
+            GroupBackend::StandIn(node) => StateReader::standing_in(node.state(name)),
         }
     }
 }

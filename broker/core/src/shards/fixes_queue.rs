@@ -32,6 +32,9 @@ pub struct FixesItem {
     pub carrier: Option<log::Carrier>,
     /// The fixes to judge, if the message has so many that they are sent in parts.
     pub part: Option<FixesPart>,
+    /// No replica has shown that the state of the device is in the shard and the region of the
+    /// topic. If it is not, the leader returns the publish as moved.
+    pub presumes_home: bool,
 }
 
 impl FixesItem {

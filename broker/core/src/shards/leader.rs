@@ -21,7 +21,10 @@ use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::sync::watch;
 
+use super::load::LoadCounter;
 use super::machine::ShardMachine;
+use super::remote::Remote;
+use super::replica_use::ReplicaUse;
 use super::serving_lease::ServingLease;
 
 /// Maximum time for appending an entry. After it, the outcome counts as unknown.
@@ -56,7 +59,11 @@ pub struct Leader {
     transport: Transport,
     serving: Arc<ServingLease>,
     watch: watch::Receiver<Option<NodeId>>,
+    usage: Arc<ReplicaUse>,
+    remote: Arc<Remote>,
     entries: metrics::Counter,
+    /// The work that this node has done as the leader.
+    pub load: Arc<LoadCounter>,
 }
 
 impl Leader {
@@ -66,6 +73,7 @@ impl Leader {
         clock: Arc<Mutex<LeaderClock>>,
         transport: Transport,
         serving: Arc<ServingLease>,
+        (usage, remote): (Arc<ReplicaUse>, Arc<Remote>),
     ) -> Self {
         Leader {
             shard: shard.into(),
@@ -74,18 +82,46 @@ impl Leader {
             clock,
             transport,
             serving,
+            usage,
+            remote,
             entries: metrics::counter!("meridian_shard_entries_total"),
+            load: Arc::new(LoadCounter::new(shard)),
         }
     }
 
-    /// Appends an entry, and returns when it is committed. The caller gives up after
-    /// [`APPEND_TIMEOUT`].
-    pub(crate) async fn append(&self, entry: Bytes) -> Result<(), AppendError> {
-        let leader = *self.watch.borrow();
-        match leader {
-            Some(leader) if leader == self.transport.node() => self.propose(entry, None).await,
-            Some(leader) => self.append_at(leader, entry).await,
-            None => Err(AppendError::NotNow),
+    /// The leader, as the replica of this node knows it, or else by the last report of a leader.
+    pub fn node(&self) -> Option<NodeId> {
+        match self.usage.is_in_use() {
+            true => *self.watch.borrow(),
+            false => self.remote.leader(),
+        }
+    }
+
+    /// Whether [`Leader::node`] is this node.
+    pub fn is_here(&self) -> bool {
+        self.node() == Some(self.transport.node())
+    }
+
+    /// Appends an entry of the run `boot` of this node, and returns when it is committed. Without a
+    /// replica here, the leader answers its commands. The caller gives up after [`APPEND_TIMEOUT`].
+    pub(crate) async fn append(
+        &self,
+        entry: Bytes,
+        boot: u64,
+    ) -> Result<Option<v1::Answers>, AppendError> {
+        let leader = self.node().ok_or(AppendError::NotNow)?;
+        if leader == self.transport.node() {
+            return self.propose(entry, None).await.map(|()| None);
+        }
+        let append = v1::request::Body::Append(v1::Append {
+            shard: self.shard.to_string(),
+            entry,
+            answers_for_boot: (!self.usage.is_in_use()).then_some(boot),
+        });
+        match self.request(leader, append, APPEND_TIMEOUT).await {
+            Ok(v1::reply::Body::Done(true)) => Ok(None),
+            Ok(v1::reply::Body::Answers(answers)) => Ok(Some(answers)),
+            _ => Err(AppendError::NotNow),
         }
     }
 
@@ -117,6 +153,7 @@ impl Leader {
         let now_ms = self.clock.lock().stamp();
         let stamped = long_copy(entry.len(), || stamp(entry, now_ms));
         self.entries.increment(1);
+        self.load.add_bytes(stamped.len());
         match self.group.propose_with(stamped, attachment).await {
             Ok(()) => Ok(()),
             Err(ProposeError::Stopped) => Err(AppendError::Stopped),
@@ -135,24 +172,19 @@ impl Leader {
         clock.knows_time().then(|| clock.stamp())
     }
 
-    async fn append_at(&self, leader: NodeId, entry: Bytes) -> Result<(), AppendError> {
-        let bytes = entry.len();
-        let request = v1::Request {
-            body: Some(v1::request::Body::Append(v1::Append {
-                shard: self.shard.to_string(),
-                entry,
-            })),
-        };
-        let request = long_copy(bytes, || Bytes::from(request.encode_to_vec()));
-        let reply = self
-            .transport
-            .request(leader, request, APPEND_TIMEOUT)
-            .await
-            .map_err(|_| AppendError::NotNow)?;
-        match v1::Reply::decode(reply).map(|reply| reply.body) {
-            Ok(Some(v1::reply::Body::Done(true))) => Ok(()),
-            _ => Err(AppendError::NotNow),
-        }
+    /// Sends a request about the shard to another node. An error is in words.
+    pub(super) async fn request(
+        &self,
+        node: NodeId,
+        body: v1::request::Body,
+        timeout: Duration,
+    ) -> Result<v1::reply::Body, String> {
+        let request = v1::Request { body: Some(body) };
+        let request = long_copy(request.encoded_len(), || request.encode_to_vec().into());
+        let reply = self.transport.request(node, request, timeout).await;
+        let reply = v1::Reply::decode(reply.map_err(|error| error.to_string())?);
+        let body = reply.map_err(|error| error.to_string())?.body;
+        body.ok_or_else(|| "the outcome of the request is unknown".to_owned())
     }
 
     /// Returns the time of the log, as far as this node knows it, epoch milliseconds.
@@ -171,8 +203,11 @@ impl Leader {
     }
 
     /// Waits until this node's replica has applied everything that was acknowledged before on any
-    /// node. Returns whether it has.
+    /// node. Returns whether it has; false if this node uses no replica.
     pub(crate) async fn catch_up(&self, leading: &Leading) -> bool {
+        if !self.usage.is_in_use() {
+            return false;
+        }
         let leader = *self.watch.borrow();
         let index = match leader {
             Some(leader) if leader == self.transport.node() => self.read_index(leading).await,
@@ -191,23 +226,25 @@ impl Leader {
     }
 
     async fn ask_index(&self, leader: NodeId) -> Option<u64> {
-        let request = v1::Request {
-            body: Some(v1::request::Body::ReadIndex(self.shard.to_string())),
-        };
-        let request = Bytes::from(request.encode_to_vec());
-        let reply = self.transport.request(leader, request, READ_TIMEOUT).await;
-        match v1::Reply::decode(reply.ok()?).ok()?.body? {
+        let read = v1::request::Body::ReadIndex(self.shard.to_string());
+        match self.request(leader, read, READ_TIMEOUT).await.ok()? {
             v1::reply::Body::Index(index) => Some(index),
             _ => None,
         }
     }
 
-    /// Waits until the leader changes.
-    pub(crate) async fn changed(&self) {
-        let mut watch = self.watch.clone();
-        watch.mark_unchanged();
-        if watch.changed().await.is_err() {
-            std::future::pending::<()>().await;
+    /// Waits until the leader changes, or the way in which this node learns of it.
+    pub async fn changed(&self) {
+        let mut usage = self.usage.watch();
+        let mut leader = match *usage.borrow() {
+            true => self.watch.clone(),
+            false => self.remote.watch_leader(),
+        };
+        leader.mark_unchanged();
+        tokio::select! {
+            biased;
+            Ok(()) = leader.changed() => {}
+            _ = usage.changed() => {}
         }
     }
 }
@@ -273,6 +310,11 @@ impl Leading {
         self.caught_up.load(Ordering::Acquire)
     }
 
+    /// Records that the replica has caught up while it was aside.
+    pub fn note_caught_up(&self) {
+        self.caught_up.store(true, Ordering::Release);
+    }
+
     /// Watches the value of [`Leading::leads`].
     pub fn watch(&self) -> watch::Receiver<bool> {
         self.changed.subscribe()
@@ -306,6 +348,7 @@ pub(crate) async fn follow(
 ) {
     let (group, node) = (leader.group.clone(), leader.transport.node());
     let mut watch = group.leader_watch();
+    let mut usage = leader.usage.watch();
     let mut follows = false;
     while !*stop.borrow() {
         let leads = *watch.borrow_and_update() == Some(node);
@@ -329,7 +372,10 @@ pub(crate) async fn follow(
                 follows = true;
             }
         }
-        if leads && !leading.leads() && group.linearize(APPEND_TIMEOUT).await.is_ok() {
+        // A replica that is aside may be elected, but the shard does not show its state yet.
+        let is_in_use = *usage.borrow_and_update();
+        let begins = leads && is_in_use && !leading.leads();
+        if begins && group.linearize(APPEND_TIMEOUT).await.is_ok() {
             admission.lock().forget_pending();
             leading.renew(group.quorum_acked());
             leading.set(term);
@@ -343,11 +389,12 @@ pub(crate) async fn follow(
             leading.caught_up.store(true, Ordering::Release);
         }
         // A follower that has caught up only waits for a change of the leader.
-        let rests = follows && follower && leading.has_caught_up();
+        let rests = follows && follower && leading.has_caught_up() || !is_in_use && !leads;
         tokio::select! {
             biased;
             () = runtime::sleep(POLL_INTERVAL), if !rests => {}
             changed = watch.changed() => if changed.is_err() { return },
+            _ = usage.changed() => {}
             _ = stop.changed() => {}
         }
     }

@@ -1,20 +1,23 @@
 //! Runs [`ShardState`] as a state machine of the crate `raft`: the only adapter between the two.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use meridian_base::clock::LeaderClock;
+use meridian_proto::NodeId;
 use meridian_raft::{Committed, StateMachine, StateReader, StateWrites, long_work};
 use meridian_shard::facts::DEVICES_BY_TENANT;
 use meridian_shard::{
-    Applied, Effect, FenceCatalog, MetaReply, MetaState, NodeRun, PreparedFences, Reads, Rows,
-    ShardState, Writes, log, take_only_fences,
+    Applied, Effect, FenceCatalog, MetaReply, MetaState, NodeRun, Offset, PreparedFences, Reads,
+    Rows, ShardState, Writes, log, take_only_fences,
 };
 use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::sync::watch;
 
-use super::proposal::CommandRefusal;
+use super::answers::KeptAnswers;
+use super::replica_use::ReplicaUse;
 use super::unapplied::Unapplied;
 use crate::accounts::CurrentAccounts;
 use crate::spans;
@@ -26,16 +29,24 @@ pub trait EffectSink: Send + Sync + 'static {
     fn effects(&self, effects: Vec<Effect>);
     /// The whole state was replaced, so all data derived from it must be derived again.
     fn restored(&self);
+    /// Without a replica: `events` are all wanted ones since the last call and below `upto`.
+    fn followed(&self, _events: &[(Offset, Arc<log::Event>)], _upto: Offset) {}
+    /// Without a replica: wanted events are lost for this node.
+    fn skipped(&self) {}
 }
 
-/// The state machine of one shard on this node.
+/// The state machine of one shard on this node. A clone is the machine for the next replica.
+#[derive(Clone)]
 pub struct ShardMachine {
     state: Arc<Mutex<ShardState>>,
     catalog: FenceCatalog,
-    effects: Arc<dyn EffectSink>,
+    pub(crate) effects: Arc<dyn EffectSink>,
     /// This run of this node.
     run: NodeRun,
-    unapplied: Arc<Unapplied>,
+    pub(super) unapplied: Arc<Unapplied>,
+    pub(super) usage: Arc<ReplicaUse>,
+    pub(super) answers: Arc<KeptAnswers>,
+    applying_index: Arc<AtomicU64>,
     clock: Arc<Mutex<LeaderClock>>,
 }
 
@@ -56,25 +67,34 @@ impl ShardMachine {
             effects,
             run,
             unapplied,
+            usage: Arc::new(ReplicaUse::in_use()),
+            answers: Arc::default(),
+            applying_index: Arc::default(),
             clock,
         }
+    }
+
+    /// The last entry that the machine has begun to apply. The status of the group shows an entry
+    /// only a moment after the state does.
+    pub(super) fn applying_index(&self) -> u64 {
+        self.applying_index.load(Ordering::Acquire)
     }
 
     /// Applies an entry. The state is locked for one entry at a time, and not during the long work
     /// on fences, because connections need it, too.
     fn apply_one(
-        &self,
+        state: &Mutex<ShardState>,
         mut entry: log::Entry,
         store: &mut Store<'_>,
         effects: &mut Vec<Effect>,
     ) -> Applied {
         let Some(put) = take_only_fences(&mut entry) else {
-            return self.state.lock().apply(entry, store, effects);
+            return state.lock().apply(entry, store, effects);
         };
-        let before = self.state.lock().fences().clone();
+        let before = state.lock().fences().clone();
         long_work(before.bytes(), || {
             let mut fences = PreparedFences::new(before, put);
-            let mut state = self.state.lock();
+            let mut state = state.lock();
             let applied = state.apply_prepared(entry, Some(&mut fences), store, effects);
             drop(state);
             fences.write(store);
@@ -102,14 +122,18 @@ impl StateMachine for ShardMachine {
         let begun = spans::begin();
         let mut effects = Vec::new();
         let mut store = Store(writes);
-        let mut own: Vec<Applied> = Vec::new();
+        let mut own: Vec<(u64, Applied)> = Vec::new();
+        let mut aside = self.usage.aside.lock();
+        let state = aside.as_ref().map_or(&self.state, |aside| &aside.state);
         for committed in entries {
+            (self.applying_index).store(committed.index, Ordering::Release);
             match decode_entry(committed) {
                 Ok(entry) => {
-                    let is_own = entry.node == self.run.node.0 && entry.boot == self.run.boot;
-                    let applied = self.apply_one(entry, &mut store, &mut effects);
-                    if is_own {
-                        own.push(applied);
+                    let (node, boot) = (NodeId(entry.node), entry.boot);
+                    let applied = Self::apply_one(state, entry, &mut store, &mut effects);
+                    match (NodeRun { node, boot }) {
+                        run if run == self.run => own.push((committed.index, applied)),
+                        run => self.answers.keep(run, applied),
                     }
                 }
                 // Entries are encoded by this program, and the log's checksums protect them.
@@ -118,15 +142,20 @@ impl StateMachine for ShardMachine {
                 }
             }
         }
-        let now_ms = self.state.lock().now_ms();
+        let now_ms = state.lock().now_ms();
         self.clock.lock().observe(now_ms);
         if let Some(begun) = begun {
-            let shard = self.state.lock().shard().to_owned();
+            let shard = state.lock().shard().to_owned();
             spans::applied(begun, &shard, &effects);
         }
-        self.effects.effects(effects);
-        for applied in own {
-            self.unapplied.applied(applied);
+        match aside.as_mut().map(|aside| &mut aside.kept) {
+            None => self.effects.effects(effects),
+            Some(Some((_, kept))) => kept.extend(effects),
+            Some(None) => {}
+        }
+        drop(aside);
+        for (index, applied) in own {
+            self.unapplied.applied(index, applied);
         }
         entries.iter().map(|_| ()).collect()
     }
@@ -136,18 +165,17 @@ impl StateMachine for ShardMachine {
         // Connections need the state meanwhile, so it is not locked while the new one is read.
         let restored = ShardState::restore(&shard, self.catalog.clone(), &StateSource(reader));
         let next = restored.next_of(self.run);
-        let may_have_moved = restored.may_have_returned_commands();
+        let may_have_returned = restored.may_have_returned_commands();
+        let mut aside = self.usage.aside.lock();
+        let state = aside.as_ref().map_or(&self.state, |aside| &aside.state);
         // The former state may be large, and is freed when it is unlocked.
-        let _former = std::mem::replace(&mut *self.state.lock(), restored);
-        self.effects.restored();
-        // The log may have rejected commands of a region or a device that moved away. The snapshot
-        // does not say which, so their outcome is unknown.
-        let publishes = if may_have_moved {
-            Err(CommandRefusal::Unknown)
-        } else {
-            Ok(())
-        };
-        self.unapplied.passed(next, publishes);
+        let _former = std::mem::replace(&mut *state.lock(), restored);
+        match &mut *aside {
+            Some(aside) => aside.kept = None,
+            None => self.effects.restored(),
+        }
+        drop(aside);
+        self.unapplied.passed(next, may_have_returned);
     }
 }
 
@@ -323,7 +351,6 @@ impl Rows for StateSource<'_> {
 #[cfg(test)]
 mod tests {
     use meridian_base::clock::Clocks;
-    use meridian_proto::NodeId;
     use meridian_raft::stand_in::StateStandIn;
     use meridian_shard::MemoryStore;
 

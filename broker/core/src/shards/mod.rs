@@ -7,26 +7,39 @@
 //! - `rounds` decides whether publishes wait a moment, to share an entry with others.
 //! - `machine` runs the state machine of the crate `meridian_shard` in the Raft group.
 //! - `tail` has the newest events in memory; `retention` decides which ones stay on disk.
+//! - Without a replica (`replica_use`), the leader sends the `answers` to commands, `remote` knows
+//!   the other nodes, and these answer `questions`. `feed` has the cursor in the events.
 
+mod answers;
 mod backend;
 mod device_counts;
 mod device_hold;
+mod event_reads;
 mod exports;
 #[cfg(test)]
 mod fake_publisher;
+mod feed;
 mod fixes_queue;
+mod held_ids;
 mod intake;
 mod leader;
+mod load;
 mod machine;
 mod open;
 mod pipeline;
+mod progress;
 mod proposal;
+mod questions;
 mod queue;
 mod redirect;
 mod relayed;
+mod remote;
+mod replica_use;
+mod retained_counts;
 mod retained_quota;
 mod retention;
 mod rounds;
+mod selection;
 mod serving_lease;
 mod tail;
 mod unapplied;
@@ -41,27 +54,36 @@ pub use backend::GroupBackend;
 use bytes::Bytes;
 use device_counts::DeviceCounts;
 use device_hold::DeviceHold;
+pub use event_reads::EventWatch;
 pub use exports::Exports;
+use feed::EventFeed;
 pub use fixes_queue::{FixesItem, FixesPublish, FixesQueue, FixesWaiter, RedirectRound};
+pub(crate) use held_ids::{HeldIds, WillIds};
 pub use intake::{Gate, Intake};
 pub(crate) use leader::{Leader, Leading};
+pub use load::{LoadCounter, LoadCounts};
 pub use machine::{EffectSink, MetaMachine, ShardMachine, StateSource, Store, decode_entry};
 use meridian_base::runtime;
 use meridian_mqtt::topic::TopicName;
+use meridian_proto::cluster::v1;
 use meridian_raft::{Attachment, Group, StateReader};
-use meridian_shard::{Admission, Offset, Reply, ShardState, log};
+use meridian_shard::{Admission, NodeRun, Offset, Reply, ShardState, log};
 pub use open::{Core, ShardContext};
 use parking_lot::{Mutex, RwLock};
 pub(crate) use pipeline::ENTRY_FIXES_MAX;
 pub use proposal::{CommandRefusal, Proposal, Publisher, Waiter};
 use prost::Message as _;
+pub use questions::{Question, Questions, Respondent, Unanswered};
 use queue::CommandQueue;
 pub(crate) use queue::Queued;
 pub use redirect::{RedirectQueue, RedirectTicket, Redirected, Redirects};
 pub use relayed::RelayedFixes;
-pub use retained_quota::{OverQuota, Reserved, RetainedQuota};
+pub use remote::Remote;
+pub(crate) use retained_counts::RetainedUsage;
+pub use retained_quota::{OverQuota, Reservation, Reserved, RetainedQuota};
 pub use retention::EventLimits;
 pub use rounds::Rounds;
+pub use selection::EventSelection;
 pub use serving_lease::ServingLease;
 pub use tail::{EventTail, TailMemory};
 use tokio::sync::{oneshot, watch};
@@ -83,16 +105,23 @@ pub struct Shard {
     pub index: ShardIndex,
     /// Its name.
     pub name: String,
-    /// Its state on this replica. Locked only briefly.
+    /// Its state on this replica, or only its outline: see [`Shard::replica`]. Locked only briefly.
     pub state: Arc<Mutex<ShardState>>,
     /// The leader's checks before a command enters the log. Locked before `state`.
     pub admission: Arc<Mutex<Admission>>,
     /// Its newest events.
     pub tail: Arc<EventTail>,
+    /// The events that this node follows while it uses no replica.
+    pub(crate) feed: Arc<EventFeed>,
     /// Fixes from its leader that are in no log, and wait for its events.
     pub(crate) relayed: Arc<RelayedFixes>,
     /// Its Raft group.
     pub group: Group<ShardMachine>,
+    pub(crate) machine: ShardMachine,
+    /// Locked while this node gains or drops its replica.
+    pub(crate) replica_change: tokio::sync::Mutex<()>,
+    /// The reports of its leaders, which count while this node uses no replica.
+    pub remote: Arc<Remote>,
     /// All events below this offset are in the queues of the persistent sessions that subscribe to
     /// them. Starts at 0 with the process.
     pub handed_over: AtomicU64,
@@ -133,11 +162,12 @@ impl Shard {
     }
 
     /// Waits until this replica has applied everything that was acknowledged on any node. Gives up
-    /// after `timeout`, for example without a leader. Returns whether it has caught up.
+    /// after `timeout`, for example without a leader. Returns whether it has caught up; false at
+    /// once if this node uses no replica.
     pub async fn catch_up(&self, timeout: Duration) -> bool {
         let begun = runtime::now();
         while !self.leader.catch_up(&self.leading).await {
-            if runtime::since(begun) >= timeout {
+            if runtime::since(begun) >= timeout || !self.has_replica() {
                 return false;
             }
             runtime::sleep(POLL_INTERVAL).await;
@@ -146,16 +176,42 @@ impl Shard {
     }
 
     /// Waits until the entry `index` is applied here, for at most `timeout`. Returns whether it
-    /// is.
+    /// is; false at once if this node uses no replica.
     pub async fn has_applied(&self, index: u64, timeout: Duration) -> bool {
         let begun = runtime::now();
         while self.group.status().applied_index < index {
-            if runtime::since(begun) >= timeout {
+            if runtime::since(begun) >= timeout || !self.has_replica() {
                 return false;
             }
             runtime::sleep(Duration::from_millis(1)).await;
         }
-        true
+        self.has_replica()
+    }
+
+    /// Records that a client of this node learns the outcome of the entries up to `index`. Other
+    /// nodes answer the questions of this node only when they have applied them.
+    pub fn acknowledge(&self, index: u64) {
+        self.machine.unapplied.acknowledge(index);
+    }
+
+    /// The highest index of [`Shard::acknowledge`], and of the replies to commands.
+    #[must_use]
+    pub fn acknowledged_index(&self) -> u64 {
+        self.machine.unapplied.acknowledged()
+    }
+
+    /// The replies to the last commands of a node without a replica. `None` if this node uses no
+    /// replica either.
+    #[must_use]
+    pub fn answers_for(&self, run: NodeRun) -> Option<v1::Answers> {
+        let state = self.replica()?;
+        let (next, may_have_returned) = (state.next_of(run), state.may_have_returned_commands());
+        drop(state);
+        Some(v1::Answers {
+            may_have_returned,
+            applied_index: self.machine.applying_index(),
+            ..self.machine.answers.of(run, next)
+        })
     }
 
     /// Proposes a command and waits until it is applied here.
@@ -336,11 +392,15 @@ pub struct Shards {
     revision: AtomicU64,
     /// Whether a sink of this node has a destination of its own, which other nodes do not write to.
     pub has_own_sinks: AtomicBool,
+    /// The questions that this node answers for other nodes.
+    pub questions: Questions,
 }
 
 impl Shards {
     /// Creates the list without shards.
     pub fn new(current_map: Arc<CurrentMap>) -> Self {
+        let questions = Questions::default();
+        questions.register(progress::AskProgress);
         Shards {
             current_map,
             list: (0..SHARDS_MAX).map(|_| OnceLock::new()).collect(),
@@ -348,6 +408,7 @@ impl Shards {
             by_name: RwLock::default(),
             revision: AtomicU64::new(0),
             has_own_sinks: AtomicBool::new(false),
+            questions,
         }
     }
 

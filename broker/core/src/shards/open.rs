@@ -17,6 +17,7 @@ use super::machine::{EffectSink, ShardMachine};
 use super::pipeline::{QUEUE_BYTES_MAX, QUEUE_MAX, run as run_pipeline};
 use super::queue::{Queued, queue};
 use super::redirect::Redirects;
+use super::remote::Remote;
 use super::rounds::Rounds;
 use super::serving_lease::ServingLease;
 use super::unapplied::Unapplied;
@@ -79,18 +80,28 @@ impl Core {
 
 impl ShardContext {
     /// Opens the shard and starts to process its log. `effects` creates the receiver of the effects
-    /// of its log.
+    /// of its log. Without `init`, the shard has no replica.
     pub(crate) async fn open_shard(
         &self,
         (index, name): (ShardIndex, &str),
         effects: impl FnOnce(&Core) -> Arc<dyn EffectSink> + Send,
         backend: &GroupBackend,
-        init: GroupInit,
+        init: Option<GroupInit>,
     ) -> Result<OpenedShard, OpenGroupError> {
         let name = name.to_owned();
         let core = Core::new(&name, self);
         let machine = self.machine(&core, effects(&core));
-        let (group, reader) = backend.open(&name, init, machine, &self.transport).await?;
+        let (group, reader) = match init {
+            Some(init) => {
+                let opening = backend.open(&name, init, machine.clone(), &self.transport);
+                opening.await?
+            }
+            None => {
+                machine.usage.begin_without_replica(&core.state);
+                backend.open_vacant(&name).await?
+            }
+        };
+        let remote = Arc::new(Remote::default());
         core.tail.start_at(core.state.lock().next_offset());
         let leader = Leader::new(
             &name,
@@ -98,6 +109,7 @@ impl ShardContext {
             Arc::clone(&core.clock),
             self.transport.clone(),
             Arc::clone(&self.lease),
+            (Arc::clone(&machine.usage), Arc::clone(&remote)),
         );
         let (proposals, commands) = queue(QUEUE_MAX, QUEUE_BYTES_MAX);
         let (fixes, fixes_queue) = queue(QUEUE_MAX, QUEUE_BYTES_MAX);
@@ -108,8 +120,12 @@ impl ShardContext {
             state: core.state,
             admission: core.admission,
             tail: core.tail,
+            feed: Arc::default(),
             relayed: core.relayed,
             group,
+            machine,
+            replica_change: Default::default(),
+            remote,
             leader,
             leading: core.leading,
             handed_over: AtomicU64::new(0),

@@ -8,7 +8,8 @@
 //!
 //! A batch is sent again, with the same numbers and to the present leader, until this node has
 //! applied it. Nothing is lost in a failover, and commands that are already in the log are skipped
-//! there. A waiter gets its answer when this node's own replica has applied the command.
+//! there. A waiter gets its answer when this node's own replica has applied the command, or,
+//! without a replica, when the leader has.
 
 mod incoming;
 
@@ -81,7 +82,14 @@ pub(crate) async fn run(
             let bytes = if count == 1 { entry.encoded_len() } else { 0 };
             let entry = long_copy(bytes, move || Bytes::from(entry.encode_to_vec()));
             let waits = (&mut applied, &mut timer);
-            let put = put(&leader, &unapplied, waits, &mut incoming, &entry, first);
+            let put = put(
+                &leader,
+                &unapplied,
+                waits,
+                &mut incoming,
+                &entry,
+                (boot, first),
+            );
             if !put.await {
                 return;
             }
@@ -113,13 +121,13 @@ async fn put(
     (applied, timer): (&mut watch::Receiver<u64>, &mut Timer),
     incoming: &mut IncomingCommands,
     entry: &Bytes,
-    upto: u64,
+    (boot, upto): (u64, u64),
 ) -> bool {
     let mut pause = RETRY_DELAY_MIN;
     loop {
         // The leader may have failed without an answer: a new leader is asked at once.
         let appended = {
-            let mut append = pin!(leader.append(entry.clone()));
+            let mut append = pin!(leader.append(entry.clone(), boot));
             let begun = runtime::now();
             timer.reset(begun + POLL_INTERVAL);
             loop {
@@ -139,11 +147,15 @@ async fn put(
             }
         };
         match appended {
-            Ok(()) => return true,
+            Ok(None) => return true,
+            Ok(Some(answers)) if answers.next >= upto => {
+                unapplied.answered(answers);
+                return true;
+            }
             Err(AppendError::Stopped) => return false,
             // The entry is sent again in any case: a command that is in the log twice is applied
             // once.
-            Err(AppendError::NotNow) => {}
+            Ok(Some(_)) | Err(AppendError::NotNow) => {}
         }
         unapplied.give_up_on_publishers();
         incoming.refuse_publishers(unapplied.admission());

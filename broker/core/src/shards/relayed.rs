@@ -12,8 +12,6 @@ use parking_lot::Mutex;
 
 use crate::router::RoutedMessage;
 
-/// Longest wait for the log. A replica that lags further delivers such fixes out of order.
-const WAIT_TIMEOUT: Duration = Duration::from_millis(100);
 /// Maximum number of fixes that wait. Above it, the oldest one is delivered.
 const WAITING_MAX: usize = 10_000;
 
@@ -44,22 +42,20 @@ impl RelayedQueue {
 }
 
 impl RelayedFixes {
-    /// Takes a fix that follows the events below `behind`. Returns the time at which the caller
-    /// must call [`RelayedFixes::expire`], unless another caller does that.
+    /// Takes a fix that waits for the events below `behind`, for at most `timeout`. Returns the
+    /// time at which the caller must call [`RelayedFixes::expire`], unless another caller does.
     pub(crate) fn add(
         &self,
         (message, behind): (RoutedMessage, Offset),
-        now: Instant,
+        (now, timeout): (Instant, Duration),
         deliver: impl Fn(&RoutedMessage),
     ) -> Option<Instant> {
         let mut queue = self.0.lock();
-        queue
-            .waiting
-            .push_back((behind, now + WAIT_TIMEOUT, message));
+        queue.waiting.push_back((behind, now + timeout, message));
         queue.release(Some(now), deliver);
         let needs_timer = !queue.waiting.is_empty() && !queue.has_timer;
         queue.has_timer |= needs_timer;
-        needs_timer.then_some(now + WAIT_TIMEOUT)
+        needs_timer.then_some(now + timeout)
     }
 
     /// Records that the events below `offset` are delivered.
@@ -87,6 +83,8 @@ mod tests {
 
     use super::*;
 
+    const WAIT_TIMEOUT: Duration = Duration::from_millis(100);
+
     fn fix(topic: &str, behind: u64) -> (RoutedMessage, Offset) {
         let message = log::Message {
             topic: topic.into(),
@@ -102,14 +100,14 @@ mod tests {
         let delivered = RefCell::new(String::new());
         let deliver = |it: &RoutedMessage| delivered.borrow_mut().push_str(it.topic.as_str());
         fixes.reach(Offset(3), deliver);
-        assert_eq!(fixes.add(fix("a", 3), now, deliver), None);
+        assert_eq!(fixes.add(fix("a", 3), (now, WAIT_TIMEOUT), deliver), None);
         assert_eq!(
-            fixes.add(fix("b", 4), now, deliver),
+            fixes.add(fix("b", 4), (now, WAIT_TIMEOUT), deliver),
             Some(now + WAIT_TIMEOUT)
         );
         let later = now + WAIT_TIMEOUT / 2;
-        assert_eq!(fixes.add(fix("c", 9), later, deliver), None);
-        assert_eq!(fixes.add(fix("d", 0), later, deliver), None);
+        assert_eq!(fixes.add(fix("c", 9), (later, WAIT_TIMEOUT), deliver), None);
+        assert_eq!(fixes.add(fix("d", 0), (later, WAIT_TIMEOUT), deliver), None);
         assert_eq!(*delivered.borrow(), "a");
         fixes.reach(Offset(4), deliver);
         assert_eq!(

@@ -7,35 +7,61 @@
 //! flight. For a moment, a message counts as both. A client that does not wait for its answers may
 //! therefore be refused slightly early, but never exceeds the limit through this node. Messages in
 //! flight from other nodes are not known here.
+//!
+//! For shards without a replica here, upper bounds count that are about a second old. They suffice
+//! to accept a message. Before one is refused, the shards are asked for their exact numbers.
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
+use futures::future::join_all;
 use meridian_base::memory::Memory;
 use meridian_mqtt::text::Text;
+use meridian_proto::cluster::v1;
 use parking_lot::Mutex;
 
-use super::Shards;
-use crate::router::RoutedMessage;
+use super::retained_counts::{LARGEST_USERS, RemoteCounts, RetainedUsage};
+use super::{Respondent, Shard, Shards, Unanswered};
+use crate::router::{RoutedMessage, ShardIndex};
 use crate::session::PerUser;
+
+/// Age of the bounds at which the next message lets the shards count again.
+const COUNT_INTERVAL: Duration = Duration::from_secs(1);
+/// Up to this age, other messages use the bounds while the shards count.
+const COUNT_AGE_MAX: Duration = Duration::from_secs(3);
 
 /// Limits the retained messages of each user.
 #[derive(Debug)]
 pub struct RetainedQuota {
     per_user_max: PerUser,
     memory: Arc<Memory>,
-    under_way: Arc<Mutex<HashMap<Text, usize>>>,
+    usage: Arc<Mutex<QuotaUsage>>,
+    /// Held while the shards count.
+    counting: tokio::sync::Mutex<()>,
+}
+
+/// The messages that the replicas of this node do not show.
+#[derive(Debug, Default)]
+struct QuotaUsage {
+    under_way: HashMap<Text, u64>,
+    remote: RemoteCounts,
 }
 
 /// The user has reached the limit, or memory is short.
 #[derive(Debug, PartialEq, Eq)]
 pub struct OverQuota;
 
+/// The room for a message, if it needs any and the user has it.
+pub type Reservation = Result<Option<Box<Reserved>>, OverQuota>;
+
 /// Reserved room for one message, until the message is applied or certainly never will be.
 #[derive(Debug)]
 pub struct Reserved {
     user: Text,
-    under_way: Arc<Mutex<HashMap<Text, usize>>>,
+    /// Whether this node lacked replicas, so that only the next count may show the message.
+    is_remote: bool,
+    usage: Arc<Mutex<QuotaUsage>>,
 }
 
 impl RetainedQuota {
@@ -45,65 +71,208 @@ impl RetainedQuota {
         RetainedQuota {
             per_user_max,
             memory,
-            under_way: Arc::default(),
+            usage: Arc::default(),
+            counting: tokio::sync::Mutex::new(()),
         }
     }
 
     /// Reserves room for `message`, if it needs any. It needs none if it is not retained, if it
-    /// clears the topic, or if it replaces a message of the same user.
-    pub fn reserve(
+    /// clears the topic, or if it replaces a message of the same user. `None` if other nodes must
+    /// be asked: see [`RetainedQuota::reserve`].
+    pub fn try_reserve(&self, message: &RoutedMessage, shards: &Shards) -> Option<Reservation> {
+        if !message.retain || message.payload.is_empty() {
+            return Some(Ok(None));
+        }
+        let (is_short, max) = (self.memory.is_short(), self.max_of(message));
+        if !is_short && max.is_none() {
+            return Some(Ok(None));
+        }
+        match home_of(message, shards).replica() {
+            Some(state) => {
+                let there = state.retained_message(&message.topic);
+                let there = there.map(|there| (&*there.publisher_user, there.payload.len() as u64));
+                if let Some(decided) = decide_by_topic(message, there, is_short) {
+                    return Some(decided);
+                }
+            }
+            None if is_short => return None,
+            None => {}
+        }
+        match max {
+            Some(max) => self.reserve_by_bounds(user_of(message), max, shards),
+            None => Some(Ok(None)),
+        }
+    }
+
+    fn reserve_by_bounds(&self, user: Text, max: u64, shards: &Shards) -> Option<Reservation> {
+        // Locked while the messages are counted, so that two concurrent callers do not both get the
+        // last place.
+        let mut usage = self.usage.lock();
+        let mut count = usage.under_way.get(&user).copied().unwrap_or_default();
+        let mut is_remote = false;
+        for shard in shards.iter() {
+            count += match shard.replica() {
+                Some(state) => state.retained_count_of(&user) as u64,
+                None => {
+                    is_remote = true;
+                    usage.remote.at_most(shard.index, &user)?
+                }
+            };
+        }
+        if is_remote {
+            let age_max = match self.counting.try_lock() {
+                Ok(_idle) => COUNT_INTERVAL,
+                Err(_) => COUNT_AGE_MAX,
+            };
+            if !usage.remote.are_newer_than(age_max) || count + usage.remote.added_by(&user) >= max
+            {
+                return None;
+            }
+        } else if count >= max {
+            return Some(Err(OverQuota));
+        }
+        Some(Ok(Some(self.take_room(&mut usage, user, is_remote))))
+    }
+
+    /// Does the same as [`RetainedQuota::try_reserve`], and asks other nodes if it must.
+    ///
+    /// # Errors
+    /// [`Unanswered`].
+    pub async fn reserve(
         &self,
         message: &RoutedMessage,
         shards: &Shards,
-    ) -> Result<Option<Box<Reserved>>, OverQuota> {
-        if !message.retain || message.payload.is_empty() {
-            return Ok(None);
+    ) -> Result<Reservation, Unanswered> {
+        match self.try_reserve(message, shards) {
+            Some(reservation) => Ok(reservation),
+            None => Box::pin(self.reserve_by_questions(message, shards)).await,
         }
-        let home = shards.get(shards.map().next_of_topic(&message.topic));
-        if self.memory.is_short() {
-            let state = home.state.lock();
-            let there = state.retained_message(&message.topic);
-            if there.is_none_or(|there| there.payload.len() < message.payload.len()) {
-                return Err(OverQuota);
+    }
+
+    async fn reserve_by_questions(
+        &self,
+        message: &RoutedMessage,
+        shards: &Shards,
+    ) -> Result<Reservation, Unanswered> {
+        let (user, max) = (user_of(message), self.max_of(message));
+        if max.is_some() {
+            self.count_again(shards).await;
+            if let Some(reservation) = self.try_reserve(message, shards) {
+                return Ok(reservation);
             }
         }
-        let user = message.owner.user.as_ref();
-        let Some(max) = self.per_user_max.max_of(user.map(Text::as_str)) else {
-            return Ok(None);
+        let query = v1::RetainedUsageQuery {
+            topic: message.topic.as_str().to_owned(),
+            ..Default::default()
         };
-        let user = user.cloned().unwrap_or(Text::from_static(""));
-        let replaces = home
-            .state
-            .lock()
-            .retained_message(&message.topic)
-            .is_some_and(|there| there.publisher_user == user.as_str());
-        if replaces {
-            return Ok(None);
+        let home = home_of(message, shards);
+        let there = shards.ask(home, &RetainedUsage, query, Respondent::Replica);
+        let there = there.await?;
+        let there = (there.topic_user.as_deref()).map(|user| (user, there.topic_bytes));
+        if let Some(decided) = decide_by_topic(message, there, self.memory.is_short()) {
+            return Ok(decided);
         }
-        // Locked while the messages are counted, so that two concurrent callers do not both get the
-        // last place.
-        let mut under_way = self.under_way.lock();
-        let count = |shard: &super::Shard| shard.state.lock().retained_count_of(&user);
-        let applied: usize = shards.iter().map(count).sum();
-        let reserved = under_way.get(&user).copied().unwrap_or_default();
-        if u64::try_from(applied + reserved).is_ok_and(|count| count >= max) {
-            return Err(OverQuota);
+        let Some(max) = max else {
+            return Ok(Ok(None));
+        };
+        // Taken first: of two concurrent callers, the later one counts the earlier one.
+        let (mut count, room) = {
+            let mut usage = self.usage.lock();
+            let under_way = usage.under_way.get(&user).copied().unwrap_or_default();
+            (under_way, self.take_room(&mut usage, user.clone(), true))
+        };
+        let query = v1::RetainedUsageQuery {
+            user: user.as_str().to_owned(),
+            ..Default::default()
+        };
+        for (shard, answer) in ask_each(shards, shards.iter().collect(), query).await {
+            let last_bound = || self.usage.lock().remote.at_most(shard, &user);
+            let of_user = answer.map(|answer| answer.of_user);
+            count += of_user.or_else(|unanswered| last_bound().ok_or(unanswered))?;
         }
-        *under_way.entry(user.clone()).or_default() += 1;
-        Ok(Some(Box::new(Reserved {
-            user,
-            under_way: Arc::clone(&self.under_way),
-        })))
+        Ok((count < max).then_some(Some(room)).ok_or(OverQuota))
     }
+
+    /// Renews the bounds, unless another caller has just done so.
+    async fn count_again(&self, shards: &Shards) {
+        if self.usage.lock().remote.are_newer_than(COUNT_INTERVAL) {
+            return;
+        }
+        let _turn = self.counting.lock().await;
+        if self.usage.lock().remote.are_newer_than(COUNT_INTERVAL) {
+            return;
+        }
+        self.usage.lock().remote.begin_count();
+        let query = v1::RetainedUsageQuery {
+            largest: LARGEST_USERS,
+            ..Default::default()
+        };
+        let remote = shards.iter().filter(|shard| !shard.has_replica()).collect();
+        let answers = ask_each(shards, remote, query).await.into_iter();
+        let answers = answers.filter_map(|(shard, answer)| Some((shard, answer.ok()?)));
+        self.usage.lock().remote.end_count(answers.collect());
+    }
+
+    fn max_of(&self, message: &RoutedMessage) -> Option<u64> {
+        let user = message.owner.user.as_ref();
+        self.per_user_max.max_of(user.map(Text::as_str))
+    }
+
+    fn take_room(&self, usage: &mut QuotaUsage, user: Text, is_remote: bool) -> Box<Reserved> {
+        *usage.under_way.entry(user.clone()).or_default() += 1;
+        Box::new(Reserved {
+            user,
+            is_remote,
+            usage: Arc::clone(&self.usage),
+        })
+    }
+}
+
+fn user_of(message: &RoutedMessage) -> Text {
+    (message.owner.user.clone()).unwrap_or(Text::from_static(""))
+}
+
+fn home_of<'a>(message: &RoutedMessage, shards: &'a Shards) -> &'a Shard {
+    shards.get(shards.map().next_of_topic(&message.topic))
+}
+
+/// The decision, if the message on the same topic settles it. `there` has the user of that message
+/// and the size of its payload. `is_short`: memory is short.
+fn decide_by_topic(
+    message: &RoutedMessage,
+    there: Option<(&str, u64)>,
+    is_short: bool,
+) -> Option<Reservation> {
+    if is_short && there.is_none_or(|(_, bytes)| bytes < message.payload.len() as u64) {
+        return Some(Err(OverQuota));
+    }
+    let own = message.owner.user.as_ref().map_or("", Text::as_str);
+    there.filter(|(user, _)| *user == own).map(|_| Ok(None))
+}
+
+async fn ask_each(
+    shards: &Shards,
+    asked: Vec<&Shard>,
+    query: v1::RetainedUsageQuery,
+) -> Vec<(ShardIndex, Result<v1::RetainedUsageAnswer, Unanswered>)> {
+    let mut answers = Vec::with_capacity(asked.len());
+    for shard in &asked {
+        answers.push(shards.ask(shard, &RetainedUsage, query.clone(), Respondent::Replica));
+    }
+    let answers = join_all(answers).await;
+    asked.iter().map(|shard| shard.index).zip(answers).collect()
 }
 
 impl Drop for Reserved {
     fn drop(&mut self) {
-        let mut under_way = self.under_way.lock();
-        if let Some(count) = under_way.get_mut(&self.user) {
+        let mut usage = self.usage.lock();
+        if self.is_remote {
+            usage.remote.add(self.user.clone());
+        }
+        if let Some(count) = usage.under_way.get_mut(&self.user) {
             *count -= 1;
             if *count == 0 {
-                under_way.remove(&self.user);
+                usage.under_way.remove(&self.user);
             }
         }
     }

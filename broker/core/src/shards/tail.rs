@@ -1,18 +1,21 @@
 //! The newest events of a shard, in memory, for readers that follow it closely.
 //!
-//! `apply ─► **tail** ─► handover, sinks`.
+//! `apply ─► **tail** ─► handover, sinks, nodes without a replica`.
 //!
 //! Each reader keeps its own offset. A reader that falls behind the tail reads the event log on
 //! disk.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use meridian_proto::NodeId;
 use meridian_shard::{Offset, log};
 use parking_lot::Mutex;
 use prost::Message as _;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
+
+use super::selection::EventSelection;
 
 /// Maximum number of events.
 const EVENTS_MAX: usize = 8192;
@@ -57,6 +60,17 @@ pub struct EventTail {
 struct TailEvents {
     events: VecDeque<(Offset, Arc<log::Event>)>,
     bytes: usize,
+    /// The waits of other nodes. Each ends when its sender is dropped.
+    waits: BTreeMap<NodeId, (EventSelection, Offset, oneshot::Sender<()>)>,
+}
+
+impl TailEvents {
+    /// Ends the waits for the last `count` events.
+    fn end_waits(&mut self, count: usize, head: Offset) {
+        let new = self.events.iter().rev().take(count);
+        let new = EventSelection::of_events(new.map(|(_, event)| &**event));
+        (self.waits).retain(|_, (wanted, goal, _)| head < *goal && !wanted.overlaps(new));
+    }
 }
 
 impl EventTail {
@@ -85,6 +99,7 @@ impl EventTail {
         {
             let mut kept = self.events.lock();
             kept.events.clear();
+            kept.waits.clear();
             self.memory.change(std::mem::take(&mut kept.bytes), 0);
         }
         self.start_at(head);
@@ -93,11 +108,15 @@ impl EventTail {
     /// Adds events in the order of their offsets.
     pub fn push(&self, new: impl Iterator<Item = (Offset, Arc<log::Event>)>) {
         let mut kept = self.events.lock();
-        let (before, mut head) = (kept.bytes, None);
+        let (before, count, mut head) = (kept.bytes, kept.events.len(), None);
         for (offset, event) in new {
             kept.bytes += size(&event);
             kept.events.push_back((offset, event));
             head = Some(offset.next());
+        }
+        if let Some(head) = head.filter(|_| !kept.waits.is_empty()) {
+            let count = kept.events.len() - count;
+            kept.end_waits(count, head);
         }
         let bytes_max = self.memory.bytes_max(before);
         while kept.events.len() > EVENTS_MAX || kept.bytes > bytes_max {
@@ -115,6 +134,30 @@ impl EventTail {
                 newer
             });
         }
+    }
+
+    /// Returns a future that is ready when a `wanted` event is added, when the log reaches `goal`,
+    /// or when `node` begins another wait. Other events wake no task.
+    pub(crate) fn wait(
+        &self,
+        node: NodeId,
+        wanted: EventSelection,
+        goal: Offset,
+    ) -> oneshot::Receiver<()> {
+        let (sender, receiver) = oneshot::channel();
+        let wait = (wanted, goal, sender);
+        self.events.lock().waits.insert(node, wait);
+        receiver
+    }
+
+    /// Drops the events below `offset`.
+    pub fn drop_below(&self, offset: Offset) {
+        let mut kept = self.events.lock();
+        let count = kept.events.partition_point(|(known, _)| *known < offset);
+        let dropped = kept.events.drain(..count);
+        let bytes: usize = dropped.map(|(_, event)| size(&event)).sum();
+        kept.bytes -= bytes;
+        self.memory.change(bytes, 0);
     }
 
     /// Empties an event that was emptied in the log.
@@ -193,6 +236,25 @@ mod tests {
         );
         assert!(tail.read(Offset(90), 100).is_none(), "that is on disk");
         assert_eq!(tail.head(), Offset(100));
+    }
+
+    #[test]
+    fn a_wait_ends_with_a_wanted_event_at_its_goal_or_with_the_next_wait_of_its_node() {
+        let tail = EventTail::new(Arc::default());
+        let wait = |node, wanted, goal| tail.wait(NodeId(node), wanted, Offset(goal));
+        let mut waits = [
+            wait(1, EventSelection::ALERTS, 9),
+            wait(2, EventSelection::POSITIONS, 9),
+            wait(3, EventSelection::ALERTS, 1),
+            wait(4, EventSelection::ALERTS, 9),
+            wait(4, EventSelection::ALERTS, 9),
+        ];
+        let body = Some(log::event::Body::Position(Default::default()));
+        let position = Arc::new(log::Event { at_ms: 0, body });
+        tail.push([(Offset(0), position)].into_iter());
+        let ended = (waits.each_mut())
+            .map(|wait| wait.try_recv() == Err(oneshot::error::TryRecvError::Closed));
+        assert_eq!(ended, [false, true, true, true, false]);
     }
 
     #[test]

@@ -3,13 +3,16 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use meridian_base::runtime;
+use meridian_proto::cluster::v1;
 use meridian_shard::{Admission, Applied, Reply};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use super::answers;
 use super::proposal::{CommandRefusal, PUBLISH_TIMEOUT, Waiter};
 use super::redirect::Redirects;
 
@@ -21,6 +24,9 @@ pub(crate) struct Unapplied {
     waiting: Mutex<WaitingCommands>,
     /// The number of the first command that is not applied here.
     next: watch::Sender<u64>,
+    /// Keeps the answers in order while both the leader and a replica of this node bring replies.
+    answering: Mutex<()>,
+    acknowledged: AtomicU64,
     admission: Arc<Mutex<Admission>>,
     redirects: Redirects,
 }
@@ -43,25 +49,31 @@ impl Unapplied {
                 answered: runtime::now(),
             }),
             next: watch::channel(1).0,
+            answering: Mutex::new(()),
+            acknowledged: AtomicU64::new(0),
             admission,
             redirects,
         }
     }
 
     /// Answers the waiters of commands that this run of the node had proposed, and that are now
-    /// applied here.
-    pub(crate) fn applied(&self, applied: Applied) {
+    /// applied, in the entries up to `index`. Replies that came another way before are skipped.
+    pub(crate) fn applied(&self, index: u64, applied: Applied) {
         if applied.replies.is_empty() {
             return;
         }
+        let _turn = self.answering.lock();
+        self.acknowledge(index);
         let upto = applied.first + applied.replies.len() as u64;
-        self.passed(applied.first, Ok(()));
+        self.answer_without_replies(applied.first, Ok(()));
         let mut ended = Vec::with_capacity(applied.replies.len());
         {
             let mut waiting = self.waiting.lock();
             waiting.answered = runtime::now();
-            for reply in applied.replies {
-                if let Some((_, waiter)) = waiting.waiters.pop_front() {
+            for (number, reply) in (applied.first..).zip(applied.replies) {
+                if number == waiting.first
+                    && let Some((_, waiter)) = waiting.waiters.pop_front()
+                {
                     waiting.first += 1;
                     ended.push((waiter, reply));
                 }
@@ -73,12 +85,39 @@ impl Unapplied {
                 reply => waiter.answer(Ok(reply), &self.admission),
             }
         }
-        self.next.send_replace(upto);
+        self.reach(upto);
     }
 
-    /// Answers the waiters of commands below `upto`. They were applied, but a snapshot replaced
-    /// their replies. `publishes` is the answer for publishers.
-    pub(crate) fn passed(&self, upto: u64, publishes: Result<(), CommandRefusal>) {
+    /// Answers the waiters with the replies of the leader.
+    pub(super) fn answered(&self, answers: v1::Answers) {
+        let index = answers.applied_index;
+        self.acknowledge(index);
+        self.passed(answers.first, answers.may_have_returned);
+        self.applied(index, answers::replies(answers));
+    }
+
+    /// Answers the waiters of commands below `upto`. They were applied, but their replies are gone,
+    /// for example with a snapshot. If the log `may_have_returned` commands of a region or a device
+    /// that moved away, the outcome of publishes is unknown.
+    pub(crate) fn passed(&self, upto: u64, may_have_returned: bool) {
+        let publishes = match may_have_returned {
+            true => Err(CommandRefusal::Unknown),
+            false => Ok(()),
+        };
+        let _turn = self.answering.lock();
+        self.answer_without_replies(upto, publishes);
+    }
+
+    /// Records that clients may know the outcome of the entries up to `index`.
+    pub(super) fn acknowledge(&self, index: u64) {
+        self.acknowledged.fetch_max(index, Ordering::AcqRel);
+    }
+
+    pub(super) fn acknowledged(&self) -> u64 {
+        self.acknowledged.load(Ordering::Acquire)
+    }
+
+    fn answer_without_replies(&self, upto: u64, publishes: Result<(), CommandRefusal>) {
         loop {
             let waiter = {
                 let mut waiting = self.waiting.lock();
@@ -102,6 +141,10 @@ impl Unapplied {
                 _ => waiter.answer(Err(CommandRefusal::Unknown), &self.admission),
             }
         }
+        self.reach(upto);
+    }
+
+    fn reach(&self, upto: u64) {
         self.next.send_if_modified(|next| {
             let newer = upto > *next;
             *next = upto.max(*next);

@@ -64,7 +64,7 @@ pub(crate) async fn run(
 /// Returns the next tick, if one is needed.
 fn tick(shard: &Shard, retention: &mut Retention, now_ms: i64) -> Option<log::Tick> {
     let (due, first, next) = {
-        let mut state = shard.state.lock();
+        let mut state = shard.replica()?;
         let due = state.next_due_ms(now_ms).is_some();
         (due, state.first_offset().0, state.next_offset().0)
     };

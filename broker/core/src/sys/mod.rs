@@ -4,7 +4,8 @@
 //! counts all messages of the cluster that are retained or queued for sessions. `clients/expired`
 //! and `shared_subscriptions` count all sessions of the cluster. `clients/active`,
 //! `clients/inactive` and `messages/stored` are mosquitto's earlier names of `clients/connected`,
-//! `clients/disconnected` and `store/messages/count`, which it publishes too.
+//! `clients/disconnected` and `store/messages/count`, which it publishes too. The numbers of a
+//! shard without a replica here are those of its leader's last report.
 
 mod load;
 
@@ -20,14 +21,15 @@ use meridian_base::runtime;
 use meridian_mqtt::packet::{PublishProperties, QoS};
 use meridian_mqtt::text::Text;
 use meridian_mqtt::topic::TopicFilter;
-use meridian_shard::MessageTotals;
+use meridian_proto::cluster::v1::ShardTotals;
+use meridian_shard::ShardState;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::delivery::Dispatch;
 use crate::router::{Owner, RoutedMessage, topic};
 use crate::session::{Registry, SessionHandle};
-use crate::shards::Shards;
+use crate::shards::{Shard, Shards};
 
 const INTERVAL: Duration = Duration::from_secs(10);
 
@@ -115,15 +117,36 @@ fn rates(counters: &Counters) -> [(&'static str, u64); 9] {
     ]
 }
 
+/// The messages that a replica keeps.
+#[must_use]
+pub fn totals(state: &ShardState) -> ShardTotals {
+    let kept = state.kept();
+    ShardTotals {
+        retained: state.retained_count() as u64,
+        kept_messages: kept.messages,
+        kept_bytes: kept.bytes,
+    }
+}
+
+/// The messages that all shards keep.
+fn all_totals(shards: &Shards) -> ShardTotals {
+    let known = |shard: &Shard| {
+        let own = shard.replica().map(|state| totals(&state));
+        own.or_else(|| shard.remote.report()?.totals)
+    };
+    let add = |sum: ShardTotals, one: ShardTotals| ShardTotals {
+        retained: sum.retained + one.retained,
+        kept_messages: sum.kept_messages + one.kept_messages,
+        kept_bytes: sum.kept_bytes + one.kept_bytes,
+    };
+    let all = shards.iter().filter_map(known);
+    all.fold(ShardTotals::default(), add)
+}
+
 fn values(node: &Observed) -> Vec<(&'static str, String)> {
     let counters = &node.dispatch.counters;
     let traffic = counters.traffic();
-    let (mut retained, mut kept) = (0, MessageTotals::default());
-    for shard in node.shards.iter() {
-        let state = shard.state.lock();
-        retained += state.retained_count();
-        kept = kept + state.kept();
-    }
+    let stored = all_totals(&node.shards);
     let sessions = node.registry.all();
     // The session waits for its client, which is connected to no node.
     let is_offline = |session: &&Arc<SessionHandle>| !session.is_connected();
@@ -156,10 +179,10 @@ fn values(node: &Observed) -> Vec<(&'static str, String)> {
             "shared_subscriptions/count",
             node.dispatch.subscriptions.shared_count().to_string(),
         ),
-        ("retained messages/count", retained.to_string()),
-        ("store/messages/count", kept.messages.to_string()),
-        ("messages/stored", kept.messages.to_string()),
-        ("store/messages/bytes", kept.bytes.to_string()),
+        ("retained messages/count", stored.retained.to_string()),
+        ("store/messages/count", stored.kept_messages.to_string()),
+        ("messages/stored", stored.kept_messages.to_string()),
+        ("store/messages/bytes", stored.kept_bytes.to_string()),
         ("bytes/received", traffic.bytes_received.to_string()),
         ("bytes/sent", traffic.bytes_sent.to_string()),
         ("messages/received", traffic.packets_received.to_string()),

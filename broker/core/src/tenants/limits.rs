@@ -7,13 +7,13 @@ use std::time::Instant;
 use meridian_auth::{ClusterAccounts, Tenant};
 use meridian_base::bucket::Bucket;
 use meridian_base::runtime;
-use meridian_geo_engine::Residence;
 use meridian_mqtt::topic::TopicName;
 use parking_lot::Mutex;
 
 use super::topics::owner_of;
 use crate::decision::PublicationRefusal;
 use crate::router::RoutedMessage;
+use crate::shards::CommandRefusal;
 use crate::tenant_usage::{TenantLimit, TenantMeter, TenantUsage};
 use crate::tracking::Tracking;
 
@@ -75,55 +75,81 @@ impl ClientTenant {
 }
 
 /// Whether a message to `topic` keeps `tenant` within its limit of devices. If it is the first
-/// one of a device, the device counts from now on.
+/// one of a device, the device counts from now on. `None` if other nodes must be asked: see
+/// [`admits_device`].
 #[must_use]
-pub fn admits_device(
+pub fn try_admit_device(
     tracking: &Tracking,
     usage: &TenantUsage,
     tenant: &Tenant,
     topic: &TopicName,
-) -> bool {
+) -> Option<bool> {
     let Some(limit) = tenant.limits.devices else {
-        return true;
+        return Some(true);
     };
     let Some((region, device)) = tracking.geo.input(topic) else {
-        return true;
+        return Some(true);
     };
     let key = tracking.device_key(region, device);
     // Most devices are in the shard of their topic, so the other shards are seldom locked.
     let shard = tracking.shards.get(tracking.shards.map().of_topic(topic));
-    let is_there = matches!(shard.state.lock().residence(&key), Residence::Here { .. });
-    is_there || tracking.has_device(&key) || usage.meter(&tenant.name).admit_device(&key, limit)
+    let exists = tracking.is_known_in(shard, region, &key) || tracking.has_device(&key)?;
+    Some(exists || usage.meter(&tenant.name).admit_device(&key, limit))
+}
+
+/// Does the same as [`try_admit_device`], and asks other nodes if it must.
+///
+/// # Errors
+/// [`CommandRefusal::Unavailable`] if a shard that may have the device has no leader.
+pub async fn admits_device(
+    tracking: &Tracking,
+    usage: &TenantUsage,
+    tenant: &Tenant,
+    topic: &TopicName,
+) -> Result<bool, CommandRefusal> {
+    if let Some(is_admitted) = try_admit_device(tracking, usage, tenant, topic) {
+        return Ok(is_admitted);
+    }
+    let (Some(limit), Some((region, device))) = (tenant.limits.devices, tracking.geo.input(topic))
+    else {
+        return Ok(true);
+    };
+    let key = tracking.device_key(region, device);
+    let exists = Box::pin(tracking.exists(&key)).await?;
+    Ok(exists || usage.meter(&tenant.name).admit_device(&key, limit))
 }
 
 /// The positions in a message to a feed, as if each device had published its own. In the feed of a
 /// tenant, positions outside its regions and beyond its limit of devices are dropped: the payload
 /// may name any device, and the name may decide the region.
-#[must_use]
-pub fn allowed_reports(
+///
+/// # Errors
+/// Same as [`admits_device`].
+pub async fn allowed_reports(
     accounts: &ClusterAccounts,
     tracking: &Tracking,
     usage: &TenantUsage,
     message: &RoutedMessage,
-) -> Vec<RoutedMessage> {
-    let mut reports = tracking.reports(message);
+) -> Result<Vec<RoutedMessage>, CommandRefusal> {
+    let reports = tracking.reports(message);
     let owner = accounts.has_tenants();
     let owner = owner.then(|| owner_of(accounts, tracking, &message.topic));
     let Some(tenant) = owner.flatten() else {
-        return reports;
+        return Ok(reports);
     };
-    reports.retain(|report| {
+    let mut allowed = Vec::with_capacity(reports.len());
+    for report in reports {
         let input = tracking.geo.input(&report.topic);
         let refusal = if !input.is_some_and(|(region, _)| tenant.has_region(region)) {
             PublicationRefusal::NotAuthorized
-        } else if !admits_device(tracking, usage, &tenant, &report.topic) {
+        } else if !admits_device(tracking, usage, &tenant, &report.topic).await? {
             PublicationRefusal::TooManyDevices
         } else {
-            return true;
+            allowed.push(report);
+            continue;
         };
         metrics::counter!("meridian_messages_dropped_total", "reason" => refusal.label())
             .increment(1);
-        false
-    });
-    reports
+    }
+    Ok(allowed)
 }

@@ -13,18 +13,21 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use futures::future::join_all;
 use meridian_base::runtime;
-use meridian_geo_engine::{Residence, device_name, key_prefix};
+use meridian_geo_engine::device_name;
 use meridian_mqtt::topic::TopicName;
-use meridian_proto::cluster::v1::{self, reply, request};
+use meridian_proto::cluster::v1::{self, DeviceTrace, reply, request};
 use meridian_proto::v1 as events;
 use meridian_shard::{Reply, log};
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
 use super::Tracking;
+use super::questions::LeftPosition;
+use super::traces::{DeviceLocation, DeviceSearch, Searched, trace_in};
 use crate::router::ShardIndex;
-use crate::shards::{CommandRefusal, Proposal, Shard, Waiter};
+use crate::shards::{CommandRefusal, Proposal, Respondent, Shard, Waiter};
 
 /// Maximum time for which a publish waits for the state of its device.
 const DEVICE_MOVE_TIMEOUT: Duration = Duration::from_secs(4);
@@ -41,6 +44,9 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const RETURN_DELAY: Duration = Duration::from_secs(2);
 /// A warning is logged after each such number of moves: several vehicles may share one name.
 const MOVES_NOTED: u64 = 100;
+/// Number of devices whose moves are completed at the same time, if other nodes must be asked:
+/// their searches then share the requests.
+const SEARCHES_AT_ONCE: usize = 256;
 
 /// Lets concurrent callers that need the newest state of all shards share the requests.
 #[derive(Debug, Default)]
@@ -64,105 +70,25 @@ struct LastFix {
     since: Instant,
 }
 
-/// A device that a shard has released.
-#[derive(Debug, Clone, PartialEq)]
-struct Leaving {
-    from: ShardIndex,
-    /// The shard that the device goes to, and its region there.
-    to: String,
-    region: String,
-    moves: u64,
-    /// Same as in `ReleaseDevice` of the log.
-    erasures: u64,
-    state: Vec<u8>,
-}
-
-/// The location of a device's newest state.
-#[derive(Debug, Clone, PartialEq)]
-enum DeviceLocation {
-    /// In this shard.
-    Here {
-        shard: ShardIndex,
-        region: String,
-        moves: u64,
-        /// Time of its last fix in the log.
-        last_ms: i64,
-    },
-    /// Released by one shard, and not yet taken by the other.
-    InTransit(Leaving),
-    /// Moving together with its region.
-    RegionMoving,
-    /// The device was deleted: shards had its state, and none has it now.
-    Deleted,
-}
-
-impl DeviceLocation {
-    /// Returns the location of a device according to `shard`, with the number of moves and a time.
-    /// The location with the greater values is the newer one.
-    fn of(shard: ShardIndex, residence: Residence<'_>) -> Option<(u64, i64, DeviceLocation)> {
-        Some(match residence {
-            Residence::Unknown => return None,
-            // If the region has arrived in its new shard, that shard has the state with the same
-            // number of moves.
-            Residence::Aside { moves } => (moves, i64::MIN, DeviceLocation::RegionMoving),
-            Residence::Here {
-                moves,
-                region,
-                last_ms,
-            } => {
-                let region = region.to_owned();
-                let here = DeviceLocation::Here {
-                    shard,
-                    region,
-                    moves,
-                    last_ms,
-                };
-                (moves, last_ms, here)
-            }
-            Residence::Released {
-                moves,
-                to,
-                region,
-                erasures,
-                state: Some(state),
-            } => {
-                let leaving = Leaving {
-                    from: shard,
-                    to: to.to_owned(),
-                    region: region.to_owned(),
-                    moves,
-                    erasures,
-                    state: state.to_vec(),
-                };
-                (moves, i64::MAX, DeviceLocation::InTransit(leaving))
-            }
-            Residence::Released { moves, .. } => (moves, i64::MAX, DeviceLocation::Deleted),
+impl LastFix {
+    fn of(search: &DeviceSearch) -> Option<LastFix> {
+        let DeviceLocation::Here(shard, trace) = search.location() else {
+            return None;
+        };
+        trace.position_region.as_ref().map(|_| LastFix {
+            ts_ms: trace.position_ms,
+            region: trace.region.clone(),
+            shard,
+            since: runtime::now(),
         })
     }
 }
 
+/// The result of a step of a move: this shard has the newest trace now, with at least so many
+/// moves, unless another node has come between.
+type ExpectedTrace = (ShardIndex, u64);
+
 impl Tracking {
-    /// Whether the state of a device is in the shard that its fixes go to. If that shard does not
-    /// know the device, another shard may have the state.
-    pub fn is_at_home(&self, shard: &Shard, region: &str, device: &str) -> bool {
-        let keys = self.agreed.device_keys();
-        if !self.agreed.spans_regions(keys.prefix(region)) {
-            return true;
-        }
-        let key = keys.key(region, device);
-        if self.redirects.has(&key) {
-            return false;
-        }
-        let state = shard.state.lock();
-        matches!(state.residence(&key), Residence::Here { region: known, .. } if known == region)
-    }
-
-    /// Whether no other shard has a newer state of a device: releases before this one kept a state
-    /// in each shard that the device published to.
-    pub fn is_newest_in(&self, shard: ShardIndex, key: &str) -> bool {
-        !self.agreed.spans_regions(key_prefix(key)) || self.shard_of_device(key) == Some(shard)
-    }
-
     /// Moves the state of a device into `region` and to its shard `to`, where the next fixes go. If
     /// all of them are late, the device returns. `device` is its key.
     ///
@@ -175,8 +101,14 @@ impl Tracking {
         region: &str,
         to: ShardIndex,
     ) -> Result<(), CommandRefusal> {
-        let last = self.last_fix(device);
-        self.move_device(device, region, to).await?;
+        let search = self.search(device).await;
+        let last = LastFix::of(&search);
+        let exists = Box::pin(self.move_device(device, (to, region), search)).await?;
+        match (self.has_all_replicas(), exists) {
+            (true, _) => self.places.forget(device),
+            (false, true) => self.places.found(device, (to, region)),
+            (false, false) => self.places.expected(device, (to, region)),
+        }
         if let Some(last) = last.filter(|last| last.region != region) {
             let mut crossed = self.crossed.0.lock();
             let known = crossed.entry(device.to_owned());
@@ -189,18 +121,24 @@ impl Tracking {
         Ok(())
     }
 
-    /// The last fix of a device, as far as this node knows.
-    fn last_fix(&self, device: &str) -> Option<LastFix> {
-        let Some(DeviceLocation::Here { shard, region, .. }) = self.find_device(device) else {
-            return None;
-        };
-        let last = self.shards.get(shard).state.lock().positions().get(device);
-        Some(LastFix {
-            ts_ms: last?.fix.ts_ms,
-            region,
-            shard,
-            since: runtime::now(),
-        })
+    /// Does the same as [`Tracking::bring`] for a publish that is about to be sent to `to`. Returns
+    /// the value of its [`crate::shards::FixesItem::presumes_home`].
+    ///
+    /// # Errors
+    /// [`CommandRefusal`] if the publish must not be sent.
+    pub async fn bring_for_fixes(
+        &self,
+        device: &str,
+        region: &str,
+        to: ShardIndex,
+    ) -> Result<bool, CommandRefusal> {
+        match self.bring(device, region, to).await {
+            Ok(()) => Ok(false),
+            // A region that moves now returns the fixes, and they follow it. An outline may show a
+            // seal that is lifted already, so the leader must check.
+            Err(CommandRefusal::Moved) => Ok(!self.shards.get(to).has_replica()),
+            Err(refused) => Err(refused),
+        }
     }
 
     /// Returns the devices that have changed their region for a late fix.
@@ -213,15 +151,14 @@ impl Tracking {
             *crossed = rest;
             due
         };
-        let mut due = due.into_iter();
-        while let Some((device, last)) = due.next() {
-            let was_late = |now: LastFix| now.region != last.region && now.ts_ms <= last.ts_ms;
-            if !self.last_fix(&device).is_some_and(was_late) {
-                continue;
+        let mut due: Vec<(String, LastFix)> = due.into_iter().rev().collect();
+        while !due.is_empty() {
+            let batch = due.split_off(due.len().saturating_sub(self.devices_at_once()));
+            let mut returns = Vec::with_capacity(batch.len());
+            for (device, last) in &batch {
+                returns.push(self.return_device(device, last));
             }
-            let returned = self.move_device(&device, &last.region, last.shard).await;
-            if let Err(error) = returned {
-                tracing::debug!(device, %error, "A device stays in the region of a late fix until its next fix");
+            if join_all(returns).await.contains(&false) {
                 // The shards may be unavailable for a while.
                 self.crossed.0.lock().extend(due);
                 return;
@@ -229,151 +166,156 @@ impl Tracking {
         }
     }
 
+    /// Number of devices that the upkeep of moves handles at the same time.
+    fn devices_at_once(&self) -> usize {
+        match self.has_all_replicas() {
+            true => 1,
+            false => SEARCHES_AT_ONCE,
+        }
+    }
+
+    /// Moves a device back to the place of its `last` fix, unless it has a newer one. Returns false
+    /// if that has failed.
+    async fn return_device(&self, device: &str, last: &LastFix) -> bool {
+        let search = self.search(device).await;
+        let was_late = |now: LastFix| now.region != last.region && now.ts_ms <= last.ts_ms;
+        if !LastFix::of(&search).is_some_and(was_late) {
+            return true;
+        }
+        let place = (last.shard, last.region.as_str());
+        let returned = self.move_device(device, place, search).await;
+        if let Err(error) = returned {
+            tracing::debug!(device, %error, "A device stays in the region of a late fix until its next fix");
+        }
+        returned.is_ok()
+    }
+
+    /// Moves a device to a shard and a region, beginning with the traces in `search`. Returns
+    /// whether the device has a state.
     async fn move_device(
         &self,
         device: &str,
-        region: &str,
-        to: ShardIndex,
-    ) -> Result<(), CommandRefusal> {
+        (to, region): (ShardIndex, &str),
+        mut search: DeviceSearch,
+    ) -> Result<bool, CommandRefusal> {
         let begun = runtime::now();
-        let mut is_fresh = false;
+        let (mut is_fresh, mut earlier) = (false, None);
         loop {
-            let place = self.find_device(device);
-            if matches!(place, None | Some(DeviceLocation::Deleted)) && !is_fresh && !self.is_alone
-            {
-                // Another node may have created the device a moment ago.
-                is_fresh = self.has_all_shards() && self.catch_up_all().await;
-                if !is_fresh {
-                    if runtime::since(begun) > DEVICE_MOVE_TIMEOUT {
-                        return Err(CommandRefusal::Unavailable);
-                    }
-                    runtime::sleep(RETRY_DELAY).await;
-                }
-                continue;
-            }
+            let is_reliable = search.has_state()
+                || search.proves_absence(earlier.as_ref())
+                || search.searched == Searched::Replicas && (is_fresh || self.is_alone);
             is_fresh = false;
-            let done = match place {
-                None => return Ok(()),
-                Some(DeviceLocation::Here {
-                    shard,
-                    region: known,
-                    ..
-                }) if shard == to && known == region => {
-                    return Ok(());
+            let done = match search.location() {
+                // Another node may have created the device a moment ago.
+                _ if !is_reliable => {
+                    is_fresh = search.searched == Searched::Replicas
+                        && self.has_all_shards()
+                        && self.catch_up_all().await;
+                    let asks_again = is_fresh || search.searched == Searched::AllLeaders;
+                    (asks_again.then_some(None)).ok_or(CommandRefusal::Unavailable)
                 }
-                Some(DeviceLocation::Here { shard, last_ms, .. }) if shard == to => {
-                    let set = log::SetRegion {
-                        device: device.to_owned(),
-                        region: region.to_owned(),
-                        last_ms,
-                    };
-                    self.set_region(to, set).await
+                DeviceLocation::Nowhere => return Ok(false),
+                DeviceLocation::Here(shard, trace) if shard == to && trace.region == region => {
+                    return Ok(true);
                 }
-                Some(DeviceLocation::Here { .. }) if self.refuses(to, region, device) => {
-                    return Err(CommandRefusal::Moved);
+                DeviceLocation::Here(shard, trace) => {
+                    let left = self.leave(device, (shard, trace), (to, region)).await;
+                    left.map(|()| Some((shard, trace.moves)))
                 }
-                Some(DeviceLocation::Here { shard, moves, .. }) => {
-                    note_restless(device, moves);
-                    let release = v1::ReleaseDevice {
-                        shard: self.shards.get(shard).name.clone(),
-                        device: device.to_owned(),
-                        moves,
-                        to: self.shards.get(to).name.clone(),
-                        region: region.to_owned(),
-                        again: false,
-                    };
-                    self.release(self.shards.get(shard), release).await
+                DeviceLocation::InTransit(from, trace) => {
+                    let next = self.shards.named(&trace.to);
+                    let expected = next.map(|next| (next.index, trace.moves + 1));
+                    self.hand_over(device, from, trace).await.map(|()| expected)
                 }
-                Some(DeviceLocation::InTransit(leaving)) => self.hand_over(device, leaving).await,
-                Some(DeviceLocation::RegionMoving) => Err(CommandRefusal::Unavailable),
-                Some(DeviceLocation::Deleted) => self.forget_traces(device).await,
+                DeviceLocation::RegionMoving => Err(CommandRefusal::Unavailable),
+                DeviceLocation::Deleted => {
+                    let forgotten = self.forget_traces(device, &search.released_in).await;
+                    forgotten.map(|()| None)
+                }
             };
+            let is_late = runtime::since(begun) > DEVICE_MOVE_TIMEOUT;
             match done {
-                Ok(()) => {}
                 Err(CommandRefusal::Moved) => return Err(CommandRefusal::Moved),
-                Err(_) if runtime::since(begun) > DEVICE_MOVE_TIMEOUT => {
-                    return Err(CommandRefusal::Unavailable);
-                }
+                Err(_) if is_late => return Err(CommandRefusal::Unavailable),
                 Err(_) => runtime::sleep(RETRY_DELAY).await,
+                Ok(_) => {}
             }
+            let next = self.search_after(device, done.ok().flatten()).await;
+            earlier = Some(std::mem::replace(&mut search, next));
         }
     }
 
-    /// Returns the location of the device's newest state according to this node's replicas; `None`
-    /// if no shard knows the device.
-    fn find_device(&self, device: &str) -> Option<DeviceLocation> {
-        let mut found: Option<(u64, i64, DeviceLocation)> = None;
-        for shard in self.shards.iter() {
-            let state = shard.state.lock();
-            let Some(place) = DeviceLocation::of(shard.index, state.residence(device)) else {
-                continue;
+    /// Searches for a device after a step of its move. If other nodes must be asked, the leader of
+    /// one shard mostly suffices.
+    async fn search_after(&self, device: &str, expected: Option<ExpectedTrace>) -> DeviceSearch {
+        if let Some((shard, moves)) = expected.filter(|_| !self.has_all_replicas())
+            && let Some(there) = self.search_in(self.shards.get(shard), device).await
+            && there.searched != Searched::Replicas
+            && let DeviceLocation::Here(_, trace) | DeviceLocation::InTransit(_, trace) =
+                there.location()
+            && trace.moves >= moves
+        {
+            return there;
+        }
+        self.search(device).await
+    }
+
+    /// Lets a device leave its region in the shard `from`, for another region there or in `to`.
+    async fn leave(
+        &self,
+        device: &str,
+        (from, trace): (ShardIndex, &DeviceTrace),
+        (to, region): (ShardIndex, &str),
+    ) -> Result<(), CommandRefusal> {
+        if from == to {
+            let set = log::SetRegion {
+                device: device.to_owned(),
+                region: region.to_owned(),
+                last_ms: trace.last_ms,
             };
-            let is_newer =
-                |known: &(u64, i64, DeviceLocation)| (known.0, known.1) < (place.0, place.1);
-            if found.as_ref().is_none_or(is_newer) {
-                found = Some(place);
-            }
+            return self.set_region(to, set).await;
         }
-        found.map(|(.., place)| place)
-    }
-
-    /// Whether this node has opened the shard of each region. After a crash it may learn of a
-    /// region from the log of the meta group, and open its shard while it serves.
-    fn has_all_shards(&self) -> bool {
-        let meta = self.meta.lock();
-        let mut regions = meta.regions();
-        regions.all(|region| self.shards.named(&region.name).is_some())
-    }
-
-    /// Whether a shard no longer accepts data of a device in a region.
-    fn refuses(&self, shard: ShardIndex, region: &str, device: &str) -> bool {
-        let state = self.shards.get(shard).state.lock();
-        state.is_sealed(region, device)
-    }
-
-    /// Whether a replica of this node has a state of the device, or a trace of one.
-    pub fn knows_device(&self, device: &str) -> bool {
-        self.find_device(device).is_some()
-    }
-
-    /// Whether a device exists, as far as this node knows. A deleted one does not.
-    pub fn has_device(&self, device: &str) -> bool {
-        let place = self.find_device(device);
-        place.is_some_and(|place| place != DeviceLocation::Deleted)
-    }
-
-    /// The shard that has the state of a device, as far as this node knows.
-    pub fn shard_of_device(&self, device: &str) -> Option<ShardIndex> {
-        match self.find_device(device)? {
-            DeviceLocation::Here { shard, .. } => Some(shard),
-            DeviceLocation::InTransit(_)
-            | DeviceLocation::RegionMoving
-            | DeviceLocation::Deleted => None,
+        let (from, to) = (self.shards.get(from), self.shards.get(to));
+        if to.state.lock().is_sealed(region, device) {
+            return Err(CommandRefusal::Moved);
         }
+        note_restless(device, trace.moves);
+        let release = v1::ReleaseDevice {
+            shard: from.name.clone(),
+            device: device.to_owned(),
+            moves: trace.moves,
+            to: to.name.clone(),
+            region: region.to_owned(),
+            again: false,
+        };
+        self.release(from, release).await
     }
 
     /// Clears the entries of a deleted device in shards that still record it as moved to another
     /// shard.
-    async fn forget_traces(&self, device: &str) -> Result<(), CommandRefusal> {
-        for shard in self.shards.iter() {
-            if matches!(
-                shard.state.lock().residence(device),
-                Residence::Released { .. }
-            ) {
-                let devices = vec![device.to_owned()];
+    async fn forget_traces(
+        &self,
+        device: &str,
+        released_in: &[ShardIndex],
+    ) -> Result<(), CommandRefusal> {
+        for shard in released_in {
+            // Another node may have created the device again since the search.
+            let there = self.search_in(self.shards.get(*shard), device).await;
+            let there = there.ok_or(CommandRefusal::Unavailable)?;
+            if !there.released_in.is_empty() {
                 let forget = log::ForgetDevices {
-                    devices,
+                    devices: vec![device.to_owned()],
                     inputs: Vec::new(),
                 };
                 let forget = log::command::Body::ForgetDevices(forget);
-                self.step(shard.index, forget).await?;
+                self.step(*shard, forget).await?;
             }
         }
         Ok(())
     }
 
     /// Waits until all replicas of this node have applied everything that was acknowledged on any
-    /// node. Returns whether they have.
+    /// node, and so will each replica that answers its questions. Returns whether they have.
     pub async fn catch_up_all(&self) -> bool {
         let wanted = self.freshness.asked.fetch_add(1, Ordering::AcqRel) + 1;
         let mut answered = self.freshness.answered.lock().await;
@@ -382,8 +324,8 @@ impl Tracking {
         }
         let covers = self.freshness.asked.load(Ordering::Acquire);
         let shards = self.shards.iter();
-        let caught_up = shards.map(|shard| shard.catch_up(NEW_LEADER_TIMEOUT));
-        let caught_up = futures::future::join_all(caught_up).await;
+        let caught_up = shards.map(|shard| self.shards.catch_up_with(shard, NEW_LEADER_TIMEOUT));
+        let caught_up = join_all(caught_up).await;
         let have_all = caught_up.into_iter().all(|has_caught_up| has_caught_up);
         if have_all {
             *answered = covers;
@@ -426,7 +368,7 @@ impl Tracking {
         shard: &Shard,
         release: v1::ReleaseDevice,
     ) -> Result<(), CommandRefusal> {
-        let index = match shard.group.status().leader {
+        let index = match shard.leader.node() {
             Some(leader) if leader == self.id => self.release_here(release).await?,
             Some(leader) => {
                 let request = request::Body::ReleaseDevice(release);
@@ -442,7 +384,7 @@ impl Tracking {
             }
             None => return Err(CommandRefusal::Unavailable),
         };
-        match shard.has_applied(index, ANSWER_TIMEOUT).await {
+        match shard.has_applied(index, ANSWER_TIMEOUT).await || !shard.has_replica() {
             true => Ok(()),
             false => Err(CommandRefusal::Unknown),
         }
@@ -458,6 +400,7 @@ impl Tracking {
         if !shard.leading.leads() || !shard.gate.takes_commands() {
             return Err(CommandRefusal::Unavailable);
         }
+        // An outline may show fewer erasures. The new shard then has the device released again.
         let new_shard = self.shards.named(&release.to);
         let erasures = new_shard.map_or(0, |to| to.state.lock().erasures());
         let pending = shard.admission.lock().release(&release.device);
@@ -488,27 +431,28 @@ impl Tracking {
 
     /// Transfers a released device, with its retained position, to the shard that it was released
     /// to.
-    async fn hand_over(&self, device: &str, leaving: Leaving) -> Result<(), CommandRefusal> {
-        let Leaving {
-            from,
-            moves,
-            erasures,
-            ..
-        } = leaving;
+    async fn hand_over(
+        &self,
+        device: &str,
+        from: ShardIndex,
+        leaving: &DeviceTrace,
+    ) -> Result<(), CommandRefusal> {
+        let (moves, erasures) = (leaving.moves, leaving.erasures);
         let to = self.shards.named(&leaving.to).map(|to| to.index);
         if to.is_none() && !self.shards.map().has_removed(&leaving.to) {
             return Err(CommandRefusal::Unavailable);
         }
-        let Some((former, retained)) = self.left_behind(from, device) else {
+        let (Some(former), Some(state)) = (&leaving.position_region, &leaving.state) else {
             // The move was completed in the meantime.
             return Ok(());
         };
+        let retained = self.retained_elsewhere(device, (from, former)).await?;
         let take = log::TakeDevice {
             device: device.to_owned(),
             moves: moves + 1,
-            state: leaving.state.into(),
+            state: state.clone(),
             region: leaving.region.clone(),
-            retained,
+            retained: retained.or_else(|| leaving.retained.clone()),
             erasures,
         };
         let taken = match to {
@@ -520,13 +464,13 @@ impl Tracking {
             Ok(Reply::Stale) => {
                 let release = (from, moves);
                 return self
-                    .release_again(device, release, leaving.region, None)
+                    .release_again(device, release, leaving.region.clone(), None)
                     .await;
             }
             Err(CommandRefusal::Moved) => {
                 let (release, left) = ((from, moves), Some(leaving.to.as_str()));
                 return self
-                    .release_again(device, release, leaving.region, left)
+                    .release_again(device, release, leaving.region.clone(), left)
                     .await;
             }
             Err(refused) => return Err(refused),
@@ -537,7 +481,7 @@ impl Tracking {
         let settle = log::SettleDevice {
             device: device.to_owned(),
             moves,
-            region: former,
+            region: former.clone(),
             keeps_state: true,
             erasures,
         };
@@ -554,12 +498,19 @@ impl Tracking {
         region: String,
         left: Option<&str>,
     ) -> Result<(), CommandRefusal> {
-        if !self.is_alone && !self.catch_up_all().await {
+        let is_fresh = self.is_alone || self.has_all_replicas() && self.catch_up_all().await;
+        let search = self.search(device).await;
+        let is_complete = match search.searched {
+            Searched::Replicas => is_fresh,
+            Searched::AllLeaders => true,
+            Searched::SomeShards => search.shard().is_some(),
+        };
+        if !is_complete {
             return Err(CommandRefusal::Unavailable);
         }
         let is_newest = matches!(
-            self.find_device(device),
-            Some(DeviceLocation::InTransit(newest)) if newest.from == from && newest.moves == moves
+            search.location(),
+            DeviceLocation::InTransit(shard, newest) if shard == from && newest.moves == moves
         );
         if !is_newest {
             // The device was deleted, or the new shard had it before and it has moved on.
@@ -572,6 +523,8 @@ impl Tracking {
             // This node does not know the new shard of the region yet.
             return Err(CommandRefusal::Unavailable);
         }
+        let known = to.state.lock().erasures();
+        let erasures = (search.answered.get(&to.index)).map_or(known, |told| known.max(*told));
         let release = log::ReleaseDevice {
             device: device.to_owned(),
             moves,
@@ -579,30 +532,35 @@ impl Tracking {
             pending: None,
             region,
             again: true,
-            erasures: to.state.lock().erasures(),
+            erasures,
         };
         let release = log::command::Body::ReleaseDevice(release);
         self.step(from, release).await.map(drop)
     }
 
-    /// Returns the region in which a shard has released a device, and the device's retained
-    /// position there.
-    fn left_behind(
+    /// The retained position of a device in the region that it leaves, if another shard than `from`
+    /// has it: a topic outside the regions may belong to another shard than the position of its
+    /// region.
+    async fn retained_elsewhere(
         &self,
-        from: ShardIndex,
         device: &str,
-    ) -> Option<(String, Option<events::EnrichedPosition>)> {
-        let region = {
-            let state = self.shards.get(from).state.lock();
-            state.positions().get(device)?.region
+        (from, region): (ShardIndex, &str),
+    ) -> Result<Option<events::EnrichedPosition>, CommandRefusal> {
+        let owner = self.shard_of_position(region, device);
+        let Some(owner) = owner.filter(|owner| *owner != from) else {
+            return Ok(None);
         };
-        // A topic outside the regions may belong to another shard than the position of its region.
-        let owner = self.shard_of_position(&region, device).unwrap_or(from);
-        let retained = [owner, from].into_iter().find_map(|shard| {
-            let state = self.shards.get(shard).state.lock();
-            state.retained_position(&region, device).cloned()
-        });
-        Some((region, retained))
+        let owner = self.shards.get(owner);
+        if let Some(state) = owner.replica() {
+            return Ok(state.retained_position(region, device).cloned());
+        }
+        let query = v1::LeftPositionQuery {
+            region: region.to_owned(),
+            device: device.to_owned(),
+        };
+        let asked = (self.shards).ask(owner, &LeftPosition, query, Respondent::Replica);
+        let answer = asked.await.map_err(|_| CommandRefusal::Unavailable)?;
+        Ok(answer.position)
     }
 
     /// The shard that retains the positions of a device in `region`.
@@ -624,15 +582,24 @@ impl Tracking {
     /// Completes the move of a device that `from` has released, if it is unfinished: the publisher,
     /// or the node that began the move, may have failed.
     async fn finish(&self, from: &Shard, device: &str) {
-        let place = DeviceLocation::of(from.index, from.state.lock().residence(device));
-        let Some((moves, _, DeviceLocation::InTransit(leaving))) = place else {
+        let leaving = from.replica().and_then(|state| trace_in(&state, device));
+        let Some(leaving) = leaving.filter(|leaving| leaving.state.is_some()) else {
             return;
         };
-        let newest = self.find_device(device);
-        let is_taken =
-            !matches!(newest, Some(DeviceLocation::InTransit(newest)) if newest.moves == moves);
-        if is_taken {
-            if let Some((region, _)) = self.left_behind(from.index, device) {
+        let moves = leaving.moves;
+        let next = self.shards.named(&leaving.to);
+        let expected = next.map(|next| (next.index, moves + 1));
+        let search = self.search_after(device, expected).await;
+        let is_newest = matches!(search.location(), DeviceLocation::InTransit(_, newest) if newest.moves == moves);
+        if !is_newest {
+            // This is the only copy of the state until a newer trace is found. A search that lacks
+            // shards may not even have this trace.
+            let is_taken = search
+                .newest()
+                .is_some_and(|(_, newest)| newest.moves > moves);
+            if let Some(region) = leaving.position_region
+                && (is_taken || search.searched != Searched::SomeShards)
+            {
                 let settle = log::SettleDevice {
                     device: device.to_owned(),
                     moves,
@@ -644,7 +611,7 @@ impl Tracking {
             }
             return;
         }
-        if let Err(error) = self.hand_over(device, leaving).await {
+        if let Err(error) = self.hand_over(device, from.index, &leaving).await {
             tracing::debug!(device, %error, "A device is still moving to another shard");
         }
     }
@@ -665,23 +632,31 @@ pub async fn run(tracking: Arc<Tracking>, mut stop: watch::Receiver<bool>) {
             _ = stop.changed() => return,
         }
         for shard in tracking.shards.iter() {
-            let leaving: BTreeSet<String> = match shard.leading.leads() {
-                true => shard
-                    .state
-                    .lock()
-                    .leaving_devices()
-                    .map(str::to_owned)
-                    .collect(),
-                false => BTreeSet::new(),
-            };
+            let leaving = leaving_devices(shard);
             let before = seen
                 .insert(shard.index, leaving.clone())
                 .unwrap_or_default();
-            for device in leaving.intersection(&before) {
-                tracking.finish(shard, device).await;
+            let due: Vec<&String> = leaving.intersection(&before).collect();
+            if due.is_empty() {
+                continue;
+            }
+            for batch in due.chunks(tracking.devices_at_once()) {
+                let mut finishes = Vec::with_capacity(batch.len());
+                for device in batch {
+                    finishes.push(tracking.finish(shard, device));
+                }
+                join_all(finishes).await;
             }
         }
         tracking.return_devices().await;
+    }
+}
+
+/// The devices that `shard` has released and whose states it still has, if this node leads it.
+fn leaving_devices(shard: &Shard) -> BTreeSet<String> {
+    match shard.leading.leads().then(|| shard.replica()).flatten() {
+        Some(state) => state.leaving_devices().map(str::to_owned).collect(),
+        None => BTreeSet::new(),
     }
 }
 

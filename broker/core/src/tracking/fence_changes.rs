@@ -97,7 +97,7 @@ pub(super) async fn update(
             Missed::Change(put) => review::changed_ids(put),
             Missed::All(_) => None,
         };
-        let concerned = || Some(review::fences(&shard.state.lock(), ids.as_ref()?));
+        let concerned = || Some(review::fences(&*shard.replica()?, ids.as_ref()?));
         let before = concerned();
         let revision = shard.state.lock().fences().revision;
         propose(tracking, shard, &missed).await?;

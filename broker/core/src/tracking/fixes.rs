@@ -131,16 +131,12 @@ async fn attempt(
         let items = batch.iter().map(with_publisher).collect();
         return Ok(tracking.take_fixes(shard.index, items).await);
     }
-    let leader = shard
-        .group
-        .status()
-        .leader
-        .filter(|leader| *leader != tracking.id)
-        .ok_or(CommandRefusal::Unavailable)?;
+    let leader = shard.leader.node().filter(|leader| *leader != tracking.id);
+    let leader = leader.ok_or(CommandRefusal::Unavailable)?;
     // The leader may have failed without an answer: a new leader is asked at once.
     let (results, applied_index) = tokio::select! {
         biased;
-        answer = ask(&tracking.transport, leader, &shard.name, batch) => answer?,
+        answer = ask(&tracking.transport, leader, shard, batch) => answer?,
         () = shard.leader.changed() => return Err(CommandRefusal::Unknown),
     };
     // Fixes that this node acknowledges must be readable on this node.
@@ -151,7 +147,7 @@ async fn attempt(
 async fn ask(
     transport: &Transport,
     leader: NodeId,
-    shard: &str,
+    shard: &Shard,
     batch: &[Queued<Box<FixesPublish>>],
 ) -> Result<(Vec<Result<(), CommandRefusal>>, u64), CommandRefusal> {
     let item = |publish: &Queued<Box<FixesPublish>>| {
@@ -163,11 +159,12 @@ async fn ask(
             connection: item.connection.clone(),
             carrier: item.carrier,
             part: item.part.clone(),
+            presumes_home: item.presumes_home,
         }
     };
     let request = v1::Request {
         body: Some(request::Body::Fixes(v1::Fixes {
-            shard: shard.to_owned(),
+            shard: shard.name.clone(),
             items: batch.iter().map(item).collect(),
         })),
     };
@@ -188,6 +185,7 @@ async fn ask(
                     false => Err(CommandRefusal::Unknown),
                 }
             };
+            shard.acknowledge(fixes.acknowledged_index);
             let results = fixes.accepted.iter().enumerate().map(result);
             Ok((results.collect(), fixes.applied_index))
         }
@@ -239,6 +237,24 @@ pub(super) async fn outcome(
     }
 }
 
+/// The answer of the log to a publish; `None` if the publish needs no log.
+type Awaited = Option<oneshot::Receiver<Result<Reply, CommandRefusal>>>;
+
+/// Waits for the outcomes of the publishes in a batch.
+async fn outcomes(
+    waiting: Vec<Result<Awaited, CommandRefusal>>,
+) -> Vec<Result<(), CommandRefusal>> {
+    let mut results = Vec::with_capacity(waiting.len());
+    for one in waiting {
+        results.push(match one {
+            Ok(Some(answer)) => outcome(answer).await,
+            Ok(None) => Ok(()),
+            Err(refused) => Err(refused),
+        });
+    }
+    results
+}
+
 impl Tracking {
     /// Accepts publishes of fixes as the leader of their shard, in order. Returns when all outcomes
     /// are known. Each item has the connection of this node that sent it, if that connection waits
@@ -254,7 +270,7 @@ impl Tracking {
         // Devices with a refused publish. Later publishes must not be accepted before the refused
         // one is sent again.
         let mut refused: BTreeSet<String> = BTreeSet::new();
-        let mut moves = BTreeMap::new();
+        let (mut moves, mut elsewhere) = (BTreeMap::new(), BTreeSet::new());
         for (item, publisher) in items {
             self.wait_for_hold(shard, &item).await;
             let is_refused = |(region, device): (&str, &str)| {
@@ -264,8 +280,12 @@ impl Tracking {
                 !refused.is_empty() && self.geo.input(&item.message.topic).is_some_and(is_refused);
             // The other node has given up on its request by now, and will send it again.
             let is_given_up = publisher.is_none() && runtime::since(begun) > ATTEMPT_TIMEOUT;
-            if is_given_up || is_behind {
+            if is_given_up || is_behind || !shard.has_replica() {
                 waiting.push(Err(CommandRefusal::Unavailable));
+                continue;
+            }
+            if self.is_elsewhere(shard, &item, &mut elsewhere) {
+                waiting.push(Err(CommandRefusal::Moved));
                 continue;
             }
             let connection = item.connection.clone();
@@ -296,15 +316,29 @@ impl Tracking {
             }
             waiting.push(Ok(Some(answer)));
         }
-        let mut results = Vec::with_capacity(waiting.len());
-        for one in waiting {
-            results.push(match one {
-                Ok(Some(answer)) => outcome(answer).await,
-                Ok(None) => Ok(()),
-                Err(refused) => Err(refused),
-            });
+        outcomes(waiting).await
+    }
+
+    /// Whether `item` must follow its device: it presumes the device here by mistake, or an earlier
+    /// item of the batch has done so. `elsewhere` has the devices of such items.
+    fn is_elsewhere(
+        &self,
+        shard: &Shard,
+        item: &FixesItem,
+        elsewhere: &mut BTreeSet<String>,
+    ) -> bool {
+        if !item.presumes_home && elsewhere.is_empty() {
+            return false;
         }
-        results
+        let Some((region, device)) = self.geo.input(&item.message.topic) else {
+            return false;
+        };
+        let key = self.device_key(region, device);
+        if item.presumes_home && !self.confirms_home(shard, region, &key) {
+            elsewhere.insert(key.into_owned());
+            return true;
+        }
+        elsewhere.contains(&*key)
     }
 
     /// Waits while the fixes of the device of `item` are held back for a repair.

@@ -108,7 +108,8 @@ impl Tracking {
                     fixes,
                     next_offset: self.shards.get(index).tail.head().0,
                 });
-                self.dispatch.everywhere(message, seen);
+                self.dispatch
+                    .everywhere(message, seen.map(|seen| (index, seen)));
                 None
             }
             Judgement::Plain => {
@@ -191,6 +192,7 @@ impl Tracking {
         let Some(PositionPayload { fixes, statuses }) = report else {
             return Judgement::of(AdmittedFixes::default(), must_log);
         };
+        shard.leader.load.add_fixes(region, fixes.len());
         let may_repeat = {
             let admission = shard.admission.lock();
             admission.may_repeat(&shard.state.lock(), &key, &fixes)

@@ -8,20 +8,27 @@
 //!   that wait for the outcome.
 //! - `reports` makes publishes of the messages about devices that their topics do not name.
 //! - `crossing` moves the state of a device that publishes to another region, and `redirect` sends
-//!   publishes after it.
+//!   publishes after it. `home` tells whether that may be needed, without all replicas by the
+//!   `places` that the node remembers. `search` finds the `traces` of a device in all shards.
 //! - `settings` writes the settings into the logs, and `fence_changes` the fences. `review`
 //!   compares the devices with changed fences.
 
 mod crossing;
 mod fence_changes;
 mod fixes;
+mod home;
 mod judge;
 mod parts;
+mod places;
 mod publish;
+mod questions;
 mod redirect;
 mod reports;
 mod review;
+mod search;
+mod search_batches;
 mod settings;
+mod traces;
 mod unlogged;
 
 use std::sync::Arc;
@@ -29,12 +36,17 @@ use std::sync::Arc;
 pub use crossing::{Crossed, Freshness, run as run_crossings};
 pub use fence_changes::FenceAttachments;
 pub use fixes::run as run_fixes;
+pub use home::DeviceHome;
 use meridian_proto::NodeId;
 use meridian_raft::Transport;
 use meridian_shard::MetaState;
 use parking_lot::Mutex;
 pub use parts::{LargeMessages, may_need_parts};
+pub use places::DevicePlaces;
+pub use questions::register as register_questions;
 pub use redirect::run as run_redirects;
+pub use search::Whereabouts;
+pub use search_batches::SearchBatches;
 pub use settings::run as run_settings;
 
 use crate::agreed::{Agreed, LogFormat, SinkTopics};
@@ -65,6 +77,10 @@ pub struct Tracking {
     pub freshness: Freshness,
     /// Devices that this node has moved to another region lately.
     pub crossed: Crossed,
+    /// Where this node has found devices, if it lacks replicas.
+    pub places: DevicePlaces,
+    /// Shares the requests for devices in the shards that other nodes lead.
+    pub searches: SearchBatches,
     /// Limits the messages that are sent in parts at a time.
     pub large_messages: LargeMessages,
     pub fence_attachments: FenceAttachments,

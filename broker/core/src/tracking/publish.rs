@@ -28,6 +28,7 @@ impl Tracking {
     ) -> Result<(), CommandRefusal> {
         let shard = self.shards.get(index);
         let is_direct = shard.judges_here(&device)
+            && !item.presumes_home
             && !self.redirects.has(&device)
             && !may_need_parts(&item.message);
         if is_direct {

@@ -14,28 +14,35 @@ use std::time::{Duration, Instant};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use meridian_base::runtime;
+use meridian_geo_engine::key_prefix;
 use meridian_mqtt::packet::PacketId;
 use meridian_mqtt::topic::TopicName;
+use meridian_proto::cluster::v1;
 use meridian_shard::log;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use super::Tracking;
+use super::home::DeviceHome;
+use super::questions::TopicSeal;
 use crate::router::{RoutedMessage, ShardIndex};
 use crate::session::{ConnectionId, Mail, SessionHandle};
 use crate::shards::{
     CommandRefusal, FixesItem, FixesPublish, FixesWaiter, Proposal, RedirectQueue, RedirectRound,
-    RedirectTicket, Redirected, Waiter,
+    RedirectTicket, Redirected, Respondent, Shard, Waiter,
 };
+use crate::tenant_usage::TenantUsage;
 
 /// Maximum wait for the shard of the region to open, or to accept a fix. After it, the publisher is
 /// told that nothing was done.
 const NEW_SHARD_TIMEOUT: Duration = Duration::from_secs(5);
+/// Interval between two questions whether a shard without a replica here accepts a topic again.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 type RefusedFixes = (RedirectTicket, Box<FixesPublish>);
 
 /// Runs until the node stops.
-pub async fn run(tracking: Arc<Tracking>, mut queue: RedirectQueue) {
+pub async fn run(tracking: Arc<Tracking>, usage: TenantUsage, mut queue: RedirectQueue) {
     let tracking = &*tracking;
     // The limit of the tickets bounds it.
     let (to_devices, of_devices) = mpsc::unbounded_channel();
@@ -55,12 +62,16 @@ pub async fn run(tracking: Arc<Tracking>, mut queue: RedirectQueue) {
             }
         }
     };
-    tokio::join!(biased; sort, serve_devices(tracking, of_devices));
+    tokio::join!(biased; sort, serve_devices(tracking, &usage, of_devices));
 }
 
 /// Sends the fixes of each device one list after the other, and those of different devices at the
 /// same time.
-async fn serve_devices(tracking: &Tracking, mut queue: mpsc::UnboundedReceiver<RefusedFixes>) {
+async fn serve_devices(
+    tracking: &Tracking,
+    usage: &TenantUsage,
+    mut queue: mpsc::UnboundedReceiver<RefusedFixes>,
+) {
     // For each device in `sending`, the fixes that have come meanwhile.
     let mut waiting: BTreeMap<String, Vec<RefusedFixes>> = BTreeMap::new();
     let mut sending = FuturesUnordered::new();
@@ -83,7 +94,7 @@ async fn serve_devices(tracking: &Tracking, mut queue: mpsc::UnboundedReceiver<R
         if !fixes.is_empty() {
             waiting.insert(device.clone(), Vec::new());
             sending.push(async move {
-                send_in_order(tracking, fixes).await;
+                send_in_order(tracking, usage, fixes).await;
                 device
             });
         }
@@ -91,13 +102,20 @@ async fn serve_devices(tracking: &Tracking, mut queue: mpsc::UnboundedReceiver<R
 }
 
 /// Sends fixes of one device. Returns when each publish has its outcome.
-async fn send_in_order(tracking: &Tracking, fixes: Vec<RefusedFixes>) {
+async fn send_in_order(tracking: &Tracking, usage: &TenantUsage, fixes: Vec<RefusedFixes>) {
     let (tickets, mut rest): (Vec<_>, VecDeque<_>) = fixes.into_iter().unzip();
     let newest = tickets.last().map(|ticket| ticket.since);
     let mut progress_at = newest.unwrap_or_else(runtime::now);
     while let Some(first) = rest.front() {
         let topic = first.item.message.topic.clone();
-        let Some(index) = prepare_shard(tracking, &topic, progress_at).await else {
+        let presumed = first.item.presumes_home.then(|| first.device.clone());
+        if let Some(device) = presumed
+            && !is_within_limit(tracking, usage, &device).await
+        {
+            break;
+        }
+        let Some((index, presumes_home)) = prepare_shard(tracking, &topic, progress_at).await
+        else {
             break;
         };
         let (round, mut back) = RedirectRound::begin();
@@ -112,6 +130,7 @@ async fn send_in_order(tracking: &Tracking, fixes: Vec<RefusedFixes>) {
                 announce(session, *connection, *id, index);
             }
             fixes.round = Some(Arc::clone(&round));
+            fixes.item.presumes_home = presumes_home;
             tracking.shards.get(index).submit_fixes(fixes).await;
         }
         drop(round);
@@ -133,25 +152,39 @@ async fn send_in_order(tracking: &Tracking, fixes: Vec<RefusedFixes>) {
     drop(tickets);
 }
 
-/// Returns the shard for the fixes on `topic`, as soon as it has the state of their device.
+/// Whether the tenant of a device may have it. This node has presumed that the device exists, but
+/// it may have been deleted. If it is refused, its next attempt gets the reason.
+async fn is_within_limit(tracking: &Tracking, usage: &TenantUsage, key: &str) -> bool {
+    let tenant = key_prefix(key).and_then(|name| tracking.agreed.accounts().tenant(name));
+    let Some((limit, tenant)) = tenant.and_then(|tenant| Some((tenant.limits.devices?, tenant)))
+    else {
+        return true;
+    };
+    let admits = |exists| exists || usage.meter(&tenant.name).admit_device(key, limit);
+    let is_admitted = tracking.exists(key).await.is_ok_and(admits);
+    if !is_admitted {
+        tracking.places.forget(key);
+    }
+    is_admitted
+}
+
+/// Returns the shard for the fixes on `topic`, as soon as it has the state of their device, and the
+/// value of their [`FixesItem::presumes_home`].
 async fn prepare_shard(
     tracking: &Tracking,
     topic: &TopicName,
     since: Instant,
-) -> Option<ShardIndex> {
+) -> Option<(ShardIndex, bool)> {
     let index = wait_for_shard(tracking, topic, since).await?;
     let Some((region, device)) = tracking.geo.input(topic) else {
-        return Some(index);
+        return Some((index, false));
     };
-    if tracking.is_at_home(tracking.shards.get(index), region, device) {
-        return Some(index);
+    if tracking.home(tracking.shards.get(index), region, device) == DeviceHome::Here {
+        return Some((index, false));
     }
     let key = tracking.device_key(region, device);
-    match tracking.bring(&key, region, index).await {
-        // A region that moves now returns the fixes, and they follow it.
-        Ok(()) | Err(CommandRefusal::Moved) => Some(index),
-        Err(CommandRefusal::Unavailable | CommandRefusal::Unknown) => None,
-    }
+    let presumes_home = tracking.bring_for_fixes(&key, region, index).await.ok()?;
+    Some((index, presumes_home))
 }
 
 /// Returns the shard that accepts the publish, as soon as there is one.
@@ -163,18 +196,40 @@ async fn wait_for_shard(
     let mut changed = tracking.shards.current_map.watch();
     loop {
         let map = tracking.shards.map();
-        let shard = map.next_of_topic(topic);
-        let has_left = {
-            let state = tracking.shards.get(shard).state.lock();
-            state.is_topic_sealed(topic.as_str())
-        };
-        if !has_left {
-            return Some(shard);
+        let shard = tracking.shards.get(map.next_of_topic(topic));
+        if !has_left(tracking, shard, topic, since).await {
+            return Some(shard.index);
         }
         let left = NEW_SHARD_TIMEOUT.checked_sub(runtime::since(since))?;
-        // The sender belongs to the shards, and outlives this function.
-        runtime::timeout(left, changed.changed()).await.ok()?.ok()?;
+        if shard.has_replica() {
+            // The sender belongs to the shards, and outlives this function.
+            runtime::timeout(left, changed.changed()).await.ok()?.ok()?;
+        } else {
+            drop(map);
+            let _unchanged = runtime::timeout(POLL_INTERVAL, changed.changed()).await;
+        }
     }
+}
+
+/// Whether `shard` refuses the topic, or does not answer in the time that began `since`.
+///
+/// An outline may not show the seal yet. The shard would then return the publish once more, behind
+/// later ones. A replica that answers has applied the entry that returned it.
+async fn has_left(tracking: &Tracking, shard: &Shard, topic: &TopicName, since: Instant) -> bool {
+    let (is_sealed, is_outline) = {
+        let state = shard.state.lock();
+        (state.is_topic_sealed(topic.as_str()), state.is_outline())
+    };
+    if is_sealed || !is_outline {
+        return is_sealed;
+    }
+    let query = v1::TopicSealQuery {
+        topic: topic.as_str().to_owned(),
+    };
+    let asked = (tracking.shards).ask(shard, &TopicSeal, query, Respondent::Replica);
+    let left = NEW_SHARD_TIMEOUT.saturating_sub(runtime::since(since));
+    let answer = runtime::timeout(left, asked).await;
+    !matches!(answer, Ok(Ok(answer)) if !answer.is_sealed)
 }
 
 /// Sends a publish without fixes.
@@ -272,6 +327,7 @@ fn as_fixes(
         resend,
         connection: command.connection,
         part: None,
+        presumes_home: false,
     };
     Ok(Box::new(FixesPublish {
         device,

@@ -93,7 +93,8 @@ async fn walk(
     let mut after = Some(String::new());
     while let Some(behind) = after {
         let devices: Vec<String> = {
-            let state = shard.state.lock();
+            // An outline has no devices, and the review would end without them.
+            let state = shard.replica().ok_or(CommandRefusal::Unavailable)?;
             let (mut devices, more) = next(&state, &behind);
             after = more;
             devices.retain(|device| state.needs_review(device));

@@ -3,6 +3,7 @@
 //! `peers ─► **unlogged** ─► last positions, relayed fixes, dispatch`.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use meridian_base::runtime;
 use meridian_proto::cluster::v1;
@@ -10,7 +11,12 @@ use meridian_shard::{Offset, fix_from_log};
 
 use super::Tracking;
 use crate::router::RoutedMessage;
-use crate::shards::Shard;
+use crate::shards::{EventSelection, Shard};
+
+/// Longest wait of a fix for the replica. One that lags further delivers such fixes out of order.
+const REPLICA_TIMEOUT: Duration = Duration::from_millis(100);
+/// The same without a replica: enough to notice the loss of a source, and to ask another one.
+const SOURCE_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Tracking {
     /// Delivers a message that is in no log. If it has fixes that the leader has suppressed, they
@@ -19,8 +25,9 @@ impl Tracking {
         let message = live.message.as_ref().and_then(RoutedMessage::from_message);
         let seen = live.seen.as_ref();
         let seen = seen.and_then(|seen| Some((seen, self.shards.named(&seen.shard)?)));
-        if let Some((seen, shard)) = seen {
-            let mut state = shard.state.lock();
+        if let Some((seen, shard)) = seen
+            && let Some(mut state) = shard.replica()
+        {
             for fix in seen.fixes.iter().filter_map(fix_from_log) {
                 state.update_last_seen(&seen.device, &seen.region, &fix);
             }
@@ -35,7 +42,18 @@ impl Tracking {
     /// Delivers a fix when the events of `shard` below `behind` are delivered.
     fn relay(&self, shard: &Shard, fix: RoutedMessage, behind: Offset) {
         let deliver = |fix: &RoutedMessage| self.dispatch.relayed(fix);
-        let Some(first) = shard.relayed.add((fix, behind), runtime::now(), deliver) else {
+        let timeout = if shard.has_replica() {
+            REPLICA_TIMEOUT
+        } else {
+            let level = fix.topic.levels().next().unwrap_or_default();
+            if !shard.may_follow(EventSelection::messages_below(level)) {
+                return deliver(&fix);
+            }
+            shard.expect_events(behind);
+            SOURCE_TIMEOUT
+        };
+        let wait = (runtime::now(), timeout);
+        let Some(first) = shard.relayed.add((fix, behind), wait, deliver) else {
             return;
         };
         let (fixes, dispatch) = (Arc::clone(&shard.relayed), Arc::clone(&self.dispatch));

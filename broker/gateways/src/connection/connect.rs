@@ -96,6 +96,9 @@ async fn admit(
     if opened.as_ref().is_some_and(|opened| opened.present) {
         // The session may have subscribed through another node a moment ago.
         conversation.broker.dispatch.tell_interest().await;
+        if let Some(session) = conversation.link().map(|link| link.handle.clone()) {
+            conversation.broker.following.resume(&session).await;
+        }
     }
     if let Some((mut scope, parts)) = conversation.parts() {
         accept(&mut scope, parts, connect, assigned, opened);

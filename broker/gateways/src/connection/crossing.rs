@@ -9,6 +9,7 @@ use meridian_base::runtime;
 use meridian_core::broker::Broker;
 use meridian_core::router::ShardIndex;
 use meridian_core::shards::{CommandRefusal, FixesPublish};
+use meridian_core::tracking::DeviceHome;
 
 use super::devices::ConnectionDevices;
 use super::published::NEW_LEADER_TIMEOUT;
@@ -23,6 +24,8 @@ pub(super) struct PublishedDevice {
     /// Set if its state may be in another shard than the one that its fixes go to: its region, and
     /// the shards in which earlier fixes from this connection must be applied first.
     pub(super) crossing: Option<(String, BTreeSet<ShardIndex>)>,
+    /// See [`meridian_core::shards::FixesItem::presumes_home`].
+    pub(super) presumes_home: bool,
 }
 
 impl PublishedDevice {
@@ -35,9 +38,8 @@ impl PublishedDevice {
         device: &str,
     ) -> PublishedDevice {
         let key = broker.tracking.device_key(region, device).into_owned();
-        let is_at_home = broker
-            .tracking
-            .is_at_home(broker.shards.get(shard), region, device)
+        let home = (broker.tracking).home(broker.shards.get(shard), region, device);
+        let is_at_home = home != DeviceHome::Unknown
             && !devices.comes_from_another(shard, &key)
             && (!devices.is_first(shard, &key) || broker.tracking.is_newest_in(shard, &key));
         let crossing = (!is_at_home).then(|| {
@@ -53,7 +55,11 @@ impl PublishedDevice {
             (region.to_owned(), before)
         });
         devices.note(shard, &key);
-        PublishedDevice { key, crossing }
+        PublishedDevice {
+            key,
+            crossing,
+            presumes_home: home == DeviceHome::Presumed,
+        }
     }
 }
 
@@ -68,7 +74,7 @@ pub(super) struct Crossing {
 impl Crossing {
     /// Moves the device's state to `shard` after the fixes that were published before, and then
     /// submits these fixes.
-    pub(super) async fn submit(self, broker: &Broker, shard: ShardIndex) {
+    pub(super) async fn submit(mut self, broker: &Broker, shard: ShardIndex) {
         let device = self.fixes.device.clone();
         let arrived = async {
             loop {
@@ -78,7 +84,7 @@ impl Crossing {
                 // Earlier fixes may not be in the log yet, and must not be overtaken. They may have
                 // been redirected to the shard that has the device.
                 let mut before = self.before.clone();
-                before.extend(broker.tracking.shard_of_device(&device));
+                before.extend(broker.tracking.shards_before_move(&device));
                 for shard in before {
                     broker.shards.get(shard).drained().await?;
                 }
@@ -92,12 +98,13 @@ impl Crossing {
         if arrived.is_err() || self.fixes.is_refused() {
             return self.fixes.send_result(Err(CommandRefusal::Unavailable));
         }
-        match broker.tracking.bring(&device, &self.region, shard).await {
-            // A region that moves now returns the fixes, and they follow it.
-            Ok(()) | Err(CommandRefusal::Moved) => {
-                broker.tracking.send_fixes(shard, self.fixes).await
+        let tracking = &broker.tracking;
+        match tracking.bring_for_fixes(&device, &self.region, shard).await {
+            Ok(presumes_home) => {
+                self.fixes.item.presumes_home = presumes_home;
+                tracking.send_fixes(shard, self.fixes).await;
             }
-            refused => self.fixes.send_result(refused),
+            Err(refused) => self.fixes.send_result(Err(refused)),
         }
     }
 }

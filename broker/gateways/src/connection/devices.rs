@@ -7,11 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures::future::join_all;
 use meridian_base::runtime;
 use meridian_core::broker::Broker;
 use meridian_core::router::ShardIndex;
 use meridian_core::session::ConnectionId;
-use meridian_geo_engine::Residence;
+use meridian_core::tracking::Whereabouts;
 use meridian_shard::log;
 
 /// Number of devices that are remembered. A gateway may publish fixes of more: the others go
@@ -143,10 +144,16 @@ async fn leave_later(
         return;
     };
     let deadline = runtime::now() + DEVICE_MOVE_TIMEOUT;
-    while are_on_their_way(&broker, &devices.known) && runtime::now() < deadline {
+    let places = loop {
+        let places = whereabouts(&broker, &devices.known).await;
+        // Between two shards, neither of them would note the end of the connection.
+        let is_uncertain = |place: &Whereabouts| matches!(place, Whereabouts::Uncertain(_));
+        if !places.iter().any(is_uncertain) || runtime::now() >= deadline {
+            break places;
+        }
         runtime::sleep(OFFLINE_REPORT_DELAY).await;
-    }
-    for of_shard in with_present_shards(&broker, devices.known).chunk_by(|(a, _), (b, _)| a == b) {
+    };
+    for of_shard in with_present_shards(devices.known, places).chunk_by(|(a, _), (b, _)| a == b) {
         let left = log::DevicesLeft {
             carrier: Some(carrier),
             devices: of_shard
@@ -165,28 +172,28 @@ async fn leave_later(
     }
 }
 
-/// Whether a device is between two shards, neither of which would note the end of the connection.
-fn are_on_their_way(broker: &Broker, devices: &[(ShardIndex, Box<str>)]) -> bool {
-    devices.iter().any(|(shard, device)| {
-        let state = broker.shards.get(*shard).state.lock();
-        let is_released = matches!(state.residence(device), Residence::Released { .. });
-        drop(state);
-        is_released && broker.tracking.shard_of_device(device).is_none()
-    })
+/// Tells for each device whether it is still in the shard to which its fixes went.
+async fn whereabouts(broker: &Broker, devices: &[(ShardIndex, Box<str>)]) -> Vec<Whereabouts> {
+    let mut asked = Vec::with_capacity(devices.len());
+    for (shard, device) in devices {
+        asked.push((broker.tracking).whereabouts(broker.shards.get(*shard), device));
+    }
+    join_all(asked).await
 }
 
-/// Adds the present shards of devices that have changed shards since their fixes came.
+/// Adds the present shards of devices that have changed shards since their fixes came. `places` has
+/// the whereabouts of each device.
 fn with_present_shards(
-    broker: &Broker,
     mut devices: Vec<(ShardIndex, Box<str>)>,
+    places: Vec<Whereabouts>,
 ) -> Vec<(ShardIndex, Box<str>)> {
-    let has_left = |(shard, device): &&(ShardIndex, Box<str>)| {
-        let state = broker.shards.get(*shard).state.lock();
-        matches!(state.residence(device), Residence::Released { .. })
-    };
-    let moved = devices.iter().filter(has_left);
-    let moved = moved
-        .filter_map(|(_, device)| Some((broker.tracking.shard_of_device(device)?, device.clone())));
+    let moved = devices.iter().zip(places);
+    let moved = moved.filter_map(|((_, device), place)| match place {
+        Whereabouts::Moved(shard) | Whereabouts::Uncertain(Some(shard)) => {
+            Some((shard, device.clone()))
+        }
+        Whereabouts::Unmoved | Whereabouts::Uncertain(None) => None,
+    });
     let moved: Vec<_> = moved.collect();
     devices.extend(moved);
     devices.sort_unstable();

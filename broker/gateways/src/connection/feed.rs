@@ -25,12 +25,17 @@ type FeedOutcome = oneshot::Receiver<Result<(), CommandRefusal>>;
 pub(super) async fn publish(mut publishing: Publishing<'_>, publish: Publish) {
     let (broker, link) = (publishing.scope.broker, publishing.scope.link);
     let (id, resend) = (publish.packet_id, publish.dup);
-    let reports = reports(&publishing, &publish);
+    let reports = match allowed_message(&publishing, &publish) {
+        Some(message) => broker.reports(&message).await,
+        None => Ok(Vec::new()),
+    };
+    let Ok(reports) = reports else {
+        return publishing.scope.disconnect_unavailable();
+    };
     let awaited = id.filter(|_| !reports.is_empty());
     publishing.publications.awaited.extend(awaited);
-    if let Some(topic) = publish.topic.clone() {
-        let map = broker.shards.map_without_hold(&topic).await;
-        submit(broker, publishing.publish(publish, &map)).await;
+    if !publishing.publish_waiting(publish).await {
+        return;
     }
     let mut outcomes = Vec::new();
     for message in reports {
@@ -42,19 +47,15 @@ pub(super) async fn publish(mut publishing: Publishing<'_>, publish: Publish) {
     }
 }
 
-/// The positions in a message, if the client may publish it.
-fn reports(publishing: &Publishing<'_>, publish: &Publish) -> Vec<RoutedMessage> {
-    let (broker, context) = (publishing.scope.broker, publishing.scope.context);
-    let Some(topic) = publish
+/// The message with the positions, if the client may publish it.
+fn allowed_message(publishing: &Publishing<'_>, publish: &Publish) -> Option<RoutedMessage> {
+    let context = publishing.scope.context;
+    let topic = publish
         .topic
         .as_ref()
         .filter(|topic| context.rights.may_publish(topic))
-        .filter(|_| context.may_ask_for_response(&publish.properties))
-    else {
-        return Vec::new();
-    };
-    let message = publishing.outgoing(topic.clone(), publish.clone(), true);
-    broker.reports(&message)
+        .filter(|_| context.may_ask_for_response(&publish.properties))?;
+    Some(publishing.outgoing(topic.clone(), publish.clone(), true))
 }
 
 /// Submits the positions of one device. Returns the receiver of their outcome, if the client
@@ -89,6 +90,7 @@ async fn report(
         connection: None,
         carrier: carrier(broker, link.connection),
         part: None,
+        presumes_home: device.presumes_home,
     };
     let submission = ShardSubmission::of_fixes(shard, device, item, waiter);
     // Parts of a large message are routed one by one.

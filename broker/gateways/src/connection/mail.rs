@@ -49,6 +49,7 @@ pub(super) fn take_mail(
             // The rights were renewed before the mail was handled.
             Mail::RightsChanged => {}
             Mail::AreaChanged => parts.subscriptions.areas.note_change(),
+            Mail::RetainedDue => parts.subscriptions.scans.resume(),
             Mail::Successor(waits) => successors.push(waits),
         }
     }

@@ -30,6 +30,7 @@ mod feed;
 mod gathering;
 mod groups;
 mod link;
+mod lookups;
 mod mail;
 mod opening;
 mod pace;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use meridian_base::limit_log::Limit;
-use meridian_core::broker::count_refused;
+use meridian_core::broker::{Broker, count_refused};
 use meridian_core::decision::{
     Decision, PublicationFacts, PublicationRefusal, PublicationTarget, decide,
 };
@@ -20,6 +20,7 @@ use meridian_shard::log;
 use super::crossing::PublishedDevice;
 use super::devices::{ConnectionDevices, carrier};
 use super::link::AcceptedClient;
+use super::lookups::{Lookup, ShardFacts};
 use super::published::PendingShards;
 use super::read_limits::ConnectionRates;
 use super::releases::UnreleasedPublications;
@@ -87,6 +88,13 @@ struct Publication {
     reserved: Option<Box<Reserved>>,
 }
 
+/// A publication about which nothing is decided yet.
+pub(super) struct ReceivedPublication {
+    publication: Publication,
+    is_authorized: bool,
+    is_for_sinks: bool,
+}
+
 /// Returns the exactly-once id of a QoS 2 publication of a persistent session. It contains the
 /// packet identifier, so that a resend is recognised. Other publications have none.
 fn once(link: &AcceptedClient, id: Option<PacketId>, qos: QoS) -> Option<log::Once> {
@@ -105,6 +113,8 @@ fn once(link: &AcceptedClient, id: Option<PacketId>, qos: QoS) -> Option<log::On
 pub(super) enum Later {
     /// Its region is just getting a shard of its own.
     Held(Publish),
+    /// The decision about it needs facts that only other nodes have.
+    Undecided(Box<ReceivedPublication>),
     /// The shard has no room for it. The map by which it was routed is kept until it is on its way:
     /// see [`meridian_core::router::CurrentMap::replace`].
     Full(Arc<ShardMap>, ShardSubmission),
@@ -125,38 +135,66 @@ impl Publishing<'_> {
         if publish.topic.as_ref().is_some_and(is_held) {
             return Some(Later::Held(publish));
         }
-        let submission = self.publish(publish, &map)?;
+        let received = self.receive(publish)?;
+        let Some(of_shards) = self.look_up(&received) else {
+            return Some(Later::Undecided(Box::new(received)));
+        };
+        let submission = self.publish(received, of_shards, &map)?;
         Some(Later::Full(map, submission.try_submit(self.scope.broker)?))
     }
 
     /// Handles a delayed publication as soon as it can go.
     pub(super) async fn publish_later(mut self, later: Later) {
-        let (map, submission) = match later {
-            Later::Full(map, submission) => (map, Some(submission)),
+        match later {
+            Later::Full(map, submission) => submit_by(self.scope.broker, map, submission).await,
             Later::Held(publish) => {
-                let shards = &self.scope.broker.shards;
-                let map = match &publish.topic {
-                    Some(topic) => shards.map_without_hold(topic).await,
-                    None => shards.map(),
-                };
-                let submission = self.publish(publish, &map);
-                (map, submission)
+                self.publish_waiting(publish).await;
             }
-        };
-        let is_routed_again = submission
-            .as_ref()
-            .is_some_and(ShardSubmission::may_need_parts);
-        let map = (!is_routed_again).then_some(map);
-        submit(self.scope.broker, submission).await;
-        drop(map);
+            Later::Undecided(received) => {
+                self.publish_with_questions(*received).await;
+            }
+        }
     }
 
-    /// Handles a publication. Returns the submission for its shard, if it needs one.
-    pub(super) fn publish(
-        &mut self,
-        mut publish: Publish,
-        map: &ShardMap,
-    ) -> Option<ShardSubmission> {
+    /// Handles a publication as soon as it can go. Returns false if the connection ends, because a
+    /// shard has not answered.
+    pub(super) async fn publish_waiting(&mut self, publish: Publish) -> bool {
+        let broker = self.scope.broker;
+        let map = match &publish.topic {
+            Some(topic) => broker.shards.map_without_hold(topic).await,
+            None => return true,
+        };
+        let Some(received) = self.receive(publish) else {
+            return true;
+        };
+        let Some(of_shards) = self.look_up(&received) else {
+            drop(map);
+            return Box::pin(self.publish_with_questions(received)).await;
+        };
+        if let Some(submission) = self.publish(received, of_shards, &map) {
+            submit_by(broker, map, submission).await;
+        }
+        true
+    }
+
+    /// Does the same for a publication about which other nodes must be asked.
+    async fn publish_with_questions(&mut self, received: ReceivedPublication) -> bool {
+        let (broker, topic) = (self.scope.broker, &received.publication.message.topic);
+        // The facts must belong to the map by which the publication is routed.
+        let map = broker.shards.map_without_hold(topic).await;
+        let lookup = lookup(&self.scope, &received.publication);
+        let Ok(of_shards) = lookup.ask().await else {
+            self.scope.disconnect_unavailable();
+            return false;
+        };
+        if let Some(submission) = self.publish(received, of_shards, &map) {
+            submit_by(broker, map, submission).await;
+        }
+        true
+    }
+
+    /// Counts and traces a publication, and checks the rights of its client.
+    fn receive(&mut self, mut publish: Publish) -> Option<ReceivedPublication> {
         let begun = spans::begin();
         let (broker, link) = (self.scope.broker, self.scope.link);
         let topic = publish.topic.take()?;
@@ -167,39 +205,58 @@ impl Publishing<'_> {
         let (id, resend) = (publish.packet_id, publish.dup);
         let once = once(link, id, publish.qos);
         let message = self.outgoing(topic, publish, is_for_sinks);
-        // No room is reserved for a message that the client may not publish.
-        let reserved = if is_authorized {
-            let quota = &broker.retained_quota;
-            quota.reserve(&message, &broker.shards)
-        } else {
-            Ok(None)
-        };
-        let is_over_quota = reserved.is_err();
+        let tracer = self.scope.tracer();
+        tracer.trace("publish", || describe_publication(&message));
+        spans::end(begun, spans::RECEIVE, &message);
         let publication = Publication {
             message,
             id,
             resend,
             once,
-            reserved: reserved.unwrap_or_default(),
+            reserved: None,
         };
-        let message = &publication.message;
-        let facts = PublicationFacts {
+        Some(ReceivedPublication {
+            publication,
             is_authorized,
+            is_for_sinks,
+        })
+    }
+
+    /// The facts that the shards have about a publication; `None` if other nodes must be asked.
+    fn look_up(&self, received: &ReceivedPublication) -> Option<ShardFacts> {
+        match received.is_authorized {
+            true => lookup(&self.scope, &received.publication).at_once(),
+            false => Some(ShardFacts::unneeded()),
+        }
+    }
+
+    /// Handles a publication. Returns the submission for its shard, if it needs one.
+    fn publish(
+        &mut self,
+        received: ReceivedPublication,
+        of_shards: ShardFacts,
+        map: &ShardMap,
+    ) -> Option<ShardSubmission> {
+        let (broker, context) = (self.scope.broker, self.scope.context);
+        let (mut publication, is_for_sinks) = (received.publication, received.is_for_sinks);
+        let is_over_quota = of_shards.reservation.is_err();
+        publication.reserved = of_shards.reservation.unwrap_or_default();
+        let (message, id) = (&publication.message, publication.id);
+        let facts = PublicationFacts {
+            is_authorized: received.is_authorized,
             is_over_quota,
             input: broker.tracking.geo.input(&message.topic),
             qos: message.qos,
             retain: message.retain,
             is_for_sinks,
-            is_resent: resend && id.is_some(),
+            is_resent: publication.resend && id.is_some(),
         };
-        let tracer = self.scope.tracer();
-        tracer.trace("publish", || describe_publication(message));
-        spans::end(begun, spans::RECEIVE, message);
-        if let Err(refusal) = self.count(message, &facts) {
+        if let Err(refusal) = self.count(message, &facts, of_shards.admits_device) {
             self.refuse_publication(&publication, refusal);
             return None;
         }
-        let decision = decide(&facts, || self.destination(map, &publication));
+        let holders = &of_shards.holders;
+        let decision = decide(&facts, || self.destination(map, &message.topic, holders));
         if let Some(of_client) = &context.tenant
             && let Decision::Deliver | Decision::Log(_) | Decision::Judge { .. } = decision
         {
@@ -229,6 +286,7 @@ impl Publishing<'_> {
         &mut self,
         message: &RoutedMessage,
         facts: &PublicationFacts<'_>,
+        admits_device: bool,
     ) -> Result<(), PublicationRefusal> {
         let (broker, tenant) = (self.scope.broker, self.scope.context.tenant.as_ref());
         if let Some(of_client) = tenant {
@@ -238,9 +296,7 @@ impl Publishing<'_> {
         if !facts.is_authorized {
             return Ok(());
         }
-        if let Some(of_client) = tenant.filter(|_| !facts.is_over_quota)
-            && !broker.admits_device(&of_client.tenant, &message.topic)
-        {
+        if !admits_device {
             return Err(PublicationRefusal::TooManyDevices);
         }
         if let Some((_, device)) = facts.input {
@@ -296,19 +352,19 @@ impl Publishing<'_> {
     }
 
     /// Looks up the shard of a publication, and what may prevent the shard from taking it.
-    fn destination(&self, map: &ShardMap, publication: &Publication) -> PublicationTarget {
+    /// `holders`: the shards that have it from an earlier attempt.
+    fn destination(
+        &self,
+        map: &ShardMap,
+        topic: &TopicName,
+        holders: &[ShardIndex],
+    ) -> PublicationTarget {
         let (shards, link) = (&self.scope.broker.shards, self.scope.link);
-        let topic = &publication.message.topic;
         let shard = map.of_topic(topic);
         let gate = &shards.get(shard).gate;
         // If the region has got a shard of its own since the first attempt, the earlier shard may
         // know a resent publication.
-        let resent = publication.once.as_ref().filter(|_| publication.resend);
-        let holder = resent.and_then(|once| {
-            let mut others = shards.iter().filter(|other| other.index != shard);
-            let holder = others.find(|other| other.state.lock().holds(once));
-            holder.map(|holder| holder.index)
-        });
+        let holder = holders.iter().copied().find(|holder| *holder != shard);
         PublicationTarget {
             follows_refused: link.handle.is_refused(link.connection),
             is_refusing: self.scope.session.is_refusing(),
@@ -344,9 +400,10 @@ impl Publishing<'_> {
                 connection: connection.clone(),
                 carrier: carrier(self.scope.broker, link.connection),
                 part: None,
+                presumes_home: device.presumes_home,
             };
             let is_direct = shard.judges_here(&device.key) && !may_need_parts(&item.message);
-            if device.crossing.is_some() || !is_direct {
+            if device.crossing.is_some() || device.presumes_home || !is_direct {
                 let waiter = fixes_waiter(link, id);
                 return Some(ShardSubmission::of_fixes(index, device, item, waiter));
             }
@@ -430,6 +487,23 @@ impl Publishing<'_> {
             self.scope.session.published(*id, Err(reason));
         }
     }
+}
+
+fn lookup<'a>(scope: &SessionScope<'a>, publication: &'a Publication) -> Lookup<'a> {
+    let context = scope.context;
+    Lookup {
+        broker: scope.broker,
+        tenant: context.tenant.as_ref().map(|of_client| &*of_client.tenant),
+        message: &publication.message,
+        resent: publication.once.as_ref().filter(|_| publication.resend),
+    }
+}
+
+/// Submits a publication that was routed by `map`. Parts of a large message are routed again.
+async fn submit_by(broker: &Broker, map: Arc<ShardMap>, submission: ShardSubmission) {
+    let map = (!submission.may_need_parts()).then_some(map);
+    submit(broker, Some(submission)).await;
+    drop(map);
 }
 
 /// Returns the receiver of the outcome of fixes: the connection, if its client expects an answer.

@@ -39,27 +39,34 @@ impl PendingShards {
         }
     }
 
-    /// Waits until this node's replicas of `shards` have every acknowledged publication, and all
-    /// that this client has published before: packets of one connection take effect in their order.
+    /// Waits until this node has delivered every acknowledged publication of `shards`, and all that
+    /// this client has published before: packets of one connection take effect in their order.
     /// The retained messages are then the latest ones, and earlier publications are no new events.
     ///
     /// While a shard has no leader, older retained messages must do, and the subscription receives
     /// the entries that this replica lacks as events.
-    pub(super) async fn catch_up(&mut self, broker: &Broker, shards: BTreeSet<ShardIndex>) {
+    pub(super) async fn catch_up(&mut self, broker: &Broker, shards: &BTreeSet<ShardIndex>) {
         let published = *self;
         if let PendingShards::To(shard) = published
             && shards.contains(&shard)
         {
             *self = PendingShards::Nowhere;
         }
-        let caught_up = shards.into_iter().map(|index| async move {
-            let shard = broker.shards.get(index);
-            if published.may_include(index) {
-                let _no_leader = runtime::timeout(NEW_LEADER_TIMEOUT, shard.drained()).await;
-            } else if !broker.is_alone {
-                shard.catch_up(NEW_LEADER_TIMEOUT).await;
-            }
-        });
+        let shards = shards.iter().map(|index| broker.shards.get(*index));
+        let caught_up: Vec<_> = shards
+            .map(|shard| async move {
+                let begun = runtime::now();
+                if published.may_include(shard.index) {
+                    let _no_leader = runtime::timeout(NEW_LEADER_TIMEOUT, shard.drained()).await;
+                } else if !broker.is_alone && shard.has_replica() {
+                    shard.catch_up(NEW_LEADER_TIMEOUT).await;
+                }
+                if !shard.has_replica() {
+                    let left = NEW_LEADER_TIMEOUT.saturating_sub(runtime::since(begun));
+                    Box::pin(broker.shards.catch_up_events(shard, left)).await;
+                }
+            })
+            .collect();
         futures::future::join_all(caught_up).await;
     }
 }

@@ -2,8 +2,8 @@
 //! them, on an earlier connection.
 //!
 //! `PUBREL ─► **releases** ─► Release in the log that has the publication`. Identifiers that arrive
-//! during a search wait for the next search. A search looks in this node's replicas, once they have
-//! caught up. A client that makes identifiers up therefore costs an occasional read, and no log
+//! during a search wait for the next search. A search looks in a replica of each shard, once that
+//! has caught up. A client that makes identifiers up therefore costs an occasional read, and no log
 //! entry.
 
 use std::collections::BTreeMap;
@@ -17,6 +17,7 @@ use meridian_core::session::{ConnectionId, Mail, SessionHandle};
 use meridian_core::shards::{Proposal, Shard, Waiter};
 use meridian_mqtt::packet::PacketId;
 use meridian_mqtt::reason::ReasonCode;
+use meridian_proto::cluster::v1;
 use meridian_shard::log;
 use parking_lot::Mutex;
 
@@ -122,12 +123,10 @@ impl Releases {
 impl Search {
     async fn run(self, wanted: Arc<Releases>) {
         while let Some(ids) = wanted.next() {
-            let shards = self.broker.shards.iter();
-            let caught_up = shards.map(|shard| shard.catch_up(NEW_LEADER_TIMEOUT));
-            let caught_up = futures::future::join_all(caught_up).await;
-            let is_everywhere = caught_up.into_iter().all(|shard| shard);
+            let (holders, is_everywhere) = self.holders(&ids).await;
             for id in ids {
-                match holder(&self.broker, &self.in_log, id) {
+                let answered = holders.get(&u32::from(id.0.get())).copied();
+                match answered.or_else(|| holder(&self.broker, &self.in_log, id)) {
                     Some(shard) => submit(&self.broker, Some(self.release(shard, id))).await,
                     None if is_everywhere => {
                         self.session.notify(self.connection, Mail::NotFound(id))
@@ -139,6 +138,29 @@ impl Search {
                 }
             }
         }
+    }
+
+    /// Returns the shards that have the publications `ids`, and whether all shards have answered.
+    async fn holders(&self, ids: &[PacketId]) -> (BTreeMap<u32, ShardIndex>, bool) {
+        let query = v1::HeldIdsQuery {
+            client_id: self.in_log.client_id.clone(),
+            epoch: self.in_log.session_epoch,
+            packet_ids: ids.iter().map(|id| u32::from(id.0.get())).collect(),
+        };
+        let all: Vec<&Shard> = self.broker.shards.iter().collect();
+        let mut asked = Vec::with_capacity(all.len());
+        for shard in &all {
+            asked.push((self.broker.shards).held_ids(shard, &query, NEW_LEADER_TIMEOUT));
+        }
+        let answers = futures::future::join_all(asked).await;
+        let is_everywhere = answers.iter().all(Option::is_some);
+        let mut holders = BTreeMap::new();
+        for (shard, held) in all.iter().zip(answers) {
+            for id in held.unwrap_or_default() {
+                holders.entry(id).or_insert(shard.index);
+            }
+        }
+        (holders, is_everywhere)
     }
 
     /// Returns the command that frees packet identifier `id` in `shard`, which has the publication.
@@ -164,8 +186,8 @@ impl Search {
 /// The shard that has the publication, as far as this node's replicas know.
 fn holder(broker: &Broker, connection: &log::Connection, id: PacketId) -> Option<ShardIndex> {
     let holds = |shard: &&Shard| {
-        let state = shard.state.lock();
-        state.holds_name(&connection.client_id, connection.session_epoch, id.0.get())
+        let (client_id, epoch) = (&connection.client_id, connection.session_epoch);
+        (shard.replica()).is_some_and(|state| state.holds_name(client_id, epoch, id.0.get()))
     };
     broker.shards.iter().find(holds).map(|shard| shard.index)
 }

@@ -8,18 +8,23 @@
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
 use std::sync::Arc;
+use std::time::Duration;
 
 use meridian_base::runtime;
 use meridian_core::broker::Broker;
-use meridian_core::router::{RoutedMessage, ShardIndex, ShardMap};
-use meridian_core::shards::CommandRefusal;
+use meridian_core::delivery::RetainedScanQuestion;
+use meridian_core::router::{RoutedMessage, ShardIndex, ShardMap, topic};
+use meridian_core::session::Mail;
+use meridian_core::shards::{CommandRefusal, Respondent, Shard, Shards};
 use meridian_mqtt::packet::QoS;
 use meridian_mqtt::session::Delivery;
-use meridian_mqtt::topic::TopicFilter;
+use meridian_mqtt::topic::{PROTOBUF, TopicFilter, TopicName};
 use meridian_mqtt::topic_map::ScanCursor;
+use meridian_proto::cluster::v1;
 use meridian_shard::{Offset, Reply, log};
 use prost::Message as _;
 
+use super::link::AcceptedClient;
 use super::queue::QueueProgress;
 use super::scope::SessionScope;
 
@@ -31,6 +36,10 @@ const PAGE_BYTES_MAX: usize = 256 << 10;
 /// page.
 const VISITS_MAX: usize = 1024;
 const STEPS_MAX: usize = 16;
+/// No further question to another node begins for a page after this time.
+const PAGE_TIMEOUT: Duration = Duration::from_millis(200);
+/// Pause before other nodes are asked again that have not answered.
+const RETRY_DELAY: Duration = Duration::from_secs(3);
 
 /// The search for the retained messages of one subscription.
 #[derive(Debug)]
@@ -48,11 +57,111 @@ pub(super) struct Scan {
     pub(super) map: Option<Arc<ShardMap>>,
 }
 
+impl Scan {
+    /// Adds a message that `shard` retains under `topic` to the page.
+    fn take(
+        &self,
+        shard: ShardIndex,
+        found: (&TopicName, &log::Retained),
+        page: &mut RetainedPage,
+    ) {
+        let (topic, retained) = found;
+        let has_left = |map: &Arc<ShardMap>| map.topic_has_left(shard, topic);
+        if self.map.as_ref().is_some_and(has_left) {
+            return;
+        }
+        let message = match self.filter.pattern().starts_with(PROTOBUF) {
+            true => RoutedMessage::retained_in_protobuf(retained),
+            false => RoutedMessage::from_retained(retained),
+        };
+        if let Some(message) = message {
+            page.take(&message, self);
+        }
+    }
+
+    /// Goes on at `cursor`, or without one in the next shard.
+    fn go_on(&mut self, cursor: Option<ScanCursor>) {
+        if cursor.is_none() {
+            self.shards.pop_front();
+        }
+        self.cursor = cursor;
+    }
+
+    /// Reads on in the replica of this node. Returns false if there is none.
+    fn read(&mut self, shard: &Shard, below: Offset, page: &mut RetainedPage) -> bool {
+        let Some(state) = shard.replica() else {
+            return false;
+        };
+        let from = (self.cursor.take(), VISITS_MAX);
+        let plain = self.filter.without_protobuf();
+        let filter = plain.as_ref().unwrap_or(&self.filter);
+        let rest = state.scan_retained(filter, from, below, page.now_ms, |topic, retained| {
+            self.take(shard.index, (topic, retained), page);
+            match page.is_full() {
+                true => ControlFlow::Break(()),
+                false => ControlFlow::Continue(()),
+            }
+        });
+        self.go_on(rest);
+        true
+    }
+
+    /// Reads on in the replica of another node. Returns false if none has answered.
+    async fn ask(
+        &mut self,
+        (shards, shard): (&Shards, &Shard),
+        below: Offset,
+        page: &mut RetainedPage,
+    ) -> bool {
+        let plain = self.filter.without_protobuf();
+        let query = v1::RetainedScanQuery {
+            filter: plain.as_ref().unwrap_or(&self.filter).as_str().to_owned(),
+            cursor: self.cursor.clone().map(String::from),
+            below: below.0,
+            known_end: shard.known_end().max(below).0,
+            now_ms: page.now_ms,
+            messages_max: u32::try_from(page.room - page.count()).unwrap_or(u32::MAX),
+        };
+        let asked = shards.ask(shard, &RetainedScanQuestion, query, Respondent::Replica);
+        let answer = match asked.await {
+            Ok(answer) => answer,
+            // Only an empty shard is removed.
+            Err(_) if shard.is_removed() => v1::RetainedScanAnswer::default(),
+            Err(error) => {
+                tracing::debug!(%error, "Retained messages for a subscription are late");
+                return false;
+            }
+        };
+        for found in &answer.messages {
+            if let (Some(topic), Some(retained)) = (topic(&found.topic), &found.retained) {
+                self.take(shard.index, (&topic, retained), page);
+            }
+        }
+        self.go_on(answer.cursor.map(ScanCursor::from));
+        true
+    }
+
+    /// Splits off the search in the first shard.
+    fn split_first(&mut self) -> Scan {
+        Scan {
+            filter: self.filter.clone(),
+            qos: self.qos,
+            subscription_ids: self.subscription_ids.clone(),
+            shards: self.shards.pop_front().into_iter().collect(),
+            cursor: self.cursor.take(),
+            map: self.map.clone(),
+        }
+    }
+}
+
 /// The scans of one session.
 #[derive(Debug, Default)]
 pub(super) struct Scans {
     /// Oldest first.
     open: VecDeque<Scan>,
+    /// Scans of one shard each, for which no other node has answered. They wait for
+    /// [`Mail::RetainedDue`], so that the client is served meanwhile.
+    postponed: Vec<Scan>,
     /// Messages that were found, but that the home shard refused.
     refused: Vec<log::QueuedMessage>,
 }
@@ -60,65 +169,70 @@ pub(super) struct Scans {
 impl Scans {
     /// Keeps only the scans that find messages for a queue, and whose subscription `lasts`.
     pub(super) fn keep_queued(&mut self, lasts: impl Fn(&TopicFilter) -> bool) {
+        self.open.extend(self.postponed.drain(..));
         self.open
             .retain(|scan| scan.qos > QoS::AtMostOnce && lasts(&scan.filter));
     }
 
-    /// Whether nothing is left to be found or queued.
+    /// Whether nothing is left that can be found or queued now.
     pub(super) fn are_done(&self) -> bool {
         self.refused.is_empty() && self.open.iter().all(|scan| scan.shards.is_empty())
     }
 
+    /// Whether some shards could not be searched.
+    pub(super) fn are_postponed(&self) -> bool {
+        !self.postponed.is_empty()
+    }
+
     /// Returns the next messages for the queue of a persistent session: about `room` at most, and
     /// none if the topics that were visited have none.
-    pub(super) fn next_queued(&mut self, broker: &Broker, room: usize) -> Vec<log::QueuedMessage> {
+    pub(super) async fn next_queued(
+        &mut self,
+        broker: &Broker,
+        room: usize,
+    ) -> Vec<log::QueuedMessage> {
         if !self.refused.is_empty() {
             return std::mem::take(&mut self.refused);
         }
         let room = room.min(PAGE_MESSAGES_MAX);
-        self.next_page(broker, room, true).queued
+        self.next_page(broker, room, true).await.queued
     }
 
     /// Returns the next page, with no more than `room` messages.
-    fn next_page(&mut self, broker: &Broker, room: usize, is_persistent: bool) -> RetainedPage {
-        let mut page = RetainedPage::default();
-        let now_ms = broker.dispatch.clocks.message_ms();
-        let mut steps = 0;
+    async fn next_page(
+        &mut self,
+        broker: &Broker,
+        room: usize,
+        is_persistent: bool,
+    ) -> RetainedPage {
+        let mut page = RetainedPage {
+            room,
+            is_persistent,
+            now_ms: broker.dispatch.clocks.message_ms(),
+            ..Default::default()
+        };
+        let (mut steps, begun) = (0, runtime::now());
         while let Some(scan) = self.open.front_mut()
-            && !page.is_full(room)
+            && !page.is_full()
             && steps < STEPS_MAX
         {
             steps += 1;
-            let Some((shard, below)) = scan.shards.front().copied() else {
+            let Some((index, below)) = scan.shards.front().copied() else {
                 self.open.pop_front();
                 continue;
             };
-            let from = (scan.cursor.take(), VISITS_MAX);
-            let plain = scan.filter.without_protobuf();
-            let filter = plain.as_ref().unwrap_or(&scan.filter);
-            let state = broker.shards.get(shard).state.lock();
-            let rest = state.scan_retained(filter, from, below, now_ms, |topic, retained| {
-                let has_left = |map: &Arc<ShardMap>| map.topic_has_left(shard, topic);
-                if scan.map.as_ref().is_some_and(has_left) {
-                    return ControlFlow::Continue(());
-                }
-                let message = match plain {
-                    Some(_) => RoutedMessage::retained_in_protobuf(retained),
-                    None => RoutedMessage::from_retained(retained),
-                };
-                if let Some(message) = message {
-                    page.take(&message, scan, is_persistent, now_ms);
-                }
-                if page.is_full(room) {
-                    ControlFlow::Break(())
-                } else {
-                    ControlFlow::Continue(())
-                }
-            });
-            if rest.is_none() {
-                scan.shards.pop_front();
+            let shard = broker.shards.get(index);
+            if scan.read(shard, below, &mut page) {
+                continue;
             }
-            scan.cursor = rest;
+            let has_failed = self.postponed.iter().any(|late| late.shards[0].0 == index);
+            let shards = (&*broker.shards, shard);
+            if has_failed || !Box::pin(scan.ask(shards, below, &mut page)).await {
+                self.postponed.push(scan.split_first());
+            }
+            if runtime::since(begun) >= PAGE_TIMEOUT {
+                break;
+            }
         }
         page
     }
@@ -132,13 +246,18 @@ pub(super) struct RetainedPage {
     /// Messages that are sent directly.
     pub(super) direct: Vec<Delivery>,
     bytes: usize,
+    /// Maximum number of messages.
+    room: usize,
+    /// Whether the session has a replicated queue.
+    is_persistent: bool,
+    now_ms: i64,
 }
 
 impl RetainedPage {
-    fn take(&mut self, retained: &RoutedMessage, scan: &Scan, is_persistent: bool, now_ms: i64) {
+    fn take(&mut self, retained: &RoutedMessage, scan: &Scan) {
         let qos = scan.qos.min(retained.qos);
         let ids = scan.subscription_ids.clone();
-        if is_persistent && qos > QoS::AtMostOnce {
+        if self.is_persistent && qos > QoS::AtMostOnce {
             let queued = log::QueuedMessage {
                 message: Some(retained.to_message()),
                 qos: qos as u32,
@@ -149,14 +268,18 @@ impl RetainedPage {
             self.bytes += queued.encoded_len();
             self.queued.push(queued);
         } else {
-            let delivery = retained.delivery(qos, true, ids, now_ms, None);
+            let delivery = retained.delivery(qos, true, ids, self.now_ms, None);
             self.bytes += delivery.bytes();
             self.direct.push(delivery);
         }
     }
 
-    fn is_full(&self, room: usize) -> bool {
-        self.queued.len() + self.direct.len() >= room || self.bytes >= PAGE_BYTES_MAX
+    fn count(&self) -> usize {
+        self.queued.len() + self.direct.len()
+    }
+
+    fn is_full(&self) -> bool {
+        self.count() >= self.room || self.bytes >= PAGE_BYTES_MAX
     }
 
     fn is_empty(&self) -> bool {
@@ -173,6 +296,14 @@ impl RetainedScans {
     pub(super) fn forget(&mut self, gone: &[TopicFilter]) {
         if let Some(scans) = &mut self.0 {
             scans.open.retain(|scan| !gone.contains(&scan.filter));
+            scans.postponed.retain(|scan| !gone.contains(&scan.filter));
+        }
+    }
+
+    /// Goes on with the scans for which no other node had answered.
+    pub(super) fn resume(&mut self) {
+        if let Some(scans) = &mut self.0 {
+            scans.open.extend(scans.postponed.drain(..));
         }
     }
 
@@ -183,7 +314,9 @@ impl RetainedScans {
     /// Returns how many retained messages may be brought now: none if no scan is open, or if the
     /// client has enough to take.
     pub(super) fn room(&self, scope: &SessionScope<'_>, queue: &QueueProgress) -> usize {
-        if self.0.is_none() || scope.session.waiting().0 >= PAGE_MESSAGES_MAX || queue.more {
+        let is_open = |scans: &Scans| !scans.open.is_empty() || !scans.are_postponed();
+        let is_open = self.0.as_deref().is_some_and(is_open);
+        if !is_open || scope.session.waiting().0 >= PAGE_MESSAGES_MAX || queue.more {
             return 0;
         }
         let link = scope.link;
@@ -207,12 +340,25 @@ impl RetainedScans {
     }
 
     /// Returns the next page, with no more than `room` messages.
-    pub(super) fn next_page(&mut self, scope: &SessionScope<'_>, room: usize) -> RetainedPage {
+    pub(super) async fn next_page(
+        &mut self,
+        broker: &Broker,
+        link: &AcceptedClient,
+        room: usize,
+    ) -> RetainedPage {
         let Some(scans) = self.0.as_mut().filter(|_| room > 0) else {
             return RetainedPage::default();
         };
-        let page = scans.next_page(scope.broker, room, scope.link.handle.is_persistent());
-        if scans.open.is_empty() {
+        let (had_postponed, is_persistent) = (scans.are_postponed(), link.handle.is_persistent());
+        let page = scans.next_page(broker, room, is_persistent).await;
+        if scans.are_postponed() && !had_postponed {
+            let (session, connection) = (Arc::clone(&link.handle), link.connection);
+            let _detached = runtime::spawn(async move {
+                runtime::sleep(RETRY_DELAY).await;
+                session.notify(connection, Mail::RetainedDue);
+            });
+        }
+        if scans.open.is_empty() && !scans.are_postponed() {
             self.0 = None;
         }
         page
@@ -226,7 +372,7 @@ impl RetainedScans {
         queue: &mut QueueProgress,
         room: usize,
     ) -> bool {
-        let page = self.next_page(scope, room);
+        let page = self.next_page(scope.broker, scope.link, room).await;
         let has_found = !page.is_empty();
         if !has_found {
             // Many topics may have been visited for nothing: other tasks have their turn.

@@ -97,8 +97,8 @@ impl ClientSubscriptions {
         let map = scope.broker.shards.map();
         let filters = subscribe.filters.iter().map(|wanted| &wanted.filter);
         let reached = reached(&map, filters);
-        if !scope.broker.is_alone || reached.iter().any(|shard| published.may_include(*shard)) {
-            Box::pin(published.catch_up(scope.broker, reached)).await;
+        if !catch_up(scope.broker, published, &reached).await {
+            return scope.disconnect_unavailable();
         }
         let mut results = SubscribeResults::default();
         let mut reasons = Vec::with_capacity(subscribe.filters.len());
@@ -127,7 +127,7 @@ impl ClientSubscriptions {
         } else {
             0
         };
-        let page = self.scans.next_page(&scope, room);
+        let page = self.scans.next_page(scope.broker, link, room).await;
         let is_nothing = results.subscriptions.is_empty() && page.queued.is_empty();
         if !is_nothing
             && let Some(command) = link.add_to_session(results.subscriptions, page.queued)
@@ -241,6 +241,20 @@ impl ClientSubscriptions {
     }
 }
 
+/// Waits for the earlier publications in the `reached` shards. Returns false if this node has not
+/// heard of one of them yet, and so cannot tell its new events from old ones.
+async fn catch_up(
+    broker: &Broker,
+    published: &mut PendingShards,
+    reached: &BTreeSet<ShardIndex>,
+) -> bool {
+    if !broker.is_alone || reached.iter().any(|shard| published.may_include(*shard)) {
+        Box::pin(published.catch_up(broker, reached)).await;
+    }
+    let has_cursor = |shard: &ShardIndex| broker.shards.get(*shard).has_event_cursor();
+    reached.iter().all(has_cursor)
+}
+
 /// Checks whether the client may have a subscription. Returns its filter, and whether it is
 /// new.
 fn check(
@@ -306,16 +320,12 @@ fn put_in_place(
     if is_new {
         handle.filters.lock().insert(filter.clone());
     }
-    let place = |shard: &ShardIndex| {
-        // The lock keeps entries from being applied between the two reads of the offset. They would
-        // be neither events nor retained messages.
-        let state = broker.shards.get(*shard).state.lock();
-        if !is_continued {
-            route.place(*shard, state.next_offset());
-        }
-        (*shard, state.next_offset())
-    };
-    reach.shards().iter().map(place).collect()
+    // One offset is the first event and the end of the retained messages. Between two offsets,
+    // messages would be neither.
+    let place = |shard: &ShardIndex| (*shard, broker.following.place(route, *shard, is_continued));
+    let placed = reach.shards().iter().map(place).collect();
+    broker.following.follow_moves(route);
+    placed
 }
 
 /// The shards that have topics of these filters. A geo-subscription needs no shard to catch up,

@@ -82,7 +82,7 @@ pub(super) async fn keep(scans: RetainedScans, link: &AcceptedClient, broker: &B
             );
             return;
         }
-        let retained = scans.next_queued(broker, room.messages);
+        let retained = scans.next_queued(broker, room.messages).await;
         if retained.is_empty() {
             // Many topics may have been visited for nothing: other tasks have their turn.
             tokio::task::yield_now().await;
@@ -106,5 +106,11 @@ pub(super) async fn keep(scans: RetainedScans, link: &AcceptedClient, broker: &B
             );
             return;
         }
+    }
+    if scans.are_postponed() {
+        tracing::warn!(
+            client = %link.client_id,
+            "No replica of a shard answers: the retained messages that were not sent yet are lost"
+        );
     }
 }

@@ -29,7 +29,7 @@ pub(super) async fn unsubscribe(
     let mut reached = reached(&scope.broker.shards.map(), &unsubscribe.filters);
     reached.retain(|shard| published.may_include(*shard));
     if !reached.is_empty() {
-        Box::pin(published.catch_up(scope.broker, reached)).await;
+        Box::pin(published.catch_up(scope.broker, &reached)).await;
     }
     let mut reasons = Vec::with_capacity(unsubscribe.filters.len());
     let mut gone: Vec<TopicFilter> = Vec::new();

@@ -150,12 +150,16 @@ impl IngestBackend {
     }
 
     /// Whether a message to `topic` keeps a tenant within its limit of devices.
-    pub(super) fn admits_device(&self, of_client: &ClientTenant, topic: &TopicName) -> bool {
-        let is_admitted = self.broker.admits_device(&of_client.tenant, topic);
+    pub(super) async fn admits_device(
+        &self,
+        of_client: &ClientTenant,
+        topic: &TopicName,
+    ) -> Result<bool, CommandRefusal> {
+        let is_admitted = self.broker.admits_device(&of_client.tenant, topic).await?;
         if !is_admitted {
             count_refused(PublicationRefusal::TooManyDevices);
         }
-        is_admitted
+        Ok(is_admitted)
     }
 
     /// Tells the operator if the credentials of a client are bound to another id than `asked`.

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use meridian_base::runtime;
 use meridian_core::geo::DeviceRegions;
 use meridian_core::router::RoutedMessage;
+use meridian_core::shards::CommandRefusal;
 use meridian_core::tenants::{ClientTenant, region_of_app};
 use meridian_mqtt::text::Text;
 use meridian_mqtt::topic::TopicName;
@@ -25,6 +26,11 @@ pub(super) struct IngestPublisher {
     regions: DeviceRegions,
 }
 
+fn not_stored(refused: CommandRefusal) -> HttpProblem {
+    let detail = format!("the message was not stored: {refused}; send it again");
+    HttpProblem::unavailable(detail).retry_after(RETRY_AFTER)
+}
+
 impl IngestPublisher {
     pub(super) fn new(backend: IngestBackend, regions: DeviceRegions) -> Self {
         IngestPublisher { backend, regions }
@@ -38,7 +44,7 @@ impl IngestPublisher {
     ) -> Result<(), HttpProblem> {
         sender.check(&message.topic)?;
         if let Some(of_client) = &sender.tenant {
-            self.check_limits(of_client, &message.topic)?;
+            self.check_limits(of_client, &message.topic).await?;
         }
         let (bytes, payload_bytes) = (message.bytes(), message.payload.len());
         self.backend.take_rate(sender, bytes).map_err(|wait| {
@@ -56,21 +62,23 @@ impl IngestPublisher {
         if let (Some(of_client), Ok(())) = (&sender.tenant, &published) {
             of_client.meter.received(payload_bytes);
         }
-        published.map_err(|refused| {
-            let detail = format!("the message was not stored: {refused}; send it again");
-            HttpProblem::unavailable(detail).retry_after(RETRY_AFTER)
-        })
+        published.map_err(not_stored)
     }
 
     /// Whether the limits of a tenant allow one more message to `topic`.
-    fn check_limits(&self, of_client: &ClientTenant, topic: &TopicName) -> Result<(), HttpProblem> {
+    async fn check_limits(
+        &self,
+        of_client: &ClientTenant,
+        topic: &TopicName,
+    ) -> Result<(), HttpProblem> {
         let name = &of_client.tenant.name;
         if let Some(ready) = of_client.ready() {
             let detail = format!("tenant {name} publishes faster than its limit publish_rate");
             let wait = ready.saturating_duration_since(runtime::now());
             return Err(HttpProblem::too_many(detail).retry_after(wait));
         }
-        if self.backend.admits_device(of_client, topic) {
+        let is_admitted = self.backend.admits_device(of_client, topic).await;
+        if is_admitted.map_err(not_stored)? {
             return Ok(());
         }
         Err(HttpProblem::forbidden(format!(

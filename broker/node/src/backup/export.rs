@@ -1,15 +1,17 @@
 //! Sends the data of a running node.
 //!
-//! `store at one moment ─► **export** ─► stream`. This node's copies of all shards are read at one
-//! moment, while the node goes on. The meta group is read after them: fences and regions reach it
-//! first, so no shard refers to anything that is missing there.
+//! `store at one moment ─► **export** ─► stream`. This node's copies of the shards are read at one
+//! moment, while the node goes on. Other nodes read the shards that it lacks, at the same moment.
+//! The meta group is read after them: fences and regions reach it first, so no shard refers to
+//! anything that is missing there.
 
-use std::io::{self, Write};
+use std::io::{self, Write as _};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use futures::future::join_all;
 use meridian_auth::{read_users, users_to_text};
 use meridian_core::shards::StateSource;
 use meridian_raft::Storage;
@@ -17,14 +19,17 @@ use meridian_shard::{META_GROUP, fences_revision, label_of};
 use tokio::sync::mpsc;
 
 use super::entry_id::last_entries;
+use super::frames::FrameSender;
+use super::progress::{Progress, ShardSources, contents};
 use super::records::{ancestry, identity, last_s};
-use super::stream::{BackupOrigin, DATA_BYTES_MAX, FileContent, Note, Summary, data_frame};
+use super::remote_export::{RemoteExport, RemoteParts};
+use super::stream::{BackupOrigin, FileContent, Note, Summary};
 use crate::node::Node;
 
-/// Number of frames that wait for the receiver.
-const WAITING_MAX: usize = 4;
 /// How long the meta group may take to catch up with the shards.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long the replica of a shard may take to catch up with its leader.
+const SHARD_TIMEOUT: Duration = Duration::from_secs(2);
 /// The files that no backup contains.
 const LEFT_OUT: &str = "the configuration file, certificates, keys, tokens and other secrets, and the files of sinks \
                         (dead letters, events that are not uploaded yet)";
@@ -48,6 +53,22 @@ pub enum ExportError {
     Moving { region: String },
     #[error("this node lacks entries of some shards: try again, or ask another node with --api")]
     Behind,
+    #[error(
+        "another node cannot send the shards that this node does not store ({reason}): try again"
+    )]
+    Remote { reason: String },
+}
+
+/// Lets this node read its shards for the backups of nodes that do not store them.
+pub fn answer_other_nodes(node: &Node) {
+    if let Some(storage) = node.cluster.groups.backend.storage() {
+        node.shards.questions.register(Progress(storage.clone()));
+        node.shards.questions.register(RemoteExport {
+            storage: storage.clone(),
+            vitals: Arc::downgrade(&node.cluster.vitals),
+            open: Default::default(),
+        });
+    }
 }
 
 /// Begins to send the data of the cluster. The frames are those of `super::stream`.
@@ -61,14 +82,26 @@ pub async fn export(
         return Err(ExportError::Moving { region });
     }
     let begun_ms = node.cluster.tracking.dispatch.clocks.now_ms();
-    if !node.broker.tracking.catch_up_all().await {
+    let groups = group_names(node);
+    let sources = ShardSources::of(&node.shards);
+    let own = sources
+        .own
+        .iter()
+        .filter_map(|name| node.shards.named(name));
+    let caught_up = join_all(own.map(|shard| shard.catch_up(SHARD_TIMEOUT))).await;
+    if !node.shards.are_open() || caught_up.contains(&false) || !sources.unknown.is_empty() {
         return Err(ExportError::Behind);
     }
-    let (frames, ready) = mpsc::channel(WAITING_MAX);
+    let remote = RemoteParts::begin(&node.shards, sources.others).await;
+    let remote = remote.map_err(|reason| ExportError::Remote { reason })?;
+    let (frames, ready) = FrameSender::channel(&node.cluster.vitals);
     let export = Export {
         node: Arc::clone(node),
         paths,
         storage,
+        groups,
+        own: sources.own,
+        remote,
         frames,
         begun_ms,
     };
@@ -76,11 +109,10 @@ pub async fn export(
     Ok(ready)
 }
 
-/// The highest revision of the fences in the shards of a node.
-pub(super) fn newest_fences(node: &Node) -> u64 {
-    let shards = node.shards.iter();
-    let revisions = shards.map(|shard| shard.state.lock().fences().revision);
-    revisions.max().unwrap_or_default()
+/// The meta group and all shards, also those without a replica here.
+fn group_names(node: &Node) -> Vec<String> {
+    let shards = node.shards.iter().map(|shard| shard.name.clone());
+    shards.chain([META_GROUP.to_owned()]).collect()
 }
 
 /// A region whose data are moving between shards, if there is one.
@@ -97,7 +129,12 @@ struct Export {
     node: Arc<Node>,
     paths: AuthPaths,
     storage: Storage,
-    frames: mpsc::Sender<Bytes>,
+    /// The meta group and all shards, at the beginning.
+    groups: Vec<String>,
+    /// The shards that this node reads itself.
+    own: Vec<String>,
+    remote: RemoteParts,
+    frames: FrameSender,
     /// See [`Summary::begun_ms`].
     begun_ms: i64,
 }
@@ -108,8 +145,7 @@ impl Export {
             tracing::warn!(%error, "Could not complete a backup");
             Note::Failed(error.to_string())
         });
-        // The receiver may be gone.
-        let _gone = self.frames.blocking_send(last.to_frame());
+        self.frames.end(&last);
     }
 
     /// Sends everything but the last note, and returns that.
@@ -122,17 +158,25 @@ impl Export {
             ancestry: ancestry(node),
             last_backup_s: last_s(node),
         };
-        self.send(Note::Begin(origin).to_frame())?;
-        let groups = node.cluster.groups.names();
-        let (meta, shards) = groups.split_at(1);
-        let begin = |group: &str| self.begin(FileContent::Group(group.to_owned()));
-        let devices = node.shards.iter();
-        let devices = devices.map(|shard| shard.state.lock().positions().len() as u64);
-        let devices = devices.sum();
-        let mut entries = meridian_raft::export(&self.storage, shards, begin)?;
-        self.wait_for_fences()?;
-        entries.extend(meridian_raft::export(&self.storage, meta, begin)?);
-        if node.cluster.groups.names() != groups || moving_region(node).is_some() {
+        self.frames.send(Note::Begin(origin).to_frame())?;
+        let begin = |group: &str| self.frames.begin(FileContent::Group(group.to_owned()));
+        let mut entries = meridian_raft::export(&self.storage, &self.own, begin)?;
+        let own = contents(&node.shards, &self.own).map_err(io::Error::other)?;
+        let (mut devices, mut fences) = (own.devices, own.fences_revision);
+        for part in self.remote.send(&self.frames)? {
+            devices += part.devices;
+            fences = fences.max(part.fences_revision);
+            entries.extend(part.last_entries);
+        }
+        self.wait_for_fences(fences)?;
+        let meta = [META_GROUP.to_owned()];
+        entries.extend(meridian_raft::export(&self.storage, &meta, begin)?);
+        if let Some(empty) = (self.groups.iter()).find(|group| !entries.contains_key(*group)) {
+            return Err(io::Error::other(format!(
+                "the replica of {empty} has moved to another node meanwhile: try again"
+            )));
+        }
+        if group_names(node) != self.groups || moving_region(node).is_some() {
             return Err(io::Error::other(
                 "the shard of a region was added, split or removed meanwhile: try again",
             ));
@@ -149,9 +193,8 @@ impl Export {
         })
     }
 
-    /// Waits until the store has all fences of the shards in the meta group, too.
-    fn wait_for_fences(&self) -> io::Result<()> {
-        let newest = newest_fences(&self.node);
+    /// Waits until the store has the `newest` fences of the shards in the meta group, too.
+    fn wait_for_fences(&self, newest: u64) -> io::Result<()> {
         let begun = Instant::now();
         while fences_revision(&StateSource(&self.storage.reader(META_GROUP))) < newest {
             if begun.elapsed() > CATCH_UP_TIMEOUT {
@@ -186,50 +229,8 @@ impl Export {
     }
 
     fn send_file(&self, content: FileContent, text: &str) -> io::Result<()> {
-        let mut file = self.begin(content)?;
+        let mut file = self.frames.begin(content)?;
         file.write_all(text.as_bytes())?;
         file.flush()
-    }
-
-    /// Begins a file.
-    fn begin(&self, content: FileContent) -> io::Result<Data<'_>> {
-        self.send(Note::File(content).to_frame())?;
-        Ok(Data {
-            export: self,
-            waiting: Vec::new(),
-        })
-    }
-
-    fn send(&self, frame: Bytes) -> io::Result<()> {
-        if self.node.cluster.vitals.is_stopping() {
-            return Err(io::Error::other("the node stops"));
-        }
-        let sent = self.frames.blocking_send(frame);
-        sent.map_err(|_| io::Error::other("the receiver has closed the connection"))
-    }
-}
-
-/// Sends the bytes of a file. A frame ends at each flush, so that it has a whole part of a state.
-struct Data<'a> {
-    export: &'a Export,
-    waiting: Vec<u8>,
-}
-
-impl Write for Data<'_> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let taken = bytes.len().min(DATA_BYTES_MAX - self.waiting.len());
-        self.waiting.extend_from_slice(&bytes[..taken]);
-        if self.waiting.len() == DATA_BYTES_MAX {
-            self.flush()?;
-        }
-        Ok(taken)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        if !self.waiting.is_empty() {
-            self.export.send(data_frame(&self.waiting))?;
-            self.waiting.clear();
-        }
-        Ok(())
     }
 }

@@ -14,10 +14,11 @@ use meridian_base::throttle::SharedRates;
 use meridian_cluster::{Member, MemberOptions};
 use meridian_core::accounts::CurrentAccounts;
 use meridian_core::agreed::{Agreed, LogFormat, SinkTopics};
-use meridian_core::areas::{Areas, LocalPositions};
+use meridian_core::areas::{Areas, ShardPositions};
 use meridian_core::broker::Broker;
 use meridian_core::delivery::{
-    Dispatch, FollowUp, FollowUps, OfflineQueueLimit, Peers, RedeliveryQueue, ReturnedMessage,
+    Dispatch, FollowUp, FollowUps, Following, OfflineQueueLimit, Peers, RedeliveryQueue,
+    ReturnedMessage,
 };
 use meridian_core::geo::{FixHistory, GeoInputs};
 use meridian_core::limits::MAILBOX_LIMITS;
@@ -29,7 +30,7 @@ use meridian_core::shards::{
 };
 use meridian_core::sys::SysTopics;
 use meridian_core::tenants::TenantTopicsByUser;
-use meridian_core::tracking::{Crossed, Freshness, LargeMessages, Tracking};
+use meridian_core::tracking::{Crossed, Freshness, LargeMessages, Tracking, register_questions};
 use meridian_mqtt::topic::TopicFilter;
 use meridian_raft::{Group, OpenGroupError, Transport};
 use meridian_shard::{FenceCatalog, META_GROUP, MemoryStore, MetaState, NodeRun, Offset};
@@ -176,6 +177,7 @@ fn tracking(
         transport.clone(),
         base.dispatch.peers.clone(),
     );
+    register_questions(&base.shards);
     Tracking {
         id: options.id,
         is_alone: options.cluster.is_none(),
@@ -193,6 +195,8 @@ fn tracking(
         redirects: base.shared.redirects.clone(),
         freshness: Freshness::default(),
         crossed: Crossed::default(),
+        places: Default::default(),
+        searches: Default::default(),
         large_messages: LargeMessages::default(),
         fence_attachments: Default::default(),
     }
@@ -212,8 +216,15 @@ fn replicas(
         .or_else(quarter)
         .unwrap_or(u64::MAX);
     let history = HistoryKeeper::new(Arc::clone(&base.shards), Arc::clone(&meta.state), bytes_max);
+    let following = Following::new(
+        options.id,
+        Arc::clone(&base.shards),
+        Arc::clone(&base.registry),
+        Arc::clone(&base.dispatch),
+    );
     Replicas {
         history: Arc::new(history),
+        following: Arc::new(following),
         backend: Arc::clone(backend),
         shared: base.shared,
         event_limits: options.limits.of_events(),
@@ -250,7 +261,7 @@ fn broker(options: NodeOptions, cluster: &Member) -> Broker {
     let limits = options.limits;
     let (client_rates, user_rates) = limits.publish_rates();
     let retained_quota = RetainedQuota::new(limits.max_retained_per_user, Arc::clone(&memory));
-    let positions = Arc::new(LocalPositions::new(Arc::clone(&cluster.groups.shards)));
+    let positions = Arc::new(ShardPositions::new(Arc::clone(&cluster.groups.shards)));
     let connected_members = {
         let dispatch = Arc::clone(&dispatch);
         move |group: &TopicFilter| dispatch.subscriptions.connected_members(group)
@@ -273,6 +284,7 @@ fn broker(options: NodeOptions, cluster: &Member) -> Broker {
         counters: Arc::clone(&dispatch.counters),
         dispatch,
         registry: Arc::clone(&cluster.clients.registry),
+        following: Arc::clone(&cluster.regions.replicas.following),
         areas: Arc::new(areas),
         tracking: Arc::clone(&cluster.tracking),
         references: Arc::clone(&cluster.references),

@@ -10,10 +10,10 @@ use meridian_base::runtime;
 use meridian_base::startup::{REACH_TIMEOUT, StartError, Startup};
 use meridian_cluster::{
     Calls, FirstStart, JoiningNode, PasswordFetcher, QUORUM_TIMEOUT, absent_nodes, adopt_settings,
-    adopt_sink_topics, bootstrap_or_join, missing_section_in, role_on_disk, run_exports,
-    run_kept_out, run_links, run_lost_directory, run_members, run_new_regions, run_presence,
-    run_readiness, run_region_moves, run_regions, run_removal, run_seeds, run_standby, run_verify,
-    run_vitals, watch_lease,
+    adopt_sink_topics, bootstrap_or_join, missing_section_in, role_on_disk, run_balance,
+    run_exports, run_kept_out, run_links, run_lost_directory, run_members, run_new_regions,
+    run_presence, run_readiness, run_region_moves, run_regions, run_removal, run_seeds,
+    run_standby, run_verify, run_vitals, watch_lease,
 };
 use meridian_core::accounts::CurrentAccounts;
 use meridian_core::areas;
@@ -121,7 +121,7 @@ impl Node {
     }
 
     /// Starts a node of a cluster in a simulation, with the groups and the transport of the
-    /// simulation. Its members are those that the meta group begins with, and do not change.
+    /// simulation. Its nodes are those that the meta group begins with.
     ///
     /// # Errors
     /// [`StartError`].
@@ -156,6 +156,8 @@ impl Node {
         let node = Arc::new(Node::new(options, identity.incarnation, backend, parts));
         let cluster = &node.cluster;
         node.refuse_missing_section()?;
+        let prepared = meridian_cluster::prepare_role(cluster).await;
+        prepared.map_err(StartError::Configuration)?;
         cluster.others.know_members();
         calls.serve(cluster);
         node.run_membership(&stopped);
@@ -180,6 +182,7 @@ impl Node {
             });
         }
         node.run_beside(inboxes, verify_every, &stopped);
+        cluster.allow_replica_tasks();
         node.wait_for_right_to_serve(asked, startup).await?;
         node.wait_until_served(startup).await?;
         Ok(node)
@@ -296,6 +299,9 @@ impl Node {
             stopped.clone(),
         ));
         self.spawn(run_presence(Arc::clone(node), stopped.clone()));
+        if node.member.is_some() && node.groups.backend.changes_members() {
+            self.spawn(run_members(Arc::clone(&node.placer), stopped.clone()));
+        }
         if self.cluster.member.is_some() && self.cluster.groups.backend.storage().is_some() {
             self.spawn(run_links(links(), membership(), stopped.clone()));
             let (readiness, registry) = (
@@ -303,7 +309,6 @@ impl Node {
                 Arc::clone(&node.clients.registry),
             );
             self.spawn(run_kept_out(readiness, registry, stopped.clone()));
-            self.spawn(run_members(Arc::clone(&node.placer), stopped.clone()));
             self.spawn(run_removal(membership(), stopped.clone()));
             self.spawn(run_seeds(Arc::clone(&node.others), stopped.clone()));
         }
@@ -336,6 +341,7 @@ impl Node {
         let (broker, dispatch) = (&self.broker, &self.broker.dispatch);
         self.spawn(run_follow_ups(
             Arc::clone(&self.shards),
+            Arc::clone(&broker.tracking.meta),
             Arc::clone(&broker.access),
             Arc::clone(&broker.retained_quota),
             Arc::clone(&dispatch.clocks),
@@ -357,6 +363,7 @@ impl Node {
             let (membership, vitals) = (Arc::clone(&node.membership), Arc::clone(&node.vitals));
             self.spawn(run_new_regions(regions(), membership, stopped.clone()));
             self.spawn(run_exports(groups(), stopped.clone()));
+            self.spawn(run_balance(Arc::clone(node), stopped.clone()));
             self.spawn(run_standby(Arc::clone(&node.standby), stopped.clone()));
             self.spawn(run_lost_directory(groups(), vitals, stopped.clone()));
         }
@@ -370,7 +377,8 @@ impl Node {
         self.spawn(sys::run(observed, stopped.clone()));
         self.spawn(areas::run(Arc::clone(&broker.areas), stopped.clone()));
         let tracking = || Arc::clone(&broker.tracking);
-        self.spawn(run_redirects(tracking(), inboxes.redirected));
+        let usage = broker.tenant_usage.clone();
+        self.spawn(run_redirects(tracking(), usage, inboxes.redirected));
         self.spawn(run_crossings(tracking(), stopped.clone()));
         self.spawn(run_regions(regions(), stopped.clone()));
         self.spawn(run_region_moves(regions(), stopped.clone()));

@@ -5,6 +5,7 @@
 
 mod census;
 mod ledger;
+mod shard_census;
 mod sheet;
 
 use std::collections::{BTreeMap, BTreeSet};

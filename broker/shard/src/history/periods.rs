@@ -14,6 +14,7 @@ use super::days::new_row;
 use super::keys::{self, DAY_MS, HOUR_MS};
 use super::reader::{HistoryReader, ShardRows, decoded, overlaps};
 use crate::log;
+use crate::store::RowKeys;
 
 /// Each period begins at a multiple of this.
 pub(super) const SHORTEST_PERIOD_MS: i64 = HOUR_MS / 4;
@@ -168,12 +169,18 @@ impl HistoryReader<'_> {
     }
 
     /// Calls `visit` with the beginning of each possible period in a range of times, and the shards
-    /// that have its day, until it returns false.
-    fn for_each_period(&self, times: &Range<i64>, visit: &mut dyn FnMut(i64, &Self) -> bool) {
+    /// that have its day, until it returns false. `keys_of`: the rows that it reads of a period.
+    fn for_each_period(
+        &self,
+        times: &Range<i64>,
+        keys_of: &dyn Fn(i64) -> RowKeys,
+        visit: &mut dyn FnMut(i64, &Self) -> bool,
+    ) {
         for (day, shards) in self.days(&(times.start..=times.end), false) {
             let of_day = HistoryReader(shards.into_iter().map(|at| self.0[at]).collect());
             let starts = (day * DAY_MS..(day + 1) * DAY_MS).step_by(SHORTEST_PERIOD_MS as usize);
             let mut starts = starts.filter(|starts_ms| times.contains(starts_ms));
+            of_day.read_ahead(&|| starts.clone().map(keys_of).collect());
             if !starts.all(|starts_ms| visit(starts_ms, &of_day)) {
                 return;
             }
@@ -191,7 +198,8 @@ impl HistoryReader<'_> {
         let starts = keys::hour_of(*times.start()) * HOUR_MS..times.end().saturating_add(1);
         let at_ms = Some(*times.end()).filter(|at_ms| at_ms == times.start());
         let mut devices = BTreeSet::new();
-        self.for_each_period(&starts, &mut |starts_ms, of_day| {
+        let keys_of = |starts_ms| below(keys::of_period(keys::PERIOD, starts_ms));
+        self.for_each_period(&starts, &keys_of, &mut |starts_ms, of_day| {
             let prefix = keys::of_period(keys::PERIOD, starts_ms);
             for shard in &of_day.0 {
                 shard.scan(&prefix, |key, value| {
@@ -218,7 +226,8 @@ impl HistoryReader<'_> {
         visit: &mut dyn FnMut(v1::Figures, Vec<log::Stay>) -> bool,
     ) {
         let mut next_ms = i64::MIN;
-        self.for_each_period(times, &mut |starts_ms, of_day| {
+        let keys_of = |starts_ms| RowKeys::One(keys::of_device_period(device, starts_ms));
+        self.for_each_period(times, &keys_of, &mut |starts_ms, of_day| {
             let row = (starts_ms >= next_ms).then(|| of_day.period_of(device, starts_ms));
             row.flatten().is_none_or(|row| {
                 let figures = row.figures.unwrap_or_default();
@@ -235,7 +244,8 @@ impl HistoryReader<'_> {
         times: &Range<i64>,
         visit: &mut dyn FnMut(v1::Figures) -> bool,
     ) {
-        self.for_each_period(times, &mut |starts_ms, of_day| {
+        let keys_of = |starts_ms| below(keys::of_fence_period(fence, "", starts_ms));
+        self.for_each_period(times, &keys_of, &mut |starts_ms, of_day| {
             let (prefix, mut found) = (keys::of_fence_period(fence, "", starts_ms), Vec::new());
             for shard in &of_day.0 {
                 shard.scan(&prefix, |_, value| found.push(decoded(value)));
@@ -243,6 +253,12 @@ impl HistoryReader<'_> {
             found.into_iter().all(&mut *visit)
         });
     }
+}
+
+/// The keys that begin with `prefix`.
+fn below(prefix: Vec<u8>) -> RowKeys {
+    let end = keys::behind(&prefix);
+    RowKeys::Range(prefix..end)
 }
 
 pub(super) fn seconds(duration_ms: i64) -> i64 {

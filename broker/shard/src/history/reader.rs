@@ -17,7 +17,7 @@ use super::point::{PointRole, TrackPoint};
 use super::{block, open_block, track};
 use crate::keys::{DEVICE, HISTORY_DAY, named};
 use crate::log;
-use crate::store::Rows;
+use crate::store::{RowKeys, Rows};
 
 /// Index rows that are read from one shard at a time.
 const INDEX_ROWS_MAX: usize = 256;
@@ -165,7 +165,15 @@ impl<'a> HistoryReader<'a> {
             let mut rest = places.start.key(kind, name).max(prefix.clone())
                 ..places.end.key(kind, name).min(keys::behind(&prefix));
             while !rest.is_empty() {
-                for (key, values) in self.next_rows(&shards, &mut rest, is_reverse) {
+                let rows = self.next_rows(&shards, &mut rest, is_reverse);
+                if kind != keys::ALERT {
+                    self.read_ahead(&|| {
+                        let indexed = rows.iter();
+                        let keys = indexed.filter_map(|(key, of)| indexed_key(key, name, &of[0]));
+                        keys.map(RowKeys::One).collect()
+                    });
+                }
+                for (key, values) in rows {
                     let row = match of {
                         AlertsOf::Device(_) => {
                             let rows = values.iter().map(|value| decoded::<log::AlertRow>(value));
@@ -207,9 +215,13 @@ impl<'a> HistoryReader<'a> {
     }
 
     fn indexed_alert(&self, key: &[u8], name: &str, device: &[u8]) -> Option<log::AlertRow> {
-        let key =
-            EventPlace::in_key(key, name)?.key(keys::ALERT, std::str::from_utf8(device).ok()?);
+        let key = indexed_key(key, name, device)?;
         self.newest(&key, |row: &log::AlertRow| row.moves)
+    }
+
+    /// See [`Rows::read_ahead`].
+    pub(super) fn read_ahead(&self, keys: &dyn Fn() -> Vec<RowKeys>) {
+        self.0.iter().for_each(|shard| shard.rows.read_ahead(keys));
     }
 
     /// Takes the next rows of `rest` from some shards. Each key has the values of all of them.
@@ -240,6 +252,11 @@ impl<'a> HistoryReader<'a> {
         }
         rows
     }
+}
+
+/// The key of the alert to which a row of the index `name` leads.
+fn indexed_key(key: &[u8], name: &str, device: &[u8]) -> Option<Vec<u8>> {
+    Some(EventPlace::in_key(key, name)?.key(keys::ALERT, std::str::from_utf8(device).ok()?))
 }
 
 /// Whether a box touches one of [`meridian_geo_engine::Area::envelopes`].

@@ -22,22 +22,26 @@ impl ShardState {
     /// The location of a device's state, as far as this shard knows it.
     #[must_use]
     pub fn residence(&self, device: &str) -> Residence<'_> {
+        self.expect_replica();
         self.engine.residence(device)
     }
 
     /// The devices that were released here and not yet confirmed by their new shard.
     pub fn leaving_devices(&self) -> impl Iterator<Item = &str> {
+        self.expect_replica();
         self.engine.leaving_devices()
     }
 
     /// The key and the region of some device whose region passes `is_meant`. Looks at all devices.
     pub fn device_in(&self, is_meant: impl Fn(&str) -> bool) -> Option<(&str, &str)> {
+        self.expect_replica();
         self.engine.devices().find(|(_, region)| is_meant(region))
     }
 
     /// The last reported position of a device that is retained for `region`.
     #[must_use]
     pub fn retained_position(&self, region: &str, device: &str) -> Option<&v1::EnrichedPosition> {
+        self.expect_replica();
         self.retained.position(&position_topic(region, device))
     }
 

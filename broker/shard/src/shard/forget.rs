@@ -65,6 +65,7 @@ impl ShardState {
     /// shard are not included.
     #[must_use]
     pub fn retained_topics_of(&self, device: &str, topics: &DeviceTopics) -> BTreeSet<String> {
+        self.expect_replica();
         let mut found = self.retained.topics_of(device, topics);
         found.retain(|topic| !self.regions.is_topic_sealed(topic));
         found

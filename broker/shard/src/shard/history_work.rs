@@ -107,12 +107,14 @@ impl ShardState {
     /// The days of the history.
     #[must_use]
     pub fn history_days(&self) -> &HistoryDays {
+        self.expect_replica();
         &self.days
     }
 
     /// Whether a device has late positions that are not judged yet.
     #[must_use]
     pub fn awaits_repair(&self, device: &str) -> bool {
+        self.expect_replica();
         self.work.late.contains_key(device)
     }
 
@@ -183,6 +185,7 @@ impl ShardState {
     /// that is not closed.
     #[must_use]
     pub fn open_devices_near(&self, at_ms: i64, envelopes: &[[f64; 4]]) -> Vec<Arc<str>> {
+        self.expect_replica();
         self.work.open.near(at_ms, envelopes)
     }
 

@@ -21,6 +21,7 @@ impl ShardState {
     /// Whether this connection is already recorded as a source of the device's fixes.
     #[must_use]
     pub fn is_carried_by(&self, device: &str, carrier: &log::Carrier) -> bool {
+        self.expect_replica();
         self.engine.is_carried_by(device, &from_log(carrier))
     }
 
@@ -70,6 +71,7 @@ impl ShardState {
     /// Whether the next message of a device changes its presence.
     #[must_use]
     pub fn is_in_doubt(&self, device: &str) -> bool {
+        self.expect_replica();
         self.engine.is_in_doubt(device)
     }
 

@@ -51,6 +51,7 @@ impl ShardState {
     /// The data of this shard besides its event log.
     #[must_use]
     pub fn contents(&self) -> Contents {
+        self.expect_replica();
         let devices = self.engine.device_count() + self.engine.leaving_devices().count();
         // The ids of published wills return with the region.
         let publications = self
@@ -157,6 +158,7 @@ impl ShardState {
     /// to `bytes_max`, but at least one. `complete` is set if no more follow.
     #[must_use]
     pub fn export(&self, region: &str, after: &[u8], bytes_max: usize) -> log::ImportRegion {
+        self.expect_replica();
         let mut part = log::ImportRegion {
             source: self.shard.clone(),
             after: after.to_vec().into(),
@@ -227,6 +229,7 @@ impl ShardState {
     /// Whether the log may have returned commands that this shard no longer accepts.
     #[must_use]
     pub fn may_have_returned_commands(&self) -> bool {
+        self.expect_replica();
         self.has_sealed() || self.engine.has_moved_devices()
     }
 

@@ -34,6 +34,7 @@ impl ShardState {
         pending: Option<&meridian_geo_engine::Suppressed>,
         now_ms: i64,
     ) -> Verdict {
+        self.expect_replica();
         self.engine.admit(device, region, fix, pending, now_ms)
     }
 
@@ -59,12 +60,14 @@ impl ShardState {
     /// Whether a status of a device changes anything. `now_ms`: the time of its arrival.
     #[must_use]
     pub fn is_news(&self, device: &str, status: &Status, now_ms: i64) -> bool {
+        self.expect_replica();
         self.counts_messages() && self.engine.is_news(device, status, now_ms)
     }
 
     /// Whether earlier positions of a device are stored beside its state.
     #[must_use]
     pub fn has_pages(&self, device: &str) -> bool {
+        self.expect_replica();
         self.engine.page_slots(device) > 0
     }
 
@@ -82,24 +85,28 @@ impl ShardState {
     /// The state of a device; `None` if another shard has it.
     #[must_use]
     pub fn device(&self, device: &str) -> Option<DeviceView> {
+        self.expect_replica();
         self.engine.view(device)
     }
 
     /// The last accepted fix of a device.
     #[must_use]
     pub fn last_fix(&self, device: &str) -> Option<&Fix> {
+        self.expect_replica();
         self.engine.last_fix(device)
     }
 
     /// The latest outliers of a device that agree with each other.
     #[must_use]
     pub fn outliers(&self, device: &str) -> &[Fix] {
+        self.expect_replica();
         self.engine.outliers(device)
     }
 
     /// Whether this part of a large message of the device is applied; see [`log::Fixes::part`].
     #[must_use]
     pub fn has_received(&self, device: &str, part: u64) -> bool {
+        self.expect_replica();
         self.engine.has_received(device, part)
     }
 
@@ -266,11 +273,13 @@ impl ShardState {
 
     /// The exactly-once ids that await their release here: QoS 2 publications, and wills.
     pub fn names(&self) -> impl Iterator<Item = log::Once> {
+        self.expect_replica();
         self.exactly_once_ids.iter()
     }
 
     /// The newest connection of each client that sent commands to this shard.
     pub fn connections(&self) -> impl Iterator<Item = &log::Connection> {
+        self.expect_replica();
         self.connections.iter()
     }
 
@@ -278,12 +287,14 @@ impl ShardState {
     /// is recorded.
     #[must_use]
     pub fn knows_client(&self, client_id: &str) -> bool {
+        self.expect_replica();
         self.exactly_once_ids.knows(client_id) || self.connections.knows(client_id)
     }
 
     /// Whether the QoS 2 publication with this id was applied and not yet released.
     #[must_use]
     pub fn holds_name(&self, client_id: &str, epoch: u64, packet_id: u16) -> bool {
+        self.expect_replica();
         self.exactly_once_ids
             .holds(client_id, epoch, u32::from(packet_id))
     }
@@ -291,6 +302,7 @@ impl ShardState {
     /// Whether the publication or will with this id was applied and not yet released.
     #[must_use]
     pub fn holds(&self, once: &log::Once) -> bool {
+        self.expect_replica();
         self.exactly_once_ids
             .holds(&once.client_id, once.epoch, once.packet_id)
     }
@@ -306,6 +318,7 @@ impl ShardState {
         now_ms: i64,
         visit: impl FnMut(&TopicName, &log::Retained) -> ControlFlow<()>,
     ) -> Option<ScanCursor> {
+        self.expect_replica();
         self.retained.scan(filter, from, below.0, now_ms, visit)
     }
 
@@ -313,12 +326,20 @@ impl ShardState {
     /// without a user.
     #[must_use]
     pub fn retained_count_of(&self, user: &str) -> usize {
+        self.expect_replica();
         self.retained.count_of(user)
+    }
+
+    /// [`ShardState::retained_count_of`] for each user that has such messages, in any order.
+    pub fn retained_counts(&self) -> impl Iterator<Item = (&str, usize)> {
+        self.expect_replica();
+        self.retained.counts()
     }
 
     /// The retained message that a client has published to `topic`.
     #[must_use]
     pub fn retained_message(&self, topic: &TopicName) -> Option<&log::Message> {
+        self.expect_replica();
         self.retained.message(topic)
     }
 
@@ -326,12 +347,14 @@ impl ShardState {
     /// event; 0 if another shard or region reported it.
     #[must_use]
     pub fn reported_position(&self, topic: &TopicName) -> Option<(&v1::EnrichedPosition, Offset)> {
+        self.expect_replica();
         let (position, next) = self.retained.reported(topic)?;
         Some((position, Offset(next)))
     }
 
     /// The retained messages that users have published.
     pub fn retained_of_users(&self) -> impl Iterator<Item = (&TopicName, &log::Message)> {
+        self.expect_replica();
         self.retained.owned()
     }
 
@@ -350,6 +373,7 @@ impl ShardState {
     /// The last position of every device of the shard.
     #[must_use]
     pub fn positions(&self) -> &PositionCache {
+        self.expect_replica();
         self.engine.positions()
     }
 
@@ -363,6 +387,7 @@ impl ShardState {
         limit: usize,
         visits: usize,
     ) -> AreaPage {
+        self.expect_replica();
         let Some((_, fence)) = self.fences.get(id) else {
             return AreaPage::default();
         };

@@ -8,10 +8,10 @@ use crate::conformance::{connecting, messages, retained, sessions, subscriptions
 use crate::support::Cluster;
 
 /// A position in a conversation: `lines` of it are played before the kill.
-struct Gap {
-    conversation: &'static Conversation,
-    version: Version,
-    lines: usize,
+pub(super) struct Gap {
+    pub(super) conversation: &'static Conversation,
+    pub(super) version: Version,
+    pub(super) lines: usize,
 }
 
 impl fmt::Debug for Gap {
@@ -21,7 +21,7 @@ impl fmt::Debug for Gap {
     }
 }
 
-fn gaps() -> Vec<Gap> {
+pub(super) fn gaps() -> Vec<Gap> {
     let mut conversations = [
         messages::ALL,
         retained::ALL,

@@ -8,6 +8,7 @@ use openraft::OptionalSend;
 use openraft::alias::{SnapshotMetaOf, SnapshotOf, StoredMembershipOf};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use parking_lot::Mutex;
+use tokio::sync::watch;
 
 use crate::codec::{Id, Types};
 use crate::replica::machine::{Flusher, Machine};
@@ -26,6 +27,14 @@ impl ReplicaMachine {
         match self {
             ReplicaMachine::Disk(machine) => machine.term_starts(),
             ReplicaMachine::Simulated(machine) => Arc::clone(&machine.term_starts),
+        }
+    }
+
+    /// A channel that closes with the drop of this machine.
+    pub(crate) fn running(&self) -> watch::Receiver<()> {
+        match self {
+            ReplicaMachine::Disk(machine) => machine.running.subscribe(),
+            ReplicaMachine::Simulated(machine) => machine.running.subscribe(),
         }
     }
 

@@ -10,6 +10,7 @@ use openraft::entry::{EntryPayload, RaftEntry as _};
 use openraft::storage::EntryResponder;
 use openraft::{Snapshot, SnapshotMeta, StoredMembership};
 use parking_lot::Mutex;
+use tokio::sync::watch;
 
 use super::{ReplicaStandIn, SimulatedLog, StatePosition};
 use crate::codec::{self, ApplyReply, Id, ProposedPayload, Types};
@@ -26,6 +27,8 @@ pub(crate) struct SimulatedMachine {
     pub(crate) term_starts: Arc<Mutex<TermStarts>>,
     /// Metadata of the last flushed state.
     flushed: SnapshotMetaOf<Types>,
+    /// Closes with the drop of this machine.
+    pub(crate) running: watch::Sender<()>,
 }
 
 impl SimulatedMachine {
@@ -37,6 +40,7 @@ impl SimulatedMachine {
             membership: StoredMembership::default(),
             term_starts: Arc::default(),
             flushed: SnapshotMeta::default(),
+            running: watch::Sender::new(()),
         };
         machine.read_position()?;
         if machine.log.purged() > machine.applied {

@@ -295,6 +295,40 @@ fn a_deletion_of_a_group_reaches_the_log_files_also_after_a_crash() {
     }
 }
 
+#[test]
+fn a_dropped_replica_leaves_only_its_vote_also_after_a_crash() {
+    let folder = tempfile::tempdir().unwrap();
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build();
+    let storage = runtime.unwrap().block_on(moved(folder.path()));
+    let tombstone = v1::Tombstone {
+        vote: Some(v1::Vote {
+            term: 7,
+            node: 2,
+            committed: false,
+        }),
+        last: Some(id(9)),
+        removed_at: 12,
+    };
+    storage.drop_replica("hel", &tombstone).unwrap();
+    // The first half of a drop.
+    let state = vacancies::state_deletion("oulu", &tombstone);
+    storage.write_blocking(state).unwrap();
+    assert!(storage.has_group("oulu").unwrap() && storage.is_dropping("oulu").unwrap());
+    drop(storage);
+    crate::wait_until_free(folder.path(), Duration::from_secs(30)).unwrap();
+    let storage = open(folder.path()).unwrap();
+    assert_eq!(storage.vacancies().unwrap(), GROUPS);
+    for group in GROUPS {
+        assert!(!storage.has_group(group).unwrap() && !storage.is_dropping(group).unwrap());
+        assert_eq!(storage.tombstone(group).unwrap(), Some(tombstone));
+        let log = LogStore::open(&storage, group).unwrap();
+        assert_eq!(log.vote().map(|vote| vote.leader_id.term), Some(7));
+        assert_eq!((log.last(), log.purged()), (None, None));
+    }
+}
+
 #[tokio::test]
 async fn the_writer_frees_the_files_of_purged_entries_and_more_when_the_disk_fills_up() {
     let folder = tempfile::tempdir().unwrap();

@@ -14,7 +14,7 @@ use meridian_shard::facts::{self, ClusterFacts};
 use meridian_shard::{DeviceKeys, MetaState, log};
 
 use super::record::{CommandRecord, of_device};
-use crate::devices;
+use crate::device_states::view;
 
 /// Pause while the meta group has no leader.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -42,7 +42,8 @@ async fn record(node: &Node, receipt: &CommandReceipt) -> Result<(), CommandRefu
     let keys = node.cluster.agreed.device_keys();
     let is_in_region = match receipt {
         CommandReceipt::Answered { region, device, .. } => {
-            let view = devices::view(node, &keys.key(region, device));
+            let view = view(node, &keys.key(region, device)).await;
+            let view = view.map_err(|_| CommandRefusal::Unavailable)?;
             view.is_some_and(|view| view.region == *region)
         }
         CommandReceipt::Acknowledged { .. } => false,

@@ -31,6 +31,7 @@ use utoipa::ToSchema;
 
 use crate::access::caller::Caller;
 use crate::access::recording::AuditedObject;
+use crate::device_states::view;
 use crate::fences::groups::require_newest_format;
 use crate::http::answer::Paged;
 use crate::http::request::{self, Name, Parameters};
@@ -80,7 +81,10 @@ fn shown(command: CommandRecord) -> CommandAnswer {
 #[utoipa::path(
     get, path = "/api/v1/devices/{device}/commands", operation_id = "listCommands",
     params(DeviceInPath, RegionOfDevice),
-    responses((status = 200, body = CommandPage, description = "The commands"), (status = 404)),
+    responses(
+        (status = 200, body = CommandPage, description = "The commands"),
+        (status = 404), (status = 503),
+    ),
 )]
 pub(crate) async fn list(
     State(api): ApiState,
@@ -88,7 +92,7 @@ pub(crate) async fn list(
     Name(device): Name,
     parameters: Parameters,
 ) -> Result<Json<CommandPage>, HttpProblem> {
-    let (key, _) = find_device(&api, caller.regions(), &device, &parameters)?;
+    let (key, _) = find_device(&api, caller.regions(), &device, &parameters).await?;
     let commands = record::of_device(api.node.cluster.meta.lock().facts(), &key);
     let seen = commands.into_iter().rev();
     let seen = seen.filter(|command| caller.regions().has(&command.region));
@@ -118,7 +122,7 @@ pub(crate) async fn send(
     let node = &*api.node;
     let new: NewCommand = request::object(&read_body(body, BODY_MAX).await?)?;
     let expiry_s = check(&new)?;
-    let (device_key, region) = find_device(&api, caller.regions(), &device, &parameters)?;
+    let (device_key, region) = find_device(&api, caller.regions(), &device, &parameters).await?;
     require_newest_format(node).await?;
     let sent_ts = node.broker.dispatch.clocks.message_ms();
     let mut command = CommandRecord {
@@ -184,14 +188,15 @@ fn check(new: &NewCommand) -> Result<u32, HttpProblem> {
 }
 
 /// The key and the region of a device that the caller sees.
-fn find_device(
+async fn find_device(
     api: &Api,
     regions: &VisibleRegions,
     device: &str,
     parameters: &Parameters,
 ) -> Result<(String, String), HttpProblem> {
-    let key = devices::key(api, regions, device, parameters)?;
-    let view = devices::view(&api.node, &key).filter(|view| regions.has(&view.region));
+    let key = devices::key(api, regions, device, parameters).await?;
+    let view = view(&api.node, &key).await?;
+    let view = view.filter(|view| regions.has(&view.region));
     let view = view.ok_or_else(|| devices::unknown(device))?;
     Ok((key, view.region))
 }

@@ -11,7 +11,7 @@ use utoipa::ToSchema;
 
 use super::{ending, stored};
 use crate::access::caller::RequestCredentials;
-use crate::{ApiState, devices};
+use crate::{ApiState, device_states};
 
 /// All that a customer sees. It names no device, region, fence or user.
 #[derive(Serialize, ToSchema)]
@@ -94,7 +94,8 @@ pub(crate) async fn view(
             "this link has ended, or is incomplete: ask its sender for a new one",
         )
     })?;
-    let device = devices::view(&api.node, &link.device_key);
+    let device = device_states::view(&api.node, &link.device_key).await;
+    let device = device.map_err(|_| HttpProblem::unavailable("try again later"))?;
     let arrived = ending::arrival_ms(&api, &link, device.as_ref()).await;
     // The reason may name files of the node.
     let arrived = arrived.map_err(|_| HttpProblem::unavailable("try again later"))?;

@@ -17,7 +17,7 @@ use meridian_shard::{MetaState, facts, log};
 use super::stored::{self, StoredLink};
 use crate::history::stored::StoredEvents;
 use crate::http::request::Parameters;
-use crate::{Api, devices, history};
+use crate::{Api, device_states, history};
 
 const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
 /// A link says for so long that its device has arrived.
@@ -116,7 +116,10 @@ async fn end_if_due(api: &Api, link: &StoredLink) -> Result<(), HttpProblem> {
     if link.until_ms <= now_ms {
         return stored::remove(&api.node, link).await;
     }
-    let device = devices::view(&api.node, &link.device_key);
+    if link.fence.is_none() || link.arrived_ms.is_some() {
+        return Ok(());
+    }
+    let device = device_states::view(&api.node, &link.device_key).await?;
     let arrived_ms = arrival_ms(api, link, device.as_ref()).await?;
     if arrived_ms == link.arrived_ms {
         return Ok(());

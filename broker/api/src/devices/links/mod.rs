@@ -22,6 +22,7 @@ use utoipa::ToSchema;
 
 use crate::access::caller::Caller;
 use crate::access::recording::AuditedObject;
+use crate::device_states::{DeviceStates, view};
 use crate::http::answer::Paged;
 use crate::http::request::{self, LIMIT_MAX, Name, Parameters};
 use crate::http::shared_parameters::Paging;
@@ -107,7 +108,10 @@ impl From<StoredLink> for CustomerLink {
         ("device" = Option<String>, Query, description = "Only the links of this device"),
         Paging<LIMIT_MAX>,
     ),
-    responses((status = 200, body = CustomerLinkPage, description = "One page")),
+    responses(
+        (status = 200, body = CustomerLinkPage, description = "One page"),
+        (status = 503),
+    ),
 )]
 pub(crate) async fn list(
     State(api): ApiState,
@@ -119,8 +123,8 @@ pub(crate) async fn list(
     links.retain(|link| {
         now_ms < link.until_ms
             && device.is_none_or(|device| device == device_name(&link.device_key))
-            && is_seen(&api, &caller, link)
     });
+    let links = seen(&api, &caller, links).await?;
     let entries = links.into_iter().map(|link| {
         let place = format!("{:013}:{}", link.created_ms, link.id());
         (place, CustomerLink::from(link))
@@ -147,8 +151,8 @@ pub(crate) async fn add(
     check(&wanted, now_ms)?;
     let region = wanted.region.map(|region| ("region".to_owned(), region));
     let region = Parameters::of(region.into_iter().collect());
-    let device_key = devices::key(&api, caller.regions(), &wanted.device, &region)?;
-    let device = devices::view(&api.node, &device_key);
+    let device_key = devices::key(&api, caller.regions(), &wanted.device, &region).await?;
+    let device = view(&api.node, &device_key).await?;
     let device = device.filter(|device| caller.regions().has(&device.region));
     let device = device.ok_or_else(|| devices::unknown(&wanted.device))?;
     if let Some(fence) = &mut wanted.fence {
@@ -242,17 +246,30 @@ pub(crate) async fn revoke(
         let detail = "this node cannot reach the leader of the cluster: try again";
         return Err(HttpProblem::unavailable(detail));
     }
-    let link = stored::by_id(&api.node, &id).filter(|link| is_seen(&api, &caller, link));
+    let named = Vec::from_iter(stored::by_id(&api.node, &id));
+    let link = seen(&api, &caller, named).await?.pop();
     let link = link.ok_or_else(|| HttpProblem::not_found(format!("no customer link {id}")))?;
     stored::remove(&api.node, &link).await?;
     Ok((StatusCode::NO_CONTENT, audited(&link)))
 }
 
-/// Whether the caller sees the region in which the link was made, or that of its device now.
-fn is_seen(api: &Api, caller: &Caller, link: &StoredLink) -> bool {
-    let is_there = |device: DeviceView| caller.regions().has(&device.region);
-    caller.regions().has(&link.region)
-        || devices::view(&api.node, &link.device_key).is_some_and(is_there)
+/// The links for which the caller sees the region in which they were made, or that of their device.
+async fn seen(
+    api: &Api,
+    caller: &Caller,
+    mut links: Vec<StoredLink>,
+) -> Result<Vec<StoredLink>, HttpProblem> {
+    let regions = caller.regions();
+    let mut keys = Vec::new();
+    for link in links.iter().filter(|link| !regions.has(&link.region)) {
+        keys.push(link.device_key.clone());
+    }
+    let states = DeviceStates::read(&api.node, &keys).await?;
+    let is_there = |device: DeviceView| regions.has(&device.region);
+    links.retain(|link| {
+        regions.has(&link.region) || states.view(&link.device_key).is_some_and(is_there)
+    });
+    Ok(links)
 }
 
 fn audited(link: &StoredLink) -> Extension<AuditedObject> {

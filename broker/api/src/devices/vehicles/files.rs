@@ -22,6 +22,7 @@ use utoipa::ToSchema;
 use super::csv_file::{self, LineMistake, VehicleFile};
 use super::fields::{VehicleFault, VehicleField};
 use super::implied_region::ImpliedRegions;
+use super::seen::SeenVehicles;
 use super::store::{self, VEHICLES_MAX};
 use crate::ApiState;
 use crate::access::caller::Caller;
@@ -76,14 +77,17 @@ pub(crate) async fn import(
     let read = move || {
         let file = csv_file::read(&body, VEHICLES_MAX + 1);
         let is_whole = file.rows.len() <= VEHICLES_MAX;
-        is_whole.then(|| plan(&node, &regions, file))
+        is_whole.then(|| (possible_keys(&node, &regions, &file), file))
     };
-    let planned = runtime::blocking(read).await.ok_or_else(|| {
+    let (keys, file) = runtime::blocking(read).await.ok_or_else(|| {
         HttpProblem::too_large(
             "/",
             format!("the file has more than {VEHICLES_MAX} vehicles"),
         )
     })?;
+    let seen = SeenVehicles::read(&api.node, caller.regions(), keys).await?;
+    let (node, regions) = (Arc::clone(&api.node), caller.regions().clone());
+    let planned = runtime::blocking(move || plan(&node, (&regions, &seen), file)).await;
     let (changes, result) = match planned {
         Ok(planned) => planned,
         Err(mistakes) => return Ok(refusal(mistakes)),
@@ -98,10 +102,24 @@ pub(crate) async fn import(
     Ok((Extension(object), Json(result)).into_response())
 }
 
-/// The changes that a file makes, or all its mistakes.
+/// The keys that the devices of a file can have.
+fn possible_keys(node: &Node, regions: &VisibleRegions, file: &VehicleFile) -> Vec<String> {
+    let (rule, mut keys) = (node.cluster.agreed.device_keys(), Vec::new());
+    let implied = ImpliedRegions::new(node, regions);
+    for row in &file.rows {
+        let region = row.values.region.as_deref();
+        keys.push((rule.key(region.unwrap_or_default(), &row.device)).into_owned());
+        if region.is_none() {
+            keys.extend(implied.keys_of(&row.device));
+        }
+    }
+    keys
+}
+
+/// The changes that a file makes, or all its mistakes. `seen` has its [`possible_keys`].
 fn plan(
     node: &Node,
-    regions: &VisibleRegions,
+    (regions, seen): (&VisibleRegions, &SeenVehicles),
     file: VehicleFile,
 ) -> Result<(Vec<log::VehicleChange>, ImportedVehicles), Vec<LineMistake>> {
     let (known, keys) = (store::all(node), node.cluster.agreed.device_keys());
@@ -113,7 +131,7 @@ fn plan(
     let mut lines: HashMap<String, usize> = HashMap::new();
     let implied = ImpliedRegions::new(node, regions);
     for mut row in file.rows {
-        row.values.region = row.values.region.or_else(|| implied.of(&row.device));
+        row.values.region = row.values.region.or_else(|| implied.of(&row.device, seen));
         let (line, device) = (row.line, &row.device);
         let mut refuse = |field, value: &str, fault| {
             mistakes.push(LineMistake::new(line, Some(field), value, fault));
@@ -138,7 +156,7 @@ fn plan(
                 *place = value.take();
             }
         }
-        let is_seen = |vehicle: &Vehicle| store::is_seen(node, regions, &key, vehicle);
+        let is_seen = |vehicle: &Vehicle| seen.has(&key, vehicle);
         if first_line != line {
             refuse(
                 VehicleField::Device,
@@ -184,7 +202,10 @@ fn refusal(mut mistakes: Vec<LineMistake>) -> Response {
         ("separator" = Option<String>, Query,
             description = "`comma`, the default, or `semicolon`"),
     ),
-    responses((status = 200, body = String, content_type = "text/csv", description = "The file")),
+    responses(
+        (status = 200, body = String, content_type = "text/csv", description = "The file"),
+        (status = 503),
+    ),
 )]
 pub(crate) async fn export(
     State(api): ApiState,
@@ -201,11 +222,14 @@ pub(crate) async fn export(
             ));
         }
     };
-    let (node, regions) = (Arc::clone(&api.node), caller.regions().clone());
+    let all = store::all(&api.node);
+    let vehicles = all.clone();
+    let keys = move || Vec::from_iter(vehicles.after("").map(|(key, _)| key.to_owned()));
+    let keys = runtime::blocking(keys).await;
+    let devices = SeenVehicles::read(&api.node, caller.regions(), keys).await?;
     let write = move || {
-        let all = store::all(&node);
         let seen = all.after("");
-        let seen = seen.filter(|(key, vehicle)| store::is_seen(&node, &regions, key, vehicle));
+        let seen = seen.filter(|(key, vehicle)| devices.has(key, vehicle));
         csv_file::write(
             seen.map(|(key, vehicle)| (device_name(key), vehicle)),
             separator,

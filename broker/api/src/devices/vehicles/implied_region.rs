@@ -6,8 +6,8 @@ use meridian_auth::VisibleRegions;
 use meridian_node::node::Node;
 use meridian_shard::vehicles::Vehicles;
 
+use super::seen::SeenVehicles;
 use super::store;
-use crate::devices::view;
 
 /// Finds regions for one caller.
 pub(super) struct ImpliedRegions<'a> {
@@ -38,14 +38,22 @@ impl<'a> ImpliedRegions<'a> {
         }
     }
 
+    /// The keys that a device with this name can have.
+    pub(super) fn keys_of(&self, device: &str) -> Vec<String> {
+        let keys = self.node.cluster.agreed.device_keys();
+        let in_region = |region: &&str| keys.key(region, device).into_owned();
+        self.candidates.iter().map(in_region).collect()
+    }
+
     /// The only region of the caller, or else that of its only vehicle or device with this name.
-    pub(super) fn of(&self, device: &str) -> Option<String> {
+    /// `devices` has its [keys](ImpliedRegions::keys_of).
+    pub(super) fn of(&self, device: &str, devices: &SeenVehicles) -> Option<String> {
         let keys = self.node.cluster.agreed.device_keys();
         let mut found = self.candidates.iter().filter_map(|candidate| {
             let key = keys.key(candidate, device);
             let is_seen = |region: &String| self.seen.has(region);
             let described = self.vehicles.get(&key).and_then(|one| one.region.clone());
-            let reported = || view(self.node, &key).map(|device| device.region);
+            let reported = || devices.reported_region(&key);
             described.filter(is_seen).or_else(reported).filter(is_seen)
         });
         match (found.next(), found.next()) {

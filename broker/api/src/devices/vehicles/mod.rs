@@ -6,9 +6,8 @@ mod csv_file;
 pub(crate) mod fields;
 pub(crate) mod files;
 mod implied_region;
+mod seen;
 pub(crate) mod store;
-
-use std::sync::Arc;
 
 use async_graphql::{InputObject, SimpleObject};
 use axum::Json;
@@ -24,15 +23,18 @@ use meridian_gateways::http::{HttpProblem, read_body};
 use meridian_geo_engine::device_name;
 use meridian_node::node::Node;
 use meridian_shard::vehicles::{self, Vehicle};
+use seen::SeenVehicles;
 use serde::Serialize;
 use utoipa::{IntoParams, ToSchema};
 
 use crate::access::caller::Caller;
+use crate::device_list::{is_found_by, is_in_group};
 use crate::fences::groups::catch_up;
 use crate::http::answer::Paged;
 use crate::http::condition::{tagged, unchanged};
 use crate::http::request::{self, Name, Parameters};
 use crate::http::shared_parameters::{DeviceInPath, IfChanged, Paging, RegionOfDevice};
+use crate::questions::ANSWER_DEVICES_MAX;
 use crate::{Api, ApiState};
 
 /// Default number of results in one answer.
@@ -75,19 +77,6 @@ fn shown(key: &str, vehicle: &Vehicle) -> VehicleAnswer {
     }
 }
 
-/// Whether the id of a device, or a field of its vehicle, contains `text`, which is in lower case.
-pub(crate) fn is_found_by(text: &str, device: &str, vehicle: Option<&Vehicle>) -> bool {
-    let fields = vehicle.map(|one| [&one.name, &one.plate, &one.group, &one.driver]);
-    let fields = fields.into_iter().flatten().flatten().map(String::as_str);
-    let mut fields = std::iter::once(device).chain(fields);
-    text.is_empty() || fields.any(|field| field.to_lowercase().contains(text))
-}
-
-/// Whether a vehicle is in the `wanted` group. All are, if none is wanted.
-pub(crate) fn is_in_group(wanted: Option<&str>, vehicle: Option<&Vehicle>) -> bool {
-    wanted.is_none() || vehicle.and_then(|vehicle| vehicle.group.as_deref()) == wanted
-}
-
 /// Vehicles, by device.
 ///
 /// Also those whose devices have sent nothing yet. Only callers that see all regions get an `ETag`.
@@ -97,6 +86,7 @@ pub(crate) fn is_in_group(wanted: Option<&str>, vehicle: Option<&Vehicle>) -> bo
     responses(
         (status = 200, body = VehiclePage, headers(("ETag" = String)), description = "One page"),
         (status = 304, description = "Nothing has changed since the answer with this `ETag`"),
+        (status = 503),
     ),
 )]
 pub(crate) async fn list(
@@ -131,27 +121,41 @@ pub(crate) async fn find(
     let given = |name| parameters.get(name).map(str::to_owned);
     let (group, after) = (given("group"), given("cursor").unwrap_or_default());
     let text = given("q").unwrap_or_default().to_lowercase();
-    let (node, regions) = (Arc::clone(&api.node), regions.clone());
-    let search = move || {
-        let all = store::all(&node);
-        let mut found = all.after(&after).filter(|(key, vehicle)| {
-            is_in_group(group.as_deref(), Some(vehicle))
-                && is_found_by(&text, device_name(key), Some(vehicle))
-                && store::is_seen(&node, &regions, key, vehicle)
-        });
-        let page: Vec<(&str, &Vehicle)> = found.by_ref().take(limit).collect();
-        let last = found.next().and(page.last());
-        let data = page.iter().map(|(key, vehicle)| shown(key, vehicle));
-        Paged::new(data.collect(), last.map(|(key, _)| (*key).to_owned()))
+    let all = store::all(&api.node);
+    let (mut found, mut next) = (Vec::new(), Some(after));
+    while let Some(after) = next.filter(|_| found.len() <= limit) {
+        let (vehicles, text, group) = (all.clone(), text.clone(), group.clone());
+        let search = move || {
+            let matching = vehicles.after(&after).filter(|(key, vehicle)| {
+                is_in_group(group.as_deref(), Some(vehicle))
+                    && is_found_by(&text, device_name(key), Some(vehicle))
+            });
+            let keys = matching.map(|(key, _)| key.to_owned());
+            Vec::from_iter(keys.take(ANSWER_DEVICES_MAX))
+        };
+        let mut keys = runtime::blocking(search).await;
+        next = keys.get(ANSWER_DEVICES_MAX - 1).cloned();
+        let seen = SeenVehicles::read(&api.node, regions, keys.clone()).await?;
+        keys.retain(|key| all.get(key).is_some_and(|vehicle| seen.has(key, vehicle)));
+        found.extend(keys);
+    }
+    let show = move || {
+        let cursor = found.get(limit).and(found.get(limit - 1)).cloned();
+        let page = found.iter().take(limit);
+        let data = page.filter_map(|key| Some(shown(key, all.get(key)?)));
+        Paged::new(data.collect(), cursor)
     };
-    Ok(runtime::blocking(search).await)
+    Ok(runtime::blocking(show).await)
 }
 
 /// The description of one vehicle.
 #[utoipa::path(
     get, path = "/api/v1/vehicles/{device}", operation_id = "getVehicle",
     params(DeviceInPath, RegionOfDevice),
-    responses((status = 200, body = VehicleAnswer, description = "The vehicle"), (status = 404)),
+    responses(
+        (status = 200, body = VehicleAnswer, description = "The vehicle"),
+        (status = 404), (status = 503),
+    ),
 )]
 pub(crate) async fn get(
     State(api): ApiState,
@@ -159,20 +163,22 @@ pub(crate) async fn get(
     Name(device): Name,
     parameters: Parameters,
 ) -> Result<Json<VehicleAnswer>, HttpProblem> {
-    find_one(&api.node, caller.regions(), &device, &parameters).map(Json)
+    let found = find_one(&api.node, caller.regions(), &device, &parameters);
+    found.await.map(Json)
 }
 
 /// The answer of [`get`] for a caller with these regions.
-pub(crate) fn find_one(
+pub(crate) async fn find_one(
     node: &Node,
     regions: &VisibleRegions,
     device: &str,
     parameters: &Parameters,
 ) -> Result<VehicleAnswer, HttpProblem> {
-    let (key, _) = key_and_region(node, regions, device, parameters)?;
+    let (key, _) = key_and_region(node, regions, device, parameters).await?;
+    let seen = SeenVehicles::read(node, regions, vec![key.clone()]).await?;
     let all = store::all(node);
     let found = all.get(&key);
-    let found = found.filter(|vehicle| store::is_seen(node, regions, &key, vehicle));
+    let found = found.filter(|vehicle| seen.has(&key, vehicle));
     let found = found.map(|vehicle| shown(&key, vehicle));
     found.ok_or_else(|| HttpProblem::not_found(format!("device {device} has no vehicle")))
 }
@@ -201,7 +207,7 @@ pub(crate) async fn put(
 ) -> Result<Json<VehicleAnswer>, HttpProblem> {
     let (node, regions) = (&*api.node, caller.regions());
     let description: VehicleDescription = request::object(&read_body(body, BODY_MAX).await?)?;
-    let (key, region) = key_and_region(node, regions, &device, &parameters)?;
+    let (key, region) = key_and_region(node, regions, &device, &parameters).await?;
     let mut vehicle = Vehicle::default();
     for (field, text) in description.into_values() {
         let value = checked(field, &text, format!("/{}", field.as_str()))?;
@@ -210,9 +216,10 @@ pub(crate) async fn put(
         }
     }
     catch_up(node).await?;
+    let seen = SeenVehicles::read(node, regions, vec![key.clone()]).await?;
     let former = store::all(node).get(&key).cloned();
     vehicle.region = region.or_else(|| former.as_ref()?.region.clone());
-    let is_seen = |vehicle: &Vehicle| store::is_seen(node, regions, &key, vehicle);
+    let is_seen = |vehicle: &Vehicle| seen.has(&key, vehicle);
     if !former.as_deref().is_none_or(is_seen) || !is_seen(&vehicle) {
         let fault = fields::VehicleFault::OtherRegion;
         return Err(HttpProblem::forbidden(format!("device {device} {fault}")));
@@ -237,8 +244,8 @@ pub(crate) async fn remove(
     parameters: Parameters,
 ) -> Result<StatusCode, HttpProblem> {
     catch_up(&api.node).await?;
-    find_one(&api.node, caller.regions(), &device, &parameters)?;
-    let (key, _) = key_and_region(&api.node, caller.regions(), &device, &parameters)?;
+    find_one(&api.node, caller.regions(), &device, &parameters).await?;
+    let (key, _) = key_and_region(&api.node, caller.regions(), &device, &parameters).await?;
     store::change(
         &api.node,
         caller.tenant.as_deref(),
@@ -249,7 +256,7 @@ pub(crate) async fn remove(
 }
 
 /// The key of the device that a request names, and its region, given or implied.
-fn key_and_region(
+async fn key_and_region(
     node: &Node,
     seen: &VisibleRegions,
     device: &str,
@@ -257,8 +264,12 @@ fn key_and_region(
 ) -> Result<(String, Option<String>), HttpProblem> {
     let device = checked(VehicleField::Device, device, "device".to_owned())?.unwrap_or_default();
     let region = parameters.get("region").unwrap_or_default();
-    let region = checked(VehicleField::Region, region, "region".to_owned())?;
-    let region = region.or_else(|| ImpliedRegions::new(node, seen).of(&device));
+    let mut region = checked(VehicleField::Region, region, "region".to_owned())?;
+    if region.is_none() {
+        let implied = ImpliedRegions::new(node, seen);
+        let devices = SeenVehicles::read(node, seen, implied.keys_of(&device)).await?;
+        region = implied.of(&device, &devices);
+    }
     let keys = node.cluster.agreed.device_keys();
     if keys.by_region && region.is_none() {
         let detail = "is required, because geo.device_scope is \"region\"";

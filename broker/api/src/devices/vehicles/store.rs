@@ -1,17 +1,16 @@
-//! Decides which vehicles a caller sees, and writes changes into the meta group.
+//! Writes the changes of vehicles into the meta group.
 //!
 //! `PUT, import, deletion of devices ─► **store** ─► meta group ─► fences of groups`.
 
 use std::collections::HashSet;
 
-use meridian_auth::{Tenant, VisibleRegions};
+use meridian_auth::Tenant;
 use meridian_gateways::http::HttpProblem;
 use meridian_node::node::Node;
 use meridian_shard::log;
-use meridian_shard::vehicles::{self, Vehicle, Vehicles};
+use meridian_shard::vehicles::{self, Vehicles};
 use prost::Message as _;
 
-use crate::devices::view;
 use crate::fences::groups;
 
 /// Number of vehicles. Each node has all of them in memory.
@@ -26,16 +25,6 @@ const CATCH_UP_ATTEMPTS_MAX: usize = 5;
 /// All vehicles of this node's replica.
 pub(crate) fn all(node: &Node) -> Vehicles {
     node.cluster.meta.lock().vehicles().clone()
-}
-
-/// Whether a caller with these regions sees the vehicle of the device `key`: by the region of the
-/// device, or by that of the description while the device has sent nothing.
-pub(super) fn is_seen(node: &Node, regions: &VisibleRegions, key: &str, vehicle: &Vehicle) -> bool {
-    regions.names().is_none()
-        || match view(node, key) {
-            Some(device) => regions.has(&device.region),
-            None => (vehicle.region.as_deref()).is_some_and(|region| regions.has(region)),
-        }
 }
 
 /// Makes all changes, or none. Returns when this node and the fences of groups have them.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use meridian_cluster::copies::is_session_shard;
 use meridian_shard::META_GROUP;
 use serde_json::{Map, Value};
 
@@ -109,7 +110,9 @@ pub(super) fn of_shards(nodes: &[Value], shards: &[Value]) -> Vec<ClusterProblem
             names.push(text(&shard["shard"]));
         }
     }
-    let stay = nodes.iter().filter(|node| node["leaving"] != true).count();
+    let staying = || nodes.iter().filter(|node| node["leaving"] != true);
+    let storing = staying().filter(|node| node["copies"] != "sessions");
+    let (stay, store) = (staying().count(), storing.count());
     for ((voters, wanted), names) in few {
         let of_names = if names.len() == shards.len() {
             String::new()
@@ -118,6 +121,9 @@ pub(super) fn of_shards(nodes: &[Value], shards: &[Value]) -> Vec<ClusterProblem
         };
         let (code, next_step) = if (stay as u64) < wanted {
             (Code::TooFewNodes, "add another node")
+        } else if (store as u64) < wanted && !names.iter().all(|name| is_session_shard(name)) {
+            let next_step = "add another node, or let one store its share with `meridian cluster copies NODE share`";
+            (Code::TooFewNodes, next_step)
         } else {
             let next_step = "the other nodes are still catching up";
             (Code::ReplicasCatchingUp, next_step)

@@ -207,7 +207,7 @@ impl ShardMap {
         self.roots.iter().any(|root| root == level)
     }
 
-    fn defaults(&self) -> impl Iterator<Item = ShardIndex> + use<> {
+    pub(crate) fn defaults(&self) -> impl Iterator<Item = ShardIndex> + use<> {
         self.defaults.clone().map(index)
     }
 

@@ -127,7 +127,7 @@ impl ArchiveMover {
     /// The oldest day with chunks, and its shard.
     fn oldest_day(&self) -> Option<(i64, &Shard)> {
         let oldest = self.node.shards.iter().filter_map(|shard| {
-            let state = shard.state.lock();
+            let state = shard.replica()?;
             let mut days = state.history_days().archived();
             let (day, _) = days.find(|(_, archive)| archive.bytes > 0)?;
             Some((day, shard))
@@ -150,10 +150,10 @@ impl ArchiveMover {
         let after = self.options.archive_after;
         let after_ms = after.map(|after| i64::try_from(after.as_millis()).unwrap_or(i64::MAX));
         let due = |now_ms| {
-            let state = shard.state.lock();
-            state.history_days().due_for_archive(after_ms, now_ms)
+            let state = shard.replica()?;
+            Some(state.history_days().due_for_archive(after_ms, now_ms))
         };
-        shard.time_as_leader_ms().map(due).unwrap_or_default()
+        shard.time_as_leader_ms().and_then(due).unwrap_or_default()
     }
 
     /// A day with an unreadable chunk must not hold up the other ones, but a failed upload ends the
@@ -185,7 +185,7 @@ impl ArchiveMover {
     /// `None` if the day or the leader has changed. The next round tries again.
     async fn next_work(&self, shard: &Shard, day: i64) -> Result<Option<ArchiveWork>, String> {
         let upload = || {
-            let state = shard.state.lock();
+            let state = shard.replica()?;
             state.history_days().upload_of(day).map(str::to_owned)
         };
         if upload().is_none() {

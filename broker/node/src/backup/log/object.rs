@@ -29,7 +29,7 @@ const CONTENT_BYTES_MAX: u64 = 1 << 30;
 /// A smaller object is read with one request.
 const SMALL_BYTES: u64 = 16 << 20;
 
-/// The states of all groups on one node at one moment. They fit together as those of a backup do.
+/// The states of all groups at one moment. They fit together as those of a backup do.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ConsistentPoint {
     /// None of the entries was applied later, epoch milliseconds.

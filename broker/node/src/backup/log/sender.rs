@@ -13,12 +13,13 @@ use meridian_core::shards::StateSource;
 use meridian_raft::{AnyGroup, Storage, last_applied};
 use meridian_shard::{META_GROUP, fences_revision};
 use prost::Message as _;
+use tokio::runtime::Handle;
 
 use super::object::{ConsistentPoint, EntryRange, Head, LogSegment};
 use super::watch::Watch;
 use crate::backup::archive::Archive;
-use crate::backup::entry_id::last_entries;
-use crate::backup::export::newest_fences;
+use crate::backup::entry_id::{LastEntries, last_entries};
+use crate::backup::progress::{ShardSources, contents};
 use crate::backup::records::{LastBackup, LogCopyProgress, Uncopied};
 use crate::backup::schedule_state::{BackupSchedule, POLL_INTERVAL};
 use crate::node::Node;
@@ -125,25 +126,37 @@ fn groups(node: &Node) -> impl Iterator<Item = (&str, &AnyGroup)> {
 }
 
 /// The present moment; `None` while the states on this node do not fit together. As in a backup,
-/// the meta group comes last and has all fences of the shards. Blocks.
-fn moment(node: &Node, storage: &Storage) -> io::Result<Option<ConsistentPoint>> {
-    let names = node.cluster.groups.names();
-    let (meta, shards) = names.split_at(1);
-    let Some(mut entries) = last_applied(storage, shards)? else {
+/// the meta group comes last and has all fences of the shards. A shard whose source does not answer
+/// stays where it was in the moment `before`. Blocks.
+fn moment(
+    node: &Node,
+    storage: &Storage,
+    mut before: LastEntries,
+) -> io::Result<Option<ConsistentPoint>> {
+    let sources = ShardSources::of(&node.shards);
+    let Some(mut entries) = last_applied(storage, &sources.own)? else {
         return Ok(None);
     };
-    let has_fences =
-        newest_fences(node) <= fences_revision(&StateSource(&storage.reader(META_GROUP)));
+    let own = contents(&node.shards, &sources.own).map_err(io::Error::other)?;
+    let mut fences = own.fences_revision;
+    for other in Handle::current().block_on(sources.progress_of_others(&node.shards)) {
+        fences = fences.max(other.fences_revision);
+        entries.extend(other.last_entries);
+    }
+    let has_fences = fences <= fences_revision(&StateSource(&storage.reader(META_GROUP)));
+    let meta = &[META_GROUP.to_owned()];
     let Some(of_meta) = last_applied(storage, meta)? else {
         return Ok(None);
     };
     entries.extend(of_meta);
+    before.retain(|name, _| node.shards.named(name).is_some());
+    before.extend(last_entries(entries));
     let meta = node.cluster.meta.lock();
-    let has_shards = (meta.regions()).all(|region| entries.contains_key(&region.name));
+    let has_shards = (meta.regions()).all(|region| before.contains_key(&region.name));
     drop(meta);
     Ok((has_fences && has_shards).then(|| ConsistentPoint {
         at_ms: node.cluster.tracking.dispatch.clocks.now_ms(),
-        last_entries: last_entries(entries),
+        last_entries: before,
     }))
 }
 
@@ -209,7 +222,9 @@ impl LogSender {
             return;
         }
         let (node, storage) = (Arc::clone(&self.node), self.storage.clone());
-        let found = tokio::task::spawn_blocking(move || moment(&node, &storage)).await;
+        let before = self.moments.last().map(|last| last.last_entries.clone());
+        let find = move || moment(&node, &storage, before.unwrap_or_default());
+        let found = tokio::task::spawn_blocking(find).await;
         match found.map_err(io::Error::other).flatten() {
             Ok(Some(moment)) => {
                 let last = self.moments.last();

@@ -6,7 +6,7 @@ use meridian_node::node::Node;
 use super::job::{JobCondition, JobRecord};
 use super::roster;
 use super::target::TargetSearch;
-use crate::devices;
+use crate::device_states::DeviceStates;
 use crate::devices::commands::record::{CommandRecord, job_key};
 
 /// A command with conditions expires this soon, milliseconds. Otherwise it could wait in the
@@ -21,15 +21,21 @@ pub(super) fn waiting(node: &Node, job: &JobRecord) -> Vec<String> {
     devices.filter(is_waiting).collect()
 }
 
-/// The command for the device with this key, if the device meets the conditions of the job now.
-pub(super) fn command(node: &Node, job: &JobRecord, device: &str) -> Option<CommandRecord> {
-    let view = devices::view(node, device).filter(|view| job.reaches(node, &view.region))?;
+/// The command for the device with this key, if the device meets the conditions of the job.
+pub(super) fn command(
+    node: &Node,
+    job: &JobRecord,
+    (device, states): (&str, &DeviceStates),
+) -> Option<CommandRecord> {
+    let view = states
+        .view(device)
+        .filter(|view| job.reaches(node, &view.region))?;
     let is_met = |condition: &JobCondition| match condition {
         JobCondition::Parked => view.stopped,
         JobCondition::Moving => !view.stopped,
         JobCondition::Inside => (job.target.as_ref())
             .and_then(|target| TargetSearch::new(node, target, &job.regions))
-            .is_some_and(|search| search.has(device)),
+            .is_some_and(|search| search.has(device, states)),
     };
     let sent_ts = node.broker.dispatch.clocks.message_ms();
     if sent_ts >= job.expires_ts || !job.only_while.iter().all(is_met) {

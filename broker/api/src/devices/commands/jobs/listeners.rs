@@ -19,15 +19,15 @@ use meridian_shard::{Offset, facts};
 use super::due;
 use super::job::JobRecord;
 use super::roster::ID_BYTES_MAX;
+use crate::device_states::DeviceStates;
 use crate::devices::commands::message;
 use crate::devices::commands::record::{CommandRecord, job_key};
+use crate::questions::{ANSWER_DEVICES_MAX, QueryFailure};
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Commands in the report of one node: enough for the rounds of the runner until the next report.
 const REPORTED_MAX: usize = 150;
-/// Devices that are examined before other tasks may run.
-const VISITS_MAX: usize = 200;
 
 /// The client id of each device, by the key of its due command.
 type JobListeners = BTreeMap<String, String>;
@@ -40,7 +40,10 @@ pub(super) async fn report(node: Arc<Node>) {
     );
     loop {
         runtime::sleep(REPORT_INTERVAL).await;
-        let listeners = own_listeners(&node).await;
+        // The runner cannot read the devices either, and checks each of them before it sends.
+        let Ok(listeners) = own_listeners(&node).await else {
+            continue;
+        };
         let reported: JobListeners = meta.lock().facts().json(&key).unwrap_or_default();
         if listeners == reported {
             continue;
@@ -55,24 +58,26 @@ pub(super) async fn report(node: Arc<Node>) {
     }
 }
 
-async fn own_listeners(node: &Node) -> JobListeners {
+async fn own_listeners(node: &Node) -> Result<JobListeners, QueryFailure> {
     let mut listeners = JobListeners::new();
-    let jobs = JobRecord::running(node);
-    for job in jobs.iter().filter(|job| job.wait_for_connection) {
-        for devices in due::waiting(node, job).chunks(VISITS_MAX) {
+    let mut jobs = JobRecord::running(node);
+    jobs.retain(|job| job.wait_for_connection);
+    for job in &jobs {
+        for devices in due::waiting(node, job).chunks(ANSWER_DEVICES_MAX) {
+            let states = DeviceStates::read(node, devices).await?;
             for device in devices {
                 let key = job_key(&job.id, device);
-                let command = due::command(node, job, device);
+                let command = due::command(node, job, (device, &states));
                 let client_id = command.and_then(|command| own_listener(node, &command, &key));
                 listeners.extend(client_id.map(|client_id| (key, client_id)));
                 if listeners.len() == REPORTED_MAX {
-                    return listeners;
+                    return Ok(listeners);
                 }
+                tokio::task::coop::consume_budget().await;
             }
-            tokio::task::yield_now().await;
         }
     }
-    listeners
+    Ok(listeners)
 }
 
 /// The id of a client of this node that is the device of the command, and would get it now.

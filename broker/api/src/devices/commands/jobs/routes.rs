@@ -21,8 +21,10 @@ use super::runner::lagging_shards;
 use super::target::{JobTarget, TargetSearch};
 use crate::access::caller::Caller;
 use crate::access::recording::AuditedObject;
-use crate::devices::commands::{NewCommand, change, check, find_device, new_id, user_of};
-use crate::devices::without_internals;
+use crate::device_states::DeviceStates;
+use crate::devices::commands::{NewCommand, change, check, new_id, user_of};
+use crate::devices::keys::KeySearch;
+use crate::devices::{unknown, without_internals};
 use crate::displacement::largest_owner_first;
 use crate::fences::groups::{catch_up, require_newest_format};
 use crate::http::answer::Paged;
@@ -32,6 +34,8 @@ use crate::{Api, ApiState, fences};
 
 const BODY_MAX: usize = 1 << 20;
 const REGIONS_MAX: usize = 100;
+/// Names of devices for which the shards are asked at a time.
+const LOOKUPS_MAX: usize = 200;
 /// Jobs of the provider that run at the same time.
 const RUNNING_MAX: usize = 20;
 /// The same for each tenant, and the devices of these jobs.
@@ -320,7 +324,8 @@ async fn first_devices(
         let search = TargetSearch::new(&api.node, target, &job.regions)
             .ok_or_else(|| HttpProblem::not_found("the fence was removed").at("/target/fence"))?;
         let has_short_id = |key: &str| key.len() <= ID_BYTES_MAX;
-        let found = search.find(DEVICES_MAX + 1, has_short_id).await;
+        let is_any = |_: &str, _: &DeviceStates| true;
+        let found = search.find(DEVICES_MAX + 1, has_short_id, is_any).await?;
         return match found.len() {
             0..=DEVICES_MAX => Ok(found),
             _ => Err(too_many("/target")),
@@ -329,11 +334,31 @@ async fn first_devices(
     if listed.len() > DEVICES_MAX {
         return Err(too_many("/devices"));
     }
-    let (mut keys, none) = (BTreeSet::new(), Parameters::of(Vec::new()));
+    listed_keys(&api.node, &job.regions, listed).await
+}
+
+/// The keys of the devices with these names in `regions`, sorted.
+async fn listed_keys(
+    node: &Node,
+    regions: &VisibleRegions,
+    listed: &[String],
+) -> Result<Vec<String>, HttpProblem> {
+    let search = KeySearch::new(node, regions, None).await?;
+    let (mut keys, mut states) = (BTreeSet::new(), DeviceStates::default());
     for (at, device) in listed.iter().enumerate() {
+        if at.is_multiple_of(LOOKUPS_MAX) {
+            let mut possible = Vec::new();
+            for name in listed[at..].iter().take(LOOKUPS_MAX) {
+                possible.extend(search.possible(name));
+            }
+            states = DeviceStates::read(node, &possible).await?;
+        }
         let field = || format!("/devices/{at}");
-        let found = find_device(api, &job.regions, device, &none);
-        let (key, _) = found.map_err(|problem| match problem.status() {
+        let found = search.key(device, &states).and_then(|key| {
+            let view = states.view(&key).filter(|view| regions.has(&view.region));
+            view.map(|_| key).ok_or_else(|| unknown(device))
+        });
+        let key = found.map_err(|problem| match problem.status() {
             StatusCode::NOT_FOUND => problem.at(field()),
             _ => HttpProblem::invalid(field(), "exists in several regions: name one in regions"),
         })?;

@@ -15,8 +15,10 @@ use super::job::JobRecord;
 use super::target::TargetSearch;
 use super::turn::JobTurn;
 use super::{due, listeners, progress, roster};
+use crate::device_states::DeviceStates;
 use crate::devices::commands::message;
-use crate::devices::commands::record::job_key;
+use crate::devices::commands::record::{CommandRecord, job_key};
+use crate::questions::ANSWER_DEVICES_MAX;
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 /// Commands of all jobs in one round. Each takes three changes of the meta group, and its answer
@@ -88,12 +90,12 @@ async fn run_round<'a>(node: &'a Node, kept: Option<JobTurn<'a>>) -> Result<JobT
     round.failure.map_or(Ok(turn), Err)
 }
 
-/// The shards whose replicas on this node may lack acknowledged positions.
+/// The shards whose answers to this node may lack acknowledged positions.
 pub(super) async fn lagging_shards(node: &Node) -> Vec<&Shard> {
     let (mut shards, mut waits) = (Vec::new(), Vec::new());
     for shard in node.shards.iter() {
         shards.push(shard);
-        waits.push(shard.catch_up(CATCH_UP_TIMEOUT));
+        waits.push(node.shards.catch_up_with(shard, CATCH_UP_TIMEOUT));
     }
     let caught_up = futures::future::join_all(waits).await;
     let shards = shards.into_iter().zip(caught_up);
@@ -116,10 +118,15 @@ impl<'a> JobRound<'a> {
         self.failure = Some(error);
     }
 
-    /// Whether this node has the present state of the device with this key.
-    fn knows(&self, device: &str) -> bool {
+    /// Whether `states` has the present state of the device with this key.
+    fn knows(&self, device: &str, states: &DeviceStates) -> bool {
         let mut shards = self.unavailable.iter();
-        shards.all(|shard| shard.state.lock().last_fix(device).is_none())
+        shards.all(|shard| !states.is_in(device, shard.index))
+    }
+
+    fn due(&self, job: &JobRecord, device: &str, states: &DeviceStates) -> Option<CommandRecord> {
+        let command = due::command(self.turn.node, job, (device, states));
+        command.filter(|_| self.knows(device, states))
     }
 
     async fn settle_earlier_turns(&mut self) {
@@ -145,11 +152,11 @@ impl<'a> JobRound<'a> {
             return Ok(());
         };
         let known = roster::devices(node, &job.id);
-        let is_new = |key: &str| {
-            key.len() <= roster::ID_BYTES_MAX && !known.contains(key) && self.knows(key)
-        };
+        let is_new = |key: &str| key.len() <= roster::ID_BYTES_MAX && !known.contains(key);
+        let is_current = |key: &str, states: &DeviceStates| self.knows(key, states);
         let room = roster::DEVICES_MAX.saturating_sub(known.len());
-        let found = search.find(room, is_new).await;
+        let found = search.find(room, is_new, is_current).await;
+        let found = found.map_err(|failure| failure.to_string())?;
         for new in found.chunks(roster::PART_MAX) {
             let plan = |stored: &ClusterFacts| Some(roster::addition(stored, &job.id, new));
             self.turn.change(plan).await?;
@@ -165,7 +172,7 @@ impl<'a> JobRound<'a> {
         connected: &HashSet<String>,
         until: Instant,
     ) -> Result<(), String> {
-        let waiting = due::waiting(self.turn.node, job);
+        let mut waiting = due::waiting(self.turn.node, job);
         if waiting.is_empty() && !job.include_later && self.failure.is_none() {
             let plan = |known: &ClusterFacts| {
                 let mut job = JobRecord::get(known, &job.id).filter(JobRecord::is_running)?;
@@ -174,12 +181,18 @@ impl<'a> JobRound<'a> {
             };
             self.turn.change(plan).await?;
         }
-        for device in &waiting {
-            if self.sent == SENDS_MAX || self.sent > 0 && runtime::now() > until {
-                break;
-            }
-            if !job.wait_for_connection || connected.contains(&job_key(&job.id, device)) {
-                self.send_if_due(job, device).await?;
+        waiting
+            .retain(|one| !job.wait_for_connection || connected.contains(&job_key(&job.id, one)));
+        'round: for devices in waiting.chunks(ANSWER_DEVICES_MAX) {
+            let states = DeviceStates::read(self.turn.node, devices).await;
+            let states = states.map_err(|failure| failure.to_string())?;
+            for device in devices {
+                if self.sent == SENDS_MAX || self.sent > 0 && runtime::now() > until {
+                    break 'round;
+                }
+                if self.due(job, device, &states).is_some() {
+                    self.send_if_due(job, device).await?;
+                }
             }
         }
         tokio::task::yield_now().await;
@@ -188,8 +201,10 @@ impl<'a> JobRound<'a> {
 
     async fn send_if_due(&mut self, job: &JobRecord, device: &str) -> Result<(), String> {
         let (node, key) = (self.turn.node, job_key(&job.id, device));
-        let Some(mut command) = due::command(node, job, device).filter(|_| self.knows(device))
-        else {
+        // The device may have changed while the commands before were sent.
+        let states = DeviceStates::of_one(node, device).await;
+        let states = states.map_err(|failure| failure.to_string())?;
+        let Some(mut command) = self.due(job, device, &states) else {
             return Ok(());
         };
         let Some(message) = message(&command, &key) else {

@@ -11,8 +11,9 @@ use meridian_shard::vehicles::Vehicles;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// Devices that are visited while a shard is locked.
-const VISITS_MAX: usize = 2000;
+use crate::device_states::DeviceStates;
+use crate::located::{area_in_query, area_query};
+use crate::questions::{ANSWER_DEVICES_MAX, QueryFailure, ask};
 
 /// A group, an area, or the part of a group in an area. The area is one of `fence`, `near` with
 /// `radius_m`, and `bbox`.
@@ -74,7 +75,7 @@ impl JobTarget {
     }
 }
 
-/// Finds the devices of a target by their last positions on this node.
+/// Finds the devices of a target by their last positions.
 pub(super) struct TargetSearch<'a> {
     node: &'a Node,
     target: &'a JobTarget,
@@ -114,46 +115,63 @@ impl<'a> TargetSearch<'a> {
         fence.or(self.target.bbox.map(Area::Box)).or_else(circle)
     }
 
-    /// Whether the device with this key is in the target.
-    pub(super) fn has(&self, key: &str) -> bool {
+    fn is_in_group(&self, key: &str) -> bool {
         let group = (self.vehicles.get(key)).and_then(|vehicle| vehicle.group.as_ref());
-        if self.target.group.is_some() && self.target.group.as_ref() != group {
-            return false;
-        }
-        // A device that has changed its region is known to both shards.
-        let shards = self.node.shards.iter();
-        let known = shards.filter_map(|shard| shard.state.lock().positions().get(key));
-        known.max_by_key(|one| one.fix.ts_ms).is_some_and(|last| {
-            let contains = |area: Area<'_>| area.contains(&last.region, key, last.fix.at);
-            self.regions.has(&last.region) && self.area().is_none_or(contains)
-        })
+        self.target.group.is_none() || self.target.group.as_ref() == group
     }
 
-    /// The keys of up to `count` devices in the target for which `is_wanted` holds.
-    pub(super) async fn find(&self, count: usize, is_wanted: impl Fn(&str) -> bool) -> Vec<String> {
-        let mut found = BTreeSet::new();
-        // Returns whether there is room for more.
-        let mut offer = |key: &str| {
-            if found.len() < count && is_wanted(key) && self.has(key) {
-                found.insert(key.to_owned());
+    /// Whether the device with this key is in the target.
+    pub(super) fn has(&self, key: &str, states: &DeviceStates) -> bool {
+        self.is_in_group(key)
+            && states.position(key).is_some_and(|last| {
+                let contains = |area: Area<'_>| area.contains(&last.region, key, last.fix.at);
+                self.regions.has(&last.region) && self.area().is_none_or(contains)
+            })
+    }
+
+    /// The keys of up to `count` devices in the target for which `is_wanted` holds, and then
+    /// `is_ready`.
+    pub(super) async fn find(
+        &self,
+        count: usize,
+        is_wanted: impl Fn(&str) -> bool,
+        is_ready: impl Fn(&str, &DeviceStates) -> bool,
+    ) -> Result<Vec<String>, QueryFailure> {
+        let mut candidates = self.candidates().await?;
+        candidates.retain(|key| is_wanted(key));
+        let mut found = Vec::new();
+        for keys in candidates.chunks(ANSWER_DEVICES_MAX) {
+            if found.len() >= count {
+                break;
             }
-            found.len() < count
-        };
-        if let Some(area) = self.area() {
-            for shard in self.node.shards.iter() {
-                let mut next = Some(String::new());
-                while let Some(after) = next {
-                    let page =
-                        (shard.state.lock().positions()).page(area, &after, VISITS_MAX, VISITS_MAX);
-                    let has_room = page.found.iter().all(|located| offer(&located.device));
-                    next = page.more_after.filter(|_| has_room);
-                    tokio::task::yield_now().await;
-                }
-            }
-        } else {
-            let mut members = self.vehicles.after("");
-            members.all(|(key, vehicle)| vehicle.group != self.target.group || offer(key));
+            let states = DeviceStates::read(self.node, keys).await?;
+            let is_found = |key: &&String| is_ready(key, &states) && self.has(key, &states);
+            found.extend(keys.iter().filter(is_found).cloned());
         }
-        found.into_iter().collect()
+        found.truncate(count);
+        Ok(found)
+    }
+
+    /// The keys of the devices that may be in the target, sorted.
+    async fn candidates(&self) -> Result<Vec<String>, QueryFailure> {
+        let Some(area) = self.area().map(area_in_query) else {
+            let all = self.vehicles.after("");
+            let members = all.filter(|(_, vehicle)| vehicle.group == self.target.group);
+            return Ok(members.map(|(key, _)| key.to_owned()).collect());
+        };
+        let mut query = area_query(area, ANSWER_DEVICES_MAX, self.regions);
+        let mut keys = BTreeSet::new();
+        for shard in self.node.shards.iter() {
+            let mut next = Some(String::new());
+            while let Some(after) = next {
+                query.after = after;
+                let list = ask(self.node, shard, &query).await?;
+                let found = list.positions.into_iter().map(|position| position.key);
+                keys.extend(found.filter(|key| self.is_in_group(key)));
+                next = list.more_after;
+                tokio::task::yield_now().await;
+            }
+        }
+        Ok(keys.into_iter().collect())
     }
 }

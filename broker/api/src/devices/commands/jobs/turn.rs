@@ -13,12 +13,14 @@ use meridian_core::command_receipts::JOB_ID_MARK;
 use meridian_core::router::{RoutedMessage, topic};
 use meridian_core::shards::Shard;
 use meridian_node::node::Node;
+use meridian_proto::cluster::v1;
 use meridian_shard::facts::{self, ClusterFacts};
 use meridian_shard::log::command::Body;
 use meridian_shard::{META_GROUP, MetaReply, Reply, log, replacing};
 
 use crate::devices::commands::record::CommandRecord;
 use crate::located::moving_region;
+use crate::questions::{ShardQuery, ask, ask_all};
 
 /// How often a change is tried while other changes of its fact come first.
 const ATTEMPTS_MAX: u32 = 10;
@@ -118,8 +120,8 @@ impl<'a> JobTurn<'a> {
         self.propose(shard, publish).await
     }
 
-    /// Makes `shard` reject the publications of earlier turns. This node's replica then has all
-    /// those that it has accepted.
+    /// Makes `shard` reject the publications of earlier turns. Its answers to this node then
+    /// have all those that it has accepted.
     async fn announce(self, shard: &Shard) -> Result<(), String> {
         self.propose(shard, log::Publish::default()).await
     }
@@ -159,7 +161,10 @@ impl<'a> JobTurn<'a> {
         let topic = topic(&command.topic()).ok_or("the topic of a command is not valid")?;
         let shard = shards.get(shards.map().of_topic(&topic));
         self.announce(shard).await?;
-        let has_id = shards.iter().any(|shard| shard.state.lock().holds(&id));
+        let query = v1::JobIdsQuery { id: Some(id) };
+        let answers = ask_all(self.node, &query).await;
+        let answers = answers.map_err(|failure| failure.to_string())?;
+        let has_id = answers.iter().any(|(_, answer)| !answer.ids.is_empty());
         if has_id || command.delivered_ts.is_some() {
             return self.confirm(key).await;
         }
@@ -169,12 +174,9 @@ impl<'a> JobTurn<'a> {
 
     /// Deletes the ids in `shard` whose commands are confirmed or deleted.
     pub(super) async fn release_ids(self, shard: &Shard) -> Result<(), String> {
-        let mut ids: Vec<log::Once> = {
-            let state = shard.state.lock();
-            // The mark sorts before all other characters.
-            let ids = (state.names()).take_while(|id| id.client_id.starts_with(JOB_ID_MARK));
-            ids.take(RELEASES_MAX).collect()
-        };
+        let held = ask(self.node, shard, &v1::JobIdsQuery { id: None }).await;
+        let held = held.map_err(|failure| format!("shard {}: {failure}", shard.name))?;
+        let mut ids = held.ids;
         ids.retain(|id| {
             let key = id.client_id.trim_start_matches(JOB_ID_MARK);
             unconfirmed(self.node.cluster.meta.lock().facts(), key).is_none()
@@ -190,5 +192,23 @@ impl<'a> JobTurn<'a> {
         }
         let released = futures::future::try_join_all(releases).await;
         (released.map(drop)).map_err(|error| format!("shard {}: {error}", shard.name))
+    }
+}
+
+impl ShardQuery for v1::JobIdsQuery {
+    const NAME: &'static str = "api_job_ids";
+    type Answer = v1::JobIds;
+
+    async fn answer(&self, _: &Node, shard: &Shard) -> Result<v1::JobIds, String> {
+        let state = shard.answering_replica()?;
+        let ids = match &self.id {
+            Some(id) => Vec::from_iter(state.holds(id).then(|| id.clone())),
+            None => {
+                // The mark sorts before all other characters.
+                let ids = (state.names()).take_while(|id| id.client_id.starts_with(JOB_ID_MARK));
+                ids.take(RELEASES_MAX).collect()
+            }
+        };
+        Ok(v1::JobIds { ids })
     }
 }

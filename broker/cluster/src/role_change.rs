@@ -1,0 +1,127 @@
+//! Gives a node another role, if the cluster can have that.
+//!
+//! `operator ─► **role change** ─► meta group`. The leaders and the node then move the replicas.
+
+use meridian_core::shards::{CommandRefusal, Shard};
+use meridian_proto::NodeId;
+use meridian_settings::Mistake;
+use meridian_shard::{MetaReply, MetaState, log};
+
+use super::copies::{Copies, is_session_shard, light_nodes};
+use super::member::Member;
+use super::members::Voting;
+use super::meta_log::entry_of;
+
+/// The reason why a node keeps its role.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum RoleRefusal {
+    #[error("there is no node {0}")]
+    UnknownNode(NodeId),
+    #[error(
+        "with sharding.client_region, the shards of the regions have sessions, so each node must store all shards"
+    )]
+    RegionsHaveSessions,
+    #[error(
+        "the shard {0} has sessions from a former sharding.client_region, so each node must store all shards: end these sessions first"
+    )]
+    ShardHasSessions(String),
+    #[error("{}: upgrade the nodes of release 56a3658, and start those that are down", unconfirmed(.0))]
+    OlderMembers(Vec<NodeId>),
+    #[error(
+        "only {left} accepted nodes would store the shards of the regions, and cluster.replication is {replication}: add or accept another node first"
+    )]
+    TooFewVoters { left: usize, replication: usize },
+    #[error("could not record the role: {0}; try again")]
+    Change(#[from] CommandRefusal),
+}
+
+fn unconfirmed(members: &[NodeId]) -> String {
+    let members: Vec<String> = members.iter().map(|id| format!("node {id}")).collect();
+    match members.is_empty() {
+        true => "not all members have confirmed the log format for light nodes".to_owned(),
+        false => format!("light nodes may be unknown to {}", members.join(", ")),
+    }
+}
+
+/// Makes sure that the cluster can have light nodes. It begins the newest log format for that.
+pub(super) async fn allow_light_nodes(node: &Member) -> Result<(), RoleRefusal> {
+    if node.regions.sharding.client_region.is_some() {
+        return Err(RoleRefusal::RegionsHaveSessions);
+    }
+    let has_sessions = |shard: &&Shard| {
+        !is_session_shard(&shard.name) && shard.state.lock().sessions().next().is_some()
+    };
+    if let Some(shard) = node.groups.shards.iter().find(has_sessions) {
+        return Err(RoleRefusal::ShardHasSessions(shard.name.clone()));
+    }
+    let format = &node.tracking.log_format;
+    match format.may_write_newest().await {
+        true => Ok(()),
+        false => Err(RoleRefusal::OlderMembers(format.older_members())),
+    }
+}
+
+/// Checks the role of a starting node, before other nodes can ask it for anything. A light node
+/// that founds the cluster begins the newest log format, because it will record its role.
+///
+/// # Errors
+/// The configuration does not fit the roles of the nodes.
+pub async fn prepare_role(node: &Member) -> Result<(), Mistake> {
+    let (light, is_first) = {
+        let meta = node.meta.lock();
+        let is_first = meta.nodes().is_empty();
+        (light_nodes(&meta).pop_first(), is_first)
+    };
+    if let Some(light) = light.filter(|_| node.regions.sharding.client_region.is_some()) {
+        let detail = format!(
+            "needs all shards on each node, and node {light} does not store them: remove the key until `meridian cluster copies NODE all` has run for each light node"
+        );
+        return Err(Mistake::new("sharding.client_region", detail));
+    }
+    let founds_light = is_first && node.regions.configured_copies.is_light();
+    if founds_light && !node.tracking.log_format.may_write_newest().await {
+        let detail = "needs the newest log format, which could not be recorded: see the log";
+        return Err(Mistake::new("node.copies", detail.to_owned()));
+    }
+    Ok(())
+}
+
+/// Gives node `id` the role `copies`. The call may be repeated.
+///
+/// # Errors
+/// [`RoleRefusal`].
+pub async fn change_copies(node: &Member, id: NodeId, copies: Copies) -> Result<(), RoleRefusal> {
+    let plan = |meta: &MetaState| planned(meta, &node.placer.voting(meta), id, copies);
+    // A change that is refused must not begin the new log format.
+    plan(&node.meta.lock())?;
+    if copies.is_light() {
+        allow_light_nodes(node).await?;
+    }
+    match node.meta.update(plan).await?? {
+        MetaReply::Done => Ok(()),
+        _ => Err(RoleRefusal::UnknownNode(id)),
+    }
+}
+
+fn planned(
+    meta: &MetaState,
+    voting: &Voting,
+    id: NodeId,
+    copies: Copies,
+) -> Result<log::MetaEntry, RoleRefusal> {
+    let member = meta.nodes().get(&id).ok_or(RoleRefusal::UnknownNode(id))?;
+    let can_vote = |id: &NodeId, node: &log::ClusterNode| {
+        let stores = Copies::of(node) != Copies::Sessions && !node.leaving;
+        stores && voting.accepted.contains(id) && !voting.standbys.contains(id)
+    };
+    let others = meta.nodes().iter().filter(|(other, _)| **other != id);
+    let left = others.filter(|(id, node)| can_vote(id, node)).count();
+    let replication = voting.replication;
+    if copies == Copies::Sessions && can_vote(&id, member) && left < replication {
+        return Err(RoleRefusal::TooFewVoters { left, replication });
+    }
+    Ok(entry_of(log::ClusterNode {
+        copies: copies.to_log(),
+        ..member.clone()
+    }))
+}

@@ -1,0 +1,264 @@
+//! Searches the shards for a device. A node with all replicas looks into them. Any other node asks
+//! the leaders, with one request for each node that leads a shard.
+//!
+//! `crossing ─► **search** ─► replicas here, or leaders ─► traces`.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use futures::future::join_all;
+use futures::stream::FuturesUnordered;
+use meridian_base::runtime;
+use meridian_proto::NodeId;
+use meridian_proto::cluster::v1;
+
+use super::Tracking;
+use super::search_batches::SharedReply;
+use super::traces::{DeviceLocation, DeviceSearch, Searched, trace_in};
+use crate::router::ShardIndex;
+use crate::shards::{CommandRefusal, Shard};
+
+/// How long a search that has found the device waits for the other nodes. They matter only if two
+/// nodes have created the device at the same moment, so a silent one must not hold the device up.
+const OTHER_NODES_TIMEOUT: Duration = Duration::from_millis(50);
+/// Maximum wait of a leader until it is sure to have all acknowledged commands.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
+/// A leader without answers from a majority for this long does not delay its node's reply.
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(2);
+/// No further attempt to learn whether a device exists begins after this time.
+const EXISTS_TIMEOUT: Duration = Duration::from_secs(3);
+/// Delay between two such attempts.
+const RETRY_DELAY: Duration = Duration::from_millis(20);
+
+/// Where a device is, compared with a shard to which its fixes have gone.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Whereabouts {
+    /// The shard has not released the device.
+    Unmoved,
+    /// This shard has the device now.
+    Moved(ShardIndex),
+    /// The device is between two shards, or a leader has not answered. Has the shard to which the
+    /// device was released last, if that is known.
+    Uncertain(Option<ShardIndex>),
+}
+
+impl Tracking {
+    /// Whether this node uses a replica of each shard.
+    pub(super) fn has_all_replicas(&self) -> bool {
+        self.shards.iter().all(Shard::has_replica)
+    }
+
+    /// Whether this node has opened the shard of each region. After a crash it may learn of a
+    /// region from the log of the meta group, and open its shard while it serves.
+    pub(super) fn has_all_shards(&self) -> bool {
+        let meta = self.meta.lock();
+        let mut regions = meta.regions();
+        regions.all(|region| self.shards.named(&region.name).is_some())
+    }
+
+    /// Searches the replicas of this node.
+    pub(super) fn search_replicas(&self, device: &str) -> DeviceSearch {
+        search_replicas_of(self.shards.iter(), device)
+    }
+
+    /// Searches all shards.
+    pub(super) async fn search(&self, device: &str) -> DeviceSearch {
+        let here = self.search_replicas(device);
+        if here.searched == Searched::Replicas {
+            return here;
+        }
+        Box::pin(self.search_leaders(device)).await
+    }
+
+    /// Searches one shard, in the same way as [`Tracking::search`]. `None` without an answer.
+    pub(super) async fn search_in(&self, shard: &Shard, device: &str) -> Option<DeviceSearch> {
+        if self.has_all_replicas() {
+            let here = search_replicas_of(std::iter::once(shard), device);
+            return Some(here).filter(|here| here.searched == Searched::Replicas);
+        }
+        let reply = Box::pin(self.ask_node(shard.leader.node()?, device)).await?;
+        let mut search = DeviceSearch::new(Searched::SomeShards);
+        self.add_reply(&mut search, &reply, |index| index == shard.index);
+        Some(search).filter(|search| !search.answered.is_empty())
+    }
+
+    async fn search_leaders(&self, device: &str) -> DeviceSearch {
+        let map = self.shards.current_map.watch();
+        let leaders = self.shards.iter().filter_map(|shard| shard.leader.node());
+        let leaders: BTreeSet<NodeId> = leaders.collect();
+        let asked = leaders.into_iter().map(|node| self.ask_node(node, device));
+        let mut asked: FuturesUnordered<_> = asked.collect();
+        let mut search = DeviceSearch::new(Searched::SomeShards);
+        let mut found_at = None;
+        loop {
+            let next = match found_at {
+                None => asked.next().await,
+                Some(at) => {
+                    let left = OTHER_NODES_TIMEOUT.saturating_sub(runtime::since(at));
+                    runtime::timeout(left, asked.next()).await.ok().flatten()
+                }
+            };
+            let Some(reply) = next else { break };
+            if let Some(reply) = reply {
+                self.add_reply(&mut search, &reply, |_| true);
+            }
+            found_at = search
+                .shard()
+                .map(|_| found_at.unwrap_or_else(runtime::now));
+        }
+        // A region that has moved meanwhile may have taken the device past both answers.
+        let is_same_map = matches!(map.has_changed(), Ok(false));
+        let has_answered = |shard: &Shard| search.answered.contains_key(&shard.index);
+        if is_same_map && self.has_all_shards() && self.shards.iter().all(has_answered) {
+            search.searched = Searched::AllLeaders;
+        }
+        search
+    }
+
+    async fn ask_node(&self, node: NodeId, device: &str) -> Option<SharedReply> {
+        if node == self.id {
+            let reply = self.search_as_leader(&[device.to_owned()]).await;
+            return Some((Arc::new(reply), 0));
+        }
+        let asked = self.searches.ask(&self.dispatch.peers, node, device);
+        asked.await.ok()
+    }
+
+    /// Adds the part of a reply that is about one device, and about the shards that `counts`.
+    fn add_reply(
+        &self,
+        search: &mut DeviceSearch,
+        (reply, place): &SharedReply,
+        counts: impl Fn(ShardIndex) -> bool,
+    ) {
+        let index_of = |name: &str| {
+            let index = self.shards.named(name).map(|shard| shard.index);
+            index.filter(|index| counts(*index))
+        };
+        for shard in &reply.shards {
+            let answered = index_of(&shard.name).map(|index| (index, shard.erasures));
+            search.answered.extend(answered);
+        }
+        let first = reply.traces.partition_point(|trace| trace.device < *place);
+        let traces = reply.traces[first..].iter();
+        for trace in traces.take_while(|trace| trace.device == *place) {
+            if let Some(index) = index_of(&trace.shard) {
+                let trace = v1::DeviceTrace {
+                    device: 0,
+                    ..trace.clone()
+                };
+                search.add(index, trace);
+            }
+        }
+    }
+
+    /// Returns the traces of devices in the shards that this node certainly leads.
+    pub async fn search_as_leader(&self, devices: &[String]) -> v1::SearchedDevices {
+        let led: Vec<&Shard> = self.shards.iter().filter(|shard| may_lead(shard)).collect();
+        let mut caught_up = Vec::with_capacity(led.len());
+        for shard in &led {
+            let current = shard.leader.catch_up(&shard.leading);
+            caught_up.push(runtime::timeout(CATCH_UP_TIMEOUT, current));
+        }
+        let caught_up = join_all(caught_up).await;
+        let mut reply = v1::SearchedDevices::default();
+        for (shard, caught_up) in led.into_iter().zip(caught_up) {
+            let Some(state) = shard.replica().filter(|_| matches!(caught_up, Ok(true))) else {
+                continue;
+            };
+            reply.shards.push(v1::SearchedShard {
+                name: shard.name.clone(),
+                erasures: state.erasures(),
+            });
+            for (device, key) in (0..).zip(devices) {
+                let named = |trace| v1::DeviceTrace {
+                    device,
+                    shard: shard.name.clone(),
+                    ..trace
+                };
+                reply.traces.extend(trace_in(&state, key).map(named));
+            }
+        }
+        reply.traces.sort_by_key(|trace| trace.device);
+        reply
+    }
+
+    /// Whether a replica of this node has a state of the device, or a trace of one.
+    pub fn knows_device(&self, device: &str) -> bool {
+        self.search_replicas(device).newest().is_some()
+    }
+
+    /// Whether a device exists, as far as the replicas of this node know. A deleted one does not.
+    /// `None` if only other nodes can tell.
+    pub(crate) fn has_device(&self, device: &str) -> Option<bool> {
+        let search = self.search_replicas(device);
+        let is_known = search.searched == Searched::Replicas || search.shard().is_some();
+        is_known.then(|| search.has_state())
+    }
+
+    /// The same, with the help of other nodes.
+    ///
+    /// # Errors
+    /// [`CommandRefusal::Unavailable`] if a shard that may have the device has no leader.
+    pub(crate) async fn exists(&self, device: &str) -> Result<bool, CommandRefusal> {
+        let (begun, mut earlier) = (runtime::now(), None);
+        loop {
+            let search = self.search(device).await;
+            if search.has_state()
+                || search.searched == Searched::Replicas
+                || search.proves_absence(earlier.as_ref())
+            {
+                return Ok(search.has_state());
+            }
+            if runtime::since(begun) > EXISTS_TIMEOUT {
+                return Err(CommandRefusal::Unavailable);
+            }
+            earlier = Some(search);
+            runtime::sleep(RETRY_DELAY).await;
+        }
+    }
+
+    /// Tells where a device is whose fixes have gone to `shard`.
+    pub async fn whereabouts(&self, shard: &Shard, device: &str) -> Whereabouts {
+        // Only a shard without devices is removed, and it has no leader any more.
+        if shard.is_removed() && !self.has_all_replicas() {
+            let search = self.search(device).await;
+            return search
+                .shard()
+                .map_or(Whereabouts::Unmoved, Whereabouts::Moved);
+        }
+        match self.search_in(shard, device).await {
+            None => return Whereabouts::Uncertain(None),
+            Some(there) if there.released_in.is_empty() => return Whereabouts::Unmoved,
+            Some(_) => {}
+        }
+        let search = self.search(device).await;
+        if let DeviceLocation::Here(shard, _) = search.location() {
+            return Whereabouts::Moved(shard);
+        }
+        let released = search.newest();
+        let released = released.filter(|_| search.searched == Searched::SomeShards);
+        let to = released.and_then(|(_, trace)| self.shards.named(&trace.to));
+        Whereabouts::Uncertain(to.map(|to| to.index))
+    }
+}
+
+/// Whether this node leads the shard, and has not lost its majority long ago.
+fn may_lead(shard: &Shard) -> bool {
+    let has_majority = |ago: Duration| ago < QUORUM_TIMEOUT;
+    shard.leading.leads() && shard.group.quorum_acked().is_some_and(has_majority)
+}
+
+fn search_replicas_of<'a>(shards: impl Iterator<Item = &'a Shard>, device: &str) -> DeviceSearch {
+    let mut search = DeviceSearch::new(Searched::Replicas);
+    for shard in shards {
+        match shard.replica().map(|state| trace_in(&state, device)) {
+            Some(Some(trace)) => search.add(shard.index, trace),
+            Some(None) => {}
+            None => search.searched = Searched::SomeShards,
+        }
+    }
+    search
+}

@@ -1,0 +1,51 @@
+//! The clients are on a light node that has no replica of their topics' shard.
+
+use super::elsewhere::gaps;
+use super::{portions, round_of};
+use crate::conformance::every_conversation;
+use crate::conformance::player::{Stage, unique};
+use crate::support::Cluster;
+
+const CONFIG: &str = "[limits]\nreceive_maximum = 8\n[sharding]\nroots = [\"top\"]\n\
+                      regions = [\"south\"]\ndefault_shards = 1\n";
+/// The place of the light node.
+const LIGHT: usize = 3;
+const LEADS: [(&str, usize); 3] = [("meta", 0), ("default-0", 0), ("south", 1)];
+
+/// A name for client ids, and for topics of the shard `south`.
+fn name(label: &str) -> String {
+    format!("top/south-{}", unique(label))
+}
+
+#[test]
+fn conversations_are_the_same_on_a_light_node_also_when_its_source_or_the_leader_dies() {
+    let mut cluster = Cluster::with_roles(&["share", "share", "share", "sessions"], CONFIG);
+    cluster.lead(&LEADS);
+    let ports = [cluster.nodes[LIGHT].mqtt];
+    every_conversation(|conversation| {
+        for version in conversation.versions {
+            Stage::new(&ports, *version, name(conversation.name)).play(conversation, ..);
+        }
+    });
+    let metrics = cluster.nodes[LIGHT].metrics();
+    assert!(metrics.contains("{question=\"follow\"}"), "{metrics}");
+    let mut failed = Vec::new();
+    for portion in portions(gaps()) {
+        // The source is one of the two followers.
+        for victim in [1, 2, 0] {
+            let scene = (&mut cluster, &LEADS[..]);
+            failed.extend(round_of(
+                scene,
+                victim,
+                &portion,
+                |gap, mut place, _, random| {
+                    let mut stage = Stage::new(&ports, gap.version, name(gap.conversation.name));
+                    stage.play(gap.conversation, ..gap.lines);
+                    place.wait_for_kill(random);
+                    stage.play(gap.conversation, gap.lines..);
+                },
+            ));
+        }
+    }
+    assert!(failed.is_empty(), "{}", failed.join("\n"));
+}
