@@ -10,8 +10,10 @@ use std::time::{Duration, Instant};
 
 use meridian_base::runtime;
 use meridian_core::shards::{Question, Respondent, Shard, Shards};
+use meridian_geo_engine::Residence;
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1;
+use meridian_shard::ShardState;
 use parking_lot::Mutex;
 
 /// Keys that are copied while a shard is locked.
@@ -81,20 +83,25 @@ impl ShardKeys {
     }
 }
 
-/// Adds the next keys behind `after`, without those of regions that have left. Returns the last key
+/// Adds the next keys behind `after`, without those of devices that have left. Returns the last key
 /// that was looked at, if any; `None` without a replica.
 fn add_chunk(shard: &Shard, after: &str, keys: &mut Vec<Arc<str>>) -> Option<Option<Arc<str>>> {
     let state = shard.replica()?;
     let chunk = state.positions().names_after(after, CHUNK);
-    let has_left = |key: &str| {
-        let device = state.positions().get(key);
-        device.is_some_and(|device| state.is_sealed(&device.region, key))
-    };
-    let counts =
-        |key: &Arc<str>| prefix_of(key).is_some() && !(state.has_sealed() && has_left(key));
+    let counts = |key: &Arc<str>| prefix_of(key).is_some() && !has_left(&state, key);
     let last = chunk.last().cloned();
     keys.extend(chunk.into_iter().filter(counts));
     Some(last)
+}
+
+/// Whether a device has left the shard, alone or with its region. The shard keeps the position for
+/// some time after the next shard has taken the device.
+fn has_left(state: &ShardState, key: &str) -> bool {
+    let is_sealed = || {
+        let device = state.positions().get(key);
+        device.is_some_and(|device| state.is_sealed(&device.region, key))
+    };
+    matches!(state.residence(key), Residence::Released { .. }) || state.has_sealed() && is_sealed()
 }
 
 /// The keys of this node's replicas. They are kept for a moment, because many nodes ask for them.
@@ -194,7 +201,48 @@ pub(super) fn has_taken_over(counts: &Counts, shard: &str, sources: &[&str]) -> 
 
 #[cfg(test)]
 mod tests {
+    use meridian_shard::{FenceCatalog, MemoryStore, log};
+
     use super::*;
+
+    #[test]
+    fn a_released_device_does_not_count_though_its_position_is_kept() {
+        const NOW_MS: i64 = 1_700_000_000_000;
+        let (key, mut store) = ("acme/bus", MemoryStore::default());
+        let mut state = ShardState::restore("hel", FenceCatalog::default(), &store);
+        let fixes = log::command::Body::Fixes(log::Fixes {
+            device: key.into(),
+            region: "hel".into(),
+            fixes: vec![log::Fix {
+                ts_ms: NOW_MS,
+                lat_e7: 600_000_000,
+                lon_e7: 250_000_000,
+                ..Default::default()
+            }],
+            ..Default::default()
+        });
+        let release = log::command::Body::ReleaseDevice(log::ReleaseDevice {
+            device: key.into(),
+            to: "tku".into(),
+            region: "tku".into(),
+            ..Default::default()
+        });
+        for (first, body, is_released) in [(1, fixes, false), (2, release, true)] {
+            let entry = log::Entry {
+                proposed_at_ms: NOW_MS,
+                commands: vec![log::Command {
+                    body: Some(body),
+                    connection: None,
+                }],
+                node: 1,
+                boot: 1,
+                first,
+            };
+            let _applied = state.apply(entry, &mut store, &mut Vec::new());
+            assert!(state.positions().get(key).is_some());
+            assert_eq!(has_left(&state, key), is_released);
+        }
+    }
 
     #[test]
     fn the_devices_of_a_moving_region_count_in_one_shard_only() {
