@@ -81,6 +81,7 @@ pub(super) struct TargetSearch<'a> {
     target: &'a JobTarget,
     regions: &'a VisibleRegions,
     fence: Option<Arc<Fence>>,
+    fences_revision: u64,
     vehicles: Vehicles,
 }
 
@@ -101,6 +102,7 @@ impl<'a> TargetSearch<'a> {
             target,
             regions,
             fence,
+            fences_revision: meta.fences().revision,
             vehicles: meta.vehicles().clone(),
         })
     }
@@ -154,14 +156,20 @@ impl<'a> TargetSearch<'a> {
 
     /// The keys of the devices that may be in the target, sorted.
     async fn candidates(&self) -> Result<Vec<String>, QueryFailure> {
-        let Some(area) = self.area().map(area_in_query) else {
+        let Some(area) = self.area() else {
             let all = self.vehicles.after("");
             let members = all.filter(|(_, vehicle)| vehicle.group == self.target.group);
             return Ok(members.map(|(key, _)| key.to_owned()).collect());
         };
-        let mut query = area_query(area, ANSWER_DEVICES_MAX, self.regions);
         let mut keys = BTreeSet::new();
         for shard in self.node.shards.iter() {
+            // A shard gets a change of the fences after the meta group.
+            let lags = shard.state.lock().fences().revision < self.fences_revision;
+            let area = match area {
+                Area::Fence(fence) if lags => Area::Box(fence.envelope()),
+                _ => area,
+            };
+            let mut query = area_query(area_in_query(area), ANSWER_DEVICES_MAX, self.regions);
             let mut next = Some(String::new());
             while let Some(after) = next {
                 query.after = after;
