@@ -253,6 +253,11 @@ impl LogSender {
                 self.progress.first_uncopied(name),
                 entries?.get(name)?.index,
             );
+            // Without a replica in use, `last` is from another node. The log here may still end
+            // with entries of this former leader that were never committed.
+            let shard = self.node.shards.named(name);
+            let unused = shard.filter(|shard| !shard.has_replica());
+            let last = unused.map_or(last, |shard| last.min(shard.group.status().applied_index));
             (first <= last).then(|| (name.clone(), first, last))
         });
         wanted.collect()
