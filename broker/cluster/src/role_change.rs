@@ -2,6 +2,8 @@
 //!
 //! `operator ─► **role change** ─► meta group`. The leaders and the node then move the replicas.
 
+use std::time::Duration;
+
 use meridian_core::shards::{CommandRefusal, Shard};
 use meridian_proto::NodeId;
 use meridian_settings::Mistake;
@@ -11,6 +13,9 @@ use super::copies::{Copies, is_session_shard, light_nodes};
 use super::member::Member;
 use super::members::Voting;
 use super::meta_log::entry_of;
+
+/// How long this node waits until its copy of the meta group has a new role.
+const OWN_COPY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The reason why a node keeps its role.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -94,13 +99,39 @@ pub async fn change_copies(node: &Member, id: NodeId, copies: Copies) -> Result<
     let plan = |meta: &MetaState| planned(meta, &node.placer.voting(meta), id, copies);
     // A change that is refused must not begin the new log format.
     plan(&node.meta.lock())?;
+    let before = node.meta.lock().nodes().get(&id).cloned();
+    let before = before.ok_or(RoleRefusal::UnknownNode(id))?;
     if copies.is_light() {
         allow_light_nodes(node).await?;
     }
     match node.meta.update(plan).await?? {
+        MetaReply::Done if copies == Copies::Sessions => keep_enough_voters(node, &before).await,
         MetaReply::Done => Ok(()),
         _ => Err(RoleRefusal::UnknownNode(id)),
     }
+}
+
+/// Takes the role `sessions` back if too few voters are left. `before`: the former entry of the
+/// node. The leader compares only that entry, so another node may have got the role meanwhile.
+async fn keep_enough_voters(node: &Member, before: &log::ClusterNode) -> Result<(), RoleRefusal> {
+    let id = NodeId(before.id);
+    // A copy with this change has all earlier ones.
+    let has_role = |meta: &MetaState| {
+        let member = meta.nodes().get(&id);
+        member.is_none_or(|member| Copies::of(member) == Copies::Sessions)
+    };
+    if !node.meta.wait_until(OWN_COPY_TIMEOUT, has_role).await {
+        return Err(CommandRefusal::Unknown.into());
+    }
+    let checked = {
+        let meta = node.meta.lock();
+        check_voters(&meta, &node.placer.voting(&meta), before)
+    };
+    if checked.is_err() {
+        let take_back = |member: &mut log::ClusterNode| member.copies = before.copies;
+        node.meta.change_member(id, take_back).await?;
+    }
+    checked
 }
 
 fn planned(
@@ -110,6 +141,22 @@ fn planned(
     copies: Copies,
 ) -> Result<log::MetaEntry, RoleRefusal> {
     let member = meta.nodes().get(&id).ok_or(RoleRefusal::UnknownNode(id))?;
+    if copies == Copies::Sessions {
+        check_voters(meta, voting, member)?;
+    }
+    Ok(entry_of(log::ClusterNode {
+        copies: copies.to_log(),
+        ..member.clone()
+    }))
+}
+
+/// Fails if the shards of the regions need `member` as a voter.
+fn check_voters(
+    meta: &MetaState,
+    voting: &Voting,
+    member: &log::ClusterNode,
+) -> Result<(), RoleRefusal> {
+    let id = NodeId(member.id);
     let can_vote = |id: &NodeId, node: &log::ClusterNode| {
         let stores = Copies::of(node) != Copies::Sessions && !node.leaving;
         stores && voting.accepted.contains(id) && !voting.standbys.contains(id)
@@ -117,11 +164,8 @@ fn planned(
     let others = meta.nodes().iter().filter(|(other, _)| **other != id);
     let left = others.filter(|(id, node)| can_vote(id, node)).count();
     let replication = voting.replication;
-    if copies == Copies::Sessions && can_vote(&id, member) && left < replication {
+    if can_vote(&id, member) && left < replication {
         return Err(RoleRefusal::TooFewVoters { left, replication });
     }
-    Ok(entry_of(log::ClusterNode {
-        copies: copies.to_log(),
-        ..member.clone()
-    }))
+    Ok(())
 }
