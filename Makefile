@@ -12,10 +12,16 @@ export CARGO_TARGET_DIR ?= $(HOME)/.cache/meridian/target
 export CARGO_INCREMENTAL := 0
 endif
 BUILT := $(or $(CARGO_TARGET_DIR),$(CURDIR)/target)
-# The fault campaigns of `make chaos`. `meridian-chaos --help` explains them.
+# The fault campaigns of `make chaos`. `meridian-chaos --help` explains them. NAME-light is the campaign
+# NAME with `--light`.
 CAMPAIGNS := kill-leader kill-follower pause-leader kill-all power-cut power-cut-one power-cut-control failing-disk \
 	full-disk slow-disk partition one-way clocks damage positions out-of-memory members careless members-partition \
-	rolling region takeover restore sessions flows sinks light-nodes light-nodes-partition
+	rolling region takeover restore sessions flows sinks light-nodes light-nodes-partition \
+	flows-light sessions-light sinks-light restore-light
+CHAOS_FULL = $(filter-out %-light,$(or $(CAMPAIGN),$(CAMPAIGNS)))
+CHAOS_LIGHT = $(patsubst %-light,%,$(filter %-light,$(or $(CAMPAIGN),$(CAMPAIGNS))))
+CHAOS = $(BUILT)/debug/meridian-chaos --program $(BUILT)/debug/meridian --rate $(or $(RATE),1000) \
+	--seed $(or $(SEED),1) $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(REPORT),--report $(REPORT))
 # The traces of `make bench-traces`, and the program that replays them.
 TRACES := liverpool_bus helsinki_quick edge_synthetic austin_raworder austin_dups austin_disorder austin_bus
 REPLAY := scripts/cargo-release test --release -p meridian --test tests --
@@ -100,8 +106,10 @@ fuzz: ## generated input for one of fuzz/'s targets; TARGET=mqtt_codec SECONDS=6
 chaos: ## faults on real nodes; CAMPAIGN="kill-all power-cut" ROUNDS=20 RATE=1000 SEED=1 REPORT=folder
 	@scripts/setup --tests
 	@cargo build --locked --workspace --bin meridian --bin meridian-chaos
-	@$(BUILT)/debug/meridian-chaos --program $(BUILT)/debug/meridian $(or $(CAMPAIGN),$(CAMPAIGNS)) \
-		--rate $(or $(RATE),1000) --seed $(or $(SEED),1) $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(REPORT),--report $(REPORT))
+	@failed=0; \
+		$(if $(CHAOS_FULL),$(CHAOS) $(CHAOS_FULL) || failed=1;) \
+		$(if $(CHAOS_LIGHT),$(CHAOS) --light $(CHAOS_LIGHT) || failed=1;) \
+		exit $$failed
 
 release: ## the program as it is released, target/release/meridian; takes long the first time
 	@scripts/setup

@@ -5,6 +5,7 @@ mod commands;
 mod node;
 mod plan;
 mod process;
+mod roles;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -15,6 +16,7 @@ pub use api::ApiClient;
 use plan::Plan;
 pub use process::Process;
 use process::Start;
+pub use roles::{LIGHT_NODES, Roles, SESSIONS_NODE};
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -38,6 +40,8 @@ pub struct Setup<'a> {
     pub program: &'a Path,
     /// Nodes at the beginning.
     pub nodes: usize,
+    /// The roles of these nodes.
+    pub roles: Roles,
     /// `durability.fsync`
     pub fsync: bool,
     /// The library that injects disk and clock faults, if the campaign needs it.
@@ -85,6 +89,7 @@ impl Cluster {
         let mut plan = Plan {
             folder: folder.path().to_owned(),
             program: std::path::absolute(setup.program).map_err(|error| error.to_string())?,
+            roles: setup.roles,
             fsync: setup.fsync,
             shim: setup.shim.cloned(),
             network: setup.network,
@@ -101,13 +106,16 @@ impl Cluster {
         }
         let mut nodes = Vec::new();
         for (at, of_node) in addresses.into_iter().enumerate() {
-            nodes.push(plan.node(at, of_node, str::to_owned)?);
+            nodes.push(plan.node(at, of_node, |config| setup.roles.configure(at, config))?);
         }
         let cluster = Cluster {
             nodes,
             plan,
             _folder: folder,
         };
+        if cluster.is_light() {
+            cluster.wait_until_light()?;
+        }
         cluster.wait_for_all_replicas(&cluster.all())?;
         Ok(cluster)
     }
@@ -317,7 +325,8 @@ impl Cluster {
     }
 
     /// Makes the nodes compare all replicas of every shard at one log entry. Fails if they differ,
-    /// are fewer than the `members`, or cannot be compared within a minute.
+    /// are fewer than the `members`, or cannot be compared within a minute. With light nodes, the
+    /// shard of a region needs only as many replicas as voters.
     ///
     /// # Errors
     /// Describes the difference.
@@ -340,11 +349,16 @@ impl Cluster {
         let deadline = Instant::now() + timeout;
         for shard in shards {
             let name = shard["shard"].as_str().unwrap_or_default();
+            let is_everywhere = self.plan.roles == Roles::Full || name.starts_with("default-");
+            let replicas_min = match is_everywhere {
+                true => members.len(),
+                false => REPLICATION,
+            };
             loop {
                 let compared = node.verify(name);
                 let is_equal = |compared: &Value| {
                     let replicas = compared["replicas"].as_array().map(Vec::len);
-                    compared["equal"] == true && replicas >= Some(members.len())
+                    compared["equal"] == true && replicas >= Some(replicas_min)
                 };
                 if compared.as_ref().is_some_and(is_equal) {
                     break;

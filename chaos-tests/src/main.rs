@@ -39,6 +39,10 @@ struct Arguments {
     /// Record times, but do not judge them: for machines that run other work at the same time
     #[arg(long)]
     lenient: bool,
+    /// Use five light nodes, none of which stores all shards; for the campaigns `flows`,
+    /// `sessions`, `sinks` and `restore`
+    #[arg(long)]
+    light: bool,
     /// Folder for CAMPAIGN.json and CAMPAIGN.txt
     #[arg(long)]
     report: Option<PathBuf>,
@@ -65,6 +69,14 @@ fn raise_open_files_max() {
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
+    let refuses = |campaign: &&Campaign| arguments.light && !campaign.takes_light();
+    if let Some(campaign) = arguments.campaigns.iter().find(refuses) {
+        println!(
+            "the campaign {} does not take --light: only flows, sessions, sinks and restore do",
+            campaign.name()
+        );
+        return ExitCode::FAILURE;
+    }
     raise_open_files_max();
     if arguments
         .campaigns
@@ -117,11 +129,12 @@ async fn run(campaign: Campaign, arguments: &Arguments) -> Result<bool, String> 
         between: Duration::from_secs(arguments.between),
         seed: arguments.seed,
         lenient: arguments.lenient,
+        light: arguments.light,
     };
     let report = campaign.run(&options).await;
     println!("{report}");
     if let Some(folder) = &arguments.report {
-        let name = campaign.name();
+        let name = campaign.report_name(&options);
         let describe = |error: std::io::Error| format!("{}: {error}", folder.display());
         std::fs::create_dir_all(folder).map_err(describe)?;
         std::fs::write(

@@ -134,7 +134,7 @@ pub(super) async fn run(options: &Options, report: &mut Report) -> Result<(), St
         workers = (tokio::time::timeout(ROUND_MAX, work).await)
             .map_err(|_| format!("a round did not finish within {ROUND_MAX:?}"))??;
         cluster.restart(&[victim])?;
-        blocking(|| cluster.wait_for_all_replicas(&[0, 1, 2]))?;
+        blocking(|| cluster.wait_for_all_replicas(&cluster.all()))?;
         let lost = stage.lost.load(Ordering::Relaxed) - before;
         fewest_lost = fewest_lost.min(lost);
         finish_round(
@@ -155,8 +155,9 @@ pub(super) async fn run(options: &Options, report: &mut Report) -> Result<(), St
     report.at_least("connections closed by each kill", fewest_lost, 1);
     workers.add_to_report(&will_subscriber, u64::from(options.rounds), report);
     stage.add_to_report(u64::from(options.rounds), report);
-    report.replicas(&blocking(|| cluster.replicas_agree(&[0, 1, 2])));
-    Ok(())
+    report.replicas(&blocking(|| cluster.replicas_agree(&cluster.all())));
+    blocking(|| cluster.require_questions(report));
+    blocking(|| cluster.require_no_replica(SHARD, report))
 }
 
 /// The workers of all kinds, between two rounds.

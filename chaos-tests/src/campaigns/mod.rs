@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 
-use crate::cluster::Setup;
+use crate::cluster::{LIGHT_NODES, Roles, Setup};
 use crate::history::Published;
 use crate::report::Report;
 use crate::shim::Shim;
@@ -121,13 +121,20 @@ pub struct Options {
     pub seed: u64,
     /// Whether times are recorded, but not judged.
     pub lenient: bool,
+    /// Whether the cluster consists of light nodes.
+    pub light: bool,
 }
 
 impl Options {
     fn setup<'a>(&'a self, nodes: usize, shim: Option<&'a Shim>) -> Setup<'a> {
+        let (nodes, roles) = match self.light {
+            true => (LIGHT_NODES, Roles::Light),
+            false => (nodes, Roles::Full),
+        };
         Setup {
             program: &self.program,
             nodes,
+            roles,
             fsync: true,
             shim,
             network: None,
@@ -144,6 +151,21 @@ impl Campaign {
     pub fn name(self) -> String {
         self.to_possible_value()
             .map_or_else(String::new, |value| value.get_name().to_owned())
+    }
+
+    /// The name of its report. `make chaos` has the same names.
+    #[must_use]
+    pub fn report_name(self, options: &Options) -> String {
+        self.name() + if options.light { "-light" } else { "" }
+    }
+
+    /// Whether it can run with [`Options::light`].
+    #[must_use]
+    pub fn takes_light(self) -> bool {
+        matches!(
+            self,
+            Campaign::Flows | Campaign::Sessions | Campaign::Sinks | Campaign::Restore
+        )
     }
 
     /// The promises that it tests, taken from its own description.
@@ -198,7 +220,8 @@ impl Campaign {
             ("between_s", options.between.as_secs()),
             ("seed", options.seed),
         ];
-        let mut report = Report::new(&self.name(), &self.proves(), &head, !options.lenient);
+        let name = self.report_name(options);
+        let mut report = Report::new(&name, &self.proves(), &head, !options.lenient);
         let ended = self.carry_out(options, &mut report).await;
         if let Err(why) = ended {
             report.fail(why);

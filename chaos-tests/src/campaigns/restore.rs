@@ -13,7 +13,7 @@ use crate::random::Random;
 use crate::report::Report;
 use crate::scene::blocking;
 
-const NODES: [usize; 3] = [0, 1, 2];
+const NODES: usize = 3;
 /// Each has an equal part of the rate.
 const PUBLISHERS: u32 = 5;
 /// Devices of each publisher.
@@ -39,7 +39,7 @@ pub(super) async fn run(options: &Options, report: &mut Report) -> Result<(), St
             LOAD_MIN
         };
         let load = load + Duration::from_millis(random.below(5000));
-        let lost = lose_all(options, &mut cluster, load, round % 2 == 1).await?;
+        let lost = lose_all(options, &mut cluster, load, round % 2 == 1, report).await?;
         let begun = Instant::now();
         blocking(|| restore(&mut cluster))?;
         restorations.push(begun.elapsed());
@@ -58,9 +58,10 @@ pub(super) async fn run(options: &Options, report: &mut Report) -> Result<(), St
             ),
         );
         blocking(|| {
-            cluster.restart(&NODES[1..])?;
-            cluster.wait_for_all_replicas(&NODES)?;
-            cluster.replicas_agree(&NODES)
+            let all = cluster.all();
+            cluster.restart(&all[1..])?;
+            cluster.wait_for_all_replicas(&all)?;
+            cluster.replicas_agree(&all)
         })?;
         rates.push(rate);
         losses.push(found.loss);
@@ -102,7 +103,7 @@ fn start(options: &Options, folder: &std::path::Path) -> Result<(S3Server, Clust
     bucket.create_bucket("fleet");
     let key = folder.join("backup.key");
     std::fs::write(&key, "0a".repeat(32)).map_err(|error| error.to_string())?;
-    let mut setup = options.setup(NODES.len(), None);
+    let mut setup = options.setup(NODES, None);
     setup.more = format!(
         "[backup]\npath = \"s3://fleet/backups\"\nendpoint = {:?}\naccess_key_id = {KEY_ID:?}\n\
          secret_access_key = {SECRET:?}\nkey_file = {key:?}\n",
@@ -131,11 +132,14 @@ async fn lose_all(
     cluster: &mut Cluster,
     load: Duration,
     kills_leader: bool,
+    report: &mut Report,
 ) -> Result<Lost, String> {
+    blocking(|| cluster.require_no_replica(REGION, report))?;
+    let all = cluster.all();
     let begun = Instant::now();
     let publishers = (0..PUBLISHERS as usize).map(|number| {
         let mut addresses = cluster.mqtt();
-        addresses.rotate_left(number % NODES.len());
+        addresses.rotate_left(number % all.len());
         Publisher::start(Task {
             number,
             addresses,
@@ -157,9 +161,10 @@ async fn lose_all(
     if options.lenient {
         blocking(|| wait_for_copy(cluster, &publishers))?;
     }
-    cluster.kill(&NODES)?;
+    blocking(|| cluster.require_questions(report));
+    cluster.kill(&all)?;
     let at = Instant::now();
-    for node in NODES {
+    for node in all {
         cluster.node(node).lose_data()?;
     }
     Ok(Lost {
@@ -192,7 +197,7 @@ fn wait_for_copy(cluster: &Cluster, publishers: &[Publisher]) -> Result<(), Stri
 /// Restores the first node as the documentation says, and waits until it is ready.
 fn restore(cluster: &mut Cluster) -> Result<(), String> {
     cluster.node(0).backup("restore")?;
-    cluster.restart(&NODES[..1])?;
+    cluster.restart(&[0])?;
     cluster.wait_until("the restored node is not ready", |cluster| {
         cluster.node(0).is_ready()
     })

@@ -13,12 +13,12 @@ use tokio::task::JoinSet;
 
 use super::{Options, finish_round};
 use crate::client::{Client, Hello};
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, SESSIONS_NODE};
 use crate::history::{Arrival, End, Published, percentile};
 use crate::message::Message;
 use crate::publisher::{Content, Publisher, Task};
 use crate::report::Report;
-use crate::scene::blocking;
+use crate::scene::{SHARD, blocking};
 
 const NODES: usize = 3;
 /// Sessions that are created in parallel before the first round.
@@ -48,7 +48,7 @@ struct Crowd {
     home: AtomicUsize,
     addresses: Vec<SocketAddr>,
     /// Number of connected clients, by node.
-    connected: [AtomicUsize; NODES],
+    connected: Vec<AtomicUsize>,
     /// CONNACKs without Session Present where the session must exist.
     forgotten: AtomicU64,
     /// Altered payloads, and messages for another session.
@@ -63,9 +63,9 @@ pub(super) async fn run(options: &Options, report: &mut Report) -> Result<(), St
     let cluster = blocking(|| Cluster::start(options.setup(NODES, None)))?;
     let crowd = Arc::new(Crowd {
         sessions,
-        home: AtomicUsize::new(0),
+        home: AtomicUsize::new(victim(&cluster, 0)),
         addresses: cluster.mqtt(),
-        connected: Default::default(),
+        connected: cluster.all().iter().map(|_| AtomicUsize::new(0)).collect(),
         forgotten: AtomicU64::new(0),
         wrong: AtomicU64::new(0),
         connects: Mutex::default(),
@@ -101,8 +101,20 @@ pub(super) async fn run(options: &Options, report: &mut Report) -> Result<(), St
         u64::from(options.rounds) * sessions as u64,
     );
     trial.add_times(report);
-    report.replicas(&blocking(|| trial.cluster.replicas_agree(&[0, 1, 2])));
-    Ok(())
+    let cluster = &trial.cluster;
+    report.replicas(&blocking(|| cluster.replicas_agree(&cluster.all())));
+    blocking(|| cluster.require_no_replica(SHARD, report))
+}
+
+/// The node that is ended in a round. In a light cluster, the first one is the node without
+/// regions. In the next two rounds, half of the clients go to that node.
+fn victim(cluster: &Cluster, round: u32) -> usize {
+    let nodes = cluster.all().len();
+    let turn = usize::try_from(round).unwrap_or(0) % nodes;
+    match cluster.is_light() {
+        true => (SESSIONS_NODE + nodes - turn) % nodes,
+        false => turn,
+    }
 }
 
 /// Creates the sessions, and starts their clients.
@@ -139,8 +151,8 @@ impl Trial {
     /// Ends the node to which all clients are connected, while they receive messages. Returns when
     /// all have reconnected, and the node is back.
     async fn round(&mut self, round: u32, rate: u32, report: &mut Report) -> Result<(), String> {
-        let victim = usize::try_from(round).unwrap_or(0) % NODES;
-        let (publishes_at, pulse_at) = ((victim + 1) % NODES, (victim + 2) % NODES);
+        let (victim, all) = (victim(&self.cluster, round), self.cluster.all());
+        let (publishes_at, pulse_at) = ((victim + 1) % all.len(), (victim + 2) % all.len());
         let crowd = Arc::clone(&self.crowd);
         crowd.home.store(victim, Ordering::Relaxed);
         crowd
@@ -185,7 +197,7 @@ impl Trial {
         self.connects.extend(took);
         self.pulses.extend(took_ms);
         self.cluster.restart(&[victim])?;
-        blocking(|| self.cluster.wait_for_all_replicas(&[0, 1, 2]))
+        blocking(|| self.cluster.wait_for_all_replicas(&all))
     }
 
     fn add_times(&self, report: &mut Report) {
@@ -236,14 +248,15 @@ impl Crowd {
     }
 
     fn connected(&self) -> usize {
-        (0..NODES).map(|node| self.connected_at(node)).sum()
+        let nodes = 0..self.addresses.len();
+        nodes.map(|node| self.connected_at(node)).sum()
     }
 
     async fn wait_until(&self, failure: &str, is_so: impl Fn(&Self) -> bool) -> Result<(), String> {
         let deadline = Instant::now() + RECOVERY_MAX;
         while !is_so(self) {
             if Instant::now() > deadline {
-                let connected: Vec<_> = (0..NODES).map(|node| self.connected_at(node)).collect();
+                let connected = &self.connected;
                 return Err(format!(
                     "{failure}: connected clients by node: {connected:?}"
                 ));
@@ -336,8 +349,8 @@ async fn live(crowd: Arc<Crowd>, number: usize, first: Client) -> Vec<Arrival> {
                     client = Some(opened);
                 }
                 Err(_) => {
-                    // The clients divide: half of them try each of the other nodes first.
-                    place = (place + 1 + number % 2) % NODES;
+                    // The clients divide: half of them try each of the next two nodes first.
+                    place = (place + 1 + number % 2) % crowd.addresses.len();
                     tokio::time::sleep(RETRY_PAUSE).await;
                 }
             }

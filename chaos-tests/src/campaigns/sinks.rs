@@ -8,9 +8,10 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 
 use super::{Options, finish_round, require_acknowledged};
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, SESSIONS_NODE};
 use crate::destinations::{
-    AUDIT, AUDIT_FILE, Destination, Destinations, EXACT, Fault, HISTORY, LAKE, shown_of_alert,
+    AUDIT, AUDIT_FILE, Destination, Destinations, EXACT, Fault, HISTORY, LAKE, Stored,
+    shown_of_alert,
 };
 use crate::events::{EventLog, EventVerdict, Kind, Logged, event_log, judge_events};
 use crate::fixes::{Fix, REGION};
@@ -54,7 +55,10 @@ pub(super) async fn run(options: &Options, report: &mut Report) -> Result<(), St
     setup.more = destinations.sections();
     let cluster = blocking(|| Cluster::start(setup))?;
     blocking(|| cluster.put_fence())?;
-    let mqtt = cluster.mqtt();
+    let mut mqtt = cluster.mqtt();
+    if cluster.is_light() {
+        mqtt.rotate_left(SESSIONS_NODE);
+    }
     let subscriber = LiveReader::start("chaos-events", &mqtt, "geo/#").await?;
     let rate = (options.rate / NODES as u32).max(1);
     let publisher = |number: usize| {
@@ -177,13 +181,22 @@ impl Work {
         let first = self.kill_leader().await?;
         let rest = away.saturating_sub(fault_start.elapsed());
         tokio::time::sleep(rest.max(KILLED_FOR)).await;
+        let mut moved = String::new();
+        if self.cluster.is_light() {
+            self.cluster.restart(&[first])?;
+            blocking(|| self.cluster.wait_for_all_replicas(&all))?;
+            let to = blocking(|| self.cluster.move_leader(REGION))?;
+            moved = format!("; region moved to node {}", to + 1);
+        }
         let through = self.destinations.passed(destination) - passed;
         if fault == Fault::Cut && through > 0 {
             return Err(format!("{through} bytes passed a link that was cut"));
         }
         blocking(|| self.destinations.repair(destination, fault));
         let mended = Instant::now();
-        self.cluster.restart(&[first])?;
+        if !self.cluster.is_light() {
+            self.cluster.restart(&[first])?;
+        }
         blocking(|| self.cluster.wait_for_all_replicas(&all))?;
         // That leader is killed while the sinks catch up.
         tokio::time::sleep(Duration::from_millis(random.below(1500))).await;
@@ -195,7 +208,7 @@ impl Work {
         self.found.drains.push(mended.elapsed());
         Ok(format!(
             "{fault:?} of {destination:?}, affected a sink: {is_affected}; leaders {} and {} killed; caught up {:.1?} after the repair; \
-             other sinks were at most {behind_s:.1} s behind",
+             other sinks were at most {behind_s:.1} s behind{moved}",
             first + 1,
             second + 1,
             mended.elapsed(),
@@ -231,7 +244,7 @@ impl Work {
                         .is_none_or(|s| s > behind_max_s)
             };
             let late: Vec<&Value> = sink_states.iter().filter(|sink| behind(sink)).collect();
-            if late.is_empty() && sink_states.len() == NODES * 4 {
+            if late.is_empty() && sink_states.len() == self.cluster.all().len() * 4 {
                 return Ok(());
             }
             if Instant::now() > deadline {
@@ -260,6 +273,8 @@ impl Work {
         published: &Published,
     ) -> Result<(), String> {
         self.cluster.replicas_agree(&self.cluster.all())?;
+        self.cluster.require_questions(report);
+        self.cluster.require_no_replica(REGION, report)?;
         let kinds = [Kind::Position, Kind::Alert];
         let count = |kind| log.values().filter(|logged| logged.kind == kind).count();
         report.at_least("alerts", count(Kind::Alert) as u64, 10);
@@ -286,15 +301,7 @@ impl Work {
                 at_least_once(report, sink, &verdict);
             }
         }
-        let mut files = Vec::new();
-        for at in self.cluster.all() {
-            let text = audited(self.cluster.node(at).folder())?;
-            let (others, events): (Vec<&str>, Vec<&str>) =
-                text.lines().partition(messages::is_message);
-            exactly(report, AUDIT, &judge_events(log, |_| true, None, events)?);
-            let others = others.into_iter().map(messages::read);
-            files.push(others.collect::<Result<Vec<_>, _>>()?);
-        }
+        let files = self.judge_files(report, log)?;
         messages::judge(report, published, &self.destinations, files);
         let sink_states = sink_states(&self.cluster);
         let sum = |key: &str| {
@@ -309,6 +316,30 @@ impl Work {
             sum("dead_letters") + self.destinations.dead_letters(),
         );
         Ok(())
+    }
+
+    /// Compares the events in the file of each node with the log. Only the nodes with a replica of
+    /// the region must have all of them. Returns the messages in the files of these nodes.
+    fn judge_files(&self, report: &mut Report, log: &EventLog) -> Result<Vec<Vec<Stored>>, String> {
+        let storing = match self.cluster.is_light() {
+            true => self.cluster.settled_voters(REGION)?.1,
+            false => self.cluster.all(),
+        };
+        let mut files = Vec::new();
+        for at in self.cluster.all() {
+            let text = audited(self.cluster.node(at).folder())?;
+            let (others, events): (Vec<&str>, Vec<&str>) =
+                text.lines().partition(messages::is_message);
+            let mut verdict = judge_events(log, |_| true, None, events)?;
+            if storing.contains(&at) {
+                let others = others.into_iter().map(messages::read);
+                files.push(others.collect::<Result<Vec<_>, _>>()?);
+            } else {
+                verdict.missing.clear();
+            }
+            exactly(report, AUDIT, &verdict);
+        }
+        Ok(files)
     }
 }
 

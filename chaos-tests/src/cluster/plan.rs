@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use super::node::prepare;
 use super::process::Start;
-use super::{Node, TOKEN};
+use super::{Node, Roles, TOKEN};
 use crate::authority::in_days;
 use crate::destinations::free_port;
 use crate::links::Network;
@@ -17,6 +17,7 @@ use crate::volume::Volume;
 pub(super) struct Plan {
     pub(super) folder: PathBuf,
     pub(super) program: PathBuf,
+    pub(super) roles: Roles,
     pub(super) fsync: bool,
     pub(super) shim: Option<Shim>,
     pub(super) network: Option<Network>,
