@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::positions::PositionClients;
 use super::{Options, finish_round, require_acknowledged};
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, LIGHT_NODES, Roles, SESSIONS_NODE};
 use crate::history::judge;
 use crate::links::Network;
 use crate::random::Random;
@@ -14,9 +14,8 @@ use crate::reader::LiveReader;
 use crate::report::Report;
 use crate::scene::{FILTER, SHARD, Scene, Work, acknowledged, blocking};
 
-const NODES: usize = 5;
 /// The node of the clients, with `node.copies = "sessions"`. All others have `share`.
-const CLIENTS: usize = 2;
+const CLIENTS: usize = SESSIONS_NODE;
 /// Replicas of a region.
 const REPLICAS: usize = 3;
 /// How long a voter stays down, paused or cut off.
@@ -45,7 +44,8 @@ pub(super) async fn run(
     report: &mut Report,
     faults: &[Fault],
 ) -> Result<(), String> {
-    let mut setup = options.setup(NODES, None);
+    let mut setup = options.setup(LIGHT_NODES, None);
+    setup.roles = Roles::Changing;
     setup.network = faults
         .contains(&Fault::CutOff)
         .then(Network::new)
@@ -79,22 +79,16 @@ pub(super) async fn run(
     }
     let crossings_min = u64::from(options.rounds);
     (devices.finish(&scene.cluster, report, crossings_min)).await?;
-    let (cluster, published) = scene.finish(report, REPLICAS).await?;
+    let (cluster, published) = scene.finish(report, LIGHT_NODES).await?;
     let followed = follower.finish(acknowledged(&published)).await?;
     report.verdict("without a session", &judge(&published, &followed));
-    let questions = blocking(|| {
-        cluster
-            .node(CLIENTS)
-            .metric_sum("meridian_shard_questions_total")
-    });
-    report.at_least("questions to other nodes", questions, 1);
+    blocking(|| cluster.require_questions(report));
     require_acknowledged(report, options, &published);
     Ok(())
 }
 
 fn inject(cluster: &mut Cluster, fault: Fault) -> Result<(), String> {
-    let leader = cluster.leader(SHARD, CLIENTS);
-    let leader = leader.ok_or("the shard has no leader")?;
+    let (leader, voters) = cluster.settled_voters(SHARD)?;
     if fault == Fault::Move {
         cluster.set_copies(leader, "sessions")?;
         settled(cluster, leader)?;
@@ -106,7 +100,7 @@ fn inject(cluster: &mut Cluster, fault: Fault) -> Result<(), String> {
         cluster.set_copies(CLIENTS, "sessions")?;
         return settled(cluster, CLIENTS);
     }
-    for voter in cluster.members_of(SHARD, CLIENTS) {
+    for voter in voters {
         harm(cluster, voter, fault, true)?;
         std::thread::sleep(AWAY);
         harm(cluster, voter, fault, false)?;
