@@ -36,8 +36,11 @@ const KEEP_INTERVAL: Duration = Duration::from_secs(5);
 const WAIT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Interval between two checks whether a part is still needed.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Attempts to get one frame.
+/// Attempts to begin, and to get one frame.
 const ATTEMPTS_MAX: usize = 3;
+/// Maximum time between the snapshots of two nodes. A device that changes its shard is in both for
+/// about as long, so one of the snapshots has it.
+const SKEW_MAX: Duration = Duration::from_secs(1);
 
 /// The parts of one backup that other nodes read.
 pub(super) struct RemoteParts {
@@ -54,13 +57,7 @@ impl RemoteParts {
         sources: BTreeMap<NodeId, Vec<String>>,
     ) -> Result<Self, String> {
         let id = RandomState::new().hash_one(());
-        let begun = sources.iter().map(|(node, names)| {
-            let begin = Step::Begin(v1::ReadProgress {
-                shards: names.clone(),
-            });
-            take_step(shards, (*node, names), id, begin)
-        });
-        try_join_all(begun).await?;
+        fix_moments(shards, &sources, id).await?;
         let mut keeping = JoinSet::new();
         for (node, names) in sources.clone() {
             let shards = Arc::clone(shards);
@@ -115,6 +112,29 @@ impl RemoteParts {
             }
         }
     }
+}
+
+/// Lets all `sources` take their snapshots. They take new ones if a node was late, for example
+/// because it had to wait for a leader.
+async fn fix_moments(
+    shards: &Shards,
+    sources: &BTreeMap<NodeId, Vec<String>>,
+    id: u64,
+) -> Result<(), String> {
+    for _ in 0..ATTEMPTS_MAX {
+        let asked = Instant::now();
+        let begun = sources.iter().map(|(node, names)| {
+            let begin = Step::Begin(v1::ReadProgress {
+                shards: names.clone(),
+            });
+            take_step(shards, (*node, names), id, begin)
+        });
+        try_join_all(begun).await?;
+        if asked.elapsed() <= SKEW_MAX {
+            return Ok(());
+        }
+    }
+    Err(format!("not all nodes have begun within {SKEW_MAX:?}"))
 }
 
 async fn take_step(
