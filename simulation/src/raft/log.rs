@@ -19,10 +19,11 @@ impl Log {
     pub(super) fn founded(members: &[(&[u64], &[u64])], commands: &[bytes::Bytes]) -> Self {
         let address = |node: &u64| (*node, format!("node-{node}"));
         let members = members.iter().map(|(voters, learners)| {
+            // openraft passes them on as a set.
+            let mut nodes = voters.to_vec();
+            nodes.sort_unstable();
             v1::entry::Payload::Membership(v1::Membership {
-                configs: vec![v1::Voters {
-                    nodes: voters.to_vec(),
-                }],
+                configs: vec![v1::Voters { nodes }],
                 nodes: voters.iter().chain(*learners).map(address).collect(),
             })
         });
