@@ -77,7 +77,7 @@ simulate: ## a cluster in one thread, from many seeds; SEEDS=0..1000
 simulate-light: ## the same with light nodes, and replicas that move; SEEDS=0..300
 	@scripts/setup --check
 	@cargo test --locked --workspace --test tests -- --list light_nodes_keep | $(SELECTED)
-	@MERIDIAN_LIGHT_SEEDS="$(or $(SEEDS),0..300)" cargo test --locked --workspace --test tests -- --ignored light_nodes_keep
+	@MERIDIAN_LIGHT_SEEDS="$(or $(SEEDS),0..300)" cargo test --locked --workspace --test tests -- light_nodes_keep
 
 bench: ## criterion benchmarks, and the load generator beside mosquitto
 	@scripts/setup --tests

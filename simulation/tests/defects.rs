@@ -38,7 +38,6 @@ fn every_defect_is_found() {
 }
 
 #[test]
-#[ignore = "not known to pass yet: see docs/internals/simulation.md"]
 fn every_defect_of_light_nodes_is_found() {
     find_all(Scenario::Light, LIGHT.into_iter());
 }

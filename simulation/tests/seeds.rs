@@ -39,7 +39,6 @@ fn every_seed_keeps_every_invariant() {
 }
 
 #[test]
-#[ignore = "not known to pass yet: see docs/internals/simulation.md"]
 fn light_nodes_keep_every_invariant() {
     let seeds = range("MERIDIAN_LIGHT_SEEDS").unwrap_or(LIGHT_SEEDS);
     pass_with_work(Scenario::Light, seeds);
@@ -64,7 +63,7 @@ fn a_device_keeps_one_state_while_a_node_opens_its_shard() {
 
 #[test]
 fn the_same_seed_is_the_same_run() {
-    let seeds = [(Scenario::Full, 3), (Scenario::Full, 4)];
+    let seeds = [(Scenario::Full, 3), (Scenario::Light, 4)];
     let twice = seeds.into_iter().flat_map(|seed| [seed, seed]);
     let runs = on_all_cores(twice, |(scenario, seed)| {
         let run = try_seed(seed, scenario, Plan::Ordinary);
