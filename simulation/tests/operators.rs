@@ -3,15 +3,17 @@
 use std::sync::Arc;
 
 use futures::FutureExt as _;
-use meridian_cluster::Member;
+use meridian_cluster::copies::{Copies, copies_of};
+use meridian_cluster::{Member, RoleRefusal, change_copies};
 use meridian_proto::NodeId;
 use meridian_shard::log::ClusterNode;
 use meridian_simulation::cluster::Cluster;
-use meridian_simulation::layout::THREE_NODES;
+use meridian_simulation::defect::Plan;
+use meridian_simulation::layout::{Layout, Scenario, THREE_NODES};
 use meridian_simulation::sim::{SECOND, Sim, SimRuntime};
 use parking_lot::Mutex;
 
-use crate::support::{WAIT_MAX, start};
+use crate::support::{WAIT_MAX, start, start_with};
 
 fn member(cluster: &Cluster, id: u64) -> Arc<Member> {
     let node = cluster.node(id).expect("it serves");
@@ -44,6 +46,37 @@ fn two_changes_of_a_member_at_the_same_time_are_both_kept() {
     for &id in THREE_NODES {
         let entry = member(&cluster, id).meta.lock().nodes()[&NodeId(2)].clone();
         assert!(entry.draining && entry.leaving, "node {id} has {entry:?}");
+    }
+    cluster.end();
+}
+
+/// Four nodes can vote in the regions. Each change alone would leave the three that they need.
+#[test]
+fn two_changes_of_roles_at_the_same_time_leave_enough_voters() {
+    let sim = Sim::new(0);
+    let _guard = SimRuntime::enter(&sim);
+    let cluster = start_with(&sim, Layout::of_run(&sim, Scenario::Light, Plan::Ordinary));
+    sim.run_until(sim.now() + 3 * SECOND, || false);
+    let answers = Arc::new(Mutex::new(Vec::new()));
+    for (called, changed) in [(3, NodeId(1)), (4, NodeId(2))] {
+        let (member, answers) = (member(&cluster, called), Arc::clone(&answers));
+        let changing = async move {
+            let answer = change_copies(&member, changed, Copies::Sessions).await;
+            answers.lock().push((changed, answer));
+        };
+        sim.spawn(called, changing.boxed());
+    }
+    sim.run_until(sim.now() + WAIT_MAX, || answers.lock().len() == 2);
+    sim.run_until(sim.now() + SECOND, || false);
+    let answers = answers.lock();
+    let refusal = Err(RoleRefusal::TooFewVoters {
+        left: 2,
+        replication: 3,
+    });
+    assert!(answers.iter().any(|(_, it)| *it == refusal), "{answers:?}");
+    for (changed, answer) in answers.iter() {
+        let role = copies_of(&member(&cluster, 5).meta.lock(), *changed);
+        assert_eq!(role == Copies::Sessions, answer.is_ok(), "node {changed}");
     }
     cluster.end();
 }

@@ -13,18 +13,24 @@ use meridian_simulation::sim::{Nanos, SECOND, Sim};
 /// Time limit for the start of the nodes, and for each request.
 pub const WAIT_MAX: Nanos = 60 * SECOND;
 
-/// Starts a cluster. Returns when each node serves, and knows all nodes.
+/// Starts three full nodes. Returns when each node serves, and knows all nodes.
 pub fn start(sim: &Arc<Sim>) -> Arc<Cluster> {
-    let cluster = Cluster::new(sim, Layout::full(sim, THREE_NODES), Plan::Ordinary);
-    for &id in THREE_NODES {
+    start_with(sim, Layout::full(sim, THREE_NODES))
+}
+
+/// The same for any nodes.
+pub fn start_with(sim: &Arc<Sim>, layout: Layout) -> Arc<Cluster> {
+    let cluster = Cluster::new(sim, layout, Plan::Ordinary);
+    let ids = cluster.ids;
+    for &id in ids {
         cluster.start(id);
     }
     let knows_all = |id: &u64| {
         let node = cluster.node(*id);
-        node.is_some_and(|node| node.cluster.meta.lock().nodes().len() == THREE_NODES.len())
+        node.is_some_and(|node| node.cluster.meta.lock().nodes().len() == ids.len())
     };
-    sim.run_until(WAIT_MAX, || THREE_NODES.iter().all(knows_all));
-    assert!(THREE_NODES.iter().all(knows_all), "a node has not started");
+    sim.run_until(WAIT_MAX, || ids.iter().all(knows_all));
+    assert!(ids.iter().all(knows_all), "a node has not started");
     cluster
 }
 
