@@ -295,6 +295,20 @@ async fn uploads_have_checksums_if_and_only_if_the_bucket_has_object_lock() {
     }
 }
 
+/// The server answers by the headers, and closes the connection while the body is being sent.
+#[tokio::test]
+async fn the_refusal_of_a_large_upload_is_not_taken_for_a_broken_connection() {
+    let folder = tempfile::tempdir().unwrap();
+    let server = S3Server::start(folder.path());
+    let bucket = Folder::in_bucket(&BucketOptions::new(keys(&server)).unwrap()).unwrap();
+    for upload in 1..=20 {
+        let refused = bucket.put("large", vec![7; 8 << 20].into()).await;
+        let refused = refused.unwrap_err().to_string();
+        assert!(refused.contains("NoSuchBucket"), "{refused}");
+        assert_eq!(server.requests().len(), upload, "a request was repeated");
+    }
+}
+
 #[tokio::test]
 async fn the_token_of_a_temporary_key_is_read_from_its_file_for_each_upload() {
     let folder = tempfile::tempdir().unwrap();

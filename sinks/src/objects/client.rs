@@ -16,6 +16,7 @@ use object_store::client::{
 };
 use tokio::task::JoinSet;
 
+use super::early_answer::EarlyAnswer;
 use crate::sink::SinkError;
 use crate::stream::RemoteServer;
 
@@ -61,7 +62,7 @@ impl ObjectClient {
         request.headers_mut().insert(USER_AGENT, agent);
         let stream = self.server.connect().await;
         let stream = stream.map_err(|error| request_error(error, HttpErrorKind::Connect))?;
-        let connected = http1::handshake(TokioIo::new(stream)).await;
+        let connected = http1::handshake(TokioIo::new(EarlyAnswer(stream))).await;
         let (mut sender, connection) = connected.map_err(|error| self.broken(&error))?;
         // The connection ends with this variable, also if the future is dropped.
         let mut driving = JoinSet::new();

@@ -7,6 +7,7 @@
 //! Credentials come from the operator only: no request goes to an instance metadata service.
 
 mod client;
+mod early_answer;
 mod failure;
 mod folder;
 mod options;
