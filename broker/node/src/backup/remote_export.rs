@@ -40,7 +40,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const ATTEMPTS_MAX: usize = 3;
 /// Maximum time between the snapshots of two nodes. A device that changes its shard is in both for
 /// about as long, so one of the snapshots has it.
-const SKEW_MAX: Duration = Duration::from_secs(1);
+const SNAPSHOT_WINDOW: Duration = Duration::from_secs(1);
 
 /// The parts of one backup that other nodes read.
 pub(super) struct RemoteParts {
@@ -130,11 +130,13 @@ async fn fix_moments(
             take_step(shards, (*node, names), id, begin)
         });
         try_join_all(begun).await?;
-        if asked.elapsed() <= SKEW_MAX {
+        if asked.elapsed() <= SNAPSHOT_WINDOW {
             return Ok(());
         }
     }
-    Err(format!("not all nodes have begun within {SKEW_MAX:?}"))
+    Err(format!(
+        "not all nodes have begun within {SNAPSHOT_WINDOW:?}"
+    ))
 }
 
 async fn take_step(
