@@ -3,7 +3,8 @@
 //! `questions ─► **device states** ─► handlers, jobs`. A device that has changed its shard is known
 //! to several of them, and the newest state counts. The caller of this module checks the regions.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
+use std::time::Duration;
 
 use meridian_core::router::ShardIndex;
 use meridian_core::shards::Shard;
@@ -12,10 +13,14 @@ use meridian_node::node::Node;
 use meridian_proto::cluster::v1::{self, devices_by_key::Entry, shown_device::Presence};
 use meridian_shard::{ShardState, fix_from_log, fix_to_log, log};
 
-use crate::questions::{ANSWER_DEVICES_MAX, QueryFailure, ShardQuery, ask_all};
+use crate::questions::{ANSWER_DEVICES_MAX, QueryFailure, ShardQuery, ask_all, unanswered};
 
 /// After a query with more keys, other tasks may run.
 const KEYS_WITHOUT_PAUSE_MAX: usize = 100;
+/// How often the shards are asked for devices that are in none of the answers.
+const READS_MAX: usize = 4;
+/// Maximum wait for the shard that has taken over such a device.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The devices with some keys, as they were when they were read.
 #[derive(Default)]
@@ -30,7 +35,7 @@ impl DeviceStates {
                 keys: keys.to_vec(),
                 with_progress: false,
             };
-            for (shard, answer) in ask_all(node, &query).await? {
+            for (shard, answer) in ask_for_devices(node, &query).await? {
                 states.add(shard.index, answer.devices);
             }
         }
@@ -91,6 +96,50 @@ impl DeviceStates {
         let newest = places.max_by_key(|entry| (entry.moves, entry.departure.is_some()));
         newest.is_some_and(|entry| entry.departure.is_some())
     }
+}
+
+/// Asks all shards for some devices. One shard may answer before it takes a device over, and the
+/// former one after it has deleted its copy, because replicas lag or answer late. The new shard
+/// must then catch up, and all are asked again.
+pub(crate) async fn ask_for_devices<'a>(
+    node: &'a Node,
+    query: &'a v1::DevicesByKeyQuery,
+) -> Result<Vec<(&'a Shard, v1::DevicesByKey)>, QueryFailure> {
+    let mut followed = BTreeSet::new();
+    for _ in 0..READS_MAX {
+        let answers = ask_all(node, query).await?;
+        let mut missed = missed_moves(answers.iter().flat_map(|(_, answer)| &answer.devices));
+        // A device that is missed again after the same move is being deleted.
+        missed.retain(|(key, departure)| followed.insert(((*key).to_owned(), departure.moves)));
+        let behind: BTreeSet<&str> = missed.iter().map(|(_, departure)| &*departure.to).collect();
+        if behind.is_empty() {
+            return Ok(answers);
+        }
+        for shard in behind.into_iter().filter_map(|to| node.shards.named(to)) {
+            if !Box::pin(node.shards.catch_up_with(shard, CATCH_UP_TIMEOUT)).await {
+                let name = &shard.name;
+                return Err(unanswered(&format!("the shard {name} has no leader")));
+            }
+        }
+    }
+    Err(unanswered(&"devices change their shards during each read"))
+}
+
+/// The devices whose newest entry is a move that has ended, so that it has no position.
+fn missed_moves<'a>(
+    entries: impl Iterator<Item = &'a Entry>,
+) -> Vec<(&'a str, &'a v1::DeviceDeparture)> {
+    let order = |entry: &Entry| (entry.moves, entry.departure.is_some());
+    let mut newest: HashMap<&str, &Entry> = HashMap::new();
+    for entry in entries {
+        let known = newest.entry(&entry.key).or_insert(entry);
+        if order(entry) > order(known) {
+            *known = entry;
+        }
+    }
+    let ended = newest.into_iter().filter(|(_, it)| it.position.is_none());
+    let missed = ended.filter_map(|(key, entry)| Some((key, entry.departure.as_ref()?)));
+    missed.collect()
 }
 
 /// The state of the device with this key.
@@ -235,6 +284,31 @@ mod tests {
         assert_eq!(states.view("bus"), shard.device("bus"));
         assert_eq!(states.position("bus"), shard.positions().get("bus"));
         states
+    }
+
+    #[test]
+    fn a_move_is_missed_if_no_answer_has_the_position_behind_it() {
+        let entry = |moves, to: Option<&str>, has_position: bool| Entry {
+            key: "bus".to_owned(),
+            position: has_position.then(v1::ShownPosition::default),
+            moves: Some(moves),
+            departure: to.map(|to| v1::DeviceDeparture {
+                to: to.to_owned(),
+                moves,
+            }),
+            state: None,
+        };
+        let (moving, gone) = (entry(1, Some("oulu"), true), entry(1, Some("oulu"), false));
+        let (left_before, arrived) = (entry(0, Some("hel"), true), entry(2, None, true));
+        let behind = |entries: &[&Entry]| -> Vec<String> {
+            let missed = missed_moves(entries.iter().copied()).into_iter();
+            missed.map(|(_, departure)| departure.to.clone()).collect()
+        };
+        assert_eq!(behind(&[&gone]), ["oulu"]);
+        assert_eq!(behind(&[&left_before, &gone]), ["oulu"]);
+        assert!(behind(&[&moving]).is_empty());
+        assert!(behind(&[&arrived, &gone]).is_empty());
+        assert!(behind(&[&gone, &arrived]).is_empty());
     }
 
     #[test]

@@ -17,14 +17,13 @@ use utoipa::{IntoParams, ToSchema};
 use super::past_positions::{self, PastArea};
 use super::without_internals;
 use crate::access::caller::Caller;
-use crate::device_states::located_of;
+use crate::device_states::{ask_for_devices, located_of};
 use crate::history::events;
 use crate::history::schemas::FixAnswer;
 use crate::http::answer::{Paged, one_of};
 use crate::http::request::{LIMIT_MAX, Name, Parameters, wrong_cursor};
 use crate::http::shared_parameters::{DeviceInPath, Paging, RegionOfDevice};
 use crate::located::{self, by_distance, nearest, sort_by_distance};
-use crate::questions::ask_all;
 use crate::{Api, ApiState, fences};
 use meridian_geo_engine::Circle;
 
@@ -165,7 +164,7 @@ async fn cached(
         with_progress: true,
     };
     let mut found = Vec::new();
-    for (shard, mut read) in ask_all(&api.node, &query).await? {
+    for (shard, mut read) in ask_for_devices(&api.node, &query).await? {
         let position = read.devices.pop().and_then(|entry| entry.position);
         found.extend(position.and_then(located_of).map(|one| (shard, one, read)));
     }
