@@ -63,7 +63,11 @@ fn a_device_keeps_one_state_while_a_node_opens_its_shard() {
 
 #[test]
 fn the_same_seed_is_the_same_run() {
-    let seeds = [(Scenario::Full, 3), (Scenario::Light, 4)];
+    let seeds = [
+        (Scenario::Full, 3),
+        (Scenario::Full, 4),
+        (Scenario::Light, 4),
+    ];
     let twice = seeds.into_iter().flat_map(|seed| [seed, seed]);
     let runs = on_all_cores(twice, |(scenario, seed)| {
         let run = try_seed(seed, scenario, Plan::Ordinary);
