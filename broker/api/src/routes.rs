@@ -3,18 +3,16 @@
 
 use std::sync::{Arc, LazyLock};
 
-use axum::Extension;
+use axum::handler::Handler;
 use axum::http::header;
 use axum::response::IntoResponse;
-use utoipa::openapi::RefOr;
-use utoipa::openapi::path::ParameterIn;
-use utoipa_axum::router::{OpenApiRouter, UtoipaMethodRouter};
+use utoipa_axum::router::OpenApiRouter;
 
 use crate::access::{redirect, sign_in};
 use crate::alerts::{self, acknowledgements, push};
 use crate::devices::commands::jobs::routes as jobs;
 use crate::devices::{self, commands, forget, links, position_stream, positions, trips, vehicles};
-use crate::http::request::Described;
+use crate::http::route::{BoxedHandler, ListedRoute, RouteDescription};
 use crate::notifications::{self, rules};
 use crate::operate::{
     self, audit, backup, clients, cluster, health, problems, regions, sinks, trace,
@@ -27,7 +25,24 @@ type Routes = OpenApiRouter<Arc<Api>>;
 /// The handlers, by their tags in the document.
 macro_rules! tagged {
     ($($tag:literal: $($($handler:ident)::+),+;)+) => {
-        Routes::default()$($(.routes(describe($tag, utoipa_axum::routes!($($handler)::+))))+)+
+        [$($(ListedRoute {
+            tag: $tag,
+            description: description!([] $($handler)+),
+            handler: BoxedHandler(|request, api| Handler::call($($handler)::+, request, api)),
+        }),+),+]
+        .into_iter()
+        .fold(Routes::default(), |routes, route| routes.routes(route.described()))
+    };
+}
+
+/// The description of the handler with this path, from the type that `#[utoipa::path]` puts beside
+/// the handler.
+macro_rules! description {
+    ([$($module:ident)*] $handler:ident) => {
+        utoipa_axum::paste! { RouteDescription::of::<$($module::)* [<__path_ $handler>]>() }
+    };
+    ([$($module:ident)*] $next:ident $($rest:ident)+) => {
+        description!([$($module)* $next] $($rest)+)
     };
 }
 
@@ -81,35 +96,6 @@ pub(crate) fn guarded() -> Routes {
         "tenants": tenants::routes::remove, tenants::usage::get, tenants::usage::export;
         "health": health::metrics, document;
     }
-}
-
-/// Gives a route its tag, and its requests the names of the described parameters.
-fn describe(
-    tag: &str,
-    (schemas, mut paths, handler): UtoipaMethodRouter<Arc<Api>>,
-) -> UtoipaMethodRouter<Arc<Api>> {
-    let operations = paths.paths.values_mut().flat_map(|item| {
-        [
-            &mut item.get,
-            &mut item.put,
-            &mut item.post,
-            &mut item.delete,
-            &mut item.patch,
-        ]
-    });
-    let mut names = Vec::new();
-    for operation in operations.flatten() {
-        operation.tags = Some(vec![tag.to_owned()]);
-        for parameter in operation.parameters.iter().flatten() {
-            if let RefOr::T(parameter) = parameter
-                && parameter.parameter_in == ParameterIn::Query
-            {
-                names.push(parameter.name.clone());
-            }
-        }
-    }
-    let handler = handler.route_layer(Extension(Described(names.into())));
-    (schemas, paths, handler)
 }
 
 /// The OpenAPI document of the API, as JSON.

@@ -4,4 +4,5 @@ pub(crate) mod accept;
 pub(crate) mod answer;
 pub(crate) mod condition;
 pub(crate) mod request;
+pub(crate) mod route;
 pub(crate) mod shared_parameters;
