@@ -5,6 +5,7 @@
 //! that depends on a seed. Sockets, the HTTP API and the command line are never simulated, and use
 //! tokio directly.
 
+use std::any::Any;
 use std::cell::RefCell;
 use std::future::Future;
 use std::pin::Pin;
@@ -54,6 +55,14 @@ fn world() -> Option<Rc<dyn World>> {
 /// # Panics
 /// If `work` panics.
 pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    // Boxed here, so that the runtime's part of a task is compiled once and not for each caller.
+    let result = blocking_boxed(Box::new(|| Box::new(work()))).await;
+    *result.downcast().expect("`work` returns a `T`")
+}
+
+type AnyResult = Box<dyn Any + Send>;
+
+async fn blocking_boxed(work: Box<dyn FnOnce() -> AnyResult + Send>) -> AnyResult {
     if world().is_some() {
         return work();
     }
