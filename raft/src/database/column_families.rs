@@ -53,7 +53,11 @@ fn column_options(name: &str) -> Options {
 }
 
 pub(crate) fn database_options() -> Options {
-    let mut options = Options::default();
+    // RocksDB would reserve 70 MB for its write-ahead log, which stays nearly empty because the
+    // Raft log has its own files. The crate has no method for this option.
+    let mut options = Options::default()
+        .get_options_from_string("allow_fallocate=false")
+        .expect("an option that RocksDB knows");
     options.create_if_missing(true);
     options.create_missing_column_families(true);
     options.set_atomic_flush(true);
