@@ -45,8 +45,7 @@ def free_ports(count: int) -> list[int]:
 def running(program: pathlib.Path, folder: pathlib.Path, settings: str = "") -> Iterator[Broker]:
     """Runs a broker with its data in `folder`. `settings`: further sections of its file."""
     if not program.exists():
-        build = "scripts/cargo-release build --release --workspace --bin meridian"
-        sys.exit(f"{program} is missing: run {build}")
+        sys.exit(f"{program} is missing: run make optimised")
     tcp, ws, http = free_ports(3)
     (folder / "meridian.toml").write_text(f"""
 [node]

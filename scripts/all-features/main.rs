@@ -1,0 +1,3 @@
+//! Cargo wants a target in each package. Only the dependencies of this package matter.
+
+fn main() {}
