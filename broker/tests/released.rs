@@ -37,7 +37,35 @@ fn assert_history_is_taken_over(node: &Broker, expected: &Value) {
     }
 }
 
-fn opens_whole(stored: &str) {
+/// Whether `found` has all members of `expected`, at any depth. Later releases may add members.
+fn contains(found: &Value, expected: &Value) -> bool {
+    match (found, expected) {
+        (Value::Object(found), Value::Object(expected)) => expected
+            .iter()
+            .all(|(name, member)| found.get(name).is_some_and(|found| contains(found, member))),
+        (Value::Array(found), Value::Array(expected)) => {
+            let mut pairs = found.iter().zip(expected);
+            found.len() == expected.len() && pairs.all(|(one, other)| contains(one, other))
+        }
+        (Value::Number(found), Value::Number(expected)) => found.as_f64() == expected.as_f64(),
+        _ => found == expected,
+    }
+}
+
+fn assert_answers(node: &Broker, expected: &Value) {
+    for (path, answer) in expected["answers"].as_object().into_iter().flatten() {
+        let found = node.get(path);
+        assert!(contains(&found, answer), "{path}: {found}, not {answer}");
+    }
+}
+
+/// The lines that a node logs when it has converted data of format version 1 or 2.
+const CONVERSIONS: &[&str] = &[
+    "The facts of the cluster have the new log format",
+    "Moved the Raft log from RocksDB to log files",
+];
+
+fn opens_whole(stored: &str, conversions: &[&str]) {
     let folder = Path::new("../testdata/released").join(stored);
     let expected = std::fs::read_to_string(folder.join("expected.json")).unwrap();
     let expected: Value = serde_json::from_str(&expected).unwrap();
@@ -45,10 +73,9 @@ fn opens_whole(stored: &str) {
     for restarted in [false, true] {
         if restarted {
             // The changes of the first start must be readable, too.
-            let moved = "The facts of the cluster have the new log format";
-            node.until("the facts to be moved", || node.log().contains(moved));
-            let moved = "Moved the Raft log from RocksDB to log files";
-            node.until("the log to be moved", || node.log().contains(moved));
+            for conversion in conversions {
+                node.until(conversion, || node.log().contains(conversion));
+            }
             node.kill_and_restart();
         }
         let fences = node.get("fences");
@@ -73,6 +100,7 @@ fn opens_whole(stored: &str) {
             let acknowledged = acknowledged.iter().filter_map(Value::as_str);
             assert_eq!(found, acknowledged.collect());
         }
+        assert_answers(&node, &expected);
         let mut subscriber = Client::tcp(node.mqtt, Version::V311);
         subscriber.login(Login::new("subscriber"));
         subscriber.subscribe(&["state/#"], QoS::AtLeastOnce);
@@ -92,22 +120,32 @@ fn opens_whole(stored: &str) {
 
 #[test]
 fn data_of_4864ffe_that_were_closed_in_order_open_whole() {
-    opens_whole("4864ffe/clean-stop");
+    opens_whole("4864ffe/clean-stop", CONVERSIONS);
 }
 
 #[test]
 fn data_of_4864ffe_after_a_kill_open_whole() {
-    opens_whole("4864ffe/killed");
+    opens_whole("4864ffe/killed", CONVERSIONS);
 }
 
 #[test]
 fn data_of_56a3658_that_were_closed_in_order_open_whole() {
-    opens_whole("56a3658/clean-stop");
+    opens_whole("56a3658/clean-stop", CONVERSIONS);
 }
 
 #[test]
 fn data_of_56a3658_after_a_kill_open_whole() {
-    opens_whole("56a3658/killed");
+    opens_whole("56a3658/killed", CONVERSIONS);
+}
+
+#[test]
+fn data_of_7bad9524_that_were_closed_in_order_open_whole() {
+    opens_whole("7bad9524/clean-stop", &[]);
+}
+
+#[test]
+fn data_of_7bad9524_after_a_kill_open_whole() {
+    opens_whole("7bad9524/killed", &[]);
 }
 
 /// The regions of these data have vehicles of their own, and there are fences.

@@ -1,10 +1,12 @@
 //! A real broker process.
 
+use std::ffi::OsString;
 use std::fs::File;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use meridian_chaos_tests::shim::{Faults, Shim, Slot};
 use serde_json::Value;
 
 use super::{free_port, testdata};
@@ -15,7 +17,11 @@ pub struct Broker {
     pub mqtt: u16,
     pub http: u16,
     child: Child,
+    /// Further environment variables of the process.
+    environment: Environment,
 }
+
+type Environment = Vec<(&'static str, OsString)>;
 
 impl Broker {
     /// `more` is added to the configuration.
@@ -56,7 +62,10 @@ impl Broker {
         for (old, new) in (first..).zip(ports) {
             config = config.replace(&format!(":{old}\""), &format!(":{new}\""));
         }
-        let broker = Broker::configured(folder, &config, mqtt, http);
+        // The mail of stored alert rules must not reach a server of this machine.
+        let config = config.replace("\nport = 9\n", &format!("\nport = {}\n", free_port()));
+        let environment = clock_of_data(folder.path());
+        let broker = Broker::with_environment(folder, &config, (mqtt, http), environment);
         broker.wait_until_ready();
         broker
     }
@@ -129,13 +138,23 @@ impl Broker {
 
     /// Starts a node with this configuration. Does not wait for it.
     fn configured(folder: tempfile::TempDir, config: &str, mqtt: u16, http: u16) -> Broker {
+        Broker::with_environment(folder, config, (mqtt, http), Vec::new())
+    }
+
+    fn with_environment(
+        folder: tempfile::TempDir,
+        config: &str,
+        (mqtt, http): (u16, u16),
+        environment: Environment,
+    ) -> Broker {
         std::fs::write(folder.path().join("meridian.toml"), config).unwrap();
-        let child = spawn(folder.path());
+        let child = spawn(folder.path(), &environment);
         Broker {
             folder,
             mqtt,
             http,
             child,
+            environment,
         }
     }
 
@@ -147,7 +166,7 @@ impl Broker {
 
     /// Starts again on the same data. Does not wait for the node.
     pub fn restart(&mut self) {
-        self.child = spawn(self.folder.path());
+        self.child = spawn(self.folder.path(), &self.environment);
     }
 
     /// Starts again on the same data with `program`, with its log on `stderr`. Does not wait for
@@ -275,7 +294,7 @@ impl Broker {
     pub fn kill_and_restart(&mut self) {
         self.child.kill().unwrap();
         self.child.wait().unwrap();
-        self.child = spawn(self.folder.path());
+        self.child = spawn(self.folder.path(), &self.environment);
         self.wait_until_ready();
     }
 
@@ -347,8 +366,23 @@ impl Drop for Broker {
     }
 }
 
-fn spawn(folder: &Path) -> Child {
-    serve(Command::new(env!("CARGO_BIN_EXE_meridian")), folder)
+/// Sets the clock of a node back to shortly after the data in `folder` were written. Otherwise
+/// their sessions and their history would expire as the data grow older.
+fn clock_of_data(folder: &Path) -> Environment {
+    let written = folder.join("d").metadata().unwrap().modified().unwrap();
+    let age = (written + Duration::from_secs(600)).elapsed().unwrap();
+    let no_disk_faults = folder.join("unused");
+    let faults = Faults::new(&Shim::build().unwrap(), folder, &no_disk_faults).unwrap();
+    faults.reset().unwrap();
+    let age_ms = i64::try_from(age.as_millis()).unwrap();
+    faults.set(Slot::ClockMs, -age_ms).unwrap();
+    faults.environment()
+}
+
+fn spawn(folder: &Path, environment: &Environment) -> Child {
+    let mut program = Command::new(env!("CARGO_BIN_EXE_meridian"));
+    program.envs(environment.iter().cloned());
+    serve(program, folder)
 }
 
 fn serve(mut program: Command, folder: &Path) -> Child {
