@@ -165,13 +165,16 @@ fn s18_a_connected_client_gets_a_whole_burst_and_an_offline_client_a_limited_que
     let mut numbers: Vec<usize> = numbers.collect();
     numbers.sort_unstable();
     assert_eq!(numbers, Vec::from_iter(0..20_000));
-    // Waits until the last acknowledgements are in the log.
-    std::thread::sleep(Duration::from_secs(1));
+    let session = || broker.get("clients/reader");
+    broker.until("the last acknowledgements are in the log", || {
+        session()["queued_messages"] == 0
+    });
     drop(reader);
-    std::thread::sleep(Duration::from_secs(1));
+    broker.until("the reader is offline", || session()["connected"] == false);
     publish_numbers(&mut publisher, 0..3000);
     let mut reader = persistent(&broker, "reader", false);
-    assert_eq!(reader.messages(Duration::from_secs(2)).len(), 1000);
+    reader.messages_until(1000);
+    assert_eq!(reader.messages(Duration::from_millis(300)), []);
     assert!(broker.metrics().contains("reason=\"queue_full\"} 2000"));
 }
 
