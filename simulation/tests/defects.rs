@@ -7,7 +7,7 @@ use meridian_simulation::search::{find, on_all_cores};
 
 use crate::support::range;
 
-/// Number of commits that together plant all defects of full nodes.
+/// Number of commits that together plant all defects.
 const TURNS: u64 = 3;
 
 /// With `MERIDIAN_LONG`, each test plants all its defects, and three seeds must find each.
@@ -26,18 +26,23 @@ fn find_all(scenario: Scenario, defects: impl Iterator<Item = Defect> + Send) {
     assert!(errors.is_empty(), "{}", errors.join("\n\n"));
 }
 
-/// The defects take turns: `scripts/test` sets other seeds for each commit. Without these seeds the
-/// test plants all defects.
-#[test]
-fn every_defect_is_found() {
+/// The defects take turns: `scripts/test` sets other seeds for each commit. Without these seeds a
+/// test plants all its defects.
+fn in_turn(defects: impl IntoIterator<Item = Defect>) -> impl Iterator<Item = Defect> {
     let seeds = range("MERIDIAN_SEEDS").filter(|_| !is_long());
     let turn = seeds.map(|seeds| seeds.start % TURNS);
-    let has_turn = |(number, _): &(u64, Defect)| turn.is_none_or(|turn| number % TURNS == turn);
-    let defects = (0..).zip(ALL).filter(has_turn);
-    find_all(Scenario::Full, defects.map(|(_, defect)| defect));
+    let has_turn =
+        move |(number, _): &(u64, Defect)| turn.is_none_or(|turn| number % TURNS == turn);
+    let numbered = (0..).zip(defects);
+    numbered.filter(has_turn).map(|(_, defect)| defect)
+}
+
+#[test]
+fn every_defect_is_found() {
+    find_all(Scenario::Full, in_turn(ALL));
 }
 
 #[test]
 fn every_defect_of_light_nodes_is_found() {
-    find_all(Scenario::Light, LIGHT.into_iter());
+    find_all(Scenario::Light, in_turn(LIGHT));
 }

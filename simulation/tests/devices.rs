@@ -118,7 +118,8 @@ fn fixes_keep_their_order_while_other_nodes_move_their_device() {
         let is_right = late.is_empty() && count == COUNT;
         (!is_right).then(|| format!("seed {seed}: {count} fixes, and {late:?} were overtaken"))
     };
-    let faults: Vec<String> = on_all_cores(0..30, fault).into_iter().flatten().collect();
+    let seeds = 0..std::env::var_os("MERIDIAN_LONG").map_or(10, |_| 100);
+    let faults: Vec<String> = on_all_cores(seeds, fault).into_iter().flatten().collect();
     assert!(faults.is_empty(), "{}", faults.join("\n"));
 }
 

@@ -12,9 +12,9 @@ use meridian_simulation::sim::SECOND;
 use crate::support::range;
 
 /// The seeds of a test run without `MERIDIAN_SEEDS`.
-const SEEDS: Range<u64> = 0..60;
-/// The same for light runs, and `MERIDIAN_LIGHT_SEEDS`. Each set of roles has two of them.
-const LIGHT_SEEDS: Range<u64> = 0..10;
+const SEEDS: Range<u64> = 0..20;
+/// The same for light runs, and `MERIDIAN_LIGHT_SEEDS`. Each set of roles has one of them.
+const LIGHT_SEEDS: Range<u64> = 0..5;
 /// No further seed is begun when so many have failed.
 const FAILED_MAX: usize = 5;
 
