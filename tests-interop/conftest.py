@@ -14,6 +14,24 @@ from playwright.sync_api import expect, sync_playwright
 
 # A busy machine draws the map slowly, because the tests have no graphics card.
 WAIT_TIMEOUT_MS = 120_000
+UNUSED_FEATURES = [
+    # Parts of the browser's own window, each of which would start a process for each test.
+    "SpareRendererForSitePerProcess", "InitialWebUI", "PreloadTopChromeWebUI",
+    "WebUIOmniboxPopup", "WebUIOmniboxAimPopup", "WebUIReloadButton",
+    # This list replaces that of Playwright. These features would ask other hosts,
+    "AimEnabled", "LensOverlay", "MediaRouter", "NetworkTimeServiceQuerying", "OptimizationHints",
+    "PreconnectToSearch", "Translate",
+    # and these would change how a test opens and closes its pages.
+    "DestroyProfileOnBrowserClose", "HttpsFirstBalancedModeAutoEnable", "HttpsUpgrades",
+    "PaintHolding",
+]
+BROWSER_OPTIONS = [
+    # The map needs an emulated graphics card. The rest of the page is drawn faster without it.
+    "--use-angle=swiftshader", "--enable-unsafe-swiftshader", "--in-process-gpu",
+    "--disable-gpu-compositing", "--disable-gpu-rasterization",
+    "--disable-quic", "--disable-background-networking", "--disable-component-update",
+    "--disable-sync", f"--disable-features={','.join(UNUSED_FEATURES)}",
+]
 
 
 def free_ports():
@@ -175,10 +193,7 @@ def browser():
     with sync_playwright() as playwright:
         program = shutil.which("chromium")
         assert program, "chromium is missing: run scripts/setup --tests"
-        software = ["--use-angle=swiftshader", "--enable-unsafe-swiftshader"]
-        quiet = ["--disable-quic", "--disable-background-networking",
-                 "--disable-component-update", "--disable-sync"]
-        browser = playwright.chromium.launch(executable_path=program, args=[*software, *quiet])
+        browser = playwright.chromium.launch(executable_path=program, args=BROWSER_OPTIONS)
         yield browser
         browser.close()
 
