@@ -13,6 +13,8 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
 CACHE = Path(os.environ.get("XDG_CACHE_HOME", Path.home() / ".cache")) / "meridian"
+# scripts/setup puts Node.js there if the machine has none.
+os.environ["PATH"] = f"{CACHE / 'tools/bin'}{os.pathsep}{os.environ['PATH']}"
 
 
 def run(*command: str, folder: Path, **environment: str) -> None:
