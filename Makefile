@@ -22,16 +22,19 @@ CHAOS_FULL = $(filter-out %-light,$(or $(CAMPAIGN),$(CAMPAIGNS)))
 CHAOS_LIGHT = $(patsubst %-light,%,$(filter %-light,$(or $(CAMPAIGN),$(CAMPAIGNS))))
 CHAOS = $(BUILT)/debug/meridian-chaos --program $(BUILT)/debug/meridian --rate $(or $(RATE),1000) \
 	--seed $(or $(SEED),1) $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(REPORT),--report $(REPORT))
+# With the profile and the features of the tests, so that nothing is compiled twice.
+BUILD_CHAOS := cargo test --locked --quiet --no-run --workspace --test tests --test campaigns
 # The traces of `make bench-traces`, and the program that replays them.
 TRACES := liverpool_bus helsinki_quick edge_synthetic austin_raworder austin_dups austin_disorder austin_bus
-REPLAY := scripts/cargo-release test --release -p meridian --test tests --
+REPLAY := cargo test --locked --profile bench -p meridian --test tests --
 # Prints the tests that `--list` has found. Fails if there is none, which Cargo takes for a success.
 SELECTED := grep ': test$$' || { echo "no test was found with the name in the Makefile" >&2; exit 1; }
 
 # Hides the variables of `make fuzz` from the compilers and shells that it starts.
 unexport TARGET SECONDS
 
-.PHONY: help run check test nightly lint unit interop simulate simulate-light bench bench-traces fuzz chaos release package fmt clean
+.PHONY: help run check test nightly lint unit interop mixed-cluster simulate simulate-light \
+	optimised bench bench-traces fuzz chaos release package fmt clean
 
 help: ## lists the targets
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 20
@@ -43,12 +46,12 @@ run: ## installs what is missing, builds, and starts the demo; Ctrl-C stops it
 	@echo "meridian is $(BUILT)/debug/meridian"
 	@exec $(BUILT)/debug/meridian demo
 
-check: ## format, linters, and the tests that start no processes: after each edit
+check: ## format, linters, and the unit tests of the crates that were edited: after each edit
 	@scripts/setup --check
 	@scripts/test check
 
 test: ## installs what is missing, runs every check and every test
-	@scripts/setup --tests
+	@command -v python3 >/dev/null || scripts/setup
 	@scripts/test
 
 # If the tools for packages cannot be installed, only `make package` fails.
@@ -58,16 +61,19 @@ nightly: ## the long runs: generated input, many simulated seeds, all fault camp
 	@scripts/nightly $(CAMPAIGNS)
 
 lint: ## format, linters, documentation of the code, licences and advisories
-	@scripts/setup --tests
-	@scripts/test lint
+	@scripts/test setup build
 
 unit: ## the Rust tests, the fault campaigns among them
-	@scripts/setup --tests
-	@scripts/test build unit
+	@scripts/test setup build unit
 
 interop: ## real clients against the real binary
+	@scripts/test setup interop
+
+mixed-cluster: ## upgrades a cluster of the last release to this checkout, under load; ROUNDS=1
 	@scripts/setup --tests
-	@scripts/test interop
+	@$(BUILD_CHAOS)
+	@old=$$(scripts/last-release); $(BUILT)/debug/meridian-chaos rolling --program "$$old" \
+		--other-program $(BUILT)/debug/meridian --rounds $(or $(ROUNDS),1) --rate $(or $(RATE),300)
 
 simulate: ## a cluster in one thread, from many seeds; SEEDS=0..1000
 	@scripts/setup --check
@@ -79,10 +85,13 @@ simulate-light: ## the same with light nodes, and replicas that move; SEEDS=0..3
 	@cargo test --locked --workspace --test tests -- --list light_nodes_keep | $(SELECTED)
 	@MERIDIAN_LIGHT_SEEDS="$(or $(SEEDS),0..300)" cargo test --locked --workspace --test tests -- light_nodes_keep
 
-bench: ## criterion benchmarks, and the load generator beside mosquitto
+optimised: ## the programs for benchmarks, in target/release: nearly as fast as a release
+	@scripts/setup
+	@cargo build --locked --profile bench --workspace --bin meridian --bin meridian-bench --bin meridian-chaos
+
+bench: optimised ## criterion benchmarks, and the load generator beside mosquitto
 	@scripts/setup --tests
-	@scripts/cargo-release bench -p meridian-mqtt -p meridian-geo-engine -p meridian-shard
-	@scripts/cargo-release build --release --workspace --bin meridian --bin meridian-bench
+	@cargo bench --locked -p meridian-mqtt -p meridian-geo-engine -p meridian-shard
 	@bench/price peers --peer mosquitto
 
 # A failed replay does not keep the others from running.
@@ -105,7 +114,7 @@ fuzz: ## generated input for one of fuzz/'s targets; TARGET=mqtt_codec SECONDS=6
 
 chaos: ## faults on real nodes; CAMPAIGN="kill-all power-cut" ROUNDS=20 RATE=1000 SEED=1 REPORT=folder
 	@scripts/setup --tests
-	@cargo build --locked --workspace --bin meridian --bin meridian-chaos
+	@$(BUILD_CHAOS)
 	@failed=0; \
 		$(if $(CHAOS_FULL),$(CHAOS) $(CHAOS_FULL) || failed=1;) \
 		$(if $(CHAOS_LIGHT),$(CHAOS) --light $(CHAOS_LIGHT) || failed=1;) \

@@ -13,7 +13,8 @@ from pathlib import Path
 
 def hashes(root: Path) -> dict[str, str]:
     """Returns the hash of each file of the repository, as it is in this checkout."""
-    listed = subprocess.run(["git", "ls-files", "-z"], cwd=root, check=True, capture_output=True)
+    command = ["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard"]
+    listed = subprocess.run(command, cwd=root, check=True, capture_output=True)
     names = [name for name in listed.stdout.decode().split("\0") if (root / name).is_file()]
     hashed = subprocess.run(
         ["git", "hash-object", "--stdin-paths"],
