@@ -322,9 +322,14 @@ impl Kafka {
     }
 
     fn command(&self, class: &str) -> Command {
+        let classes = archives().join("classes.jsa");
         let mut command = Command::new("java");
         command
             .args(["-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"])
+            // These classes halve the time of a start. A newer Java ignores them, and must not say
+            // so in the output of a tool.
+            .arg(format!("-XX:SharedArchiveFile={}", classes.display()))
+            .arg("-Xlog:disable")
             .args(&self.system)
             .arg("-cp")
             .arg(archives().join("*"))

@@ -6,7 +6,7 @@
 )]
 
 use std::fs::File;
-use std::os::unix::fs::chown;
+use std::os::unix::fs::{MetadataExt as _, chown};
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -55,20 +55,36 @@ impl Postgres {
             postgres.option("shared_preload_libraries=timescaledb");
             postgres.option("timescaledb.telemetry_level=off");
         }
-        let done = postgres
-            .command("initdb")
-            .args([
-                "--username=meridian",
-                "--auth=trust",
-                "--no-sync",
-                "--no-instructions",
-                "--encoding=UTF8",
-                "--locale=C.UTF-8",
-            ])
+        let copied = Command::new("cp")
+            .arg("--archive")
+            .arg(postgres.empty_cluster())
+            .arg(postgres.folder.path().join("data"))
             .output()
             .unwrap();
-        assert!(done.status.success(), "initdb: {done:?}");
+        assert!(copied.status.success(), "cp: {copied:?}");
         postgres
+    }
+
+    /// Returns a data folder that all tests copy, because `initdb` takes a second.
+    fn empty_cluster(&self) -> PathBuf {
+        let program = std::fs::metadata(binary("initdb")).unwrap();
+        let owner = std::fs::metadata(self.folder.path()).unwrap().uid();
+        let name = format!("meridian-initdb-{}-{owner}", program.ctime());
+        let folder = std::env::temp_dir().join(name);
+        // The lock is held until the folder is complete.
+        let lock = File::create(folder.with_extension("lock")).unwrap();
+        lock.lock().unwrap();
+        if !folder.exists() {
+            let done = self
+                .command("initdb")
+                .args(["--username=meridian", "--auth=trust", "--no-sync"])
+                .args(["--no-instructions", "--encoding=UTF8", "--locale=C.UTF-8"])
+                .output()
+                .unwrap();
+            assert!(done.status.success(), "initdb: {done:?}");
+            std::fs::rename(self.folder.path().join("data"), &folder).unwrap();
+        }
+        folder
     }
 
     pub fn option(&mut self, option: &str) {
