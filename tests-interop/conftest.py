@@ -32,6 +32,11 @@ BROWSER_OPTIONS = [
     "--disable-quic", "--disable-background-networking", "--disable-component-update",
     "--disable-sync", f"--disable-features={','.join(UNUSED_FEATURES)}",
 ]
+# The processor draws the map. So a page has few frames, and few pixels unless pictures are kept.
+PAGE_OPTIONS = {
+    "locale": "en-IE", "reduced_motion": "reduce",
+    "device_scale_factor": 1 if "MERIDIAN_PICTURES" in os.environ else 0.5,
+}
 
 
 def free_ports():
@@ -191,8 +196,8 @@ def unique(request):
 @pytest.fixture(scope="module")
 def browser():
     with sync_playwright() as playwright:
-        program = shutil.which("chromium")
-        assert program, "chromium is missing: run scripts/setup --tests"
+        program = shutil.which("chromium-headless-shell")
+        assert program, "Chromium is missing: run scripts/setup --tests"
         browser = playwright.chromium.launch(executable_path=program, args=BROWSER_OPTIONS)
         yield browser
         browser.close()
@@ -204,7 +209,7 @@ def open_page(browser):
     errors, contexts = [], []
 
     def open_page(url, **options):
-        context = browser.new_context(locale="en-IE", **options)
+        context = browser.new_context(**PAGE_OPTIONS | options)
         contexts.append(context)
         page = context.new_page()
         page.set_default_timeout(WAIT_TIMEOUT_MS)

@@ -76,7 +76,8 @@ def draw_polygon(page, offsets):
 
 def test_a_fence_is_drawn_and_gives_its_first_alert(node, open_page):
     publish(node, NAME, 110, 60.17, 24.94)
-    page = open_page(f"http://127.0.0.1:{node.http}/#/fleet")
+    # The only test with the animations that most users have.
+    page = open_page(f"http://127.0.0.1:{node.http}/#/fleet", reduced_motion="no-preference")
     # The name is text, and not markup (S38).
     expect(page.get_by_role("option", name=NAME)).to_be_visible()
     assert page.locator("img[src=x]").count() == 0
@@ -383,7 +384,7 @@ def test_new_alerts_wait_are_marked_and_are_acknowledged_together(node, open_pag
 
 def test_an_edited_fence_is_not_lost_without_a_question(node, open_page):
     publish(node, "clock", 0, 50, 10)
-    page = open_page(f"http://127.0.0.1:{node.http}/#/fences", reduced_motion="reduce")
+    page = open_page(f"http://127.0.0.1:{node.http}/#/fences")
     page.wait_for_selector(".map[data-ready]")
     page.get_by_role("link", name="Area").click()
     # The third corner is taken back, and Escape deletes nothing.
@@ -657,9 +658,9 @@ def test_axe_finds_nothing_serious_on_any_page(demo, open_page, axe, theme):
     # The report of visits then has a row.
     visit = first_entries(http, "alerts?type=geofenceEnter")[0]
     device = urllib.parse.quote(visit["device"], safe="")
-    # The policy of the page forbids foreign scripts, and colours that fade have no fixed contrast.
+    # The policy of the page forbids foreign scripts.
     page = open_page(f"http://127.0.0.1:{http}/#/fleet", viewport={"width": 1280, "height": 760},
-                     color_scheme=theme, reduced_motion="reduce", bypass_csp=True)
+                     color_scheme=theme, bypass_csp=True)
     page.add_script_tag(path=axe)
     found = []
     for view, ready in [

@@ -139,7 +139,7 @@ def tasks_with_alerts(page, task, node):
 @pytest.mark.parametrize("screen", SCREENS)
 def test_no_task_takes_more_than_five_clicks(node, open_page, screen):
     page = open_page("about:blank", viewport=SCREENS[screen], timezone_id=f"Etc/GMT{-HOURS:+}",
-                     reduced_motion="reduce", permissions=["notifications", "clipboard-write"])
+                     permissions=["notifications", "clipboard-write"])
     page.add_init_script(COUNT_CLICKS)
     page.goto(node.url)
     page.wait_for_selector(".map[data-ready]")

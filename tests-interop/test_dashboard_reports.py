@@ -266,7 +266,7 @@ def test_a_row_leads_to_its_trip_and_both_give_pictures(
     folder = pathlib.Path(os.environ.get("MERIDIAN_PICTURES", tmp_path))
     query = f"from={WEEK[0]}&to={WEEK[0]}&vehicle=van-1"
     page = open_page(f"http://127.0.0.1:{node.http}/#/reports?{query}", timezone_id=ZONE.key,
-                     viewport={"width": 1280, "height": 760}, reduced_motion="reduce")
+                     viewport={"width": 1280, "height": 760})
     row = page.locator("tbody tr").nth(2)
     origin, destination = (row.locator("td").nth(at).inner_text() for at in (1, 3))
     page.screenshot(path=folder / "dashboard-reports.png")
