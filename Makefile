@@ -23,7 +23,7 @@ CHAOS_LIGHT = $(patsubst %-light,%,$(filter %-light,$(or $(CAMPAIGN),$(CAMPAIGNS
 CHAOS = $(BUILT)/debug/meridian-chaos --program $(BUILT)/debug/meridian --rate $(or $(RATE),1000) \
 	--seed $(or $(SEED),1) $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(REPORT),--report $(REPORT))
 # With the profile and the features of the tests, so that nothing is compiled twice.
-BUILD_CHAOS := cargo test --locked --quiet --no-run --workspace --test tests --test campaigns
+BUILD_CHAOS := scripts/cargo-compile test --locked --quiet --no-run --workspace --test tests --test campaigns
 # The traces of `make bench-traces`, and the program that replays them.
 TRACES := liverpool_bus helsinki_quick edge_synthetic austin_raworder austin_dups austin_disorder austin_bus
 REPLAY := cargo test --locked --profile bench -p meridian --test tests --
@@ -42,7 +42,7 @@ help: ## lists the targets
 run: ## installs what is missing, builds, and starts the demo; Ctrl-C stops it
 	@scripts/setup
 	@echo "Building Meridian: several minutes the first time, then seconds."
-	@cargo build --locked --workspace --bin meridian
+	@scripts/cargo-compile build --locked --workspace --bin meridian
 	@echo "meridian is $(BUILT)/debug/meridian"
 	@exec $(BUILT)/debug/meridian demo
 
@@ -87,7 +87,8 @@ simulate-light: ## the same with light nodes, and replicas that move; SEEDS=0..3
 
 optimised: ## the programs for benchmarks, in target/release: nearly as fast as a release
 	@scripts/setup
-	@cargo build --locked --profile bench --workspace --bin meridian --bin meridian-bench --bin meridian-chaos
+	@scripts/cargo-compile build --locked --profile bench --workspace \
+		--bin meridian --bin meridian-bench --bin meridian-chaos
 
 bench: optimised ## criterion benchmarks, and the load generator beside mosquitto
 	@scripts/setup --tests

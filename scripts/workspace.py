@@ -32,7 +32,8 @@ def build(*selection: str) -> Build:
     began, progress, compiled = time.monotonic(), Progress(), 0
     # The messages are keys, because a library and its tests have the same messages.
     messages: dict[str, dict[str, None]] = {"warning": {}, "error": {}}
-    command = ["cargo", "test", "--locked", "--quiet", "--no-run", "--message-format=json"]
+    options = ["--locked", "--quiet", "--no-run", "--message-format=json"]
+    command = ["scripts/cargo-compile", "test", *options]
     with subprocess.Popen([*command, *selection], stdout=subprocess.PIPE, text=True) as cargo:
         for event in map(json.loads, cargo.stdout or []):
             if event["reason"] == "compiler-message":
