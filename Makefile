@@ -85,7 +85,7 @@ simulate-light: ## the same with light nodes, and replicas that move; SEEDS=0..3
 	@cargo test --locked --workspace --test tests -- --list light_nodes_keep | $(SELECTED)
 	@MERIDIAN_LIGHT_SEEDS="$(or $(SEEDS),0..300)" cargo test --locked --workspace --test tests -- light_nodes_keep
 
-optimised: ## the programs for benchmarks, in target/release: nearly as fast as a release
+optimised: ## the programs for benchmarks, in target/release, without link-time optimisation
 	@scripts/setup
 	@scripts/cargo-compile build --locked --profile bench --workspace \
 		--bin meridian --bin meridian-bench --bin meridian-chaos
