@@ -5,9 +5,8 @@ import { useEffect, useRef, useState } from 'react';
 import type { Span } from '../i18n/calendar';
 import { useWords } from '../settings';
 import { Icon } from '../ui/Icon';
-import { nextMoment } from './replay';
+import { nextMoment, play } from './replay';
 
-const FRAME_INTERVAL_MS = 100;
 /** Times as fast as it happened. */
 const PACES = [10, 60, 300] as const;
 const MINUTE_MS = 60_000;
@@ -86,17 +85,10 @@ function useReplay(present: Omit<Props, 'range'> & { pace: number }) {
   });
   useEffect(() => {
     if (!isPlaying) return;
-    let lastMs = performance.now();
-    const timer = setInterval(() => {
-      const { atMs, driven, pace, onMove } = latest.current;
-      // By the clock, so that a slow machine shows fewer pictures and keeps the pace.
-      const nowMs = performance.now();
-      const next = nextMoment(atMs, Math.round((nowMs - lastMs) * pace), driven);
-      lastMs = nowMs;
-      if (next === null) setPlaying(false);
-      else onMove(next);
-    }, FRAME_INTERVAL_MS);
-    return () => clearInterval(timer);
+    return play(
+      () => latest.current,
+      () => setPlaying(false),
+    );
   }, [isPlaying]);
   const toggle = () => {
     const { atMs, driven, onMove } = present;

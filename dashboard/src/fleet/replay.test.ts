@@ -1,6 +1,6 @@
-import { expect, it } from 'vitest';
+import { expect, it, vi } from 'vitest';
 
-import { lastUpTo, nextMoment, within } from './replay';
+import { lastUpTo, nextMoment, play, within } from './replay';
 
 const TRIPS = [
   { sinceMs: 100, untilMs: 125 },
@@ -23,4 +23,21 @@ it('a replay shows the beginning and the end of each trip, and no stop', () => {
 
 it('a trip over midnight is cut for the slider of the day', () => {
   expect(within(TRIPS, { sinceMs: 110, untilMs: 800 })).toEqual([{ sinceMs: 110, untilMs: 125 }]);
+});
+
+it('a replay ends with its last trip, also if the page shows the moves late', () => {
+  vi.useFakeTimers();
+  const [moves, onEnd] = [[] as number[], vi.fn()];
+  // The second frame still sees the beginning, and the third one sees the move of the first.
+  const frames = [
+    { atMs: 0, pace: 1e6 },
+    { atMs: 0, pace: 1 },
+    { atMs: 60_000, pace: 1 },
+  ];
+  const trip = { driven: [{ sinceMs: 0, untilMs: 60_000 }], onMove: moves.push.bind(moves) };
+  play(() => ({ ...trip, ...frames.shift()! }), onEnd);
+  vi.runAllTimers();
+  vi.useRealTimers();
+  expect(moves.at(-1)).toBe(60_000);
+  expect(onEnd).toHaveBeenCalledOnce();
 });
