@@ -9,6 +9,7 @@ use std::collections::{BTreeSet, BinaryHeap};
 use std::f64::consts::PI;
 use std::sync::Arc;
 
+use ahash::HashMap;
 use rstar::{AABB, Envelope, RTree};
 
 use crate::coordinate::Coordinate;
@@ -28,9 +29,9 @@ pub(crate) struct Places {
     scale: f64,
     /// The cells with devices.
     cells: RTree<Cell>,
-    /// Each device with its place. The devices of a cell are together, and so are those of a place:
-    /// many may have exactly the same, such as a depot or a default position.
-    devices: BTreeSet<(Cell, Coordinate, Arc<str>)>,
+    /// The devices of each cell, with their places. Those of a place are together: many may have
+    /// exactly the same, such as a depot or a default position.
+    devices: HashMap<Cell, BTreeSet<(Coordinate, Arc<str>)>>,
 }
 
 impl Places {
@@ -40,38 +41,39 @@ impl Places {
         Places {
             scale: EARTH_RADIUS_M / cell_m,
             cells: RTree::new(),
-            devices: BTreeSet::new(),
+            devices: HashMap::default(),
         }
     }
 
     /// Adds a device at a place. It may be at other places, too.
     pub(crate) fn add(&mut self, device: &Arc<str>, at: Coordinate) {
         let cell = self.cell(at);
-        if self.is_empty(cell) {
+        let devices = self.devices.entry(cell).or_default();
+        if devices.is_empty() {
             self.cells.insert(cell);
         }
-        self.devices.insert((cell, at, Arc::clone(device)));
+        devices.insert((at, Arc::clone(device)));
     }
 
     /// Removes a device from a place.
     pub(crate) fn remove(&mut self, device: &Arc<str>, at: Coordinate) {
         let cell = self.cell(at);
-        self.devices.remove(&(cell, at, Arc::clone(device)));
-        if self.is_empty(cell) {
+        let Some(devices) = self.devices.get_mut(&cell) else {
+            return;
+        };
+        devices.remove(&(at, Arc::clone(device)));
+        if devices.is_empty() {
+            self.devices.remove(&cell);
             self.cells.remove(&cell);
         }
     }
 
     /// Moves a device from one place to another one.
     pub(crate) fn shift(&mut self, device: &Arc<str>, from: Coordinate, to: Coordinate) {
-        let (left, reached) = (self.cell(from), self.cell(to));
-        if left != reached && self.is_empty(reached) {
-            self.cells.insert(reached);
-        }
-        self.devices.remove(&(left, from, Arc::clone(device)));
-        self.devices.insert((reached, to, Arc::clone(device)));
-        if left != reached && self.is_empty(left) {
-            self.cells.remove(&left);
+        if from != to {
+            // In this order, a cell that the device does not leave stays in the tree.
+            self.add(device, to);
+            self.remove(device, from);
         }
     }
 
@@ -146,25 +148,21 @@ impl Places {
 
     /// All devices with their places. Panics if the cells disagree with them.
     pub(crate) fn checked(&self) -> impl Iterator<Item = (Coordinate, &Arc<str>)> {
-        let used: BTreeSet<Cell> = self.devices.iter().map(|(cell, ..)| *cell).collect();
+        let used: BTreeSet<Cell> = self.devices.keys().copied().collect();
         let known: BTreeSet<Cell> = self.cells.iter().copied().collect();
         assert_eq!(used, known, "the cells with devices");
         assert_eq!(known.len(), self.cells.size(), "each cell once");
-        self.devices.iter().map(|(cell, at, device)| {
-            assert_eq!(*cell, self.cell(*at), "{device} is in another cell");
-            (*at, device)
+        used.into_iter().flat_map(move |cell| {
+            assert!(self.in_cell(cell).next().is_some(), "{cell:?} is empty");
+            self.in_cell(cell).inspect(move |(at, device)| {
+                assert_eq!(cell, self.cell(*at), "{device} is in another cell");
+            })
         })
     }
 
-    fn is_empty(&self, cell: Cell) -> bool {
-        self.in_cell(cell).next().is_none()
-    }
-
     fn in_cell(&self, cell: Cell) -> impl Iterator<Item = (Coordinate, &Arc<str>)> {
-        let first = (cell, Coordinate::FIRST, Arc::default());
-        let devices = self.devices.range(first..);
-        let devices = devices.take_while(move |(other, ..)| *other == cell);
-        devices.map(|(_, at, device)| (*at, device))
+        let devices = self.devices.get(&cell).into_iter().flatten();
+        devices.map(|(at, device)| (*at, device))
     }
 
     fn cell(&self, at: Coordinate) -> Cell {

@@ -60,7 +60,7 @@ impl RecentIds {
 /// The id of a position: of its time and its place.
 #[must_use]
 pub fn position_id(fix: &Fix) -> u32 {
-    let mut writer = ByteWriter::default();
+    let mut writer = ByteWriter::with_capacity(16);
     writer.i64(fix.ts_ms);
     writer.u32(fix.at.lat_e7() as u32);
     writer.u32(fix.at.lon_e7() as u32);

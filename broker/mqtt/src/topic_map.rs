@@ -1,21 +1,34 @@
 //! Map from topic names to values, searched by topic filter: retained messages, last positions.
 //!
 //! `topic filter ─► **topic map** ─► values`, the reverse of [`crate::topic_tree`]. A B-tree
-//! ordered by levels, so that all topics below a level are adjacent. For a wildcard in the middle,
-//! the scan skips ranges that cannot match. Order and results depend only on the content, so all
-//! replicas of a shard return the same.
+//! has the names ordered by levels, so that all topics below a level are adjacent. For a wildcard
+//! in the middle, the scan skips ranges that cannot match. Order and results depend only on the
+//! content, so all replicas of a shard return the same.
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+use std::collections::hash_map::Entry;
+use std::fmt;
 use std::ops::{Bound, ControlFlow};
+
+use ahash::HashMap;
 
 use crate::topic::{TopicFilter, TopicName};
 
 /// Values by topic name.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct TopicMap<V> {
-    map: BTreeMap<TopicKey, V>,
+    /// Most writes replace the value of a known topic, which then needs no search in the tree.
+    /// The boxes keep the table small, because it is copied when it grows.
+    values: HashMap<TopicName, Box<V>>,
+    names: BTreeSet<TopicKey>,
+}
+
+impl<V: fmt::Debug> fmt::Debug for TopicMap<V> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_map().entries(self.iter()).finish()
+    }
 }
 
 /// Position where a scan continues.
@@ -111,7 +124,8 @@ const AFTER: char = '\u{1}';
 impl<V> Default for TopicMap<V> {
     fn default() -> Self {
         Self {
-            map: BTreeMap::new(),
+            values: HashMap::default(),
+            names: BTreeSet::new(),
         }
     }
 }
@@ -124,38 +138,47 @@ impl<V> TopicMap<V> {
 
     /// How many topics have a value.
     pub fn len(&self) -> usize {
-        self.map.len()
+        self.values.len()
     }
 
     /// Whether the map is empty.
     pub fn is_empty(&self) -> bool {
-        self.map.is_empty()
+        self.values.is_empty()
     }
 
     /// Sets the value of `topic` and returns the previous one. The name is stored as it is: detach
     /// it first if it is a slice of a read buffer.
     pub fn insert(&mut self, topic: TopicName, value: V) -> Option<V> {
-        self.map.insert(TopicKey(topic), value)
+        match self.values.entry(topic) {
+            Entry::Occupied(mut known) => Some(std::mem::replace(known.get_mut(), value)),
+            Entry::Vacant(new) => {
+                self.names.insert(TopicKey(new.key().clone()));
+                new.insert(Box::new(value));
+                None
+            }
+        }
     }
 
     /// Removes and returns the value of `topic`.
     pub fn remove(&mut self, topic: &TopicName) -> Option<V> {
-        self.map.remove(&topic.as_str() as &dyn ByLevel)
+        let value = self.values.remove(topic)?;
+        self.names.remove(&topic.as_str() as &dyn ByLevel);
+        Some(*value)
     }
 
     /// The value of `topic`.
     pub fn get(&self, topic: &TopicName) -> Option<&V> {
-        self.map.get(&topic.as_str() as &dyn ByLevel)
+        self.values.get(topic).map(Box::as_ref)
     }
 
     /// Mutable value of `topic`.
     pub fn get_mut(&mut self, topic: &TopicName) -> Option<&mut V> {
-        self.map.get_mut(&topic.as_str() as &dyn ByLevel)
+        self.values.get_mut(topic).map(Box::as_mut)
     }
 
     /// All topics and values, in the order of levels.
     pub fn iter(&self) -> impl Iterator<Item = (&TopicName, &V)> {
-        self.map.iter().map(|(key, value)| (&key.0, value))
+        self.names.iter().map(|key| (&key.0, &*self.values[&key.0]))
     }
 
     /// Calls `visit` for every topic that `filter` matches, in the order of levels, until it
@@ -193,10 +216,10 @@ impl<V> TopicMap<V> {
         let mut seek = cursor.map_or_else(|| literal_prefix(pattern).to_owned(), |cursor| cursor.0);
         let mut at = self.from(&seek);
         for _ in 0..visits_max {
-            let (key, value) = at.next()?;
+            let key = at.next()?;
             let topic = key.0.as_str();
             match step(pattern, topic) {
-                ScanStep::Match if visit(&key.0, value).is_break() => {
+                ScanStep::Match if visit(&key.0, &self.values[&key.0]).is_break() => {
                     return Some(ScanCursor::behind(topic));
                 }
                 ScanStep::Match | ScanStep::Next => {}
@@ -212,12 +235,11 @@ impl<V> TopicMap<V> {
                 ScanStep::End => return None,
             }
         }
-        at.next()
-            .map(|(key, _)| ScanCursor(key.0.as_str().to_owned()))
+        at.next().map(|key| ScanCursor(key.0.as_str().to_owned()))
     }
 
-    fn from(&self, seek: &str) -> std::collections::btree_map::Range<'_, TopicKey, V> {
-        self.map
+    fn from(&self, seek: &str) -> std::collections::btree_set::Range<'_, TopicKey> {
+        self.names
             .range::<dyn ByLevel, _>((Bound::Included(&seek as &dyn ByLevel), Bound::Unbounded))
     }
 }
