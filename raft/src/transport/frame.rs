@@ -19,6 +19,8 @@ pub(crate) const HELLO_BYTES_MAX: usize = 4 << 10;
 const HEADER_BYTES: usize = 4;
 /// Bytes reserved for one read.
 const READ_BYTES: usize = 64 << 10;
+/// The rest of the reserved bytes is used down to this size.
+const READ_BYTES_MIN: usize = 4 << 10;
 
 /// A message with its length before it.
 pub(crate) fn encode(message: &impl Message) -> Bytes {
@@ -75,7 +77,10 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
                         .map_err(|error| invalid(format!("could not decode a message: {error}")));
                 }
             }
-            self.buffer.reserve(READ_BYTES);
+            // The messages keep their parts of the buffer, so each reserve allocates a new one.
+            if self.buffer.capacity() - self.buffer.len() < READ_BYTES_MIN {
+                self.buffer.reserve(READ_BYTES);
+            }
             let read = self.stream.read_buf(&mut self.buffer);
             let read = tokio::time::timeout(self.idle_max, read).await;
             if read.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?? == 0 {
