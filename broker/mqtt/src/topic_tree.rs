@@ -177,6 +177,12 @@ impl<K: Ord, V> TopicTree<K, V> {
         self.visit(ROOT, Some(topic), &mut visit)
     }
 
+    /// Whether a filter may match a topic whose first level is `level`.
+    pub fn may_match_below(&self, level: &str) -> bool {
+        let root = &self.nodes[ROOT as usize];
+        !root.below.is_empty() || root.plus != NONE || self.has_root(level)
+    }
+
     /// Whether the first level of any filter is `level`, which is no wildcard.
     pub fn has_root(&self, level: &str) -> bool {
         self.child(ROOT, level).is_some()

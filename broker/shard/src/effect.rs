@@ -34,15 +34,10 @@ pub enum Effect {
         /// The device's key.
         device: String,
     },
-    /// A message was put into a session's queue. The session's connection, if there is one, may
-    /// send it.
+    /// Messages were put into the queue of a connected session, whose connection may send them.
     Queued {
         /// Client id of the session.
         client_id: String,
-        /// Sequence number of the message in the queue.
-        seq: u64,
-        /// The message.
-        queued: Box<log::QueuedMessage>,
     },
     /// A message for a session was dropped.
     Dropped {

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use meridian_geo_engine::device_name;
+use meridian_mqtt::packet::QoS;
 use meridian_mqtt::reason::ReasonCode;
 use meridian_mqtt::topic::TopicFilter;
 use meridian_shard::{DropReason, Effect, FixResult, Offset, SessionEpoch, ShardState, log};
@@ -21,7 +22,7 @@ use super::follow_ups::{FollowUp, FollowUps};
 use super::routes::SessionRoutes;
 use crate::geo::{self, FixOutcome, Spot};
 use crate::router::{MoveStage, ShardIndex};
-use crate::session::{MessageSource, Registry};
+use crate::session::{MessageSource, Registry, Route};
 use crate::shards::{EffectSink, EventTail, Leading, RelayedFixes};
 use crate::spans;
 
@@ -202,7 +203,8 @@ impl ShardEffects {
     }
 
     fn deliver(&self, offset: Offset, event: &log::Event) {
-        for message in self.dispatch.subscriptions.wanted(event) {
+        let is_live = |route: &Route| !route.is_queued(QoS::AtLeastOnce);
+        for message in self.dispatch.subscriptions.wanted_by(event, is_live) {
             let (shard, begun) = (self.shard, spans::begin());
             let recipients = self
                 .dispatch
@@ -253,7 +255,7 @@ impl ShardEffects {
             Effect::Erased { offset } => self.tail.erase(*offset),
             Effect::TookBack { shard } => self.take_back(shard),
             Effect::Forgotten { device } => self.dispatch.fix_history.forget(device),
-            Effect::Queued { client_id, .. } => {
+            Effect::Queued { client_id } => {
                 if let Some(session) = self.registry.get(client_id) {
                     session.queue_grew();
                 }

@@ -39,11 +39,12 @@ use super::homes::{
 };
 use super::parts::{Items, parts, place_of, unshared_place};
 use crate::router::ShardIndex;
-use crate::session::{Audience, MessageSource};
+use crate::session::{Audience, MessageSource, Route};
 use crate::shards::{Shard, Shards};
 
-/// Maximum number of events in one round.
-const EVENTS_MAX: usize = 512;
+/// Maximum number of events in one round. A round takes as long as an entry of the source, so it
+/// must cover the events of a full one, or the queues fall behind under overload.
+const EVENTS_MAX: usize = 2048;
 /// A round takes no more events once their messages for sessions have this many bytes.
 const ROUND_BYTES_MAX: usize = 16 << 20;
 /// A home without new messages has its cursor advanced after this many events, so that a restart
@@ -358,7 +359,13 @@ impl<'a> Handover<'a> {
             shard: self.source.index,
             offset,
         };
-        for message in subscriptions.wanted(event) {
+        // After a new subscription, events are read again that other homes already have.
+        let may_lack = |route: &Route| {
+            let home = route.session.queue_home();
+            let at = home.map(|home| self.homes.get(&home.shard));
+            at.is_some_and(|at| at.is_none_or(|at| at.handed <= offset))
+        };
+        for message in subscriptions.wanted_by(event, may_lack) {
             subscriptions.recipients(&message, from, Audience::Queued, |to| {
                 let Some(home) = to.session.queue_home() else {
                     return;

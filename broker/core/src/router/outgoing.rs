@@ -244,7 +244,7 @@ impl RoutedMessage {
 /// `geo/{region}/{device}/position`.
 #[must_use]
 pub fn position_topic(region: &str, device: &str) -> String {
-    format!("geo/{region}/{device}/position")
+    ["geo/", region, "/", device, "/position"].concat()
 }
 
 /// `geo/{region}/{device}/alert/{type}`, followed by the fence's id if the alert has a fence.

@@ -123,7 +123,7 @@ impl Route {
     }
 
     /// Whether a message of `qos` goes through the session's replicated queue.
-    pub(super) fn is_queued(&self, qos: QoS) -> bool {
+    pub(crate) fn is_queued(&self, qos: QoS) -> bool {
         self.session.is_persistent() && self.options.qos.min(qos) > QoS::AtMostOnce
     }
 }

@@ -7,6 +7,7 @@
 //! subscription, one session gets the message.
 
 use std::collections::HashSet;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
@@ -211,8 +212,27 @@ impl Subscriptions {
     /// Converts an event into messages. A position or an alert is encoded only for subscriptions:
     /// in JSON, and in protobuf for those below `$protobuf/`.
     pub fn wanted(&self, event: &log::Event) -> impl Iterator<Item = RoutedMessage> + use<> {
+        let wanted = (event.body.as_ref()).map(|body| self.wanted_encodings(body, &|_| true));
+        self.encode_wanted(event, wanted)
+    }
+
+    /// Like [`Subscriptions::wanted`], but a message of the broker itself, which has QoS 1, is
+    /// encoded in JSON only for a subscription for which `counts` returns true.
+    pub(crate) fn wanted_by<F: Fn(&Route) -> bool>(
+        &self,
+        event: &log::Event,
+        counts: F,
+    ) -> impl Iterator<Item = RoutedMessage> + use<F> {
+        let wanted = (event.body.as_ref()).map(|body| self.wanted_encodings(body, &counts));
+        self.encode_wanted(event, wanted)
+    }
+
+    fn encode_wanted(
+        &self,
+        event: &log::Event,
+        wanted: Option<Encodings>,
+    ) -> impl Iterator<Item = RoutedMessage> + use<> {
         let body = event.body.as_ref();
-        let wanted = body.map(|body| self.wanted_encodings(body));
         let wanted = wanted.unwrap_or_default();
         let body = body.filter(|_| wanted.plain || wanted.protobuf);
         let with_vehicle = body.and_then(|body| self.vehicles.add_to_event(body));
@@ -224,14 +244,26 @@ impl Subscriptions {
     }
 
     /// Locks the tree once for each event, and not while the event is encoded.
-    fn wanted_encodings(&self, event: &log::event::Body) -> Encodings {
+    fn wanted_encodings(
+        &self,
+        event: &log::event::Body,
+        counts: &dyn Fn(&Route) -> bool,
+    ) -> Encodings {
         let tree = self.tree.read();
         if tree.is_empty() {
             return Encodings::default();
         }
-        let matches = |name: &str| topic(name).is_some_and(|topic| tree.has_match(&topic));
+        let is_found = |_: &RouteKey, route: &Arc<Route>| match counts(route) {
+            true => ControlFlow::Break(()),
+            false => ControlFlow::Continue(()),
+        };
+        let matches = |name: &str| {
+            topic(name).is_some_and(|topic| tree.try_for_each_match(&topic, is_found).is_break())
+        };
         let plain = match event {
-            log::event::Body::Message(_) => true,
+            log::event::Body::Message(message) => {
+                tree.may_match_below(message.topic.split('/').next().unwrap_or_default())
+            }
             log::event::Body::Position(position) => {
                 matches(&position_topic(&position.region, &position.device))
             }
@@ -510,6 +542,8 @@ mod tests {
             subscriptions.wanted(&alert).next().is_none(),
             "there is no subscriber"
         );
+        let for_nobody = subscriptions.wanted_by(&position, |_| false);
+        assert_eq!(for_nobody.count(), 0);
         subscribe("$protobuf/geo/#");
         let topics = |event: &log::Event| -> Vec<String> {
             let wanted = subscriptions.wanted(event);

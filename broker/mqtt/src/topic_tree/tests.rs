@@ -61,6 +61,20 @@ fn the_values_under_a_filter_are_those_of_no_other_filter() {
 }
 
 #[test]
+fn a_first_level_may_have_a_match_by_its_name_or_by_a_wildcard() {
+    for (pattern, may_match) in [
+        ("gps/a", true),
+        ("+/a", true),
+        ("#", true),
+        ("cmd/#", false),
+    ] {
+        let mut tree = TopicTree::<u32, u32>::new();
+        tree.insert(&filter(pattern), 0, 0);
+        assert_eq!(tree.may_match_below("gps"), may_match, "{pattern}");
+    }
+}
+
+#[test]
 fn an_emptied_tree_gives_its_memory_back() {
     let mut tree = TopicTree::<u32, u32>::new();
     let empty = tree.heap_bytes();

@@ -209,14 +209,12 @@ impl StoredSession {
             &keys::numbered(keys::QUEUE, &self.record.client_id, seq),
             &entry.encode_to_vec(),
         );
-        if self.record.connected
-            && let Some(queued) = entry.queued.clone()
-        {
-            effects.push(Effect::Queued {
-                client_id: self.record.client_id.clone(),
-                seq,
-                queued: Box::new(queued),
-            });
+        let own = &self.record.client_id;
+        let is_told =
+            matches!(effects.last(), Some(Effect::Queued { client_id }) if client_id == own);
+        if self.record.connected && !is_told {
+            let client_id = own.clone();
+            effects.push(Effect::Queued { client_id });
         }
         self.queue.insert(seq, entry);
     }
