@@ -119,7 +119,9 @@ impl Server {
         let memory = Arc::clone(&node.broker.memory);
         let schedule = schedule_backups(config, &node);
         let limits = shared_limits(&config.limits, files_max);
-        node.spawn(limits.clone().report_shortages(problems));
+        node.spawn(limits.clone().report_shortages(problems.clone()));
+        let shards = Arc::clone(&node.broker.shards);
+        node.spawn(meridian_core::shards::run_overload_check(shards, problems));
         let server = Server {
             upkeep: tokio::spawn(keep_up(metrics.clone(), memory)),
             listeners: start_for_clients(config, &keys, &limits, &node.broker)?,

@@ -4,6 +4,7 @@
 mod connections;
 mod disks;
 mod files;
+mod overload;
 
 use std::process::{Command, Output};
 

@@ -9,31 +9,16 @@ use meridian_shard::log::{self, event};
 use meridian_simulation::clients::{
     Client, Environment, Publisher, Traffic, connect_packet, publish_packet,
 };
-use meridian_simulation::cluster::{Cluster, Times};
+use meridian_simulation::cluster::Cluster;
 use meridian_simulation::layout::THREE_NODES;
 use meridian_simulation::search::on_all_cores;
 use meridian_simulation::sim::{CLIENTS, EPOCH_MS, MS, SECOND, Sim, SimRuntime};
 use prost::Message as _;
 
-use crate::support::{WAIT_MAX, start};
+use crate::support::{WAIT_MAX, environment};
 
 const EU: &str = "gps/eu/truck/position";
 const US: &str = "gps/us/truck/position";
-
-/// A cluster without faults, whose shards have leaders and a history.
-fn environment(sim: &Arc<Sim>) -> Environment {
-    let cluster = start(sim);
-    sim.run_until(sim.now() + 10 * SECOND, || false);
-    Environment {
-        cluster,
-        history: Arc::default(),
-        times: Times {
-            faults_from: 0,
-            heal_from: 0,
-            end: 0,
-        },
-    }
-}
 
 /// Each fix is so far from the one before that it is reported.
 fn fix(number: i64) -> String {

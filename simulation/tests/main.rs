@@ -2,6 +2,7 @@
 
 mod defects;
 mod devices;
+mod fleet;
 mod operators;
 mod seeds;
 mod support;

@@ -169,6 +169,16 @@ impl Broker {
         self.child = spawn(self.folder.path(), &self.environment);
     }
 
+    /// Starts the node again below the library that injects faults. Returns their controls.
+    pub fn restart_with_faults(&mut self) -> Faults {
+        let folder = self.folder.path();
+        let faults = Faults::new(&Shim::build().unwrap(), folder, &folder.join("data")).unwrap();
+        faults.reset().unwrap();
+        self.environment = faults.environment();
+        self.kill_and_restart();
+        faults
+    }
+
     /// Starts again on the same data with `program`, with its log on `stderr`. Does not wait for
     /// the node.
     pub fn restart_logging_to(&mut self, mut program: Command, stderr: impl Into<Stdio>) {

@@ -4,7 +4,8 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use meridian_simulation::cluster::Cluster;
+use meridian_simulation::clients::Environment;
+use meridian_simulation::cluster::{Cluster, Times};
 use meridian_simulation::defect::Plan;
 use meridian_simulation::layout::{Layout, THREE_NODES};
 use meridian_simulation::search::parse_seeds;
@@ -32,6 +33,21 @@ pub fn start_with(sim: &Arc<Sim>, layout: Layout) -> Arc<Cluster> {
     sim.run_until(WAIT_MAX, || ids.iter().all(knows_all));
     assert!(ids.iter().all(knows_all), "a node has not started");
     cluster
+}
+
+/// A cluster without faults, whose shards have leaders and a history.
+pub fn environment(sim: &Arc<Sim>) -> Environment {
+    let cluster = start(sim);
+    sim.run_until(sim.now() + 10 * SECOND, || false);
+    Environment {
+        cluster,
+        history: Arc::default(),
+        times: Times {
+            faults_from: 0,
+            heal_from: 0,
+            end: 0,
+        },
+    }
 }
 
 /// Parses an environment variable of the form `from..to`.

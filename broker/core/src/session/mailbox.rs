@@ -9,7 +9,7 @@
 
 use std::collections::VecDeque;
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -197,6 +197,8 @@ pub struct SessionHandle {
     pub backlog: Backlog,
     /// The connections whose publishes are no longer accepted.
     refused: RefusedConnections,
+    /// See [`SessionHandle::publishes_seldom`].
+    publishes_seldom: AtomicBool,
     inner: Mutex<MailboxState>,
 }
 
@@ -224,6 +226,18 @@ struct MailboxState {
     waker: Option<Waker>,
     /// Only operators read it, so an idle connection holds a pointer here.
     client: Option<Box<ClientConnection>>,
+}
+
+impl MailboxState {
+    /// Moves all mail into `into`, which is empty.
+    fn take(&mut self, into: &mut VecDeque<Mail>) -> TakenMail {
+        self.bytes = 0;
+        std::mem::swap(&mut self.mail, into);
+        TakenMail::Mail {
+            queue_grew: std::mem::take(&mut self.queue_grew),
+            oldest_ms: self.oldest_ms.take(),
+        }
+    }
 }
 
 /// The result of [`SessionHandle::poll_take`].
@@ -254,6 +268,7 @@ impl SessionHandle {
             synced: AtomicU64::new(0),
             backlog: Backlog::default(),
             refused: RefusedConnections::default(),
+            publishes_seldom: AtomicBool::new(false),
             inner: Mutex::default(),
         }
     }
@@ -325,6 +340,17 @@ impl SessionHandle {
             inner.waker = None;
             std::mem::take(&mut inner.mail)
         })
+    }
+
+    /// Whether the client publishes so seldom that its publishes may wait for a tick.
+    #[must_use]
+    pub fn publishes_seldom(&self) -> bool {
+        self.publishes_seldom.load(Ordering::Relaxed)
+    }
+
+    /// Sets the value of [`SessionHandle::publishes_seldom`].
+    pub fn set_publishes_seldom(&self, is_seldom: bool) {
+        self.publishes_seldom.store(is_seldom, Ordering::Relaxed);
     }
 
     /// The backlog of the connection.
@@ -581,6 +607,25 @@ impl SessionHandle {
         !inner.mail.is_empty() || inner.queue_grew
     }
 
+    /// Like [`SessionHandle::poll_take`], for a connection that has packets left to read. Takes
+    /// nothing if there is mail that may end the connection: a packet may be a DISCONNECT.
+    pub fn take_between_packets(
+        &self,
+        connection: ConnectionId,
+        into: &mut VecDeque<Mail>,
+    ) -> Option<TakenMail> {
+        let mut inner = self.inner.lock();
+        let may_end = |mail: &Mail| {
+            matches!(
+                mail,
+                Mail::End(_) | Mail::Unavailable(_) | Mail::Successor(_)
+            )
+        };
+        let has_mail = !inner.mail.is_empty() || inner.queue_grew;
+        let is_own = inner.connection == Some(connection);
+        (is_own && has_mail && !inner.mail.iter().any(may_end)).then(|| inner.take(into))
+    }
+
     /// Moves all mail into `into`, which is empty; pending while there is none.
     pub fn poll_take(
         &self,
@@ -599,12 +644,7 @@ impl SessionHandle {
             }
             return Poll::Pending;
         }
-        inner.bytes = 0;
-        std::mem::swap(&mut inner.mail, into);
-        Poll::Ready(TakenMail::Mail {
-            queue_grew: std::mem::take(&mut inner.queue_grew),
-            oldest_ms: inner.oldest_ms.take(),
-        })
+        Poll::Ready(inner.take(into))
     }
 
     /// Notes that a connection has taken the queue entries up to `seq`, and may send them.
@@ -628,6 +668,24 @@ impl SessionHandle {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn mail_that_may_end_a_connection_is_not_taken_between_its_packets() {
+        let (session, own) = (SessionHandle::new("c", None), ConnectionId::numbered(1));
+        session.open(own, None);
+        let take = |connection| {
+            let mut mail = VecDeque::new();
+            let taken = session.take_between_packets(connection, &mut mail);
+            taken.map(|_| mail.len())
+        };
+        assert_eq!(take(own), None);
+        session.notify(own, Mail::AreaChanged);
+        assert_eq!(take(ConnectionId::numbered(2)), None);
+        assert_eq!(take(own), Some(1));
+        session.notify(own, Mail::AreaChanged);
+        session.notify(own, Mail::Successor(oneshot::channel().0));
+        assert_eq!(take(own), None);
+    }
 
     /// Otherwise a publish of the earlier connection could follow those that the client has sent
     /// again.

@@ -154,6 +154,15 @@ impl FixesPublish {
         }
     }
 
+    /// Whether it may wait for the next tick before it goes to the leader.
+    pub(crate) fn waits_for_tick(&self) -> bool {
+        match &self.waiter {
+            FixesWaiter::None => true,
+            FixesWaiter::Publisher { session, .. } => session.publishes_seldom(),
+            FixesWaiter::Reply(_) | FixesWaiter::Part { .. } => false,
+        }
+    }
+
     /// Whether its connection sent it after a publish that was refused.
     pub fn is_refused(&self) -> bool {
         let publisher = self.publisher();

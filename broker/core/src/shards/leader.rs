@@ -26,6 +26,7 @@ use super::machine::ShardMachine;
 use super::remote::Remote;
 use super::replica_use::ReplicaUse;
 use super::serving_lease::ServingLease;
+use super::ticks::Ticks;
 
 /// Maximum time for appending an entry. After it, the outcome counts as unknown.
 pub(super) const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
@@ -58,6 +59,7 @@ pub struct Leader {
     clock: Arc<Mutex<LeaderClock>>,
     transport: Transport,
     serving: Arc<ServingLease>,
+    pub(super) ticks: Arc<Ticks>,
     watch: watch::Receiver<Option<NodeId>>,
     usage: Arc<ReplicaUse>,
     remote: Arc<Remote>,
@@ -72,7 +74,7 @@ impl Leader {
         group: Group<ShardMachine>,
         clock: Arc<Mutex<LeaderClock>>,
         transport: Transport,
-        serving: Arc<ServingLease>,
+        (serving, ticks): (Arc<ServingLease>, Arc<Ticks>),
         (usage, remote): (Arc<ReplicaUse>, Arc<Remote>),
     ) -> Self {
         Leader {
@@ -82,6 +84,7 @@ impl Leader {
             clock,
             transport,
             serving,
+            ticks,
             usage,
             remote,
             entries: metrics::counter!("meridian_shard_entries_total"),
@@ -125,8 +128,11 @@ impl Leader {
         }
     }
 
-    /// Appends an entry of another node, as the leader.
+    /// Appends an entry of another node, as the leader. The entries of one tick share a flush.
     pub async fn append_here(&self, entry: Bytes) -> Result<(), AppendError> {
+        if let Some(due) = self.ticks.due_from_peer(runtime::now()) {
+            runtime::sleep_until(due).await;
+        }
         self.append_with(entry, None).await
     }
 

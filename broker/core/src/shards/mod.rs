@@ -4,7 +4,8 @@
 //!
 //! - `pipeline` collects the commands of this node into entries. `leader` appends an entry here or
 //!   at the node that leads. `unapplied` answers the waiters of the commands after `apply`.
-//! - `rounds` decides whether publishes wait a moment, to share an entry with others.
+//! - Commands wait for others to share an entry with: those of a fleet for `ticks`, and those of
+//!   clients that publish often for the shorter `rounds`. `overload` reports full queues.
 //! - `machine` runs the state machine of the crate `meridian_shard` in the Raft group.
 //! - `tail` has the newest events in memory; `retention` decides which ones stay on disk.
 //! - Without a replica (`replica_use`), the leader sends the `answers` to commands, `remote` knows
@@ -26,6 +27,7 @@ mod leader;
 mod load;
 mod machine;
 mod open;
+mod overload;
 mod pipeline;
 mod progress;
 mod proposal;
@@ -42,6 +44,7 @@ mod rounds;
 mod selection;
 mod serving_lease;
 mod tail;
+mod ticks;
 mod unapplied;
 mod upkeep;
 
@@ -69,13 +72,14 @@ use meridian_proto::cluster::v1;
 use meridian_raft::{Attachment, Group, StateReader};
 use meridian_shard::{Admission, NodeRun, Offset, Reply, ShardState, log};
 pub use open::{Core, ShardContext};
+pub use overload::run as run_overload_check;
 use parking_lot::{Mutex, RwLock};
 pub(crate) use pipeline::ENTRY_FIXES_MAX;
 pub use proposal::{CommandRefusal, Proposal, Publisher, Waiter};
 use prost::Message as _;
 pub use questions::{Question, Questions, Respondent, Unanswered};
-use queue::CommandQueue;
 pub(crate) use queue::Queued;
+use queue::{CommandQueue, QueueSlot};
 pub use redirect::{RedirectQueue, RedirectTicket, Redirected, Redirects};
 pub use relayed::RelayedFixes;
 pub use remote::Remote;
@@ -86,6 +90,8 @@ pub use rounds::Rounds;
 pub use selection::EventSelection;
 pub use serving_lease::ServingLease;
 pub use tail::{EventTail, TailMemory};
+pub use ticks::Ticks;
+pub(crate) use ticks::{TickPhase, gather};
 use tokio::sync::{oneshot, watch};
 pub(crate) use upkeep::run as run_upkeep;
 
@@ -94,8 +100,11 @@ use crate::router::{CurrentMap, SHARDS_MAX, ShardIndex, ShardMap};
 
 /// Maximum wait for an answer. After it, the outcome of the command counts as unknown.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
-/// Maximum wait for room among the commands of a shard. After it, the command is refused.
+/// Maximum wait for room among the commands of a shard whose log stands still. After it, the
+/// command is refused.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Waiting commands from which a shard has a [backlog](Shard::has_backlog).
+const BACKLOG_MIN: usize = 128;
 /// Interval between two checks for a leader.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -152,6 +161,8 @@ pub struct Shard {
     pub gate: Gate,
     /// The rounds of this node, which all its shards share.
     pub rounds: Arc<Rounds>,
+    /// The ticks of this node, which all its shards share.
+    pub ticks: Arc<Ticks>,
 }
 
 impl Shard {
@@ -281,11 +292,11 @@ impl Shard {
     }
 
     /// Submits a command. Waits while the shard's queue is full, which creates back-pressure down
-    /// to the client's socket. If there is no room for long, for example without a leader, the
-    /// command is refused and this returns false.
+    /// to the client's socket. If the log stands still for long, for example without a leader,
+    /// the command is refused and this returns false.
     pub async fn submit_with(&self, proposal: Box<Proposal>) -> bool {
         let bytes = proposal.command.encoded_len();
-        match runtime::timeout(QUEUE_TIMEOUT, self.proposals.reserve(bytes)).await {
+        match self.wait_for_room(&self.proposals, bytes).await {
             Ok(Some(place)) => {
                 place.send(proposal);
                 true
@@ -298,6 +309,39 @@ impl Shard {
                 false
             }
         }
+    }
+
+    /// Waits for room in `queue` as long as the log makes progress. A refusal would end the
+    /// connection of the client, whose return would add to the load.
+    async fn wait_for_room<'a, T>(
+        &self,
+        queue: &'a CommandQueue<T>,
+        bytes: usize,
+    ) -> Result<Option<QueueSlot<'a, T>>, runtime::TimedOut> {
+        if let Some(slot) = queue.try_reserve(bytes) {
+            return Ok(Some(slot));
+        }
+        let mut reserved = std::pin::pin!(queue.reserve(bytes));
+        let mut left = QUEUE_TIMEOUT;
+        while !left.is_zero() {
+            if let Ok(slot) = runtime::timeout(left, &mut reserved).await {
+                return Ok(slot);
+            }
+            left = QUEUE_TIMEOUT.saturating_sub(self.machine.unapplied.time_without_progress());
+        }
+        Err(runtime::TimedOut)
+    }
+
+    /// The longest wait for room in a queue that has ended since the last call.
+    fn take_longest_wait(&self) -> Duration {
+        (self.proposals.take_longest_wait()).max(self.fixes.take_longest_wait())
+    }
+
+    /// Whether many commands wait for the log. The fixes of the leader's own clients then go in
+    /// batches like those of the other nodes, which would otherwise wait behind all of them.
+    #[must_use]
+    pub fn has_backlog(&self) -> bool {
+        self.proposals.len() >= BACKLOG_MIN
     }
 
     /// Whether this node may judge fixes of `device` at once: it leads the shard, the device is not
@@ -319,7 +363,7 @@ impl Shard {
         // Copied, so that the waiting message does not keep the whole receive buffer alive.
         fixes.item.message = fixes.item.message.detach();
         let bytes = fixes.item.bytes();
-        match runtime::timeout(QUEUE_TIMEOUT, self.fixes.reserve(bytes)).await {
+        match self.wait_for_room(&self.fixes, bytes).await {
             Ok(Some(place)) => {
                 self.fixes_under_way.lock().add(&fixes.device);
                 self.fixes_submitted.fetch_add(1, Ordering::AcqRel);
@@ -392,6 +436,8 @@ pub struct Shards {
     revision: AtomicU64,
     /// Whether a sink of this node has a destination of its own, which other nodes do not write to.
     pub has_own_sinks: AtomicBool,
+    /// Whether commands have waited long for room in a queue during the last second.
+    pub is_overloaded: AtomicBool,
     /// The questions that this node answers for other nodes.
     pub questions: Questions,
 }
@@ -408,6 +454,7 @@ impl Shards {
             by_name: RwLock::default(),
             revision: AtomicU64::new(0),
             has_own_sinks: AtomicBool::new(false),
+            is_overloaded: AtomicBool::new(false),
             questions,
         }
     }

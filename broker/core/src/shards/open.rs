@@ -20,10 +20,15 @@ use super::redirect::Redirects;
 use super::remote::Remote;
 use super::rounds::Rounds;
 use super::serving_lease::ServingLease;
+use super::ticks::Ticks;
 use super::unapplied::Unapplied;
 use super::{EventTail, Exports, Proposal, RelayedFixes, Shard, TailMemory};
 use crate::offset::SharedOffset;
 use crate::router::ShardIndex;
+
+/// Maximum number of publishes that wait for a batch to the leader. Under overload, a device that
+/// changes its region waits until all of them are in the log.
+const FIXES_QUEUE_MAX: usize = 512;
 
 /// The values that the shards of a node share while they are opened.
 pub struct ShardContext {
@@ -33,6 +38,7 @@ pub struct ShardContext {
     pub transport: Transport,
     pub lease: Arc<ServingLease>,
     pub rounds: Arc<Rounds>,
+    pub ticks: Arc<Ticks>,
     pub tail_memory: Arc<TailMemory>,
     pub catalog: FenceCatalog,
     pub redirects: Redirects,
@@ -108,11 +114,11 @@ impl ShardContext {
             group.clone(),
             Arc::clone(&core.clock),
             self.transport.clone(),
-            Arc::clone(&self.lease),
+            (Arc::clone(&self.lease), Arc::clone(&self.ticks)),
             (Arc::clone(&machine.usage), Arc::clone(&remote)),
         );
         let (proposals, commands) = queue(QUEUE_MAX, QUEUE_BYTES_MAX);
-        let (fixes, fixes_queue) = queue(QUEUE_MAX, QUEUE_BYTES_MAX);
+        let (fixes, fixes_queue) = queue(FIXES_QUEUE_MAX, QUEUE_BYTES_MAX);
         let tasks = self.run(&leader, &core, commands);
         let shard = Shard {
             index,
@@ -143,6 +149,7 @@ impl ShardContext {
             hold: Default::default(),
             gate: Default::default(),
             rounds: Arc::clone(&self.rounds),
+            ticks: Arc::clone(&self.ticks),
         };
         Ok(OpenedShard {
             shard,

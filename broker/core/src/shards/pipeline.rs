@@ -4,7 +4,7 @@
 //!
 //! Commands are numbered without gaps and sent in batches, one batch at a time. Commands that
 //! arrive meanwhile form the next batch. A single publish therefore waits for no others, and many
-//! publishes share one disk flush. While publishes come densely, batches begin in `rounds`.
+//! publishes share one disk flush. On a busy node, batches begin at `ticks` or in `rounds`.
 //!
 //! A batch is sent again, with the same numbers and to the present leader, until this node has
 //! applied it. Nothing is lost in a failover, and commands that are already in the log are skipped
@@ -59,7 +59,7 @@ pub(crate) async fn run(
     let mut timer = Timer::new(runtime::now());
     let mut first = 1;
     let mut applied = unapplied.watch();
-    while incoming.wait(&unapplied).await {
+    while incoming.wait(&unapplied, &leader).await {
         loop {
             incoming.refuse_followers(unapplied.admission());
             if incoming.is_empty() {
@@ -113,6 +113,14 @@ pub(crate) async fn run(
     }
 }
 
+/// Answers the publishers that have waited too long, unless the log is only slow.
+fn refuse_if_stalled(unapplied: &Unapplied, incoming: &mut IncomingCommands) {
+    if unapplied.is_stalled() {
+        unapplied.give_up_on_publishers();
+        incoming.refuse_publishers(unapplied.admission());
+    }
+}
+
 /// Appends an entry to the log, however often the leader changes. `upto` is the number after its
 /// last command. Returns false if this node stops.
 async fn put(
@@ -140,8 +148,7 @@ async fn put(
                             break Err(AppendError::NotNow);
                         }
                         timer.reset(runtime::now() + POLL_INTERVAL);
-                        unapplied.give_up_on_publishers();
-                        incoming.refuse_publishers(unapplied.admission());
+                        refuse_if_stalled(unapplied, incoming);
                     }
                 }
             }
@@ -157,8 +164,7 @@ async fn put(
             // once.
             Ok(Some(_)) | Err(AppendError::NotNow) => {}
         }
-        unapplied.give_up_on_publishers();
-        incoming.refuse_publishers(unapplied.admission());
+        refuse_if_stalled(unapplied, incoming);
         tokio::select! {
             biased;
             reached = applied.wait_for(|next| *next >= upto) => return reached.is_ok(),

@@ -7,7 +7,8 @@
 
 use std::ops::Deref;
 use std::sync::Arc;
-use std::time::Instant;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
 
 use meridian_base::runtime;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
@@ -17,6 +18,7 @@ pub(crate) struct CommandQueue<T> {
     sender: mpsc::Sender<Queued<T>>,
     room: Arc<Semaphore>,
     bytes_max: u32,
+    longest_wait_ms: AtomicU64,
 }
 
 /// A queued element, and the room that it takes.
@@ -43,6 +45,7 @@ pub(crate) fn queue<T>(
         sender,
         room: Arc::new(Semaphore::new(bytes_max as usize)),
         bytes_max,
+        longest_wait_ms: AtomicU64::new(0),
     };
     (queue, receiver)
 }
@@ -67,11 +70,31 @@ impl<T> CommandQueue<T> {
         }
     }
 
+    /// Number of the elements that the receiver has not taken yet.
+    pub(crate) fn len(&self) -> usize {
+        self.sender.max_capacity() - self.sender.capacity()
+    }
+
+    /// The longest wait for room that has ended since the last call.
+    pub(crate) fn take_longest_wait(&self) -> Duration {
+        Duration::from_millis(self.longest_wait_ms.swap(0, Ordering::Relaxed))
+    }
+
+    /// Reserves room if there is some, and no sender waits for it.
+    pub(crate) fn try_reserve(&self, bytes: usize) -> Option<QueueSlot<'_, T>> {
+        let room = Arc::clone(&self.room).try_acquire_many_owned(self.weight(bytes));
+        let (room, slot) = (room.ok()?, self.sender.try_reserve().ok()?);
+        Some(QueueSlot { slot, room })
+    }
+
     /// Waits for room, in order of arrival. Returns `None` if the node stops.
     pub(crate) async fn reserve(&self, bytes: usize) -> Option<QueueSlot<'_, T>> {
+        let begun = runtime::now();
         let room = Arc::clone(&self.room).acquire_many_owned(self.weight(bytes));
         let room = room.await.ok()?;
         let slot = self.sender.reserve().await.ok()?;
+        let waited_ms = u64::try_from(runtime::since(begun).as_millis()).unwrap_or(u64::MAX);
+        self.longest_wait_ms.fetch_max(waited_ms, Ordering::Relaxed);
         Some(QueueSlot { slot, room })
     }
 }

@@ -1,5 +1,5 @@
-//! Decides whether the publishes of this node wait a moment for others, to share a log entry and a
-//! flush with them.
+//! Decides whether publishes that wait for no tick wait a moment for others, to share a log entry
+//! and a flush with them.
 //!
 //! `queue ─► **rounds** ─► pipeline`.
 //!

@@ -36,7 +36,7 @@ struct WaitingCommands {
     first: u64,
     /// The waiters in order, each with the arrival time of its command.
     waiters: VecDeque<(Instant, Waiter)>,
-    /// When the last command was applied.
+    /// When the outcome of a command, or of fixes, last became known.
     answered: Instant,
 }
 
@@ -110,7 +110,19 @@ impl Unapplied {
 
     /// Records that clients may know the outcome of the entries up to `index`.
     pub(super) fn acknowledge(&self, index: u64) {
-        self.acknowledged.fetch_max(index, Ordering::AcqRel);
+        if self.acknowledged.fetch_max(index, Ordering::AcqRel) < index {
+            self.waiting.lock().answered = runtime::now();
+        }
+    }
+
+    /// Time since this node has last learned the outcome of a command, or of fixes.
+    pub(super) fn time_without_progress(&self) -> Duration {
+        runtime::since(self.waiting.lock().answered)
+    }
+
+    /// Whether the log stands still. One that is slow but makes progress does not.
+    pub(super) fn is_stalled(&self) -> bool {
+        self.time_without_progress() >= STALL_TIMEOUT
     }
 
     pub(super) fn acknowledged(&self) -> u64 {
@@ -172,13 +184,12 @@ impl Unapplied {
     /// Tells publishers that have waited too long that the outcome is unknown. Their commands stay
     /// in flight.
     pub(super) fn give_up_on_publishers(&self) {
+        if !self.is_stalled() {
+            return;
+        }
         let given_up: Vec<Waiter> = {
             let mut waiting = self.waiting.lock();
             let now = runtime::now();
-            // A log that is slow but makes progress does not count as stalled.
-            if now.saturating_duration_since(waiting.answered) < STALL_TIMEOUT {
-                return;
-            }
             let is_late =
                 |since: &Instant| now.saturating_duration_since(*since) >= PUBLISH_TIMEOUT;
             let give_up = |(_, waiter): &mut (Instant, Waiter)| {

@@ -3,9 +3,10 @@
 //! `publish ─► **fixes** ─► judge, on the leader ─► log`.
 //!
 //! If this node is the leader, it judges the fixes itself. Otherwise publishes are sent in batches,
-//! one batch at a time. They wait for fixes that this node accepted while it was the leader, so
-//! that the fixes of a device stay in order. After a failure the batch is sent again and marked as
-//! resent: the leader then knows that it may have received it before.
+//! one batch at a time, and on a busy node at its ticks. They wait for fixes that this node
+//! accepted while it was the leader, so that the fixes of a device stay in order. After a failure
+//! the batch is sent again and marked as resent: the leader then knows that it may have received it
+//! before.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -25,11 +26,15 @@ use super::Tracking;
 use crate::router::ShardIndex;
 use crate::shards::{
     CommandRefusal, FixesItem, FixesPublish, FixesQueue, Proposal, Publisher, Queued, Redirected,
-    Shard, Waiter,
+    Shard, TickPhase, Waiter, gather,
 };
 
 /// Maximum number of publishes in one batch.
 const BATCH_MAX: usize = 512;
+/// Batches shrink down to this size while they take longer than [`BATCH_LATENCY_MAX`].
+const BATCH_MIN: usize = 128;
+/// Under overload, all other work of a node waits for the batches, and has time limits of seconds.
+const BATCH_LATENCY_MAX: Duration = Duration::from_millis(400);
 /// Maximum size of the messages in one batch, unless the first one alone is larger.
 const BATCH_BYTES_MAX: usize = 4 << 20;
 /// Delay between two attempts.
@@ -47,13 +52,13 @@ const APPLY_TIMEOUT: Duration = Duration::from_millis(500);
 pub async fn run(tracking: Arc<Tracking>, shard: ShardIndex, mut queue: FixesQueue) {
     let of = tracking.shards.get(shard);
     let mut waiting: VecDeque<Queued<Box<FixesPublish>>> = VecDeque::new();
+    let mut count_max = BATCH_MAX;
     loop {
         if waiting.is_empty() {
-            let mut received = Vec::with_capacity(BATCH_MAX);
-            if queue.recv_many(&mut received, BATCH_MAX).await == 0 {
-                return;
-            }
-            waiting.extend(received);
+            waiting = receive(of, &mut queue, count_max).await.into();
+        }
+        if waiting.is_empty() {
+            return;
         }
         let mut bytes = 0;
         let fits = |size: &usize| {
@@ -94,6 +99,33 @@ pub async fn run(tracking: Arc<Tracking>, shard: ShardIndex, mut queue: FixesQue
         }
         // Counted in one step, because other callers wait for the count of all earlier publishes.
         of.fixes_ended(&devices);
+        count_max = next_count_max(count_max, runtime::since(begun));
+    }
+}
+
+/// Waits for up to `count_max` publishes, and for their tick. Returns none if the node stops.
+async fn receive(
+    shard: &Shard,
+    queue: &mut FixesQueue,
+    count_max: usize,
+) -> Vec<Queued<Box<FixesPublish>>> {
+    let mut received = Vec::new();
+    if queue.recv_many(&mut received, count_max).await > 0
+        && !shard.leading.leads()
+        && let Some(due) = shard.ticks.due(TickPhase::Send, received[0].arrived)
+    {
+        let may_wait = |publish: &Queued<Box<FixesPublish>>| publish.waits_for_tick();
+        gather(queue, &mut received, (due, count_max), may_wait).await;
+    }
+    received
+}
+
+/// The limit for the next batch, after one that `took` so long.
+fn next_count_max(count_max: usize, took: Duration) -> usize {
+    match took {
+        _ if took > BATCH_LATENCY_MAX => BATCH_MIN.max(count_max / 2),
+        _ if took < BATCH_LATENCY_MAX / 4 => BATCH_MAX.min(count_max * 2),
+        _ => count_max,
     }
 }
 

@@ -27,6 +27,7 @@ mod devices;
 mod encoding;
 mod events;
 mod feed;
+mod frequency;
 mod gathering;
 mod groups;
 mod link;
@@ -62,11 +63,13 @@ use bytes::BytesMut;
 use conversation::Conversation;
 pub(crate) use encoding::in_protobuf;
 use events::{ConnectionEvent, Wakeups};
+use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use meridian_auth::peer::ClientOrigin;
 use meridian_base::limit_log::Limit;
 use meridian_base::runtime;
 use meridian_core::broker::Broker;
+use meridian_core::session::TakenMail;
 use meridian_mqtt::codec::CodecError;
 use meridian_mqtt::packet::{Packet, Publish};
 use meridian_mqtt::reason::ReasonCode;
@@ -300,7 +303,16 @@ impl<S: ClientStream> Connection<S> {
             if is_acknowledgement {
                 self.receive_acknowledgements(&mut counts);
             }
-            self.act().await;
+            if self.act().await
+                && !self.packets.is_full()
+                && let Some(link) = self.conversation.link()
+                && let Some(TakenMail::Mail {
+                    queue_grew,
+                    oldest_ms,
+                }) = (link.handle).take_between_packets(link.connection, &mut self.wakeups.mail)
+            {
+                Box::pin(self.send_meanwhile(queue_grew, oldest_ms)).await;
+            }
         }
         if self.packets.input.is_empty() {
             self.packets.input = BytesMut::new();
@@ -308,6 +320,21 @@ impl<S: ClientStream> Connection<S> {
         let counters = &self.conversation.broker.counters;
         counters.packets_received(counts.packets());
         counts
+    }
+
+    /// Sends the answers and messages that have come while a publish waited for its shard. Under
+    /// overload the next publish is always there, so the loop would never come to the mail.
+    async fn send_meanwhile(&mut self, queue_grew: bool, oldest_ms: Option<i64>) {
+        if self.renew_rights() {
+            self.act().await;
+        }
+        if let Some(waiting) = self.take_mail(queue_grew, oldest_ms) {
+            waiting.await;
+        }
+        self.act().await;
+        let counters = &self.conversation.broker.counters;
+        // The next write of the loop sends the rest, or meets the same error.
+        let _later = poll_fn(|context| self.packets.poll_write(counters, context)).now_or_never();
     }
 
     /// Hands the acknowledgements at the beginning of the input to the session.
@@ -385,25 +412,29 @@ impl<S: ClientStream> Connection<S> {
     }
 
     /// Carries out all output of the session, and gives it the messages that wait for the client.
-    async fn act(&mut self) {
+    /// Returns whether a publish may have had to wait.
+    async fn act(&mut self) -> bool {
+        let mut has_waited = false;
         loop {
             if self.conversation.context.take_back {
                 Box::pin(self.conversation.take_back()).await;
             }
             while let Some(output) = self.conversation.session.poll_output() {
+                let is_publish = matches!(output, Output::Publish { .. });
                 if let Some(waiting) = self.carry_out(output) {
                     waiting.await;
+                    has_waited |= is_publish;
                 }
             }
             self.conversation.count_sent(&self.packets.take_sent());
             let settled = self.conversation.settle();
             submit(&self.conversation.broker, settled).await;
             if self.conversation.ended.is_some() {
-                return;
+                return has_waited;
             }
             let may_send = !self.packets.is_full();
             let Some((mut scope, parts)) = self.conversation.parts() else {
-                return;
+                return has_waited;
             };
             let subscriptions = &mut parts.subscriptions;
             if subscriptions.areas.has_too_many_devices() {
@@ -422,12 +453,12 @@ impl<S: ClientStream> Connection<S> {
             }
             let scans = &mut subscriptions.scans;
             let Some(room @ 1..) = may_send.then(|| scans.room(&scope, &parts.queue)) else {
-                return;
+                return has_waited;
             };
             let has_found = Box::pin(scans.bring(&mut scope, &mut parts.queue, room)).await;
             self.wakeups.searching = !has_found;
             if !has_found {
-                return;
+                return has_waited;
             }
         }
     }

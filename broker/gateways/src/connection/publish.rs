@@ -3,12 +3,15 @@
 use std::sync::Arc;
 
 use meridian_base::limit_log::Limit;
+use meridian_base::runtime;
 use meridian_core::broker::{Broker, count_refused};
 use meridian_core::decision::{
     Decision, PublicationFacts, PublicationRefusal, PublicationTarget, decide,
 };
 use meridian_core::router::{Owner, RoutedMessage, ShardIndex, ShardMap};
-use meridian_core::shards::{CommandRefusal, FixesItem, FixesWaiter, Proposal, Reserved, Waiter};
+use meridian_core::shards::{
+    CommandRefusal, FixesItem, FixesWaiter, Proposal, Reserved, Shard, Waiter,
+};
 use meridian_core::spans;
 use meridian_core::tracking::may_need_parts;
 use meridian_mqtt::packet::{PacketId, Publish, QoS};
@@ -19,6 +22,7 @@ use meridian_shard::log;
 
 use super::crossing::PublishedDevice;
 use super::devices::{ConnectionDevices, carrier};
+use super::frequency::PublishFrequency;
 use super::link::AcceptedClient;
 use super::lookups::{Lookup, ShardFacts};
 use super::published::PendingShards;
@@ -38,6 +42,7 @@ pub(super) struct ClientPublications {
     pub(super) devices: Option<Box<ConnectionDevices>>,
     /// Messages to feeds of which either the message or the positions are not in the log yet.
     pub(super) awaited: Vec<PacketId>,
+    frequency: PublishFrequency,
 }
 
 impl ClientPublications {
@@ -58,9 +63,16 @@ impl ClientPublications {
     fn note(
         &mut self,
         link: &AcceptedClient,
-        shard: ShardIndex,
+        shard: &Shard,
         publication: &Publication,
     ) -> Option<log::Connection> {
+        let now = runtime::now();
+        let is_seldom = self.frequency.published(now);
+        link.handle.set_publishes_seldom(is_seldom);
+        if is_seldom {
+            shard.ticks.count_publish(now);
+        }
+        let shard = shard.index;
         self.published.add(shard);
         let has_name = publication.once.is_some();
         if let Some(id) = publication.id.filter(|_| has_name) {
@@ -384,7 +396,7 @@ impl Publishing<'_> {
     ) -> Option<ShardSubmission> {
         let link = self.scope.link;
         let shard = self.scope.broker.shards.get(index);
-        let connection = self.publications.note(link, index, &publication);
+        let connection = self.publications.note(link, shard, &publication);
         let Publication {
             message,
             id,
@@ -402,7 +414,9 @@ impl Publishing<'_> {
                 part: None,
                 presumes_home: device.presumes_home,
             };
-            let is_direct = shard.judges_here(&device.key) && !may_need_parts(&item.message);
+            let is_direct = shard.judges_here(&device.key)
+                && !may_need_parts(&item.message)
+                && (self.scope.broker.is_alone || !shard.has_backlog());
             if device.crossing.is_some() || device.presumes_home || !is_direct {
                 let waiter = fixes_waiter(link, id);
                 return Some(ShardSubmission::of_fixes(index, device, item, waiter));

@@ -18,6 +18,7 @@ mod shortage;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use connection_slots::ConnectionSlot;
@@ -46,6 +47,8 @@ const BACKLOG: u32 = 4096;
 /// Pause after the kernel has refused to accept a connection, for example because no descriptor is
 /// free.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
+/// Pause after each new connection while the node is overloaded.
+const OVERLOAD_ACCEPT_DELAY: Duration = Duration::from_millis(10);
 /// Silence after which the kernel probes the peer. Clients may have no keep alive, and a dead peer
 /// must not hold its connection all the same.
 const PROBE_DELAY: Duration = Duration::from_secs(60);
@@ -235,6 +238,16 @@ async fn accept(listener: TcpListener, acceptor: Acceptor) {
             since,
         };
         tokio::spawn(receive(accepted, acceptor.clone()));
+        give_way(&acceptor.broker).await;
+    }
+}
+
+/// Lets the clients that are connected go first. Further sockets wait in the kernel, where they
+/// cost nothing and their time limits do not run.
+async fn give_way(broker: &Broker) {
+    match broker.shards.is_overloaded.load(Ordering::Relaxed) {
+        true => tokio::time::sleep(OVERLOAD_ACCEPT_DELAY).await,
+        false => tokio::task::yield_now().await,
     }
 }
 

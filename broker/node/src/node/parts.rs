@@ -112,6 +112,7 @@ pub(super) fn base(
         transport,
         lease: Arc::default(),
         rounds: Arc::default(),
+        ticks: Arc::default(),
         tail_memory: Arc::default(),
         catalog: FenceCatalog::default(),
         redirects,

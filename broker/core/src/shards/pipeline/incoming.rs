@@ -11,9 +11,11 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use super::POLL_INTERVAL;
+use crate::shards::leader::Leader;
 use crate::shards::proposal::{CommandRefusal, PUBLISH_TIMEOUT, Proposal, Waiter};
 use crate::shards::queue::Queued;
 use crate::shards::rounds::{ROUND_DELAY, Rounds};
+use crate::shards::ticks::{TickPhase, Ticks, gather};
 use crate::shards::unapplied::Unapplied;
 
 /// Maximum number of commands in one entry.
@@ -24,6 +26,10 @@ const ENTRY_BYTES_MAX: usize = 4 << 20;
 /// clients wait while an entry is applied. From its packet to its subscribers, a fix takes about
 /// 30 µs.
 pub(crate) const ENTRY_FIXES_MAX: usize = 1000;
+/// Commands of this size do not wait for a tick: they fill an entry well enough.
+const TICK_BYTES_MAX: usize = 256 << 10;
+/// A handover of so many events does not wait for a tick.
+const TICK_EVENTS_MAX: u64 = 512;
 /// Maximum number of commands that wait for the next entry.
 pub(crate) const QUEUE_MAX: usize = 4096;
 /// Maximum size of the waiting commands.
@@ -50,8 +56,8 @@ impl IncomingCommands {
         self.proposals.is_empty()
     }
 
-    /// Waits for commands, and for their round. Returns false if there will be no more.
-    pub(super) async fn wait(&mut self, unapplied: &Unapplied) -> bool {
+    /// Waits for commands, and for their tick or round. Returns false if there will be no more.
+    pub(super) async fn wait(&mut self, unapplied: &Unapplied, leader: &Leader) -> bool {
         loop {
             let waits = unapplied.has_waiters();
             tokio::select! {
@@ -63,6 +69,9 @@ impl IncomingCommands {
                 () = runtime::sleep(POLL_INTERVAL), if waits => unapplied.give_up_on_publishers(),
             }
         }
+        if self.wait_for_tick(leader).await {
+            return true;
+        }
         let begun = runtime::now();
         let mut is_delayed = self.may_wait() && self.rounds.delays(self.proposals.len(), begun);
         while is_delayed {
@@ -72,6 +81,25 @@ impl IncomingCommands {
             is_delayed = self.may_wait() && self.rounds.extends(count, begun, now);
         }
         true
+    }
+
+    /// Takes commands until their tick. Returns false as soon as one of them must not wait.
+    async fn wait_for_tick(&mut self, leader: &Leader) -> bool {
+        let phase = match leader.is_here() {
+            true => TickPhase::Propose,
+            false => TickPhase::Send,
+        };
+        let ticks = &leader.ticks;
+        let Some(due) = ticks.due(phase, self.proposals[0].arrived) else {
+            return false;
+        };
+        let mut bytes = 0;
+        let may_wait = |proposal: &Queued<Box<Proposal>>| {
+            bytes += proposal.bytes();
+            bytes < TICK_BYTES_MAX && waits_for_tick(proposal, ticks)
+        };
+        let limits = (due, ENTRY_FIXES_MAX);
+        gather(&mut self.queue, &mut self.proposals, limits, may_wait).await
     }
 
     /// Whether all commands are publishes, or acknowledgements without a waiter. Other commands are
@@ -165,6 +193,30 @@ impl IncomingCommands {
                 .waiter
                 .answer(Err(CommandRefusal::Unavailable), admission);
         }
+    }
+}
+
+/// Whether a command is one of those that a fleet causes all the time. Others may be steps of a
+/// longer work, whose delays would add up.
+fn waits_for_tick(proposal: &Queued<Box<Proposal>>, ticks: &Ticks) -> bool {
+    use log::command::Body;
+    match (&proposal.command, &proposal.waiter) {
+        (Body::Publish(_) | Body::Fixes(_), waiter) => match waiter.publisher() {
+            Some((session, _)) => session.publishes_seldom(),
+            None => ticks.due_from_peer(proposal.arrived).is_some(),
+        },
+        (Body::OpenSession(_) | Body::CloseSession(_), _)
+        | (Body::Settle(_) | Body::DevicesLeft(_), Waiter::None) => true,
+        (Body::Subscribe(subscribe), _) => {
+            let is_one_of_many = |one: &log::Subscription| one.own_record;
+            subscribe.retained.is_empty() && !subscribe.subscriptions.iter().any(is_one_of_many)
+        }
+        // A handover that is behind, or sends one event in parts, has its next command ready.
+        (Body::Enqueue(enqueue), _) => {
+            let events = enqueue.upto.saturating_sub(enqueue.from);
+            events < TICK_EVENTS_MAX && enqueue.upto_client.is_empty()
+        }
+        _ => false,
     }
 }
 

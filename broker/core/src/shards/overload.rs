@@ -1,0 +1,118 @@
+//! Finds out whether this node gets more publishes than its shards can take, and why.
+//!
+//! `queue ─► **overload** ─► problems, listeners`.
+//!
+//! The queues of the shards hold the publishers back by themselves. This module only tells the
+//! operator, and the listeners, which then accept few new connections.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use meridian_base::problems::Problems;
+use meridian_base::runtime;
+use meridian_proto::NodeId;
+
+use super::Shards;
+
+/// Interval between two measurements.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// A node is overloaded while commands wait so long for room in a queue.
+const QUEUE_LATENCY_MAX: Duration = Duration::from_millis(250);
+/// Measurements in a row after which the problem begins or ends. The backlog of a failover is
+/// gone sooner.
+const STREAK: u8 = 5;
+/// Share of their time from which the threads of the node count as fully used.
+const BUSY_SHARE: f64 = 0.8;
+/// The code of the problem.
+const OVERLOADED: &str = "overloaded";
+
+/// The longest wait for room in a queue during one measurement.
+struct LongestWait<'a> {
+    time: Duration,
+    shard: &'a str,
+    leader: Option<NodeId>,
+}
+
+/// Measures the waits of commands for ever. Needs the runtime of tokio.
+pub async fn run(shards: Arc<Shards>, problems: Problems) {
+    let (mut streak, mut was_overloaded) = (0_u8, false);
+    let mut before = (runtime::now(), busy_time());
+    loop {
+        runtime::sleep(POLL_INTERVAL).await;
+        let waits = shards.iter().map(|shard| LongestWait {
+            time: shard.take_longest_wait(),
+            shard: &shard.name,
+            leader: shard.leader.node(),
+        });
+        let longest = waits.max_by_key(|wait| wait.time);
+        let longest = longest.filter(|wait| wait.time >= QUEUE_LATENCY_MAX);
+        let is_overloaded = longest.is_some();
+        shards.is_overloaded.store(is_overloaded, Ordering::Relaxed);
+        if is_overloaded != std::mem::replace(&mut was_overloaded, is_overloaded) {
+            streak = 0;
+        }
+        streak = streak.saturating_add(1);
+        let now = (runtime::now(), busy_time());
+        let busy_share = (now.1.saturating_sub(before.1)).div_duration_f64(now.0 - before.0);
+        before = now;
+        match longest {
+            _ if streak < STREAK => {}
+            Some(wait) => {
+                let (reason, next_step) = explain(&wait, busy_share);
+                problems.report(OVERLOADED, "", reason, next_step);
+            }
+            None => problems.resolve(OVERLOADED, ""),
+        }
+    }
+}
+
+/// The time for which the average thread of the runtime has had work. Unlike CPU time, it includes
+/// the waits for a processor that is shared or limited.
+fn busy_time() -> Duration {
+    let metrics = tokio::runtime::Handle::current().metrics();
+    let workers = metrics.num_workers();
+    let busy = (0..workers).map(|worker| metrics.worker_total_busy_duration(worker));
+    busy.sum::<Duration>().div_f64(workers as f64)
+}
+
+/// Returns the cause and the remedy in words.
+fn explain(wait: &LongestWait<'_>, busy_share: f64) -> (String, String) {
+    let (shard, seconds) = (wait.shard, wait.time.as_secs_f64());
+    let effect = format!("this node is overloaded: publishers wait up to {seconds:.1} s");
+    if busy_share >= BUSY_SHARE {
+        return (
+            format!("{effect}, because its processors are fully used"),
+            "give the node more processors, add nodes, or let the devices send less often".into(),
+        );
+    }
+    let leader = wait.leader.map(|leader| format!("node {leader}"));
+    let leader = leader.unwrap_or_else(|| "its leader".to_owned());
+    (
+        format!("{effect}, because the log of the shard {shard} takes their messages no faster"),
+        format!(
+            "check the processors, the disk and the network of {leader}, split the region of the \
+             shard, or let the devices send less often"
+        ),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_cause_is_this_node_if_its_threads_are_busy_and_the_shard_otherwise() {
+        let wait = LongestWait {
+            time: Duration::from_millis(4200),
+            shard: "hel",
+            leader: Some(NodeId(2)),
+        };
+        let (reason, next_step) = explain(&wait, 0.95);
+        assert!(reason.ends_with("4.2 s, because its processors are fully used"));
+        assert!(next_step.starts_with("give the node more processors"));
+        let (reason, next_step) = explain(&wait, 0.3);
+        assert!(reason.contains("the log of the shard hel"));
+        assert!(next_step.contains("the network of node 2"));
+    }
+}

@@ -1,0 +1,232 @@
+//! Lets the commands of a fleet wait for a tick, at which all shards and nodes write together.
+//!
+//! `queue ─► **ticks** ─► pipeline, leader of the shard`.
+//!
+//! Many devices that each send seldom never form a batch by themselves. Each position would get its
+//! own request to the leader, log entry, flush and messages to the followers, which cost several
+//! times as much as the position. So a node with such devices sends their commands to other leaders once
+//! in each period. A moment later each leader proposes all that it has got.
+//!
+//! The ticks follow the wall clock, so the nodes agree on them without a message. Nodes whose
+//! clocks differ only write more entries: no command waits for two ticks.
+
+use std::future::poll_fn;
+use std::time::{Duration, Instant};
+
+use meridian_base::runtime::{self, Timer};
+use parking_lot::Mutex;
+use tokio::sync::mpsc;
+
+/// Time between two ticks. A PUBACK waits for one tick and one commit, and should take below 50 ms.
+const TICK_INTERVAL: Duration = Duration::from_millis(24);
+/// Time from a tick to the leaders' entries, in which the commands of other nodes arrive.
+const PROPOSAL_DELAY: Duration = Duration::from_millis(4);
+/// Error of the wall clocks and timers up to which commands of other nodes still share an entry.
+const CLOCK_MARGIN: Duration = Duration::from_millis(2);
+/// Publishes in one period from which a tick saves more than it costs.
+const PUBLISHES_MIN: u32 = 4;
+/// The score rises by one for each period with [`PUBLISHES_MIN`]. The node ticks from this score.
+const SCORE_MIN: u32 = 32;
+const SCORE_MAX: u32 = 2 * SCORE_MIN;
+/// The loss for each other period. It is high, so that a program that uses many connections one
+/// after the other, and brings only one publish to each tick, seldom waits.
+const SCORE_LOSS: u32 = SCORE_MIN / 2;
+
+/// The ticks of all shards of this node.
+#[derive(Debug)]
+pub struct Ticks(Mutex<TickState>);
+
+#[derive(Debug)]
+struct TickState {
+    /// The beginning of the present period.
+    last: Instant,
+    /// Publishes of clients that send seldom, since `last`.
+    publishes: u32,
+    score: u32,
+}
+
+/// The two moments of a tick.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum TickPhase {
+    /// Commands leave for a leader on another node.
+    Send,
+    /// This node proposes them as the leader.
+    Propose,
+}
+
+impl Default for Ticks {
+    fn default() -> Self {
+        Ticks(Mutex::new(TickState {
+            last: runtime::now(),
+            publishes: 0,
+            score: 0,
+        }))
+    }
+}
+
+impl Ticks {
+    /// Counts a publish of a client that sends seldom.
+    pub fn count_publish(&self, now: Instant) {
+        let mut state = self.0.lock();
+        state.advance(now, runtime::wall_ms);
+        state.publishes += 1;
+    }
+
+    /// The first tick after `since`; `None` if this node does not tick.
+    pub(crate) fn next_after(&self, since: Instant) -> Option<Instant> {
+        self.due(TickPhase::Send, since)
+    }
+
+    /// When a command goes that has arrived at `since`; `None` if this node does not tick.
+    pub(crate) fn due(&self, phase: TickPhase, since: Instant) -> Option<Instant> {
+        let mut state = self.0.lock();
+        state.advance(runtime::now(), runtime::wall_ms);
+        state.due(phase, since)
+    }
+
+    /// When this node proposes a command that another node has sent at its tick. `None` if the
+    /// command, which has arrived at `since`, does not belong to a tick.
+    pub(super) fn due_from_peer(&self, since: Instant) -> Option<Instant> {
+        let due = self.due(TickPhase::Propose, since)?;
+        (due - since <= PROPOSAL_DELAY + CLOCK_MARGIN).then_some(due)
+    }
+}
+
+impl TickState {
+    /// Ends the periods before `now`.
+    fn advance(&mut self, now: Instant, wall_ms: impl FnOnce() -> i64) {
+        let periods =
+            now.saturating_duration_since(self.last).as_nanos() / TICK_INTERVAL.as_nanos();
+        if periods == 0 {
+            return;
+        }
+        let periods = u32::try_from(periods).unwrap_or(u32::MAX);
+        let is_dense = std::mem::take(&mut self.publishes) >= PUBLISHES_MIN;
+        let sparse = periods - u32::from(is_dense);
+        let score = SCORE_MAX.min(self.score + u32::from(is_dense));
+        self.score = score.saturating_sub(sparse.saturating_mul(SCORE_LOSS));
+        let period_ms = i64::try_from(TICK_INTERVAL.as_millis()).unwrap_or(i64::MAX);
+        let passed = Duration::from_millis(wall_ms().rem_euclid(period_ms).unsigned_abs());
+        let by_clock = now.checked_sub(passed).unwrap_or(now);
+        // The wall clock is read in whole milliseconds. The ticks must not jump with each reading.
+        let steady = self.last + TICK_INTERVAL * periods;
+        let error = steady.max(by_clock) - steady.min(by_clock);
+        let is_right = error.min(TICK_INTERVAL.abs_diff(error)) <= Duration::from_millis(1);
+        self.last = if is_right { steady } else { by_clock };
+    }
+
+    fn due(&self, phase: TickPhase, since: Instant) -> Option<Instant> {
+        if self.score < SCORE_MIN {
+            return None;
+        }
+        let present = match phase {
+            TickPhase::Send => self.last,
+            TickPhase::Propose => self.last + PROPOSAL_DELAY,
+        };
+        Some(if since < present {
+            present
+        } else {
+            present + TICK_INTERVAL
+        })
+    }
+}
+
+/// Takes from `queue` until `due`, and returns true then. Returns false sooner if an element must
+/// not wait, or if there are `count_max`.
+pub(crate) async fn gather<T>(
+    queue: &mut mpsc::Receiver<T>,
+    gathered: &mut Vec<T>,
+    (due, count_max): (Instant, usize),
+    mut may_wait: impl FnMut(&T) -> bool,
+) -> bool {
+    let (mut checked, mut timer) = (0, None);
+    while gathered.len() < count_max && gathered[checked..].iter().all(&mut may_wait) {
+        checked = gathered.len();
+        let timer = timer.get_or_insert_with(|| Timer::new(due));
+        tokio::select! {
+            biased;
+            count = queue.recv_many(gathered, count_max - checked) => if count == 0 { break },
+            () = poll_fn(|context| timer.poll(context)) => return true,
+        }
+    }
+    false
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MS: Duration = Duration::from_millis(1);
+
+    /// The state, and the moment at which the wall clock showed 0.
+    fn idle() -> (TickState, Instant) {
+        let state = Ticks::default().0.into_inner();
+        let epoch = state.last;
+        (state, epoch)
+    }
+
+    /// Counts so many publishes in each of the next periods.
+    fn publish((state, epoch): &mut (TickState, Instant), periods: u32, publishes: u32) {
+        for _ in 0..periods {
+            state.publishes += publishes;
+            let now = state.last + TICK_INTERVAL + MS;
+            state.advance(now, || (now - *epoch).as_millis() as i64);
+        }
+    }
+
+    fn ticks((state, _): &(TickState, Instant)) -> bool {
+        state.due(TickPhase::Send, state.last).is_some()
+    }
+
+    #[test]
+    fn a_node_ticks_only_while_several_publishes_share_each_tick() {
+        let mut node = idle();
+        publish(&mut node, 1000, PUBLISHES_MIN - 1);
+        assert!(!ticks(&node));
+        publish(&mut node, 1, 10_000);
+        assert!(!ticks(&node), "one burst is no fleet");
+        publish(&mut node, SCORE_MAX, PUBLISHES_MIN);
+        publish(&mut node, 1, 0);
+        assert!(ticks(&node), "one empty period may come by chance");
+        publish(&mut node, 2, 1);
+        assert!(!ticks(&node));
+    }
+
+    #[test]
+    fn a_command_that_has_missed_its_tick_waits_for_no_further_one() {
+        let mut node = idle();
+        publish(&mut node, SCORE_MAX, PUBLISHES_MIN);
+        let (state, last) = (&node.0, node.0.last);
+        let due = |phase, since| state.due(phase, since).unwrap();
+        assert_eq!(due(TickPhase::Send, last + MS), last + TICK_INTERVAL);
+        assert_eq!(due(TickPhase::Propose, last + MS), last + PROPOSAL_DELAY);
+        assert_eq!(due(TickPhase::Send, last - 3 * TICK_INTERVAL), last);
+    }
+
+    #[test]
+    fn the_ticks_follow_a_step_of_the_wall_clock_but_not_its_rounding() {
+        let mut node = idle();
+        let first = node.1;
+        node.1 -= MS;
+        publish(&mut node, 10, 0);
+        assert_eq!(node.0.last, first + 10 * TICK_INTERVAL);
+        node.1 -= 6 * MS;
+        publish(&mut node, 1, 0);
+        assert_eq!(node.0.last, first + 11 * TICK_INTERVAL - 7 * MS);
+    }
+
+    #[tokio::test]
+    async fn gathering_ends_at_the_tick_at_an_urgent_element_or_at_the_limit() {
+        let never = Instant::now() + Duration::from_secs(3600);
+        for (sent, due, is_tick) in [
+            (vec![1], Instant::now(), true),
+            (vec![1, 0], never, false),
+            (vec![1, 1, 1], never, false),
+        ] {
+            let ((sender, mut queue), mut gathered) = (mpsc::channel(3), Vec::new());
+            sent.iter().for_each(|one| sender.try_send(*one).unwrap());
+            let ended = gather(&mut queue, &mut gathered, (due, 3), |one| *one > 0).await;
+            assert_eq!((ended, gathered), (is_tick, sent));
+        }
+    }
+}

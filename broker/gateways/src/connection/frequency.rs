@@ -1,0 +1,63 @@
+//! Tells a client that publishes seldom, like a tracker, from one that publishes often.
+//!
+//! The publishes of the first kind wait for the tick of the node. The second kind may send its next
+//! message only after an answer, so each wait would lower its rate.
+
+use std::time::{Duration, Instant};
+
+/// A client publishes seldom if its publishes are at least this far apart on average. It then
+/// spends less than a quarter of its time waiting for ticks.
+const INTERVAL_MIN: Duration = Duration::from_millis(125);
+/// How far a client may be ahead of that pace, for example with stored positions.
+const BURST_WINDOW: Duration = Duration::from_secs(2);
+
+/// The recent publishes of one connection.
+#[derive(Debug, Default)]
+pub(super) struct PublishFrequency {
+    /// When they would all have been sent at the pace of [`INTERVAL_MIN`].
+    paced_until: Option<Instant>,
+}
+
+impl PublishFrequency {
+    /// Records a publish. Returns whether the client publishes seldom.
+    pub(super) fn published(&mut self, now: Instant) -> bool {
+        let until = self.paced_until.map_or(now, |until| until.max(now)) + INTERVAL_MIN;
+        // A client that has become quiet counts as such after a few seconds.
+        self.paced_until = Some(until.min(now + 2 * BURST_WINDOW));
+        until <= now + BURST_WINDOW
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// How many of `count` publishes, which come `interval_ms` apart, count as seldom.
+    fn seldom(
+        of: &mut PublishFrequency,
+        now: &mut Instant,
+        count: usize,
+        interval_ms: u64,
+    ) -> usize {
+        let mut publish = || {
+            *now += Duration::from_millis(interval_ms);
+            of.published(*now)
+        };
+        (0..count).filter(|_| publish()).count()
+    }
+
+    #[test]
+    fn a_tracker_publishes_seldom_also_with_a_few_stored_positions() {
+        let (mut tracker, mut now) = (PublishFrequency::default(), Instant::now());
+        assert_eq!(seldom(&mut tracker, &mut now, 12, 0), 12);
+        assert_eq!(seldom(&mut tracker, &mut now, 100, 200), 100);
+    }
+
+    #[test]
+    fn a_client_that_sends_after_each_answer_stops_waiting_until_it_has_been_quiet() {
+        let (mut client, mut now) = (PublishFrequency::default(), Instant::now());
+        assert_eq!(seldom(&mut client, &mut now, 1000, 25), 19);
+        assert_eq!(seldom(&mut client, &mut now, 1000, 1), 0);
+        assert_eq!(seldom(&mut client, &mut now, 1, 3000), 1);
+    }
+}

@@ -1,0 +1,203 @@
+//! A fleet: many devices that each send seldom, at their own pace.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use futures::FutureExt as _;
+use meridian_mqtt::packet::{Packet, PacketId, QoS};
+use meridian_simulation::clients::{Client, Environment, Received, connect_packet, publish_packet};
+use meridian_simulation::layout::THREE_NODES;
+use meridian_simulation::sim::{CLIENTS, Clock, EPOCH_MS, MS, Nanos, SECOND, Sim, SimRuntime};
+use parking_lot::Mutex;
+
+use crate::support::environment;
+
+/// What the trackers have seen.
+#[derive(Default)]
+struct Observations {
+    sent: usize,
+    /// For each PUBACK, its time and its delay.
+    acknowledged: Vec<(Nanos, Nanos)>,
+    ended_connections: usize,
+    /// The trackers send this often; never if it is `None`.
+    interval: Option<Nanos>,
+}
+
+struct Fleet {
+    environment: Environment,
+    seen: Arc<Mutex<Observations>>,
+}
+
+impl Fleet {
+    /// Connects `count` trackers to `nodes`, and lets each send its first positions.
+    fn start(sim: &Arc<Sim>, count: u64, nodes: &[u64], interval: Nanos) -> Self {
+        let fleet = Fleet {
+            environment: environment(sim),
+            seen: Arc::default(),
+        };
+        fleet.seen.lock().interval = Some(interval);
+        for (number, node) in (0..count).zip(nodes.iter().cycle()) {
+            let (environment, seen) = (fleet.environment.clone(), Arc::clone(&fleet.seen));
+            let begins = interval * number / count;
+            let tracker = track(environment, seen, (number, *node), begins);
+            sim.spawn(CLIENTS, tracker.boxed());
+        }
+        fleet.run(interval + SECOND);
+        fleet
+    }
+
+    /// Runs for `time`. Returns the delays of the PUBACKs in it.
+    fn run(&self, time: Nanos) -> Vec<Nanos> {
+        let (sim, begun) = (
+            &self.environment.cluster.sim,
+            self.environment.cluster.sim.now(),
+        );
+        sim.run_until(begun + time, || false);
+        let acknowledged = &self.seen.lock().acknowledged;
+        let new = acknowledged.iter().filter(|(at, _)| *at > begun);
+        new.map(|(_, delay)| *delay).collect()
+    }
+
+    /// The last index of the longest log, and the sum of the terms of all shards.
+    fn entries_and_terms(&self) -> (u64, u64) {
+        let node = self.environment.cluster.node(THREE_NODES[0]);
+        let node = node.expect("it serves");
+        let statuses = node.shards.iter().map(|shard| shard.group.status());
+        statuses.fold((0, 0), |(entries, terms), status| {
+            (entries.max(status.last_index), terms + status.term)
+        })
+    }
+
+    /// Lets the trackers park, and checks that all their positions are acknowledged within `time`.
+    fn end(self, time: Nanos) {
+        self.seen.lock().interval = None;
+        self.run(time);
+        let seen = self.seen.lock();
+        assert_eq!(seen.ended_connections, 0);
+        assert_eq!(seen.acknowledged.len(), seen.sent);
+        self.environment.cluster.end();
+    }
+}
+
+/// Sends moving positions at QoS 1, whether the earlier ones are acknowledged or not.
+async fn track(
+    environment: Environment,
+    seen: Arc<Mutex<Observations>>,
+    (number, node): (u64, u64),
+    begins: Nanos,
+) {
+    environment.cluster.sim.sleep(begins).await;
+    let mut due = environment.cluster.sim.now() + 200 * MS;
+    let name = format!("truck-{number}");
+    let opened = Client::open(&environment, node, connect_packet(&name, true, 0, None)).await;
+    let (mut client, _) = opened.expect("the node serves");
+    let (topic, mut waiting, mut id) = (format!("gps/eu/{name}/position"), VecDeque::new(), 0);
+    loop {
+        let received = client.receive(due).await;
+        let (mut seen, now) = (seen.lock(), environment.cluster.sim.now());
+        match (received, seen.interval) {
+            (Received::Packet(Packet::PubAck(ack)), _) if !ack.reason.is_error() => {
+                let sent = waiting.pop_front().expect("a position was sent");
+                seen.acknowledged.push((now, now - sent));
+            }
+            (Received::Nothing, Some(interval)) => {
+                id += 1;
+                let (ts, lat) = (EPOCH_MS + (now / MS) as i64, 50.0 + f64::from(id) / 1000.0);
+                let fix = format!(r#"{{"ts":{ts},"lat":{lat:.3},"lon":25}}"#);
+                let id = PacketId::new(id);
+                client.send(&publish_packet(
+                    &topic,
+                    &fix,
+                    QoS::AtLeastOnce,
+                    false,
+                    id,
+                    false,
+                ));
+                waiting.push_back(now);
+                seen.sent += 1;
+                due += interval;
+            }
+            (Received::Nothing, None) => due += 3600 * SECOND,
+            (Received::Packet(_) | Received::Lost, _) => return seen.ended_connections += 1,
+        }
+    }
+}
+
+/// Runs 1,200 positions a second on three nodes. Returns the entries of one log in a second, and
+/// the longest delay of a PUBACK.
+fn entries_and_delay(wall_offsets_ms: [i64; 3]) -> (u64, Nanos) {
+    let sim = Sim::new(1);
+    let _guard = SimRuntime::enter(&sim);
+    for (node, wall_offset_ms) in THREE_NODES.iter().zip(wall_offsets_ms) {
+        let drift_ppm = 0;
+        sim.set_clock(
+            *node,
+            Clock {
+                drift_ppm,
+                wall_offset_ms,
+            },
+        );
+    }
+    let fleet = Fleet::start(&sim, 300, THREE_NODES, 250 * MS);
+    fleet.run(SECOND / 2);
+    let (before, _) = fleet.entries_and_terms();
+    let delays = fleet.run(SECOND);
+    let (after, _) = fleet.entries_and_terms();
+    fleet.end(SECOND);
+    (after - before, delays.into_iter().max().expect("a PUBACK"))
+}
+
+#[test]
+fn the_positions_of_all_nodes_share_one_entry_for_each_tick() {
+    let (entries, delay) = entries_and_delay([0; 3]);
+    assert!(entries <= 45, "{entries} entries");
+    assert!(delay <= 50 * MS, "{delay} ns");
+}
+
+#[test]
+fn nodes_whose_clocks_differ_write_more_entries_but_answer_as_soon() {
+    let (entries, delay) = entries_and_delay([0, 8, -8]);
+    assert!(entries <= 130, "{entries} entries");
+    assert!(delay <= 50 * MS, "{delay} ns");
+}
+
+#[test]
+fn a_few_devices_wait_for_no_tick() {
+    let sim = Sim::new(1);
+    let _guard = SimRuntime::enter(&sim);
+    let fleet = Fleet::start(&sim, 6, THREE_NODES, 250 * MS);
+    let delays = fleet.run(3 * SECOND);
+    let mean = delays.iter().sum::<Nanos>() / delays.len() as u64;
+    assert!(mean < 12 * MS, "{mean} ns");
+    fleet.end(SECOND);
+}
+
+#[test]
+fn overload_delays_positions_but_ends_no_connection_and_changes_no_leader() {
+    let sim = Sim::new(1);
+    let _guard = SimRuntime::enter(&sim);
+    // 600 positions a second, at the node that leads no shard.
+    let fleet = Fleet::start(&sim, 1800, &THREE_NODES[2..], 3 * SECOND);
+    let (_, terms) = fleet.entries_and_terms();
+    let disks = &fleet.environment.cluster.disks;
+    for node in THREE_NODES {
+        disks.slow(*node, 900 * MS);
+    }
+    fleet.run(4 * SECOND);
+    let early = fleet.run(9 * SECOND).len();
+    let late = fleet.run(9 * SECOND);
+    assert!(early < 9 * 300, "the load is twice the capacity: {early}");
+    assert!(late.len() * 10 >= early * 9, "{early}, then {}", late.len());
+    let longest = late.into_iter().max();
+    assert!(
+        longest > Some(10 * SECOND),
+        "above all timeouts: {longest:?}"
+    );
+    for node in THREE_NODES {
+        disks.slow(*node, 0);
+    }
+    fleet.run(2 * SECOND);
+    assert!(fleet.run(SECOND).iter().all(|delay| *delay < 100 * MS));
+    assert_eq!(fleet.entries_and_terms().1, terms);
+    fleet.end(SECOND);
+}
