@@ -16,6 +16,7 @@ import subprocess
 import sys
 import tempfile
 import time
+import tomllib
 import urllib.request
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any
@@ -26,6 +27,7 @@ Report = dict[str, Any]
 ROOT = pathlib.Path(__file__).resolve().parents[1]
 RELEASE = pathlib.Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target"), "release")
 START_TIMEOUT_S = 60
+PASSWORD = "correct horse"
 # Time in which the leaders of a new cluster spread over its nodes.
 SETTLE_S = 5
 # Messages that a subscriber may have without acknowledging them: Meridian's default.
@@ -222,6 +224,18 @@ def peer(name: str, program: pathlib.Path, window: int) -> Iterator[Servers]:
         yield started
 
 
+def add_user(program: pathlib.Path, file: pathlib.Path, name: str) -> None:
+    subprocess.run([program, "user", "add", name, "--file", file], input=f"{PASSWORD}\n",
+                   text=True, check=True, capture_output=True)
+
+
+def write_users(program: pathlib.Path, file: pathlib.Path, users: Sequence[str]) -> None:
+    """The users share one hash, which saves time here. Nodes still verify each user by itself."""
+    add_user(program, file, "model")
+    hashed = tomllib.loads(file.read_text())["users"]["model"]["password"]
+    file.write_text("".join(f'[users.{name}]\npassword = "{hashed}"\n' for name in users))
+
+
 def executable(name: str) -> pathlib.Path:
     found = shutil.which(name) or shutil.which(name, path="/usr/sbin")
     if found is None:
@@ -229,13 +243,13 @@ def executable(name: str) -> pathlib.Path:
     return pathlib.Path(found)
 
 
-def parse_options(parser: argparse.ArgumentParser) -> argparse.Namespace:
+def parse_options(parser: argparse.ArgumentParser, seconds: int = 3) -> argparse.Namespace:
     """Adds the options that each benchmark with these brokers has, and reads the command line."""
     parser.add_argument("--program", type=executable, action="append", dest="programs",
                         metavar="FILE", help="meridian; several ones run in turns")
     parser.add_argument("--generator", type=executable, default=str(RELEASE / "meridian-bench"),
                         metavar="FILE", help="meridian-bench")
-    parser.add_argument("--seconds", type=int, default=3, help="of each run")
+    parser.add_argument("--seconds", type=int, default=seconds, help="of each run")
     options = parser.parse_intermixed_args()
     try:
         options.programs = options.programs or [executable(str(RELEASE / "meridian"))]

@@ -27,6 +27,7 @@ pub(crate) struct Client {
     stream: Stream,
     received: BytesMut,
     outgoing: BytesMut,
+    has_session: bool,
 }
 
 impl Client {
@@ -43,9 +44,17 @@ impl Client {
     pub(crate) async fn connect_with(
         address: SocketAddr,
         tls: Option<&Tls>,
+        connect: Connect,
+    ) -> io::Result<Self> {
+        Self::connect_over(TcpStream::connect(address).await?, tls, connect).await
+    }
+
+    /// The same over a socket that is connected.
+    pub(crate) async fn connect_over(
+        stream: TcpStream,
+        tls: Option<&Tls>,
         mut connect: Connect,
     ) -> io::Result<Self> {
-        let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
         let stream = match tls {
             Some(tls) => Stream::Tls(tls.open(stream).await?),
@@ -55,23 +64,38 @@ impl Client {
             stream,
             received: BytesMut::new(),
             outgoing: BytesMut::new(),
+            has_session: false,
         };
         connect.keep_alive = 600;
         connect.write(&mut client.outgoing).map_err(codec)?;
         client.flush().await?;
         match client.receive().await? {
-            Packet::ConnAck(ack) if ack.code == ConnectReturnCode::Success => Ok(client),
+            Packet::ConnAck(ack) if ack.code == ConnectReturnCode::Success => {
+                client.has_session = ack.session_present;
+                Ok(client)
+            }
             other => Err(io::Error::other(format!(
                 "the broker refused the connection: {other:?}"
             ))),
         }
     }
 
+    /// Whether the broker had a session of the client.
+    pub(crate) fn has_session(&self) -> bool {
+        self.has_session
+    }
+
+    /// Adds a SUBSCRIBE to the output buffer.
+    pub(crate) fn request_subscription(&mut self, filter: &str, qos: QoS) -> io::Result<()> {
+        let mut subscribe = Subscribe::new(filter, qos);
+        // No publish has this identifier.
+        subscribe.pkid = u16::MAX;
+        subscribe.write(&mut self.outgoing).map(drop).map_err(codec)
+    }
+
     /// Subscribes and waits for SUBACK.
     pub(crate) async fn subscribe(&mut self, filter: &str, qos: QoS) -> io::Result<()> {
-        let mut subscribe = Subscribe::new(filter, qos);
-        subscribe.pkid = 1;
-        subscribe.write(&mut self.outgoing).map_err(codec)?;
+        self.request_subscription(filter, qos)?;
         self.flush().await?;
         loop {
             match self.receive().await? {
@@ -132,7 +156,12 @@ impl Client {
 
     /// Reads once from the socket into the input buffer. Cancel safe.
     pub(crate) async fn fill(&mut self) -> io::Result<()> {
-        self.received.reserve(32 * 1024);
+        self.fill_up_to(32 * 1024).await
+    }
+
+    /// The same with room for about `bytes`, so that thousands of clients need little memory.
+    pub(crate) async fn fill_up_to(&mut self, bytes: usize) -> io::Result<()> {
+        self.received.reserve(bytes);
         let read = match &mut self.stream {
             Stream::Tcp(stream) => stream.read_buf(&mut self.received).await?,
             Stream::Tls(stream) => stream.read_buf(&mut self.received).await?,
@@ -160,7 +189,7 @@ impl Client {
             if let Some(packet) = self.next()? {
                 return Ok(packet);
             }
-            self.fill().await?;
+            self.fill_up_to(256).await?;
         }
     }
 }

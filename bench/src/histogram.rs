@@ -56,6 +56,17 @@ impl Histogram {
         self.max_ns
     }
 
+    /// The upper bound in microseconds and the count of each bucket that is not empty.
+    pub(crate) fn buckets_us(&self) -> Vec<(u64, u64)> {
+        let used = self
+            .counts
+            .iter()
+            .enumerate()
+            .filter(|(_, count)| **count > 0);
+        used.map(|(at, count)| (upper_ns(at) / 1000, *count))
+            .collect()
+    }
+
     /// `p50`, `p90`, `p99`, `p99.9` and `max` in microseconds.
     pub(crate) fn summary_us(&self) -> serde_json::Value {
         let us = |ns: u64| ns as f64 / 1e3;

@@ -8,6 +8,7 @@
 mod client;
 mod connections;
 mod disk;
+mod fleet_day;
 mod histogram;
 mod options;
 mod process;
@@ -19,7 +20,7 @@ use std::io::{self, Write};
 use std::process::ExitCode;
 
 use clap::Parser;
-use options::{Load, Options, Scenario};
+use options::{Command, Load, Options, Scenario};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::Value;
 use traffic::Shape;
@@ -27,7 +28,11 @@ use traffic::Shape;
 fn main() -> ExitCode {
     let options = Options::parse();
     raise_open_files_max();
-    match run(&options.scenario) {
+    let lost = match &options.command {
+        Command::Scenario(scenario) => run(scenario),
+        Command::FleetDay(options) => fleet_day::run(options).map(|()| 0),
+    };
+    match lost {
         Ok(0) => ExitCode::SUCCESS,
         Ok(_) => ExitCode::FAILURE,
         Err(error) => {

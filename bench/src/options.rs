@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
 
+use crate::fleet_day::FleetOptions;
 use crate::tls::Tls;
 
 /// Load generator for MQTT brokers. Exit code 1 when a message was lost.
@@ -12,12 +13,21 @@ use crate::tls::Tls;
 // Benchmarks add options to a common scenario, and the last value counts.
 #[command(version, args_override_self = true)]
 pub(crate) struct Options {
-    /// The scenario.
+    /// The load.
     #[command(subcommand)]
-    pub(crate) scenario: Scenario,
+    pub(crate) command: Command,
 }
 
-/// The scenario.
+/// The load.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    #[command(flatten)]
+    Scenario(Scenario),
+    /// One process of bench/fleet-day, which gives it orders on its standard input.
+    FleetDay(FleetOptions),
+}
+
+/// A load that ends by itself, with a report.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Scenario {
     /// Many publishers, one subscriber.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use rustls::client::Resumption;
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::pem::PemObject;
-use rustls_pki_types::{CertificateDer, ServerName};
+use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -23,6 +23,11 @@ impl Tls {
     /// Trusts the certificates in `ca`. Each handshake is a full one, as on the first connection of
     /// a device.
     pub(crate) fn new(ca: &Path) -> io::Result<Self> {
+        Self::with_identity(ca, None)
+    }
+
+    /// The same for a client that shows the certificate in `identity`, which also has its key.
+    pub(crate) fn with_identity(ca: &Path, identity: Option<&Path>) -> io::Result<Self> {
         let unusable =
             |error: &dyn std::fmt::Display| io::Error::other(format!("{}: {error}", ca.display()));
         let mut roots = RootCertStore::empty();
@@ -31,11 +36,20 @@ impl Tls {
             roots.add(certificate).map_err(|error| unusable(&error))?;
         }
         let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let mut config = ClientConfig::builder_with_provider(provider)
+        let config = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&rustls::version::TLS13])
             .map_err(io::Error::other)?
-            .with_root_certificates(roots)
-            .with_no_client_auth();
+            .with_root_certificates(roots);
+        let mut config = match identity {
+            None => config.with_no_client_auth(),
+            Some(file) => {
+                let unusable = |error| io::Error::other(format!("{}: {error}", file.display()));
+                let certificate = CertificateDer::from_pem_file(file).map_err(unusable)?;
+                let key = PrivateKeyDer::from_pem_file(file).map_err(unusable)?;
+                let config = config.with_client_auth_cert(vec![certificate], key);
+                config.map_err(io::Error::other)?
+            }
+        };
         config.resumption = Resumption::disabled();
         Ok(Self {
             connector: TlsConnector::from(Arc::new(config)),

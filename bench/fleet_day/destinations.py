@@ -1,0 +1,51 @@
+"""Compares the acknowledged positions with the history, the consumer, PostgreSQL and Kafka."""
+
+import json
+import time
+from collections.abc import Callable
+
+import kafka
+import postgres
+
+from fleet_day.cluster import Cluster
+
+# Bits of the time in the number that stands for a position.
+TIME_BITS = 42
+# A destination that lacks positions is read again, for as long as it gains some.
+RETRY_DELAY_S, ATTEMPTS_MAX = 10, 30
+ROWS = "select device, (extract(epoch from time) * 1000)::bigint from positions"
+
+
+def key_of(device: str, ts_ms: int) -> int:
+    return int(device.removeprefix("dev-")) << TIME_BITS | ts_ms
+
+
+def in_history(cluster: Cluster, devices: range, since_ms: int) -> set[int]:
+    found, nodes = set(), cluster.running()
+    for number in devices:
+        path = f"/api/v1/devices/dev-{number}/track?limit=10000&since={since_ms}"
+        track = json.loads(cluster.servers.ask(nodes[number % len(nodes)], path))["data"]
+        found |= {number << TIME_BITS | position["ts"] for position in track}
+    return found
+
+
+def in_postgresql(url: str) -> set[int]:
+    rows = (row.split("|") for row in postgres.psql(url, ROWS).splitlines())
+    return {key_of(device, int(ts_ms)) for device, ts_ms in rows}
+
+
+def in_kafka(address: str) -> set[int]:
+    records = kafka.keys_and_times(address, "meridian.positions")
+    return {key_of(device, ts_ms) for device, ts_ms in records}
+
+
+def compare(name: str, acknowledged: set[int], read: Callable[[], set[int]]) -> bool:
+    """Prints how many positions a destination lacks. Returns whether it has all."""
+    missing = len(acknowledged - read())
+    for _ in range(ATTEMPTS_MAX if missing else 0):
+        time.sleep(RETRY_DELAY_S)
+        before, missing = missing, len(acknowledged - read())
+        if missing in (0, before):
+            break
+    print(f"- {name}: {missing:,} of {len(acknowledged):,} acknowledged positions are missing")
+    return missing == 0 < len(acknowledged)

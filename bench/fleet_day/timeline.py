@@ -1,0 +1,143 @@
+"""Samples the load and the brokers during the day, and prints progress, the table and the chart."""
+
+import contextlib
+import dataclasses
+import sys
+import time
+from collections.abc import Callable, Iterator
+
+from brokers import cell, print_head, print_row
+
+from fleet_day.cluster import Cluster
+from fleet_day.load import Figures, Load
+
+# Seconds between two lines of progress.
+PROGRESS_S = 10
+CHART_COLUMNS, BARS = 80, " ▁▂▃▄▅▆▇█"
+OFFLINE_ALERTS = 'meridian_alerts_total{type="deviceOffline"}'
+OVERLOADED = 'meridian_problems{code="overloaded"}'
+
+
+@dataclasses.dataclass
+class Span:
+    """A part of the day. `online` and `megabytes` are those at its end."""
+
+    name: str = ""
+    seconds: float = 0
+    cpu_s: float = 0
+    load_cpu_s: float = 0
+    online: int = 0
+    megabytes: float = 0
+    figures: Figures = dataclasses.field(default_factory=Figures)
+
+    def rate(self, kind: str) -> float:
+        return self.figures.total(kind) / self.seconds
+
+    def cpu_us(self) -> float | None:
+        """CPU time of all brokers for a position."""
+        positions = self.figures.total("puback")
+        return self.cpu_s * 1e6 / positions if positions else None
+
+
+def joined(spans: list[Span]) -> Span:
+    whole = Span(spans[0].name, sum(span.seconds for span in spans),
+                 sum(span.cpu_s for span in spans), sum(span.load_cpu_s for span in spans),
+                 spans[-1].online, spans[-1].megabytes)
+    for span in spans:
+        whole.figures.add(span.figures)
+    return whole
+
+
+class Timeline:
+    """The seconds of a day so far, and its finished phases."""
+
+    def __init__(self, cluster: Cluster, load: Load) -> None:
+        self.cluster, self.load = cluster, load
+        self.samples: list[Span] = []
+        # Each with its remarks.
+        self.phases: list[tuple[Span, str]] = []
+        self.name = ""
+        self.begun = time.monotonic()
+        self.last = (self.begun, cluster.usage()[0], load.cpu_seconds())
+
+    def sample(self) -> None:
+        cpu_s, megabytes = self.cluster.usage()
+        now = (time.monotonic(), cpu_s, self.load.cpu_seconds())
+        seconds, cpu_s, load_cpu_s = (new - old for new, old in zip(now, self.last, strict=True))
+        online, figures = self.load.take()
+        self.last = now
+        self.samples.append(Span(self.name, seconds, cpu_s, load_cpu_s, online, megabytes, figures))
+        if len(self.samples) % PROGRESS_S == 0:
+            span = joined(self.samples[-PROGRESS_S:])
+            print(f"{now[0] - self.begun:5.0f} s  {self.name}: {online:,} connected, "
+                  f"{span.rate('puback'):,.0f} positions/s, "
+                  f"PUBACK p99 {cell(span.figures.quantile_ms('puback', 0.99))} ms, "
+                  f"{span.cpu_s / span.seconds:.2f} cores, {megabytes:,.0f} MB",
+                  file=sys.stderr, flush=True)
+
+    def wait(self, seconds: float, is_over: Callable[[Span], bool] = lambda _: False) -> None:
+        """Samples for `seconds`, or until a sample ends the wait."""
+        for _ in range(round(seconds)):
+            # The load reports each second, so samples in the middle of a second get one report.
+            time.sleep(1 - (time.monotonic() - self.begun - 0.5) % 1)
+            self.sample()
+            if is_over(self.samples[-1]):
+                return
+
+    @contextlib.contextmanager
+    def phase(self, name: str) -> Iterator[list[str]]:
+        """Makes a row of the table from the samples in the block, which may add remarks."""
+        self.name, first = name, len(self.samples)
+        terms, offline = self.cluster.terms(), self.cluster.metric(OFFLINE_ALERTS)
+        warnings = self.cluster.warnings()
+        remarks: list[str] = []
+        yield remarks
+        span = joined(self.samples[first:])
+        alerts = self.cluster.metric(OFFLINE_ALERTS).items()
+        counts = {"connections ended by a broker": span.figures.counts["ended"],
+                  "failed attempts to connect": span.figures.counts["refused"],
+                  "changes of leaders": self.cluster.terms() - terms,
+                  "`deviceOffline`": sum(count - offline.get(pid, 0) for pid, count in alerts),
+                  'nodes say "overloaded"': sum(self.cluster.metric(OVERLOADED).values())}
+        remarks += [f"{count:,.0f} {what}" for what, count in counts.items() if count]
+        for text, count in (self.cluster.warnings() - warnings).items():
+            print(f"{'':9}{name}: {count} × {text}", file=sys.stderr)
+        self.phases.append((span, "; ".join(remarks)))
+
+    def print_table(self) -> None:
+        print_head(["phase"], ["s", "connected", "connects/s", "positions/s", "PUBACK p50, ms",
+                               "p99", "longest", "alert p99", "CPU for a position, µs", "cores",
+                               "cores of the load", "MB of a broker"])
+        for span, _ in self.phases:
+            delays = [("puback", 0.5), ("puback", 0.99), ("puback", 1), ("alert", 0.99)]
+            print_row([span.name, f"{span.seconds:,.0f}", f"{span.online:,}",
+                       f"{span.rate('connect'):,.0f}", f"{span.rate('puback'):,.0f}",
+                       *(cell(span.figures.quantile_ms(*delay)) for delay in delays),
+                       *map(cell, [span.cpu_us(), span.cpu_s / span.seconds,
+                                   span.load_cpu_s / span.seconds, span.megabytes])])
+        print()
+        for span, remarks in self.phases:
+            if remarks:
+                print(f"- {span.name}: {remarks}")
+
+    def print_chart(self) -> None:
+        step = -(-len(self.samples) // CHART_COLUMNS)
+        columns = [joined(self.samples[at:at + step]) for at in range(0, len(self.samples), step)]
+        rows: dict[str, Callable[[Span], float]] = {
+            "connected": lambda span: span.online,
+            "positions/s": lambda span: span.rate("puback"),
+            "PUBACK p99, ms": lambda span: span.figures.quantile_ms("puback", 0.99) or 0,
+            "cores": lambda span: span.cpu_s / span.seconds,
+            "MB of a broker": lambda span: span.megabytes,
+        }
+        print(f"\n```text\n{'':15}{step} s for each column, from 0 to the value on the right")
+        for name, value_of in rows.items():
+            values = list(map(value_of, columns))
+            top = max(values) or 1
+            bars = "".join(BARS[-int(-value / top * (len(BARS) - 1) // 1)] for value in values)
+            print(f"{name:15}{bars} {cell(top)}")
+        marks = ""
+        for at, column in enumerate(columns):
+            if at == 0 or column.name != columns[at - 1].name:
+                marks = f"{marks:{at}.{at}}|{column.name}"
+        print(f"{'':15}{marks}\n```")

@@ -1,0 +1,134 @@
+//! The load of `bench/fleet-day`: trackers that behave like real ones, or their consumer.
+//!
+//! The process runs until its standard input ends. It reads [orders](plan::Plan::follow) from
+//! there, and prints the [figures](tally::Tally) of each second as one line of JSON.
+
+mod consumer;
+mod plan;
+mod route;
+mod tally;
+mod tracker;
+
+use std::io::{self, BufRead as _, Write as _};
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use clap::Args;
+use mqttbytes::v4::Connect;
+use plan::Plan;
+use tally::Tally;
+use tokio::sync::watch;
+
+use crate::client::Client;
+use crate::tls::Tls;
+
+/// Time limit for a connection, from its first packet to CONNACK.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Options of one process of the fleet.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct FleetOptions {
+    /// Addresses of the nodes on loopback, separated by commas.
+    #[arg(long, value_delimiter = ',', required = true)]
+    brokers: Vec<SocketAddr>,
+    /// The CA (PEM) of the brokers' certificate, which carries the name `localhost`.
+    #[arg(long)]
+    tls_ca: PathBuf,
+    /// A certificate and its key (PEM) that each client shows.
+    #[arg(long)]
+    certificate: Option<PathBuf>,
+    /// Each client signs in with its client id and this password.
+    #[arg(long)]
+    password: Option<String>,
+    /// Runs the consumer of these topic filters, separated by commas, instead of devices.
+    #[arg(long, value_delimiter = ',')]
+    consume: Vec<String>,
+    /// Number of the first device.
+    #[arg(long, default_value_t = 0)]
+    first: u32,
+    /// Number of devices.
+    #[arg(long, default_value_t = 1000)]
+    devices: u32,
+    /// Milliseconds between two positions of a device.
+    #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u64).range(1..))]
+    interval_ms: u64,
+    /// Seconds over which the devices first connect.
+    #[arg(long, default_value_t = 10)]
+    ramp_seconds: u64,
+    /// Milliseconds by which the times in the positions are behind the wall clock.
+    #[arg(long, default_value_t = 0)]
+    clock_lag_ms: u64,
+    /// File for the acknowledged or received positions. Each is a little-endian number of 64 bits:
+    /// the number of the device, followed by 42 bits of its time.
+    #[arg(long)]
+    record: PathBuf,
+}
+
+/// All that the clients of one process share.
+struct Fleet {
+    options: FleetOptions,
+    tls: Tls,
+    tally: Tally,
+}
+
+impl Fleet {
+    /// The time of the devices, epoch milliseconds.
+    fn clock_ms(&self) -> u64 {
+        let now = SystemTime::now().duration_since(UNIX_EPOCH);
+        now.unwrap_or_default().as_millis() as u64 - self.options.clock_lag_ms
+    }
+
+    /// Opens the persistent session of a client. `number` selects its own address on loopback,
+    /// because one address has too few ports for a fleet.
+    async fn connect(&self, name: &str, number: u32, broker: SocketAddr) -> io::Result<Client> {
+        let mut connect = Connect::new(name);
+        connect.clean_session = false;
+        if let Some(password) = &self.options.password {
+            connect.set_login(name, password);
+        }
+        let socket = tokio::net::TcpSocket::new_v4()?;
+        socket.bind(([127, 0, 1, 1 + (number % 200) as u8], 0).into())?;
+        let connected = async {
+            let stream = socket.connect(broker).await?;
+            Client::connect_over(stream, Some(&self.tls), connect).await
+        };
+        tokio::time::timeout(CONNECT_TIMEOUT, connected).await?
+    }
+}
+
+/// Runs the clients until the standard input ends.
+pub(crate) fn run(options: &FleetOptions) -> io::Result<()> {
+    let fleet = Arc::new(Fleet {
+        tls: Tls::with_identity(&options.tls_ca, options.certificate.as_deref())?,
+        tally: Tally::new(&options.record)?,
+        options: options.clone(),
+    });
+    let (orders, plan) = watch::channel(Plan::new(Duration::from_millis(options.interval_ms)));
+    let reader = std::thread::spawn(move || -> io::Result<()> {
+        for line in io::stdin().lock().lines() {
+            let next = orders.borrow().follow(&line?)?;
+            orders.send_replace(next);
+        }
+        Ok(())
+    });
+    let mut builder = tokio::runtime::Builder::new_current_thread();
+    builder.enable_all().build()?.block_on(async {
+        if options.consume.is_empty() {
+            for number in options.first..options.first + options.devices {
+                tokio::spawn(tracker::run(Arc::clone(&fleet), number, plan.clone()));
+            }
+        } else {
+            tokio::spawn(consumer::run(Arc::clone(&fleet)));
+        }
+        let mut seconds = tokio::time::interval(Duration::from_secs(1));
+        while !reader.is_finished() {
+            seconds.tick().await;
+            writeln!(io::stdout(), "{}", fleet.tally.take_second()?)?;
+        }
+        io::Result::Ok(())
+    })?;
+    let ended = reader.join();
+    ended.unwrap_or_else(|_| Err(io::Error::other("the reader of the orders has failed")))
+}
