@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 
 use crate::support::environment;
 
-/// What the trackers have seen.
+/// The observations of all trackers, and their present order.
 #[derive(Default)]
 struct Observations {
     sent: usize,

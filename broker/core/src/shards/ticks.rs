@@ -4,8 +4,8 @@
 //!
 //! Many devices that each send seldom never form a batch by themselves. Each position would get its
 //! own request to the leader, log entry, flush and messages to the followers, which cost several
-//! times as much as the position. So a node with such devices sends their commands to other leaders once
-//! in each period. A moment later each leader proposes all that it has got.
+//! times as much as the position. So a node with such devices sends their commands to other leaders
+//! once in each period. A moment later each leader proposes all that it has got.
 //!
 //! The ticks follow the wall clock, so the nodes agree on them without a message. Nodes whose
 //! clocks differ only write more entries: no command waits for two ticks.
@@ -70,11 +70,6 @@ impl Ticks {
         let mut state = self.0.lock();
         state.advance(now, runtime::wall_ms);
         state.publishes += 1;
-    }
-
-    /// The first tick after `since`; `None` if this node does not tick.
-    pub(crate) fn next_after(&self, since: Instant) -> Option<Instant> {
-        self.due(TickPhase::Send, since)
     }
 
     /// When a command goes that has arrived at `since`; `None` if this node does not tick.

@@ -322,11 +322,6 @@ impl Tracking {
         if *answered >= wanted {
             return true;
         }
-        // The first fixes of all new devices of a tick share the requests.
-        let ticks = self.shards.iter().next().map(|shard| &shard.ticks);
-        if let Some(tick) = ticks.and_then(|ticks| ticks.next_after(runtime::now())) {
-            runtime::sleep_until(tick).await;
-        }
         let covers = self.freshness.asked.load(Ordering::Acquire);
         let shards = self.shards.iter();
         let caught_up = shards.map(|shard| self.shards.catch_up_with(shard, NEW_LEADER_TIMEOUT));
