@@ -32,9 +32,7 @@ PASSWORD = "correct horse"
 SETTLE_S = 5
 # Messages that a subscriber may have without acknowledging them: Meridian's default.
 WINDOW = 32
-# No broker may drop messages because a queue is full, or limit a rate: the work is compared, and
-# not the limits.
-MERIDIAN = """
+NODE = """
 [node]
 id = {id}
 data_dir = "{folder}/data-{id}"
@@ -42,6 +40,10 @@ data_dir = "{folder}/data-{id}"
 bind = "127.0.0.1:{port}"
 [listeners.http]
 bind = "127.0.0.1:{http}"
+"""
+# No broker may drop messages because a queue is full, or limit a rate: the work is compared, and
+# not the limits.
+MERIDIAN = NODE + """
 [auth]
 allow_anonymous = true
 [limits]

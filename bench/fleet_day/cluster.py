@@ -17,19 +17,13 @@ import brokers
 from moving_fleet import free_ports
 
 REGIONS, FENCES = 3, 1000
-NODE = """
-[node]
-id = {id}
-data_dir = "{folder}/data-{id}"
-[listeners.tcp]
-bind = "127.0.0.1:{plain}"
+# The limits are the defaults, unlike those of the other benchmarks.
+NODE = brokers.NODE + """
 [listeners.tls]
-bind = "127.0.0.1:{port}"
+bind = "127.0.0.1:{tls}"
 cert = "{folder}/broker.pem"
 key = "{folder}/broker.key"
 {client_ca}
-[listeners.http]
-bind = "127.0.0.1:{http}"
 [auth]
 {auth}
 [sharding]
@@ -186,8 +180,8 @@ def meridian(program: pathlib.Path, nodes: int, login: str, devices: int,
             # All devices show the same certificate, so it must not name their user.
             client_ca = f'client_ca = "{folder}/device-ca.pem"\nidentity = "off"'
         for node in range(nodes):
-            text = NODE.format(id=node + 1, folder=folder, port=ports[node], auth=auth,
-                               http=ports[nodes + node], plain=ports[2 * nodes + node],
+            text = NODE.format(id=node + 1, folder=folder, tls=ports[node], auth=auth,
+                               http=ports[nodes + node], port=ports[2 * nodes + node],
                                client_ca=client_ca,
                                regions=json.dumps([f"r{number}" for number in range(REGIONS)]))
             if nodes > 1:
