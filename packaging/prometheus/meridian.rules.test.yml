@@ -426,3 +426,30 @@ tests:
               description: "Raise history.max_bytes on all nodes, or lower history.keep."
               summary: "node-1 has deleted days of the history before history.keep"
       - { alertname: MeridianHistoryDropped, eval_time: 60h, exp_alerts: [] }
+
+  - name: A consumer is reported before it loses events, also after a change of the leader.
+    interval: 1m
+    input_series:
+      - { series: 'meridian_consumer_lag_alarm{job="meridian",instance="node-1",shard="hel"}', values: '0x4 1x4 0x90' }
+      - { series: 'meridian_consumer_lag_alarm{job="meridian",instance="node-2",shard="hel"}', values: '0x9 1x4 2x4 0x80' }
+      - { series: 'meridian_consumer_lag_alarm{job="meridian",instance="node-2",shard="tku"}', values: '0x100' }
+      - { series: 'meridian_messages_dropped_total{job="meridian",instance="node-2",reason="too_far_behind"}', values: '0x14 120x85' }
+    alert_rule_test:
+      - alertname: MeridianConsumerBehind
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: { job: meridian, severity: critical, shard: hel }
+            exp_annotations:
+              description: "`meridian client list --lagging` names it. Start it, end its session, or raise limits.max_unread_bytes and max_unread_age."
+              summary: "Events of shard hel will be deleted before a consumer has read them"
+      - alertname: MeridianConsumerLostEvents
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: { job: meridian, severity: critical }
+            exp_annotations:
+              description: "`meridian client list` counts the lost events. docs/operating/troubleshooting.md#a-consumer-is-behind has the remedies."
+              summary: "A consumer of meridian was too far behind, and has lost events"
+      - { alertname: MeridianConsumerBehind, eval_time: 30m, exp_alerts: [] }
+      - { alertname: MeridianConsumerLostEvents, eval_time: 12m, exp_alerts: [] }
+      - { alertname: MeridianConsumerLostEvents, eval_time: 90m, exp_alerts: [] }
+      - { alertname: MeridianMessagesDropped, eval_time: 18m, exp_alerts: [] }

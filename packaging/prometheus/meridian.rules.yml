@@ -157,11 +157,27 @@ groups:
     rules:
       - alert: MeridianMessagesDropped
         # Expired messages, and those to clients that have gone, are not wanted any more.
-        expr: increase(meridian_messages_dropped_total{reason!~"expired|closed"}[10m]) > 0
+        # MeridianConsumerLostEvents reports `too_far_behind`.
+        expr: increase(meridian_messages_dropped_total{reason!~"expired|closed|too_far_behind"}[10m]) > 0
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} drops messages: {{ $labels.reason }}"
           description: "docs/operating/troubleshooting.md#missing-messages has the remedy for each reason."
+
+      - alert: MeridianConsumerBehind
+        expr: max by (job, shard) (meridian_consumer_lag_alarm > 0)
+        labels: { severity: critical }
+        annotations:
+          summary: "Events of shard {{ $labels.shard }} will be deleted before a consumer has read them"
+          description: "`meridian client list --lagging` names it. Start it, end its session, or raise limits.max_unread_bytes and max_unread_age."
+
+      - alert: MeridianConsumerLostEvents
+        # A loss may begin and end between two scrapes, so only the counter is sure to show it.
+        expr: sum by (job) (increase(meridian_messages_dropped_total{reason="too_far_behind"}[1h])) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "A consumer of {{ $labels.job }} was too far behind, and has lost events"
+          description: "`meridian client list` counts the lost events. docs/operating/troubleshooting.md#a-consumer-is-behind has the remedies."
 
       - alert: MeridianDeliveryLate
         expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(meridian_delivery_seconds_bucket[5m]))) > 1

@@ -1,7 +1,8 @@
 //! The metrics: their names, their help texts, and the recorder that counts them.
 //!
 //! Counters of the message path are in [`crate::counters`] and become metrics when they are
-//! requested. Labels are small closed sets, never a client or a device.
+//! requested. Labels are small closed sets, never a client or a device. The exception is
+//! `consumer`, whose few series are made for each scrape with [`render_alone`].
 
 use std::time::Duration;
 
@@ -61,6 +62,11 @@ const METRICS: &[(&str, MetricKind, &str)] = &[
     ("meridian_connections", MetricKind::Gauge, "Connected clients."),
     ("meridian_connections_refused_total", MetricKind::Counter, "Refused connections, by reason."),
     ("meridian_connections_total", MetricKind::Counter, "Accepted connections."),
+    ("meridian_consumer_lag_alarm", MetricKind::Gauge, "Unread events of persistent sessions, compared with their limit, on the leader of the shard. 0: below 80 %. 1: 80 % or more. 2: a session loses events."),
+    ("meridian_consumer_lag_events", MetricKind::Gauge, "Messages that a persistent session has not acknowledged, by consumer; for the same sessions as meridian_consumer_lag_seconds."),
+    ("meridian_consumer_lag_seconds", MetricKind::Gauge, "Age of the oldest message that a persistent session has not acknowledged, by consumer (the client id); only for the 20 sessions of the cluster that are furthest behind the event log, from 5 s on."),
+    ("meridian_consumer_max_lag_events", MetricKind::Gauge, "Most unacknowledged messages of any persistent session that waits for events of the log; 0 without such a session."),
+    ("meridian_consumer_max_lag_seconds", MetricKind::Gauge, "Age of the oldest unacknowledged message of any persistent session that waits for events of the log; 0 without such a session."),
     ("meridian_corrections_total", MetricKind::Counter, "Corrections of alerts after late positions, by kind: missed, changed or withdrawn."),
     (DELIVERY, MetricKind::Histogram, "Time from the receipt of a message until it is written to the connection of a live subscriber, in whole milliseconds; one sample for each write, for its oldest message."),
     ("meridian_disk_free_bytes", MetricKind::Gauge, "Free space on the volume of the data directory, minus the data in memory that will be written there."),
@@ -144,7 +150,7 @@ const RESULTS: [&str; 7] = [
     "suppressed",
 ];
 /// The reasons for dropped messages.
-const REASONS: [&str; 18] = [
+const REASONS: [&str; 19] = [
     "closed",
     "disk_full",
     "expired",
@@ -162,6 +168,7 @@ const REASONS: [&str; 18] = [
     "slow_consumer",
     "slow_consumer_qos0",
     "tenant_devices",
+    "too_far_behind",
     "too_large",
 ];
 /// Results of comparisons of replicas.

@@ -1,12 +1,14 @@
 //! `meridian client list` and `show`: the clients of all nodes.
 
+use std::cmp::Reverse;
+
 use serde_json::{Value, json};
 
 use super::CommandResult;
 use super::api::{ApiArgs, display, escaped, table};
 
 /// Columns of the list, in their order.
-const COLUMNS: [&str; 11] = [
+const COLUMNS: [&str; 13] = [
     "client_id",
     "connected",
     "persistent",
@@ -16,8 +18,20 @@ const COLUMNS: [&str; 11] = [
     "user",
     "subscriptions",
     "queued",
+    "lag_s",
+    "lost_events",
     "throttled",
     "last_disconnect",
+];
+/// The same for the sessions that lag.
+const LAG_COLUMNS: [&str; 7] = [
+    "client_id",
+    "connected",
+    "node",
+    "user",
+    "lag_events",
+    "lag_s",
+    "lost_events",
 ];
 
 pub(super) fn list(api: &ApiArgs) -> CommandResult {
@@ -37,6 +51,19 @@ pub(super) fn list(api: &ApiArgs) -> CommandResult {
         client["last_disconnect"] = last.into();
     }
     table(&answer, &COLUMNS);
+    Ok(())
+}
+
+pub(super) fn list_lagging(api: &ApiArgs) -> CommandResult {
+    let mut answer = api.list("/api/v1/clients?lagging=true")?;
+    if let Some(clients) = answer["data"].as_array_mut() {
+        clients.sort_by_key(|client| Reverse(client["lag_s"].as_u64()));
+    }
+    if api.json {
+        print_stdout!("{answer}");
+    } else {
+        table(&answer, &LAG_COLUMNS);
+    }
     Ok(())
 }
 
@@ -105,6 +132,7 @@ fn facts(client: &Value) -> Vec<(&'static str, Value)> {
     );
     facts.push(("session", session.into()));
     facts.push(("queue", queue.into()));
+    facts.extend(lag(client).map(|text| ("lag", Value::from(text))));
     facts.push(("waiting for the client", waiting.into()));
     let subscriptions = client["subscriptions"].as_array().into_iter().flatten();
     facts.extend(subscriptions.map(|filter| ("subscription", filter.clone())));
@@ -114,6 +142,13 @@ fn facts(client: &Value) -> Vec<(&'static str, Value)> {
         .collect();
     facts.push(("limits", json!(limits.join(", "))));
     facts
+}
+
+/// How far the session is behind. `None` if the node is of a release that does not report it.
+fn lag(client: &Value) -> Option<String> {
+    let events = client["lag_events"].as_u64()?;
+    let (seconds, lost) = (&client["lag_s"], &client["lost_events"]);
+    Some(format!("{events} events, {seconds} s, {lost} lost"))
 }
 
 /// A connection that is over, as one line.
@@ -136,6 +171,13 @@ fn event(past: &Value) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_lag_is_shown_only_if_the_node_reports_it() {
+        let client = json!({ "lag_events": 9000, "lag_s": 120, "lost_events": 3 });
+        assert!(facts(&client).contains(&("lag", json!("9000 events, 120 s, 3 lost"))));
+        assert_eq!(lag(&json!({ "queued_messages": 9000 })), None);
+    }
 
     #[test]
     fn a_refused_connection_is_one_line_with_time_place_and_cause() {

@@ -108,11 +108,15 @@ pub(super) enum PositionCommand {
 
 #[derive(Debug, Subcommand)]
 pub(super) enum ClientCommand {
-    /// List the sessions of all nodes: connection, user, subscriptions, queue, last disconnect
+    /// List the sessions of all nodes: connection, user, subscriptions, queue, lag, last disconnect
     List {
         /// Only clients of this node that read too slowly, with their waiting and dropped messages
         #[arg(long)]
         slow: bool,
+        /// Only persistent sessions that are at least 5 s behind the event log, also offline ones;
+        /// the one that is furthest behind comes first
+        #[arg(long, conflicts_with = "slow")]
+        lagging: bool,
         #[command(flatten)]
         api: ApiArgs,
     },
@@ -436,9 +440,16 @@ fn position_table(answer: &Value) -> Vec<String> {
 
 pub(super) fn client(command: ClientCommand) -> CommandResult {
     match command {
-        ClientCommand::List { slow: false, api } => clients::list(&api),
+        ClientCommand::List {
+            lagging: true, api, ..
+        } => clients::list_lagging(&api),
+        ClientCommand::List {
+            slow: false, api, ..
+        } => clients::list(&api),
         ClientCommand::Show { id, api } => clients::show(&id, &api),
-        ClientCommand::List { slow: true, api } => rows(
+        ClientCommand::List {
+            slow: true, api, ..
+        } => rows(
             &api,
             "/api/v1/clients?slow=true",
             &[

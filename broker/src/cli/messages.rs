@@ -179,6 +179,19 @@ pub(super) struct SubArgs {
     /// Do not receive retained messages
     #[arg(short = 'R', long)]
     no_retained: bool,
+    /// Begin with past events: since a duration (2h), since a time in UTC (2026-12-28T10:00:00Z),
+    /// or after event ids (hel-120,tku-88). A lost connection ends the command, unless -c and -q 1
+    /// keep its place. Ignored for a subscription that the session already has
+    #[arg(long, value_name = "START", value_parser = replay_start)]
+    since: Option<String>,
+}
+
+/// Writes the start of a replay as one level of a topic filter. The broker checks its meaning.
+fn replay_start(start: &str) -> Result<String, &'static str> {
+    if start.is_empty() || start.contains(['/', '+']) {
+        return Err("write a duration (2h), a time in UTC (2026-12-28T10:00:00Z), or event ids");
+    }
+    Ok(start.replace('#', "%23"))
 }
 
 pub(super) fn publish(args: PubArgs) -> CommandResult {
@@ -268,6 +281,12 @@ pub(super) fn subscribe(args: SubArgs) -> Result<ExitCode, String> {
     if topics.is_empty() {
         wrong_usage(NO_TOPIC);
     }
+    if let Some(start) = &args.since {
+        // Unlike the user property, the prefix works in both versions of MQTT.
+        for topic in &mut topics {
+            *topic = format!("$since/{start}/{topic}");
+        }
+    }
     super::runtime()?.block_on(async {
         let deadline = args
             .timeout
@@ -326,6 +345,12 @@ impl SubCommand<'_> {
                 Err(error) => Some(error),
             };
             let Some(lost) = lost else { continue };
+            // A new session would repeat the replay, or leave a gap.
+            if self.args.since.is_some() && self.options.session_expiry_s == 0 {
+                return Err(format!(
+                    "{lost}; to continue after a lost connection, --since needs -c, -i and -q 1"
+                ));
+            }
             print_stderr!("meridian: {}; reconnecting", printable(&lost));
             let Some(again) = self.within(self.connect_again()).await else {
                 return Ok(None);
@@ -349,10 +374,17 @@ impl SubCommand<'_> {
             client.unsubscribe(&self.args.unsubscribe).await?;
         }
         let qos = level(self.args.connect.qos);
-        client
+        let subscribed = client
             .subscribe(self.topics, qos, !self.args.no_retained)
-            .await?;
-        Ok(client)
+            .await;
+        match subscribed {
+            Ok(()) => Ok(client),
+            // The SUBACK of MQTT 3.1.1 has no reason string.
+            Err(error) if self.args.since.is_some() && self.options.version == Version::V311 => {
+                Err(format!("{error}; -V 5 shows the reason of a refusal"))
+            }
+            Err(error) => Err(error),
+        }
     }
 
     async fn connect_again(&self) -> MqttClient {

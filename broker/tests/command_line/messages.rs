@@ -58,6 +58,28 @@ fn sub_prints_queued_messages_and_ends_subscriptions_of_its_session() {
 }
 
 #[test]
+fn sub_since_prints_past_events_or_the_reason_of_a_refusal() {
+    let broker = Broker::start("");
+    let port = port(&broker);
+    let ts = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs();
+    let fix = format!(r#"{{"ts":{ts},"lat":60.17,"lon":24.94}}"#);
+    let topic = "gps/hel/truck-7/position";
+    let sent = run(&["pub", "-p", &port, "-t", topic, "-m", &fix, "-q", "1"]);
+    assert!(sent.status.success(), "{}", text(&sent.stderr));
+    let since = |start: &str, version: &str| {
+        let all = ["sub", "-p", &port, "-t", "geo/#", "-C", "1", "-W", "20"];
+        run(&[&all[..], &["-R", "-v", "--since", start, "-V", version]].concat())
+    };
+    for (version, reason) in [("5", "geo/#: "), ("311", "-V 5 shows the reason")] {
+        let past = since("2h", version);
+        assert!(text(&past.stdout).contains("truck-7"), "{past:?}");
+        let refused = since("yesterday", version);
+        assert!(text(&refused.stderr).contains(reason), "{refused:?}");
+    }
+    assert!(text(&since("2026/12/28", "5").stderr).contains("write a duration"));
+}
+
+#[test]
 fn sub_leaves_out_retained_messages_in_each_protocol_version() {
     let broker = Broker::start("");
     let port = port(&broker);

@@ -80,8 +80,11 @@ export interface components {
       connected_at?: string;
       dropped: number;
       home: string | null;
+      lag_events: number;
+      lag_s: number;
       last_disconnect?: components['schemas']['PastConnection'] | null;
       listener?: string;
+      lost_events: number;
       node: number | null;
       persistent: boolean;
       protocol?: string;

@@ -1,4 +1,4 @@
-// The MQTT clients: found by their id, or because they read too slowly.
+// The MQTT clients: found by their id, or because they read too slowly or are behind.
 
 import { useEffect, useState } from 'react';
 
@@ -9,6 +9,7 @@ import { SearchField } from '../ui/SearchField';
 import type { AskQuestion } from './OperationsPage';
 import { ofKick } from './consequences';
 import { findClients } from './data';
+import { lagText } from './lag';
 
 /** Time after the last key before the clients are asked for. */
 const TYPING_MS = 300;
@@ -18,12 +19,13 @@ export function Clients({ onAsk }: { onAsk: AskQuestion }) {
   const [isOpen, setOpen] = useState(false);
   const [text, setText] = useState('');
   const [isSlow, setSlow] = useState(false);
+  const [isLagging, setLagging] = useState(false);
   const [found, setFound] = useState<{ clients: Client[]; count: number } | null>(null);
   useEffect(() => {
     if (!isOpen) return;
     let isOld = false;
     const timer = setTimeout(() => {
-      findClients(text, isSlow).then(
+      findClients(text, isSlow, isLagging).then(
         (answer) => !isOld && setFound(answer),
         () => undefined,
       );
@@ -32,7 +34,7 @@ export function Clients({ onAsk }: { onAsk: AskQuestion }) {
       isOld = true;
       clearTimeout(timer);
     };
-  }, [isOpen, text, isSlow]);
+  }, [isOpen, text, isSlow, isLagging]);
   return (
     <details className="clients" onToggle={(event) => setOpen(event.currentTarget.open)}>
       <summary>
@@ -40,14 +42,8 @@ export function Clients({ onAsk }: { onAsk: AskQuestion }) {
       </summary>
       <div className="filters">
         <SearchField label={t('client.search')} value={text} onChange={setText} />
-        <label className="check">
-          <input
-            type="checkbox"
-            checked={isSlow}
-            onChange={(event) => setSlow(event.target.checked)}
-          />{' '}
-          {t('client.slow')}
-        </label>
+        <Filter label={t('client.slow')} isOn={isSlow} onChange={setSlow} />
+        <Filter label={t('client.lagging')} isOn={isLagging} onChange={setLagging} />
       </div>
       {found && (
         <p className="quiet" role="status">
@@ -56,6 +52,16 @@ export function Clients({ onAsk }: { onAsk: AskQuestion }) {
       )}
       {found && found.count > 0 && <ClientTable clients={found.clients} onAsk={onAsk} />}
     </details>
+  );
+}
+
+function Filter(props: { label: string; isOn: boolean; onChange: (isOn: boolean) => void }) {
+  const { label, isOn, onChange } = props;
+  return (
+    <label className="check">
+      <input type="checkbox" checked={isOn} onChange={(event) => onChange(event.target.checked)} />{' '}
+      {label}
+    </label>
   );
 }
 
@@ -71,6 +77,8 @@ function ClientTable({ clients, onAsk }: { clients: Client[]; onAsk: AskQuestion
             <th>{t('col.subscriptions')}</th>
             <th className="number">{t('col.waiting')}</th>
             <th className="number">{t('col.dropped')}</th>
+            <th className="number">{t('col.behind')}</th>
+            <th className="number">{t('col.lost')}</th>
             <th>
               <span className="hidden">{t('col.actions')}</span>
             </th>
@@ -91,6 +99,8 @@ function ClientTable({ clients, onAsk }: { clients: Client[]; onAsk: AskQuestion
               </td>
               <td className="number">{format.number(client.waiting_messages)}</td>
               <td className="number">{format.number(client.dropped)}</td>
+              <td className="number">{lagText(client, format)}</td>
+              <td className="number">{format.number(client.lost_events || 0)}</td>
               <td className="actions">
                 {client.connected && (
                   <button type="button" onClick={() => onAsk(ofKick(client.client_id, false, t))}>

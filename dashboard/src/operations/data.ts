@@ -8,6 +8,7 @@ import type { Client, ClusterLoad, ClusterProblem, Node, Page, Shard, Sink } fro
 import { user } from '../api/user';
 import type { Translate } from '../i18n/text';
 import { Observable } from '../ui/observable';
+import { mostBehindFirst } from './lag';
 import { type Sample, append, parseMetrics } from './rates';
 
 const READ_MS = 3000;
@@ -97,8 +98,12 @@ export function useCluster(): { cluster: Cluster | null; readAgain: () => void }
 export async function findClients(
   text: string,
   isSlow: boolean,
+  isLagging: boolean,
 ): Promise<{ clients: Client[]; count: number }> {
-  const { data } = await call<Page<Client>>(`clients?slow=${isSlow}`);
+  // A node of an earlier release refuses the parameter.
+  const lagging = isLagging ? '&lagging=true' : '';
+  const { data } = await call<Page<Client>>(`clients?slow=${isSlow}${lagging}`);
+  if (isLagging) data.sort(mostBehindFirst);
   const wanted = text.trim().toLowerCase();
   const found = data.filter((client) => client.client_id.toLowerCase().includes(wanted));
   return { clients: found.slice(0, CLIENTS_SHOWN), count: found.length };

@@ -25,6 +25,7 @@ use crate::http::answer::Paged;
 use crate::http::request::{LIMIT_MAX, Name, Parameters};
 use crate::http::shared_parameters::Paging;
 use crate::operate::ANSWER_TIMEOUT;
+use crate::operate::consumer_lag::{self, ConsumerLag};
 use crate::operate::tenant_clients::SeenClients;
 
 /// Ended connections of one client in an answer.
@@ -50,9 +51,16 @@ pub(crate) struct ClientAnswer {
     #[serde(flatten)]
     backlog: BacklogReport,
     /// Messages in the queue of the session, which all nodes have.
-    queued_messages: usize,
-    /// Bytes of these messages.
+    queued_messages: u64,
+    /// Bytes of the queue. An event that is still in the log takes only a few.
     queued_bytes: u64,
+    /// Messages of a persistent session that the client has not acknowledged, without those that a
+    /// replay has yet to read.
+    lag_events: u64,
+    /// Age of the oldest of these messages, or of the place of a replay, seconds; 0 without any.
+    lag_s: u64,
+    /// Events that the session has lost since it began.
+    lost_events: u64,
     /// Whether the client has to wait before it publishes again, because it, its user or the device
     /// with its id publishes too fast.
     throttled: bool,
@@ -126,6 +134,9 @@ struct ClientLimitsAnswer {
         ("slow" = Option<bool>, Query,
             description = "`true`: only clients of this node that read too slowly: messages have \
             waited for them for a second, or were dropped on this connection"),
+        ("lagging" = Option<bool>, Query,
+            description = "`true`: only persistent sessions that are at least 5 s behind the event \
+            log, whether their clients are connected to any node or offline"),
         ("details" = Option<bool>, Query,
             description = "`true`: asks all nodes for the connections, and adds address, protocol, \
             time and last disconnect"),
@@ -141,7 +152,11 @@ pub(crate) async fn list(
     let is_slow = parameters.boolean("slow")?.unwrap_or(false);
     let after = parameters.get("cursor").unwrap_or_default();
     let seen = SeenClients::new(&api.node, &caller);
-    let mut ids = client_ids(&api.node, seen, after, limit + 1, is_slow);
+    let mut ids = if parameters.boolean("lagging")?.unwrap_or(false) {
+        lagging_ids(&api.node, seen, after, limit + 1, is_slow)
+    } else {
+        client_ids(&api.node, seen, after, limit + 1, is_slow)
+    };
     let has_more = ids.len() > limit;
     ids.truncate(limit);
     let mut data: Vec<ClientAnswer> = ids.iter().filter_map(|id| session(&api.node, id)).collect();
@@ -235,7 +250,7 @@ fn client_ids(
 ) -> Vec<String> {
     let mut sessions = node.broker.registry.all();
     if is_slow {
-        sessions.retain(|session| session.is_online() && session.backlog_snapshot().is_slow());
+        sessions.retain(|session| reads_slowly(session));
     }
     sessions.retain(|session| {
         let owner = session.owner.get().map_or("", |owner| owner);
@@ -263,26 +278,56 @@ fn client_ids(
     ids.into_iter().take(count).collect()
 }
 
+/// The same as [`client_ids`], for the sessions that lag.
+fn lagging_ids(
+    node: &Node,
+    seen: SeenClients<'_>,
+    after: &str,
+    count: usize,
+    is_slow: bool,
+) -> Vec<String> {
+    let mut ids: BTreeSet<String> = BTreeSet::new();
+    consumer_lag::for_each(node, |session, lag| {
+        let (id, owner) = (&session.record.client_id, &session.record.owner);
+        if lag.is_lagging() && id.as_str() > after && seen.has(id, owner) {
+            ids.insert(id.clone());
+        }
+    });
+    if is_slow {
+        let registry = &node.broker.registry;
+        ids.retain(|id| registry.get(id).as_deref().is_some_and(reads_slowly));
+    }
+    ids.into_iter().take(count).collect()
+}
+
+fn reads_slowly(session: &SessionHandle) -> bool {
+    session.is_online() && session.backlog_snapshot().is_slow()
+}
+
 /// The state of a session in its home shard.
 #[derive(Default)]
 struct HomeSession {
     /// The node that the client is connected to.
     node: Option<NodeId>,
     owner: String,
-    queued_messages: usize,
+    queued_messages: u64,
     queued_bytes: u64,
+    lag: ConsumerLag,
+    lost_events: u64,
     subscriptions: Vec<String>,
 }
 
 impl HomeSession {
-    fn of(session: &StoredSession) -> Self {
+    fn of(session: &StoredSession, now_ms: i64) -> Self {
         let record = &session.record;
         let filters = session.subscriptions();
         HomeSession {
             node: record.connected.then_some(NodeId(record.node)),
             owner: record.owner.clone(),
-            queued_messages: session.queue.len(),
-            queued_bytes: session.queue_bytes,
+            queued_messages: session.queue_len(),
+            queued_bytes: session.queue_size(),
+            lag: ConsumerLag::of(session, now_ms),
+            lost_events: record.lost_count,
             subscriptions: filters.map(|known| known.filter.clone()).collect(),
         }
     }
@@ -293,9 +338,10 @@ fn session(node: &Node, id: &str) -> Option<ClientAnswer> {
     let handle = node.broker.registry.get(id);
     let home = handle.as_ref().and_then(|handle| handle.home);
     let home = home.map_or_else(|| node.shards.home_of(id), |home| home.shard);
+    let now_ms = node.broker.dispatch.clocks.message_ms();
     let stored = {
         let state = node.shards.get(home).state.lock();
-        state.session(id).map(HomeSession::of)
+        state.session(id).map(|one| HomeSession::of(one, now_ms))
     };
     let is_known = handle.is_some() || stored.is_some();
     is_known.then(|| describe(node, id, handle.as_deref(), stored.unwrap_or_default()))
@@ -334,6 +380,9 @@ fn describe(
         backlog: behind.into(),
         queued_messages: stored.queued_messages,
         queued_bytes: stored.queued_bytes,
+        lag_events: stored.lag.events,
+        lag_s: stored.lag.seconds,
+        lost_events: stored.lost_events,
         throttled: is_throttled(node, id, handle),
         address: None,
         listener: None,

@@ -15,7 +15,7 @@ use meridian_raft::SpaceLevel;
 use meridian_shard::META_GROUP;
 
 use crate::access::caller::Caller;
-use crate::operate::backup;
+use crate::operate::{backup, consumer_lag};
 use crate::tenants::usage;
 use crate::{Api, ApiState};
 
@@ -166,7 +166,9 @@ fn all_metrics(api: &Api) -> String {
     for tenant in node.broker.auth.cluster().tenant_records().keys() {
         usage::measure(node, tenant);
     }
-    api.metrics.render()
+    let mut text = api.metrics.render();
+    text.push_str(&consumer_lag::render(node));
+    text
 }
 
 /// A node that has not caught up since its start is at least so far behind.
@@ -226,6 +228,7 @@ fn measure_groups(node: &Node) {
             metrics::gauge!("meridian_raft_leader", "shard" => name()),
             metrics::gauge!("meridian_raft_applied_index", "shard" => name()),
             metrics::gauge!("meridian_events_unread_alarm", "shard" => name()),
+            metrics::gauge!("meridian_consumer_lag_alarm", "shard" => name()),
         ] {
             gauge.set(f64::NAN);
         }

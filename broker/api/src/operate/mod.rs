@@ -4,6 +4,7 @@ pub(crate) mod audit;
 pub(crate) mod backup;
 pub(crate) mod clients;
 pub(crate) mod cluster;
+mod consumer_lag;
 pub(crate) mod end_session;
 pub(crate) mod health;
 pub(crate) mod load;
