@@ -8,6 +8,7 @@ mod cluster;
 mod command_line;
 mod configuration;
 mod conformance;
+mod consumers;
 mod devices;
 mod disk;
 mod draining;
