@@ -13,7 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use meridian_base::clock::LeaderClock;
 use meridian_base::runtime;
-use meridian_core::agreed::LogFormat;
+use meridian_core::agreed::{LogFormat, LogVersion};
 use meridian_core::delivery::Peers;
 use meridian_core::replicas::Replicas;
 use meridian_core::shards::{CommandRefusal, MetaMachine};
@@ -204,7 +204,7 @@ impl MetaLog {
     /// Moves the facts out of their old records, once the log has format 6.
     pub(crate) async fn move_facts(&self, log_format: &LogFormat) {
         let is_due = self.group.is_leader() && !self.lock().facts_are_moved();
-        if !is_due || !log_format.has_newest_begun().await {
+        if !is_due || !log_format.has_begun(LogVersion::V6).await {
             return;
         }
         let entry = log::MetaEntry {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_base::runtime::{self, Tasks};
+use meridian_core::agreed::LogVersion;
 use meridian_core::delivery::received_within;
 use meridian_core::references::References;
 use meridian_core::replicas::{IdleShard, Replicas};
@@ -312,7 +313,8 @@ impl RegionShards {
     /// Whether the log of `shard` has the settings of the cluster, as far as it may have them.
     pub(super) fn has_settings(&self, shard: &Shard) -> bool {
         let logged = *shard.state.lock().settings();
-        let is_mixed = self.replicas.tracking.log_format.may_have_older_release();
+        let format = &self.replicas.tracking.log_format;
+        let is_mixed = !format.members_below(LogVersion::V6).is_empty();
         self.placer.agreed.settings().are_logged(&logged, is_mixed)
     }
 

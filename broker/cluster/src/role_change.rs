@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use meridian_core::agreed::LogVersion;
 use meridian_core::shards::{CommandRefusal, Shard};
 use meridian_proto::NodeId;
 use meridian_settings::Mistake;
@@ -60,9 +61,11 @@ pub(super) async fn allow_light_nodes(node: &Member) -> Result<(), RoleRefusal> 
         return Err(RoleRefusal::ShardHasSessions(shard.name.clone()));
     }
     let format = &node.tracking.log_format;
-    match format.may_write_newest().await {
+    match format.may_write(LogVersion::V6).await {
         true => Ok(()),
-        false => Err(RoleRefusal::OlderMembers(format.older_members())),
+        false => Err(RoleRefusal::OlderMembers(
+            format.members_below(LogVersion::V6),
+        )),
     }
 }
 
@@ -84,7 +87,7 @@ pub async fn prepare_role(node: &Member) -> Result<(), Mistake> {
         return Err(Mistake::new("sharding.client_region", detail));
     }
     let founds_light = is_first && node.regions.configured_copies.is_light();
-    if founds_light && !node.tracking.log_format.may_write_newest().await {
+    if founds_light && !node.tracking.log_format.may_write(LogVersion::V6).await {
         let detail = "needs the newest log format, which could not be recorded: see the log";
         return Err(Mistake::new("node.copies", detail.to_owned()));
     }

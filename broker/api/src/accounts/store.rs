@@ -9,6 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use meridian_auth::{Role, TokenRecord};
 use meridian_base::runtime;
+use meridian_core::agreed::LogVersion;
 use meridian_gateways::http::HttpProblem;
 use meridian_node::node::Node;
 use meridian_shard::{MetaReply, accounts, log};
@@ -152,7 +153,13 @@ pub(crate) async fn change<T: Send + 'static>(
 ) -> Result<T, HttpProblem> {
     let api = &access.api;
     let (node, plan) = (&*api.node, Arc::new(plan));
-    if !node.broker.tracking.log_format.may_write_newest().await {
+    if !node
+        .broker
+        .tracking
+        .log_format
+        .may_write(LogVersion::V6)
+        .await
+    {
         return Err(HttpProblem::unavailable(
             "users, access rules, tokens and tenants of the cluster need the newest release on all nodes, so nothing was \
              changed: try again when all nodes are upgraded and running",

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use meridian_auth::{ClusterAccounts, Tenant};
 use meridian_base::runtime;
+use meridian_core::agreed::LogVersion;
 use meridian_gateways::http::HttpProblem;
 use meridian_geo_engine::{Fence, GROUP_MEMBERS, GroupMembers, JsonMembers};
 use meridian_node::node::Node;
@@ -33,7 +34,13 @@ const REPAIR_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Refuses a change that nodes of release 56a3658 would apply in another way.
 pub(crate) async fn require_newest_format(node: &Node) -> Result<(), HttpProblem> {
-    if node.broker.tracking.log_format.may_write_newest().await {
+    if node
+        .broker
+        .tracking
+        .log_format
+        .may_write(LogVersion::V6)
+        .await
+    {
         return Ok(());
     }
     Err(HttpProblem::unavailable(

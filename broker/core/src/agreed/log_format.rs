@@ -1,10 +1,10 @@
-//! Decides whether the log may hold entries that release 56a3658 cannot read.
+//! Decides whether the log may hold entries of a format that an earlier release cannot read.
 //!
 //! It may once all members can read them. They then agree on it, and a node of that release can no
 //! longer join. So a node can go back for as long as one member runs that release.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use meridian_proto::NodeId;
@@ -22,6 +22,14 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// when it connects.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// A format of the log. Each feature asks for the format that brought it, so a later format does
+/// not switch it off.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LogVersion {
+    /// Release 56a3658 cannot read it.
+    V6 = 6,
+}
+
 /// The format of the entries that this node writes.
 pub struct LogFormat {
     id: NodeId,
@@ -30,8 +38,8 @@ pub struct LogFormat {
     meta: Arc<Mutex<MetaState>>,
     transport: Transport,
     peers: Peers,
-    /// Whether all members are known to be ready. Once they are, they stay so.
-    are_ready: AtomicBool,
+    /// The newest version for which all members are known to be ready.
+    ready: AtomicU32,
 }
 
 impl LogFormat {
@@ -41,53 +49,50 @@ impl LogFormat {
         transport: Transport,
         peers: Peers,
     ) -> Self {
+        // The first message of each connection has the version that this node started with.
+        let ready = (storage.as_ref()).map_or(NEWEST_VERSION, Storage::version_written);
         LogFormat {
             id: transport.node(),
             storage,
             meta,
             transport,
             peers,
-            are_ready: AtomicBool::new(false),
+            ready: AtomicU32::new(ready),
         }
     }
 
-    /// Makes sure that the log may hold entries that only this release can read. Returns false
-    /// while a member of release 56a3658 is there, or cannot be asked.
-    pub async fn may_write_newest(&self) -> bool {
-        // The nodes of a simulation are of one release.
-        let Some(storage) = &self.storage else {
-            return true;
-        };
-        if self.are_ready.load(Ordering::Acquire) {
+    /// Makes sure that the log may hold entries of `version`. Returns false while a member cannot
+    /// read them, or cannot be asked.
+    pub async fn may_write(&self, version: LogVersion) -> bool {
+        if self.is_ready(version) {
             return true;
         }
-        let versions = storage.versions();
-        let others = self.others();
-        if self.may_have_older_release() {
-            tracing::debug!("A node may run release 56a3658: keeping the old log format");
+        let (others, number) = (self.others(), version as u32);
+        if !self.members_below(version).is_empty() || !self.be_ready_for(number) {
             return false;
         }
-        if let Err(error) = versions.raise(NEWEST_VERSION) {
-            tracing::warn!(error, "Could not record the new log format");
-            return false;
-        }
-        let announcements = others.iter().map(|member| self.announce_newest(*member));
+        let announcements = others.iter().map(|member| self.announce(*member, number));
         let are_ready = futures::future::join_all(announcements).await;
         if !are_ready.into_iter().all(|is_ready| is_ready) {
             return false;
         }
-        if !self.are_ready.swap(true, Ordering::AcqRel) {
+        if self.ready.fetch_max(number, Ordering::AcqRel) < number {
             tracing::info!(
-                version = NEWEST_VERSION,
-                "Switched to the new log format: nodes of release 56a3658 can no longer join"
+                version = number,
+                "Switched to the new log format: releases that cannot read it can no longer join"
             );
         }
         true
     }
 
-    /// Whether a node has begun the newest format, and all members are ready for it.
-    pub async fn has_newest_begun(&self) -> bool {
-        self.writes_newest() && self.may_write_newest().await
+    /// Whether a node has begun `version`, and all members are ready for it.
+    pub async fn has_begun(&self, version: LogVersion) -> bool {
+        self.writes(version) && self.may_write(version).await
+    }
+
+    /// Whether this node knows already that all members are ready for `version`.
+    pub fn is_ready(&self, version: LogVersion) -> bool {
+        self.ready.load(Ordering::Acquire) >= version as u32
     }
 
     fn others(&self) -> Vec<NodeId> {
@@ -96,31 +101,26 @@ impl LogFormat {
         members.filter(|member| *member != self.id).collect()
     }
 
-    /// Whether a member runs release 56a3658, or has not connected since the start.
-    pub fn may_have_older_release(&self) -> bool {
-        !self.older_members().is_empty()
-    }
-
-    /// The members that run release 56a3658, or have not connected since the start.
-    pub fn older_members(&self) -> Vec<NodeId> {
+    /// The members that cannot read `version`, or have not connected since the start.
+    pub fn members_below(&self, version: LogVersion) -> Vec<NodeId> {
         // Once this node writes the new format, all members have been asked, or learn it when they
         // connect.
-        let Some(storage) = self.storage.as_ref().filter(|_| !self.writes_newest()) else {
+        let Some(storage) = self.storage.as_ref().filter(|_| !self.writes(version)) else {
             return Vec::new();
         };
         let versions = storage.versions();
-        let is_older = |member: &NodeId| versions.read_by(*member) < Some(NEWEST_VERSION);
+        let is_older = |member: &NodeId| versions.read_by(*member) < Some(version as u32);
         self.others().into_iter().filter(is_older).collect()
     }
 
-    /// Whether the log may already hold such entries.
-    pub(crate) fn writes_newest(&self) -> bool {
+    /// Whether the log may already hold entries of `version`.
+    fn writes(&self, version: LogVersion) -> bool {
         let storage = self.storage.as_ref();
-        storage.is_none_or(|storage| storage.version_written() >= NEWEST_VERSION)
+        storage.is_none_or(|storage| storage.version_written() >= version as u32)
     }
 
-    async fn announce_newest(&self, member: NodeId) -> bool {
-        let request = request::Body::Version(NEWEST_VERSION);
+    async fn announce(&self, member: NodeId, version: u32) -> bool {
+        let request = request::Body::Version(version);
         match self.peers.ask(member, request, ANSWER_TIMEOUT).await {
             Ok(reply::Body::Done(is_done)) => is_done,
             // The first message of the member's next connection has the version.
@@ -133,7 +133,7 @@ impl LogFormat {
         }
     }
 
-    /// Prepares this node for `version`, which another member is about to write.
+    /// Prepares this node for `version`, which a member is about to write.
     pub fn be_ready_for(&self, version: u32) -> bool {
         let raised = self
             .storage

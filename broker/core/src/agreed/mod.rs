@@ -5,6 +5,6 @@ mod log_format;
 mod settings;
 mod sink_topics;
 
-pub use log_format::LogFormat;
+pub use log_format::{LogFormat, LogVersion};
 pub use settings::{Agreed, SharedSettings};
 pub use sink_topics::SinkTopics;

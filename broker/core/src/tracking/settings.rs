@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::{Tracking, fence_changes};
+use crate::agreed::LogVersion;
 use crate::router::ShardIndex;
 
 /// Interval between two checks of a shard, in addition to the checks after changes.
@@ -38,7 +39,7 @@ pub async fn run(
         let counts_messages = shard.state.lock().counts_messages();
         if !counts_messages
             && shard.leading.leads()
-            && !tracking.log_format.may_write_newest().await
+            && !tracking.log_format.may_write(LogVersion::V6).await
         {
             // A member of release 56a3658 judges by new positions only, and all replicas must get
             // the same result.

@@ -1,6 +1,7 @@
 //! Ends subscriptions: on UNSUBSCRIBE, when the rules no longer allow them, or when the areas of a
 //! client have too many devices.
 
+use meridian_core::agreed::LogVersion;
 use meridian_core::areas::too_many_devices;
 use meridian_core::router::text;
 use meridian_core::shards::CommandRefusal;
@@ -135,7 +136,12 @@ async fn forget(
             .iter()
             .map(|filter| filter.as_str().to_owned())
             .collect(),
-        revises: scope.broker.tracking.log_format.has_newest_begun().await,
+        revises: scope
+            .broker
+            .tracking
+            .log_format
+            .has_begun(LogVersion::V6)
+            .await,
     });
     let connection = link.connection_in_log();
     let home = scope.broker.shards.get(home);
