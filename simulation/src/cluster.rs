@@ -15,7 +15,7 @@ use meridian_auth::peer::{ClientOrigin, ListenerKind};
 use meridian_cluster::{Calls, ClusterOptions};
 use meridian_core::agreed::SharedSettings;
 use meridian_core::geo::{DeviceRegions, Encoding, InputPattern};
-use meridian_core::limits::LimitsConfig;
+use meridian_core::limits::{DefaultLimit, LimitsConfig};
 use meridian_core::session::SharedStrategy;
 use meridian_gateways::connection;
 use meridian_node::node::{Node, NodeOptions, RunIdentity};
@@ -406,7 +406,7 @@ impl Cluster {
             settings: shards,
             limits: LimitsConfig {
                 receive_maximum: u16::MAX,
-                max_inflight: 16,
+                max_inflight: DefaultLimit::given(16),
                 max_keep_alive: Duration::MAX,
                 max_session_expiry: Duration::MAX,
                 max_queued: 10_000,

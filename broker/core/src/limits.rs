@@ -23,6 +23,8 @@ pub const MAILBOX_LIMITS: MailboxLimits = MailboxLimits {
 pub const QUEUE_MESSAGES_MAX: u64 = 65_000;
 /// QoS 1 and 2 messages that wait because the client's receive maximum is reached.
 const OUTBOX_MESSAGES_MAX: usize = 100_000;
+/// Unacknowledged messages of one client, if the configuration has no limit.
+const WINDOW_MAX: u16 = 4096;
 /// Topic aliases of one client.
 const TOPIC_ALIASES_MAX: u16 = 64;
 /// The largest remaining length of a packet [MQTT-1.5.5].
@@ -39,8 +41,10 @@ keys! {
         /// The largest packet. The default holds the positions of a day, if there is one every
         /// 10 s. At most 32MB in a cluster.
         max_packet: u32 = Key::measured(&BYTES, 1024..=REMAINING_LENGTH_MAX).or("1MB").narrow(),
-        /// Messages to one client without acknowledgement.
-        max_inflight: u16 = Key::count(1..=65_535).or(32).narrow(),
+        /// Messages to one client without acknowledgement. Only an explicit value is a fixed limit.
+        /// Otherwise a client gets its Receive Maximum, or more while it keeps up, up to 4096.
+        max_inflight: DefaultLimit<u16> =
+            Key::count(1..=65_535).or(32).narrow().then(default_limit),
         /// Messages from one client without acknowledgement.
         receive_maximum: u16 = Key::count(1..=65_535).or(1000).narrow(),
         /// Messages that wait for a client while it is offline. For a connected client the limit is
@@ -113,6 +117,27 @@ keys! {
     }
 }
 
+/// A limit that applies more strictly if the configuration names it.
+#[derive(Debug, Clone, Copy)]
+pub struct DefaultLimit<T> {
+    pub value: T,
+    /// Whether the configuration has the key.
+    pub is_given: bool,
+}
+
+impl<T> DefaultLimit<T> {
+    /// A limit that the configuration names.
+    pub fn given(value: T) -> Self {
+        let is_given = true;
+        DefaultLimit { value, is_given }
+    }
+}
+
+fn default_limit<T>(reader: &mut SettingsReader, key: &str, value: T) -> DefaultLimit<T> {
+    let is_given = reader.is_given(key);
+    DefaultLimit { value, is_given }
+}
+
 /// A limit for each address of clients.
 #[derive(Debug, Clone, Copy)]
 pub struct PerAddress {
@@ -151,7 +176,11 @@ impl LimitsConfig {
         SessionLimits {
             connect_timeout: self.connect_timeout,
             receive_maximum: NonZeroU16::new(self.receive_maximum).unwrap_or(NonZeroU16::MIN),
-            max_inflight: self.max_inflight,
+            max_inflight: self.max_inflight.value,
+            window_max: match self.max_inflight.is_given {
+                true => self.max_inflight.value,
+                false => WINDOW_MAX,
+            },
             max_packet: self.max_packet,
             topic_alias_maximum: TOPIC_ALIASES_MAX,
             server_keep_alive_max_s: u16::try_from(keep_alive.as_secs()).unwrap_or(u16::MAX),

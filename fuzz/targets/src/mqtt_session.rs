@@ -43,6 +43,7 @@ fn limits() -> Arc<SessionLimits> {
         connect_timeout: Duration::from_secs(10),
         receive_maximum: NonZeroU16::new(4).expect("not 0"),
         max_inflight: 3,
+        window_max: 3,
         max_packet: 1024,
         topic_alias_maximum: 3,
         server_keep_alive_max_s: 300,

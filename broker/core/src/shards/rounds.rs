@@ -9,10 +9,6 @@
 //! Publishers that wait for each acknowledgement send less if it comes later, and nothing arrives
 //! during the wait. Rounds must not slow them down. So the rate is measured without rounds and then
 //! with them, again and again. A client that publishes alone, one message at a time, never waits.
-//!
-//! A subscriber gets one window of messages each time that its connection has a turn. Between small
-//! entries it has few turns, and falls behind. So a round lasts longer while a subscriber waits
-//! for its turns. A subscriber that is slow by itself delays no round.
 
 use std::time::{Duration, Instant};
 
@@ -23,10 +19,6 @@ use crate::session::ConnectionId;
 /// The wait for a round. Tokio's timers have steps of a millisecond, so the shortest wait ends at
 /// the next step, together with the waits of the other shards.
 pub(super) const ROUND_DELAY: Duration = Duration::from_micros(1);
-/// A round that has lasted this long waits for no subscriber.
-const ROUND_TIMEOUT: Duration = Duration::from_millis(8);
-/// Rounds wait for a subscriber this long after it has acknowledged a window of messages.
-const PROGRESS_TIMEOUT: Duration = Duration::from_millis(5);
 /// A publish that comes this long after the last entry does not wait.
 const REST_TIMEOUT: Duration = Duration::from_millis(3);
 /// So many commands do not wait for more: enough of them share the cost.
@@ -50,9 +42,6 @@ struct RoundsState {
     sample: Option<PublishSample>,
     /// When the last entry with publishes began, and the connection of its first publish.
     last: Option<(Instant, Option<ConnectionId>)>,
-    /// The last subscriber that acknowledged its window while more messages waited, and when it
-    /// did.
-    behind: Option<(Instant, ConnectionId)>,
 }
 
 #[derive(Debug, Default, Clone, Copy)]
@@ -86,27 +75,7 @@ impl Rounds {
             RoundsPhase::Trying { .. } | RoundsPhase::Kept { .. }
         );
         let is_recent = |(begun, _)| now.saturating_duration_since(begun) < REST_TIMEOUT;
-        let is_busy = state.last.is_some_and(is_recent) || state.has_subscriber_behind(now);
-        are_on && commands < MANY && is_busy
-    }
-
-    /// Whether so many `commands`, which have waited since `begun`, wait on for a subscriber.
-    pub(super) fn extends(&self, commands: usize, begun: Instant, now: Instant) -> bool {
-        commands < MANY
-            && now.saturating_duration_since(begun) < ROUND_TIMEOUT
-            && self.0.lock().has_subscriber_behind(now)
-    }
-
-    /// A subscriber had acknowledged its window before its connection had a turn, and more messages
-    /// wait for it.
-    pub fn subscriber_is_behind(&self, connection: ConnectionId, now: Instant) {
-        self.0.lock().behind = Some((now, connection));
-    }
-
-    /// No more messages wait for a subscriber that was behind.
-    pub fn subscriber_caught_up(&self, connection: ConnectionId) {
-        let mut state = self.0.lock();
-        state.behind.take_if(|(_, last)| *last == connection);
+        are_on && commands < MANY && state.last.is_some_and(is_recent)
     }
 
     /// Records an entry with `publishes`, the first of which came over the connection `first`.
@@ -128,13 +97,6 @@ impl Rounds {
             sample.concurrent += publishes;
         }
         state.sample = Some(sample);
-    }
-}
-
-impl RoundsState {
-    fn has_subscriber_behind(&self, now: Instant) -> bool {
-        let is_recent = |(at, _)| now.saturating_duration_since(at) < PROGRESS_TIMEOUT;
-        self.behind.is_some_and(is_recent)
     }
 }
 
@@ -217,27 +179,6 @@ mod tests {
         let four = |waits| (if waits { MS } else { MS / 3 }, 4, 1);
         let share = share_in_rounds(&rounds, &mut now, four);
         assert!(share > 0.0 && share < 0.06, "{share}");
-    }
-
-    #[test]
-    fn a_round_waits_for_a_limited_time_while_a_subscriber_works_off_its_messages() {
-        let (rounds, begun) = (Rounds::default(), Instant::now());
-        let [one, other] = [1, 2].map(ConnectionId::numbered);
-        assert!(!rounds.extends(1, begun, begun + MS));
-        rounds.subscriber_is_behind(one, begun);
-        rounds.subscriber_caught_up(other);
-        assert!(rounds.extends(1, begun, begun + MS));
-        assert!(!rounds.extends(MANY, begun, begun + MS));
-        assert!(
-            !rounds.extends(1, begun, begun + PROGRESS_TIMEOUT),
-            "it is slow"
-        );
-        let late = begun + ROUND_TIMEOUT;
-        rounds.subscriber_is_behind(one, late);
-        assert!(!rounds.extends(1, begun, late));
-        assert!(rounds.extends(1, late, late));
-        rounds.subscriber_caught_up(one);
-        assert!(!rounds.extends(1, late, late));
     }
 
     #[test]

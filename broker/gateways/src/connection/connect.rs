@@ -18,7 +18,6 @@ use tokio::sync::OwnedMutexGuard;
 
 use super::conversation::{Conversation, SessionParts};
 use super::packets::PacketStream;
-use super::queue::TAKEN_MAX;
 use super::read_limits::{ConnectionRates, ReadLimits};
 use super::refusals::{ConnectRefusal, Refusal};
 use super::rights::ClientContext;
@@ -43,10 +42,6 @@ pub(super) async fn connect(
     conversation.context.wants_explanations = wants_explanations != Some(false);
     conversation.tracer().trace_connect(&connect);
     let Err(refused) = admit(&connect, conversation, packets, &mut limits.rates).await else {
-        // Only a socket has a low-water mark.
-        if let (Some((_, parts)), Some(_)) = (conversation.parts(), packets.stream.socket()) {
-            limits.gathering.set_window(parts.window);
-        }
         return;
     };
     conversation.context.is_refused = true;
@@ -86,10 +81,6 @@ async fn admit(
     let opened = opening::open(broker, context, connect, &client_id).await;
     let (link, opened) = opened.map_err(|reason| Refusal::Session.with(reason))?;
     let mut parts = SessionParts::default();
-    let allowed = &broker.session_limits;
-    let window = allowed.flows_max(connect.properties.receive_maximum);
-    let window = u16::try_from(window.min(TAKEN_MAX)).unwrap_or(u16::MAX);
-    parts.window = window.min(allowed.max_inflight);
     parts.queue.more = link.handle.is_persistent();
     conversation.accepted = Some(Box::new((link, parts)));
     conversation.take_back().await;

@@ -12,7 +12,6 @@ use meridian_mqtt::reason::ReasonCode;
 use meridian_mqtt::session::{Session, WillAction};
 use rustls::pki_types::CertificateDer;
 
-use super::gathering::is_starved;
 use super::groups::SharedMessages;
 use super::link::AcceptedClient;
 use super::publish::ClientPublications;
@@ -41,10 +40,6 @@ pub(super) struct SessionParts {
     pub(super) subscriptions: ClientSubscriptions,
     pub(super) queue: QueueProgress,
     pub(super) shared: SharedMessages,
-    /// Messages that the client may have without acknowledging them.
-    pub(super) window: u16,
-    /// Whether the rounds of this node were told that the client is behind.
-    has_reported: bool,
 }
 
 /// How a connection ended.
@@ -86,28 +81,6 @@ impl Conversation {
         if let Some(counted) = &self.context.counted {
             let (messages, bytes) = sent.messages_and_bytes();
             counted.meter().sent_batch(messages, bytes);
-        }
-    }
-
-    /// Whether messages for the client wait for its acknowledgements.
-    pub(super) fn is_behind(&self) -> bool {
-        let parts = self.accepted.as_deref();
-        self.session.waiting().0 > 0 || parts.is_some_and(|(_, parts)| parts.queue.more)
-    }
-
-    /// Tells the rounds of this node whether the client waits for the broker, after a read with
-    /// `pubacks`.
-    pub(super) fn report_progress(&mut self, pubacks: u16, now: Instant) {
-        let is_behind = self.is_behind();
-        let Some((link, parts)) = self.accepted.as_deref_mut() else {
-            return;
-        };
-        let rounds = &self.broker.shards.get(link.home).rounds;
-        if is_behind && is_starved(pubacks, parts.window) {
-            parts.has_reported = true;
-            rounds.subscriber_is_behind(link.connection, now);
-        } else if !is_behind && std::mem::take(&mut parts.has_reported) {
-            rounds.subscriber_caught_up(link.connection);
         }
     }
 

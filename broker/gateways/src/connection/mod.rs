@@ -28,7 +28,6 @@ mod encoding;
 mod events;
 mod feed;
 mod frequency;
-mod gathering;
 mod groups;
 mod link;
 mod lookups;
@@ -164,9 +163,6 @@ impl<S: ClientStream> Connection<S> {
                     let counts = self.decode().await;
                     let now = runtime::now();
                     self.limits.read(&self.packets, counts, now);
-                    if counts.pubacks > 0 {
-                        self.conversation.report_progress(counts.pubacks, now);
-                    }
                     // A client that always has more to read never comes to its alarm.
                     self.conversation.end_if_expired(now);
                 }
@@ -243,13 +239,7 @@ impl<S: ClientStream> Connection<S> {
     /// be read from again.
     fn timeout(&mut self, now: Instant) -> bool {
         let conversation = &mut self.conversation;
-        let was_gathering = self.limits.gathering.until().is_some();
-        self.limits
-            .end_pauses(&self.packets, conversation.is_behind(), now);
-        if was_gathering {
-            // A ping may lie unread below the low-water mark, however long this task has stalled.
-            conversation.session.listened(now);
-        }
+        self.limits.end_pause(&self.packets, now);
         if conversation.end_if_expired(now) {
             return false;
         }

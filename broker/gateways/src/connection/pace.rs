@@ -44,17 +44,10 @@ pub(super) struct PacketCounts {
     pub(super) unanswered: u16,
     /// All other packets.
     pub(super) others: u16,
-    /// The PUBACKs among the other packets.
-    pub(super) pubacks: u16,
-    /// Whether there was a publication, of any QoS.
-    pub(super) has_publish: bool,
 }
 
 impl PacketCounts {
     pub(super) fn add(&mut self, packet: &Packet) {
-        let is_puback = matches!(packet, Packet::PubAck(_));
-        self.pubacks = self.pubacks.saturating_add(is_puback.into());
-        self.has_publish |= matches!(packet, Packet::Publish(_));
         let is_unanswered =
             matches!(packet, Packet::Publish(publish) if publish.qos == QoS::AtMostOnce);
         let count = if is_unanswered {
@@ -192,8 +185,6 @@ mod tests {
     const ONE: PacketCounts = PacketCounts {
         unanswered: 1,
         others: 0,
-        pubacks: 0,
-        has_publish: true,
     };
 
     fn streak(counts: PacketCounts, between: Duration) -> ReadPace {

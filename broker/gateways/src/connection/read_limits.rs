@@ -1,6 +1,5 @@
 //! The reasons to read nothing from a client for a while: it publishes too fast, it publishes
-//! without pause (`pace`), it acknowledges without pause (`gathering`), or it does not take its
-//! data (`stuck`).
+//! without pause (`pace`), or it does not take its data (`stuck`).
 
 use std::time::{Duration, Instant};
 
@@ -15,7 +14,6 @@ use meridian_mqtt::reason::ReasonCode;
 use meridian_mqtt::session::Session;
 use tokio::sync::oneshot;
 
-use super::gathering::AckGathering;
 use super::link::AcceptedClient;
 use super::pace::{PacketCounts, ReadPace};
 use super::packets::PacketStream;
@@ -70,7 +68,6 @@ impl ConnectionRates {
 pub(super) struct ReadLimits {
     pub(super) rates: ConnectionRates,
     pace: ReadPace,
-    pub(super) gathering: AckGathering,
     /// Set while the client does not take the data that it is sent.
     stuck: Option<Stuck>,
 }
@@ -80,7 +77,6 @@ impl ReadLimits {
         ReadLimits {
             rates: ConnectionRates::default(),
             pace: ReadPace::new(now),
-            gathering: AckGathering::new(now),
             stuck: None,
         }
     }
@@ -102,24 +98,12 @@ impl ReadLimits {
         counts: PacketCounts,
         now: Instant,
     ) {
-        self.change(packets, |limits| {
-            limits.pace.read(counts, now);
-            limits.gathering.read(counts, now);
-        });
+        self.change(packets, |limits| limits.pace.read(counts, now));
     }
 
-    /// Ends the pauses whose time is over. `is_behind`: messages for the client wait for its
-    /// acknowledgements.
-    pub(super) fn end_pauses(
-        &mut self,
-        packets: &PacketStream<impl ClientStream>,
-        is_behind: bool,
-        now: Instant,
-    ) {
-        self.change(packets, |limits| {
-            limits.pace.release(now);
-            limits.gathering.release(is_behind, now);
-        });
+    /// Ends a pause whose time is over.
+    pub(super) fn end_pause(&mut self, packets: &PacketStream<impl ClientStream>, now: Instant) {
+        self.change(packets, |limits| limits.pace.release(now));
     }
 
     /// Makes a change, and keeps the low-water mark of the socket in step with it.
@@ -132,8 +116,7 @@ impl ReadLimits {
     }
 
     fn low_water_bytes(&self) -> usize {
-        let raised = self.pace.low_water_bytes();
-        raised.or(self.gathering.low_water_bytes()).unwrap_or(1)
+        self.pace.low_water_bytes().unwrap_or(1)
     }
 
     /// The first deadline of the limits and the session. An idle client without a keep alive has
@@ -144,7 +127,7 @@ impl ReadLimits {
         let is_stuck = self.stuck.is_some();
         let next = held.or_else(|| session.poll_timeout().filter(|_| !is_stuck));
         let next_poll = is_stuck.then(|| runtime::now() + STUCK_POLL_INTERVAL);
-        [next, self.pace.until(), self.gathering.until(), next_poll]
+        [next, self.pace.until(), next_poll]
             .into_iter()
             .flatten()
             .min()
@@ -220,10 +203,9 @@ impl ReadLimits {
         if self.is_held() {
             return;
         }
-        self.change(packets, |limits| limits.gathering.stop());
         if let Some(until) = self.pace.until() {
             runtime::sleep_until(until).await;
-            self.end_pauses(packets, false, until.max(runtime::now()));
+            self.end_pause(packets, until.max(runtime::now()));
         } else if packets.has_unread() {
             tokio::task::yield_now().await;
         } else {

@@ -9,6 +9,7 @@
 //! - `inbound`: publications of the client: flows, the server's receive maximum, the order of the
 //!   answers.
 //! - `outbound`: messages to the client: its receive maximum, packet identifiers, repeated sending.
+//! - `window`: how many of these messages may be without an answer.
 //! - `codes`: reason codes that each packet may have. `topic_alias`: both directions.
 //! - `delivery`, `output`: input from the shell, and actions for it.
 //!
@@ -23,6 +24,7 @@ mod inbound;
 mod outbound;
 mod output;
 mod topic_alias;
+mod window;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::num::NonZeroU16;
@@ -41,6 +43,10 @@ use crate::packet::{
 use crate::reason::ReasonCode;
 use crate::text::Text;
 
+/// A client may have more open flows than its window, so that the next messages are sent while
+/// flows with a PUBREC wait until their receipts are committed.
+const FLOWS_PER_WINDOW: usize = 4;
+
 /// Limits of the server for one client.
 #[derive(Debug, Clone)]
 pub struct SessionLimits {
@@ -48,9 +54,11 @@ pub struct SessionLimits {
     pub connect_timeout: Duration,
     /// Maximum number of unfinished QoS 1 and 2 publications of the client.
     pub receive_maximum: NonZeroU16,
-    /// Maximum number of messages to the client without PUBACK or PUBREC. The client may ask for
-    /// less.
+    /// Number of messages without PUBACK or PUBREC that a client gets at first, unless it states a
+    /// Receive Maximum. At least 1.
     pub max_inflight: u16,
+    /// Maximum number of such messages for any client. At least `max_inflight`.
+    pub window_max: u16,
     /// Maximum size of a packet, bytes.
     pub max_packet: u32,
     /// Maximum number of topic aliases that a client may set.
@@ -66,13 +74,10 @@ pub struct SessionLimits {
 
 impl SessionLimits {
     /// Maximum number of open QoS 1 and 2 flows towards a client that asks for `receive_maximum`.
-    ///
-    /// More than [`SessionLimits::max_inflight`], so that the next messages are sent while flows
-    /// with a PUBREC wait until their receipts are committed.
     #[must_use]
     pub fn flows_max(&self, receive_maximum: Option<NonZeroU16>) -> usize {
         let requested = receive_maximum.map_or(u16::MAX, NonZeroU16::get);
-        usize::from(requested.min(self.max_inflight.max(1).saturating_mul(4)))
+        usize::from(requested).min(FLOWS_PER_WINDOW * usize::from(self.window_max))
     }
 }
 
@@ -435,6 +440,12 @@ impl Session {
     #[must_use]
     pub fn waiting(&self) -> (usize, usize) {
         self.outbound.waiting()
+    }
+
+    /// Number of messages that the client may have now without answering them.
+    #[must_use]
+    pub fn window(&self) -> usize {
+        self.outbound.window.size()
     }
 
     /// Handles of waiting messages that no connection has sent.

@@ -8,7 +8,8 @@ use bytes::BytesMut;
 
 use super::delivery::is_kept;
 use super::topic_alias::ToClient;
-use super::{Delivery, Dropped, Output, Resume, SessionLimits};
+use super::window::SendWindow;
+use super::{Delivery, Dropped, FLOWS_PER_WINDOW, Output, Resume, SessionLimits};
 use crate::codec::{PACKET_BYTES_MAX, PublishHeader, encode_publish_header};
 use crate::packet::{
     Ack, ConnectProperties, Packet, PacketId, Publish, PublishProperties, QoS, Version,
@@ -61,8 +62,8 @@ pub(super) struct Outbound {
     version: Version,
     /// Maximum number of open flows.
     flows_max: usize,
-    /// Maximum number of flows whose PUBLISH has no answer.
-    unanswered_max: usize,
+    /// Limits the flows whose PUBLISH has no answer.
+    pub(super) window: SendWindow,
     unanswered: usize,
     waiting_max: usize,
     packet_bytes_max: u32,
@@ -86,7 +87,7 @@ impl Outbound {
         Outbound {
             version,
             flows_max: limits.flows_max(properties.receive_maximum),
-            unanswered_max: usize::from(limits.max_inflight.max(1)),
+            window: SendWindow::new(limits, properties.receive_maximum),
             unanswered: 0,
             waiting_max: limits.outbox_messages_max,
             packet_bytes_max: properties.maximum_packet_size.unwrap_or(PACKET_BYTES_MAX),
@@ -211,14 +212,16 @@ impl Outbound {
     /// A message of a replicated queue has its identifier from there. If another message still uses
     /// that identifier, the new one waits.
     pub(super) fn pump(&mut self, now: Instant, outputs: &mut VecDeque<Output>) {
-        while self.flows.len() < self.flows_max
+        self.window.adapt(self.unanswered + self.waiting.len(), now);
+        let flows_max = self.flows_max.min(FLOWS_PER_WINDOW * self.window.size());
+        while self.flows.len() < flows_max
             && let Some(next) = self.waiting.pop_front_if(|next| {
                 let is_free = |id| {
                     let flow = self.flows.get(&id);
                     flow.is_none_or(|flow| flow.stage == OutboundStage::Overtaken)
                 };
                 let has_turn = matches!(next, WaitingPublish::Release { .. })
-                    || self.unanswered < self.unanswered_max;
+                    || self.unanswered < self.window.size();
                 has_turn && next.packet_id().is_none_or(is_free)
             })
         {
@@ -434,6 +437,7 @@ impl Outbound {
             return;
         };
         self.unanswered -= usize::from(flow.stage == OutboundStage::Sent);
+        self.window.count_answer();
         if flow.stage == OutboundStage::Overtaken {
             return;
         }
@@ -489,7 +493,7 @@ impl Outbound {
             "the client's receive maximum holds"
         );
         assert!(
-            self.unanswered <= self.unanswered_max,
+            self.unanswered <= self.window.size_max(),
             "no more is sent than may wait for an answer"
         );
         // A long queue is checked only at some lengths: otherwise slow tests would take quadratic

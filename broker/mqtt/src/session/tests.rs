@@ -12,11 +12,12 @@ use super::*;
 use crate::packet::{Connect, Publish, PublishProperties, Subscribe, Subscription, Unsubscribe};
 use crate::topic::{TopicFilter, TopicName};
 
-fn limits() -> Arc<SessionLimits> {
+pub(super) fn limits() -> Arc<SessionLimits> {
     Arc::new(SessionLimits {
         connect_timeout: Duration::from_secs(10),
         receive_maximum: NonZeroU16::new(2).unwrap(),
         max_inflight: 2,
+        window_max: 2,
         max_packet: 65_536,
         topic_alias_maximum: 4,
         server_keep_alive_max_s: 300,

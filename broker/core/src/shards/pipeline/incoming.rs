@@ -72,13 +72,9 @@ impl IncomingCommands {
         if self.wait_for_tick(leader).await {
             return true;
         }
-        let begun = runtime::now();
-        let mut is_delayed = self.may_wait() && self.rounds.delays(self.proposals.len(), begun);
-        while is_delayed {
+        if self.may_wait() && self.rounds.delays(self.proposals.len(), runtime::now()) {
             runtime::sleep(ROUND_DELAY).await;
             self.fill_up_to(COMMANDS_MAX);
-            let (count, now) = (self.proposals.len(), runtime::now());
-            is_delayed = self.may_wait() && self.rounds.extends(count, begun, now);
         }
         true
     }
