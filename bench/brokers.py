@@ -30,7 +30,7 @@ START_TIMEOUT_S = 60
 PASSWORD = "correct horse"
 # Time in which the leaders of a new cluster spread over its nodes.
 SETTLE_S = 5
-# Messages that a subscriber may have without acknowledging them: Meridian's default.
+# Messages that a subscriber of another broker may have without acknowledging them.
 WINDOW = 32
 NODE = """
 [node]
@@ -42,15 +42,13 @@ bind = "127.0.0.1:{port}"
 bind = "127.0.0.1:{http}"
 """
 # No broker may drop messages because a queue is full, or limit a rate: the work is compared, and
-# not the limits.
+# not the limits. Meridian's queues need no setting for that.
 MERIDIAN = NODE + """
 [auth]
 allow_anonymous = true
 [limits]
 publish_rate = "off"
 device_rate = "off"
-max_inflight = {window}
-max_queued = 65000
 """
 CLUSTER = """
 [cluster]
@@ -195,7 +193,7 @@ def servers(ports: list[int], http_ports: list[int]) -> Iterator[Servers]:
 
 
 @contextlib.contextmanager
-def meridian(program: pathlib.Path, nodes: int = 1, window: int = WINDOW, settings: str = "",
+def meridian(program: pathlib.Path, nodes: int = 1, window: int | None = None, settings: str = "",
              environment: dict[str, str] | None = None) -> Iterator[Servers]:
     """`settings`: further sections of the file of each node."""
     ports = free_ports(3 * nodes)
@@ -205,7 +203,9 @@ def meridian(program: pathlib.Path, nodes: int = 1, window: int = WINDOW, settin
     with servers(ports[:nodes], ports[nodes:2 * nodes]) as started:
         for node in range(nodes):
             text = MERIDIAN.format(id=node + 1, folder=started.folder, port=started.ports[node],
-                                   http=started.http_ports[node], window=window)
+                                   http=started.http_ports[node])
+            if window is not None:
+                text += f"max_inflight = {window}\n"
             if nodes > 1:
                 text += CLUSTER.format(own=seeds[node], seeds=json.dumps(seeds), first=seeds[0])
             started.start([program, "serve", "-c"], text + settings, environment)
@@ -215,12 +215,12 @@ def meridian(program: pathlib.Path, nodes: int = 1, window: int = WINDOW, settin
 
 
 @contextlib.contextmanager
-def peer(name: str, program: pathlib.Path, window: int) -> Iterator[Servers]:
+def peer(name: str, program: pathlib.Path, window: int | None) -> Iterator[Servers]:
     option, settings = PEERS[name]
     [port] = free_ports(1)
     with servers([port], []) as started:
         # FlashMQ keeps a lock in the home folder.
-        started.start([program, option], settings.format(port=port, window=window),
+        started.start([program, option], settings.format(port=port, window=window or WINDOW),
                       {"HOME": str(started.folder)})
         started.wait_until(lambda: socket.create_connection(("127.0.0.1", port)).close())
         yield started

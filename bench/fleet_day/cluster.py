@@ -103,9 +103,13 @@ class Cluster:
     def usage(self) -> tuple[float, float]:
         """CPU seconds of all brokers so far, and the resident megabytes of the largest one."""
         processes = [self.servers.processes[node] for node in self.running()]
-        pages = max((int(stat(process)[21]) for process in processes), default=0)
         return (self.ended_cpu_s + sum(map(cpu_seconds, processes)),
-                pages * os.sysconf("SC_PAGE_SIZE") / 1e6)
+                max(self.megabytes(), default=0))
+
+    def megabytes(self) -> list[float]:
+        """The resident memory of each running broker."""
+        return [int(stat(self.servers.processes[node])[21]) * os.sysconf("SC_PAGE_SIZE") / 1e6
+                for node in self.running()]
 
     def metric(self, name: str) -> dict[int, float]:
         """The sum of the series whose names begin like this, by the process id of each node."""
@@ -163,8 +167,8 @@ def fences() -> object:
 
 
 @contextlib.contextmanager
-def meridian(program: pathlib.Path, nodes: int, login: str, devices: int,
-             settings: str) -> Iterator[Cluster]:
+def meridian(program: pathlib.Path, nodes: int, login: str, clients: list[str], settings: str,
+             light_node: int | None) -> Iterator[Cluster]:
     """`settings`: further sections of the file of each node."""
     ports = free_ports(4 * nodes)
     seeds = [f"127.0.0.1:{port}" for port in ports[3 * nodes:]]
@@ -173,8 +177,7 @@ def meridian(program: pathlib.Path, nodes: int, login: str, devices: int,
         write_certificates(folder)
         auth, client_ca = "allow_anonymous = true", ""
         if login == "password":
-            names = ["consumer", *(f"dev-{number}" for number in range(devices))]
-            brokers.write_users(program, folder / "users.toml", names)
+            brokers.write_users(program, folder / "users.toml", clients)
             auth = f'users_file = "{folder}/users.toml"'
         elif login == "certificate":
             # All devices show the same certificate, so it must not name their user.
@@ -184,6 +187,8 @@ def meridian(program: pathlib.Path, nodes: int, login: str, devices: int,
                                http=ports[nodes + node], port=ports[2 * nodes + node],
                                client_ca=client_ca,
                                regions=json.dumps([f"r{number}" for number in range(REGIONS)]))
+            if node == light_node:
+                text = text.replace("[node]", '[node]\ncopies = "sessions"')
             if nodes > 1:
                 text += brokers.CLUSTER.format(own=seeds[node], seeds=json.dumps(seeds),
                                                first=seeds[0])

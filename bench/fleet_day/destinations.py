@@ -2,7 +2,7 @@
 
 import json
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 import kafka
 import postgres
@@ -49,3 +49,18 @@ def compare(name: str, acknowledged: set[int], read: Callable[[], set[int]]) -> 
             break
     print(f"- {name}: {missing:,} of {len(acknowledged):,} acknowledged positions are missing")
     return missing == 0 < len(acknowledged)
+
+
+def check_order(arrivals: Sequence[int]) -> bool:
+    """Prints how many positions first came after a newer one of their device, and the repeats,
+    which QoS 1 allows. Returns whether all were in order."""
+    first_arrivals = dict.fromkeys(arrivals)
+    newest: dict[int, int] = {}
+    out_of_order = 0
+    for key in first_arrivals:
+        device = key >> TIME_BITS
+        newest[device] = max(key, newest.get(device, key))
+        out_of_order += key < newest[device]
+    print(f"- consumer: {out_of_order:,} first arrivals are out of order for their device; "
+          f"{len(arrivals) - len(first_arrivals):,} repeats")
+    return out_of_order == 0

@@ -9,12 +9,35 @@ import pathlib
 import subprocess
 import sys
 import threading
-from collections.abc import Iterator
+import time
+from collections.abc import Iterator, Sequence
 
 from fleet_day.cluster import Cluster, cpu_seconds
 
 # Devices of one process. Many systems allow a process no more than 20,000 files.
 DEVICES_MAX = 17_000
+SUBSCRIBE_TIMEOUT_S = 60
+# Size of a position in a file of `meridian-bench fleet-day --record`.
+POSITION_BYTES = 8
+
+
+@dataclasses.dataclass
+class Consumer:
+    """Persistent sessions in one process, so that one file has the order of all their arrivals."""
+
+    filters: list[str]
+    # The size of the shared subscription. None: one session with ordinary subscriptions.
+    members: int | None
+    # The broker to which the sessions connect at first, and after a stop.
+    node: int = 0
+
+    def names(self) -> list[str]:
+        return [f"consumer-{number}" for number in range(self.members or 1)]
+
+    def options(self) -> list[str]:
+        prefix = "$share/fleet/" if self.members else ""
+        return ["--consume", ",".join(prefix + one for one in self.filters),
+                "--members", str(self.members or 1)]
 
 
 @dataclasses.dataclass
@@ -46,7 +69,8 @@ class Figures:
 class Load:
     """The devices and the consumer."""
 
-    def __init__(self) -> None:
+    def __init__(self, received_file: pathlib.Path) -> None:
+        self.received_file = received_file
         self.processes: list[subprocess.Popen[str]] = []
         self.online: dict[int, int] = {}
         self.acknowledged_files: list[pathlib.Path] = []
@@ -73,6 +97,21 @@ class Load:
         for process in self.processes:
             print(order, file=process.stdin, flush=True)
 
+    def order_consumer(self, order: str) -> None:
+        """Leaves out the devices, because each order wakes all of them."""
+        print(order, file=self.processes[0].stdin, flush=True)
+
+    def wait_for_subscriptions(self, count: int) -> None:
+        deadline = time.monotonic() + SUBSCRIBE_TIMEOUT_S
+        while (count := count - self.take()[1].counts["subscribed"]) > 0:
+            if time.monotonic() > deadline:
+                sys.exit("the consumer could not subscribe")
+            time.sleep(0.05)
+
+    def received(self) -> int:
+        """The positions that the consumer has got so far, with repeats."""
+        return self.received_file.stat().st_size // POSITION_BYTES
+
     def take(self) -> tuple[int, Figures]:
         """The devices that are connected now, and the figures since the last call."""
         if any(process.poll() is not None for process in self.processes):
@@ -85,22 +124,31 @@ class Load:
         return sum(map(cpu_seconds, self.processes))
 
 
+def arrivals(file: pathlib.Path) -> Sequence[int]:
+    """The positions in a file of `meridian-bench fleet-day --record`, in their order."""
+    return array.array("Q", file.read_bytes())
+
+
 def recorded(files: list[pathlib.Path]) -> set[int]:
-    """The positions in files of `meridian-bench fleet-day --record`."""
-    return {key for file in files for key in array.array("Q", file.read_bytes())}
+    return {key for file in files for key in arrivals(file)}
 
 
 @contextlib.contextmanager
-def running(command: list[str], cluster: Cluster, devices: int, filters: str) -> Iterator[Load]:
-    """Runs `devices`, and a consumer if there are `filters`. `command` has the common options."""
-    load, servers = Load(), cluster.servers
-    addresses = ",".join(f"127.0.0.1:{port}" for port in servers.ports)
-    command = [*servers.pinned(1), *command, "--brokers", addresses,
-               "--tls-ca", str(servers.folder / "broker.pem")]
+def running(command: list[str], cluster: Cluster, devices: int,
+            consumer: Consumer | None) -> Iterator[Load]:
+    """`command` has the options that the devices and the consumer have in common."""
+    servers = cluster.servers
+    load = Load(servers.folder / "received")
+    addresses = [f"127.0.0.1:{port}" for port in servers.ports]
+    command = [*servers.pinned(1), *command, "--tls-ca", str(servers.folder / "broker.pem")]
     try:
-        if filters:
-            record = servers.folder / "received"
-            load.start([*command, "--consume", filters, "--record", str(record)])
+        if consumer:
+            in_turn = addresses[consumer.node:] + addresses[:consumer.node]
+            load.start([*command, *consumer.options(), "--brokers", ",".join(in_turn),
+                        "--record", str(load.received_file)])
+            # A position from before the subscription would count as missing.
+            load.wait_for_subscriptions(len(consumer.names()) * len(consumer.filters))
+        command += ["--brokers", ",".join(addresses)]
         processes = -(-devices // DEVICES_MAX)
         for number in range(processes):
             first, end = number * devices // processes, (number + 1) * devices // processes

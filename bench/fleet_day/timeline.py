@@ -13,6 +13,7 @@ from fleet_day.load import Figures, Load
 
 # Seconds between two lines of progress.
 PROGRESS_S = 10
+POLL_S = 0.01
 CHART_COLUMNS, BARS = 80, " ▁▂▃▄▅▆▇█"
 OFFLINE_ALERTS = 'meridian_alerts_total{type="deviceOffline"}'
 OVERLOADED = 'meridian_problems{code="overloaded"}'
@@ -75,11 +76,24 @@ class Timeline:
                   f"{span.cpu_s / span.seconds:.2f} cores, {megabytes:,.0f} MB",
                   file=sys.stderr, flush=True)
 
+    def seconds_to_sample(self) -> float:
+        # The devices report each second, so samples in the middle of a second get one report.
+        return 1 - (time.monotonic() - self.begun - 0.5) % 1
+
+    def poll(self, seconds: int, is_over: Callable[[], bool]) -> None:
+        """Like `wait`, but also ends between two samples."""
+        for _ in range(seconds):
+            due = time.monotonic() + self.seconds_to_sample()
+            while time.monotonic() < due:
+                if is_over():
+                    return
+                time.sleep(POLL_S)
+            self.sample()
+
     def wait(self, seconds: float, is_over: Callable[[Span], bool] = lambda _: False) -> None:
         """Samples for `seconds`, or until a sample ends the wait."""
         for _ in range(round(seconds)):
-            # The load reports each second, so samples in the middle of a second get one report.
-            time.sleep(1 - (time.monotonic() - self.begun - 0.5) % 1)
+            time.sleep(self.seconds_to_sample())
             self.sample()
             if is_over(self.samples[-1]):
                 return
@@ -95,6 +109,7 @@ class Timeline:
         span = joined(self.samples[first:])
         alerts = self.cluster.metric(OFFLINE_ALERTS).items()
         counts = {"connections ended by a broker": span.figures.counts["ended"],
+                  "connections of the consumer ended": span.figures.counts["consumer_ended"],
                   "failed attempts to connect": span.figures.counts["refused"],
                   "changes of leaders": self.cluster.terms() - terms,
                   "`deviceOffline`": sum(count - offline.get(pid, 0) for pid, count in alerts),

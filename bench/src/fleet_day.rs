@@ -1,7 +1,7 @@
 //! The load of `bench/fleet-day`: trackers that behave like real ones, or their consumer.
 //!
 //! The process runs until its standard input ends. It reads [orders](plan::Plan::follow) from
-//! there, and prints the [figures](tally::Tally) of each second as one line of JSON.
+//! there, and prints the [figures](tally::Tally) since its last report as one line of JSON.
 
 mod consumer;
 mod plan;
@@ -26,6 +26,10 @@ use crate::tls::Tls;
 
 /// Time limit for a connection, from its first packet to CONNACK.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+/// Time between two reports of the devices.
+const DEVICES_REPORT_INTERVAL: Duration = Duration::from_secs(1);
+/// The consumer reports more often, because it may read its whole backlog within a second.
+const CONSUMER_REPORT_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Options of one process of the fleet.
 #[derive(Debug, Clone, Args)]
@@ -45,6 +49,9 @@ pub(crate) struct FleetOptions {
     /// Runs the consumer of these topic filters, separated by commas, instead of devices.
     #[arg(long, value_delimiter = ',')]
     consume: Vec<String>,
+    /// Sessions of the consumer. Each subscribes to all of its topic filters.
+    #[arg(long, default_value_t = 1)]
+    members: u32,
     /// Number of the first device.
     #[arg(long, default_value_t = 0)]
     first: u32,
@@ -115,17 +122,21 @@ pub(crate) fn run(options: &FleetOptions) -> io::Result<()> {
     });
     let mut builder = tokio::runtime::Builder::new_current_thread();
     builder.enable_all().build()?.block_on(async {
-        if options.consume.is_empty() {
+        let interval = if options.consume.is_empty() {
             for number in options.first..options.first + options.devices {
                 tokio::spawn(tracker::run(Arc::clone(&fleet), number, plan.clone()));
             }
+            DEVICES_REPORT_INTERVAL
         } else {
-            tokio::spawn(consumer::run(Arc::clone(&fleet)));
-        }
-        let mut seconds = tokio::time::interval(Duration::from_secs(1));
+            for member in 0..options.members {
+                tokio::spawn(consumer::run(Arc::clone(&fleet), member, plan.clone()));
+            }
+            CONSUMER_REPORT_INTERVAL
+        };
+        let mut reports = tokio::time::interval(interval);
         while !reader.is_finished() {
-            seconds.tick().await;
-            writeln!(io::stdout(), "{}", fleet.tally.take_second()?)?;
+            reports.tick().await;
+            writeln!(io::stdout(), "{}", fleet.tally.take_report()?)?;
         }
         io::Result::Ok(())
     })?;

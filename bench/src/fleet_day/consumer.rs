@@ -1,4 +1,4 @@
-//! The consumer of the fleet: one persistent session that reads positions and alerts at QoS 1.
+//! The consumer of the fleet: persistent sessions that read positions and alerts at QoS 1.
 
 use std::io;
 use std::sync::Arc;
@@ -7,8 +7,10 @@ use std::time::Duration;
 use mqttbytes::QoS;
 use mqttbytes::v4::{Packet, PubAck, Publish, SubscribeReasonCode};
 use serde::Deserialize;
+use tokio::sync::watch;
 
 use super::Fleet;
+use super::plan::Plan;
 use crate::client::Client;
 
 /// Pause before the consumer tries the next node.
@@ -20,13 +22,31 @@ struct Timed {
     ts: u64,
 }
 
-/// Runs the consumer for ever.
-pub(super) async fn run(fleet: Arc<Fleet>) {
-    for broker in fleet.options.brokers.iter().cycle() {
-        if let Ok(client) = Box::pin(fleet.connect("consumer", 0, *broker)).await
-            && consume(&fleet, client).await.is_err()
-        {
-            fleet.tally.count("consumer_ended");
+/// Runs one session of the consumer, except while the plan stops it.
+pub(super) async fn run(fleet: Arc<Fleet>, member: u32, mut plan: watch::Receiver<Plan>) {
+    let name = format!("consumer-{member}");
+    while plan.wait_for(|now| !now.is_consumer_stopped).await.is_ok() {
+        let stopped = async { plan.wait_for(|now| now.is_consumer_stopped).await.is_ok() };
+        tokio::select! {
+            () = stay_connected(&fleet, &name) => {}
+            has_orders = stopped => if !has_orders { return },
+        }
+    }
+}
+
+/// The first connection is always to the first broker, so that the benchmark knows which to kill.
+async fn stay_connected(fleet: &Fleet, name: &str) {
+    let brokers = &fleet.options.brokers;
+    let (mut node, mut was_connected) = (0, false);
+    loop {
+        if let Ok(client) = Box::pin(fleet.connect(name, 0, brokers[node])).await {
+            was_connected = true;
+            if consume(fleet, client).await.is_err() {
+                fleet.tally.count("consumer_ended");
+            }
+        }
+        if was_connected {
+            node = (node + 1) % brokers.len();
         }
         tokio::time::sleep(RECONNECT_DELAY).await;
     }
@@ -45,7 +65,9 @@ async fn consume(fleet: &Fleet, mut client: Client) -> io::Result<()> {
                     record(fleet, &publish)?;
                     client.acknowledge(&Packet::PubAck(PubAck::new(publish.pkid)))?;
                 }
-                Packet::SubAck(ack) if ack.return_codes != [SubscribeReasonCode::Failure] => {}
+                Packet::SubAck(ack) if ack.return_codes != [SubscribeReasonCode::Failure] => {
+                    fleet.tally.count("subscribed");
+                }
                 other => return Err(io::Error::other(format!("unexpected {other:?}"))),
             }
         }

@@ -1,9 +1,9 @@
-//! The present orders for the trackers.
+//! The present orders for the trackers and the consumer.
 
 use std::io;
 use std::time::Duration;
 
-/// The present orders for the trackers.
+/// The present orders for the trackers and the consumer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Plan {
     /// Time between two positions of a device.
@@ -12,6 +12,8 @@ pub(super) struct Plan {
     has_outage: bool,
     /// The devices take no new positions, and still send those that they have.
     pub(super) is_parked: bool,
+    /// The consumer has no connection.
+    pub(super) is_consumer_stopped: bool,
 }
 
 impl Plan {
@@ -20,10 +22,12 @@ impl Plan {
             interval,
             has_outage: false,
             is_parked: false,
+            is_consumer_stopped: false,
         }
     }
 
-    /// The plan after an order: `interval MILLISECONDS`, `outage`, `network` or `park`.
+    /// The plan after an order: `interval MILLISECONDS`, `outage`, `network` or `park` for the
+    /// trackers, `stop` or `resume` for the consumer.
     pub(super) fn follow(mut self, order: &str) -> io::Result<Self> {
         let interval_ms = order.strip_prefix("interval ").map(str::parse::<u64>);
         match (order, interval_ms) {
@@ -31,9 +35,12 @@ impl Plan {
             ("outage", _) => self.has_outage = true,
             ("network", _) => self.has_outage = false,
             ("park", _) => self.is_parked = true,
+            ("stop", _) => self.is_consumer_stopped = true,
+            ("resume", _) => self.is_consumer_stopped = false,
             _ => {
                 return Err(io::Error::other(format!(
-                    "unknown order {order:?}: use interval MILLISECONDS, outage, network or park"
+                    "unknown order {order:?}: use interval MILLISECONDS, outage, network, park, \
+                     stop or resume"
                 )));
             }
         }

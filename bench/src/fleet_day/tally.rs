@@ -1,4 +1,4 @@
-//! The figures of one second, and the file of all positions that have arrived.
+//! The figures of one report, and the file of all positions that have arrived.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -16,12 +16,12 @@ const TIME_BITS: u32 = 42;
 
 /// Counts what the clients of this process see.
 pub(super) struct Tally {
-    second: Mutex<Second>,
+    report: Mutex<Report>,
     record: File,
 }
 
 #[derive(Default)]
-struct Second {
+struct Report {
     online: i64,
     delays: BTreeMap<&'static str, Histogram>,
     counts: BTreeMap<&'static str, u64>,
@@ -31,36 +31,36 @@ struct Second {
 impl Tally {
     pub(super) fn new(record: &Path) -> io::Result<Self> {
         Ok(Tally {
-            second: Mutex::default(),
+            report: Mutex::default(),
             record: File::create(record)?,
         })
     }
 
-    fn second(&self) -> MutexGuard<'_, Second> {
-        self.second.lock().unwrap_or_else(PoisonError::into_inner)
+    fn report(&self) -> MutexGuard<'_, Report> {
+        self.report.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn add_online(&self, clients: i64) {
-        self.second().online += clients;
+        self.report().online += clients;
     }
 
     pub(super) fn count(&self, event: &'static str) {
-        *self.second().counts.entry(event).or_default() += 1;
+        *self.report().counts.entry(event).or_default() += 1;
     }
 
     pub(super) fn delay(&self, of: &'static str, delay: Duration) {
-        self.second().delays.entry(of).or_default().record(delay);
+        self.report().delays.entry(of).or_default().record(delay);
     }
 
     /// Records that a position was acknowledged or received.
     pub(super) fn position(&self, device: u32, ts_ms: u64) {
         let key = u64::from(device) << TIME_BITS | ts_ms;
-        self.second().positions.extend(key.to_le_bytes());
+        self.report().positions.extend(key.to_le_bytes());
     }
 
     /// Writes the positions, and returns the figures since the last call.
-    pub(super) fn take_second(&self) -> io::Result<Value> {
-        let mut present = self.second();
+    pub(super) fn take_report(&self) -> io::Result<Value> {
+        let mut present = self.report();
         let past = std::mem::take(&mut *present);
         present.online = past.online;
         (&self.record).write_all(&past.positions)?;
