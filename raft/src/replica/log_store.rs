@@ -420,14 +420,21 @@ impl RaftLogStorage<Types> for LogStore {
 }
 
 impl LogStore {
-    /// Drops cached entries up to `applied`. They are on disk, and are rarely read again soon.
-    pub(crate) fn trim_cache(&self, applied: u64) {
-        let mut shared = self.shared();
-        if shared.cached_bytes <= CACHED_BYTES_MAX && shared.cache.len() <= CACHED_MAX {
-            return;
+    /// Drops the cached entries up to `applied` that are on disk. They are rarely read again soon.
+    /// An entry is applied when any majority has it, so this node may not have written it yet.
+    pub(crate) fn trim_cache(&self, applied: u64) -> io::Result<()> {
+        let is_small = |it: &LogStoreState| {
+            it.cached_bytes <= CACHED_BYTES_MAX && it.cache.len() <= CACHED_MAX
+        };
+        if is_small(&self.shared()) {
+            return Ok(());
         }
-        shared.cache = shared.cache.split_off(&(applied + 1));
-        shared.cached_bytes = shared.cache.values().map(payload_bytes).sum();
+        if let Some(written) = self.read(|logs| logs.last_index(&self.group))? {
+            let mut shared = self.shared();
+            shared.cache = shared.cache.split_off(&(applied.min(written) + 1));
+            shared.cached_bytes = shared.cache.values().map(payload_bytes).sum();
+        }
+        Ok(())
     }
 }
 

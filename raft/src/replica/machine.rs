@@ -161,7 +161,7 @@ impl Machine {
         }
         respond(responders, replies);
         if let Some(applied) = self.applied {
-            self.log.trim_cache(applied.index());
+            self.log.trim_cache(applied.index())?;
         }
         Ok(())
     }

@@ -5,13 +5,14 @@ use std::io;
 use futures::Stream;
 use meridian_proto::raft::v1;
 use openraft::alias::{SnapshotMetaOf, SnapshotOf, StoredMembershipOf};
-use openraft::storage::{EntryResponder, RaftStateMachine};
+use openraft::storage::{EntryResponder, IOFlushed, RaftLogStorage, RaftStateMachine};
 use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::{OptionalSend, Snapshot, StorageError};
 use tempfile::TempDir;
 
-use crate::codec::{Id, Types};
+use crate::codec::{self, Id, Types};
 use crate::database::log_move::LOG_FILES_VERSION;
+use crate::database::writer::WriteCallback;
 use crate::replica::fingerprint::Fingerprints;
 use crate::replica::log_store::LogStore;
 use crate::replica::machine::{Flusher, Machine};
@@ -155,4 +156,50 @@ async fn log_files_keep_to_what_openraft_demands() {
 async fn log_tables_keep_to_what_openraft_demands() {
     let builder = Builder(LOG_FILES_VERSION - 1);
     Suite::test_all(builder).await.expect("all of it");
+}
+
+/// The other voters commit entries while the disk of this node stalls.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn applied_entries_stay_readable_while_the_disk_stalls() {
+    let entry = |index| {
+        let stored = v1::Entry {
+            log_id: Some(v1::LogId {
+                term: 1,
+                node: 1,
+                index,
+            }),
+            payload: Some(v1::entry::Payload::Command("command".into())),
+        };
+        codec::entry_from_disk(stored).expect("valid")
+    };
+    for version in [LOG_FILES_VERSION - 1, LOG_FILES_VERSION] {
+        let folder = tempfile::tempdir().expect("a folder");
+        let disk = Storage::open(folder.path(), StorageOptions::default()).expect("opens");
+        disk.versions().raise(version).expect("a known version");
+        let (mut stalling, (queue, mut stalled)) = (disk.clone(), tokio::sync::mpsc::channel(8));
+        stalling.queue = queue;
+        let mut log = LogStore::open(&stalling, GROUP).expect("opens");
+        for indexes in [0..10, 10..5000] {
+            log.append(indexes.map(entry), IOFlushed::noop())
+                .await
+                .expect("submitted");
+        }
+        // First no entry is on the disk, then ten are, and then all.
+        for _ in 0..3 {
+            log.trim_cache(4000).expect("trimmed");
+            for first in [0, 15] {
+                let read = log.entries(first, 5000, usize::MAX).expect("read");
+                assert!(
+                    read.into_iter().eq((first..5000).map(entry)),
+                    "from {first}"
+                );
+            }
+            if let Ok(mut submission) = stalled.try_recv() {
+                let (done, written) = tokio::sync::oneshot::channel();
+                submission.done = WriteCallback::Notify(done);
+                assert!(disk.queue.send(submission).await.is_ok());
+                written.await.expect("written");
+            }
+        }
+    }
 }
