@@ -21,7 +21,7 @@ use crate::database::cluster_id::{self, ClusterId};
 /// The version that this release writes at first.
 const WRITTEN: u32 = 5;
 /// The newest version that this release reads. It writes it once all members read it.
-pub const READ: u32 = 6;
+pub const READ: u32 = 7;
 /// The key of the newest version of which a store may hold data.
 const VERSION_KEY: &[u8] = b"\0version";
 
@@ -303,7 +303,7 @@ mod tests {
         let sum = crc32fast::hash(words.collect::<Vec<_>>().join(" ").as_bytes());
         assert_eq!(
             (READ, sum),
-            (6, 0xbb32_7898),
+            (7, 0x12f4_2ff6),
             "the schemas have changed: raise READ, note the new sum with it, and write nothing of it before all members read it"
         );
     }

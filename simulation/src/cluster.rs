@@ -409,7 +409,10 @@ impl Cluster {
                 max_inflight: DefaultLimit::given(16),
                 max_keep_alive: Duration::MAX,
                 max_session_expiry: Duration::MAX,
-                max_queued: 10_000,
+                max_queued: DefaultLimit {
+                    value: 10_000,
+                    is_given: false,
+                },
                 device_rate: None,
                 max_memory: Some(u64::MAX),
                 max_event_bytes: u64::MAX,
@@ -417,7 +420,7 @@ impl Cluster {
                 max_unread_age: Duration::ZERO,
                 ..LimitsConfig::default()
             },
-            shared: SharedStrategy::Fair,
+            shared: SharedStrategy::Devices,
             has_sinks: false,
             uncopied_bytes_max: None,
             sink_topics: Vec::new(),

@@ -1,5 +1,6 @@
 //! The tests of the simulation in one program.
 
+mod consumers;
 mod defects;
 mod devices;
 mod fleet;

@@ -191,7 +191,7 @@ fn begin_at_zero() {
     for reason in REASONS {
         metrics::counter!("meridian_messages_dropped_total", "reason" => reason).increment(0);
     }
-    for reason in ["invalid_area", "not_authorized", "quota"] {
+    for reason in ["invalid_area", "not_authorized", "quota", "replay"] {
         metrics::counter!("meridian_subscriptions_refused_total", "reason" => reason).increment(0);
     }
     for limit in Limit::ALL {

@@ -117,6 +117,7 @@ impl Member {
     /// Builds the parts of a node whose meta group is open, and whose shards are not yet.
     pub fn new(options: MemberOptions<'_>, replicas: Replicas, meta: Group<MetaMachine>) -> Self {
         let (boot, tracking) = (replicas.shared.run.boot, Arc::clone(&replicas.tracking));
+        let problems = replicas.problems.clone();
         let readiness = readiness(&options, replicas, meta);
         let Readiness {
             groups,
@@ -125,7 +126,6 @@ impl Member {
             regions,
             standby,
         } = &*readiness;
-        let problems = Problems::default();
         let lease = Arc::new(LeaseKeeper {
             groups: Arc::clone(groups),
             readiness: Arc::clone(&readiness),

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use meridian_base::runtime;
 use meridian_core::delivery::{end_subscribers, may_have_sessions};
 use meridian_core::router::MoveStage;
-use meridian_core::shards::{CommandRefusal, Shard, Unanswered};
+use meridian_core::shards::{CommandRefusal, Shard, Shards, Unanswered};
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1;
 use meridian_shard::{Contents, MetaState, Offset, Reply, Unremovable, log, region_of};
@@ -444,6 +444,7 @@ async fn advance(local: &RegionShards, region: &log::Region) -> Result<(), Strin
     if let Some(needed) = needed.map_err(|error| error.to_string())? {
         return Err(needed.to_string());
     }
+    check_no_session_reads(shards, &region.name)?;
     let entry = log::MetaEntry {
         remove_region: Some(log::RemoveRegion {
             name: region.name.clone(),
@@ -454,6 +455,26 @@ async fn advance(local: &RegionShards, region: &log::Region) -> Result<(), Strin
     };
     let removed = local.groups.meta.change_here(entry).await;
     removed.map(|_| ()).map_err(|error| error.to_string())
+}
+
+/// An error names a session whose queue refers to events of the shard `name`.
+fn check_no_session_reads(shards: &Shards, name: &str) -> Result<(), String> {
+    for home in shards.iter() {
+        let state = home.state.lock();
+        if let Some(session) = state
+            .log_readers()
+            .find(|it| it.oldest_offset(name).is_some())
+        {
+            return Err(format!(
+                "the client {} has not read all its events: let it catch up, or end its session",
+                session.record.client_id
+            ));
+        }
+        if state.orphans().oldest_offset(name).is_some() {
+            return Err("its events are moving between the members of a group".to_owned());
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]

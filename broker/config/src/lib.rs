@@ -133,9 +133,11 @@ keys! {
         /// How members of a shared subscription are chosen. The same on all nodes. `fair`: each
         /// member gets as many messages as the others. `sticky`: all messages of a device (the
         /// third level of topics under `sharding.roots`; elsewhere of a topic) go to one member as
-        /// long as that is present.
+        /// long as that is present. `devices`: the events below `geo/` are divided by device and
+        /// stay in order when a member is lost; all other messages as with `fair`.
         shared: SharedStrategy =
-            Key::parsed("`fair`, `sticky`", |name| shared_strategy(name, roots)).or("fair"),
+            Key::parsed("`devices`, `fair`, `sticky`", |name| shared_strategy(name, roots))
+                .or("devices"),
     }
 }
 
@@ -353,11 +355,14 @@ fn other_regions(listeners: &Listeners, sharding: &Sharding) -> DeviceRegions {
 
 fn shared_strategy(name: &str, roots: &[String]) -> Result<SharedStrategy, String> {
     match name {
+        "devices" => Ok(SharedStrategy::Devices),
         "fair" => Ok(SharedStrategy::Fair),
         "sticky" => Ok(SharedStrategy::Sticky {
             roots: roots.to_owned(),
         }),
-        other => Err(format!("unknown strategy `{other}`: write fair or sticky")),
+        other => Err(format!(
+            "unknown strategy `{other}`: write devices, fair or sticky"
+        )),
     }
 }
 

@@ -230,10 +230,10 @@ fn the_documented_sample_is_accepted() {
 }
 
 #[test]
-fn members_of_a_group_share_fairly_unless_it_is_said() {
+fn members_of_a_group_divide_the_devices_unless_it_is_said() {
     assert_eq!(
         load("", &[]).unwrap().subscriptions.shared,
-        SharedStrategy::Fair
+        SharedStrategy::Devices
     );
     let sticky = "[subscriptions]\nshared = \"sticky\"\n[sharding]\nroots = [\"fleet\"]";
     let roots = vec!["fleet".to_owned()];

@@ -10,7 +10,8 @@ use std::io;
 use std::path::Path;
 
 use meridian_auth::peer::ListenerKind;
-use meridian_raft::{StoredStates, is_of_4864ffe};
+use meridian_core::agreed::LogVersion;
+use meridian_raft::{StoredStates, is_of_4864ffe, stored_version};
 use meridian_settings::{Mistake, SettingsReader, unusual_character};
 use meridian_shard::log::command::Body;
 use meridian_shard::log::{self};
@@ -30,6 +31,7 @@ const USUAL_RATE: u64 = 100;
 pub(super) struct Undecided {
     device_scope: bool,
     device_rate: bool,
+    shared: bool,
 }
 
 impl Undecided {
@@ -38,6 +40,7 @@ impl Undecided {
         Undecided {
             device_scope: is_undecided("geo.device_scope"),
             device_rate: is_undecided("limits.device_rate"),
+            shared: is_undecided("subscriptions.shared"),
         }
     }
 }
@@ -46,6 +49,7 @@ impl Undecided {
 pub(super) fn changes(config: &Config) -> Vec<Mistake> {
     let mut changes = changes_since_4864ffe(config);
     changes.extend(identity_file(config));
+    changes.extend(changes_since_7bad9524(config));
     changes
 }
 
@@ -54,12 +58,7 @@ fn identity_file(config: &Config) -> Option<Mistake> {
     let file = config.node.identity_file.as_ref()?;
     let folder = std::path::absolute(file.path.with_file_name(".")).ok()?;
     let is_writable = rustix::fs::access(folder, rustix::fs::Access::WRITE_OK).is_ok();
-    // A new node that waits for its cluster has a store, but no groups.
-    let has_data = || {
-        let groups = StoredStates::open(&config.node.data_dir).and_then(|states| states.groups());
-        groups.is_ok_and(|groups| !groups.is_empty())
-    };
-    (is_writable && !file.is_configured && !file.path.exists() && has_data()).then(|| {
+    (is_writable && !file.is_configured && !file.path.exists() && has_data(config)).then(|| {
         let detail = format!(
             "is not set, so the node notes its cluster in {}: an empty data directory then begins no new cluster \
              without `meridian cluster found`; write identity_file = \"off\" for the behaviour of release 56a3658",
@@ -67,6 +66,46 @@ fn identity_file(config: &Config) -> Option<Mistake> {
         );
         Mistake::new("node.identity_file", detail)
     })
+}
+
+fn has_data(config: &Config) -> bool {
+    // A new node that waits for its cluster has a store, but no groups.
+    let groups = StoredStates::open(&config.node.data_dir).and_then(|states| states.groups());
+    groups.is_ok_and(|groups| !groups.is_empty())
+}
+
+/// The defaults for subscribers. They are reported until all nodes are upgraded.
+fn changes_since_7bad9524(config: &Config) -> Vec<Mistake> {
+    let version = stored_version(&config.node.data_dir);
+    if !(version.is_ok_and(|version| version < LogVersion::V7 as u32) && has_data(config)) {
+        return Vec::new();
+    }
+    let changes = [
+        (
+            !config.limits.max_queued.is_given,
+            "limits.max_queued",
+            "an offline session keeps all messages of QoS 1, except those below cmd/",
+            "max_queued = 1000",
+        ),
+        (
+            !config.limits.max_inflight.is_given,
+            "limits.max_inflight",
+            "a fast client, or one that asks for it, gets up to 4096 messages at a time",
+            "max_inflight = 32",
+        ),
+        (
+            config.undecided.shared,
+            "subscriptions.shared",
+            "the members of a shared subscription to geo/ divide the devices among them",
+            "shared = \"fair\"",
+        ),
+    ];
+    let undecided = changes.into_iter().filter(|change| change.0);
+    let describe = |(_, key, change, line)| {
+        let advice = format!("write {line} for the behaviour of release 7bad9524");
+        Mistake::new(key, format!("is not set, so {change}; {advice}"))
+    };
+    undecided.map(describe).collect()
 }
 
 fn changes_since_4864ffe(config: &Config) -> Vec<Mistake> {

@@ -18,7 +18,7 @@ pub const MAILBOX_LIMITS: MailboxLimits = MailboxLimits {
     messages_max: 100_000,
     bytes_max: 64 << 20,
 };
-/// Messages in the queue of any session, so that a connected client loses nothing of a burst.
+/// Copies in the queue of any session, so that a connected client loses nothing of a burst.
 /// Packet identifiers allow 65,535.
 pub const QUEUE_MESSAGES_MAX: u64 = 65_000;
 /// QoS 1 and 2 messages that wait because the client's receive maximum is reached.
@@ -47,10 +47,12 @@ keys! {
             Key::count(1..=65_535).or(32).narrow().then(default_limit),
         /// Messages from one client without acknowledgement.
         receive_maximum: u16 = Key::count(1..=65_535).or(1000).narrow(),
-        /// Messages that wait for a client while it is offline. For a connected client the limit is
-        /// the end of the range, so that it loses nothing of a burst while it catches up.
-        max_queued: u64 = Key::count(1..=QUEUE_MESSAGES_MAX).or(1000),
-        /// Size of one session's queue, connected or not.
+        /// Messages that wait for a client while it is offline. Only an explicit value applies to
+        /// those that stay in the event log: all of QoS 1, except retained ones and `cmd/…`.
+        max_queued: DefaultLimit<u64> =
+            Key::count(1..=QUEUE_MESSAGES_MAX).or(1000).then(default_limit),
+        /// Size of one session's queue, connected or not. A message that stays in the event log
+        /// takes about 2 bytes.
         max_queued_bytes: u64 = Key::measured(&BYTES, 1024..=64 << 30).or("64MB"),
         /// Connections to this node.
         max_connections: Option<u64> = Key::count(1..=100_000_000)
@@ -110,7 +112,7 @@ keys! {
         max_events: u64 = Key::count(1000..=1_000_000_000).or(1_000_000),
         /// Size of these events.
         max_event_bytes: u64 = Key::measured(&BYTES, 1 << 20..=64 << 30).or("1GB"),
-        /// Size of further events that a sink has not read.
+        /// Size of further events that a sink or a persistent session has not read.
         max_unread_bytes: u64 = Key::measured(&BYTES, 1024..=64 << 30).or("2GB"),
         /// Age of these further events.
         max_unread_age: Duration = Key::measured(&DURATION, SECOND..=SESSION_LIFETIME_MAX).or("7d"),

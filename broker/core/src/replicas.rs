@@ -5,15 +5,19 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 
+use meridian_base::problems::Problems;
 use meridian_base::runtime::{self, Task};
 use meridian_raft::{DropError, GroupInit, OpenGroupError, long_work};
 use meridian_shard::{MetaState, ShardState};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::delivery::{Dispatch, FollowUps, Following, SessionRoutes, ShardEffects, run_handover};
+use crate::agreed::LogVersion;
+use crate::delivery::{
+    Dispatch, FollowUps, Following, QueueUpkeep, SessionRoutes, ShardEffects, run_handover,
+};
 use crate::history::HistoryKeeper;
 use crate::router::ShardIndex;
 use crate::session::Registry;
@@ -28,6 +32,8 @@ pub struct Replicas {
     pub backend: Arc<GroupBackend>,
     pub shared: ShardContext,
     pub event_limits: EventLimits,
+    /// The lasting problems of this node.
+    pub problems: Problems,
     pub history: Arc<HistoryKeeper>,
     pub shards: Arc<Shards>,
     pub registry: Arc<Registry>,
@@ -93,6 +99,16 @@ impl Replicas {
             index,
             fixes,
         )));
+        // After a restart, the first round of the handover must not meet the limits of copies.
+        let takes_refs = self.tracking.log_format.is_ready(LogVersion::V7);
+        shards.take_refs.fetch_or(takes_refs, Ordering::AcqRel);
+        let queues = QueueUpkeep {
+            shards: Arc::clone(shards),
+            dispatch: Arc::clone(&self.dispatch),
+            limits: self.event_limits,
+            problems: self.problems.clone(),
+        };
+        tasks.push(runtime::spawn_vital(queues.run(index, stopped.clone())));
         tasks.push(runtime::spawn_vital(run_handover(
             index,
             Arc::clone(shards),

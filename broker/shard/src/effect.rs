@@ -44,6 +44,15 @@ pub enum Effect {
         /// Reason for the drop.
         reason: DropReason,
     },
+    /// A session has lost events.
+    Lost {
+        /// Reason for the loss.
+        reason: DropReason,
+        /// Number of the events.
+        count: u64,
+    },
+    /// References of shared subscriptions wait for other members.
+    Orphaned,
     /// A will is due. The leader publishes it in the shard of its topic, and confirms that here
     /// with `WillPublished`. Replaying the log repeats this effect;
     /// [`crate::ShardState::leaving_will`] tells whether the will is still unconfirmed.
@@ -137,6 +146,8 @@ pub enum DropReason {
     QueueFull,
     /// The message expired before the client came back.
     Expired,
+    /// The event was deleted before the client had it.
+    TooFarBehind,
 }
 
 /// The result of an applied entry, for the node that sent its commands.
@@ -210,8 +221,6 @@ pub struct OpenedSession {
     pub epoch: SessionEpoch,
     /// Number of this connection. Commands from older connections are rejected.
     pub connection_epoch: ConnectionEpoch,
-    /// Its queue by sequence number, oldest first.
-    pub queue: Vec<(u64, log::QueueEntry)>,
     /// Entries from this sequence number on arrived while the client was offline, and were
     /// certainly never sent.
     pub unsent_from: u64,

@@ -15,6 +15,11 @@ pub(crate) const DEVICE: &[u8] = b"d/";
 pub(crate) const IDS: &[u8] = b"h/";
 pub(crate) const SESSION: &[u8] = b"s/";
 pub(crate) const QUEUE: &[u8] = b"q/";
+/// Blocks of references in the queues.
+pub(crate) const QUEUE_REFS: &[u8] = b"p/";
+/// Blocks of references that wait for another member, and the sequence number of the next one.
+pub(crate) const ORPHANS: &[u8] = b"i/";
+pub(crate) const NEXT_ORPHAN: &[u8] = b"i#";
 pub(crate) const NEXT_SEQ: &[u8] = b"n/";
 pub(crate) const WILL: &[u8] = b"w/";
 pub(crate) const RETAINED: &[u8] = b"r/";

@@ -72,7 +72,9 @@ pub use part::{covers, hash_of, is_whole, label_of, region_of};
 pub use prepared_fences::{FenceCommand, PreparedFences, take_only_fences};
 pub use replaced::{replacing, still_replaces};
 pub use restored::{extend_events, fences_revision, taken_events};
-pub use session::{QueueSearch, StoredSession, packet_id_of};
+pub use session::{
+    EventRef, QueueItem, QueueSearch, RefBlock, RefQueue, StoredSession, packet_id_of,
+};
 pub use shard::{ShardState, for_each_stored_device};
 pub use store::{MemoryStore, Reads, RowKeys, Rows, Writes};
 pub use topic_pattern::{PatternError, TopicNames, TopicPattern};

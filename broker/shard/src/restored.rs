@@ -22,9 +22,9 @@ pub fn taken_events(store: &dyn Reads) -> BTreeMap<String, u64> {
     for source in meta.handed_clients.into_keys() {
         *taken.entry(source).or_default() += 1;
     }
-    let mut begins = |subscription: &log::Subscription| {
+    let mut begins = |since: &BTreeMap<String, u64>| {
         // The largest number stands for an offset that was not known yet.
-        let known = subscription.since.iter().filter(|of| *of.1 != u64::MAX);
+        let known = since.iter().filter(|of| *of.1 != u64::MAX);
         for (source, first) in known {
             let end = taken.entry(source.clone()).or_default();
             *end = (*first).max(*end);
@@ -32,12 +32,13 @@ pub fn taken_events(store: &dyn Reads) -> BTreeMap<String, u64> {
     };
     store.scan(keys::SESSION, &mut |_, value| {
         if let Ok(session) = log::Session::decode(value) {
-            session.subscriptions.iter().for_each(&mut begins);
+            (session.subscriptions.iter()).for_each(|one| begins(&one.since));
+            session.replays.iter().for_each(|one| begins(&one.next));
         }
     });
     store.scan(keys::SUBSCRIPTION, &mut |_, value| {
         if let Ok(subscription) = log::Subscription::decode(value) {
-            begins(&subscription);
+            begins(&subscription.since);
         }
     });
     taken

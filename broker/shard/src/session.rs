@@ -4,17 +4,29 @@
 //! their state has to survive.
 
 mod check;
+mod losses;
+mod orphans;
 mod queue;
+mod queue_view;
+mod ref_block;
+mod ref_queue;
+mod refs;
+mod replays;
 mod subscriptions;
 mod wills;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
 use meridian_proto::NodeId;
+use orphans::Orphans;
 use prost::Message as _;
 pub(crate) use queue::QueueLimits;
 use queue::bytes_of;
 pub use queue::{QueueSearch, packet_id_of};
+pub use queue_view::QueueItem;
+pub use ref_block::{EventRef, RefBlock};
+pub use ref_queue::RefQueue;
+use ref_queue::RefRows;
 use subscriptions::OwnRecords;
 
 use crate::effect::{Effect, OpenedSession, Reply};
@@ -33,10 +45,12 @@ pub struct StoredSession {
     /// The durable record. It has only some of the subscriptions: see
     /// [`StoredSession::subscriptions`].
     pub record: log::Session,
-    /// Messages by sequence number.
+    /// The copies of messages in the queue, by sequence number.
     pub queue: BTreeMap<u64, log::QueueEntry>,
-    /// Bytes of the messages in the queue.
+    /// Bytes of these copies.
     pub queue_bytes: u64,
+    /// The other messages in the queue.
+    pub refs: RefQueue,
     /// Sequence number of the next message. Stored apart from the record, because it changes with
     /// every message.
     next_seq: u64,
@@ -66,6 +80,9 @@ pub(crate) struct StoredSessions {
     returned: Vec<log::QueuedMessage>,
     /// Number and bytes of the messages in all queues.
     kept: MessageTotals,
+    /// See [`StoredSessions::log_readers`].
+    log_readers: BTreeSet<String>,
+    orphans: Orphans,
 }
 
 impl StoredSessions {
@@ -99,25 +116,7 @@ impl StoredSessions {
                 own_records.put(subscription);
             }
         });
-        store.scan(keys::QUEUE, &mut |key, value| {
-            if let (Some((client_id, seq)), Ok(entry)) = (
-                keys::split_numbered(keys::QUEUE, key),
-                log::QueueEntry::decode(value),
-            ) && let Some(session) = sessions.by_client.get_mut(client_id)
-            {
-                session.queue_bytes += bytes_of(&entry);
-                session.queue.insert(seq, entry);
-            }
-        });
-        let queues = sessions.by_client.values().map(StoredSession::kept);
-        sessions.kept = queues.fold(MessageTotals::default(), |all, one| all + one);
-        store.scan(keys::NEXT_SEQ, &mut |key, value| {
-            if let (Some(client_id), Ok(seq)) = (keys::name(keys::NEXT_SEQ, key), value.try_into())
-                && let Some(session) = sessions.by_client.get_mut(client_id)
-            {
-                session.next_seq = u64::from_be_bytes(seq);
-            }
-        });
+        sessions.restore_queues(store);
         store.scan(keys::WILL, &mut |key, value| {
             if let (Some((client_id, epoch)), Ok(message)) = (
                 keys::split_numbered(keys::WILL, key),
@@ -131,13 +130,45 @@ impl StoredSessions {
         sessions
     }
 
+    fn restore_queues(&mut self, store: &dyn Reads) {
+        store.scan(keys::QUEUE, &mut |key, value| {
+            if let (Some((client_id, seq)), Ok(entry)) = (
+                keys::split_numbered(keys::QUEUE, key),
+                log::QueueEntry::decode(value),
+            ) && let Some(session) = self.by_client.get_mut(client_id)
+            {
+                session.queue_bytes += bytes_of(&entry);
+                session.queue.insert(seq, entry);
+            }
+        });
+        store.scan(keys::QUEUE_REFS, &mut |key, row| {
+            if let Some((client_id, key)) = keys::split_numbered(keys::QUEUE_REFS, key)
+                && let Some(session) = self.by_client.get_mut(client_id)
+            {
+                session.refs.restore(key, row);
+            }
+        });
+        self.orphans = Orphans::restore(store);
+        let readers = self.by_client.iter().filter(|(_, it)| it.reads_log());
+        self.log_readers = readers.map(|(client_id, _)| client_id.clone()).collect();
+        let queues = self.by_client.values().map(StoredSession::kept);
+        self.kept = queues.fold(MessageTotals::default(), |all, one| all + one);
+        store.scan(keys::NEXT_SEQ, &mut |key, value| {
+            if let (Some(client_id), Ok(seq)) = (keys::name(keys::NEXT_SEQ, key), value.try_into())
+                && let Some(session) = self.by_client.get_mut(client_id)
+            {
+                session.next_seq = u64::from_be_bytes(seq);
+            }
+        });
+    }
+
     pub(crate) fn iter(&self) -> impl Iterator<Item = &StoredSession> {
         self.by_client.values()
     }
 
     /// Number and bytes of the messages in all queues.
     pub(crate) fn kept(&self) -> MessageTotals {
-        self.kept
+        self.kept + self.orphans.refs.totals()
     }
 
     pub(crate) fn get(&self, client_id: &str) -> Option<&StoredSession> {
@@ -217,12 +248,10 @@ impl StoredSessions {
             client_id: client_id.clone(),
             connection_epoch,
         });
-        let queue = session.queue.iter();
         let opened = OpenedSession {
             present,
             epoch: SessionEpoch(session.record.epoch),
             connection_epoch,
-            queue: queue.map(|(seq, entry)| (*seq, entry.clone())).collect(),
             unsent_from,
         };
         let run = run_of(&session.record);
@@ -379,10 +408,13 @@ impl StoredSessions {
         if session.record.will_due_ms.is_some() {
             self.fire_will(client_id, writes, effects);
         }
-        let Some(session) = self.by_client.remove(client_id) else {
+        let Some(mut session) = self.by_client.remove(client_id) else {
             return;
         };
         self.kept.change(session.kept(), MessageTotals::default());
+        self.log_readers.remove(client_id);
+        self.orphans.take_from(&mut session, 0, |_| true, writes);
+        (session.refs).clear(&mut RefRows::of(&session.record, writes));
         for seq in session.queue.keys() {
             writes.delete(&keys::numbered(keys::QUEUE, client_id, *seq));
         }
@@ -404,6 +436,7 @@ impl StoredSession {
             record,
             queue: BTreeMap::new(),
             queue_bytes: 0,
+            refs: RefQueue::default(),
             next_seq: 1,
             none_expires_before_ms: i64::MIN,
             own_records: None,
@@ -443,6 +476,7 @@ impl StoredSession {
             detach(message);
         }
         record.will_due_ms = None;
+        record.away_revision = None;
         record.queued = present || open.expiry_s > 0;
         record.node = open.node;
         record.boot = open.boot;

@@ -13,6 +13,7 @@ mod history_work;
 mod messages;
 mod outline;
 mod presence;
+mod queues;
 mod recording;
 mod region;
 mod settings;
@@ -43,7 +44,7 @@ use crate::log::{self};
 use crate::prepared_fences::{FenceCommand, PreparedFences};
 use crate::regions::RegionMetadata;
 use crate::retained::RetainedMessages;
-use crate::session::{QueueLimits, StoredSessions};
+use crate::session::StoredSessions;
 use crate::store::{Reads, Writes};
 
 /// A shard's state.
@@ -60,6 +61,7 @@ pub struct ShardState {
     /// By source shard, if the event at that offset is partly handed over: the last client that has
     /// it.
     handed_clients: BTreeMap<String, String>,
+    pause: Option<log::HandoverPause>,
     /// By sink without a cursor at its destination: the first offset that the destination has not
     /// confirmed.
     sink_cursors: BTreeMap<String, u64>,
@@ -129,6 +131,7 @@ impl ShardState {
             settings,
             handed: meta.handed.into_iter().collect(),
             handed_clients: meta.handed_clients,
+            pause: meta.pause,
             sink_cursors: meta.sink_cursors,
             applied_batches: AppliedBatches::restore(meta.origins),
             fences,
@@ -214,6 +217,7 @@ impl ShardState {
         for queued in self.sessions.take_returned() {
             self.returned(queued, writes, effects);
         }
+        effects.extend(self.sessions.take_orphan_news().then_some(Effect::Orphaned));
         match reply {
             Reply::Moved(moved) => Reply::Moved(Box::new(log::Command {
                 connection,
@@ -236,13 +240,10 @@ impl ShardState {
             Body::Tick(tick) => self.tick(tick, writes, effects),
             Body::OpenSession(open) => self.open_session(open, writes, effects),
             Body::CloseSession(close) => self.sessions.close(&close, self.now_ms, writes, effects),
-            Body::Subscribe(subscribe) => {
-                let limits = self.queue_limits();
-                self.sessions.subscribe(&subscribe, limits, writes, effects)
-            }
+            Body::Subscribe(subscribe) => self.subscribe(&subscribe, writes, effects),
             Body::Unsubscribe(gone) => self.sessions.unsubscribe(&gone, writes, effects),
             Body::Enqueue(enqueue) => self.enqueue(enqueue, writes, effects),
-            Body::Settle(settle) => self.sessions.settle(&settle, writes),
+            Body::Settle(settle) => self.sessions.settle(&settle, writes, effects),
             Body::Release(release) => self.release(&release, writes),
             Body::Forget(forget) => self.forget(&forget, writes),
             Body::PutFences(put) => self.put_fences(FenceCommand::Put(put), writes),
@@ -286,6 +287,10 @@ impl ShardState {
             Body::Repair(repair) => self.repair(*repair, writes, effects),
             Body::CloseFigures(close) => self.close_figures(close, writes, effects),
             Body::ChangeHistory(change) => self.change_history(change, writes),
+            Body::ExpireRefs(expire) => self.expire_refs(expire, writes, effects),
+            Body::Reassign(reassign) => self.reassign(reassign, writes, effects),
+            Body::MemberAway(away) => self.sessions.member_away(away, writes, effects),
+            Body::AdvanceReplay(advance) => self.advance_replay(advance, writes, effects),
         }
     }
 
@@ -343,46 +348,6 @@ impl ShardState {
             .open(&open, &mut self.next_epoch, self.now_ms, writes, effects)
     }
 
-    fn enqueue(
-        &mut self,
-        enqueue: log::Enqueue,
-        writes: &mut dyn Writes,
-        effects: &mut Vec<Effect>,
-    ) -> Reply {
-        let source = &enqueue.source;
-        let handed = (self.handed(source).0, self.handed_client(source));
-        if (enqueue.upto, enqueue.upto_client.as_str()) <= handed {
-            return Reply::Duplicate;
-        }
-        // The proposer may have used an older state than this one, or events that were erased
-        // since. It then has to look again.
-        let missed = self.sessions.newer_sees(&enqueue) || enqueue.erasures < self.erasures;
-        if (enqueue.from, enqueue.from_client.as_str()) != handed || missed {
-            return Reply::Stale;
-        }
-        if enqueue.upto_client.is_empty() {
-            self.handed_clients.remove(source);
-        } else {
-            self.handed_clients
-                .insert(source.clone(), enqueue.upto_client);
-        }
-        self.handed.insert(enqueue.source, enqueue.upto);
-        let limits = self.queue_limits();
-        for item in enqueue.items {
-            self.sessions
-                .enqueue(item, enqueue.revision, limits, writes, effects);
-        }
-        Reply::Done
-    }
-
-    fn queue_limits(&self) -> QueueLimits {
-        QueueLimits {
-            messages_max: self.settings.queue_messages_max,
-            bytes_max: self.settings.queue_bytes_max,
-            now_ms: self.now_ms,
-        }
-    }
-
     fn meta(&self) -> log::ShardMeta {
         let mut meta = log::ShardMeta {
             now_ms: self.now_ms,
@@ -404,6 +369,7 @@ impl ShardState {
             fence_change: self.fence_change.clone(),
             erasures: self.erasures,
             history: self.history,
+            pause: self.pause,
             ..Default::default()
         };
         self.regions.save(&mut meta);

@@ -96,6 +96,7 @@ impl Shard {
             session_epoch,
             subscriptions: Vec::new(),
             retained: queued.collect(),
+            ..Default::default()
         }));
     }
 
@@ -298,6 +299,7 @@ fn messages_from_events_that_were_erased_since_are_not_queued() {
                 client_id: "c".into(),
                 session_epoch,
                 queued: Some(queued),
+                ..Default::default()
             }],
             revision: 9,
             erasures,

@@ -3,6 +3,7 @@
 mod connections;
 mod handover;
 mod queues;
+mod refs;
 mod subscriptions;
 mod wills;
 
@@ -116,6 +117,7 @@ fn enqueue(shard: &mut Shard, epoch: u64, upto: u64, payload: &[u8]) -> Reply {
         client_id: "c".into(),
         session_epoch: epoch,
         queued: Some(queued),
+        ..Default::default()
     };
     shard.apply(Body::Enqueue(log::Enqueue {
         source_at: 0,

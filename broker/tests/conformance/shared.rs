@@ -25,8 +25,8 @@ fn receiving_member(stage: &mut Stage<'_>, members: &[char], first_byte: u8) -> 
     (*member, [packet[4 + topic_bytes], packet[5 + topic_bytes]])
 }
 
-/// Messages that a client gets before it acknowledges one: the default of `limits.max_inflight`.
-const SENT: usize = 32;
+/// Messages that a client gets before it acknowledges one: its Receive Maximum.
+const SENT: usize = 1000;
 
 const GROUP_OF_TWO: &str = "a HOW
     b HOW

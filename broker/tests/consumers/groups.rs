@@ -7,14 +7,14 @@ use meridian_mqtt::packet::Version;
 use meridian_mqtt::reason::ReasonCode;
 
 use super::{
-    DEVICES, assert_complete, clean, hold, note, number, persistent, publish, publish_during,
+    DEVICES, assert_complete, clean, fix, hold, number, persistent, publish, publish_during,
     resume, start, subscribe_and_leave, subscribed, take,
 };
 use crate::security::access::connected;
 use crate::support::Broker;
 use crate::support::client::{Client, Login, WAIT};
 
-const GROUP: &str = "$share/g/gps/+/+/note";
+const GROUP: &str = "$share/g/geo/+/+/position";
 /// With two members, at least one has more than a thousand of these events.
 const BACKLOG: usize = 2400;
 
@@ -25,7 +25,7 @@ fn each_device_has_one_member_also_while_all_members_are_away() {
     for id in ids {
         subscribe_and_leave(&node, id, &[GROUP]);
     }
-    publish(&node, note, 0..BACKLOG);
+    publish(&node, fix, 0..BACKLOG);
     let lag = |id: &str| {
         node.get(&format!("clients/{id}"))["lag_events"]
             .as_u64()
@@ -38,7 +38,7 @@ fn each_device_has_one_member_also_while_all_members_are_away() {
     assert!(!counts.contains(&0), "{counts:?}");
     let mut members = ids.map(|id| resume(&node, Version::V5, id));
     // Each device sends as many again, now that the members are connected.
-    publish(&node, note, BACKLOG..2 * BACKLOG);
+    publish(&node, fix, BACKLOG..2 * BACKLOG);
     let got = [0, 1].map(|at: usize| take(&mut members[at], 2 * counts[at]));
     let devices = |got: &[usize]| BTreeSet::from_iter(got.iter().map(|number| number % DEVICES));
     assert!(devices(&got[0]).is_disjoint(&devices(&got[1])));
@@ -54,10 +54,10 @@ fn hand_over(node: &Broker, leave: impl FnOnce(Client) -> Option<Client>) -> Opt
     };
     let mut lags = subscribed(node, Version::V5, login, &[GROUP]);
     let mut stays = subscribed(node, Version::V5, persistent("stays"), &[GROUP]);
-    publish(node, note, 0..BACKLOG);
+    publish(node, fix, 0..BACKLOG);
     let in_flight = number(&hold(&mut lags));
     let mut got: Vec<usize> = Vec::new();
-    let end = publish_during(node, note, BACKLOG, || {
+    let end = publish_during(node, fix, BACKLOG, || {
         let _still_connected = leave(lags);
         // New messages keep coming, so the time limit of a single one would never end this loop.
         let deadline = Instant::now() + 2 * WAIT;

@@ -154,7 +154,7 @@ fn persistent(broker: &Broker, id: &str, clean: bool) -> Client {
 /// more, because it may begin to read late.
 #[test]
 fn s18_a_connected_client_gets_a_whole_burst_and_an_offline_client_a_limited_queue() {
-    let broker = Broker::start("");
+    let broker = Broker::start("[limits]\nmax_queued = 1000\n");
     let mut reader = persistent(&broker, "reader", true);
     reader.subscribe(&["burst/#"], QoS::AtLeastOnce);
     let mut publisher = Client::tcp(broker.mqtt, Version::V5);

@@ -8,6 +8,7 @@
 //! Input: random choices, from which `commands` makes the commands.
 
 mod commands;
+mod ref_commands;
 
 use std::collections::BTreeMap;
 
@@ -67,11 +68,11 @@ fn visible_state(replica: &mut Replica) -> impl PartialEq + std::fmt::Debug + us
             let id = session.record.client_id.clone();
             let subscriptions: Vec<log::Subscription> = session.subscriptions().cloned().collect();
             let state = (session.record.clone(), subscriptions, session.queue.clone());
-            (id, state)
+            (id, (state, session.refs.clone()))
         })
         .collect();
     (
-        sessions,
+        (sessions, replica.state.orphans().clone()),
         replica.state.names().collect::<Vec<_>>(),
         replica.state.leaving_wills().collect::<Vec<_>>(),
         (replica.state.retained_count(), replica.state.kept()),
@@ -109,7 +110,10 @@ fn play(input: &mut Unstructured<'_>) -> Result<()> {
         };
         let mut commands = Vec::new();
         for _ in 0..=few(input, 3)? {
-            let body = command(input, &mut leader, now_ms)?;
+            let body = match few(input, 8)? {
+                7 => Some(ref_commands::command(input, leader.state)?),
+                _ => command(input, &mut leader, now_ms)?,
+            };
             commands.extend(body.map(|body| log::Command {
                 connection: None,
                 body: Some(body),

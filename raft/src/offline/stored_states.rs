@@ -40,6 +40,27 @@ pub fn is_of_4864ffe(path: &Path) -> bool {
     path.join("CURRENT").exists() && !path.join(directory_lock::NAME).exists()
 }
 
+/// The newest version of which the data directory `path` may hold data.
+///
+/// # Errors
+/// Those of [`StoredStates::open`].
+pub fn stored_version(path: &Path) -> io::Result<u32> {
+    crate::versions::held(&open_read_only(path)?).map_err(io::Error::other)
+}
+
+fn open_read_only(path: &Path) -> io::Result<DB> {
+    // The library creates a missing directory even for reading.
+    std::fs::metadata(path.join("CURRENT"))?;
+    let mut options = database_options();
+    options.create_if_missing(false);
+    options.create_missing_column_families(false);
+    // Otherwise RocksDB creates a log file, which the user of the node may be unable to
+    // replace.
+    options.set_info_logger(InfoLogger::new_callback_logger(LogLevel::Fatal, |_, _| {}));
+    let db = DB::open_cf_descriptors_read_only(&options, path, columns(), false);
+    db.map_err(io::Error::other)
+}
+
 fn read_log_files(path: &Path) -> io::Result<LogFiles> {
     let mut read = log_files::recover(path);
     for _ in 1..ATTEMPTS {
@@ -54,16 +75,7 @@ impl StoredStates {
     /// # Errors
     /// `NotFound` if there is no store, or the error of RocksDB.
     pub fn open(path: &Path) -> io::Result<Self> {
-        // The library creates a missing directory even for reading.
-        std::fs::metadata(path.join("CURRENT"))?;
-        let mut options = database_options();
-        options.create_if_missing(false);
-        options.create_missing_column_families(false);
-        // Otherwise RocksDB creates a log file, which the user of the node may be unable to
-        // replace.
-        options.set_info_logger(InfoLogger::new_callback_logger(LogLevel::Fatal, |_, _| {}));
-        let db = DB::open_cf_descriptors_read_only(&options, path, columns(), false);
-        let db = db.map_err(io::Error::other)?;
+        let db = open_read_only(path)?;
         let format = db.get(FORMAT_KEY).map_err(io::Error::other)?;
         let has_files = format.is_some_and(|format| format == FORMAT_WITH_LOG_FILES.as_bytes());
         let log_files = has_files.then(|| read_log_files(path)).transpose()?;

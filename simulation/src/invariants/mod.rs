@@ -182,13 +182,16 @@ fn node_left(cluster: &Cluster, id: u64, node: &Node, left: &mut Vec<String>) {
                 ));
             }
         }
+        if !state.orphans().is_empty() {
+            left.push(format!("{} has messages without a member", shard.name));
+        }
         for will in state.leaving_wills() {
             left.push(format!("a will is on its way: {will:?}"));
         }
         for session in state.sessions() {
-            if !session.queue.is_empty() {
+            if session.queue_len() > 0 {
                 let id = &session.record.client_id;
-                left.push(format!("{id} is owed {} messages", session.queue.len()));
+                left.push(format!("{id} is owed {} messages", session.queue_len()));
             }
             if session.record.will_due_ms.is_some() {
                 left.push(format!("{} has a will due", session.record.client_id));

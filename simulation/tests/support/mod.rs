@@ -37,7 +37,12 @@ pub fn start_with(sim: &Arc<Sim>, layout: Layout) -> Arc<Cluster> {
 
 /// A cluster without faults, whose shards have leaders and a history.
 pub fn environment(sim: &Arc<Sim>) -> Environment {
-    let cluster = start(sim);
+    environment_with(sim, Layout::full(sim, THREE_NODES))
+}
+
+/// The same for any nodes.
+pub fn environment_with(sim: &Arc<Sim>, layout: Layout) -> Environment {
+    let cluster = start_with(sim, layout);
     sim.run_until(sim.now() + 10 * SECOND, || false);
     Environment {
         cluster,

@@ -54,6 +54,13 @@ impl ShardEventLog<'_> {
         Ok(events)
     }
 
+    /// The offset of the first event that was logged at `at_ms` or later.
+    pub(crate) fn first_logged_since(self, at_ms: i64) -> io::Result<Offset> {
+        let found = (self.node.shards).first_logged_since(self.shard, self.offsets()?, at_ms);
+        let found = Handle::current().block_on(found);
+        found.map_err(|error| io::Error::other(unanswered(&error)))
+    }
+
     /// The clock of the log, or an earlier time.
     pub(crate) fn clock_ms(self) -> i64 {
         match self.shard.has_replica() {

@@ -106,7 +106,7 @@ pub(crate) fn first_since(log: ShardEventLog<'_>, since_ms: i64) -> io::Result<O
     let margin_ms = log.node.cluster.agreed.settings().shards.max_future_ms;
     let lag_ms = wall_ms().saturating_sub(log.clock_ms()).max(0);
     let logged_since_ms = since_ms.saturating_sub(margin_ms).saturating_sub(lag_ms);
-    first_logged_since(log, logged_since_ms)
+    log.first_logged_since(logged_since_ms)
 }
 
 pub(crate) fn read_page<T>(
@@ -197,20 +197,4 @@ fn next_by_time(readers: &mut [EventReader<'_>]) -> io::Result<Option<Arc<log::E
         reader.next = offset.next();
         event
     }))
-}
-
-/// The offset of the first event that was logged at `at_ms` or later: a log's time never runs back.
-fn first_logged_since(log: ShardEventLog<'_>, at_ms: i64) -> io::Result<Offset> {
-    let offsets = log.offsets()?;
-    let (mut low, mut high) = (offsets.start.0, offsets.end.0);
-    while low < high {
-        let middle = low + (high - low) / 2;
-        match log.events(Offset(middle), 1)?.first() {
-            Some((_, event)) if event.at_ms < at_ms => low = middle + 1,
-            Some(_) => high = middle,
-            // The event was purged meanwhile, or is not in the log yet.
-            None => high = middle,
-        }
-    }
-    Ok(Offset(low))
 }

@@ -30,7 +30,10 @@ fn changes(folder: &Path, text: &str) -> Vec<String> {
     config.changes.iter().map(ToString::to_string).collect()
 }
 
-/// Decides all that a configuration can decide.
+/// Decides the defaults that have changed since 7bad9524.
+const SUBSCRIBERS: &str =
+    "limits.max_queued = 1000\nlimits.max_inflight = 32\nsubscriptions.shared = \"fair\"\n";
+/// Decides all others.
 const DECIDED: &str = "geo.device_scope = \"cluster\"\nlimits.device_rate = \"off\"\n";
 
 #[test]
@@ -89,12 +92,21 @@ fn each_set_up_that_would_change_is_told_with_the_line_that_keeps_it() {
         &sink("dead_letters_max = 1000\n"),
         "[sinks.x]\ntype = \"file\"\npath = \"f\"\n",
     ] {
-        let found = changes(folder.path(), &format!("{DECIDED}{decided}"));
+        let found = changes(folder.path(), &format!("{DECIDED}{SUBSCRIBERS}{decided}"));
         let keys: Vec<&str> = found
             .iter()
             .filter_map(|change| change.split(':').next())
             .collect();
         assert_eq!(keys, ["announce"], "no key decides about later fences");
+    }
+}
+
+#[test]
+fn a_set_up_of_7bad9524_is_told_the_new_defaults_for_subscribers() {
+    let found = changes(stored_by("7bad9524/clean-stop").path(), "");
+    assert_eq!(found.len(), 3, "{found:?}");
+    for (change, line) in found.iter().zip(SUBSCRIBERS.lines()) {
+        assert!(change.contains(line.split_once('.').unwrap().1), "{change}");
     }
 }
 
@@ -107,7 +119,8 @@ fn nothing_is_told_without_data_and_after_the_first_start() {
     std::fs::create_dir(fresh.path().join("data")).unwrap();
     assert_eq!(changes(fresh.path(), text), none);
     for release in ["56a3658/clean-stop", "56a3658/killed"] {
-        assert_eq!(changes(stored_by(release).path(), text), none);
+        let text = format!("{SUBSCRIBERS}{text}");
+        assert_eq!(changes(stored_by(release).path(), &text), none);
     }
 }
 
@@ -156,7 +169,7 @@ fn a_device_counts_as_shared_only_if_its_regions_differ() {
 #[test]
 fn a_node_of_a_cluster_is_told_of_its_identity_file_until_it_has_one() {
     let folder = stored_by("56a3658/clean-stop");
-    let cluster = "cluster.bind = \"127.0.0.1:7883\"\n";
+    let cluster = &format!("{SUBSCRIBERS}cluster.bind = \"127.0.0.1:7883\"\n");
     let told = changes(folder.path(), cluster);
     assert!(
         told.len() == 1 && told[0].contains("data.identity"),
@@ -164,7 +177,7 @@ fn a_node_of_a_cluster_is_told_of_its_identity_file_until_it_has_one() {
     );
     let off = format!("{cluster}node.identity_file = \"off\"\n");
     assert_eq!(changes(folder.path(), &off), [""; 0]);
-    assert_eq!(changes(folder.path(), ""), [""; 0]);
+    assert_eq!(changes(folder.path(), SUBSCRIBERS), [""; 0]);
     std::fs::write(folder.path().join("data.identity"), "{}").unwrap();
     assert_eq!(changes(folder.path(), cluster), [""; 0]);
 }

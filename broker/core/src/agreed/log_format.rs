@@ -28,6 +28,8 @@ const SILENCE_TIMEOUT: Duration = Duration::from_secs(3);
 pub enum LogVersion {
     /// Release 56a3658 cannot read it.
     V6 = 6,
+    /// Release 7bad9524 cannot read it.
+    V7 = 7,
 }
 
 /// The format of the entries that this node writes.

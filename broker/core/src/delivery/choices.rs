@@ -5,18 +5,21 @@
 //! Nodes learn of joining and leaving members at different times, leaders change, and events are
 //! processed again. The choice is therefore committed to the log of the message's shard before any
 //! member receives the message, and the first committed choice counts. If the member leaves without
-//! the message, the message comes back as an event of its own, and another member is chosen.
+//! the message, another member is chosen: a reference becomes one of the `orphans`, and a copy
+//! comes back as an event of its own.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use meridian_mqtt::packet::QoS;
 use meridian_mqtt::topic::{PROTOBUF, TopicFilter};
-use meridian_shard::{Offset, log};
+use meridian_shard::{EventRef, Offset, log};
 use tokio::sync::watch;
 
 use super::dispatch::Dispatch;
 use super::homes::{Home, propose};
+use super::items::{ItemContent, LoggedMessage, RefPolicy, SessionItem};
+use super::orphans::MovingGroups;
 use super::parts::place;
 use crate::router::{RoutedMessage, ShardIndex};
 use crate::session::{MessageSource, Recipient, Route, Subscriptions};
@@ -25,7 +28,7 @@ use crate::shards::{Shard, Shards};
 /// Maximum number of choices in one command.
 const CHOICES_MAX: usize = 1024;
 
-/// Returns the messages of an event, and with each one the members that may receive it, for each
+/// Returns the envelopes of an event, and with each one the members that may receive it, for each
 /// matching shared subscription.
 fn wanted(
     subscriptions: &Subscriptions,
@@ -38,7 +41,7 @@ fn wanted(
             let groups = subscriptions.groups(&message, MessageSource::Event { shard, offset });
             (message, groups)
         };
-        return subscriptions.wanted(event).map(with_groups).collect();
+        return subscriptions.envelopes(event).map(with_groups).collect();
     };
     let message = queued
         .message
@@ -63,54 +66,100 @@ pub(super) fn eligible_members(subscriptions: &Subscriptions, event: &log::Event
     groups.map(Vec::len).sum()
 }
 
-/// Commits a choice of member for each event that has none yet. Members that need no queue are sent
-/// the message at once.
-pub(super) async fn choose(
-    (shards, dispatch): (&Shards, &Dispatch),
-    source: &Shard,
-    events: &[(Offset, Arc<log::Event>)],
-    homes: &BTreeMap<ShardIndex, Home>,
-    stop: &mut watch::Receiver<bool>,
-) {
-    let subscriptions = &dispatch.subscriptions;
-    if !subscriptions.any_shared() {
-        return;
-    }
-    let mut parts = vec![NewChoices::default()];
-    for (offset, event) in events {
-        for (message, mut groups) in wanted(subscriptions, source.index, *offset, event) {
-            if !groups.is_empty() {
-                let state = source.state.lock();
-                groups.retain(|members| {
-                    let mut known = state.choices(*offset);
-                    *offset >= state.choices_below()
-                        && !known.any(|known| known.group == members[0].filter.as_str())
-                });
+/// Chooses members for the events of one shard.
+pub(super) struct MemberChooser<'a> {
+    pub(super) shards: &'a Shards,
+    pub(super) dispatch: &'a Dispatch,
+    pub(super) source: &'a Shard,
+    pub(super) homes: &'a BTreeMap<ShardIndex, Home>,
+}
+
+impl MemberChooser<'_> {
+    /// Commits a choice of member for each event that has none yet. Members that need no queue are
+    /// sent the message at once.
+    pub(super) async fn choose(
+        &self,
+        events: &[(Offset, Arc<log::Event>)],
+        moving: &mut MovingGroups,
+        stop: &mut watch::Receiver<bool>,
+    ) {
+        let (shards, source) = (self.shards, self.source);
+        let subscriptions = &self.dispatch.subscriptions;
+        moving.wait_briefly(shards, subscriptions, source).await;
+        let mut parts = self.new_choices(events, moving);
+        // A member may have left meanwhile, and its older events go first.
+        while moving.look(shards, subscriptions, source) {
+            parts = self.new_choices(events, moving);
+        }
+        let below = self.homes.values().map(|home| home.handed).min();
+        let below = below.map_or(0, |below| below.0);
+        for part in parts.into_iter().filter(|it| !it.run.offsets.is_empty()) {
+            let command = part.command(below, source.state.lock().takes_choice_runs());
+            if propose(source, command, stop).await.is_none() {
+                return;
             }
-            for members in groups {
-                let part = parts.last_mut().expect("there is always a part");
-                part.choose((shards, subscriptions), members, (*offset, &message), homes);
-                if part.run.offsets.len() == CHOICES_MAX {
-                    parts.push(NewChoices::default());
+            for (offset, member, to, message) in part.live {
+                let is_chosen = |known: &Arc<log::Choice>| **known == part.run.members[member];
+                let is_final = source.state.lock().choices(offset).any(is_chosen);
+                if is_final {
+                    self.dispatch.send_anywhere(&message, to);
                 }
             }
         }
     }
-    let below = homes.values().map(|home| home.handed).min();
-    let below = below.map_or(0, |below| below.0);
-    for part in parts.into_iter().filter(|it| !it.run.offsets.is_empty()) {
-        let command = part.command(below, source.state.lock().takes_choice_runs());
-        if propose(source, command, stop).await.is_none() {
-            return;
-        }
-        for (offset, member, to, message) in part.live {
-            let is_chosen = |known: &Arc<log::Choice>| **known == part.run.members[member];
-            let is_final = source.state.lock().choices(offset).any(is_chosen);
-            if is_final {
-                dispatch.send_anywhere(&message, to);
+
+    fn new_choices(
+        &self,
+        events: &[(Offset, Arc<log::Event>)],
+        moving: &MovingGroups,
+    ) -> Vec<NewChoices> {
+        let (source, subscriptions) = (self.source, &self.dispatch.subscriptions);
+        let policy = self.dispatch.offline_queue.ref_policy(self.shards);
+        let mut parts = vec![NewChoices::default()];
+        for (offset, event) in events {
+            for (envelope, mut groups) in wanted(subscriptions, source.index, *offset, event) {
+                if !groups.is_empty() {
+                    let state = source.state.lock();
+                    groups.retain(|members| {
+                        let mut known = state.choices(*offset);
+                        *offset >= state.choices_below()
+                            && !known.any(|known| known.group == members[0].filter.as_str())
+                    });
+                }
+                let message = LoggedMessage {
+                    source: &source.name,
+                    offset: *offset,
+                    event,
+                    envelope,
+                };
+                let is_ref = is_ref(&message, policy);
+                for members in groups {
+                    let part = parts.last_mut().expect("there is always a part");
+                    let waiting = moving.choice_behind_orphans(members[0].filter.as_str());
+                    match waiting.filter(|choice| is_ref && !self.is_past(choice, *offset)) {
+                        Some(choice) => part.add_waiting(choice, *offset),
+                        None => part.choose(self, members, &message, is_ref),
+                    }
+                    if part.run.offsets.len() == CHOICES_MAX {
+                        parts.push(NewChoices::default());
+                    }
+                }
             }
         }
+        parts
     }
+
+    /// Whether the home of a member is past an event, and so cannot queue it. The member subscribed
+    /// too late to be owed it: its SUBACK came after the event.
+    fn is_past(&self, member: &log::Choice, offset: Offset) -> bool {
+        let home = home_of(member).and_then(|home| self.homes.get(&home));
+        home.is_some_and(|home| home.has(offset, || place(&member.client_id, &member.group)))
+    }
+}
+
+fn is_ref(message: &LoggedMessage<'_>, policy: RefPolicy) -> bool {
+    let is_returned = matches!(message.event.body, Some(log::event::Body::Returned(_)));
+    !is_returned && policy.refers(&message.envelope, message.envelope.qos)
 }
 
 /// The choices of one command.
@@ -125,33 +174,38 @@ struct NewChoices {
 }
 
 impl NewChoices {
+    /// Adds a choice that is for no member yet.
+    fn add_waiting(&mut self, choice: log::Choice, offset: Offset) {
+        let members = &mut self.run.members;
+        let known = members.iter().position(|known| *known == choice);
+        self.run.offsets.push(offset.0);
+        self.run.chosen.push(known.unwrap_or(members.len()) as u32);
+        members.extend(known.is_none().then_some(choice));
+    }
+
     /// Chooses among the members whose home shards can still take the event.
     fn choose(
         &mut self,
-        (shards, subscriptions): (&Shards, &Subscriptions),
+        chooser: &MemberChooser<'_>,
         mut members: Vec<Arc<Route>>,
-        (offset, message): (Offset, &RoutedMessage),
-        homes: &BTreeMap<ShardIndex, Home>,
+        logged: &LoggedMessage<'_>,
+        is_ref: bool,
     ) {
+        let (offset, message) = (logged.offset, &logged.envelope);
+        let subscriptions = &chooser.dispatch.subscriptions;
+        let may_wait = is_ref && chooser.dispatch.offline_queue.keeps_all_refs();
         while !members.is_empty() {
-            let route = Arc::clone(subscriptions.choose(&members, message, offset.0));
-            let at = self.place_of(shards, &route, message);
+            let route = Arc::clone(subscriptions.choose(&members, message, offset.0, may_wait));
+            let at = self.place_of(chooser.shards, &route, message);
             let member = &self.run.members[at];
-            // A home that is past the event cannot queue it. The member subscribed too late to be
-            // owed it: its SUBACK came after the event.
-            let is_past =
-                |home: &Home| home.has(offset, || place(&member.client_id, &member.group));
-            if is_queued(member)
-                && home_of(member)
-                    .and_then(|it| homes.get(&it))
-                    .is_some_and(is_past)
-            {
+            if is_queued(member) && chooser.is_past(member, offset) {
                 members.retain(|other| !Arc::ptr_eq(&other.session, &route.session));
                 continue;
             }
             if !is_queued(member) {
                 let to = Recipient::member(&route, message);
-                self.live.push((offset, at, to, message.clone()));
+                self.live
+                    .push((offset, at, to, logged.whole(subscriptions)));
             }
             self.run.offsets.push(offset.0);
             self.run.chosen.push(at as u32);
@@ -219,7 +273,8 @@ pub(super) fn items(
     source: &Shard,
     offset: Offset,
     event: &log::Event,
-) -> Vec<(ShardIndex, log::EnqueueItem)> {
+    policy: RefPolicy,
+) -> Vec<(ShardIndex, SessionItem)> {
     if !subscriptions.any_shared() {
         return Vec::new();
     }
@@ -228,32 +283,44 @@ pub(super) fn items(
         let choices = state.choices(offset).filter(|choice| is_queued(choice));
         choices.cloned().collect()
     };
-    if choices.is_empty() {
-        return Vec::new();
-    }
-    let messages: Vec<log::Message> = match &event.body {
-        Some(log::event::Body::Returned(queued)) => queued.message.iter().cloned().collect(),
-        _ => {
-            let wanted = subscriptions.wanted(event);
-            wanted.map(|message| message.to_message()).collect()
-        }
-    };
     let item = |choice: Arc<log::Choice>| {
-        let group: TopicFilter = choice.group.parse().ok()?;
-        let in_protobuf = group.pattern().starts_with(PROTOBUF);
-        let mut messages = messages.iter();
-        let message =
-            messages.find(|message| message.topic.starts_with(PROTOBUF) == in_protobuf)?;
-        let item = log::EnqueueItem {
-            client_id: choice.client_id.clone(),
-            session_epoch: choice.session_epoch,
-            queued: Some(log::QueuedMessage {
-                message: Some(message.clone()),
+        let is_below = |group: TopicFilter| group.pattern().starts_with(PROTOBUF);
+        let protobuf = choice.group.contains(PROTOBUF) && choice.group.parse().is_ok_and(is_below);
+        let envelope = match &event.body {
+            Some(log::event::Body::Returned(queued)) => {
+                RoutedMessage::from_message(queued.message.as_ref()?)
+            }
+            _ => RoutedMessage::envelope(event, protobuf),
+        }?;
+        let message = LoggedMessage {
+            source: &source.name,
+            offset,
+            event,
+            envelope,
+        };
+        let content = if is_ref(&message, policy) {
+            let kind = log::RefKind {
+                source: source.name.clone(),
+                protobuf,
+                retain: choice.retain,
+                subscription_ids: choice.subscription_ids.clone(),
+                group: choice.group.clone(),
+                needs_match: false,
+            };
+            ItemContent::Ref(EventRef::new(Arc::new(kind), offset, event))
+        } else {
+            ItemContent::Copy(Box::new(log::QueuedMessage {
+                message: Some(message.whole(subscriptions).to_message()),
                 qos: choice.qos,
                 retain: choice.retain,
                 subscription_ids: choice.subscription_ids.clone(),
                 groups: vec![choice.group.clone()],
-            }),
+            }))
+        };
+        let item = SessionItem {
+            client_id: choice.client_id.clone(),
+            session_epoch: choice.session_epoch,
+            content,
         };
         Some((home_of(&choice)?, item))
     };

@@ -9,6 +9,7 @@ use meridian_base::counters::Counters;
 use meridian_base::memory::Memory;
 use meridian_mqtt::packet::QoS;
 use meridian_proto::cluster::v1;
+use meridian_shard::DropReason;
 
 use super::offline_queue::OfflineQueueLimit;
 use super::peers::Peers;
@@ -125,11 +126,17 @@ impl Dispatch {
         }
     }
 
-    /// Counts messages that were dropped because a session's queue was full.
-    pub(super) fn count_queue_full(&self, messages: usize) {
-        (0..messages).for_each(|_| self.counters.dropped());
-        metrics::counter!("meridian_messages_dropped_total", "reason" => "queue_full")
-            .increment(messages as u64);
+    /// Counts messages that the queues of sessions have dropped.
+    pub(super) fn count_dropped(&self, reason: DropReason, messages: u64) {
+        let label = match reason {
+            DropReason::QueueFull => "queue_full",
+            DropReason::Expired => "expired",
+            DropReason::TooFarBehind => "too_far_behind",
+        };
+        if reason != DropReason::Expired {
+            (0..messages).for_each(|_| self.counters.dropped());
+        }
+        metrics::counter!("meridian_messages_dropped_total", "reason" => label).increment(messages);
     }
 
     /// Sends a message to one recipient that needs no queue, through the node that it is connected

@@ -13,7 +13,7 @@ use meridian_geo_engine::device_name;
 use meridian_mqtt::packet::QoS;
 use meridian_mqtt::reason::ReasonCode;
 use meridian_mqtt::topic::TopicFilter;
-use meridian_shard::{DropReason, Effect, FixResult, Offset, SessionEpoch, ShardState, log};
+use meridian_shard::{Effect, FixResult, Offset, SessionEpoch, ShardState, log};
 use parking_lot::Mutex;
 
 use super::choices::eligible_members;
@@ -74,6 +74,7 @@ impl EffectSink for ShardEffects {
         self.routes.sync_all();
         self.know_subscriptions();
         // The snapshot also skipped the signals for new queue entries.
+        self.dispatch.subscriptions.orphaned.send_replace(());
         for session in self.registry.all() {
             session.queue_grew();
         }
@@ -132,16 +133,6 @@ impl ShardEffects {
                 }
             }
             _ => {}
-        }
-    }
-
-    fn count_dropped(&self, reason: DropReason) {
-        match reason {
-            DropReason::QueueFull => self.dispatch.count_queue_full(1),
-            DropReason::Expired => {
-                metrics::counter!("meridian_messages_dropped_total", "reason" => "expired")
-                    .increment(1);
-            }
         }
     }
 
@@ -260,7 +251,13 @@ impl ShardEffects {
                     session.queue_grew();
                 }
             }
-            Effect::Dropped { reason } if self.leading.leads() => self.count_dropped(*reason),
+            Effect::Dropped { reason } if self.leading.leads() => {
+                self.dispatch.count_dropped(*reason, 1)
+            }
+            Effect::Lost { reason, count } if self.leading.leads() => {
+                self.dispatch.count_dropped(*reason, *count)
+            }
+            Effect::Orphaned => self.dispatch.subscriptions.orphaned.send_replace(()),
             Effect::WillDue { once } => self.follow_up(FollowUp::PublishWill {
                 home: self.shard,
                 once: once.clone(),
@@ -295,16 +292,12 @@ impl ShardEffects {
                 ts_ms,
                 at,
                 result,
-            } => {
-                // Every replica applies the effect. Only the leader counts it and reports it to all
-                // nodes.
-                if self.leading.leads() {
-                    let (ts_ms, at) = (*ts_ms, *at);
-                    self.report(device, region, Spot { ts_ms, at }, *result);
-                }
+            } if self.leading.leads() => {
+                let (ts_ms, at) = (*ts_ms, *at);
+                self.report(device, region, Spot { ts_ms, at }, *result);
             }
-            // Every replica applies the effect, but only the leader counts it.
-            Effect::Dropped { .. } => {}
+            // Every replica applies the effect, but only the leader counts and reports it.
+            Effect::Dropped { .. } | Effect::Lost { .. } | Effect::Judged { .. } => {}
         }
     }
 }

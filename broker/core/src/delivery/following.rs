@@ -20,7 +20,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use meridian_base::runtime::{self, Tasks};
 use meridian_proto::NodeId;
-use meridian_shard::Offset;
+use meridian_shard::{Offset, log};
 use parking_lot::Mutex;
 pub use retained::RetainedScanQuestion;
 use source::FollowQuestion;
@@ -113,6 +113,15 @@ impl Following {
         };
         let selection = || EventSelection::of_route(route);
         self.shards.get(shard).at_next_event(selection, place)
+    }
+
+    /// The same for a subscription that has got the events before the place of `replay`. Another
+    /// node may have answered the replay with events that have not come to this one yet.
+    pub fn place_from(&self, route: &Route, shard: ShardIndex, replay: &log::Replay) {
+        let shard = self.shards.get(shard);
+        let replayed = Offset(replay.next.get(&shard.name).copied().unwrap_or(0));
+        let place = |next: Offset| route.place(shard.index, next.max(replayed));
+        shard.at_next_event(|| EventSelection::of_route(route), place);
     }
 
     /// Follows the shards to which the topics of a new subscription are moving, too.

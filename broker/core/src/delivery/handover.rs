@@ -1,4 +1,4 @@
-//! Copies a shard's events into the queues of persistent sessions, which live in their own home
+//! Puts a shard's events into the queues of persistent sessions, which live in their own home
 //! shards.
 //!
 //! `event log ─► **handover** ─► the log of each session's home`.
@@ -28,18 +28,20 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use meridian_base::runtime;
-use meridian_shard::{Offset, log};
+use meridian_shard::{DropReason, Offset, log};
 use tokio::sync::watch;
 
-use super::choices;
+use super::choices::{self, MemberChooser};
 use super::dispatch::Dispatch;
 use super::homes::{
     CATCH_UP_POLL_INTERVAL, Home, RETRY_DELAY, has_sessions, may_have_sessions, position_of,
     transfer,
 };
+use super::items::{LoggedMessage, RefPolicy};
+use super::orphans::MovingGroups;
 use super::parts::{Items, parts, place_of, unshared_place};
 use crate::router::ShardIndex;
-use crate::session::{Audience, MessageSource, Route};
+use crate::session::{Audience, MessageSource};
 use crate::shards::{Shard, Shards};
 
 /// Maximum number of events in one round. A round takes as long as an entry of the source, so it
@@ -148,6 +150,7 @@ struct Handover<'a> {
     shards_revision: u64,
     /// Changes when this node stops using its replica of the source.
     replica: watch::Receiver<bool>,
+    moving: MovingGroups,
 }
 
 impl<'a> Handover<'a> {
@@ -169,6 +172,7 @@ impl<'a> Handover<'a> {
             left: None,
             shards_revision,
             replica,
+            moving: MovingGroups::default(),
         }
     }
 
@@ -293,7 +297,17 @@ impl<'a> Handover<'a> {
                 return true;
             }
         };
-        choices::choose((shards, self.dispatch), shard, &events, &self.homes, stop).await;
+        if subscriptions.any_shared() {
+            // Events that are on their way to the orphans of a home are not among them yet.
+            self.moving.keep_those_in(&self.busy);
+            let chooser = MemberChooser {
+                shards,
+                dispatch: self.dispatch,
+                source: shard,
+                homes: &self.homes,
+            };
+            chooser.choose(&events, &mut self.moving, stop).await;
+        }
         let collected = self.collect(&events, latest);
         // The leadership may have moved meanwhile, and then the replica. An outline has no choices,
         // so the homes would pass these events without the messages of shared subscriptions.
@@ -334,11 +348,12 @@ impl<'a> Handover<'a> {
         let mut items = Items::default();
         let mut upto = (self.next >= latest).then_some(self.next);
         let subscriptions = &self.dispatch.subscriptions;
+        let policy = self.dispatch.offline_queue.ref_policy(self.shards);
         for (offset, event) in events {
             if subscriptions.any_queued() {
-                self.collect_queued(*offset, event, &mut items);
+                self.collect_queued(*offset, event, policy, &mut items);
             }
-            for (home, item) in choices::items(subscriptions, self.source, *offset, event) {
+            for (home, item) in choices::items(subscriptions, self.source, *offset, event, policy) {
                 let has_it = |at: &Home| at.has(*offset, || place_of(&item));
                 if !self.homes.get(&home).is_some_and(has_it) {
                     items.add(home, *offset, item);
@@ -353,33 +368,37 @@ impl<'a> Handover<'a> {
     }
 
     /// Collects the messages of an event for subscriptions that are not shared.
-    fn collect_queued(&self, offset: Offset, event: &log::Event, items: &mut Items) {
+    fn collect_queued(
+        &self,
+        offset: Offset,
+        event: &log::Event,
+        policy: RefPolicy,
+        items: &mut Items,
+    ) {
         let subscriptions = &self.dispatch.subscriptions;
         let from = MessageSource::Event {
             shard: self.source.index,
             offset,
         };
-        // After a new subscription, events are read again that other homes already have.
-        let may_lack = |route: &Route| {
-            let home = route.session.queue_home();
-            let at = home.map(|home| self.homes.get(&home.shard));
-            at.is_some_and(|at| at.is_none_or(|at| at.handed <= offset))
-        };
-        for message in subscriptions.wanted_by(event, may_lack) {
-            subscriptions.recipients(&message, from, Audience::Queued, |to| {
+        for envelope in subscriptions.envelopes(event) {
+            let message = LoggedMessage {
+                source: &self.source.name,
+                offset,
+                event,
+                envelope,
+            };
+            let envelope = &message.envelope;
+            subscriptions.recipients(envelope, from, Audience::Queued, |to| {
                 let Some(home) = to.session.queue_home() else {
                     return;
                 };
-                let place = || unshared_place(&to.session.client_id, message.topic.as_str());
+                let place = || unshared_place(&to.session.client_id, envelope.is_in_protobuf());
                 let has_it = |at: &Home| at.has(offset, place);
                 if self.homes.get(&home.shard).is_some_and(has_it) {
                     return;
                 }
-                let item = log::EnqueueItem {
-                    client_id: to.session.client_id.to_string(),
-                    session_epoch: home.epoch.0,
-                    queued: Some(to.queued(&message)),
-                };
+                let is_ref = policy.refers(envelope, to.qos);
+                let item = message.item(&to, home.epoch.0, is_ref, subscriptions);
                 items.add(home.shard, offset, item);
             });
         }
@@ -402,7 +421,8 @@ impl<'a> Handover<'a> {
             }
             let to = shards.get(home);
             let admitted = self.dispatch.offline_queue.fit(shard, to, &mut items, upto);
-            self.dispatch.count_queue_full(admitted.left_out);
+            self.dispatch
+                .count_dropped(DropReason::QueueFull, admitted.left_out as u64);
             let is_silent = items.is_empty() && upto.0.saturating_sub(at.handed.0) < SILENT_MAX;
             if at.handed >= upto || is_silent && !self.must_confirm(home, at, upto) {
                 continue;

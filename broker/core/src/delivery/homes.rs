@@ -11,6 +11,7 @@ use tokio::sync::watch;
 
 use super::offline_queue::QueueAdmission;
 use super::parts::EnqueuePart;
+use crate::session::Subscriptions;
 use crate::shards::{Shard, Shards};
 
 /// Delay between two attempts while a home shard cannot take commands.
@@ -55,6 +56,15 @@ pub fn may_have_sessions(shards: &Shards, shard: &Shard) -> bool {
     shards.map().takes_sessions(shard.index) || has_sessions(shard)
 }
 
+/// The shards whose queues may have references: those in which a session has ever subscribed.
+pub(super) fn subscribed_homes<'a>(
+    shards: &'a Shards,
+    subscriptions: &Subscriptions,
+) -> Vec<&'a Shard> {
+    let homes = subscriptions.homes().into_keys();
+    homes.filter_map(|home| shards.find(home)).collect()
+}
+
 pub(super) fn has_sessions(shard: &Shard) -> bool {
     shard.state.lock().sessions().next().is_some()
 }
@@ -82,6 +92,7 @@ pub(super) async fn transfer(
 ) -> Option<Home> {
     let QueueAdmission {
         expired,
+        refs_max,
         counted: _until_it_is_there,
         ..
     } = admitted;
@@ -104,6 +115,7 @@ pub(super) async fn transfer(
             erasures: at.erasures,
             source_at: u32::from(source.index.0),
             taken_back: taken_back.clone(),
+            offline_max: refs_max,
         };
         let enqueue = log::command::Body::Enqueue(enqueue);
         if let Reply::Stale = propose(home, enqueue, &mut stop).await? {
@@ -115,14 +127,15 @@ pub(super) async fn transfer(
     Some(at)
 }
 
-/// The home is ahead of its replica on this node. Waits until the replica has advanced, and returns
-/// the home's new position.
+/// The home is ahead of its replica on this node, or pauses for a replay. Waits a moment for the
+/// replica to advance, and returns the home's new position.
 async fn catch_up(
     source: &Shard,
     home: &Shard,
     before: &Home,
     stop: &mut watch::Receiver<bool>,
 ) -> Home {
+    let begun = runtime::now();
     loop {
         let Some(now) = home.with_replica(|| position_of(source, home)) else {
             // The handover leaves this shard out from now on.
@@ -134,7 +147,9 @@ async fn catch_up(
         let is_erased = now.erasures > before.erasures;
         let is_ready = match is_erased {
             true => source.catch_up(CATCH_UP_TIMEOUT).await,
-            false => has_moved || now.revision > before.revision,
+            false => {
+                has_moved || now.revision > before.revision || runtime::since(begun) >= RETRY_DELAY
+            }
         };
         if is_ready || *stop.borrow() || home.is_removed() {
             return now;

@@ -25,7 +25,6 @@ enum AlarmLevel {
 }
 
 /// The alarm of one shard. Its problem ends when the alarm is dropped.
-#[derive(Default)]
 pub(super) struct LagAlarm {
     problems: Problems,
     shard: String,
@@ -34,7 +33,7 @@ pub(super) struct LagAlarm {
 }
 
 impl LagAlarm {
-    /// An alarm that reports to the problems of a node. The default one has only metrics and log.
+    /// An alarm that reports to the problems of a node.
     pub(super) fn new(problems: Problems) -> Self {
         LagAlarm {
             problems,

@@ -6,9 +6,14 @@
 //! - `peers` sends messages that are in no log to the other nodes, as far as `interest` says.
 //! - `following` gets the events of shards without a replica here from other nodes.
 //! - `choices` and `redelivery` choose the members of shared subscriptions.
+//! - `items` decides whether a queue gets a copy of a message, or a reference to its event.
+//! - `queue_upkeep` runs the leader's work on references: `ref_expiry` with its `lag_alarm`,
+//!   `orphans` and `absent_members`.
+//! - `replay` reads past events for a subscription.
 //! - `routes` keeps the subscriptions of this node equal to those in the state of the shards.
 //! - `follow_ups` does the work that `apply` leaves for the leader, such as publishing a will.
 
+mod absent_members;
 mod choices;
 mod dispatch;
 mod effects;
@@ -17,12 +22,18 @@ mod following;
 mod handover;
 mod homes;
 mod interest;
+mod items;
+mod lag_alarm;
 mod lanes;
 mod offline_queue;
+mod orphans;
 mod parts;
 mod peers;
 mod purge;
+mod queue_upkeep;
 mod redelivery;
+mod ref_expiry;
+mod replay;
 mod routes;
 
 pub use dispatch::Dispatch;
@@ -34,5 +45,7 @@ pub use homes::may_have_sessions;
 pub use offline_queue::OfflineQueueLimit;
 pub use peers::{Peers, received_within};
 pub use purge::run as run_purge;
+pub(crate) use queue_upkeep::QueueUpkeep;
 pub use redelivery::{RedeliveryQueue, ReturnedMessage, run as run_redeliveries};
+pub use replay::{ReplayPage, ReplayReader, ReplayRefusal, ReplayStart};
 pub use routes::SessionRoutes;

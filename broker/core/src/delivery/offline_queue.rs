@@ -8,16 +8,21 @@
 //! limit for offline clients is enforced here, before the log, so replicas need not agree on it. If
 //! several nodes hand over to one queue at the same moment, the queue may exceed the limit
 //! slightly. While memory is short, a connected client whose queue is too long counts as offline.
+//!
+//! References are limited by `apply`, which notes the lost events for the client.
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use meridian_base::memory::Memory;
 use meridian_shard::{Offset, ShardState, StoredSession, log};
 use parking_lot::Mutex;
 
+use super::items::{ItemContent, RefPolicy, SessionItem};
+use crate::limits::DefaultLimit;
 use crate::router::ShardIndex;
-use crate::shards::Shard;
+use crate::shards::{Shard, Shards};
 
 /// Maximum queue length of a connected client that keeps up, in messages.
 const KEEPS_UP: usize = 1000;
@@ -27,6 +32,7 @@ const KEEPS_UP: usize = 1000;
 pub struct OfflineQueueLimit {
     /// Maximum number of messages in one queue.
     messages_max: u64,
+    limits_refs: bool,
     memory: Arc<Memory>,
     under_way: Mutex<Vec<PendingEnqueues>>,
 }
@@ -63,6 +69,8 @@ impl QueueUsage {
 pub(super) struct QueueAdmission<'a> {
     /// Number of messages dropped for lack of room.
     pub(super) left_out: usize,
+    /// See [`log::Enqueue::offline_max`].
+    pub(super) refs_max: Option<u64>,
     /// Commands that remove expired messages from the queues. They must be in the log before the
     /// items that use the room.
     pub(super) expired: Vec<log::Settle>,
@@ -81,9 +89,10 @@ pub(super) struct InFlightGuard<'a> {
 impl OfflineQueueLimit {
     /// `messages_max` is the limit for each offline client.
     #[must_use]
-    pub fn new(messages_max: u64, memory: Arc<Memory>) -> Self {
+    pub fn new(messages_max: DefaultLimit<u64>, memory: Arc<Memory>) -> Self {
         OfflineQueueLimit {
-            messages_max,
+            messages_max: messages_max.value,
+            limits_refs: messages_max.is_given,
             memory,
             under_way: Mutex::default(),
         }
@@ -95,13 +104,34 @@ impl OfflineQueueLimit {
         self.messages_max
     }
 
+    /// The rule for references at this moment.
+    pub(super) fn ref_policy(&self, shards: &Shards) -> RefPolicy {
+        RefPolicy {
+            is_on: shards.take_refs.load(Ordering::Acquire),
+            is_limited: self.limits_refs,
+        }
+    }
+
+    /// Whether the references of a group can wait for an offline member without a loss.
+    pub(super) fn keeps_all_refs(&self) -> bool {
+        self.refs_max().is_none()
+    }
+
+    /// The value of [`log::Enqueue::offline_max`].
+    pub(super) fn refs_max(&self) -> Option<u64> {
+        match self.memory.is_short() {
+            true => Some(0),
+            false => self.limits_refs.then_some(self.messages_max),
+        }
+    }
+
     /// Removes from `items` the messages for offline clients of `home` whose queues are full. The
     /// items are from events of `source` below `upto`.
     pub(super) fn fit<'a>(
         &'a self,
         source: &'a Shard,
         home: &Shard,
-        items: &mut Vec<(Offset, log::EnqueueItem)>,
+        items: &mut Vec<(Offset, SessionItem)>,
         upto: Offset,
     ) -> QueueAdmission<'a> {
         if items.is_empty() {
@@ -120,6 +150,7 @@ impl OfflineQueueLimit {
         });
         QueueAdmission {
             left_out: before - items.len(),
+            refs_max: self.refs_max(),
             expired,
             counted,
         }
@@ -131,7 +162,7 @@ impl OfflineQueueLimit {
         &self,
         state: &mut ShardState,
         (source, home): (&str, ShardIndex),
-        items: &mut Vec<(Offset, log::EnqueueItem)>,
+        items: &mut Vec<(Offset, SessionItem)>,
         upto: Offset,
     ) -> (bool, Vec<log::Settle>) {
         let is_short = self.memory.is_short();
@@ -139,6 +170,10 @@ impl OfflineQueueLimit {
         let mut rooms: HashMap<String, QueueUsage> = HashMap::new();
         let mut expired = Vec::new();
         items.retain(|(_, item)| {
+            let is_ref = matches!(item.content, ItemContent::Ref(_));
+            if is_ref && !self.limits_refs {
+                return true;
+            }
             let client_id = &item.client_id;
             let session = state.session(client_id);
             let is_offline = |session: &&StoredSession| {
@@ -149,21 +184,17 @@ impl OfflineQueueLimit {
             let Some(session) = session.filter(is_offline) else {
                 return true;
             };
-            let queued = session.queue.len() as u64;
-            let room = rooms.entry(client_id.clone()).or_insert_with(|| {
-                // Messages in flight are already in the queue if the home has their events.
-                let is_coming = |other: &&PendingEnqueues| {
-                    other.home == home && state.handed(&other.source) < other.upto
-                };
-                let coming = under_way.iter().filter(is_coming);
-                let coming = coming.filter_map(|other| other.messages.get(client_id));
-                let queued = queued + coming.map(|room| room.taken).sum::<u64>();
-                QueueUsage {
-                    queued,
+            let queued = match self.limits_refs {
+                true => session.queue_len(),
+                false => session.queue.len() as u64,
+            };
+            let room = rooms
+                .entry(client_id.clone())
+                .or_insert_with(|| QueueUsage {
+                    queued: queued + coming(&under_way, state, home, client_id),
                     taken: 0,
                     is_searched: false,
-                }
-            });
+                });
             if room.is_full(self.messages_max) && !room.is_searched {
                 room.is_searched = true;
                 let settled = state.expired_of(client_id);
@@ -173,13 +204,13 @@ impl OfflineQueueLimit {
                         client_id: client_id.clone(),
                         session_epoch: item.session_epoch,
                         settled,
-                        received: Vec::new(),
+                        ..Default::default()
                     });
                 }
             }
             let fits = !room.is_full(self.messages_max) && !is_short;
             room.taken += u64::from(fits);
-            fits
+            fits || is_ref
         });
         let counts = rooms.values().any(|room| room.taken > 0);
         if counts {
@@ -192,6 +223,21 @@ impl OfflineQueueLimit {
         }
         (counts, expired)
     }
+}
+
+/// The number of messages that other shards are adding to a queue in `home`, which has `state`.
+fn coming(
+    under_way: &[PendingEnqueues],
+    state: &ShardState,
+    home: ShardIndex,
+    client_id: &str,
+) -> u64 {
+    // Messages in flight are already in the queue if the home has their events.
+    let is_coming =
+        |other: &&PendingEnqueues| other.home == home && state.handed(&other.source) < other.upto;
+    let coming = under_way.iter().filter(is_coming);
+    let coming = coming.filter_map(|other| other.messages.get(client_id));
+    coming.map(|room| room.taken).sum()
 }
 
 impl Drop for InFlightGuard<'_> {

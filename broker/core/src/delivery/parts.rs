@@ -3,7 +3,7 @@
 //!
 //! `events ─► **parts** ─► Enqueue in the log of each home`.
 //!
-//! One event may go to thousands of sessions of one home shard, with a copy for each session and
+//! One event may go to thousands of sessions of one home shard, with an item for each session and
 //! one more for each of its shared subscriptions. One log entry cannot hold that many. A part may
 //! therefore end within an event; it then records the last [`place`] it covers. The parts of one
 //! home are sent in order.
@@ -13,8 +13,8 @@ use std::collections::BTreeMap;
 
 use meridian_mqtt::topic::PROTOBUF;
 use meridian_shard::{Offset, log};
-use prost::Message as _;
 
+use super::items::{ItemContent, SessionItem, pack};
 use crate::router::ShardIndex;
 
 /// Maximum size of one part, unless its first message alone is larger.
@@ -23,14 +23,14 @@ const PART_BYTES_MAX: usize = 4 << 20;
 /// Messages to enqueue, by home shard. Each has the offset of its event; the offsets rise.
 #[derive(Debug, Default)]
 pub(super) struct Items {
-    pub(super) by_home: BTreeMap<ShardIndex, Vec<(Offset, log::EnqueueItem)>>,
-    /// Encoded size of all items, as they go into the log.
+    pub(super) by_home: BTreeMap<ShardIndex, Vec<(Offset, SessionItem)>>,
+    /// Size of all items.
     pub(super) bytes: usize,
 }
 
 impl Items {
-    pub(super) fn add(&mut self, home: ShardIndex, offset: Offset, item: log::EnqueueItem) {
-        self.bytes += item.encoded_len();
+    pub(super) fn add(&mut self, home: ShardIndex, offset: Offset, item: SessionItem) {
+        self.bytes += item.bytes();
         self.by_home.entry(home).or_default().push((offset, item));
     }
 }
@@ -43,8 +43,8 @@ pub(super) fn place(client_id: &str, group: &str) -> String {
 }
 
 /// The [`place`] of a message without a group. A client may get an event in JSON and in protobuf.
-pub(super) fn unshared_place<'a>(client_id: &'a str, topic: &str) -> Cow<'a, str> {
-    if topic.starts_with(PROTOBUF) {
+pub(super) fn unshared_place(client_id: &str, protobuf: bool) -> Cow<'_, str> {
+    if protobuf {
         Cow::Owned(place(client_id, PROTOBUF))
     } else {
         Cow::Borrowed(client_id)
@@ -52,14 +52,18 @@ pub(super) fn unshared_place<'a>(client_id: &'a str, topic: &str) -> Cow<'a, str
 }
 
 /// The [`place`] of an item.
-pub(super) fn place_of(item: &log::EnqueueItem) -> String {
-    let queued = item.queued.as_ref();
-    if let Some([group, ..]) = queued.map(|queued| &queued.groups[..]) {
-        return place(&item.client_id, group);
+pub(super) fn place_of(item: &SessionItem) -> String {
+    let (group, protobuf) = match &item.content {
+        ItemContent::Copy(queued) => (
+            queued.groups.first().map_or("", String::as_str),
+            (queued.message.as_ref()).is_some_and(|it| it.topic.starts_with(PROTOBUF)),
+        ),
+        ItemContent::Ref(event) => (event.kind.group.as_str(), event.kind.protobuf),
+    };
+    match group {
+        "" => unshared_place(&item.client_id, protobuf).into_owned(),
+        group => place(&item.client_id, group),
     }
-    let message = queued.and_then(|queued| queued.message.as_ref());
-    let topic = message.map_or("", |message| message.topic.as_str());
-    unshared_place(&item.client_id, topic).into_owned()
 }
 
 /// See [`log::Enqueue`].
@@ -74,7 +78,7 @@ pub(super) struct EnqueuePart {
 
 /// Splits the items for one home shard, from events below `upto`. Returns at least one part; the
 /// last part ends at `upto`.
-pub(super) fn parts(mut items: Vec<(Offset, log::EnqueueItem)>, upto: Offset) -> Vec<EnqueuePart> {
+pub(super) fn parts(mut items: Vec<(Offset, SessionItem)>, upto: Offset) -> Vec<EnqueuePart> {
     items.sort_by_key(|(offset, _)| *offset);
     // Most events have one item, whose place is then not needed.
     for of_event in items.chunk_by_mut(|one, next| one.0 == next.0) {
@@ -85,17 +89,17 @@ pub(super) fn parts(mut items: Vec<(Offset, log::EnqueueItem)>, upto: Offset) ->
     let mut bytes = 0;
     let mut items = items.into_iter().peekable();
     while let Some((offset, item)) = items.next() {
-        bytes += item.encoded_len();
+        bytes += item.bytes();
         part.push(item);
         let Some((next, following)) = items.peek() else {
             break;
         };
-        if bytes + following.encoded_len() > PART_BYTES_MAX {
+        if bytes + following.bytes() > PART_BYTES_MAX {
             let is_whole = *next > offset;
             let last = part.last().filter(|_| !is_whole);
             let upto_client = last.map(place_of).unwrap_or_default();
             parts.push(EnqueuePart {
-                items: std::mem::take(&mut part),
+                items: pack(std::mem::take(&mut part)),
                 upto: if is_whole { offset.next() } else { offset },
                 upto_client,
             });
@@ -103,7 +107,7 @@ pub(super) fn parts(mut items: Vec<(Offset, log::EnqueueItem)>, upto: Offset) ->
         }
     }
     parts.push(EnqueuePart {
-        items: part,
+        items: pack(part),
         upto,
         upto_client: String::new(),
     });
@@ -116,23 +120,23 @@ mod tests {
 
     use super::*;
 
-    fn item(client: usize, payload: usize) -> log::EnqueueItem {
+    fn item(client: usize, payload: usize) -> SessionItem {
         let message = log::Message {
             payload: Bytes::from(vec![0; payload]),
             ..Default::default()
         };
-        log::EnqueueItem {
+        SessionItem {
             client_id: format!("{client:04}"),
             session_epoch: 1,
-            queued: Some(log::QueuedMessage {
+            content: ItemContent::Copy(Box::new(log::QueuedMessage {
                 message: Some(message),
                 ..Default::default()
-            }),
+            })),
         }
     }
 
     /// Splits items, each with the number of its offset.
-    fn split(items: Vec<(u64, log::EnqueueItem)>, upto: u64) -> Vec<EnqueuePart> {
+    fn split(items: Vec<(u64, SessionItem)>, upto: u64) -> Vec<EnqueuePart> {
         let items = items.into_iter();
         let items = items.map(|(offset, item)| (Offset(offset), item));
         parts(items.collect(), Offset(upto))
@@ -163,7 +167,9 @@ mod tests {
     fn one_message_to_many_shared_subscriptions_of_one_client_is_cut_between_them() {
         let shared = |group: usize| {
             let mut item = item(7, PART_BYTES_MAX / 4);
-            let queued = item.queued.as_mut().unwrap();
+            let ItemContent::Copy(queued) = &mut item.content else {
+                unreachable!()
+            };
             queued.groups = vec![format!("$share/{group}/t")];
             (5, item)
         };

@@ -48,6 +48,9 @@ struct SessionStatus {
     queued: bool,
     owner: String,
     has_subscriptions: bool,
+    is_away: bool,
+    /// Same as in [`log::Session`].
+    replayed_revision: Option<u64>,
 }
 
 impl SessionStatus {
@@ -65,6 +68,8 @@ impl SessionStatus {
             queued: record.queued,
             owner: record.owner.clone(),
             has_subscriptions: session.subscription_count() > 0,
+            is_away: record.away_revision.is_some(),
+            replayed_revision: record.replayed_revision,
         }
     }
 }
@@ -162,6 +167,7 @@ impl SessionRoutes {
         if !status.owner.is_empty() {
             self.registry.own(&handle, &status.owner);
         }
+        handle.set_away(status.is_away);
         let is_remote = status.connected && status.run.node != self.run.node;
         handle.set_remote_node(is_remote.then_some(status.run.node));
         // Also if that connection has already ended: a snapshot skips the changes in between.
@@ -171,6 +177,9 @@ impl SessionRoutes {
         // A connection of this node adds and removes its routes itself, before the home shard knows
         // of it.
         if is_here && handle.is_online() {
+            if let Some(revision) = status.replayed_revision {
+                self.place_replayed(&handle, revision);
+            }
             return;
         }
         let synced = handle.synced.load(Ordering::Relaxed);
@@ -181,6 +190,29 @@ impl SessionRoutes {
             // A connection of this node has removed subscriptions, but could not log that.
             if let Some(all) = self.changes_of(&status.client_id, 0, &[]) {
                 self.apply(&handle, &all);
+            }
+        }
+    }
+
+    /// Puts the subscriptions in place whose replay has ended in `revision`. Their connection
+    /// learns of that only after the handover, which would pass events without them.
+    fn place_replayed(&self, handle: &Arc<SessionHandle>, revision: u64) {
+        let replayed: Vec<log::Subscription> = {
+            let state = self.state.lock();
+            let session = state.session(&handle.client_id).into_iter();
+            let found = session.flat_map(|it| it.subscriptions_of(revision..=revision));
+            found.cloned().collect()
+        };
+        let (map, subscriptions) = (self.current_map.get(), &self.dispatch.subscriptions);
+        for subscription in replayed {
+            let filter = filter_of(&subscription.filter);
+            let Some(route) = filter.and_then(|filter| subscriptions.get(handle, &filter)) else {
+                continue;
+            };
+            for (shard, _) in route.placed().filter(|(_, since)| since.is_none()) {
+                if let Some(since) = subscription.since.get(&map.names()[shard.at()]) {
+                    route.place(shard, Offset(*since));
+                }
             }
         }
     }

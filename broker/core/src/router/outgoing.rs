@@ -9,7 +9,7 @@ use meridian_base::runtime;
 use meridian_mqtt::packet::{PublishProperties, QoS};
 use meridian_mqtt::session::Delivery;
 use meridian_mqtt::text::Text;
-use meridian_mqtt::topic::TopicName;
+use meridian_mqtt::topic::{PROTOBUF, TopicName};
 use meridian_proto::v1;
 use meridian_shard::{log, properties_from_message};
 
@@ -101,6 +101,30 @@ impl RoutedMessage {
         let mut payload = Vec::with_capacity(512);
         meridian_events::json::write_figures(&mut payload, figures);
         Self::report(&figures_topic(figures), payload, false, figures.ends_ms)
+    }
+
+    /// The message of an event as far as it decides about the recipients. A position or an alert
+    /// gets no payload, which would cost more than all the rest.
+    pub(crate) fn envelope(event: &log::Event, protobuf: bool) -> Option<Self> {
+        use log::event::Body;
+        let (mut name, retain) = match event.body.as_ref()? {
+            body @ Body::Message(_) if protobuf => return Self::event_in_protobuf(body),
+            Body::Message(message) => return Self::from_message(message),
+            Body::Position(at) => (position_topic(&at.region, &at.device), !at.late),
+            Body::Alert(alert) => (alert_topic(alert), false),
+            Body::Correction(correction) => (correction_topic(correction), false),
+            Body::Figures(figures) => (figures_topic(figures), false),
+            Body::Returned(_) => return None,
+        };
+        if protobuf {
+            name.insert_str(0, PROTOBUF);
+        }
+        Self::report(&name, Vec::new(), retain, event.at_ms)
+    }
+
+    /// Whether its topic is below `$protobuf/`.
+    pub(crate) fn is_in_protobuf(&self) -> bool {
+        self.topic.as_str().starts_with(PROTOBUF)
     }
 
     /// A message of the broker itself, at QoS 1.

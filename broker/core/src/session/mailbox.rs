@@ -199,6 +199,8 @@ pub struct SessionHandle {
     refused: RefusedConnections,
     /// See [`SessionHandle::publishes_seldom`].
     publishes_seldom: AtomicBool,
+    /// See [`SessionHandle::is_away`].
+    is_away: AtomicBool,
     inner: Mutex<MailboxState>,
 }
 
@@ -269,6 +271,7 @@ impl SessionHandle {
             backlog: Backlog::default(),
             refused: RefusedConnections::default(),
             publishes_seldom: AtomicBool::new(false),
+            is_away: AtomicBool::new(false),
             inner: Mutex::default(),
         }
     }
@@ -351,6 +354,15 @@ impl SessionHandle {
     /// Sets the value of [`SessionHandle::publishes_seldom`].
     pub fn set_publishes_seldom(&self, is_seldom: bool) {
         self.publishes_seldom.store(is_seldom, Ordering::Relaxed);
+    }
+
+    /// Whether the session has given the devices of its shared subscriptions to other members.
+    pub(crate) fn is_away(&self) -> bool {
+        self.is_away.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn set_away(&self, is_away: bool) {
+        self.is_away.store(is_away, Ordering::Release);
     }
 
     /// The backlog of the connection.

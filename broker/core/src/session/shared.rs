@@ -14,8 +14,10 @@ use crate::router::RoutedMessage;
 /// How a shared subscription distributes messages among its members (`subscriptions.shared`).
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum SharedStrategy {
-    /// Each member gets the same number of messages.
+    /// The events below `geo/` are divided by device, and other messages as with `Fair`.
     #[default]
+    Devices,
+    /// Each member gets the same number of messages.
     Fair,
     /// All messages of a device go to one member, as long as this member is connected.
     Sticky {
@@ -30,24 +32,33 @@ const GOLDEN: u64 = 0x9E37_79B9_7F4A_7C15;
 
 impl SharedStrategy {
     /// Chooses one of `members`, which must not be empty. Connected members come first. `turn`
-    /// rises with each message of the shard, or of the node.
+    /// rises with each message of the shard, or of the node. `may_wait`: the message is a reference
+    /// in a queue, so it can wait for an offline member, and move on if that stays away.
     pub(super) fn choose<'a>(
         &self,
         members: &'a [Arc<Route>],
         message: &RoutedMessage,
         turn: u64,
+        may_wait: bool,
     ) -> &'a Arc<Route> {
-        let connected = members.iter().filter(|route| route.session.is_connected());
-        let mut candidates: Vec<&Arc<Route>> = connected.collect();
+        let device = match self {
+            SharedStrategy::Devices => device_of_event(message.topic.as_str()),
+            SharedStrategy::Fair => None,
+            SharedStrategy::Sticky { roots } => Some(device_of(message.topic.as_str(), roots)),
+        };
+        let may_wait = may_wait && device.is_some() && *self == SharedStrategy::Devices;
+        let is_present = |route: &&Arc<Route>| {
+            may_wait && route.is_queued(message.qos) && !route.session.is_away()
+                || route.session.is_connected()
+        };
+        let mut candidates: Vec<&Arc<Route>> = members.iter().filter(is_present).collect();
         if candidates.is_empty() {
             candidates = members.iter().collect();
         }
         let ids = candidates.iter().map(|route| &*route.session.client_id);
-        let at = match self {
-            SharedStrategy::Fair => spread(turn, candidates.len()),
-            SharedStrategy::Sticky { roots } => {
-                highest(device_of(message.topic.as_str(), roots), ids)
-            }
+        let at = match device {
+            None => spread(turn, candidates.len()),
+            Some(device) => highest(device, ids),
         };
         candidates[at]
     }
@@ -74,6 +85,12 @@ pub fn has_device(own: &str, ids: &[Box<str>], device: &str) -> bool {
     let weight = |id: &str| hash(&[device.as_bytes(), id.as_bytes()]);
     let of_own = weight(own);
     ids.iter().any(|id| **id == *own) && ids.iter().all(|id| (weight(id), &**id) <= (of_own, own))
+}
+
+/// The third level of a topic below `geo/`.
+fn device_of_event(topic: &str) -> Option<&str> {
+    let topic = topic.strip_prefix(PROTOBUF).unwrap_or(topic);
+    topic.strip_prefix("geo/")?.split('/').nth(1)
 }
 
 fn device_of<'a>(topic: &'a str, roots: &[String]) -> &'a str {

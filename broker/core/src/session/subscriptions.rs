@@ -6,7 +6,7 @@
 //! highest QoS of these subscriptions and all their identifiers [MQTT-3.3.4-2..5]. Of a shared
 //! subscription, one session gets the message.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -15,7 +15,7 @@ use meridian_mqtt::packet::QoS;
 use meridian_mqtt::topic::{PROTOBUF, TopicFilter};
 use meridian_mqtt::topic_tree::TopicTree;
 use meridian_shard::log;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
 use super::levels::SubscribedLevels;
@@ -90,6 +90,29 @@ impl Recipient {
         }
     }
 
+    /// The recipient for subscriptions of one session that match `message`, if there are any.
+    pub(crate) fn of_routes<'a>(
+        routes: impl Iterator<Item = &'a Arc<Route>>,
+        message: &RoutedMessage,
+    ) -> Option<Self> {
+        let mut routes = routes.filter(|it| !(it.options.no_local && is_publisher(it, message)));
+        let mut recipient = Recipient::new(Match::of(routes.next()?), message);
+        routes.for_each(|route| recipient.add(route.options, message));
+        Some(recipient)
+    }
+
+    /// The options of a reference to `message`, which is of an event of shard `source`.
+    pub(crate) fn ref_kind(&self, source: &str, message: &RoutedMessage) -> log::RefKind {
+        log::RefKind {
+            source: source.to_owned(),
+            protobuf: message.is_in_protobuf(),
+            retain: self.retain,
+            subscription_ids: self.subscription_ids.clone(),
+            group: self.groups.iter().map(TopicFilter::as_str).collect(),
+            needs_match: false,
+        }
+    }
+
     /// Adds the options of a matching subscription of the session.
     fn add(&mut self, options: RouteOptions, message: &RoutedMessage) {
         self.qos = self.qos.max(options.qos.min(message.qos));
@@ -120,6 +143,10 @@ pub struct Subscriptions {
     queued: AtomicUsize,
     /// Number of subscriptions with a share name.
     sharing: AtomicUsize,
+    /// The shared subscriptions that may divide devices, each with the number of its members.
+    device_groups: Mutex<BTreeMap<TopicFilter, usize>>,
+    /// Changes when a home shard may have got [orphans](meridian_shard::ShardState::orphans).
+    pub(crate) orphaned: watch::Sender<()>,
     /// The first levels of the filters.
     pub(crate) levels: SubscribedLevels,
     /// Turn counter of the shared subscriptions, for messages without an offset.
@@ -150,6 +177,10 @@ impl Subscriptions {
         let sharing = usize::from(route.filter.share().is_some());
         self.sharing.fetch_add(sharing, Ordering::Release);
         self.levels.add(&route.filter);
+        if self.divides_devices(&route.filter) {
+            let mut groups = self.device_groups.lock();
+            *groups.entry(route.filter.clone()).or_default() += 1;
+        }
         let filter = route.filter.clone();
         let old = self
             .tree
@@ -179,6 +210,59 @@ impl Subscriptions {
         let sharing = usize::from(old.filter.share().is_some());
         self.sharing.fetch_sub(sharing, Ordering::Release);
         self.levels.remove(&old.filter);
+        let mut groups = self.device_groups.lock();
+        match groups.get_mut(&old.filter) {
+            Some(1) => drop(groups.remove(&old.filter)),
+            Some(members) => *members -= 1,
+            None => {}
+        }
+    }
+
+    fn divides_devices(&self, filter: &TopicFilter) -> bool {
+        filter.share().is_some()
+            && self.shared == SharedStrategy::Devices
+            && (filter.pattern().starts_with(PROTOBUF)
+                || filter.overlaps(&TopicFilter::from_static("geo/#")))
+    }
+
+    /// The shared subscriptions in which an offline member may keep its devices.
+    pub(crate) fn device_groups(&self) -> Vec<TopicFilter> {
+        self.device_groups.lock().keys().cloned().collect()
+    }
+
+    /// The shards in which a session has ever subscribed, each with the revision of
+    /// [`Subscriptions::know`].
+    pub(crate) fn homes(&self) -> BTreeMap<ShardIndex, u64> {
+        let known = self.known.borrow();
+        let all = (0..=u16::MAX).map(ShardIndex).zip(known.iter().copied());
+        all.filter(|(_, revision)| *revision > 0).collect()
+    }
+
+    /// The [envelopes](RoutedMessage::envelope) of an event that subscriptions may match.
+    pub(crate) fn envelopes(&self, event: &log::Event) -> impl Iterator<Item = RoutedMessage> {
+        let root = match &event.body {
+            Some(log::event::Body::Message(message)) => message.topic.split('/').next(),
+            _ => Some("geo"),
+        };
+        let tree = self.tree.read();
+        let wanted = [
+            (false, tree.may_match_below(root.unwrap_or_default())),
+            (true, tree.has_root(PROTOBUF.trim_end_matches('/'))),
+        ];
+        let wanted = wanted.into_iter().filter(|(_, is_wanted)| *is_wanted);
+        wanted.filter_map(|(protobuf, _)| RoutedMessage::envelope(event, protobuf))
+    }
+
+    /// The message of an event, in its plain encoding or in `protobuf`. An erased event has none.
+    #[must_use]
+    pub fn message_of(&self, event: &log::Event, protobuf: bool) -> Option<RoutedMessage> {
+        let body = event.body.as_ref()?;
+        let with_vehicle = self.vehicles.add_to_event(body);
+        let body = with_vehicle.as_ref().unwrap_or(body);
+        match protobuf {
+            true => RoutedMessage::event_in_protobuf(body),
+            false => encode(body),
+        }
     }
 
     /// Whether any subscription uses a replicated queue.
@@ -210,37 +294,20 @@ impl Subscriptions {
     }
 
     /// Converts an event into messages. A position or an alert is encoded only for subscriptions:
-    /// in JSON, and in protobuf for those below `$protobuf/`.
-    pub fn wanted(&self, event: &log::Event) -> impl Iterator<Item = RoutedMessage> + use<> {
-        let wanted = (event.body.as_ref()).map(|body| self.wanted_encodings(body, &|_| true));
-        self.encode_wanted(event, wanted)
-    }
-
-    /// Like [`Subscriptions::wanted`], but a message of the broker itself, which has QoS 1, is
-    /// encoded in JSON only for a subscription for which `counts` returns true.
+    /// in JSON for those for which `counts` returns true, and in protobuf for those below
+    /// `$protobuf/`.
     pub(crate) fn wanted_by<F: Fn(&Route) -> bool>(
         &self,
         event: &log::Event,
         counts: F,
     ) -> impl Iterator<Item = RoutedMessage> + use<F> {
         let wanted = (event.body.as_ref()).map(|body| self.wanted_encodings(body, &counts));
-        self.encode_wanted(event, wanted)
-    }
-
-    fn encode_wanted(
-        &self,
-        event: &log::Event,
-        wanted: Option<Encodings>,
-    ) -> impl Iterator<Item = RoutedMessage> + use<> {
-        let body = event.body.as_ref();
         let wanted = wanted.unwrap_or_default();
-        let body = body.filter(|_| wanted.plain || wanted.protobuf);
-        let with_vehicle = body.and_then(|body| self.vehicles.add_to_event(body));
-        let body = with_vehicle.as_ref().or(body);
-        let plain = body.filter(|_| wanted.plain).and_then(encode);
-        let in_protobuf = body.filter(|_| wanted.protobuf);
-        let in_protobuf = in_protobuf.and_then(RoutedMessage::event_in_protobuf);
-        [plain, in_protobuf].into_iter().flatten()
+        let plain = wanted.plain.then(|| self.message_of(event, false));
+        let in_protobuf = wanted.protobuf.then(|| self.message_of(event, true));
+        [plain.flatten(), in_protobuf.flatten()]
+            .into_iter()
+            .flatten()
     }
 
     /// Locks the tree once for each event, and not while the event is encoded.
@@ -390,6 +457,15 @@ impl Subscriptions {
     /// ascending order.
     #[must_use]
     pub fn connected_members(&self, filter: &TopicFilter) -> Vec<Box<str>> {
+        let members = self.members(filter);
+        let connected = members.iter().filter(|route| route.session.is_connected());
+        connected
+            .map(|route| route.session.client_id.clone())
+            .collect()
+    }
+
+    /// The members of a shared subscription, in the order of their client ids.
+    pub(crate) fn members(&self, filter: &TopicFilter) -> Vec<Arc<Route>> {
         let mut members: Vec<Arc<Route>> = Vec::new();
         self.tree.read().for_each_under(filter, |_, route| {
             // Other groups have the same pattern.
@@ -397,30 +473,28 @@ impl Subscriptions {
                 members.push(Arc::clone(route));
             }
         });
-        let connected = members.iter().filter(|route| route.session.is_connected());
-        let mut ids: Vec<Box<str>> = connected
-            .map(|route| route.session.client_id.clone())
-            .collect();
-        ids.sort_unstable();
-        ids
+        members.sort_by(|a, b| a.session.client_id.cmp(&b.session.client_id));
+        members
     }
 
-    /// Chooses one of the `members` of a shared subscription, which must not be empty.
+    /// Chooses one of the `members` of a shared subscription, which must not be empty. `may_wait`:
+    /// an offline member would get a reference to the message, and has room for it.
     #[must_use]
     pub fn choose<'a>(
         &self,
         members: &'a [Arc<Route>],
         message: &RoutedMessage,
         turn: u64,
+        may_wait: bool,
     ) -> &'a Arc<Route> {
-        self.shared.choose(members, message, turn)
+        self.shared.choose(members, message, turn, may_wait)
     }
 
     /// Chooses a member for a message that is in no log, and uses this node's next turn.
     #[must_use]
     pub fn choose_next(&self, members: &[Arc<Route>], message: &RoutedMessage) -> Recipient {
         let turn = self.turns.fetch_add(1, Ordering::Relaxed);
-        Recipient::member(self.choose(members, message, turn), message)
+        Recipient::member(self.choose(members, message, turn, false), message)
     }
 
     /// Number of subscriptions.
@@ -514,7 +588,12 @@ mod tests {
             r#type: "sos".into(),
             ..Default::default()
         }));
-        assert!(subscriptions.wanted(&position).next().is_none());
+        assert!(
+            subscriptions
+                .wanted_by(&position, |_| true)
+                .next()
+                .is_none()
+        );
         let map = ShardMap::new(vec!["geo".to_owned()], &[], 1, None);
         let subscribe = |filter: &'static str| {
             let filter = TopicFilter::from_static(filter);
@@ -533,20 +612,20 @@ mod tests {
         };
         subscribe("geo/+/+/position");
         let message = subscriptions
-            .wanted(&position)
+            .wanted_by(&position, |_| true)
             .next()
             .expect("there is a subscriber");
         assert_eq!(message.topic.as_str(), "geo/r/d/position");
         assert!(message.payload.starts_with(b"{"));
         assert!(
-            subscriptions.wanted(&alert).next().is_none(),
+            subscriptions.wanted_by(&alert, |_| true).next().is_none(),
             "there is no subscriber"
         );
         let for_nobody = subscriptions.wanted_by(&position, |_| false);
         assert_eq!(for_nobody.count(), 0);
         subscribe("$protobuf/geo/#");
         let topics = |event: &log::Event| -> Vec<String> {
-            let wanted = subscriptions.wanted(event);
+            let wanted = subscriptions.wanted_by(event, |_| true);
             wanted
                 .map(|message| message.topic.as_str().to_owned())
                 .collect()

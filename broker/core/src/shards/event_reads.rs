@@ -2,6 +2,7 @@
 //!
 //! `streams, queries ─► **event reads** ─► tail, replica, questions`.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +14,7 @@ use prost::Message as _;
 use super::feed::{EventFeed, from_numbered};
 use super::questions::{Question, Respondent, Unanswered};
 use super::selection::EventSelection;
+use super::single_events::EventsAtQuestion;
 use super::{Shard, Shards};
 use crate::router::ShardIndex;
 
@@ -106,6 +108,7 @@ impl Shards {
     pub(crate) fn serve_event_reads(&self) {
         self.questions.register(LogEndsQuestion);
         self.questions.register(LogEventsQuestion);
+        self.questions.register(EventsAtQuestion);
     }
 
     /// The offset of the oldest event in the log, and that of the next event.
@@ -151,6 +154,29 @@ impl Shards {
         };
         let asked = self.ask(shard, &LogEventsQuestion, query, Respondent::Replica);
         Ok(from_numbered(asked.await?.events))
+    }
+
+    /// The first of `offsets` whose event was logged at `at_ms` or later. The time of a log never
+    /// runs back.
+    ///
+    /// # Errors
+    /// [`Unanswered`].
+    pub async fn first_logged_since(
+        &self,
+        shard: &Shard,
+        offsets: Range<Offset>,
+        at_ms: i64,
+    ) -> Result<Offset, Unanswered> {
+        let (mut low, mut high) = (offsets.start.0, offsets.end.0);
+        while low < high {
+            let middle = low + (high - low) / 2;
+            match self.read_events(shard, Offset(middle), 1).await?.first() {
+                Some((_, event)) if event.at_ms < at_ms => low = middle + 1,
+                // Without an event, it was purged meanwhile, or is not in the log yet.
+                Some(_) | None => high = middle,
+            }
+        }
+        Ok(Offset(low))
     }
 
     /// Watches the events of `shard` from now on.

@@ -43,6 +43,7 @@ mod retention;
 mod rounds;
 mod selection;
 mod serving_lease;
+mod single_events;
 mod tail;
 mod ticks;
 mod unapplied;
@@ -86,6 +87,7 @@ pub use remote::Remote;
 pub(crate) use retained_counts::RetainedUsage;
 pub use retained_quota::{OverQuota, Reservation, Reserved, RetainedQuota};
 pub use retention::EventLimits;
+pub(crate) use retention::{Retention, SessionBounds};
 pub use rounds::Rounds;
 pub use selection::EventSelection;
 pub use serving_lease::ServingLease;
@@ -134,6 +136,8 @@ pub struct Shard {
     /// All events below this offset are in the queues of the persistent sessions that subscribe to
     /// them. Starts at 0 with the process.
     pub handed_over: AtomicU64,
+    /// No queue refers to an event below this offset, or will. Only the leader raises it.
+    pub(crate) referred_from: AtomicU64,
     /// All sinks of this node have read the events below this offset; `None` if there are no sinks.
     pub unread: SharedOffset,
     /// The sinks that write the events of this shard on this node have written those below this
@@ -438,6 +442,8 @@ pub struct Shards {
     pub has_own_sinks: AtomicBool,
     /// Whether commands have waited long for room in a queue during the last second.
     pub is_overloaded: AtomicBool,
+    /// Whether all members are ready for queues with references, which need log format 7.
+    pub take_refs: AtomicBool,
     /// The questions that this node answers for other nodes.
     pub questions: Questions,
 }
@@ -455,6 +461,7 @@ impl Shards {
             revision: AtomicU64::new(0),
             has_own_sinks: AtomicBool::new(false),
             is_overloaded: AtomicBool::new(false),
+            take_refs: AtomicBool::new(false),
             questions,
         }
     }
@@ -508,6 +515,11 @@ impl Shards {
         self.list[index.at()]
             .get()
             .expect("a shard is opened before the map names it")
+    }
+
+    /// One shard, unless it is removed or still being opened.
+    pub(crate) fn find(&self, index: ShardIndex) -> Option<&Shard> {
+        Some(&**self.list[index.at()].get()?).filter(|shard| !shard.is_removed())
     }
 
     /// Whether all shards in the map are open. They are opened one after the other.

@@ -94,23 +94,22 @@ impl ShardContext {
         backend: &GroupBackend,
         init: Option<GroupInit>,
     ) -> Result<OpenedShard, OpenGroupError> {
-        let name = name.to_owned();
-        let core = Core::new(&name, self);
+        let core = Core::new(name, self);
         let machine = self.machine(&core, effects(&core));
         let (group, reader) = match init {
             Some(init) => {
-                let opening = backend.open(&name, init, machine.clone(), &self.transport);
+                let opening = backend.open(name, init, machine.clone(), &self.transport);
                 opening.await?
             }
             None => {
                 machine.usage.begin_without_replica(&core.state);
-                backend.open_vacant(&name).await?
+                backend.open_vacant(name).await?
             }
         };
         let remote = Arc::new(Remote::default());
         core.tail.start_at(core.state.lock().next_offset());
         let leader = Leader::new(
-            &name,
+            name,
             group.clone(),
             Arc::clone(&core.clock),
             self.transport.clone(),
@@ -122,7 +121,7 @@ impl ShardContext {
         let tasks = self.run(&leader, &core, commands);
         let shard = Shard {
             index,
-            name,
+            name: name.to_owned(),
             state: core.state,
             admission: core.admission,
             tail: core.tail,
@@ -135,6 +134,7 @@ impl ShardContext {
             leader,
             leading: core.leading,
             handed_over: AtomicU64::new(0),
+            referred_from: AtomicU64::new(0),
             unread: SharedOffset::new(self.unread),
             written: SharedOffset::new(self.unread),
             // Until the regions of the cluster are known.

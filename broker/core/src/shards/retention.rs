@@ -1,6 +1,6 @@
 //! Decides which events of a shard's log are kept. The newest events always stay. Older ones stay
-//! for sinks that have not read them. Both groups have a quota. If the disks are full, fewer of the
-//! newest events are kept, to free space.
+//! for sinks and sessions that have not read them. Both groups have a quota. If the disks are full,
+//! fewer events are kept, to free space.
 //!
 //! `event log ─► **retention** ─► upkeep ─► a Tick in the shard's log`.
 //!
@@ -25,6 +25,8 @@ const WEIGHED: u64 = 16;
 const WEIGH_EVERY: u64 = 4096;
 /// If there is no room for publishes, the number of events that always stay is divided by this.
 const SHORT: u64 = 16;
+/// Then sessions also lose one of so many parts of their older events at each check.
+const SHORT_STEPS: u64 = 8;
 /// The alarm is raised when this percentage of a quota is used.
 const ALARM_PERCENT: u32 = 80;
 
@@ -71,9 +73,20 @@ struct Weight {
     bytes: u64,
 }
 
+/// The offsets below which the events that sessions refer to are a burden.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct SessionBounds {
+    /// Only these references keep the events.
+    pub(crate) spare_below: u64,
+    /// The events have reached [`ALARM_PERCENT`] of the quota.
+    pub(crate) near_below: u64,
+    /// The events must go.
+    pub(crate) lost_below: u64,
+}
+
 /// Watches the quota of one shard.
 #[derive(Debug)]
-pub(super) struct Retention {
+pub(crate) struct Retention {
     limits: EventLimits,
     /// Number of events that stay even if all sinks have read them, limited by their size.
     kept: u64,
@@ -88,7 +101,7 @@ pub(super) struct Retention {
 }
 
 impl Retention {
-    pub(super) fn new(limits: EventLimits) -> Self {
+    pub(crate) fn new(limits: EventLimits) -> Self {
         Retention {
             limits,
             kept: limits.kept,
@@ -123,9 +136,8 @@ impl Retention {
                 }
             }
         }
-        // Events are not dropped before they are in the queues of all sessions.
-        let handed_over = shard.handed_over.load(Ordering::Acquire);
-        let keep_from = self.keep_from.min(handed_over);
+        // The queues give up their references first: `delivery/ref_expiry.rs`.
+        let keep_from = (self.keep_from).min(shard.referred_from.load(Ordering::Acquire));
         if keep_from <= first + self.kept / 8 {
             return None;
         }
@@ -150,6 +162,50 @@ impl Retention {
         self.report_alarm(shard, QuotaAlarm::None);
     }
 
+    /// The bounds for sessions whose oldest reference is `oldest`.
+    pub(crate) fn session_bounds(
+        &mut self,
+        shard: &Shard,
+        oldest: u64,
+        now_ms: i64,
+    ) -> io::Result<SessionBounds> {
+        let (first, next) = {
+            let state = shard.state.lock();
+            (state.first_offset().0, state.next_offset().0)
+        };
+        let (limits, oldest) = (
+            self.limits_now(shard, first, next)?,
+            oldest.clamp(first, next),
+        );
+        let below = |limits| keep_from(limits, oldest, next, now_ms, |at| weigh(shard, at));
+        let (spare_below, mut lost_below) = (next.saturating_sub(limits.kept), below(limits)?);
+        if lacks_space(shard) {
+            // The session that is furthest behind loses first, and often that is enough.
+            lost_below += (spare_below - lost_below).div_ceil(SHORT_STEPS);
+        }
+        Ok(SessionBounds {
+            spare_below,
+            near_below: below(limits.percent(ALARM_PERCENT))?.max(lost_below),
+            lost_below,
+        })
+    }
+
+    /// The limits for the present size of the events `first..next`, and the present disk space.
+    fn limits_now(&mut self, shard: &Shard, first: u64, next: u64) -> io::Result<EventLimits> {
+        let weigh = |offset| weigh(shard, offset);
+        let is_new = |(_, at): (u64, u64)| next.saturating_sub(at) >= WEIGH_EVERY;
+        if self.weight.is_none_or(is_new) {
+            let from = next.saturating_sub(self.limits.kept).max(first);
+            self.weight = average(from, next, weigh)?.map(|bytes| (bytes, next));
+        }
+        let bytes = self.weight.map(|(bytes, _)| bytes);
+        self.kept = kept(self.limits, bytes, lacks_space(shard));
+        Ok(EventLimits {
+            kept: self.kept,
+            ..self.limits
+        })
+    }
+
     fn check(
         &mut self,
         shard: &Shard,
@@ -157,28 +213,8 @@ impl Retention {
         (first, next): (u64, u64),
         now_ms: i64,
     ) -> io::Result<QuotaAlarm> {
-        let weigh = |offset: u64| {
-            let events = shard.events(Offset(offset), 1)?;
-            let weight =
-                |(_, event): &(Offset, std::sync::Arc<meridian_shard::log::Event>)| Weight {
-                    at_ms: event.at_ms,
-                    bytes: event.encoded_len() as u64,
-                };
-            Ok(events.first().map(weight))
-        };
-        let is_new = |(_, at): (u64, u64)| next.saturating_sub(at) >= WEIGH_EVERY;
-        if self.weight.is_none_or(is_new) {
-            let from = next.saturating_sub(self.limits.kept).max(first);
-            self.weight = average(from, next, weigh)?.map(|bytes| (bytes, next));
-        }
-        let bytes = self.weight.map(|(bytes, _)| bytes);
-        // A shard that takes no commands either gains no space, or has lost its directory.
-        let is_short = !shard.gate.takes_publications() && shard.gate.takes_commands();
-        self.kept = kept(self.limits, bytes, is_short);
-        let limits = EventLimits {
-            kept: self.kept,
-            ..self.limits
-        };
+        let weigh = |offset| weigh(shard, offset);
+        let limits = self.limits_now(shard, first, next)?;
         self.keep_from = keep_from(limits, unread, next, now_ms, weigh)?;
         // Otherwise the alarm would end with each deletion, and a scrape would hardly ever see it.
         let has_lost = (shard.unread.load()).is_some_and(|cursor| cursor.0 < self.counted);
@@ -208,6 +244,19 @@ impl Retention {
         }
         self.alarm = alarm;
     }
+}
+
+fn lacks_space(shard: &Shard) -> bool {
+    // A shard that takes no commands either gains no space, or has lost its directory.
+    !shard.gate.takes_publications() && shard.gate.takes_commands()
+}
+
+fn weigh(shard: &Shard, offset: u64) -> io::Result<Option<Weight>> {
+    let events = shard.events(Offset(offset), 1)?;
+    Ok(events.first().map(|(_, event)| Weight {
+        at_ms: event.at_ms,
+        bytes: event.encoded_len() as u64,
+    }))
 }
 
 /// Returns how many events stay even if all sinks have read them, for events of `bytes` bytes each.

@@ -188,6 +188,14 @@ impl EventTail {
         Some(kept.events.iter().skip(skip).take(max).cloned().collect())
     }
 
+    /// The event at `offset`, if the tail has it.
+    pub(super) fn get(&self, offset: Offset) -> Option<Arc<log::Event>> {
+        let kept = self.events.lock();
+        let at = offset.0.checked_sub(kept.events.front()?.0.0)?;
+        let (found, event) = kept.events.get(usize::try_from(at).ok()?)?;
+        (*found == offset).then(|| Arc::clone(event))
+    }
+
     /// The offset that the next event will have.
     #[must_use]
     pub fn head(&self) -> Offset {

@@ -6,6 +6,7 @@
 //! same result.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use meridian_base::runtime;
@@ -58,10 +59,16 @@ pub async fn run(
                 tracing::debug!(shard = shard.name, %error, "Could not update the fences yet");
             }
         }
+        let takes_refs = match shard.leading.leads() {
+            true => tracking.log_format.may_write(LogVersion::V7).await,
+            // A node that joins may not know all members yet.
+            false => tracking.log_format.has_begun(LogVersion::V7).await,
+        };
+        (tracking.shards.take_refs).fetch_or(takes_refs, Ordering::AcqRel);
         let is_leader = shard.leading.leads();
         tokio::select! {
             biased;
-            () = runtime::sleep(POLL_INTERVAL), if is_leader => {}
+            () = runtime::sleep(POLL_INTERVAL), if is_leader || !takes_refs => {}
             _ = changed.changed() => {}
             _ = leads.changed() => {}
             _ = stop.changed() => {}

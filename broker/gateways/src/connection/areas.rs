@@ -19,6 +19,7 @@ use meridian_mqtt::session::Delivery;
 use meridian_mqtt::text::Text;
 use meridian_mqtt::topic::TopicFilter;
 
+use super::loss_notice::LOSS_TOPIC;
 use super::scope::{SessionScope, count_withheld};
 use super::tenant::name_fence;
 
@@ -33,7 +34,7 @@ const TAKEN_MAX: usize = 128;
 pub(super) fn may_subscribe(rights: &Rights, filter: &TopicFilter) -> bool {
     match AreaFilter::read(filter) {
         Some(Ok(area)) => rights.may_subscribe(&area.topics),
-        Some(Err(_)) | None => rights.may_subscribe(filter),
+        Some(Err(_)) | None => filter.as_str() == LOSS_TOPIC || rights.may_subscribe(filter),
     }
 }
 

@@ -214,8 +214,16 @@ fn accept(
 ) {
     let (broker, context, link) = (scope.broker, scope.context, scope.link);
     let present = opened.as_ref().is_some_and(|opened| opened.present);
-    let resume = |opened| parts.queue.resume(scope, &mut parts.shared, opened);
-    let resume = opened.map_or_else(Vec::new, resume);
+    let resume = match opened.filter(|opened| opened.present) {
+        Some(opened) => {
+            parts.subscriptions.resume(scope);
+            (parts.queue).resume(scope, &mut parts.shared, opened.unsent_from)
+        }
+        None => {
+            link.handle.set_sent_upto(0);
+            Vec::new()
+        }
+    };
     let expiry_s = match link.handle.is_persistent() {
         true => connect.expiry_s(),
         false => 0,

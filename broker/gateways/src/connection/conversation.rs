@@ -72,7 +72,7 @@ impl Conversation {
     /// Returns the client's last acknowledgements, for its home shard.
     pub(super) fn settle(&mut self) -> Option<ShardSubmission> {
         let (link, parts) = self.accepted.as_deref_mut()?;
-        parts.queue.settle(link)
+        parts.queue.settlement.take(link)
     }
 
     /// Counts packets to the client, also for its tenant.
@@ -130,7 +130,13 @@ impl Conversation {
     pub(super) async fn take_back(&mut self) {
         self.context.take_back = false;
         if let Some((scope, parts)) = self.parts() {
-            unsubscribe::take_back(scope, &mut parts.subscriptions, &mut parts.shared).await;
+            unsubscribe::take_back(
+                scope,
+                &mut parts.subscriptions,
+                &mut parts.shared,
+                &mut parts.queue,
+            )
+            .await;
         }
     }
 

@@ -39,8 +39,8 @@ pub(super) struct Wakeups {
     gathering: bool,
     /// Counts for [`DeadlineTimer::poll_in_turn`].
     busy_polls: u8,
-    /// Whether a scan for retained messages goes on that has found none yet. The client is served
-    /// meanwhile.
+    /// Whether a replay goes on, or a scan for retained messages that has found none yet. The
+    /// client is served meanwhile.
     pub(super) searching: bool,
 }
 

@@ -17,7 +17,7 @@ use meridian_core::shards::{Proposal, Waiter};
 use meridian_mqtt::packet::QoS;
 use meridian_mqtt::session::{Delivery, Dropped, LOOSE_HANDLES, Session};
 use meridian_mqtt::topic::TopicFilter;
-use meridian_shard::log;
+use meridian_shard::{QueueItem, log};
 
 use super::scope::{SessionScope, count_dropped, count_withheld};
 
@@ -189,6 +189,41 @@ impl SharedMessages {
             .chain(returned)
             .collect()
     }
+}
+
+/// The entries of the queue that wait in the session. Each has its item, if the queue still does.
+fn unsent_entries(scope: &SessionScope<'_>) -> BTreeMap<u64, Option<QueueItem>> {
+    let unsent = scope
+        .session
+        .unsent()
+        .filter(|it| (1..LOOSE_HANDLES).contains(it));
+    let mut unsent: BTreeMap<_, _> = unsent.map(|seq| (seq, None)).collect();
+    let (Some(&first), Some(&last)) = (unsent.keys().next(), unsent.keys().next_back()) else {
+        return unsent;
+    };
+    let state = scope.broker.shards.get(scope.link.home).state.lock();
+    let items = state
+        .session(&scope.link.client_id)
+        .into_iter()
+        .flat_map(|it| it.items_from(first));
+    for (seq, item) in items.take_while(|(seq, _)| *seq <= last) {
+        unsent.entry(seq).and_modify(|entry| *entry = Some(item));
+    }
+    unsent
+}
+
+/// The number of references of shared subscriptions that wait in the session.
+pub(super) fn unsent_shared_refs(scope: &SessionScope<'_>) -> usize {
+    let items = unsent_entries(scope).into_values().flatten();
+    items
+        .filter(|item| matches!(item, QueueItem::Ref(event) if !event.kind.group.is_empty()))
+        .count()
+}
+
+/// Withdraws the waiting messages that the log has taken out of the queue, for other members.
+pub(super) fn withdraw_orphans(scope: &mut SessionScope<'_>) {
+    let unsent = unsent_entries(scope);
+    (scope.session).withdraw(|delivery| unsent.get(&delivery.handle) != Some(&None));
 }
 
 /// Has the shared subscriptions choose other members for messages that

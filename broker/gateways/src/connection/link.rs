@@ -37,17 +37,23 @@ impl AcceptedClient {
 
     /// Returns the command that adds subscriptions to the session and messages to its queue, if the
     /// log knows the session.
-    pub(super) fn add_to_session(
-        &self,
-        subscriptions: Vec<log::Subscription>,
-        messages: Vec<log::QueuedMessage>,
-    ) -> Option<log::command::Body> {
+    pub(super) fn add_to_session(&self, additions: log::Subscribe) -> Option<log::command::Body> {
         Some(log::command::Body::Subscribe(log::Subscribe {
             session_epoch: self.logged?.epoch.0,
             client_id: self.client_id.as_str().to_owned(),
-            subscriptions,
-            retained: messages,
+            ..additions
         }))
+    }
+
+    /// The same for messages alone.
+    pub(super) fn add_to_queue(
+        &self,
+        retained: Vec<log::QueuedMessage>,
+    ) -> Option<log::command::Body> {
+        self.add_to_session(log::Subscribe {
+            retained,
+            ..Default::default()
+        })
     }
 
     /// Whether the client has left the shared subscriptions that have chosen it for a message. No

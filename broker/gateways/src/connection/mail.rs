@@ -41,7 +41,7 @@ pub(super) fn take_mail(
                 for id in ids {
                     scope.session.receipt_committed(id);
                 }
-                parts.queue.committed();
+                parts.queue.more |= parts.queue.settlement.confirmed();
             }
             Mail::NotFound(id) => scope.session.not_found(id),
             Mail::End(ReasonCode::ServerShuttingDown) => scope.send_elsewhere(),

@@ -13,7 +13,9 @@
 //! | `rights`, `link` | the identity of the client, and its place in the broker |
 //! | `publish`, `releases`, `devices` | publications of the client |
 //! | `subscribe`, `retained`, `areas` | retained messages and areas of its subscriptions |
+//! | `since`, `replays` | past events for its subscriptions |
 //! | `queue`, `groups` | messages for the client that wait for an acknowledgement |
+//! | `queued_events`, `settlement`, `loss_notice` | the queue's events, reports and losses |
 //! | `commands` | commands of the HTTP API whose PUBACK is reported |
 
 mod alarm;
@@ -31,6 +33,7 @@ mod frequency;
 mod groups;
 mod link;
 mod lookups;
+mod loss_notice;
 mod mail;
 mod opening;
 mod pace;
@@ -38,12 +41,16 @@ mod packets;
 mod publish;
 mod published;
 mod queue;
+mod queued_events;
 mod read_limits;
 mod refusals;
 mod releases;
+mod replays;
 mod retained;
 mod rights;
 mod scope;
+mod settlement;
+mod since;
 mod stream;
 mod stuck;
 mod submission;
@@ -404,7 +411,7 @@ impl<S: ClientStream> Connection<S> {
     /// Carries out all output of the session, and gives it the messages that wait for the client.
     /// Returns whether a publish may have had to wait.
     async fn act(&mut self) -> bool {
-        let mut has_waited = false;
+        let (mut has_waited, mut has_replayed) = (false, false);
         loop {
             if self.conversation.context.take_back {
                 Box::pin(self.conversation.take_back()).await;
@@ -431,8 +438,9 @@ impl<S: ClientStream> Connection<S> {
                 Box::pin(unsubscribe::end_areas(scope, subscriptions)).await;
                 continue;
             }
-            let has_pulled = parts.queue.pull(&mut scope, &mut parts.shared)
-                | (may_send && subscriptions.areas.send_changes(&mut scope));
+            let has_pulled = may_send
+                && (parts.queue.pull(&mut scope, &mut parts.shared)
+                    | subscriptions.areas.send_changes(&mut scope));
             if parts.shared.has_returned() {
                 for seq in Box::pin(parts.shared.give_back(&mut scope)).await {
                     parts.queue.remove(seq);
@@ -441,12 +449,20 @@ impl<S: ClientStream> Connection<S> {
             if has_pulled {
                 continue;
             }
+            if may_send && subscriptions.replays.is_due(&scope, &parts.queue) {
+                // One page at a time, so that the client is served while no event matches.
+                if !std::mem::replace(&mut has_replayed, true) {
+                    Box::pin(subscriptions.replays.bring(&mut scope, &mut parts.queue)).await;
+                    continue;
+                }
+                self.wakeups.searching = true;
+            }
             let scans = &mut subscriptions.scans;
             let Some(room @ 1..) = may_send.then(|| scans.room(&scope, &parts.queue)) else {
                 return has_waited;
             };
             let has_found = Box::pin(scans.bring(&mut scope, &mut parts.queue, room)).await;
-            self.wakeups.searching = !has_found;
+            self.wakeups.searching |= !has_found;
             if !has_found {
                 return has_waited;
             }
@@ -481,7 +497,8 @@ impl<S: ClientStream> Connection<S> {
                 let (scope, parts) = self.conversation.parts()?;
                 let (published, shared) = (&mut parts.publications.published, &mut parts.shared);
                 let known = &mut parts.subscriptions;
-                let answer = unsubscribe::unsubscribe(scope, packet, known, published, shared);
+                let answer =
+                    unsubscribe::unsubscribe(scope, packet, known, published, shared, &parts.queue);
                 return Some(Box::pin(answer));
             }
             Output::Dropped(dropped) => count_dropped(dropped, &self.conversation.broker.counters),
@@ -491,7 +508,7 @@ impl<S: ClientStream> Connection<S> {
             }
             Output::Received { handle, packet_id } => {
                 let (_, parts) = self.conversation.parts()?;
-                parts.queue.received(handle, packet_id);
+                parts.queue.settlement.received(handle, packet_id);
             }
             Output::Overtaken { handle } => {
                 let (scope, parts) = self.conversation.parts()?;

@@ -261,7 +261,6 @@ mod tests {
         let acknowledged = PacketCounts {
             unanswered: 5,
             others: 1,
-            ..ONE
         };
         assert_eq!(streak(acknowledged, READ_DELAY / 20).until(), None);
         let many = PacketCounts {

@@ -2,10 +2,11 @@
 //!
 //! `SUBSCRIBE ─► **scans** ─► queue, outbox`. There may be millions of messages, and a thousand
 //! filters that match all of them. Messages that are published after the subscription has taken
-//! effect come as events, and are left out here. `unsent_retained.rs` has the rest of a connection
-//! that ends.
+//! effect come as events, and are left out here. A persistent session keeps its scans: `owed`.
 
-use std::collections::VecDeque;
+mod owed;
+
+use std::collections::{BTreeSet, VecDeque};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
@@ -164,6 +165,8 @@ pub(super) struct Scans {
     postponed: Vec<Scan>,
     /// Messages that were found, but that the home shard refused.
     refused: Vec<log::QueuedMessage>,
+    /// The filters whose scans have moved since the session was told; `None` if it keeps no scans.
+    moved: Option<BTreeSet<TopicFilter>>,
 }
 
 impl Scans {
@@ -217,6 +220,7 @@ impl Scans {
             && steps < STEPS_MAX
         {
             steps += 1;
+            scan.note_in(&mut self.moved);
             let Some((index, below)) = scan.shards.front().copied() else {
                 self.open.pop_front();
                 continue;
@@ -307,8 +311,10 @@ impl RetainedScans {
         }
     }
 
-    pub(super) fn push(&mut self, scan: Scan) {
-        self.0.get_or_insert_default().open.push_back(scan);
+    pub(super) fn push(&mut self, scope: &SessionScope<'_>, scan: Scan) {
+        let scans = self.0.get_or_insert_with(|| Box::new(Scans::new(scope)));
+        scan.note_in(&mut scans.moved);
+        scans.open.push_back(scan);
     }
 
     /// Returns how many retained messages may be brought now: none if no scan is open, or if the
@@ -316,7 +322,7 @@ impl RetainedScans {
     pub(super) fn room(&self, scope: &SessionScope<'_>, queue: &QueueProgress) -> usize {
         let is_open = |scans: &Scans| !scans.open.is_empty() || !scans.are_postponed();
         let is_open = self.0.as_deref().is_some_and(is_open);
-        if !is_open || scope.session.waiting().0 >= PAGE_MESSAGES_MAX || queue.more {
+        if !is_open || scope.session.waiting().0 >= PAGE_MESSAGES_MAX || !queue.is_drained() {
             return 0;
         }
         let link = scope.link;
@@ -327,7 +333,7 @@ impl RetainedScans {
         // The other half is for messages that are published meanwhile.
         let half = state.settings().queue_messages_max.div_ceil(2);
         let half = usize::try_from(half).unwrap_or(usize::MAX);
-        if queue.taken > half.min(PAGE_MESSAGES_MAX) / 2 {
+        if queue.taken > (half / 2).min(scope.session.window().max(PAGE_MESSAGES_MAX / 2)) {
             return 0;
         }
         // Acknowledged entries may still be in the queue. They are removed before new ones are
@@ -358,9 +364,6 @@ impl RetainedScans {
                 session.notify(connection, Mail::RetainedDue);
             });
         }
-        if scans.open.is_empty() && !scans.are_postponed() {
-            self.0 = None;
-        }
         page
     }
 
@@ -379,15 +382,24 @@ impl RetainedScans {
             tokio::task::yield_now().await;
         }
         let link = scope.link;
-        if !page.queued.is_empty()
-            && let Some(command) = link.add_to_session(Vec::new(), page.queued.clone())
+        let has_ended = self.0.as_ref().is_none_or(|scans| scans.open.is_empty());
+        let mut additions = log::Subscribe {
+            retained: page.queued.clone(),
+            ..Default::default()
+        };
+        if has_ended || !page.queued.is_empty() {
+            additions.scans = self.take_progress(&scope.broker.shards);
+        }
+        let is_in_session = !additions.scans.is_empty();
+        if (is_in_session || !page.queued.is_empty())
+            && let Some(command) = link.add_to_session(additions)
         {
             let home = scope.broker.shards.get(link.home);
             match home.propose_from(link.connection_in_log(), command).await {
                 Ok(Reply::Done) => {}
                 refused => {
                     // With an unknown outcome, the messages are still on their way to the queue.
-                    if !matches!(refused, Err(CommandRefusal::Unknown)) {
+                    if !is_in_session && !matches!(refused, Err(CommandRefusal::Unknown)) {
                         self.0.get_or_insert_default().refused = page.queued;
                     }
                     scope.disconnect_unavailable();

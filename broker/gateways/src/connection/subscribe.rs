@@ -1,12 +1,14 @@
 //! SUBSCRIBE of the client.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::fmt::Display;
 use std::sync::Arc;
 
 use meridian_base::clock::wall_ms;
 use meridian_base::limit_log::Limit;
 use meridian_core::areas::{AreaError, AreaFilter};
 use meridian_core::broker::Broker;
+use meridian_core::delivery::ReplayRefusal;
 use meridian_core::router::{Reach, RoutedMessage, ShardIndex, ShardMap, text};
 use meridian_core::session::{Route, RouteOptions};
 use meridian_core::sys::SysTopics;
@@ -20,8 +22,10 @@ use meridian_shard::{Offset, Reply, log};
 use super::areas::{ClientAreas, may_subscribe};
 use super::published::PendingShards;
 use super::queue::QueueProgress;
+use super::replays::ClientReplays;
 use super::retained::{RetainedScans, Scan, send_retained};
 use super::scope::SessionScope;
+use super::since::{self, SubscriptionStart};
 use super::tenant::{name_fence, name_groups};
 
 /// Number of subscriptions that a session has before further ones get records of their own in the
@@ -37,6 +41,7 @@ const MODEST_MAX: usize = 1000;
 struct SubscribeResults {
     /// Subscriptions that the log must know: those of persistent sessions, and shared ones.
     subscriptions: Vec<log::Subscription>,
+    replays: Vec<log::Replay>,
     /// Retained messages of the broker itself (`$SYS`).
     direct: Vec<Delivery>,
     /// The reasons why filters were refused, in words; empty if there are none.
@@ -60,15 +65,25 @@ impl SubscribeResults {
             AreaError::TooMany => "quota",
             _ => "invalid_area",
         };
+        self.explain(wanted, reason, error);
+        error.reason()
+    }
+
+    /// The same for a subscription that cannot begin at its start.
+    fn refuse_replay(&mut self, wanted: &Subscription, error: &ReplayRefusal) -> ReasonCode {
+        self.explain(wanted, "replay", error);
+        error.reason()
+    }
+
+    fn explain(&mut self, wanted: &Subscription, reason: &'static str, error: &dyn Display) {
         metrics::counter!("meridian_subscriptions_refused_total", "reason" => reason).increment(1);
         if let Ok(filter) = &wanted.filter {
-            tracing::debug!(%filter, %error, "Refused a geo-subscription");
+            tracing::debug!(%filter, %error, "Refused a subscription");
             if !self.explanation.is_empty() {
                 self.explanation.push_str("; ");
             }
             self.explanation.push_str(&format!("{filter}: {error}"));
         }
-        error.reason()
     }
 }
 
@@ -77,9 +92,23 @@ impl SubscribeResults {
 pub(super) struct ClientSubscriptions {
     pub(super) scans: RetainedScans,
     pub(super) areas: ClientAreas,
+    pub(super) replays: ClientReplays,
 }
 
 impl ClientSubscriptions {
+    /// Goes on with the scans and the replays that earlier connections have left in the session.
+    pub(super) fn resume(&mut self, scope: &SessionScope<'_>) {
+        let (shards, link) = (&scope.broker.shards, scope.link);
+        let (map, state) = (shards.map(), shards.get(link.home).state.lock());
+        if let Some(session) = state.session(&link.client_id) {
+            let owing = session
+                .subscriptions()
+                .filter(|it| !it.owed_retained.is_empty());
+            owing.for_each(|subscription| self.scans.go_on_with(subscription, &map));
+            self.replays.add(session.record.replays.clone());
+        }
+    }
+
     /// Answers a SUBSCRIBE. `may_send`: the connection has room for retained messages.
     pub(super) async fn subscribe(
         &mut self,
@@ -90,6 +119,7 @@ impl ClientSubscriptions {
         may_send: bool,
     ) {
         let link = scope.link;
+        let starts = since::take_starts(&mut subscribe);
         let asked = subscribe.filters.iter_mut();
         name_groups(&scope, asked.map(|wanted| &mut wanted.filter));
         // One map is used throughout. From a shard that it does not have, the subscription receives
@@ -100,27 +130,28 @@ impl ClientSubscriptions {
         if !catch_up(scope.broker, published, &reached).await {
             return scope.disconnect_unavailable();
         }
-        let mut results = SubscribeResults::default();
+        let replayed = self.replays.filter_count();
+        let Some((starts, replays)) = since::locate(&scope, &subscribe, starts, replayed).await
+        else {
+            return scope.disconnect_unavailable();
+        };
+        let mut results = SubscribeResults {
+            replays,
+            ..Default::default()
+        };
         let mut reasons = Vec::with_capacity(subscribe.filters.len());
         // A copy, because a moving region waits until the current map is no longer in use.
         let before = map.has_moved().then(|| Arc::new(ShardMap::clone(&map)));
-        for wanted in &subscribe.filters {
+        for (wanted, start) in subscribe.filters.iter().zip(&starts) {
             let (id, maps) = (subscribe.subscription_id, (&*map, before.as_ref()));
-            reasons.push(self.add(&scope, wanted, id, maps, &mut results));
+            reasons.push(self.add(&scope, wanted, start, id, maps, &mut results));
         }
         // A moving region waits for this.
         drop(map);
         let tracer = scope.tracer();
         tracer.trace("subscribe", || {
-            tracer.describe_results(&subscribe.filters, &reasons)
+            tracer.describe_results(&subscribe.filters, &reasons, &results.explanation)
         });
-        // The record of the session is written as a whole, so it must not grow with each
-        // subscription.
-        let has_many = link.handle.filters.lock().len() > IN_RECORD_MAX;
-        if has_many {
-            let new = results.subscriptions.iter_mut();
-            new.for_each(|subscription| subscription.own_record = true);
-        }
         // The first retained messages go into the same command.
         let room = if may_send {
             self.scans.room(&scope, queue)
@@ -128,10 +159,7 @@ impl ClientSubscriptions {
             0
         };
         let page = self.scans.next_page(scope.broker, link, room).await;
-        let is_nothing = results.subscriptions.is_empty() && page.queued.is_empty();
-        if !is_nothing
-            && let Some(command) = link.add_to_session(results.subscriptions, page.queued)
-        {
+        if let Some(command) = self.command(&scope, &mut results, page.queued) {
             // SUBACK promises that no later publication is missed, so the home shard must know the
             // subscription.
             let home = scope.broker.shards.get(link.home);
@@ -151,32 +179,53 @@ impl ClientSubscriptions {
         queue.more |= link.handle.is_persistent();
     }
 
+    /// Begins the replays of a SUBSCRIBE, and returns its command if the log needs one.
+    fn command(
+        &mut self,
+        scope: &SessionScope<'_>,
+        results: &mut SubscribeResults,
+        retained: Vec<log::QueuedMessage>,
+    ) -> Option<log::command::Body> {
+        let handle = &scope.link.handle;
+        let mut subscriptions = std::mem::take(&mut results.subscriptions);
+        // The record of the session is written as a whole, so it must not grow with each
+        // subscription.
+        let has_many = handle.filters.lock().len() > IN_RECORD_MAX;
+        subscriptions
+            .iter_mut()
+            .for_each(|new| new.own_record = has_many);
+        let mut replays = std::mem::take(&mut results.replays);
+        replays.retain(|replay| !replay.filters.is_empty());
+        self.replays.add(replays.clone());
+        replays.retain(|_| handle.is_persistent());
+        let mut scans = self.scans.take_progress(&scope.broker.shards);
+        // Most scans end at once, and a new subscription is owed nothing anyway.
+        let new: BTreeSet<&String> = subscriptions.iter().map(|new| &new.filter).collect();
+        scans.retain(|scan| !scan.owed.is_empty() || !new.contains(&scan.filter));
+        let additions = log::Subscribe {
+            subscriptions,
+            retained,
+            scans,
+            replays,
+            ..Default::default()
+        };
+        (additions != log::Subscribe::default()).then(|| scope.link.add_to_session(additions))?
+    }
+
     /// Adds one subscription. Gathers its entry for the log, and its retained messages.
     fn add(
         &mut self,
         scope: &SessionScope<'_>,
         wanted: &Subscription,
+        start: &SubscriptionStart,
         subscription_id: Option<u32>,
         (map, before): (&ShardMap, Option<&Arc<ShardMap>>),
         results: &mut SubscribeResults,
     ) -> ReasonCode {
-        let area = wanted.filter.as_ref().ok().and_then(AreaFilter::read);
-        let area = match area.transpose() {
-            Ok(area) => area.map(|area| name_fence(scope, area)),
-            Err(error) => return results.refuse(wanted, &error),
-        };
-        let (filter, is_new) = match check(scope, wanted) {
-            Ok(checked) => checked,
+        let (filter, is_new, area) = match self.admit(scope, wanted, start, results) {
+            Ok(admitted) => admitted,
             Err(reason) => return reason,
         };
-        if let Some(area) = &area
-            && let Err(error) = self.areas.check(scope.broker, area, is_new)
-        {
-            if error == AreaError::TooMany {
-                scope.tracer().refused_by(Limit::Areas);
-            }
-            return results.refuse(wanted, &error);
-        }
         let (handle, is_logged) = (&scope.link.handle, scope.link.logged.is_some());
         let options = RouteOptions {
             // The positions of an area are in no queue: see `areas.rs`.
@@ -191,7 +240,11 @@ impl ClientSubscriptions {
         let reach = map.of_filter(&filter);
         let route = Route::new(Arc::clone(handle), filter.clone(), options, &reach);
         let route = Arc::new(route);
-        let shards = put_in_place(scope.broker, &route, is_new, &reach);
+        let is_replayed = matches!(start, SubscriptionStart::Replay(_));
+        if let (SubscriptionStart::Replay(at), true) = (start, is_new) {
+            results.replays[*at].filters.push(filter.to_string());
+        }
+        let shards = put_in_place(scope.broker, &route, is_new, is_replayed, &reach);
         // All nodes must know the members of a shared subscription, so that one of them gets each
         // message.
         if handle.is_persistent() || filter.share().is_some() && is_logged {
@@ -203,7 +256,8 @@ impl ClientSubscriptions {
                 map.names(),
             ));
         }
-        let wants_retained = wants_retained(wanted.retain_handling, is_new);
+        let wants_retained =
+            *start == SubscriptionStart::Now && wants_retained(wanted.retain_handling, is_new);
         if let Some(area) = area {
             let start = (wants_retained, is_new);
             self.areas
@@ -218,26 +272,55 @@ impl ClientSubscriptions {
             cursor: None,
             map: before.cloned(),
         };
-        self.begin_scan(&scope.broker.sys, scan, wants_retained, results);
+        self.begin_scan(scope, scan, wants_retained, results);
         ReasonCode::granted(wanted.qos)
+    }
+
+    /// Returns the filter of a subscription that the client may have, whether it is new, and its
+    /// area.
+    fn admit(
+        &self,
+        scope: &SessionScope<'_>,
+        wanted: &Subscription,
+        start: &SubscriptionStart,
+        results: &mut SubscribeResults,
+    ) -> Result<(TopicFilter, bool, Option<AreaFilter>), ReasonCode> {
+        if let SubscriptionStart::Refused(error) = start {
+            return Err(results.refuse_replay(wanted, error));
+        }
+        let area = wanted.filter.as_ref().ok().and_then(AreaFilter::read);
+        let area = area
+            .transpose()
+            .map_err(|error| results.refuse(wanted, &error))?;
+        let area = area.map(|area| name_fence(scope, area));
+        let (filter, is_new) = check(scope, wanted)?;
+        if let Some(area) = &area
+            && let Err(error) = self.areas.check(scope.broker, area, is_new)
+        {
+            if error == AreaError::TooMany {
+                scope.tracer().refused_by(Limit::Areas);
+            }
+            return Err(results.refuse(wanted, &error));
+        }
+        Ok((filter, is_new, area))
     }
 
     /// Begins the search for the retained messages of a subscription, if the client wants them.
     fn begin_scan(
         &mut self,
-        sys: &SysTopics,
+        scope: &SessionScope<'_>,
         scan: Scan,
         wants_retained: bool,
         results: &mut SubscribeResults,
     ) {
-        self.scans.forget(std::slice::from_ref(&scan.filter));
         if !wants_retained || scan.filter.share().is_some() {
-            return;
+            return self.scans.keep_owed(&scan.filter);
         }
+        self.scans.forget(std::slice::from_ref(&scan.filter));
         if scan.filter.pattern().starts_with("$SYS") {
-            results.take_own(sys, &scan);
+            results.take_own(&scope.broker.sys, &scan);
         }
-        self.scans.push(scan);
+        self.scans.push(scope, scan);
     }
 }
 
@@ -303,17 +386,19 @@ fn wants_retained(handling: RetainHandling, is_new: bool) -> bool {
 }
 
 /// Lets a subscription match from now on, or takes over the offsets of the one that it replaces.
+/// If it `is_replayed`, the end of the replay does that.
 /// Returns its shards, each with the offset of the next event.
 fn put_in_place(
     broker: &Broker,
     route: &Arc<Route>,
     is_new: bool,
+    is_replayed: bool,
     reach: &Reach,
 ) -> VecDeque<(ShardIndex, Offset)> {
     let (handle, filter) = (&route.session, &route.filter);
     let subscriptions = &broker.dispatch.subscriptions;
     let old = subscriptions.get(handle, filter);
-    let is_continued = old.is_some_and(|old| route.succeed(&old));
+    let is_continued = old.is_some_and(|old| route.succeed(&old)) || is_replayed;
     // The route is inserted before the offsets below are read, so that publications behind them
     // find it.
     subscriptions.insert(Arc::clone(route));
@@ -370,6 +455,7 @@ fn subscription_to_log(
         // The home shard sets it.
         revision: 0,
         own_record: false,
+        owed_retained: Vec::new(),
         shards: u32::try_from(names.len()).unwrap_or(u32::MAX),
     }
 }

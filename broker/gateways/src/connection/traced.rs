@@ -115,6 +115,7 @@ impl<'a> ClientTracer<'a> {
         &self,
         filters: &[Subscription],
         reasons: &[ReasonCode],
+        explanation: &str,
     ) -> String {
         let answer = |(wanted, reason): (&Subscription, &ReasonCode)| match (&wanted.filter, reason)
         {
@@ -127,7 +128,10 @@ impl<'a> ClientTracer<'a> {
             (Err(text), reason) => format!("{}: {reason}", text.as_str()),
         };
         let answers: Vec<String> = filters.iter().zip(reasons).map(answer).collect();
-        answers.join("; ")
+        match explanation {
+            "" => answers.join("; "),
+            _ => format!("{} ({explanation})", answers.join("; ")),
+        }
     }
 
     /// Reports a publication that is not accepted, with the rule or the limit behind that.

@@ -1,8 +1,8 @@
 //! Retained messages that a persistent client was not sent before its connection ended.
 //!
-//! `scans ─► **unsent_retained** ─► queue`. The scans end with the connection. The messages that
-//! they had still to find go into the session's queue, and the next connection sends them, on any
-//! node.
+//! `scans ─► **unsent_retained** ─► queue`. While a node of release 7bad9524 is in the cluster, the
+//! session cannot keep its scans (`retained/owed.rs`). The messages that they had still to find
+//! then go into the session's queue, and the next connection sends them, on any node.
 
 use meridian_core::broker::Broker;
 use meridian_core::shards::{Proposal, Waiter};
@@ -58,7 +58,7 @@ impl Room {
 /// Does not wait until the log has them. The commands of this node keep their order, so its next
 /// connection of the client finds them in the queue.
 pub(super) async fn keep(scans: RetainedScans, link: &AcceptedClient, broker: &Broker) {
-    let Some(mut scans) = scans.0 else {
+    let Some(mut scans) = scans.0.filter(|scans| !scans.are_in_session()) else {
         return;
     };
     let logged = link.logged.filter(|_| link.handle.is_persistent());
@@ -89,7 +89,7 @@ pub(super) async fn keep(scans: RetainedScans, link: &AcceptedClient, broker: &B
             continue;
         }
         room.take(&retained);
-        let Some(command) = link.add_to_session(Vec::new(), retained) else {
+        let Some(command) = link.add_to_queue(retained) else {
             return;
         };
         let proposal = Proposal {

@@ -7,13 +7,17 @@ use meridian_core::router::text;
 use meridian_core::shards::CommandRefusal;
 use meridian_mqtt::packet::Unsubscribe;
 use meridian_mqtt::reason::ReasonCode;
+use meridian_mqtt::session::LOOSE_HANDLES;
 use meridian_mqtt::topic::TopicFilter;
 use meridian_shard::log;
 
 use super::areas::may_subscribe;
-use super::groups::{SharedMessages, give_unsent_to_others};
+use super::groups::{SharedMessages, give_unsent_to_others, unsent_shared_refs, withdraw_orphans};
+use super::loss_notice::NOTICE_HANDLE;
 use super::published::PendingShards;
+use super::queue::QueueProgress;
 use super::scope::{SessionScope, count_withheld};
+use super::since::take_prefix;
 use super::subscribe::{ClientSubscriptions, reached};
 use super::tenant::name_groups;
 
@@ -24,7 +28,11 @@ pub(super) async fn unsubscribe(
     subscriptions: &mut ClientSubscriptions,
     published: &mut PendingShards,
     shared: &mut SharedMessages,
+    queue: &QueueProgress,
 ) {
+    for filter in &mut unsubscribe.filters {
+        take_prefix(filter);
+    }
     name_groups(&scope, &mut unsubscribe.filters);
     let handle = &scope.link.handle;
     let mut reached = reached(&scope.broker.shards.map(), &unsubscribe.filters);
@@ -37,7 +45,7 @@ pub(super) async fn unsubscribe(
     for filter in &unsubscribe.filters {
         reasons.push(match filter {
             Err(_) => ReasonCode::TopicFilterInvalid,
-            Ok(filter) if scope.broker.dispatch.subscriptions.remove(handle, filter) => {
+            Ok(filter) if handle.filters.lock().remove(filter) => {
                 gone.push(filter.detach());
                 ReasonCode::Success
             }
@@ -48,7 +56,13 @@ pub(super) async fn unsubscribe(
         let gone: Vec<&str> = gone.iter().map(TopicFilter::as_str).collect();
         gone.join("; ")
     });
-    if forget(&mut scope, subscriptions, &gone).await.is_ok() {
+    // A group has this member until the log has its waiting events for the others. New events would
+    // otherwise overtake them.
+    remove_routes(&scope, gone.iter().filter(|gone| gone.share().is_none()));
+    let unsent_from = Some(queue.unsent_from(scope.session));
+    let forgotten = forget(&mut scope, subscriptions, &gone, unsent_from).await;
+    remove_routes(&scope, gone.iter().filter(|gone| gone.share().is_some()));
+    if forgotten.is_ok() {
         Box::pin(shared.leave_groups(&mut scope, &gone)).await;
         scope.session.unsubscribed(unsubscribe.packet_id, reasons);
     }
@@ -59,6 +73,7 @@ pub(super) async fn take_back(
     mut scope: SessionScope<'_>,
     subscriptions: &mut ClientSubscriptions,
     shared: &mut SharedMessages,
+    queue: &mut QueueProgress,
 ) {
     let (link, rights) = (scope.link, &scope.context.rights);
     let gone: Vec<TopicFilter> = {
@@ -69,18 +84,25 @@ pub(super) async fn take_back(
         refused.cloned().collect()
     };
     let returned = shared.take_unsent(&scope, |unsent| !rights.may_receive(&unsent.message.topic));
-    let returned_count = returned.len();
+    let returned_count = returned.len() + unsent_shared_refs(&scope);
     remove_routes(&scope, &gone);
     // Only now, because the client is no longer a member.
     give_unsent_to_others(&mut scope, returned).await;
-    let withdrawn = (scope.session).withdraw(|delivery| rights.may_receive(&delivery.topic));
+    let unsent_from = Some(queue.unsent_from(scope.session));
+    let withdrawn = scope.session.withdraw(|delivery| {
+        let stays = rights.may_receive(&delivery.topic) || delivery.handle == NOTICE_HANDLE;
+        if !stays && (1..LOOSE_HANDLES).contains(&delivery.handle) {
+            queue.settlement.next().returned.push(delivery.handle);
+        }
+        stays
+    });
     (returned_count..withdrawn).for_each(|_| count_withheld());
     if gone.is_empty() {
         return;
     }
     tracing::info!(client = %link.client_id, filters = gone.len(), "Subscriptions removed: no longer authorized");
     // If that fails, the connection ends, and the next one begins with the same check.
-    let _refused = forget(&mut scope, subscriptions, &gone).await;
+    let _refused = forget(&mut scope, subscriptions, &gone, unsent_from).await;
 }
 
 /// Ends all geo-subscriptions of the client, and tells it why. They are also removed from a
@@ -93,7 +115,7 @@ pub(super) async fn end_areas(
     remove_routes(&scope, &gone);
     tracing::info!(client = %scope.link.client_id, "The areas of the client have too many devices: disconnecting");
     // If that fails, the connection ends, too.
-    if forget(&mut scope, subscriptions, &gone).await.is_ok() {
+    if forget(&mut scope, subscriptions, &gone, None).await.is_ok() {
         let explanation = text(&too_many_devices());
         scope
             .session
@@ -101,7 +123,7 @@ pub(super) async fn end_areas(
     }
 }
 
-fn remove_routes(scope: &SessionScope<'_>, gone: &[TopicFilter]) {
+fn remove_routes<'a>(scope: &SessionScope<'_>, gone: impl IntoIterator<Item = &'a TopicFilter>) {
     let routes = &scope.broker.dispatch.subscriptions;
     for filter in gone {
         routes.remove(&scope.link.handle, filter);
@@ -109,15 +131,17 @@ fn remove_routes(scope: &SessionScope<'_>, gone: &[TopicFilter]) {
 }
 
 /// Removes ended subscriptions from the session, and from the log if it has them. If that
-/// fails, the connection ends.
+/// fails, the connection ends. `unsent_from` is as in [`log::Unsubscribe`].
 async fn forget(
     scope: &mut SessionScope<'_>,
     subscriptions: &mut ClientSubscriptions,
     gone: &[TopicFilter],
+    unsent_from: Option<u64>,
 ) -> Result<(), CommandRefusal> {
     let link = scope.link;
     subscriptions.scans.forget(gone);
     subscriptions.areas.forget(gone);
+    subscriptions.replays.forget(gone);
     let (home, logged, handle) = (link.home, link.logged, &link.handle);
     {
         let mut filters = handle.filters.lock();
@@ -136,6 +160,7 @@ async fn forget(
             .iter()
             .map(|filter| filter.as_str().to_owned())
             .collect(),
+        unsent_from,
         revises: scope
             .broker
             .tracking
@@ -148,6 +173,8 @@ async fn forget(
     let forgotten = home.propose_from(connection, command).await;
     if forgotten.is_err() {
         scope.disconnect_unavailable();
+    } else if gone.iter().any(|gone| gone.share().is_some()) {
+        withdraw_orphans(scope);
     }
     forgotten.map(|_| ())
 }

@@ -442,6 +442,17 @@ impl Session {
         self.outbound.waiting()
     }
 
+    /// Adds flows of an earlier connection behind those of [`Accepted::resume`]. `has_more`:
+    /// further ones follow, so a PUBREC with an unknown identifier may belong to one of them.
+    pub fn resume(&mut self, flows: Vec<Resume>, has_more: bool, now: Instant) {
+        self.outbound.is_resuming = has_more;
+        if self.state == SessionPhase::Connected {
+            self.outbound.resume(flows);
+            self.outbound.pump(now, &mut self.outputs);
+        }
+        self.check();
+    }
+
     /// Number of messages that the client may have now without answering them.
     #[must_use]
     pub fn window(&self) -> usize {
@@ -454,7 +465,7 @@ impl Session {
     }
 
     /// Removes waiting messages that `keeps` rejects, and returns their number.
-    pub fn withdraw(&mut self, keeps: impl Fn(&Delivery) -> bool) -> usize {
+    pub fn withdraw(&mut self, keeps: impl FnMut(&Delivery) -> bool) -> usize {
         if self.state != SessionPhase::Connected {
             return 0;
         }

@@ -51,7 +51,7 @@ enum WaitingPublish {
 const WAITING_BYTES_MAX: usize = 64 << 20;
 
 /// Number of later messages of a replicated queue that the client answers before an unanswered
-/// message counts as overtaken. Identifiers repeat after 65,535, and a queue accepts nothing new
+/// message counts as overtaken. Identifiers repeat after 65,535, and a queue sends nothing new
 /// before its oldest message has left. The number is therefore much lower.
 const OVERTAKEN_AFTER: u64 = 16_384;
 /// Overtaken messages are looked for at each answer whose handle is a multiple of this.
@@ -74,6 +74,8 @@ pub(super) struct Outbound {
     /// Identifiers that entries of `waiting` already have.
     reserved: BTreeSet<PacketId>,
     last_id: u16,
+    /// See [`super::Session::resume`].
+    pub(super) is_resuming: bool,
     aliases: Option<Box<ToClient>>,
 }
 
@@ -96,6 +98,7 @@ impl Outbound {
             waiting_bytes: 0,
             reserved: BTreeSet::new(),
             last_id: 0,
+            is_resuming: false,
             aliases: ToClient::new(properties.topic_alias_maximum.unwrap_or(0)),
         }
     }
@@ -162,7 +165,7 @@ impl Outbound {
     /// content, ends its flow.
     pub(super) fn withdraw(
         &mut self,
-        keeps: impl Fn(&Delivery) -> bool,
+        mut keeps: impl FnMut(&Delivery) -> bool,
         outputs: &mut VecDeque<Output>,
     ) -> usize {
         let mut withdrawn = 0;
@@ -250,14 +253,9 @@ impl Outbound {
             };
             // A message that the client may have seen is sent even if it has expired: its flow must
             // end. A message that is too large for the client counts as sent [MQTT-3.1.2-25].
-            let dropped = if !again && delivery.is_over(now) {
-                Some(Dropped::Expired)
-            } else if self.fits(&delivery) {
-                None
-            } else {
-                Some(Dropped::TooLarge)
-            };
-            if let Some(dropped) = dropped {
+            let expired = (!again && delivery.is_over(now)).then_some(Dropped::Expired);
+            let too_large = || (!self.fits(&delivery)).then_some(Dropped::TooLarge);
+            if let Some(dropped) = expired.or_else(too_large) {
                 outputs.push_back(Output::Dropped(dropped));
                 outputs.push_back(Output::Acknowledged {
                     handle: delivery.handle,
@@ -381,7 +379,8 @@ impl Outbound {
             // This may answer a PUBLISH of an earlier connection that is still to be sent again.
             // PUBREL would make the client forget the identifier, and take the repeated PUBLISH for
             // a new message.
-            if !ack.reason.is_error() && !self.reserved.contains(&ack.packet_id) {
+            let may_be_resent = self.is_resuming || self.reserved.contains(&ack.packet_id);
+            if !ack.reason.is_error() && !may_be_resent {
                 outputs.push_back(pubrel(ack.packet_id, ReasonCode::PacketIdentifierNotFound));
             }
             return;

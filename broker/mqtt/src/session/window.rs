@@ -22,6 +22,8 @@ pub(super) struct SendWindow {
     size_max: u16,
     /// The answers since `measured_since`.
     answers: u16,
+    /// Whether messages have waited for room since then.
+    was_full: bool,
     /// Set from the first time that the window was full.
     measured_since: Option<Instant>,
 }
@@ -40,6 +42,7 @@ impl SendWindow {
             size_min,
             size_max,
             answers: 0,
+            was_full: false,
             measured_since: None,
         }
     }
@@ -60,6 +63,7 @@ impl SendWindow {
     /// wait.
     pub(super) fn adapt(&mut self, demand: usize, now: Instant) {
         let is_full = demand > self.size();
+        self.was_full |= is_full;
         if let Some(since) = self.measured_since {
             let elapsed = now.saturating_duration_since(since);
             if elapsed >= SHRINK_INTERVAL {
@@ -67,11 +71,11 @@ impl SendWindow {
                 self.size = self.size.unbounded_shr(halvings).max(self.size_min);
             } else if self.answers < self.size {
                 return;
-            } else if is_full && elapsed <= GROWTH_LATENCY_MAX {
+            } else if self.was_full && elapsed <= GROWTH_LATENCY_MAX {
                 self.size = self.size.saturating_mul(2).min(self.size_max);
             }
         }
-        self.answers = 0;
+        (self.answers, self.was_full) = (0, demand > self.size());
         self.measured_since = (is_full || self.size > self.size_min).then_some(now);
     }
 }

@@ -229,6 +229,7 @@ fn replicas(
         backend: Arc::clone(backend),
         shared: base.shared,
         event_limits: options.limits.of_events(),
+        problems: Default::default(),
         shards: base.shards,
         registry: base.registry,
         dispatch: base.dispatch,

@@ -24,6 +24,9 @@ impl StoredSessions {
             }
             kept = kept + session.kept();
         }
+        let readers = self.by_client.iter().filter(|(_, it)| it.reads_log());
+        assert!(readers.map(|(id, _)| id).eq(&self.log_readers));
+        self.orphans.refs.check(self.orphans.next_seq);
         assert_eq!(self.timers, timers, "the due times of sessions");
         assert_eq!(self.connected, connected, "the nodes of connected sessions");
         assert_eq!(self.kept, kept, "the messages in all queues");
@@ -52,6 +55,7 @@ impl StoredSession {
             "the will of {client_id} is due while it is connected"
         );
         self.check_queue();
+        self.refs.check(self.next_seq);
         let filters: BTreeSet<&str> = self
             .subscriptions()
             .map(|subscription| subscription.filter.as_str())
@@ -88,7 +92,7 @@ impl StoredSession {
             (self.queue.first_key_value(), self.queue.last_key_value())
         {
             assert!(
-                newest - oldest < u64::from(u16::MAX),
+                newest - oldest < u64::from(u16::MAX) || self.record.has_had_refs,
                 "two messages for {client_id} have one packet identifier"
             );
             assert!(

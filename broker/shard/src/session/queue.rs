@@ -23,8 +23,8 @@ const LIVE_QUEUE_MAX: u64 = 65_535;
 /// The packet identifier of message `seq` in a queue. It never changes.
 ///
 /// It follows from the sequence number. So a message that is sent again after the loss of a node
-/// has the identifier that the client knows, without a log entry for it. A queue is shorter than
-/// 65,535, so no two of its messages share an identifier.
+/// has the identifier that the client knows, without a log entry for it. No two messages that
+/// [may be sent](StoredSession::sendable_below) share an identifier.
 #[must_use]
 pub fn packet_id_of(seq: u64) -> NonZeroU16 {
     let id = (seq - 1) % u64::from(u16::MAX) + 1;
@@ -39,6 +39,8 @@ pub fn packet_id_of(seq: u64) -> NonZeroU16 {
 pub(crate) struct QueueLimits {
     pub(crate) messages_max: u64,
     pub(crate) bytes_max: u64,
+    /// See [`log::Enqueue::offline_max`].
+    pub(crate) offline_max: Option<u64>,
     /// The log's time, epoch milliseconds.
     pub(crate) now_ms: i64,
 }
@@ -72,7 +74,9 @@ impl StoredSessions {
         writes: &mut dyn Writes,
         effects: &mut Vec<Effect>,
     ) {
-        let Some(queued) = item.queued else { return };
+        let Some(queued) = item.queued else {
+            return self.enqueue_refs(item, revision, limits, writes, effects);
+        };
         if let Some(session) = self.current(&item.client_id, item.session_epoch) {
             if session.has_unsubscribed(&queued, revision) {
                 return;
@@ -87,35 +91,19 @@ impl StoredSessions {
         }
     }
 
-    pub(crate) fn settle(&mut self, settle: &log::Settle, writes: &mut dyn Writes) -> Reply {
-        let Some(session) = self.current(&settle.client_id, settle.session_epoch) else {
-            return Reply::Stale;
-        };
-        let before = session.kept();
-        let client_id = &settle.client_id;
-        for seq in &settle.received {
-            if let Some(entry) = session.queue.get_mut(seq) {
-                session.queue_bytes -= bytes_of(entry);
-                // Only the packet identifier is still needed [MQTT-4.3.3-8].
-                *entry = log::QueueEntry {
-                    queued: None,
-                    released: true,
-                };
-                writes.put(
-                    &keys::numbered(keys::QUEUE, client_id, *seq),
-                    &entry.encode_to_vec(),
-                );
-            }
-        }
-        for seq in &settle.settled {
-            if let Some(entry) = session.queue.remove(seq) {
-                session.queue_bytes -= bytes_of(&entry);
-                writes.delete(&keys::numbered(keys::QUEUE, client_id, *seq));
-            }
-        }
-        let after = session.kept();
-        self.kept.change(before, after);
-        Reply::Done
+    pub(crate) fn settle(
+        &mut self,
+        settle: &log::Settle,
+        writes: &mut dyn Writes,
+        effects: &mut Vec<Effect>,
+    ) -> Reply {
+        let (client_id, epoch) = (&settle.client_id, settle.session_epoch);
+        let settled = self.change_queue(client_id, epoch, |session, orphans| {
+            session.forget_losses(&settle.told, writes);
+            session.settle_refs(settle, orphans, writes, effects);
+            session.settle_copies(settle, writes);
+        });
+        settled.map_or(Reply::Stale, |()| Reply::Done)
     }
 
     /// See [`crate::ShardState::search_queues`].
@@ -164,27 +152,45 @@ impl StoredSession {
     /// Number and bytes of the messages in the queue. A QoS 2 message that the client has received
     /// counts with 0 bytes.
     pub(super) fn kept(&self) -> MessageTotals {
-        MessageTotals {
+        let copies = MessageTotals {
             messages: self.queue.len() as u64,
             bytes: self.queue_bytes,
+        };
+        copies + self.refs.totals()
+    }
+
+    fn settle_copies(&mut self, settle: &log::Settle, writes: &mut dyn Writes) {
+        let client_id = &settle.client_id;
+        for seq in &settle.received {
+            if let Some(entry) = self.queue.get_mut(seq) {
+                self.queue_bytes -= bytes_of(entry);
+                // Only the packet identifier is still needed [MQTT-4.3.3-8].
+                *entry = log::QueueEntry {
+                    queued: None,
+                    released: true,
+                };
+                writes.put(
+                    &keys::numbered(keys::QUEUE, client_id, *seq),
+                    &entry.encode_to_vec(),
+                );
+            }
+        }
+        for seq in &settle.settled {
+            if let Some(entry) = self.queue.remove(seq) {
+                self.queue_bytes -= bytes_of(&entry);
+                writes.delete(&keys::numbered(keys::QUEUE, client_id, *seq));
+            }
         }
     }
 
     pub(super) fn enqueue(
         &mut self,
-        mut queued: log::QueuedMessage,
+        queued: log::QueuedMessage,
         limits: QueueLimits,
         writes: &mut dyn Writes,
         effects: &mut Vec<Effect>,
     ) {
-        if let Some(message) = &mut queued.message {
-            detach(message);
-        }
-        let entry = log::QueueEntry {
-            queued: Some(queued),
-            released: false,
-        };
-        let bytes = bytes_of(&entry);
+        let bytes = queued.message.as_ref().map_or(0, message_bytes);
         if !self.has_room(bytes, limits) {
             self.drop_expired(limits.now_ms, writes, effects);
         }
@@ -194,13 +200,31 @@ impl StoredSession {
             });
             return;
         }
-        let seq = self.next_seq;
+        self.put_copy(self.next_seq, queued, writes);
         self.next_seq += 1;
-        writes.put(
-            &keys::named(keys::NEXT_SEQ, &self.record.client_id),
-            &self.next_seq.to_be_bytes(),
-        );
-        self.queue_bytes += bytes;
+        self.save_next_seq(writes);
+        self.wake_connection(effects);
+    }
+
+    pub(super) fn save_next_seq(&self, writes: &mut dyn Writes) {
+        let key = keys::named(keys::NEXT_SEQ, &self.record.client_id);
+        writes.put(&key, &self.next_seq.to_be_bytes());
+    }
+
+    pub(super) fn put_copy(
+        &mut self,
+        seq: u64,
+        mut queued: log::QueuedMessage,
+        writes: &mut dyn Writes,
+    ) {
+        if let Some(message) = &mut queued.message {
+            detach(message);
+        }
+        let entry = log::QueueEntry {
+            queued: Some(queued),
+            released: false,
+        };
+        self.queue_bytes += bytes_of(&entry);
         let message = entry.queued.as_ref().and_then(|q| q.message.as_ref());
         if let Some(expires) = message.and_then(expires_ms) {
             self.none_expires_before_ms = expires.min(self.none_expires_before_ms);
@@ -209,6 +233,11 @@ impl StoredSession {
             &keys::numbered(keys::QUEUE, &self.record.client_id, seq),
             &entry.encode_to_vec(),
         );
+        self.queue.insert(seq, entry);
+    }
+
+    /// Lets the client's connection look at the queue.
+    pub(super) fn wake_connection(&self, effects: &mut Vec<Effect>) {
         let own = &self.record.client_id;
         let is_told =
             matches!(effects.last(), Some(Effect::Queued { client_id }) if client_id == own);
@@ -216,7 +245,6 @@ impl StoredSession {
             let client_id = own.clone();
             effects.push(Effect::Queued { client_id });
         }
-        self.queue.insert(seq, entry);
     }
 
     /// The messages that go back to the shared subscriptions that had chosen this session. A QoS 2
@@ -245,7 +273,7 @@ impl StoredSession {
         };
         (self.queue.len() as u64) < messages_max
             && self.queue_bytes + bytes <= limits.bytes_max
-            && !is_span_full
+            && (!is_span_full || self.record.has_had_refs)
     }
 
     /// Drops messages that expired before they were sent to any connection [MQTT-3.3.2-5]. Messages

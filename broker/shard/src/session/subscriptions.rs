@@ -104,13 +104,34 @@ impl StoredSession {
         if revision >= self.record.unsubscribed_revision || !queued.groups.is_empty() {
             return false;
         }
-        let topic = queued.message.as_ref().map(|message| message.topic.parse());
-        let Some(Ok(topic)) = topic else {
-            return false;
+        (queued.message.as_ref()).is_some_and(|message| !self.subscribes_to(&message.topic))
+    }
+
+    /// Whether a subscription that is not shared matches `topic`.
+    pub(super) fn subscribes_to(&self, topic: &str) -> bool {
+        let Ok(topic) = topic.parse() else {
+            return true;
         };
         let mut filters = (self.subscriptions())
             .filter_map(|subscription| subscription.filter.parse::<TopicFilter>().ok());
-        !filters.any(|filter| filter.share().is_none() && filter.matches(&topic))
+        filters.any(|filter| filter.share().is_none() && filter.matches(&topic))
+    }
+
+    /// Changes a subscription, if it is there. Returns whether the record of the session has
+    /// changed.
+    pub(super) fn change_subscription(
+        &mut self,
+        filter: &str,
+        writes: &mut dyn Writes,
+        change: impl FnOnce(&mut log::Subscription),
+    ) -> bool {
+        let own = (self.own_records.as_ref()).and_then(|own| own.by_filter.get(filter));
+        let mut in_record = self.record.subscriptions.iter();
+        let found = own.or_else(|| in_record.find(|known| known.filter == filter));
+        found.cloned().is_some_and(|mut subscription| {
+            change(&mut subscription);
+            self.subscribe(subscription, writes)
+        })
     }
 
     fn has_own_record(&self, filter: &str) -> bool {
@@ -240,7 +261,7 @@ impl StoredSessions {
     }
 
     /// Begins the next revision, in which the subscriptions of `client_id` have changed.
-    fn revise(&mut self, client_id: &str) {
+    pub(super) fn revise(&mut self, client_id: &str) {
         self.revision += 1;
         self.recent.push_back((self.revision, client_id.to_owned()));
         if self.recent.len() > RECENT_MAX
@@ -258,29 +279,34 @@ impl StoredSessions {
         effects: &mut Vec<Effect>,
     ) -> Reply {
         let revision = self.revision + 1;
-        let Some(session) = self.current(&subscribe.client_id, subscribe.session_epoch) else {
+        let (client_id, epoch) = (&subscribe.client_id, subscribe.session_epoch);
+        let changed = self.change_queue(client_id, epoch, |session, _| {
+            let mut is_changed = !subscribe.replays.is_empty();
+            (session.record.replays).extend_from_slice(&subscribe.replays);
+            for new in &subscribe.subscriptions {
+                let new = log::Subscription {
+                    revision,
+                    ..new.clone()
+                };
+                is_changed |= session.subscribe(new, writes);
+            }
+            if subscribe.subscriptions.iter().any(|new| new.own_record) {
+                is_changed |= session.move_to_own_records(writes);
+            }
+            for scan in &subscribe.scans {
+                let note = |of: &mut log::Subscription| of.owed_retained.clone_from(&scan.owed);
+                is_changed |= session.change_subscription(&scan.filter, writes, note);
+            }
+            for queued in &subscribe.retained {
+                session.enqueue(queued.clone(), limits, writes, effects);
+            }
+            if is_changed {
+                session.save(writes);
+            }
+        });
+        if changed.is_none() {
             return Reply::Stale;
-        };
-        let mut is_changed = false;
-        for new in &subscribe.subscriptions {
-            let new = log::Subscription {
-                revision,
-                ..new.clone()
-            };
-            is_changed |= session.subscribe(new, writes);
         }
-        if subscribe.subscriptions.iter().any(|new| new.own_record) {
-            is_changed |= session.move_to_own_records(writes);
-        }
-        let before = session.kept();
-        for queued in &subscribe.retained {
-            session.enqueue(queued.clone(), limits, writes, effects);
-        }
-        if is_changed {
-            session.save(writes);
-        }
-        let after = session.kept();
-        self.kept.change(before, after);
         self.revise(&subscribe.client_id);
         effects.push(Effect::SessionChanged {
             client_id: subscribe.client_id.clone(),
@@ -296,18 +322,25 @@ impl StoredSessions {
         effects: &mut Vec<Effect>,
     ) -> Reply {
         let revision = self.revision + 1;
-        let Some(session) = self.current(&unsubscribe.client_id, unsubscribe.session_epoch) else {
+        let (client_id, epoch) = (&unsubscribe.client_id, unsubscribe.session_epoch);
+        let changed = self.change_queue(client_id, epoch, |session, orphans| {
+            let mut is_changed = unsubscribe.revises | session.end_replays(&unsubscribe.filters);
+            if let Some(first) = unsubscribe.unsent_from {
+                let has_left = |group: &String| unsubscribe.filters.contains(group);
+                orphans.take_from(session, first, has_left, writes);
+            }
+            if unsubscribe.revises {
+                session.record.unsubscribed_revision = revision;
+            }
+            for filter in &unsubscribe.filters {
+                is_changed |= session.unsubscribe(filter, writes);
+            }
+            if is_changed {
+                session.save(writes);
+            }
+        });
+        if changed.is_none() {
             return Reply::Stale;
-        };
-        let mut is_changed = unsubscribe.revises;
-        if unsubscribe.revises {
-            session.record.unsubscribed_revision = revision;
-        }
-        for filter in &unsubscribe.filters {
-            is_changed |= session.unsubscribe(filter, writes);
-        }
-        if is_changed {
-            session.save(writes);
         }
         if unsubscribe.revises {
             self.revise(&unsubscribe.client_id);

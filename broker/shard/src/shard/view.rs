@@ -15,7 +15,7 @@ use crate::fences::FenceStore;
 use crate::message::MessageTotals;
 use crate::node_run::NodeRun;
 use crate::offset::Offset;
-use crate::session::StoredSession;
+use crate::session::{RefQueue, StoredSession};
 use crate::store::Reads;
 use crate::{keys, log};
 
@@ -240,6 +240,17 @@ impl ShardState {
     /// The sessions with this home shard.
     pub fn sessions(&self) -> impl Iterator<Item = &StoredSession> {
         self.sessions.iter()
+    }
+
+    /// The sessions that need event logs: for references, or for a replay.
+    pub fn log_readers(&self) -> impl Iterator<Item = &StoredSession> {
+        self.sessions.log_readers()
+    }
+
+    /// The references of shared subscriptions that wait for other members.
+    #[must_use]
+    pub fn orphans(&self) -> &RefQueue {
+        self.sessions.orphans()
     }
 
     /// The runs of nodes that serve sessions of this shard.

@@ -317,6 +317,7 @@ fn subscribe() -> impl Strategy<Value = Body> {
                 session_epoch,
                 subscriptions: vec![subscription],
                 retained,
+                ..Default::default()
             })
         })
 }
@@ -329,6 +330,7 @@ fn unsubscribe() -> impl Strategy<Value = Body> {
             client_id,
             session_epoch,
             filters: vec![filter],
+            ..Default::default()
         })
     })
 }
@@ -344,6 +346,7 @@ fn enqueue() -> impl Strategy<Value = Body> {
                 client_id,
                 session_epoch,
                 queued: Some(queued),
+                ..Default::default()
             };
             Body::Enqueue(log::Enqueue {
                 source_at: 0,
@@ -371,6 +374,7 @@ fn settle() -> impl Strategy<Value = Body> {
                 session_epoch,
                 settled,
                 received,
+                ..Default::default()
             })
         })
 }

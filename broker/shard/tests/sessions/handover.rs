@@ -30,6 +30,7 @@ fn subscribe(shard: &mut Shard, epoch: u64, since: u64) {
         session_epoch: epoch,
         subscriptions: vec![subscription],
         retained: Vec::new(),
+        ..Default::default()
     }));
     assert_eq!(subscribed, Reply::Done);
 }
@@ -131,6 +132,7 @@ fn a_handover_stays_stale_after_thousands_of_newer_subscriptions() {
                 ..Default::default()
             }],
             retained: Vec::new(),
+            ..Default::default()
         }));
     }
     assert_eq!(hand_over(&mut shard, 0, 5, revision - 1), Reply::Stale);

@@ -74,6 +74,7 @@ fn shared_subscription_messages_are_returned_when_the_session_of_the_member_ends
             session_epoch: opened.epoch.0,
             subscriptions: Vec::new(),
             retained: vec![queued],
+            ..Default::default()
         }));
     };
     put(&mut shard, "sent", 1, &["$share/g/#"]);
@@ -122,6 +123,7 @@ fn expired_messages_that_were_never_sent_make_room_in_a_full_queue() {
             session_epoch: opened.epoch.0,
             subscriptions: Vec::new(),
             retained: vec![queued],
+            ..Default::default()
         }));
     };
     let topics = |shard: &Shard| -> Vec<String> {
@@ -180,6 +182,7 @@ fn the_bytes_of_a_queue_are_those_of_whole_messages() {
         session_epoch: opened.epoch.0,
         subscriptions: Vec::new(),
         retained: vec![queued; 5],
+        ..Default::default()
     }));
     assert_eq!(shard.state.session("c").unwrap().queue.len(), 2);
 }
@@ -197,11 +200,13 @@ fn a_message_keeps_its_identifier_until_it_is_settled() {
             session_epoch: opened.epoch.0,
             settled,
             received,
+            ..Default::default()
         })
     };
     shard.apply(settle(vec![1], vec![2]));
     shard.close(&opened, true, 100);
-    let again = shard.open(session(100));
+    shard.open(session(100));
+    let again = shard.state.session("c").unwrap();
     let left: Vec<(u16, bool)> = again
         .queue
         .iter()

@@ -52,6 +52,7 @@ fn subscribe(epoch: u64, subscriptions: Vec<log::Subscription>) -> Body {
         session_epoch: epoch,
         subscriptions,
         retained: Vec::new(),
+        ..Default::default()
     })
 }
 
@@ -61,6 +62,7 @@ fn unsubscribe(epoch: u64, filter: &str) -> Body {
         session_epoch: epoch,
         filters: vec![filter.to_owned()],
         revises: true,
+        ..Default::default()
     })
 }
 
@@ -104,6 +106,7 @@ fn a_handover_that_missed_an_unsubscribe_adds_only_messages_of_other_subscriptio
             qos: 1,
             ..Default::default()
         }),
+        ..Default::default()
     };
     let handover = Body::Enqueue(log::Enqueue {
         source: "other".into(),
@@ -114,7 +117,7 @@ fn a_handover_that_missed_an_unsubscribe_adds_only_messages_of_other_subscriptio
     });
     assert_eq!(shard.apply(handover), Reply::Done);
     shard.state.check();
-    let queue = shard.open(session(60)).queue.into_iter();
+    let queue = shard.state.session("c").unwrap().queue.clone().into_iter();
     let topics = queue.map(|(_, entry)| entry.queued.unwrap().message.unwrap().topic);
     assert_eq!(topics.collect::<Vec<_>>(), ["a/kept"]);
 }

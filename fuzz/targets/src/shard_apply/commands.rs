@@ -72,7 +72,7 @@ fn once(input: &mut Unstructured<'_>) -> Result<log::Once> {
     })
 }
 
-fn maybe<T>(
+pub(super) fn maybe<T>(
     input: &mut Unstructured<'_>,
     make: impl FnOnce(&mut Unstructured<'_>) -> Result<T>,
 ) -> Result<Option<T>> {
@@ -82,7 +82,7 @@ fn maybe<T>(
     }
 }
 
-fn several<T>(
+pub(super) fn several<T>(
     input: &mut Unstructured<'_>,
     make: impl Fn(&mut Unstructured<'_>) -> Result<T>,
 ) -> Result<Vec<T>> {
@@ -179,19 +179,16 @@ pub(super) fn command(
             session_epoch: few(input, 16)?,
             subscriptions: several(input, subscription)?,
             retained: several(input, |input| queued(input, now_ms))?,
+            ..Default::default()
         }),
-        9 => Body::Unsubscribe(log::Unsubscribe {
-            client_id: client(input)?,
-            session_epoch: few(input, 16)?,
-            filters: several(input, |input| Ok(subscription(input)?.filter))?,
-            revises: input.arbitrary()?,
-        }),
+        9 => Body::Unsubscribe(unsubscribe(input)?),
         10 => Body::Enqueue(enqueue(input, leader.state, now_ms)?),
         11 => Body::Settle(log::Settle {
             client_id: client(input)?,
             session_epoch: few(input, 16)?,
             settled: several(input, |input| few(input, 12))?,
             received: several(input, |input| few(input, 12))?,
+            ..Default::default()
         }),
         12 => Body::Release(log::Release {
             once: Some(once(input)?),
@@ -218,6 +215,16 @@ pub(super) fn command(
         19 => device_command(input, leader.state)?,
         _ => Body::Settings(settings(input)?),
     }))
+}
+
+fn unsubscribe(input: &mut Unstructured<'_>) -> Result<log::Unsubscribe> {
+    Ok(log::Unsubscribe {
+        client_id: client(input)?,
+        session_epoch: few(input, 16)?,
+        filters: several(input, |input| Ok(subscription(input)?.filter))?,
+        revises: input.arbitrary()?,
+        unsent_from: maybe(input, |input| few(input, 12))?,
+    })
 }
 
 fn open_session(input: &mut Unstructured<'_>, now_ms: i64) -> Result<log::OpenSession> {
@@ -251,6 +258,7 @@ fn enqueue(input: &mut Unstructured<'_>, state: &ShardState, now_ms: i64) -> Res
                 client_id: client(input)?,
                 session_epoch: few(input, 16)?,
                 queued: Some(queued(input, now_ms)?),
+                ..Default::default()
             })
         })?,
         revision: state
@@ -265,6 +273,7 @@ fn enqueue(input: &mut Unstructured<'_>, state: &ShardState, now_ms: i64) -> Res
         source,
         source_at: few(input, 3)? as u32,
         erasures: state.erasures(),
+        ..Default::default()
     })
 }
 

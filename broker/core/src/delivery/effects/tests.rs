@@ -14,6 +14,7 @@ use meridian_shard::{ConnectionEpoch, FenceCatalog, MemoryStore, NodeRun};
 use super::*;
 use crate::delivery::{OfflineQueueLimit, Peers, RedeliveryQueue};
 use crate::geo::FixHistory;
+use crate::limits::DefaultLimit;
 use crate::router::{CurrentMap, Owner, Reach, RoutedMessage, ShardMap};
 use crate::session::{
     ConnectionId, Mail, MailboxLimits, Route, RouteOptions, SessionHandle, SessionHome,
@@ -32,7 +33,7 @@ fn effects() -> ShardEffects {
             messages_max: 10,
             bytes_max: 1000,
         },
-        offline_queue: OfflineQueueLimit::new(10, Arc::default()),
+        offline_queue: OfflineQueueLimit::new(DefaultLimit::given(10), Arc::default()),
         memory: Arc::default(),
         redeliveries: RedeliveryQueue::channel().0,
         counters: Arc::default(),
@@ -261,6 +262,7 @@ fn a_subscription_whose_end_did_not_reach_the_log_goes_on_after_the_connection()
         session_epoch: record.epoch,
         subscriptions: vec![subscription],
         retained: Vec::new(),
+        ..Default::default()
     };
     apply(&effects, log::command::Body::Subscribe(subscribe));
     effects.restored();

@@ -1,0 +1,263 @@
+//! Gives the references of a member that has left a shared subscription to the other members.
+//!
+//! `orphans in the home shards ─► **orphans** ─► queues`, on the leader of the events' shard.
+//!
+//! The oldest go first, and new events of the group wait behind them, so the events of a device
+//! stay in order. An orphan is removed when its new member has it. After a change of the leader
+//! between these steps, the member gets it twice.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use meridian_base::runtime;
+use meridian_mqtt::packet::QoS;
+use meridian_shard::{DropReason, EventRef, log};
+use tokio::sync::oneshot;
+
+use super::dispatch::Dispatch;
+use super::homes::{CATCH_UP_POLL_INTERVAL, RETRY_DELAY, may_have_sessions, subscribed_homes};
+use super::items::{LoggedMessage, SessionItem, pack};
+use crate::router::{RoutedMessage, ShardIndex};
+use crate::session::{Recipient, Route, Subscriptions};
+use crate::shards::{Proposal, Shard, Shards, Waiter};
+
+/// Orphans of one step, and the size of their events. A step must take more than a round of the
+/// handover adds, or the move would never end.
+const STEP_MAX: usize = 8192;
+const STEP_BYTES_MAX: u64 = 8 << 20;
+/// Maximum wait of new events for the end of a move. Those of other subscribers wait with them.
+const MOVE_TIMEOUT: Duration = Duration::from_millis(100);
+
+/// The shared subscriptions that have orphans of one source, each with a home that has some.
+#[derive(Default)]
+pub(super) struct MovingGroups(BTreeMap<String, ShardIndex>);
+
+impl MovingGroups {
+    pub(super) fn keep_those_in(&mut self, homes: &BTreeSet<ShardIndex>) {
+        self.0.retain(|_, home| homes.contains(home));
+    }
+
+    /// Adds the groups that have orphans now. Returns whether one of them is new.
+    pub(super) fn look(
+        &mut self,
+        shards: &Shards,
+        subscriptions: &Subscriptions,
+        source: &Shard,
+    ) -> bool {
+        let before = self.0.len();
+        for home in subscribed_homes(shards, subscriptions) {
+            for kind in home.state.lock().orphans().kinds() {
+                if kind.source == source.name && !self.0.contains_key(&kind.group) {
+                    self.0.insert(kind.group.clone(), home.index);
+                }
+            }
+        }
+        self.0.len() > before
+    }
+
+    /// Lets a move that is nearly done end, and adds the groups of a longer one.
+    pub(super) async fn wait_briefly(
+        &mut self,
+        shards: &Shards,
+        subscriptions: &Subscriptions,
+        source: &Shard,
+    ) {
+        let (begun, homes) = (runtime::now(), subscribed_homes(shards, subscriptions));
+        let oldest = |home: &&Shard| home.state.lock().orphans().oldest_offset(&source.name);
+        while homes.iter().any(|home| oldest(home).is_some()) {
+            if runtime::since(begun) >= MOVE_TIMEOUT {
+                self.look(shards, subscriptions, source);
+                return;
+            }
+            runtime::sleep(CATCH_UP_POLL_INTERVAL).await;
+        }
+    }
+
+    /// The choice that makes an event of `group` an orphan, if the group has others.
+    pub(super) fn choice_behind_orphans(&self, group: &str) -> Option<log::Choice> {
+        Some(log::Choice {
+            home_at: u32::from(self.0.get(group)?.0),
+            group: group.to_owned(),
+            // No session has this epoch, so the home takes the member for one that has ended.
+            session_epoch: u64::MAX,
+            qos: QoS::AtLeastOnce as u32,
+            ..Default::default()
+        })
+    }
+}
+
+/// Moves the orphans of `source` for ever.
+pub(super) async fn run(shards: &Shards, dispatch: &Dispatch, source: &Shard) {
+    let mut orphaned = dispatch.subscriptions.orphaned.subscribe();
+    loop {
+        orphaned.mark_unchanged();
+        let orphans = oldest(shards, dispatch, source);
+        if orphans.is_empty() {
+            let _never_closed = orphaned.changed().await;
+        } else if !move_orphans(shards, dispatch, source, orphans).await {
+            runtime::sleep(RETRY_DELAY).await;
+        }
+    }
+}
+
+struct Orphan {
+    home: ShardIndex,
+    seq: u64,
+    event: EventRef,
+}
+
+fn oldest(shards: &Shards, dispatch: &Dispatch, source: &Shard) -> Vec<Orphan> {
+    let mut orphans = Vec::new();
+    for home in subscribed_homes(shards, &dispatch.subscriptions) {
+        let oldest = home.state.lock().orphans().oldest(&source.name, STEP_MAX);
+        let home = home.index;
+        orphans.extend(
+            oldest
+                .into_iter()
+                .map(|(seq, event)| Orphan { home, seq, event }),
+        );
+    }
+    orphans.sort_by_key(|orphan| orphan.event.offset);
+    orphans.truncate(STEP_MAX);
+    orphans
+}
+
+/// Moves the first of `orphans`. Returns false if that has to be tried again.
+async fn move_orphans(
+    shards: &Shards,
+    dispatch: &Dispatch,
+    source: &Shard,
+    orphans: Vec<Orphan>,
+) -> bool {
+    if !knows_members(shards, dispatch, &orphans).await {
+        return false;
+    }
+    let offsets = orphans.iter().map(|orphan| orphan.event.offset.0).collect();
+    let events = match shards.events_at(source, offsets, STEP_BYTES_MAX).await {
+        Ok(events) => events,
+        Err(error) => {
+            tracing::warn!(%error, "Could not read the events for other members of a group");
+            return false;
+        }
+    };
+    // Read before the members: a home must recognise a choice that is older than a departure.
+    let revisions = dispatch.subscriptions.homes();
+    let mut step = OrphanStep {
+        dispatch,
+        members: BTreeMap::new(),
+        items: BTreeMap::new(),
+    };
+    let mut done: BTreeMap<ShardIndex, log::Reassign> = BTreeMap::new();
+    for (orphan, (_, event)) in orphans.iter().zip(events) {
+        match event.filter(|event| orphan.event.means(event)) {
+            Some(event) => step.choose(&orphan.event, &event),
+            None => dispatch.count_dropped(DropReason::TooFarBehind, 1),
+        }
+        done.entry(orphan.home).or_default().done.push(orphan.seq);
+    }
+    let additions = step.items.into_iter().map(|(home, items)| {
+        let reassign = log::Reassign {
+            items: pack(items),
+            revision: revisions.get(&home).copied().unwrap_or(0),
+            offline_max: dispatch.offline_queue.refs_max(),
+            done: Vec::new(),
+        };
+        (home, reassign)
+    });
+    let commit = |(home, reassign)| commit(shards.get(home), reassign);
+    let are_added = join_all(additions.map(commit))
+        .await
+        .into_iter()
+        .all(|it| it);
+    if are_added {
+        join_all(done.into_iter().map(commit)).await;
+    }
+    are_added
+}
+
+/// Returns false if the home was removed. It waits without a time limit: a command with an unknown
+/// outcome is still on its way, and each repetition would add the references again.
+async fn commit(home: &Shard, reassign: log::Reassign) -> bool {
+    while !home.is_removed() {
+        let (sender, reply) = oneshot::channel();
+        let proposal = Proposal {
+            command: log::command::Body::Reassign(reassign.clone()),
+            connection: None,
+            waiter: Waiter::Reply(sender),
+        };
+        if home.gate.takes_commands()
+            && home.submit_with(Box::new(proposal)).await
+            && matches!(reply.await, Ok(Ok(_)))
+        {
+            return true;
+        }
+        runtime::sleep(RETRY_DELAY).await;
+    }
+    false
+}
+
+fn members_of(subscriptions: &Subscriptions, group: &str) -> Vec<Arc<Route>> {
+    (group.parse()).map_or_else(|_| Vec::new(), |group| subscriptions.members(&group))
+}
+
+/// Whether this node can trust its view of the members. Orphans of a group without members are
+/// dropped, so it must not have missed one that has joined in another home.
+async fn knows_members(shards: &Shards, dispatch: &Dispatch, orphans: &[Orphan]) -> bool {
+    let groups: BTreeSet<&str> = orphans.iter().map(|it| &*it.event.kind.group).collect();
+    if groups
+        .iter()
+        .all(|group| !members_of(&dispatch.subscriptions, group).is_empty())
+    {
+        return true;
+    }
+    let homes = shards.iter().filter(|home| may_have_sessions(shards, home));
+    let are_current: Vec<_> = homes.map(|home| home.catch_up(MOVE_TIMEOUT)).collect();
+    join_all(are_current).await.into_iter().all(|it| it)
+}
+
+/// The new members of some orphans.
+struct OrphanStep<'a> {
+    dispatch: &'a Dispatch,
+    /// By group, so that the events of one step meet the same members.
+    members: BTreeMap<&'a str, Vec<Arc<Route>>>,
+    items: BTreeMap<ShardIndex, Vec<SessionItem>>,
+}
+
+impl<'a> OrphanStep<'a> {
+    fn choose(&mut self, orphan: &'a EventRef, event: &log::Event) {
+        let (kind, subscriptions) = (&orphan.kind, &self.dispatch.subscriptions);
+        // An erased event has no message.
+        let Some(envelope) = RoutedMessage::envelope(event, kind.protobuf) else {
+            return;
+        };
+        let members = self
+            .members
+            .entry(&kind.group)
+            .or_insert_with(|| members_of(subscriptions, &kind.group));
+        if members.is_empty() {
+            return metrics::counter!("meridian_messages_dropped_total", "reason" => "no_member")
+                .increment(1);
+        }
+        metrics::counter!("meridian_messages_redelivered_total").increment(1);
+        let may_wait = self.dispatch.offline_queue.keeps_all_refs();
+        let member = subscriptions.choose(members, &envelope, orphan.offset.0, may_wait);
+        let to = Recipient::member(member, &envelope);
+        let message = LoggedMessage {
+            source: &kind.source,
+            offset: orphan.offset,
+            event,
+            envelope,
+        };
+        match to.session.home.filter(|_| to.qos > QoS::AtMostOnce) {
+            Some(home) => {
+                let item = message.item(&to, home.epoch.0, true, subscriptions);
+                self.items.entry(home.shard).or_default().push(item);
+            }
+            None => self
+                .dispatch
+                .send_anywhere(&message.whole(subscriptions), to),
+        }
+    }
+}

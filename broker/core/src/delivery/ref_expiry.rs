@@ -1,0 +1,226 @@
+//! Frees the old events of a shard that queues refer to.
+//!
+//! `queues ─► **ref expiry** ─► ExpireRefs in the home shards ─► retention`, on the shard's leader.
+//!
+//! A short queue gets copies of its messages as soon as the log would drop them, so a session with
+//! five alarms does not keep millions of positions. A long queue keeps the log up to the quota of
+//! unread events. Beyond it, the queue gets as many copies as it has room for, and loses the rest.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use meridian_base::runtime;
+use meridian_shard::{EventRef, Reply, log, message_bytes};
+
+use super::dispatch::Dispatch;
+use super::homes::subscribed_homes;
+use super::lag_alarm::LagAlarm;
+use crate::shards::{
+    CommandRefusal, EventLimits, Retention, SessionBounds, Shard, Shards, Unanswered,
+};
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Copies in one command, and the size of their events.
+const COPIES_MAX: u64 = 1024;
+const COPIES_BYTES_MAX: u64 = 512 << 10;
+/// Sessions whose commands are on their way at the same time.
+const SESSIONS_MAX: usize = 64;
+
+/// Keeps [`Shard::referred_from`] of `source` current, for ever.
+pub(super) async fn run(
+    shards: &Shards,
+    dispatch: &Dispatch,
+    source: &Shard,
+    limits: EventLimits,
+    mut alarm: LagAlarm,
+) {
+    let mut retention = Retention::new(limits);
+    let mut expiry = RefExpiry {
+        shards,
+        dispatch,
+        source,
+        bounds: SessionBounds::default(),
+    };
+    loop {
+        runtime::sleep(POLL_INTERVAL).await;
+        let Some(now_ms) = source.leader.now_ms() else {
+            continue;
+        };
+        let Some(oldest) = expiry.hold_log() else {
+            alarm.report(&source.name, &[], &[]);
+            continue;
+        };
+        match retention.session_bounds(source, oldest, now_ms) {
+            Ok(bounds) => expiry.bounds = bounds,
+            Err(error) => {
+                tracing::error!(shard = source.name, %error, "Could not read the event log: keeping all events for sessions");
+                continue;
+            }
+        }
+        // The shard is being removed, with all its events.
+        if let Some(end) = source.state.lock().closed_at() {
+            expiry.bounds.spare_below = end.0;
+        }
+        expiry.free_events(oldest, &mut alarm).await;
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+enum ExpiryError {
+    #[error(transparent)]
+    Events(#[from] Unanswered),
+    #[error(transparent)]
+    Home(#[from] CommandRefusal),
+}
+
+struct RefExpiry<'a> {
+    shards: &'a Shards,
+    dispatch: &'a Dispatch,
+    source: &'a Shard,
+    bounds: SessionBounds,
+}
+
+/// The next command for one session.
+struct ExpiryPlan {
+    command: log::ExpireRefs,
+    /// The references that become copies, as far as `room_bytes` allows.
+    copied: Vec<(u64, EventRef)>,
+    room_bytes: u64,
+}
+
+impl RefExpiry<'_> {
+    /// Tells the retention which events must stay. Returns the oldest one that is needed.
+    fn hold_log(&self) -> Option<u64> {
+        let name = &self.source.name;
+        // Read before the queues: references that are added later are to events from here on.
+        let mut held = self.source.handed_over.load(Ordering::Acquire);
+        let mut oldest = None;
+        for home in subscribed_homes(self.shards, &self.dispatch.subscriptions) {
+            let state = home.state.lock();
+            let mut note = |offset: Option<_>| oldest = offset.into_iter().chain(oldest).min();
+            note(state.orphans().oldest_offset(name));
+            for session in state.log_readers() {
+                note(session.oldest_offset(name));
+                held = (session.refs.oldest_offset(name)).map_or(held, |it| held.min(it.0));
+            }
+        }
+        // Replays and orphans notice by themselves that their events are gone.
+        let held = oldest.map_or(held, |it| held.min(it.0.max(self.bounds.lost_below)));
+        self.source.referred_from.store(held, Ordering::Release);
+        oldest.map(|oldest| oldest.0)
+    }
+
+    async fn free_events(&self, oldest: u64, alarm: &mut LagAlarm) {
+        let (name, bounds) = (&self.source.name, self.bounds);
+        if oldest >= bounds.spare_below.max(bounds.near_below) {
+            return alarm.report(name, &[], &[]);
+        }
+        let (mut due, mut near, mut losing) = (Vec::new(), Vec::new(), Vec::new());
+        for home in subscribed_homes(self.shards, &self.dispatch.subscriptions) {
+            for session in home.state.lock().log_readers() {
+                let Some(oldest) = session.oldest_offset(name) else {
+                    continue;
+                };
+                let client = |below| (oldest.0 < below).then(|| session.record.client_id.clone());
+                due.extend(client(bounds.spare_below).map(|client_id| (home.index, client_id)));
+                if session.queue_len() > self.copies_max() || !session.record.replays.is_empty() {
+                    near.extend(client(bounds.near_below));
+                    losing.extend(client(bounds.lost_below));
+                }
+            }
+        }
+        alarm.report(name, &near, &losing);
+        let expire = |(home, client): (_, String)| async move {
+            if let Err(error) = self.expire(self.shards.get(home), &client).await {
+                tracing::debug!(shard = name, client, %error, "Could not free old events of a session yet");
+            }
+        };
+        futures::stream::iter(due)
+            .for_each_concurrent(SESSIONS_MAX, expire)
+            .await;
+        self.hold_log();
+    }
+
+    fn copies_max(&self) -> u64 {
+        match self.dispatch.memory.is_short() {
+            true => 0,
+            false => self.dispatch.offline_queue.messages_max(),
+        }
+    }
+
+    async fn expire(&self, home: &Shard, client_id: &str) -> Result<(), ExpiryError> {
+        while let Some(mut plan) = self.plan(home, client_id) {
+            self.copy(&mut plan).await?;
+            let mut command = plan.command;
+            // Events are lost only when no further copy has room.
+            if !command.copies.is_empty() {
+                command.lost_below = 0;
+            } else if command.lost_below == 0 {
+                break;
+            }
+            if home
+                .propose(log::command::Body::ExpireRefs(command))
+                .await?
+                != Reply::Done
+            {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    fn plan(&self, home: &Shard, client_id: &str) -> Option<ExpiryPlan> {
+        let (name, bounds, state) = (&self.source.name, self.bounds, home.state.lock());
+        let session = state.session(client_id)?;
+        let copy_below = match session.queue_len() <= self.copies_max() {
+            true => bounds.spare_below,
+            false => bounds.lost_below,
+        };
+        let oldest = (session.refs.oldest_offset(name)).filter(|it| it.0 < copy_below)?;
+        let room = self.copies_max().saturating_sub(session.queue.len() as u64);
+        let mut copied = session.refs.oldest(name, room.min(COPIES_MAX) as usize);
+        copied.retain(|(_, event)| event.offset.0 < copy_below);
+        let is_losing = oldest.0 < bounds.lost_below;
+        let command = log::ExpireRefs {
+            client_id: client_id.to_owned(),
+            session_epoch: session.record.epoch,
+            source: name.clone(),
+            lost_below: if is_losing { bounds.lost_below } else { 0 },
+            erasures: state.erasures(),
+            ..Default::default()
+        };
+        let room_bytes = (state.settings().queue_bytes_max).saturating_sub(session.queue_bytes);
+        Some(ExpiryPlan {
+            command,
+            copied,
+            room_bytes,
+        })
+    }
+
+    /// Adds the first copies to the command.
+    async fn copy(&self, plan: &mut ExpiryPlan) -> Result<(), Unanswered> {
+        let offsets: Vec<u64> = plan.copied.iter().map(|(_, it)| it.offset.0).collect();
+        if offsets.is_empty() {
+            return Ok(());
+        }
+        let events = self
+            .shards
+            .events_at(self.source, offsets, COPIES_BYTES_MAX)
+            .await?;
+        for ((seq, wanted), (_, event)) in plan.copied.iter().zip(events) {
+            let Some(event) = event.filter(|event| wanted.means(event)) else {
+                continue;
+            };
+            let message = (self.dispatch.subscriptions).message_of(&event, wanted.kind.protobuf);
+            let message = message.map(|message| message.to_message());
+            let bytes = message.as_ref().map_or(0, message_bytes);
+            let Some(left) = plan.room_bytes.checked_sub(bytes) else {
+                break;
+            };
+            plan.room_bytes = left;
+            plan.command.copies.insert(*seq, wanted.to_copy(message));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,209 @@
+//! Past events for subscriptions that have asked for them, as fast as the client takes them.
+//!
+//! `since ─► **replays** ─► queue, outbox`. A subscription is in place in no shard until its replay
+//! has reached the present. A persistent session has its replays in its record, so that its next
+//! connection goes on. Replays run one after the other.
+
+use std::sync::Arc;
+
+use meridian_base::runtime;
+use meridian_core::delivery::{ReplayPage, ReplayReader};
+use meridian_core::router::text;
+use meridian_core::session::Route;
+use meridian_mqtt::reason::ReasonCode;
+use meridian_mqtt::topic::TopicFilter;
+use meridian_shard::{Reply, event_id, log};
+
+use super::published::PendingShards;
+use super::queue::QueueProgress;
+use super::scope::SessionScope;
+
+/// The next page is read when fewer messages than this wait in the connection.
+const WAITING_MAX: usize = 128;
+
+/// The replays of a connection. Most have none.
+#[derive(Default)]
+pub(super) struct ClientReplays(Option<Box<OpenReplays>>);
+
+#[derive(Default)]
+struct OpenReplays {
+    /// Never empty.
+    all: Vec<log::Replay>,
+    /// The reader of the first one, and [`log::Enqueue::erasures`] before its first read.
+    reader: Option<(ReplayReader, u64)>,
+}
+
+/// The reason why a replay ends its connection.
+enum ReplayFailure {
+    /// A shard does not answer.
+    Unavailable,
+    /// Events were deleted, and no session could keep a notice of that.
+    Overtaken(log::LostEvents),
+}
+
+impl ClientReplays {
+    pub(super) fn add(&mut self, replays: Vec<log::Replay>) {
+        if !replays.is_empty() {
+            self.0.get_or_insert_default().all.extend(replays);
+        }
+    }
+
+    /// Number of filters that are replayed.
+    pub(super) fn filter_count(&self) -> usize {
+        let all = self.0.iter().flat_map(|open| &open.all);
+        all.map(|replay| replay.filters.len()).sum()
+    }
+
+    /// Ends the replays of subscriptions that have ended.
+    pub(super) fn forget(&mut self, gone: &[TopicFilter]) {
+        let mut all = self.0.take().map_or_else(Vec::new, |open| open.all);
+        all.retain_mut(|replay| {
+            (replay.filters).retain(|filter| gone.iter().all(|gone| gone.as_str() != filter));
+            !replay.filters.is_empty()
+        });
+        self.add(all);
+    }
+
+    /// Whether there is a replay, and the client has taken nearly all earlier messages.
+    pub(super) fn is_due(&self, scope: &SessionScope<'_>, queue: &QueueProgress) -> bool {
+        self.0.is_some() && scope.session.waiting().0 < WAITING_MAX && queue.is_drained()
+    }
+
+    /// Brings the next page.
+    pub(super) async fn bring(&mut self, scope: &mut SessionScope<'_>, queue: &mut QueueProgress) {
+        let Some(open) = &mut self.0 else { return };
+        let brought = match scope.link.handle.is_persistent() {
+            true => open.bring_to_queue(scope).await,
+            false => open.bring_to_outbox(scope).await,
+        };
+        queue.more |= scope.link.handle.is_persistent();
+        self.0
+            .take_if(|open| open.all.is_empty() || brought.is_err());
+        match brought {
+            // A page from the local replica waits for nothing.
+            Ok(()) => tokio::task::yield_now().await,
+            Err(ReplayFailure::Unavailable) => scope.disconnect_unavailable(),
+            Err(ReplayFailure::Overtaken(lost)) => {
+                let [first, last] =
+                    [lost.first_offset, lost.last_offset].map(|at| event_id(&lost.source, at));
+                let explanation = format!(
+                    "the events {first} to {last} were deleted during the replay: choose a later start"
+                );
+                (scope.session).disconnect_with(ReasonCode::QuotaExceeded, text(&explanation));
+            }
+        }
+    }
+}
+
+impl OpenReplays {
+    fn routes(&self, scope: &SessionScope<'_>) -> Vec<Arc<Route>> {
+        let subscriptions = &scope.broker.dispatch.subscriptions;
+        let filters = self.all[0].filters.iter();
+        filters
+            .filter_map(|it| subscriptions.get(&scope.link.handle, &it.parse().ok()?))
+            .collect()
+    }
+
+    /// Reads the next page of the first replay. Returns it with the erasures before its events.
+    async fn read(&mut self, scope: &SessionScope<'_>) -> Result<(ReplayPage, u64), ReplayFailure> {
+        let (broker, routes) = (scope.broker, self.routes(scope));
+        let replay = &mut self.all[0];
+        let erasures = broker.shards.get(scope.link.home).state.lock().erasures();
+        if self
+            .reader
+            .as_ref()
+            .is_none_or(|(_, seen)| *seen < erasures)
+        {
+            // The replicas that are read must have erased the events of forgotten devices, too.
+            let sources = replay.next.keys().filter_map(|it| broker.shards.named(it));
+            let sources = sources
+                .filter(|_| erasures > 0)
+                .map(|it| it.index)
+                .collect();
+            PendingShards::default().catch_up(broker, &sources).await;
+            self.reader = ReplayReader::new(&broker.shards, replay).map(|it| (it, erasures));
+        }
+        let (reader, erasures) = self.reader.as_mut().ok_or(ReplayFailure::Unavailable)?;
+        let page = reader
+            .next_page(&broker.shards, &broker.dispatch, &routes)
+            .await;
+        let page = page.map_err(|error| {
+            tracing::info!(client = %scope.link.client_id, %error, "A replay cannot go on: disconnecting");
+            ReplayFailure::Unavailable
+        })?;
+        (replay.next, replay.at_ms) = (reader.next_offsets(), reader.at_ms());
+        Ok((page, *erasures))
+    }
+
+    async fn bring_to_outbox(&mut self, scope: &mut SessionScope<'_>) -> Result<(), ReplayFailure> {
+        let mut is_in_place = false;
+        loop {
+            let (mut page, _) = self.read(scope).await?;
+            if let Some(lost) = page.lost.pop() {
+                return Err(ReplayFailure::Overtaken(lost));
+            }
+            send_direct(scope, &mut page);
+            if is_in_place && page.ends_pass {
+                self.all.remove(0);
+                self.reader = None;
+                return Ok(());
+            }
+            if is_in_place {
+                continue;
+            }
+            if !page.is_at_present {
+                return Ok(());
+            }
+            // New events wait in the mailbox until one more pass has brought those before them.
+            for route in self.routes(scope) {
+                for (shard, _) in route.placed().filter(|(_, since)| since.is_none()) {
+                    scope
+                        .broker
+                        .following
+                        .place_from(&route, shard, &self.all[0]);
+                }
+            }
+            is_in_place = true;
+        }
+    }
+
+    async fn bring_to_queue(&mut self, scope: &mut SessionScope<'_>) -> Result<(), ReplayFailure> {
+        let (link, home) = (scope.link, scope.broker.shards.get(scope.link.home));
+        let connection = link
+            .logged
+            .ok_or(ReplayFailure::Unavailable)?
+            .connection_epoch;
+        let (mut page, erasures) = self.read(scope).await?;
+        let advance = log::AdvanceReplay {
+            client_id: link.client_id.as_str().to_owned(),
+            connection_epoch: connection.0,
+            items: std::mem::take(&mut page.items),
+            next: self.all[0].next.clone(),
+            at_ms: self.all[0].at_ms,
+            is_at_present: page.is_at_present,
+            lost: std::mem::take(&mut page.lost),
+            erasures,
+        };
+        let reply = home
+            .propose(log::command::Body::AdvanceReplay(advance))
+            .await;
+        if reply.map_err(|_| ReplayFailure::Unavailable)? == Reply::Done {
+            send_direct(scope, &mut page);
+        }
+        let state = home.state.lock();
+        let session = (state.session(&link.client_id)).filter(|it| it.is_connected_by(connection));
+        let logged = session.map_or(&[][..], |session| &session.record.replays);
+        // The replay has ended in some shards, or its page has to be read again.
+        if self.all != logged {
+            (self.all, self.reader) = (logged.to_vec(), None);
+        }
+        Ok(())
+    }
+}
+
+fn send_direct(scope: &mut SessionScope<'_>, page: &mut ReplayPage) {
+    let now = runtime::now();
+    for delivery in page.direct.drain(..) {
+        scope.deliver(delivery, now);
+    }
+}

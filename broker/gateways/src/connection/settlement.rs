@@ -1,0 +1,87 @@
+//! Reports to the home shard what has become of the entries of the client's queue.
+//!
+//! `queue ─► **settlement** ─► Settle in the log`.
+
+use std::sync::Arc;
+
+use meridian_core::shards::{Proposal, Waiter};
+use meridian_mqtt::packet::PacketId;
+use meridian_shard::log;
+
+use super::link::AcceptedClient;
+use super::submission::ShardSubmission;
+
+/// The reports of one connection.
+#[derive(Default)]
+pub(super) struct Settlement {
+    /// The next report, and the QoS 2 flows that go on once the log has it.
+    next: Option<Box<(log::Settle, Vec<PacketId>)>>,
+    /// Reports whose outcome the connection will be told.
+    awaited: u32,
+    /// Whether it will not be told that of the last report.
+    is_last_unconfirmed: bool,
+    /// Whether further entries may be sent only when the log has settled some.
+    pub(super) is_held: bool,
+}
+
+impl Settlement {
+    /// The next report.
+    pub(super) fn next(&mut self) -> &mut log::Settle {
+        &mut self.next.get_or_insert_default().0
+    }
+
+    /// The client has received the QoS 2 entry `seq`.
+    pub(super) fn received(&mut self, seq: u64, id: PacketId) {
+        let (settle, ids) = &mut **self.next.get_or_insert_default();
+        settle.received.push(seq);
+        ids.push(id);
+    }
+
+    /// Sets whether the queue waits for the log. The connection then learns when the log has its
+    /// reports, even if it has nothing further to report.
+    pub(super) fn hold(&mut self, is_held: bool) {
+        self.is_held = is_held;
+        if is_held && self.is_last_unconfirmed {
+            self.next();
+        }
+    }
+
+    /// Whether the queue waits for the log, although no report is on its way there.
+    pub(super) fn is_held_in_vain(&self) -> bool {
+        self.is_held && self.next.is_none() && self.awaited == 0
+    }
+
+    /// Takes the next report, if there is one.
+    pub(super) fn take(&mut self, link: &AcceptedClient) -> Option<ShardSubmission> {
+        let (settle, ids) = *self.next.take()?;
+        let command = log::command::Body::Settle(log::Settle {
+            client_id: link.client_id.as_str().to_owned(),
+            session_epoch: link.logged?.epoch.0,
+            ..settle
+        });
+        self.is_last_unconfirmed = ids.is_empty() && !self.is_held;
+        let waiter = if self.is_last_unconfirmed {
+            Waiter::None
+        } else {
+            self.awaited += 1;
+            Waiter::Receiver {
+                session: Arc::clone(&link.handle),
+                connection: link.connection,
+                ids,
+            }
+        };
+        let proposal = Proposal {
+            command,
+            // Positions in the queue are never reused, so a late copy does no harm.
+            connection: None,
+            waiter,
+        };
+        Some(ShardSubmission::Command(link.home, Box::new(proposal)))
+    }
+
+    /// The outcome of an awaited report is known. Returns whether the queue has waited for it.
+    pub(super) fn confirmed(&mut self) -> bool {
+        self.awaited = self.awaited.saturating_sub(1);
+        self.is_held
+    }
+}
