@@ -5,6 +5,7 @@
 mod backlog;
 mod groups;
 mod losses;
+mod memory;
 mod replay;
 mod retained;
 mod window;
