@@ -24,13 +24,10 @@ const PROPOSAL_DELAY: Duration = Duration::from_millis(4);
 /// Error of the wall clocks and timers up to which commands of other nodes still share an entry.
 const CLOCK_MARGIN: Duration = Duration::from_millis(2);
 /// Publishes in one period from which a tick saves more than it costs.
-const PUBLISHES_MIN: u32 = 4;
+const PUBLISHES_MIN: u32 = 2;
 /// The score rises by one for each period with [`PUBLISHES_MIN`]. The node ticks from this score.
 const SCORE_MIN: u32 = 32;
 const SCORE_MAX: u32 = 2 * SCORE_MIN;
-/// The loss for each other period. It is high, so that a program that uses many connections one
-/// after the other, and brings only one publish to each tick, seldom waits.
-const SCORE_LOSS: u32 = SCORE_MIN / 2;
 
 /// The ticks of all shards of this node.
 #[derive(Debug)]
@@ -43,6 +40,10 @@ struct TickState {
     /// Publishes of clients that send seldom, since `last`.
     publishes: u32,
     score: u32,
+    /// Periods in a row without [`PUBLISHES_MIN`]. Each lowers the score by their number. A small
+    /// fleet has single ones by chance. A program that uses many connections one after the other
+    /// has only such periods while the node ticks, and soon ends the ticks.
+    sparse: u32,
 }
 
 /// The two moments of a tick.
@@ -60,6 +61,7 @@ impl Default for Ticks {
             last: runtime::now(),
             publishes: 0,
             score: 0,
+            sparse: 0,
         }))
     }
 }
@@ -97,9 +99,13 @@ impl TickState {
         }
         let periods = u32::try_from(periods).unwrap_or(u32::MAX);
         let is_dense = std::mem::take(&mut self.publishes) >= PUBLISHES_MIN;
-        let sparse = periods - u32::from(is_dense);
-        let score = SCORE_MAX.min(self.score + u32::from(is_dense));
-        self.score = score.saturating_sub(sparse.saturating_mul(SCORE_LOSS));
+        if is_dense {
+            (self.score, self.sparse) = (SCORE_MAX.min(self.score + 1), 0);
+        }
+        for _ in u32::from(is_dense)..periods.min(SCORE_MAX) {
+            self.sparse = self.sparse.saturating_add(1);
+            self.score = self.score.saturating_sub(self.sparse);
+        }
         let period_ms = i64::try_from(TICK_INTERVAL.as_millis()).unwrap_or(i64::MAX);
         let passed = Duration::from_millis(wall_ms().rem_euclid(period_ms).unsigned_abs());
         let by_clock = now.checked_sub(passed).unwrap_or(now);
@@ -183,8 +189,19 @@ mod tests {
         publish(&mut node, SCORE_MAX, PUBLISHES_MIN);
         publish(&mut node, 1, 0);
         assert!(ticks(&node), "one empty period may come by chance");
-        publish(&mut node, 2, 1);
+        publish(&mut node, 7, 1);
         assert!(!ticks(&node));
+    }
+
+    #[test]
+    fn a_node_ticks_steadily_for_a_small_fleet_whose_publishes_come_by_chance() {
+        let mut node = idle();
+        // About 120 publishes a second.
+        let counts = [3, 1, 4, 2, 5, 0, 1, 3, 6, 2, 3, 4].into_iter().cycle();
+        for (period, publishes) in (0..1000).zip(counts) {
+            publish(&mut node, 1, publishes);
+            assert!(period < 100 || ticks(&node), "{period}");
+        }
     }
 
     #[test]
