@@ -194,7 +194,8 @@ fn replays_and_groups_get_each_position_in_order_while_nodes_crash() {
     } else {
         2
     };
-    let seeds = range("MERIDIAN_CONSUMER_SEEDS").unwrap_or(0..count);
+    // In seed 23, a member leaves between the choice of its events and their handover.
+    let seeds = range("MERIDIAN_CONSUMER_SEEDS").unwrap_or(22..22 + count);
     let faults = on_all_cores(seeds, faults).concat();
     assert!(faults.is_empty(), "{}", faults.join("\n"));
 }

@@ -4,8 +4,11 @@ use std::collections::BTreeSet;
 
 use meridian_mqtt::packet::{QoS, Version};
 
-use super::{NOTES, clean, number, persistent, resume, start, subscribed, take};
+use super::{
+    CONFIG, NOTES, clean, number, persistent, resume, start, subscribed, take, wait_for_client,
+};
 use crate::security::access::connected;
+use crate::support::Cluster;
 
 #[test]
 fn owed_retained_messages_come_after_a_reconnect_and_after_a_kill() {
@@ -37,4 +40,37 @@ fn owed_retained_messages_come_after_a_reconnect_and_after_a_kill() {
         assert!(message.retain, "{message:?}");
         got.insert(number(&message));
     }
+}
+
+#[test]
+fn the_retained_messages_of_a_region_that_was_out_of_reach_come_on_a_later_connection() {
+    let config = format!("replication = 1\n{CONFIG}");
+    let mut cluster = Cluster::with_roles(&["share", "sessions"], &config);
+    for group in ["meta", "default-0"] {
+        cluster.until("the light node to lead the sessions", |cluster| {
+            cluster.nodes[1].post(&format!("shards/{group}/move/1/2"));
+            (0..2).all(|of| cluster.leader_of(group, of) == Some(1))
+        });
+    }
+    cluster.wait_for_all_replicas();
+    let [region, light] = &mut cluster.nodes[..] else {
+        unreachable!("two nodes were started");
+    };
+    let mut publisher = connected(light, Version::V5, clean("publisher"));
+    publisher.send_retained("gps/hel/d7/note", "7", QoS::AtLeastOnce);
+    assert!(!publisher.answers(1)[0].is_error());
+    // From now on, the light node knows that the message is older than a new subscription.
+    let mut watcher = subscribed(light, Version::V5, clean("watcher"), &[NOTES]);
+    assert_eq!(take(&mut watcher, 1), [7]);
+    region.kill();
+    drop(subscribed(
+        light,
+        Version::V5,
+        persistent("reader"),
+        &[NOTES],
+    ));
+    wait_for_client(light, "reader", "connected", false);
+    wait_for_client(light, "reader", "queued_messages", 0);
+    region.restart();
+    assert_eq!(take(&mut resume(light, Version::V5, "reader"), 1), [7]);
 }

@@ -19,7 +19,7 @@ use tokio::sync::watch;
 use super::dispatch::Dispatch;
 use super::homes::{Home, propose};
 use super::items::{ItemContent, LoggedMessage, RefPolicy, SessionItem};
-use super::orphans::MovingGroups;
+use super::moving_groups::MovingGroups;
 use super::parts::place;
 use crate::router::{RoutedMessage, ShardIndex};
 use crate::session::{MessageSource, Recipient, Route, Subscriptions};
@@ -85,6 +85,7 @@ impl MemberChooser<'_> {
     ) {
         let (shards, source) = (self.shards, self.source);
         let subscriptions = &self.dispatch.subscriptions;
+        moving.begin_round(self.homes);
         moving.wait_briefly(shards, subscriptions, source).await;
         let mut parts = self.new_choices(events, moving);
         // A member may have left meanwhile, and its older events go first.
@@ -94,6 +95,11 @@ impl MemberChooser<'_> {
         let below = self.homes.values().map(|home| home.handed).min();
         let below = below.map_or(0, |below| below.0);
         for part in parts.into_iter().filter(|it| !it.run.offsets.is_empty()) {
+            let last = Offset(part.run.offsets[part.run.offsets.len() - 1]);
+            part.run
+                .members
+                .iter()
+                .for_each(|member| self.note(moving, member, last));
             let command = part.command(below, source.state.lock().takes_choice_runs());
             if propose(source, command, stop).await.is_none() {
                 return;
@@ -111,7 +117,7 @@ impl MemberChooser<'_> {
     fn new_choices(
         &self,
         events: &[(Offset, Arc<log::Event>)],
-        moving: &MovingGroups,
+        moving: &mut MovingGroups,
     ) -> Vec<NewChoices> {
         let (source, subscriptions) = (self.source, &self.dispatch.subscriptions);
         let policy = self.dispatch.offline_queue.ref_policy(self.shards);
@@ -121,9 +127,11 @@ impl MemberChooser<'_> {
                 if !groups.is_empty() {
                     let state = source.state.lock();
                     groups.retain(|members| {
-                        let mut known = state.choices(*offset);
-                        *offset >= state.choices_below()
-                            && !known.any(|known| known.group == members[0].filter.as_str())
+                        let group = members[0].filter.as_str();
+                        let known = state.choices(*offset).find(|known| known.group == group);
+                        // It may be the choice of an earlier leader.
+                        let known = known.inspect(|known| self.note(moving, known, *offset));
+                        *offset >= state.choices_below() && known.is_none()
                     });
                 }
                 let message = LoggedMessage {
@@ -147,6 +155,13 @@ impl MemberChooser<'_> {
             }
         }
         parts
+    }
+
+    fn note(&self, moving: &mut MovingGroups, member: &log::Choice, last: Offset) {
+        let home = home_of(member).filter(|home| self.homes.contains_key(home));
+        if let Some(home) = home.filter(|_| is_queued(member) && !self.is_past(member, last)) {
+            moving.note_choice(home, member, last);
+        }
     }
 
     /// Whether the home of a member is past an event, and so cannot queue it. The member subscribed

@@ -38,7 +38,7 @@ use super::homes::{
     transfer,
 };
 use super::items::{LoggedMessage, RefPolicy};
-use super::orphans::MovingGroups;
+use super::moving_groups::MovingGroups;
 use super::parts::{Items, parts, place_of, unshared_place};
 use crate::router::ShardIndex;
 use crate::session::{Audience, MessageSource};
@@ -298,8 +298,6 @@ impl<'a> Handover<'a> {
             }
         };
         if subscriptions.any_shared() {
-            // Events that are on their way to the orphans of a home are not among them yet.
-            self.moving.keep_those_in(&self.busy);
             let chooser = MemberChooser {
                 shards,
                 dispatch: self.dispatch,

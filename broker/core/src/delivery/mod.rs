@@ -8,7 +8,7 @@
 //! - `choices` and `redelivery` choose the members of shared subscriptions.
 //! - `items` decides whether a queue gets a copy of a message, or a reference to its event.
 //! - `queue_upkeep` runs the leader's work on references: `ref_expiry` with its `lag_alarm`,
-//!   `orphans` and `absent_members`.
+//!   `orphans` and `absent_members`. `moving_groups` keeps new events behind the orphans.
 //! - `replay` reads past events for a subscription.
 //! - `routes` keeps the subscriptions of this node equal to those in the state of the shards.
 //! - `follow_ups` does the work that `apply` leaves for the leader, such as publishing a will.
@@ -25,6 +25,7 @@ mod interest;
 mod items;
 mod lag_alarm;
 mod lanes;
+mod moving_groups;
 mod offline_queue;
 mod orphans;
 mod parts;

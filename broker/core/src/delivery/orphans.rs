@@ -17,7 +17,7 @@ use meridian_shard::{DropReason, EventRef, log};
 use tokio::sync::oneshot;
 
 use super::dispatch::Dispatch;
-use super::homes::{CATCH_UP_POLL_INTERVAL, RETRY_DELAY, may_have_sessions, subscribed_homes};
+use super::homes::{RETRY_DELAY, may_have_sessions, subscribed_homes};
 use super::items::{LoggedMessage, SessionItem, pack};
 use crate::router::{RoutedMessage, ShardIndex};
 use crate::session::{Recipient, Route, Subscriptions};
@@ -27,66 +27,8 @@ use crate::shards::{Proposal, Shard, Shards, Waiter};
 /// handover adds, or the move would never end.
 const STEP_MAX: usize = 8192;
 const STEP_BYTES_MAX: u64 = 8 << 20;
-/// Maximum wait of new events for the end of a move. Those of other subscribers wait with them.
-const MOVE_TIMEOUT: Duration = Duration::from_millis(100);
-
-/// The shared subscriptions that have orphans of one source, each with a home that has some.
-#[derive(Default)]
-pub(super) struct MovingGroups(BTreeMap<String, ShardIndex>);
-
-impl MovingGroups {
-    pub(super) fn keep_those_in(&mut self, homes: &BTreeSet<ShardIndex>) {
-        self.0.retain(|_, home| homes.contains(home));
-    }
-
-    /// Adds the groups that have orphans now. Returns whether one of them is new.
-    pub(super) fn look(
-        &mut self,
-        shards: &Shards,
-        subscriptions: &Subscriptions,
-        source: &Shard,
-    ) -> bool {
-        let before = self.0.len();
-        for home in subscribed_homes(shards, subscriptions) {
-            for kind in home.state.lock().orphans().kinds() {
-                if kind.source == source.name && !self.0.contains_key(&kind.group) {
-                    self.0.insert(kind.group.clone(), home.index);
-                }
-            }
-        }
-        self.0.len() > before
-    }
-
-    /// Lets a move that is nearly done end, and adds the groups of a longer one.
-    pub(super) async fn wait_briefly(
-        &mut self,
-        shards: &Shards,
-        subscriptions: &Subscriptions,
-        source: &Shard,
-    ) {
-        let (begun, homes) = (runtime::now(), subscribed_homes(shards, subscriptions));
-        let oldest = |home: &&Shard| home.state.lock().orphans().oldest_offset(&source.name);
-        while homes.iter().any(|home| oldest(home).is_some()) {
-            if runtime::since(begun) >= MOVE_TIMEOUT {
-                self.look(shards, subscriptions, source);
-                return;
-            }
-            runtime::sleep(CATCH_UP_POLL_INTERVAL).await;
-        }
-    }
-
-    /// The choice that makes an event of `group` an orphan, if the group has others.
-    pub(super) fn choice_behind_orphans(&self, group: &str) -> Option<log::Choice> {
-        Some(log::Choice {
-            home_at: u32::from(self.0.get(group)?.0),
-            group: group.to_owned(),
-            // No session has this epoch, so the home takes the member for one that has ended.
-            session_epoch: u64::MAX,
-            qos: QoS::AtLeastOnce as u32,
-            ..Default::default()
-        })
-    }
-}
+/// Maximum wait for the replica of a home to become current.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Moves the orphans of `source` for ever.
 pub(super) async fn run(shards: &Shards, dispatch: &Dispatch, source: &Shard) {
@@ -213,7 +155,7 @@ async fn knows_members(shards: &Shards, dispatch: &Dispatch, orphans: &[Orphan])
         return true;
     }
     let homes = shards.iter().filter(|home| may_have_sessions(shards, home));
-    let are_current: Vec<_> = homes.map(|home| home.catch_up(MOVE_TIMEOUT)).collect();
+    let are_current: Vec<_> = homes.map(|home| home.catch_up(CATCH_UP_TIMEOUT)).collect();
     join_all(are_current).await.into_iter().all(|it| it)
 }
 
