@@ -5,7 +5,7 @@
 
 use super::ref_block::EventRef;
 use super::ref_queue::{RefQueue, RefRows};
-use super::{QueueLimits, StoredSession, StoredSessions};
+use super::{ItemRevisions, QueueLimits, StoredSession, StoredSessions};
 use crate::effect::{Effect, Reply};
 use crate::store::{Reads, Writes};
 use crate::{keys, log};
@@ -88,8 +88,9 @@ impl StoredSessions {
             offline_max: reassign.offline_max,
             ..limits
         };
+        let revisions = ItemRevisions::both(reassign.revision);
         for item in reassign.items {
-            self.enqueue(item, reassign.revision, limits, writes, effects);
+            self.enqueue(item, revisions, limits, writes, effects);
         }
         self.orphans.refs.take(&reassign.done, &mut rows(writes));
         Reply::Done

@@ -45,6 +45,24 @@ pub(crate) struct QueueLimits {
     pub(crate) now_ms: i64,
 }
 
+/// The revisions of the subscriptions on which the items of a command are based.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ItemRevisions {
+    pub(crate) matched: u64,
+    /// That at which members of shared subscriptions were chosen. The handover does not know it,
+    /// because an earlier leader may have chosen them.
+    pub(crate) chosen: Option<u64>,
+}
+
+impl ItemRevisions {
+    pub(super) fn both(revision: u64) -> Self {
+        ItemRevisions {
+            matched: revision,
+            chosen: Some(revision),
+        }
+    }
+}
+
 /// Result of a search in the queues of some sessions.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct QueueSearch {
@@ -69,16 +87,16 @@ impl StoredSessions {
     pub(crate) fn enqueue(
         &mut self,
         item: log::EnqueueItem,
-        revision: u64,
+        revisions: ItemRevisions,
         limits: QueueLimits,
         writes: &mut dyn Writes,
         effects: &mut Vec<Effect>,
     ) {
         let Some(queued) = item.queued else {
-            return self.enqueue_refs(item, revision, limits, writes, effects);
+            return self.enqueue_refs(item, revisions, limits, writes, effects);
         };
         if let Some(session) = self.current(&item.client_id, item.session_epoch) {
-            if session.has_unsubscribed(&queued, revision) {
+            if session.has_unsubscribed(&queued, revisions.matched) {
                 return;
             }
             let before = session.kept();

@@ -6,7 +6,7 @@
 use super::orphans::Orphans;
 use super::ref_block::{EventRef, RefBlock};
 use super::ref_queue::RefRows;
-use super::{QueueLimits, StoredSession, StoredSessions};
+use super::{ItemRevisions, QueueLimits, StoredSession, StoredSessions};
 use crate::effect::{DropReason, Effect, Reply};
 use crate::store::Writes;
 use crate::{keys, log};
@@ -47,24 +47,26 @@ impl StoredSessions {
         Some(result)
     }
 
-    /// Adds the references of `item`, which were matched with the subscriptions of `revision`.
+    /// Adds the references of `item`.
     pub(super) fn enqueue_refs(
         &mut self,
         item: log::EnqueueItem,
-        revision: u64,
+        revisions: ItemRevisions,
         limits: QueueLimits,
         writes: &mut dyn Writes,
         effects: &mut Vec<Effect>,
     ) {
         let Some(mut refs) = item.refs else { return };
         let session = self.current(&item.client_id, item.session_epoch);
-        if (session.as_ref()).is_some_and(|it| revision < it.record.unsubscribed_revision) {
+        if (session.as_ref()).is_some_and(|it| revisions.matched < it.record.unsubscribed_revision)
+        {
             for kind in &mut refs.kinds {
                 kind.needs_match = kind.group.is_empty();
             }
         }
         let is_own = |(_, event): &(u64, EventRef)| {
-            (session.as_ref()).is_some_and(|session| session.takes(&event.kind.group, revision))
+            (session.as_ref())
+                .is_some_and(|session| session.takes(&event.kind.group, revisions.chosen))
         };
         let (own, others): (Vec<_>, _) = RefBlock::from_log(refs).iter_from(0).partition(is_own);
         self.orphans.add(others, writes);
@@ -112,9 +114,9 @@ impl StoredSession {
     }
 
     /// Whether the session still takes a message for which `group` has chosen it at `revision`.
-    fn takes(&self, group: &str, revision: u64) -> bool {
-        let has_left_since = self.record.away_revision > Some(revision);
-        group.is_empty() || self.has_subscription(group) && !has_left_since
+    fn takes(&self, group: &str, revision: Option<u64>) -> bool {
+        let may_have_left_since = self.record.away_revision > revision;
+        group.is_empty() || self.has_subscription(group) && !may_have_left_since
     }
 
     fn room_for_refs(&self, limits: QueueLimits) -> usize {

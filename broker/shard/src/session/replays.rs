@@ -3,7 +3,7 @@
 //! `connection ─► **replays** ─► queue`. The connection reads the past. The handover takes over at
 //! the offset that the replay has reached, so no event is missing or comes twice.
 
-use super::{QueueLimits, StoredSession, StoredSessions};
+use super::{ItemRevisions, QueueLimits, StoredSession, StoredSessions};
 use crate::effect::{DropReason, Effect, Reply};
 use crate::epoch::ConnectionEpoch;
 use crate::log;
@@ -28,7 +28,7 @@ impl StoredSessions {
             return Reply::Stale;
         };
         for item in advance.items {
-            self.enqueue(item, revision, limits, writes, effects);
+            self.enqueue(item, ItemRevisions::both(revision), limits, writes, effects);
         }
         let mut next = advance.next;
         let ends = |source: &String, at: &mut u64| advance.is_at_present && *at >= handed(source);

@@ -3,7 +3,7 @@
 use super::ShardState;
 use crate::effect::{Effect, Reply};
 use crate::log;
-use crate::session::QueueLimits;
+use crate::session::{ItemRevisions, QueueLimits};
 use crate::store::Writes;
 
 /// The longest pause of the handovers for a replay, and the shortest time between the beginnings of
@@ -109,9 +109,13 @@ impl ShardState {
             offline_max: enqueue.offline_max,
             ..self.queue_limits()
         };
+        let revisions = ItemRevisions {
+            matched: enqueue.revision,
+            chosen: None,
+        };
         for item in enqueue.items {
             self.sessions
-                .enqueue(item, enqueue.revision, limits, writes, effects);
+                .enqueue(item, revisions, limits, writes, effects);
         }
         Reply::Done
     }
