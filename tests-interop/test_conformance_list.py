@@ -7,14 +7,14 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parent.parent
-TEST = "broker/mqtt/tests/frames.rs"
+TEST = "mqtt/tests/frames.rs"
 STATEMENTS = "scripts/mqtt-statements/5.0.txt"
 
 
 @pytest.fixture
 def checkout(tmp_path):
     """Returns a copy of the files that the script reads, for the tests to damage."""
-    for folder in ["broker", "tests-interop", "scripts/mqtt-statements"]:
+    for folder in ["broker", "mqtt", "tests-interop", "scripts/mqtt-statements"]:
         shutil.copytree(ROOT / folder, tmp_path / folder,
                         ignore=shutil.ignore_patterns("target", "node_modules"))
     (tmp_path / "docs/reference").mkdir(parents=True)

@@ -66,7 +66,7 @@ const CONVERSIONS: &[&str] = &[
 ];
 
 fn opens_whole(stored: &str, conversions: &[&str]) {
-    let folder = Path::new("../testdata/released").join(stored);
+    let folder = Path::new("../../testdata/released").join(stored);
     let expected = std::fs::read_to_string(folder.join("expected.json")).unwrap();
     let expected: Value = serde_json::from_str(&expected).unwrap();
     let mut node = Broker::start_on(&folder);
@@ -151,7 +151,7 @@ fn data_of_7bad9524_after_a_kill_open_whole() {
 /// The regions of these data have vehicles of their own, and there are fences.
 #[test]
 fn the_first_start_on_data_of_4864ffe_tells_what_changes() {
-    let stored = Path::new("../testdata/released");
+    let stored = Path::new("../../testdata/released");
     let told = |node: &Broker| {
         let log = node.log();
         let changes = log
@@ -193,7 +193,7 @@ fn the_first_start_on_data_of_4864ffe_tells_what_changes() {
 /// removed from the cluster.
 #[test]
 fn regions_that_are_new_at_the_first_start_on_data_of_4864ffe_are_reported_and_later_ones_added() {
-    let released = Path::new("../testdata/released/4864ffe/clean-stop");
+    let released = Path::new("../../testdata/released/4864ffe/clean-stop");
     let stored = tempfile::tempdir().unwrap();
     let data = "data.tar.xz";
     std::fs::copy(released.join(data), stored.path().join(data)).unwrap();

@@ -389,7 +389,7 @@ fn a_region_that_looks_like_a_typing_mistake_is_added_only_on_request() {
 
 #[test]
 fn the_example_for_an_installation_is_valid_and_safe() {
-    let page = std::fs::read_to_string("../docs/operating/install.md").unwrap();
+    let page = std::fs::read_to_string("../../docs/operating/install.md").unwrap();
     let blocks: Vec<&str> = page.split("```toml\n").skip(1).collect();
     let block = |start: &str| {
         let found = blocks.iter().find(|block| block.starts_with(start));

@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 /// Digits of the commit that are shown.
 const COMMIT_DIGITS: usize = 12;
 
-/// Version and commit, such as `0.1.0 (4864ffeef5f5)`.
+/// Version and commit, such as `0.4.0 (0123456789ab)`.
 pub(super) fn version() -> &'static str {
     static VERSION: LazyLock<String> = LazyLock::new(|| {
         let commit = match env!("MERIDIAN_COMMIT") {

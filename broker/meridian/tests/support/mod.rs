@@ -6,7 +6,7 @@ pub mod client;
 mod cluster;
 pub mod http_server;
 mod oracle;
-#[path = "../../../sinks/tests/support/process.rs"]
+#[path = "../../../../sinks/tests/support/process.rs"]
 pub mod process;
 mod publishing;
 pub mod websocket;
@@ -25,7 +25,7 @@ pub use publishing::{
 pub fn testdata() -> PathBuf {
     // Tests run in the folder of their package, which may be another checkout than the one in which
     // they were built.
-    "../testdata/geo".into()
+    "../../testdata/geo".into()
 }
 
 /// The time in Unix milliseconds.

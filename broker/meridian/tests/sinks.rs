@@ -3,14 +3,14 @@
 
 mod corrections;
 mod cursors;
-#[path = "../../sinks/tests/support/kafka.rs"]
+#[path = "../../../sinks/tests/support/kafka.rs"]
 mod kafka;
 mod messages;
-#[path = "../../sinks/tests/support/mosquitto.rs"]
+#[path = "../../../sinks/tests/support/mosquitto.rs"]
 mod mosquitto;
-#[path = "../../sinks/tests/support/postgres.rs"]
+#[path = "../../../sinks/tests/support/postgres.rs"]
 mod postgres;
-#[path = "../../sinks/tests/support/redis.rs"]
+#[path = "../../../sinks/tests/support/redis.rs"]
 mod redis;
 mod unread;
 

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::Command;
 
 /// Files of the repository, one of which changes with each commit and each checkout.
-const CHANGED_BY_COMMITS: [&str; 2] = ["../.git/HEAD", "../.git/logs/HEAD"];
+const CHANGED_BY_COMMITS: [&str; 2] = ["../../.git/HEAD", "../../.git/logs/HEAD"];
 
 fn main() {
     println!("cargo:rerun-if-changed=build.rs");
@@ -20,7 +20,7 @@ fn main() {
         (commit(), String::new())
     } else {
         let folder = std::env::var("CARGO_MANIFEST_DIR").unwrap_or_default();
-        (String::new(), format!("{folder}/../.git"))
+        (String::new(), format!("{folder}/../../.git"))
     };
     println!("cargo:rustc-env=MERIDIAN_COMMIT={commit}");
     println!("cargo:rustc-env=MERIDIAN_REPOSITORY={repository}");

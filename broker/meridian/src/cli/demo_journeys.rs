@@ -8,8 +8,8 @@ use std::io::Read as _;
 
 use meridian_geo_engine::{Coordinate, Fence, distance_m, split_collection};
 
-const TRACE: &[u8] = include_bytes!("../../../testdata/geo/traces/helsinki_quick.csv.gz");
-pub(super) const FENCES: &str = include_str!("../../../testdata/geo/fences/helsinki.geojson");
+const TRACE: &[u8] = include_bytes!("../../../../testdata/geo/traces/helsinki_quick.csv.gz");
+pub(super) const FENCES: &str = include_str!("../../../../testdata/geo/fences/helsinki.geojson");
 /// A faster step is an error of the phone's receiver: 120 km/h.
 const SPEED_MAX_MPS: f64 = 120.0 / 3.6;
 const TOWN_SPEED_MPS: f64 = 50.0 / 3.6;

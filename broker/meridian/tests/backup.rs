@@ -15,7 +15,7 @@ use crate::membership::lose_data;
 use crate::support::client::{Client, Login};
 use crate::support::{Broker, Cluster, free_port, now_ms};
 
-#[path = "../../sinks/tests/support/s3.rs"]
+#[path = "../../../sinks/tests/support/s3.rs"]
 mod s3;
 
 mod archive;

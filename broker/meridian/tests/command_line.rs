@@ -239,7 +239,7 @@ fn the_version_has_the_commit_that_the_program_was_built_from() {
     let commit = shown.strip_prefix(version);
     let commit = commit.and_then(|rest| rest.strip_suffix(")\n"));
     let commit = commit.unwrap_or_else(|| panic!("{shown:?}"));
-    if std::path::Path::new("../.git/HEAD").exists() {
+    if std::path::Path::new("../../.git/HEAD").exists() {
         let is_hex = commit.bytes().all(|digit| digit.is_ascii_hexdigit());
         assert!(is_hex && commit.len() >= 12, "{shown}");
     }
