@@ -14,6 +14,7 @@ pub mod log_queue;
 pub mod memory;
 pub mod problems;
 pub mod reload;
+pub mod request_error;
 pub mod request_headers;
 pub mod runtime;
 pub mod secret;
