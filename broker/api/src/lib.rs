@@ -7,30 +7,29 @@
 
 mod access;
 mod accounts;
+mod acknowledgements;
 mod addresses;
 mod alerts;
-mod bridges;
+mod commands;
 mod company;
 mod dashboard;
-mod device_list;
-mod device_states;
 mod devices;
-mod displacement;
 mod fences;
 mod graphql;
 mod history;
 mod http;
-mod located;
+mod jobs;
+mod links;
 mod notifications;
 mod openapi;
 mod operate;
 mod publish;
-mod questions;
+mod push;
 mod reports;
 mod routes;
-pub mod running_sinks;
 mod server;
 mod tenants;
+mod vehicles;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -43,20 +42,20 @@ use axum::http::{HeaderValue, header};
 use axum::response::Response;
 use axum::routing::get;
 use axum::{Router, middleware};
-pub use bridges::start_bridges;
 pub use company::CompanySignIn;
 pub use dashboard::PageServers;
-pub use devices::links::{ArrivalSearches, end_customer_links};
 pub use graphql::schema_text as graphql_schema;
+use meridian_backup::BackupSchedule;
 use meridian_base::reload::Reloads;
 use meridian_base::secret::Secret;
 use meridian_base::startup::Startup;
+use meridian_connectors::running_sinks::Sinks;
+use meridian_fleet::links::ending::ArrivalSearches;
+use meridian_fleet::notifications::Channels;
+use meridian_fleet::push::PushOptions;
 use meridian_gateways::http::{HttpProblem, read_small_body};
 use meridian_gateways::listener::AllowedOrigins;
-use meridian_node::backup::BackupSchedule;
 use meridian_node::node::Node;
-use meridian_node::notifications::{Channels, NotificationOptions};
-use meridian_node::push::PushOptions;
 use metrics_exporter_prometheus::PrometheusHandle;
 pub use operate::problems::{ClusterProblem, find_problems};
 pub use routes::openapi_text;
@@ -65,7 +64,6 @@ use tokio::sync::watch;
 
 use crate::access::guard;
 use crate::operate::health;
-use crate::running_sinks::Sinks;
 
 /// State of the API's handlers.
 pub struct Api {
@@ -98,7 +96,7 @@ pub struct Api {
     /// Finds street addresses, if the configuration has a server for them.
     pub addresses: Option<Arc<AddressLookup>>,
     /// Spares the links for customers most searches in the history.
-    pub arrival_searches: ArrivalSearches,
+    pub arrival_searches: Arc<ArrivalSearches>,
     /// Set when the server stops. Answers without an end then end.
     pub stopped: watch::Receiver<bool>,
     /// Begins and ends sessions of users.
@@ -114,24 +112,6 @@ pub struct Api {
 }
 
 type ApiState = State<Arc<Api>>;
-
-/// Starts the work that follows from requests, which a node does also without an HTTP listener.
-pub fn start_tasks(node: &Arc<Node>) {
-    questions::register(node);
-    node.spawn(devices::commands::fate::record_receipts(Arc::clone(node)));
-    node.spawn(accounts::rehash::replace_foreign_hashes(Arc::clone(node)));
-    node.spawn(fences::groups::keep_updated(Arc::clone(node)));
-    devices::commands::jobs::start(node);
-    node.start_tenant_bill();
-}
-
-/// Starts the tasks that send the messages of rules and the reports, also on a node without an API.
-pub fn start_notifications(node: &Arc<Node>, options: Arc<NotificationOptions>) -> Arc<Channels> {
-    let channels = Arc::new(Channels::new(options));
-    meridian_node::notifications::start(node, Arc::clone(&channels));
-    reports::start(node, Arc::clone(&channels));
-    channels
-}
 
 /// The routes while the node starts: alive, and not ready. Each answer closes its connection, so
 /// that the next request finds all routes.

@@ -9,16 +9,16 @@ use axum::response::IntoResponse;
 use utoipa_axum::router::OpenApiRouter;
 
 use crate::access::{redirect, sign_in};
-use crate::alerts::{self, acknowledgements, push};
-use crate::devices::commands::jobs::routes as jobs;
-use crate::devices::{self, commands, forget, links, position_stream, positions, trips, vehicles};
+use crate::devices::{self, forget, position_stream, positions, trips};
 use crate::http::route::{BoxedHandler, ListedRoute, RouteDescription};
 use crate::notifications::{self, rules};
 use crate::operate::{
     self, audit, backup, clients, cluster, health, problems, regions, sinks, trace,
 };
-use crate::reports::routes as schedules;
-use crate::{Api, accounts, addresses, fences, graphql, openapi, publish, tenants};
+use crate::{
+    Api, accounts, acknowledgements, addresses, alerts, commands, fences, graphql, jobs, links,
+    openapi, publish, push, reports, tenants, vehicles,
+};
 
 type Routes = OpenApiRouter<Arc<Api>>;
 
@@ -74,7 +74,7 @@ pub(crate) fn guarded() -> Routes {
         "alerts": acknowledgements::list, acknowledgements::add, acknowledgements::remove;
         "alerts": acknowledgements::add_many, notifications::channels;
         "alerts": rules::list, rules::put, rules::remove, rules::test;
-        "reports": schedules::list, schedules::put, schedules::remove, schedules::test;
+        "reports": reports::list, reports::put, reports::remove, reports::test;
         "graphql": graphql::open, graphql::answer;
         "push": push::key, push::list, push::subscribe, push::unsubscribe;
         "operate": operate::nodes, cluster::change_node, cluster::change_copies,

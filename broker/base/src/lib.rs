@@ -13,6 +13,7 @@ pub mod log_pace;
 pub mod log_queue;
 pub mod memory;
 pub mod problems;
+pub mod random;
 pub mod reload;
 pub mod request_error;
 pub mod request_headers;

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use meridian_node::backup::{ArchiveLocation, KEEP_AGE_MIN, ScheduleOptions};
+use meridian_backup::{ArchiveLocation, KEEP_AGE_MIN, ScheduleOptions};
 use meridian_settings::units::{DAY, DURATION, SECOND};
 use meridian_settings::{Key, SettingsReader, keys};
 use meridian_sinks::objects::{BucketKeys, BucketOptions};

@@ -12,11 +12,11 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use meridian_auth::peer::ListenerKind;
 use meridian_auth::tls::{IdentityField, ListenerTls, ListenerTlsError, ListenerTlsFiles};
+use meridian_backup::Cipher;
 use meridian_core::limits::LimitsConfig;
 use meridian_gateways::ingest::Dtls;
 use meridian_geo_engine::AlertKind;
 use meridian_mqtt::topic::TopicName;
-use meridian_node::backup::Cipher;
 use meridian_raft::{NodeTlsError as ClusterTlsError, TransportTls};
 use meridian_settings::{Mistake, SettingsReader, unusual_character};
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use meridian_node::backup::UNCOPIED_BYTES_MAX;
+use meridian_backup::UNCOPIED_BYTES_MAX;
 use meridian_node::node::NodeOptions;
 use meridian_shard::standby;
 

@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use meridian_base::request_headers::RequestHeader;
 use meridian_base::secret::Secret;
-use meridian_node::notifications::{
+use meridian_fleet::notifications::{
     BodyFormat, BodyTemplate, MailLogin, MailSecurity, MailServer, MessageService,
     NotificationOptions, read_password,
 };
-use meridian_node::push::PushOptions;
+use meridian_fleet::push::PushOptions;
 use meridian_settings::{Key, SettingsReader, keys};
 use meridian_sinks::http::{HttpTarget, is_loopback_name};
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use meridian_node::push::{PushHost, PushKey, PushOptions};
+use meridian_fleet::push::{PushHost, PushKey, PushOptions};
 use meridian_settings::{Key, SettingsReader, keys};
 
 use crate::dashboard::origin_of;

@@ -11,8 +11,8 @@ mod service_user;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
+use meridian_backup::ArchiveLocation;
 use meridian_cluster::ClusterOptions;
-use meridian_node::backup::ArchiveLocation;
 use meridian_settings::{Mistake, parse_table};
 use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
 

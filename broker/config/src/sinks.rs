@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_node::push::PushOptions;
+use meridian_fleet::push::PushOptions;
 use meridian_proto::NodeId;
 use meridian_settings::SettingsReader;
 use meridian_settings::units::{self, DAY, SECOND};

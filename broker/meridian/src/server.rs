@@ -1,9 +1,11 @@
 //! `meridian serve`: starts a node from a configuration, and runs it until it is told to stop.
 //!
 //! `listeners` opens the sockets, and `watched` lists the files that a running node reads again.
+//! `services` lists the background work.
 
 pub(crate) mod kept_passwords;
 mod listeners;
+mod services;
 mod watched;
 mod witness;
 
@@ -14,13 +16,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use listeners::{ListenError, ListenerKeys, shared_limits, start_for_clients, start_http};
-use meridian_api::running_sinks::Sinks;
-use meridian_api::{
-    self as admin, AddressLookup, Api, ApiSessions, ArrivalSearches, HttpServer, PageServers,
-};
+use meridian_api::{self as admin, AddressLookup, Api, ApiSessions, HttpServer, PageServers};
 use meridian_auth::certificates::ExpiryLog;
 use meridian_auth::peer::ListenerKind;
 use meridian_auth::tls::ListenerTlsError;
+use meridian_backup::AuthPaths;
 use meridian_base::clock::wall_ms;
 use meridian_base::memory::{self, Memory};
 use meridian_base::reload::{self, Reloads};
@@ -29,12 +29,11 @@ use meridian_base::{descriptors, telemetry};
 use meridian_config::Config;
 use meridian_core::spans;
 use meridian_gateways::listener::Listener;
-use meridian_node::backup::{AuthPaths, BackupSchedule};
 use meridian_node::node::Node;
-use meridian_node::notifications::Channels;
 use meridian_proto::NodeId;
 use meridian_raft::wait_until_free;
 use metrics_exporter_prometheus::PrometheusHandle;
+use services::{NodeServices, auth_paths};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -70,9 +69,7 @@ pub struct Server {
     pub node: Arc<Node>,
     listeners: Vec<(ListenerKind, Listener)>,
     http: Option<HttpServer>,
-    sinks: Arc<Sinks>,
-    schedule: Option<Arc<BackupSchedule>>,
-    notifications: Option<Arc<Channels>>,
+    services: NodeServices,
     upkeep: JoinHandle<()>,
     watcher: JoinHandle<()>,
     stop: watch::Sender<bool>,
@@ -100,7 +97,6 @@ impl Server {
         let node = Node::start(config.node_options(), &startup).await?;
         // Before the listeners: the clients of a lost site are already trying to connect.
         kept_passwords::restore(&node);
-        meridian_node::backup::answer_other_nodes(&node);
         node.cluster.configured_id.get_or_init(|| config.node.id);
         trace_publications(config, node.id);
         refresh_token_keys(config, &node);
@@ -109,15 +105,12 @@ impl Server {
             .certificates
             .get_or_init(|| Arc::clone(&certificates));
         node.spawn(expiry_log.run(certificates));
-        let sinks = Arc::new(Sinks::start(config, &node));
-        admin::start_tasks(&node);
-        admin::start_bridges(config, &node);
+        let services = services::start(config, &node);
         let (stop, stopped) = watch::channel(false);
         let sources = watched(config, &keys, &node);
         let problems = node.cluster.problems.clone();
         let (reloads, watcher) = reload::watch(sources, problems.clone(), hangup, stopped);
         let memory = Arc::clone(&node.broker.memory);
-        let schedule = schedule_backups(config, &node);
         let limits = shared_limits(&config.limits, files_max);
         node.spawn(limits.clone().report_shortages(problems.clone()));
         let shards = Arc::clone(&node.broker.shards);
@@ -125,13 +118,10 @@ impl Server {
         let server = Server {
             upkeep: tokio::spawn(keep_up(metrics.clone(), memory)),
             listeners: start_for_clients(config, &keys, &limits, &node.broker)?,
-            notifications: (config.notifications.clone())
-                .map(|options| admin::start_notifications(&node, options)),
             watcher,
             node,
             http,
-            sinks,
-            schedule,
+            services,
             stop,
         };
         server.serve_api(config, metrics, reloads);
@@ -155,20 +145,20 @@ impl Server {
         let listener = config.listeners.get(ListenerKind::Api);
         let api = Arc::new(Api {
             node: Arc::clone(&self.node),
-            sinks: Arc::clone(&self.sinks),
+            sinks: Arc::clone(&self.services.sinks),
             metrics,
             reloads,
             token: config.auth.api_token.clone(),
             loopback: http.address.ip().is_loopback(),
             users_file,
             acl_file,
-            schedule: self.schedule.clone(),
+            schedule: self.services.schedule.clone(),
             push: config.push.clone(),
-            notifications: self.notifications.clone(),
+            notifications: self.services.channels.clone(),
             config: shown,
             page_servers,
             addresses: config.addresses.clone().map(AddressLookup::new),
-            arrival_searches: ArrivalSearches::default(),
+            arrival_searches: Arc::clone(&self.services.arrival_searches),
             stopped: self.stop.subscribe(),
             sessions: ApiSessions::default(),
             company: admin::CompanySignIn::start(
@@ -182,7 +172,6 @@ impl Server {
             account_turn: tokio::sync::Mutex::default(),
             last_catch_up: admin::LastCatchUp::default(),
         });
-        self.node.spawn(admin::end_customer_links(Arc::clone(&api)));
         http.serve(admin::router(api));
     }
 
@@ -229,11 +218,10 @@ impl Server {
             node,
             listeners,
             http,
-            sinks,
+            services,
             upkeep,
             watcher,
             stop,
-            ..
         } = self;
         stop.send_replace(true);
         node.broker.areas.close();
@@ -247,7 +235,7 @@ impl Server {
         };
         // The larger part of the time is left for the node, even if remote servers hang.
         let most = deadline.saturating_duration_since(Instant::now()) * 2 / 5;
-        let outside = futures::future::join3(http, sinks.stop(), watcher);
+        let outside = futures::future::join3(http, services.sinks.stop(), watcher);
         match tokio::time::timeout(most, outside).await {
             Ok((.., Ok(()))) => {}
             Ok((.., Err(error))) => tracing::error!(%error, "The file watcher failed"),
@@ -267,26 +255,6 @@ fn trace_publications(config: &Config, node: NodeId) {
     if let Err(error) = spans::install(receiver, &options.headers, options.ratio, node) {
         tracing::error!(%error, "Could not begin to trace publications");
     }
-}
-
-/// The files of the users and the access rules, for backups.
-fn auth_paths(config: &Config) -> AuthPaths {
-    AuthPaths {
-        users: config
-            .auth
-            .users_file
-            .as_ref()
-            .map(|file| file.path.clone()),
-        acl: config.auth.acl_file.as_ref().map(|file| file.path.clone()),
-    }
-}
-
-/// Starts the backups that the configuration names, if any.
-fn schedule_backups(config: &Config, node: &Arc<Node>) -> Option<Arc<BackupSchedule>> {
-    let schedule = BackupSchedule::new(config.backup.clone()?, auth_paths(config));
-    let schedule = Arc::new(schedule);
-    schedule.start(node);
-    Some(schedule)
 }
 
 /// Waits until a previous process of this node has released its data.

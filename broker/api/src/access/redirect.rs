@@ -9,13 +9,14 @@ use axum::extract::{Request, State};
 use axum::{Extension, Json};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use meridian_base::random::random;
 use meridian_gateways::http::{HttpProblem, read_body};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::access::caller::{AuthenticatedUser, company_caller, company_problem};
 use crate::access::client::ApiPeer;
-use crate::access::sessions::{Holder, now_s, random};
+use crate::access::sessions::{Holder, now_s};
 use crate::access::sign_in::{self, NewSession};
 use crate::company::oidc::{OidcSignIn, ReturnedCode, state_of};
 use crate::http::request;

@@ -12,12 +12,12 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use meridian_auth::Grant;
+use meridian_base::random::random;
 use meridian_cluster::Member;
 use meridian_core::shards::CommandRefusal;
 use meridian_proto::NodeId;
 use meridian_shard::{MetaState, facts};
 use ring::hmac;
-use ring::rand::SystemRandom;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 
@@ -233,14 +233,6 @@ fn key(numbers: &[u64]) -> hmac::Key {
 /// The text that is signed. The claims have no zero byte, which separates them from the secret.
 fn signed(claims: &str, secret: &[u8]) -> Vec<u8> {
     [claims.as_bytes(), &[0], secret].concat()
-}
-
-/// Bytes from the secure random generator of the system.
-pub(crate) fn random<const N: usize>() -> [u8; N] {
-    let mut bytes = [0; N];
-    ring::rand::SecureRandom::fill(&SystemRandom::new(), &mut bytes)
-        .expect("the system gives random bytes");
-    bytes
 }
 
 /// The time of the wall clock, epoch seconds.

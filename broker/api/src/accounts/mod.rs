@@ -1,14 +1,12 @@
 //! The routes of the users, the access rules and the tokens of the cluster.
 //!
-//! `request ─► users, rules, tokens, import ─► plan ─► store ─► meta group ─► all nodes`. `rehash`
-//! replaces the password hashes of other products.
+//! `request ─► users, rules, tokens, import ─► plan ─► store ─► meta group ─► all nodes`.
 
 pub(crate) mod access;
 mod fields;
 pub(crate) mod import;
 pub(crate) mod limits;
 pub(crate) mod plan;
-pub(crate) mod rehash;
 pub(crate) mod rules;
 pub(crate) mod store;
 pub(crate) mod tokens;

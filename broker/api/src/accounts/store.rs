@@ -9,26 +9,21 @@ use std::sync::Arc;
 use bytes::Bytes;
 use meridian_auth::{Role, TokenRecord};
 use meridian_base::runtime;
-use meridian_core::agreed::LogVersion;
 use meridian_gateways::http::HttpProblem;
-use meridian_node::node::Node;
-use meridian_shard::{MetaReply, accounts, log};
+use meridian_node::accounts::{newest_revision, propose, record};
+use meridian_shard::{accounts, log};
 use prost::Message as _;
-use serde::Serialize;
 
 use super::access::AccountAccess;
 use super::limits;
 use super::plan::AccountPlan;
 use crate::Api;
 use crate::access::caller::must_sign_in;
-use crate::fences::groups::catch_up;
 
 /// Size of one change, bytes. Nodes send each other at most 64 MiB in one message.
 const CHANGE_BYTES_MAX: usize = 48 << 20;
 /// How often a change is planned while other ones overtake it.
 const PLANS_MAX: usize = 50;
-/// How often this node waits for its own copy of a change. A large one takes seconds to apply.
-const CATCH_UP_ATTEMPTS_MAX: usize = 5;
 
 impl AccountPlan {
     /// Refuses a change after which no caller could change the accounts any more. The admins of
@@ -137,15 +132,6 @@ impl AccountPlan {
     }
 }
 
-/// The change that sets a record, or deletes it.
-pub(super) fn record(kind: &str, name: &str, value: Option<&impl Serialize>) -> log::AccountChange {
-    let json = value.map(|value| serde_json::to_vec(value).expect("an account is valid JSON"));
-    log::AccountChange {
-        key: format!("{kind}{name}"),
-        json: json.map(Into::into),
-    }
-}
-
 /// Makes all changes that `plan` returns, or none. Returns when they are in force on this node.
 pub(crate) async fn change<T: Send + 'static>(
     access: &AccountAccess,
@@ -153,18 +139,7 @@ pub(crate) async fn change<T: Send + 'static>(
 ) -> Result<T, HttpProblem> {
     let api = &access.api;
     let (node, plan) = (&*api.node, Arc::new(plan));
-    if !node
-        .broker
-        .tracking
-        .log_format
-        .may_write(LogVersion::V6)
-        .await
-    {
-        return Err(HttpProblem::unavailable(
-            "users, access rules, tokens and tenants of the cluster need the newest release on all nodes, so nothing was \
-             changed: try again when all nodes are upgraded and running",
-        ));
-    }
+
     let _turn = api.account_turn.lock().await;
     for _ in 0..PLANS_MAX {
         let based_on = newest_revision(node).await?;
@@ -193,34 +168,4 @@ pub(crate) async fn change<T: Send + 'static>(
     Err(HttpProblem::unavailable(
         "other changes of the accounts came first, so nothing was changed: try again",
     ))
-}
-
-/// Catches up, and returns the revision for a plan that is made afterwards.
-pub(super) async fn newest_revision(node: &Node) -> Result<u64, HttpProblem> {
-    catch_up(node).await?;
-    Ok(node.cluster.meta.lock().accounts.0)
-}
-
-/// Returns false if another change came first.
-pub(super) async fn propose(node: &Node, change: log::ChangeAccounts) -> Result<bool, HttpProblem> {
-    let entry = log::MetaEntry {
-        change_accounts: Some(Box::new(change)),
-        ..Default::default()
-    };
-    let meta = &node.cluster.meta;
-    let reply = meta.change(entry).await.map_err(|error| {
-        HttpProblem::unavailable(format!(
-            "it is unknown whether the accounts have changed ({error}): look at them, and repeat the request"
-        ))
-    })?;
-    if reply != MetaReply::Done {
-        return Ok(false);
-    }
-    // The change is made, also if this node does not get it in time.
-    for _ in 0..CATCH_UP_ATTEMPTS_MAX {
-        if meta.catch_up().await {
-            break;
-        }
-    }
-    Ok(true)
 }

@@ -18,6 +18,7 @@ use meridian_node::node::Node;
 use ring::digest;
 use serde_json::{Map, Value, json};
 use tokio::sync::{Mutex, Semaphore};
+use tokio::task::JoinSet;
 
 use super::provider::ProviderEndpoints;
 use super::{CompanyError, CompanyUser, is_name};
@@ -45,6 +46,8 @@ pub(crate) struct OidcSignIn {
     turns: Arc<Semaphore>,
     /// The last result, and the time until which it counts.
     endpoints: Mutex<Option<(Discovered, Instant)>>,
+    /// The task that fetches the keys. It ends when the API is dropped.
+    _key_refresh: JoinSet<()>,
 }
 
 /// The values with which a browser has come back from the provider.
@@ -60,7 +63,8 @@ impl OidcSignIn {
         let problems = node.cluster.problems.clone();
         let provider = Arc::clone(&config.provider);
         let (keys, refresh) = IdTokenKeys::new(provider, data_dir, problems.clone());
-        node.spawn(refresh);
+        let mut key_refresh = JoinSet::new();
+        key_refresh.spawn(refresh);
         let settings = json!([
             config.issuer,
             config.client_id,
@@ -71,6 +75,7 @@ impl OidcSignIn {
             config,
             settings: settings.to_string().into_bytes(),
             keys,
+            _key_refresh: key_refresh,
             problems,
             turns: Arc::new(Semaphore::new(REQUESTS_MAX)),
             endpoints: Mutex::default(),

@@ -6,6 +6,7 @@ use jiff::tz::TimeZone;
 use jiff::{Timestamp, ToSpan as _};
 use meridian_gateways::http::HttpProblem;
 use meridian_proto::v1;
+use meridian_queries::history::stored;
 use meridian_shard::history::{HOUR_MS, HistoryReader};
 use meridian_shard::log;
 use serde::Serialize;
@@ -13,7 +14,6 @@ use utoipa::openapi::ObjectBuilder;
 use utoipa::{IntoParams, ToSchema};
 
 use crate::access::caller::Caller;
-use crate::history::{events, stored};
 use crate::http::answer::{Long, Paged, one_of};
 use crate::http::request::{LIMIT_MAX, Parameters, wrong_cursor};
 use crate::http::shared_parameters::Paging;
@@ -197,8 +197,8 @@ impl FiguresFilter {
             device: given("device"),
             fence: given("fence"),
             region: given("region"),
-            since: events::since(parameters)?,
-            until: events::time(parameters, "until", i64::MAX)?,
+            since: parameters.since()?,
+            until: parameters.time("until", i64::MAX)?,
             by,
             zone,
         })

@@ -11,22 +11,24 @@ use axum::Json;
 use axum::extract::State;
 use meridian_base::clock::wall_ms;
 use meridian_core::shards::Shard;
+use meridian_fleet::{commands, jobs, links, vehicles};
 use meridian_gateways::http::HttpProblem;
 use meridian_geo_engine::DeviceView;
 use meridian_node::node::Node;
+use meridian_queries::device_list::DeviceSelection;
+use meridian_queries::device_states::view;
+use meridian_queries::forget_feeds;
+use meridian_queries::forget_search::{DEVICES_MAX, Forgotten};
+use meridian_queries::located::moving_region;
+use meridian_queries::questions::QueryFailure;
 use meridian_shard::{QueueSearch, log};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::forget_search::{DEVICES_MAX, Forgotten};
 use crate::access::caller::Caller;
-use crate::device_list::DeviceSelection;
-use crate::device_states::view;
-use crate::devices::{commands, forget_feeds, key, links, unknown, vehicles, without_internals};
+use crate::devices::{key, unknown, without_internals};
 use crate::http::request::{Name, Parameters};
 use crate::http::shared_parameters::{DeviceInPath, RegionOfDevice};
-use crate::located::moving_region;
-use crate::questions::QueryFailure;
 use crate::{Api, ApiState};
 
 /// Events, or rows of the history, that one command erases.
@@ -261,8 +263,10 @@ async fn erase_dead_letters(api: &Api, forgotten: &Forgotten) -> Result<u64, Htt
 
 /// Deletes the commands and the vehicles of the devices. Returns whether there was a vehicle.
 async fn erase_in_meta_group(node: &Node, forgotten: &Forgotten) -> Result<bool, HttpProblem> {
+    // First, because a job sends its command to each of its devices that has no record.
+    jobs::roster::erase(node, &forgotten.keys).await?;
     commands::erase(node, &forgotten.keys).await?;
-    vehicles::store::erase(node, &forgotten.keys).await
+    Ok(vehicles::store::erase(node, &forgotten.keys).await?)
 }
 
 async fn forget_all(api: &Api, forgotten: &Forgotten) -> Result<Json<DeletedDevices>, HttpProblem> {
@@ -275,7 +279,7 @@ async fn forget_all(api: &Api, forgotten: &Forgotten) -> Result<Json<DeletedDevi
     // Once their state is deleted, a repeated request for silent devices does not find them. So all
     // nodes must answer before.
     erase_dead_letters(api, forgotten).await?;
-    links::remove_of_devices(&api.node, &forgotten.keys).await?;
+    links::stored::remove_of_devices(&api.node, &forgotten.keys).await?;
     erase_in_meta_group(&api.node, forgotten).await?;
     delete_states(&api.node, forgotten, false).await?;
     let cleared = forget_feeds::clear_retained(&api.node, &forgotten.sorted).await;

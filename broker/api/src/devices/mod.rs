@@ -1,17 +1,11 @@
 //! The API for devices: their state, why their fixes were accepted or not, and their tracks.
 
-pub(crate) mod commands;
 pub(crate) mod figures;
 pub(crate) mod forget;
-pub(crate) mod forget_feeds;
-mod forget_search;
-mod keys;
-pub(crate) mod links;
 mod past_positions;
 pub(crate) mod position_stream;
 pub(crate) mod positions;
 pub(crate) mod trips;
-pub(crate) mod vehicles;
 
 use std::time::Duration;
 
@@ -29,23 +23,24 @@ use meridian_geo_engine::{DeviceView, device_name};
 use meridian_node::node::Node;
 use meridian_proto::cluster::v1::{DeviceConditions, reply, request};
 use meridian_proto::v1::EnrichedPosition;
+use meridian_queries::device_keys::{DeviceKeyError, KeySearch};
+use meridian_queries::device_list::{DeviceSelection, motion};
+use meridian_queries::device_states::{DeviceStates, view};
+use meridian_queries::history::StoredEvents;
+use meridian_queries::history::stored::keys_of;
+use meridian_queries::questions::caller_regions;
 use meridian_shard::log;
 use serde::Serialize;
 use serde_json::Value;
 use utoipa::openapi::ObjectBuilder;
 use utoipa::{IntoParams, ToSchema};
 
-use self::keys::KeySearch;
-use self::vehicles::fields::VehicleDescription;
 use crate::access::caller::Caller;
-use crate::device_list::{DeviceSelection, motion};
-use crate::device_states::{DeviceStates, view};
 use crate::history::schemas::{FixAnswer, ReportedPosition, page_of_texts, position_text};
-use crate::history::stored::{StoredEvents, keys_of};
 use crate::http::answer::{Long, Paged, one_of};
 use crate::http::request::{Name, Parameters};
 use crate::http::shared_parameters::{DeviceInPath, OrderParameter, Paging, RegionOfDevice};
-use crate::questions::caller_regions;
+use crate::vehicles::description::VehicleDescription;
 use crate::{Api, ApiState, fences, history};
 
 /// Default number of results in one answer.
@@ -338,7 +333,7 @@ pub(crate) async fn track_of<T: Send + 'static>(
         }
         _ => None,
     };
-    history::page(api, (parameters, &seen), (rows, limit), pick).await
+    history::page(api, parameters, &seen, rows, limit, pick).await
 }
 
 /// The key of the device that a request names. `seen`: the regions that the caller sees. In a
@@ -351,10 +346,10 @@ pub(crate) async fn key(
 ) -> Result<String, HttpProblem> {
     let search = KeySearch::new(&api.node, seen, parameters.get("region")).await?;
     if let Some(key) = search.by_name_alone(device) {
-        return key;
+        return Ok(key?);
     }
     let states = DeviceStates::read(&api.node, &search.possible(device)).await?;
-    search.key(device, &states)
+    Ok(search.key(device, &states)?)
 }
 
 /// Replaces the reason of a 503 for a tenant, because it may name a shard or a region of another.
@@ -366,7 +361,7 @@ pub(crate) fn without_internals(caller: &Caller, problem: HttpProblem) -> HttpPr
 }
 
 pub(crate) fn unknown(device: &str) -> HttpProblem {
-    HttpProblem::not_found(format!("no device \"{device}\""))
+    DeviceKeyError::Unknown(device.to_owned()).into()
 }
 
 /// A device as the answers show it.

@@ -6,10 +6,9 @@ use meridian_auth::VisibleRegions;
 use meridian_gateways::http::HttpProblem;
 use meridian_geo_engine::{Area, Circle, Fence, Located, distance_m};
 use meridian_node::node::Node;
+use meridian_queries::history::nearby::devices_near;
+use meridian_queries::history::stored;
 use meridian_shard::history::HistoryReader;
-
-use crate::history::nearby::devices_near;
-use crate::history::stored;
 
 /// An [`Area`] that can go to another thread.
 #[derive(Clone)]
@@ -35,7 +34,7 @@ pub(super) async fn of_device(
     device: String,
     at_ms: i64,
 ) -> Result<Option<Located>, HttpProblem> {
-    stored::read(node, move |history| located(history, device, at_ms)).await
+    Ok(stored::read(node, move |history| located(history, device, at_ms)).await?)
 }
 
 fn located(history: &HistoryReader<'_>, device: String, at_ms: i64) -> Option<Located> {
@@ -78,5 +77,5 @@ pub(super) async fn in_area(
         };
         inside.take(count).map(with_distance).collect()
     };
-    stored::read(node, find).await
+    Ok(stored::read(node, find).await?)
 }

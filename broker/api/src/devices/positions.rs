@@ -8,8 +8,10 @@ use axum::response::{IntoResponse as _, Response};
 use meridian_auth::VisibleRegions;
 use meridian_core::shards::Shard;
 use meridian_gateways::http::HttpProblem;
-use meridian_geo_engine::{Area, Coordinate, Located, device_name};
+use meridian_geo_engine::{Area, Circle, Coordinate, Located, device_name};
 use meridian_proto::cluster::v1::{self, area_positions_query as by_area};
+use meridian_queries::device_states::{ask_for_devices, located_of};
+use meridian_queries::located::{self, by_distance, nearest, sort_by_distance};
 use serde::Serialize;
 use utoipa::openapi::ObjectBuilder;
 use utoipa::{IntoParams, ToSchema};
@@ -17,15 +19,11 @@ use utoipa::{IntoParams, ToSchema};
 use super::past_positions::{self, PastArea};
 use super::without_internals;
 use crate::access::caller::Caller;
-use crate::device_states::{ask_for_devices, located_of};
-use crate::history::events;
 use crate::history::schemas::FixAnswer;
 use crate::http::answer::{Paged, one_of};
 use crate::http::request::{LIMIT_MAX, Name, Parameters, wrong_cursor};
 use crate::http::shared_parameters::{DeviceInPath, Paging, RegionOfDevice};
-use crate::located::{self, by_distance, nearest, sort_by_distance};
 use crate::{Api, ApiState, fences};
-use meridian_geo_engine::Circle;
 
 /// Default number of results in one answer.
 const LIMIT: usize = 100;
@@ -125,7 +123,7 @@ pub(crate) async fn get(
                 "cannot be used with at",
             ));
         }
-        let at_ms = events::time(&parameters, "at", 0)?;
+        let at_ms = parameters.time("at", 0)?;
         let found = past_positions::of_device(&api.node, device.clone(), at_ms).await?;
         let found = found.filter(|located| caller.regions().has(&located.region));
         let found = found.ok_or_else(|| {
@@ -327,7 +325,7 @@ async fn in_the_past(
     limit: usize,
     regions: &VisibleRegions,
 ) -> Result<(Vec<Located>, Option<String>), HttpProblem> {
-    let times = events::since(parameters)?..=events::time(parameters, "at", 0)?;
+    let times = parameters.since()?..=parameters.time("at", 0)?;
     let cursor = |kind| {
         let cursor = parameters.get("cursor");
         cursor
@@ -449,7 +447,7 @@ async fn page(
     let limit = skipped + limit;
     let query = v1::AreaPositionsQuery {
         after: begin.to_owned(),
-        since_ms: events::since(parameters)?,
+        since_ms: parameters.since()?,
         ..located::area_query(area, limit + 1, regions)
     };
     let mut all = located::in_area(&api.node, &query).await?;

@@ -1,64 +1,20 @@
-//! The trips of a device: its ways between two stops.
-//!
-//! `history ─► steps ─► **trips**`. A trip begins with the alert `deviceMoving`. It ends where
-//! and when the device arrived, which `deviceStopped` reports five minutes later.
+//! The route of the trips of a device.
 
 use axum::Json;
 use axum::extract::State;
 use meridian_base::clock::wall_ms;
 use meridian_gateways::http::HttpProblem;
-use meridian_geo_engine::{AlertKind, Coordinate, STOP_RADIUS_M, distance_m};
-use meridian_proto::v1;
-use meridian_shard::log;
-use serde::Serialize;
-use utoipa::ToSchema;
+use meridian_queries::history::stored;
+use meridian_queries::trips::{Trip, logged_trips, stored_trips};
+use meridian_shard::history::{DAY_MS, HistoryReader};
 
 use crate::ApiState;
 use crate::access::caller::Caller;
-use crate::history::{events, stored};
-use crate::http::answer::Long;
-use crate::http::answer::Paged;
+use crate::http::answer::{Long, Paged};
 use crate::http::request::{LIMIT_MAX, Name, Parameters, wrong_cursor};
 use crate::http::shared_parameters::{DeviceInPath, Paging, RegionOfDevice};
-use meridian_shard::history::{HistoryReader, TrackReader, departure_ms};
-use std::ops::RangeInclusive;
-
-/// Without `since`, trips of the last day are returned.
-const DAY_MS: i64 = 24 * 3_600_000;
-/// The alert about a stop may have a later time than the departure after it, if the clock has
-/// raised it while the device stored its positions. The search for it goes on for so long.
-const STOP_REPORTED_MS_MAX: i64 = 3_600_000;
-
-/// One report or alert of a device.
-#[derive(Debug, Clone, Copy, PartialEq)]
-enum TripStep {
-    Reported { at: Moment, odometer_m: f64 },
-    Moving { from: Moment },
-    Stopped { at: Moment },
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Serialize, ToSchema)]
-pub(crate) struct Moment {
-    /// Epoch milliseconds.
-    pub(crate) ts: i64,
-    pub(crate) lat: f64,
-    pub(crate) lon: f64,
-}
 
 type TripPage = Paged<Trip>;
-
-/// The way of a device between two stops.
-#[derive(Debug, Clone, PartialEq, Serialize, ToSchema)]
-pub(crate) struct Trip {
-    pub(crate) start: Moment,
-    /// Place of arrival; null while the device moves.
-    #[schema(required)]
-    pub(crate) end: Option<Moment>,
-    pub(crate) distance_m: f64,
-    /// Duration of the stop after the trip; null until the device moves again.
-    #[schema(required)]
-    pub(crate) stop_s: Option<i64>,
-}
 
 /// Trips of the device between two stops.
 #[utoipa::path(
@@ -85,8 +41,8 @@ pub(crate) async fn list(
     let limit = parameters.limit(LIMIT_MAX)?;
     let after = parameters.get("cursor").map(str::parse::<i64>).transpose();
     let after = after.map_err(|_| wrong_cursor())?;
-    let until_ms = events::time(&parameters, "until", i64::MAX)?;
-    let since_ms = match events::since(&parameters)? {
+    let until_ms = parameters.time("until", i64::MAX)?;
+    let since_ms = match parameters.since()? {
         i64::MIN => wall_ms().min(until_ms).saturating_sub(DAY_MS),
         since_ms => since_ms,
     };
@@ -103,12 +59,9 @@ pub(crate) async fn list(
         };
         stored::read(&api.node, of_each).await?
     } else {
-        let pick = move |event: &log::Event| step(event, &device, &is_wanted);
-        let Some(steps) = events::all(&api, since_ms, pick).await? else {
-            let detail = "is too early: the answer would have too many events; choose a later time";
-            return Err(HttpProblem::invalid("since", detail));
-        };
-        trips(steps.into_iter())
+        let found = logged_trips(&api.node, device, since_ms, is_wanted).await?;
+        let detail = "is too early: the answer would have too many events; choose a later time";
+        found.ok_or_else(|| HttpProblem::invalid("since", detail))?
     };
     trips.sort_by_key(|trip| trip.start.ts);
     trips.retain(|trip| trip.start.ts <= until_ms && after < Some(trip.start.ts));
@@ -119,268 +72,4 @@ pub(crate) async fn list(
     let mut page = Paged::new(trips, cursor);
     page.meta.log_since = Some(stored::complete_since_ms(&api.node).map(Long));
     Ok(Json(page))
-}
-
-/// The trips of the device with this key that begin in `times`, and maybe one later trip.
-/// `is_wanted` selects the regions.
-pub(crate) fn stored_trips(
-    history: &HistoryReader<'_>,
-    key: &str,
-    times: RangeInclusive<i64>,
-    is_wanted: &dyn Fn(&str) -> bool,
-) -> Vec<Trip> {
-    trips(stored_steps(&history.of_device(key), times, is_wanted).into_iter())
-}
-
-/// The steps of the trips that begin in `times`, from the history.
-fn stored_steps(
-    past: &TrackReader<'_>,
-    times: RangeInclusive<i64>,
-    is_wanted: &dyn Fn(&str) -> bool,
-) -> Vec<TripStep> {
-    let (since_ms, until_ms) = times.into_inner();
-    // The later days of a device that has gone silent have nothing about its trips.
-    let known_ms = past.last_ms().map_or(i64::MAX, |last_ms| last_ms + DAY_MS);
-    let alerts = alert_steps(past, since_ms..=known_ms, until_ms, is_wanted);
-    // The last trip goes on until its stop.
-    let end_of = |(ts, step): &(i64, TripStep)| match step {
-        TripStep::Stopped { .. } if *ts > until_ms => Some(*ts),
-        TripStep::Moving { from } if from.ts > until_ms => Some(until_ms),
-        _ => None,
-    };
-    let end_ms = alerts.iter().find_map(end_of).unwrap_or(known_ms);
-    let (mut steps, mut odometer_mm) = (Vec::new(), 0);
-    past.reported_hours(since_ms..=end_ms, false, &mut |points| {
-        for point in points.iter().filter(|point| is_wanted(&point.region)) {
-            let Some(way_mm) = point.way_mm else { continue };
-            odometer_mm += way_mm;
-            let (ts, place) = (point.fix.ts_ms, point.place());
-            let at = Moment {
-                ts,
-                lat: place.lat_deg(),
-                lon: place.lon_deg(),
-            };
-            steps.push((
-                ts,
-                TripStep::Reported {
-                    at,
-                    odometer_m: odometer_mm as f64 / 1000.0,
-                },
-            ));
-        }
-        true
-    });
-    steps.extend(alerts);
-    steps.retain(|(ts, _)| *ts >= since_ms);
-    // An alert stays behind the report of its position.
-    steps.sort_by_key(|(ts, _)| *ts);
-    steps.into_iter().map(|(_, step)| step).collect()
-}
-
-/// The steps of the alerts in `times`, up to the first departure after `until_ms`. That one ends
-/// the last stop.
-fn alert_steps(
-    past: &TrackReader<'_>,
-    times: RangeInclusive<i64>,
-    until_ms: i64,
-    is_wanted: &dyn Fn(&str) -> bool,
-) -> Vec<(i64, TripStep)> {
-    let (mut steps, mut last_ms) = (Vec::new(), i64::MAX);
-    past.visit_alerts(times, &mut |alert| {
-        let step = alert_step(&alert).filter(|_| is_wanted(&alert.region));
-        if matches!(step, Some((_, TripStep::Moving { from })) if from.ts > until_ms) {
-            last_ms = last_ms.min(alert.ts_ms + STOP_REPORTED_MS_MAX);
-        }
-        steps.extend(step);
-        alert.ts_ms <= last_ms
-    });
-    steps
-}
-
-fn step(
-    event: &log::Event,
-    device: &str,
-    is_wanted: &dyn Fn(&str) -> bool,
-) -> Option<(i64, TripStep)> {
-    let concerns =
-        |its_device: &str, its_region: &str| its_device == device && is_wanted(its_region);
-    match event.body.as_ref()? {
-        log::event::Body::Position(report)
-            if !report.late && concerns(&report.device, &report.region) =>
-        {
-            let at = moment(report.position.as_ref()?);
-            let odometer_m = report.odometer_calc_m;
-            Some((at.ts, TripStep::Reported { at, odometer_m }))
-        }
-        log::event::Body::Alert(alert) if concerns(&alert.device, &alert.region) => {
-            alert_step(alert)
-        }
-        _ => None,
-    }
-}
-
-/// The step of an alert that begins or ends a trip, with the time of its position.
-fn alert_step(alert: &v1::Alert) -> Option<(i64, TripStep)> {
-    let at = moment(alert.position.as_ref()?);
-    let step = if alert.r#type == AlertKind::DeviceMoving.as_str() {
-        let (from, ts) = (
-            alert.previous.as_ref().map_or(at, moment),
-            departure_ms(alert),
-        );
-        TripStep::Moving {
-            from: Moment { ts, ..from },
-        }
-    } else if alert.r#type == AlertKind::DeviceStopped.as_str() {
-        // The alert can be later than the last position.
-        let ts = alert.ts_ms - alert.dwell_ms.unwrap_or(0);
-        TripStep::Stopped {
-            at: Moment { ts, ..at },
-        }
-    } else {
-        return None;
-    };
-    Some((at.ts, step))
-}
-
-impl Moment {
-    fn distance_m(self, other: Moment) -> f64 {
-        let [a, b] = [self, other].map(|moment| Coordinate::from_degrees(moment.lat, moment.lon));
-        a.zip(b).map_or(0.0, |(a, b)| distance_m(a, b))
-    }
-}
-
-fn moment(position: &v1::Position) -> Moment {
-    Moment {
-        ts: position.ts_ms,
-        lat: position.lat_deg,
-        lon: position.lon_deg,
-    }
-}
-
-fn trips(steps: impl Iterator<Item = TripStep>) -> Vec<Trip> {
-    let mut trips: Vec<Trip> = Vec::new();
-    // Where the device began to move. Before its first stop, that is its first report.
-    let mut start: Option<Moment> = None;
-    let mut has_stopped = false;
-    // Since the last stop, with the odometer.
-    let mut reports: Vec<(Moment, f64)> = Vec::new();
-    for step in steps {
-        match step {
-            TripStep::Reported { at, odometer_m } => {
-                if !has_stopped {
-                    start.get_or_insert(at);
-                }
-                reports.push((at, odometer_m));
-            }
-            TripStep::Moving { from } => {
-                if let Some(Trip {
-                    end: Some(end),
-                    stop_s: stop_s @ None,
-                    ..
-                }) = trips.last_mut()
-                {
-                    *stop_s = Some((from.ts - end.ts) / 1000);
-                }
-                // The first report on the way comes before this step.
-                let on_the_way = reports.partition_point(|(at, _)| at.ts <= from.ts);
-                reports.drain(..on_the_way.saturating_sub(1));
-                (start, has_stopped) = (Some(from), true);
-            }
-            TripStep::Stopped { at } => {
-                trips.extend(trip(start.take(), &reports, Some(at)));
-                has_stopped = true;
-            }
-        }
-    }
-    trips.extend(trip(start, &reports, None));
-    trips
-}
-
-/// The trip from `start` on; `None` if the device has not left that place.
-fn trip(start: Option<Moment>, reports: &[(Moment, f64)], end: Option<Moment>) -> Option<Trip> {
-    let start = start?;
-    let until_ms = end.map_or(i64::MAX, |end| end.ts);
-    let on_the_way = reports.partition_point(|(at, _)| at.ts <= until_ms);
-    let on_the_way = &reports[..on_the_way];
-    // The odometer of a parked device grows by the errors of its positions.
-    let has_left = |(at, _): &(Moment, f64)| start.distance_m(*at) > STOP_RADIUS_M;
-    let (first, last) = (on_the_way.first()?, on_the_way.last()?);
-    on_the_way.iter().any(has_left).then_some(Trip {
-        start,
-        end,
-        distance_m: ((last.1 - first.1) * 1000.0).round() / 1000.0,
-        stop_s: None,
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn at(minute: i64) -> Moment {
-        Moment {
-            ts: minute * 60_000,
-            lat: 60.0 + minute as f64 / 100.0,
-            lon: 25.0,
-        }
-    }
-
-    fn reported(minute: i64, odometer_m: f64) -> TripStep {
-        TripStep::Reported {
-            at: at(minute),
-            odometer_m,
-        }
-    }
-
-    fn short(trips: &[Trip]) -> Vec<(i64, Option<i64>, f64, Option<i64>)> {
-        let minute = |moment: Moment| moment.ts / 60_000;
-        let short = |trip: &Trip| {
-            let end = trip.end.map(minute);
-            (minute(trip.start), end, trip.distance_m, trip.stop_s)
-        };
-        trips.iter().map(short).collect()
-    }
-
-    #[test]
-    fn a_day_with_two_stops_has_three_trips() {
-        let steps = [
-            reported(0, 0.0),
-            reported(10, 5_000.0),
-            TripStep::Stopped { at: at(10) },
-            reported(20, 5_020.0),
-            reported(31, 5_200.0),
-            TripStep::Moving { from: at(30) },
-            reported(40, 9_020.0),
-            TripStep::Stopped { at: at(40) },
-            reported(51, 13_020.0),
-            TripStep::Moving { from: at(50) },
-        ];
-        assert_eq!(
-            short(&trips(steps.into_iter())),
-            [
-                (0, Some(10), 5_000.0, Some(1_200)),
-                (30, Some(40), 4_000.0, Some(600)),
-                (50, None, 4_000.0, None),
-            ]
-        );
-    }
-
-    #[test]
-    fn a_parked_device_has_no_trips() {
-        let jitter = |minute: i64| TripStep::Reported {
-            at: Moment {
-                ts: minute * 60_000,
-                ..at(0)
-            },
-            odometer_m: minute as f64 * 12.0,
-        };
-        assert_eq!(trips((0..1_000).map(jitter)), []);
-        // The night before a trip does not count for it.
-        let morning = [
-            TripStep::Moving { from: at(999) },
-            reported(1_010, 13_000.0),
-        ];
-        let found = trips((0..1_000).map(jitter).chain(morning));
-        assert_eq!(short(&found), [(999, None, 13_000.0 - 999.0 * 12.0, None)]);
-    }
 }

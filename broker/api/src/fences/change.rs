@@ -3,28 +3,22 @@
 //!
 //! `reading ─► **change** ─► meta group`.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_auth::{ClusterAccounts, Tenant};
+use meridian_fleet::fences::limits::{check_change_size, check_limits};
+use meridian_fleet::fences::owners::{belongs_to, is_region_of};
 use meridian_gateways::http::HttpProblem;
 use meridian_geo_engine::Fence;
+use meridian_queries::fences::is_seen;
 use meridian_raft::{long_copy, long_work};
 use meridian_shard::{FenceStore, log};
 use prost::Message as _;
 
-use super::owners::{belongs_to, is_region_of};
 use super::scope::FenceScope;
-use super::visible::is_seen;
 use crate::Api;
 use crate::http::condition::Condition;
 
-/// Largest size of all fences, bytes. A new shard gets them as one log entry, and nodes send each
-/// other at most 64 MiB in one message. The difference is for changes at the same time.
-const ALL_BYTES_MAX: usize = 60 << 20;
-/// Largest size of the fences of one tenant, bytes, so that no tenant takes the room of all.
-const TENANT_BYTES_MAX: usize = 8 << 20;
 /// How often a change with a condition is tried while other changes come first, and the pause
 /// between the attempts, in which this node learns of them.
 const ATTEMPTS_MAX: u32 = 100;
@@ -112,7 +106,7 @@ fn check(
         let present = scope.accounts.tenant(&tenant.name);
         check_limits(fences, wanted, present.as_deref().unwrap_or(tenant))?;
     }
-    check_change_size(fences, wanted, scope.accounts)
+    Ok(check_change_size(fences, wanted, scope.accounts)?)
 }
 
 /// The fence of a record, as the shards will read it.
@@ -201,79 +195,10 @@ fn check_owners(change: &log::PutFences, scope: FenceScope<'_>) -> Result<(), Ht
     Ok(())
 }
 
-/// Refuses a change of a tenant after which it has too many fences, or too large ones. A tenant
-/// that is above a limit can still make changes that add nothing.
-pub(super) fn check_limits(
-    fences: &FenceStore,
-    change: &log::PutFences,
-    tenant: &Tenant,
-) -> Result<(), HttpProblem> {
-    fn size(record: &log::FenceRecord) -> (&str, usize) {
-        (&record.id, record.feature_json.len())
-    }
-    let all = fences.records().zip(fences.iter());
-    let own = all.filter(|(_, fence)| belongs_to(fence, tenant));
-    let mut sizes: BTreeMap<&str, usize> = own.map(|(record, _)| size(record)).collect();
-    let (former_count, former_bytes) = (sizes.len(), sizes.values().sum::<usize>());
-    for id in &change.removes {
-        sizes.remove(id.as_str());
-    }
-    sizes.extend(change.upserts.iter().map(size));
-    let (name, count, bytes) = (&tenant.name, sizes.len(), sizes.values().sum::<usize>());
-    if let Some(limit) = tenant.limits.fences
-        && count > former_count.max(limit as usize)
-    {
-        return Err(HttpProblem::conflict(format!(
-            "the tenant {name} would have {count} fences, and its limit is {limit}: remove fences, \
-             or ask the operator of the cluster for a higher limit"
-        )));
-    }
-    if bytes > former_bytes.max(TENANT_BYTES_MAX) {
-        let detail = format!(
-            "the fences of the tenant {name} would have {bytes} bytes, and the limit is \
-             {TENANT_BYTES_MAX}: remove fences, or draw them with fewer positions"
-        );
-        return Err(HttpProblem::too_large("/", detail));
-    }
-    Ok(())
-}
-
-/// Refuses a change that makes the fences too large. Fences can always be removed.
-fn check_change_size(
-    fences: &FenceStore,
-    change: &log::PutFences,
-    accounts: &ClusterAccounts,
-) -> Result<(), HttpProblem> {
-    match change.upserts.is_empty() {
-        true => Ok(()),
-        false => check_size(fences.bytes_after(change), accounts),
-    }
-}
-
-/// Refuses this size of all fences if it is too large.
-pub(super) fn check_size(bytes: usize, accounts: &ClusterAccounts) -> Result<(), HttpProblem> {
-    if bytes <= ALL_BYTES_MAX {
-        return Ok(());
-    }
-    let bytes = match accounts.has_tenants() {
-        // The number would tell a tenant the size of the fences of the others.
-        true => "too many".to_owned(),
-        false => bytes.to_string(),
-    };
-    Err(HttpProblem::too_large(
-        "/",
-        format!(
-            "all fences together would have {bytes} bytes, and the limit is {ALL_BYTES_MAX}: remove fences, or draw \
-             them with fewer positions"
-        ),
-    ))
-}
-
 #[cfg(test)]
 mod tests {
-    use axum::http::StatusCode;
-    use axum::response::IntoResponse as _;
-    use meridian_auth::VisibleRegions;
+
+    use meridian_auth::{ClusterAccounts, VisibleRegions};
     use serde_json::{Value, json};
 
     use super::*;
@@ -306,24 +231,5 @@ mod tests {
         assert!(!check(json!(["hel", "oulu"]), &regions));
         assert!(!check(json!([]), &regions));
         assert!(check(json!([]), &VisibleRegions::default()));
-    }
-
-    #[test]
-    fn fences_that_no_node_could_send_together_are_refused() {
-        let large = log::FenceRecord {
-            feature_json: "x".repeat(ALL_BYTES_MAX),
-            ..Default::default()
-        };
-        let change = log::PutFences {
-            upserts: vec![large],
-            ..Default::default()
-        };
-        let (fences, accounts) = (FenceStore::default(), ClusterAccounts::default());
-        let refused = check_change_size(&fences, &change, &accounts).unwrap_err();
-        assert_eq!(
-            refused.into_response().status(),
-            StatusCode::PAYLOAD_TOO_LARGE
-        );
-        assert!(check_change_size(&fences, &log::PutFences::default(), &accounts).is_ok());
     }
 }

@@ -1,13 +1,11 @@
 //! The routes of fences, as GeoJSON in and out.
 //!
 //! `visible` selects the fences of a caller. `reading` makes records of a body, and `change` checks
-//! and stores them. `trial` and `rehearsal` only show their effect. `groups` adds the members of
-//! groups of vehicles. `owners` and `scope` keep the fences of tenants apart.
+//! and stores them. `trial` and `rehearsal` only show their effect. `scope` keeps the fences of
+//! tenants apart.
 
 mod change;
-pub(crate) mod groups;
 pub(crate) mod own_properties;
-mod owners;
 mod reading;
 mod rehearsal;
 pub(crate) mod schemas;
@@ -25,7 +23,9 @@ use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use change::change;
 use meridian_auth::VisibleRegions;
+use meridian_fleet::fences::groups;
 use meridian_gateways::http::{HttpProblem, read_body};
+use meridian_queries::located;
 use meridian_raft::{long_copy, long_work};
 use meridian_shard::{FenceStore, log};
 use prost::Message as _;
@@ -36,14 +36,14 @@ use serde::Serialize;
 use serde_json::json;
 use trial::FenceTrial;
 use utoipa::ToSchema;
-pub(crate) use visible::{check_parameter, find, is_seen, page, whole_id};
+pub(crate) use visible::{check_parameter, find, page, whole_id};
 
 use crate::access::caller::Caller;
 use crate::http::answer::Long;
 use crate::http::condition::{Condition, ObjectVersion, tagged, unchanged};
 use crate::http::request::{Lenient, Name, Parameters};
 use crate::http::shared_parameters::{FenceFileParameters, IfChanged, IfMatch, Paging};
-use crate::{Api, ApiState, located};
+use crate::{Api, ApiState};
 
 /// Largest body, bytes: a collection of fences.
 const BODY_MAX: usize = 64 << 20;

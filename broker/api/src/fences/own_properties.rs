@@ -293,6 +293,14 @@ mod tests {
     }
 
     #[test]
+    fn a_fence_is_given_back_without_the_members_of_its_groups() {
+        let given = yard(json!({ "vehicle_groups": ["North"] }));
+        let mut stored = given.clone();
+        stored[GROUP_MEMBERS] = json!({ "groups": ["North"], "devices": ["van"] });
+        assert_eq!(as_given(&stored.to_string()), given.to_string());
+    }
+
+    #[test]
     fn a_value_that_is_no_setting_is_kept_without_effect_and_told() {
         for (name, value) in own_values() {
             let mut fences = Fences::default();

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use axum::body::Bytes;
 use jiff::Timestamp;
+use meridian_fleet::fences::groups;
 use meridian_gateways::http::HttpProblem;
 use meridian_geo_engine::{
     Fence, FenceError, JsonMembers, change_features, fence_warnings, read_fence_file,
@@ -14,7 +15,6 @@ use meridian_geo_engine::{
 use meridian_shard::{FenceStore, log};
 use serde_json::{Map, Value, json};
 
-use super::groups;
 use super::own_properties::{self, set_aside};
 use super::scope::FenceScope;
 use crate::Api;

@@ -6,19 +6,19 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use meridian_base::clock::wall_ms;
+use meridian_fleet::fences::owners::has_device;
 use meridian_gateways::http::HttpProblem;
 use meridian_geo_engine::{Area, Fence, FenceIndex};
 use meridian_node::node::Node;
 use meridian_proto::v1;
+use meridian_queries::history::nearby::devices_near;
+use meridian_queries::history::stored;
 use meridian_shard::history::HistoryReader;
 use meridian_shard::log;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::owners::has_device;
 use super::scope::FenceScope;
-use crate::history::nearby::devices_near;
-use crate::history::stored;
 use crate::http::request::time_ms;
 
 /// Alerts that an answer lists.
@@ -120,7 +120,7 @@ pub(crate) async fn run(
             ..rehearsal
         }
     };
-    stored::read(node, judge).await
+    Ok(stored::read(node, judge).await?)
 }
 
 impl Rehearsal {

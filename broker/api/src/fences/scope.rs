@@ -8,14 +8,14 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use meridian_auth::{ClusterAccounts, Tenant, VisibleRegions};
+use meridian_fleet::fences::owners::{self, belongs_to, is_region_of, wildcard, with_regions};
 use meridian_geo_engine::{Fence, JsonMembers};
 use meridian_node::node::Node;
+use meridian_queries::fences::is_seen;
 use meridian_shard::{FenceStore, log};
 use serde_json::json;
 
 use super::own_properties::{self, as_given};
-use super::owners::{self, belongs_to, is_region_of, wildcard, with_regions};
-use super::visible::is_seen;
 use crate::access::caller::Caller;
 
 /// See the module.

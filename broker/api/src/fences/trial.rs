@@ -8,12 +8,11 @@ use meridian_auth::VisibleRegions;
 use meridian_base::runtime;
 use meridian_geo_engine::{DeviceView, Fence, FenceIndex, device_name};
 use meridian_node::node::Node;
+use meridian_queries::device_list::DeviceSelection;
+use meridian_queries::questions::{ANSWER_DEVICES_MAX, QueryFailure};
 use meridian_shard::log;
 use serde::Serialize;
 use utoipa::ToSchema;
-
-use crate::device_list::DeviceSelection;
-use crate::questions::{ANSWER_DEVICES_MAX, QueryFailure};
 
 /// Devices that an answer lists.
 const DEVICES_MAX: usize = 1_000;

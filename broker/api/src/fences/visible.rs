@@ -1,21 +1,13 @@
 //! The fences that a caller sees, by the regions of its role.
 
-use std::collections::BTreeSet;
-
 use meridian_auth::VisibleRegions;
 use meridian_gateways::http::HttpProblem;
-use meridian_geo_engine::Fence;
 use meridian_node::node::Node;
+use meridian_queries::fences::is_seen;
 use meridian_shard::{FenceStore, log};
 
 use crate::Api;
 use crate::http::request::Parameters;
-
-/// Whether a caller with these regions sees a fence: it applies to one of them.
-pub(crate) fn is_seen(fence: &Fence, regions: &VisibleRegions) -> bool {
-    let applies = |names: &BTreeSet<String>| names.iter().any(|name| fence.applies_in(name));
-    fence.regions().is_empty() || regions.names().is_none_or(applies)
-}
 
 /// The whole id of the fence in a filter: a caller with regions of a tenant may leave out `NAME:`.
 /// The id of no such fence is returned as it is.

@@ -16,16 +16,16 @@ use meridian_base::runtime;
 use meridian_core::shards::EventSelection;
 use meridian_geo_engine::{AlertKind, DeviceView};
 use meridian_node::node::Node;
+use meridian_queries::device_list::DeviceSelection;
+use meridian_queries::device_states::DeviceStates;
+use meridian_queries::questions::QueryFailure;
 use meridian_shard::log::event::Body;
 use meridian_shard::only_clears;
 use tokio::sync::SemaphorePermit;
 
 use super::{live, refused};
-use crate::device_list::DeviceSelection;
-use crate::device_states::DeviceStates;
-use crate::devices::DeviceAnswer;
-use crate::questions::QueryFailure;
-use crate::{Api, devices};
+use crate::Api;
+use crate::devices::{self, DeviceAnswer};
 
 /// Number of present devices that are read at a time.
 const PAGE: usize = 1000;

@@ -13,6 +13,7 @@ use futures::stream::{self, BoxStream};
 use meridian_auth::VisibleRegions;
 use meridian_geo_engine::Fence;
 use meridian_node::node::Node;
+use meridian_queries::fences::is_seen;
 use meridian_raft::long_copy;
 use meridian_shard::FenceStore;
 use tokio::sync::{SemaphorePermit, watch};
@@ -126,13 +127,11 @@ fn differences(
 ) -> VecDeque<Arc<Fence>> {
     let seen_in = |fences: &FenceStore, id: &str| {
         let found = fences.get(id).map(|(_, fence)| Arc::clone(fence));
-        found.filter(|fence| fences::is_seen(fence, regions))
+        found.filter(|fence| is_seen(fence, regions))
     };
-    let seen_before = before
-        .iter()
-        .filter(|fence| fences::is_seen(fence, regions));
+    let seen_before = before.iter().filter(|fence| is_seen(fence, regions));
     let removed = seen_before.filter(|fence| seen_in(after, fence.id()).is_none());
-    let seen_after = after.iter().filter(|fence| fences::is_seen(fence, regions));
+    let seen_after = after.iter().filter(|fence| is_seen(fence, regions));
     let changed = seen_after.filter(|fence| {
         seen_in(before, fence.id()).is_none_or(|known| !Arc::ptr_eq(&known, fence))
     });

@@ -17,15 +17,15 @@ use meridian_core::router::ShardIndex;
 use meridian_core::shards::{EventSelection, EventWatch, Shard};
 use meridian_gateways::http::HttpProblem;
 use meridian_node::node::Node;
+use meridian_queries::history::event_log::ShardEventLog;
+use meridian_queries::history::events::from_disk;
+use meridian_queries::questions::{QueryFailure, read_all, unanswered};
 use meridian_shard::Offset;
 use meridian_shard::log::event::Body;
 use tokio::sync::{SemaphorePermit, watch};
 
 use super::refused;
 use crate::Api;
-use crate::history::event_log::ShardEventLog;
-use crate::history::events::from_disk;
-use crate::questions::{QueryFailure, read_all, unanswered};
 
 /// How long the first of several new events waits for the others. A thousand subscriptions would
 /// otherwise read each log entry alone.

@@ -11,16 +11,13 @@ use super::{
     DEVICE_COMPLEXITY, FENCE_COMPLEXITY, FENCES_COMPLEXITY, LIMIT, api, caller, list_complexity,
     log_complexity, parameters, refused, typed,
 };
-use crate::alerts::{AlertFilter, AlertPage};
-use crate::devices::positions::{PositionFilter, PositionPage};
-use crate::devices::vehicles::{self, VehicleAnswer, VehicleFilter, VehiclePage};
-use crate::devices::{
-    self, DeviceAnswer, DeviceFilter, DevicePage, TrackFilter, TrackPage, positions,
-};
-use crate::fences::FenceScope;
+use crate::alerts::{self, AlertFilter, AlertPage};
+use crate::devices::positions::{self, PositionFilter, PositionPage};
+use crate::devices::{self, DeviceAnswer, DeviceFilter, DevicePage, TrackFilter, TrackPage};
+use crate::fences::{self, FenceScope};
 use crate::history::schemas::position_json;
 use crate::http::answer::Paged;
-use crate::{alerts, fences};
+use crate::vehicles::{self, VehicleAnswer, VehicleFilter, VehiclePage};
 
 pub(super) struct Query;
 

@@ -6,9 +6,9 @@ use serde_json::Value;
 
 use crate::devices::DeviceAnswer;
 use crate::devices::positions::PositionAnswer;
-use crate::devices::vehicles::VehicleAnswer;
 use crate::history::schemas::{AlertAnswer, ReportedPosition};
 use crate::http::answer::{Long, PageMeta, Paged};
+use crate::vehicles::VehicleAnswer;
 
 #[Object(
     concrete(name = "PositionPage", params(PositionAnswer)),

@@ -6,12 +6,12 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use meridian_auth::VisibleRegions;
+use meridian_base::random::random;
 use meridian_gateways::http::HttpProblem;
 use meridian_node::node::Node;
 use meridian_shard::facts;
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 
-use crate::access::sessions::random;
 use crate::http::request::wrong_cursor;
 
 /// A cursor is filled up to a multiple of this size, bytes, so that its length tells little.

@@ -9,6 +9,7 @@ use axum::http::Uri;
 use axum::http::request::Parts;
 use meridian_gateways::http::HttpProblem;
 use meridian_geo_engine::parse_iso8601_ms;
+use meridian_queries::history::HistoryQueryError;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -127,6 +128,21 @@ impl Parameters {
             })
     }
 
+    /// `since`: the answer has events of this time or later.
+    pub(crate) fn since(&self) -> Result<i64, HttpProblem> {
+        self.time("since", i64::MIN)
+    }
+
+    /// The time in the parameter `name`, or else `default`.
+    pub(crate) fn time(&self, name: &str, default: i64) -> Result<i64, HttpProblem> {
+        let Some(time) = self.get(name) else {
+            return Ok(default);
+        };
+        let detail = "must be a time: epoch milliseconds or seconds, or RFC 3339 such as \
+                      2026-11-24T08:00:00Z";
+        time_ms(time).ok_or_else(|| HttpProblem::invalid(name, detail))
+    }
+
     /// `true` or `false`.
     pub(crate) fn boolean(&self, name: &str) -> Result<Option<bool>, HttpProblem> {
         let read = |text: &str| {
@@ -191,7 +207,7 @@ pub(crate) fn rfc3339_ms(text: &str) -> Option<i64> {
 
 /// The mistake of an invalid cursor.
 pub(crate) fn wrong_cursor() -> HttpProblem {
-    HttpProblem::invalid("cursor", "must be the meta.cursor of an earlier answer")
+    HistoryQueryError::WrongCursor.into()
 }
 
 /// One page of a short list, by `limit` and `cursor`. Each entry comes with its place in the order

@@ -1,4 +1,4 @@
-//! The routes of the rules for alerts; see [`meridian_node::notifications`].
+//! The routes of the rules for alerts; see [`meridian_fleet::notifications`].
 
 pub(crate) mod rules;
 pub(crate) mod saved;
@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::State;
+use meridian_fleet::notifications::{Channel, Channels, DeliveryFailure, RuleRecipient};
 use meridian_gateways::http::HttpProblem;
-use meridian_node::notifications::{Channel, Channels, DeliveryFailure, RuleRecipient};
 use serde::Serialize;
 use utoipa::ToSchema;
 

@@ -4,10 +4,9 @@ use axum::Json;
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::StatusCode;
+use meridian_fleet::notifications::{AlertRule, Channel, DeliveryFailure, failures_of};
+use meridian_fleet::saved::SavedSettings;
 use meridian_gateways::http::HttpProblem;
-use meridian_node::notifications::{
-    AlertRule, Channel, DeliveryFailure, SavedSettings, failures_of,
-};
 use serde::Serialize;
 use utoipa::ToSchema;
 

@@ -9,8 +9,9 @@ use axum::body::Body;
 use axum::http::StatusCode;
 use meridian_auth::{Tenant, VisibleRegions};
 use meridian_base::clock::wall_ms;
+use meridian_fleet::notifications::RuleMistake;
+use meridian_fleet::saved::{SavedKind, SavedSettings};
 use meridian_gateways::http::{HttpProblem, read_body};
-use meridian_node::notifications::{RuleMistake, SavedKind, SavedSettings};
 use meridian_shard::log;
 
 use crate::access::caller::Caller;
@@ -120,12 +121,6 @@ pub(crate) async fn put<T: SavedKind>(
     caller: &Caller,
     wanted: WantedSettings<T>,
 ) -> Result<SavedSettings<T>, HttpProblem> {
-    // In the older format of the log, each deleted batch of alerts would leave a record behind.
-    if !api.node.cluster.meta.lock().facts_are_moved() {
-        let detail =
-            "rules and reports by mail begin when all nodes run this release: try again then";
-        return Err(HttpProblem::unavailable(detail));
-    }
     let known = SavedSettings::<T>::all(&api.node.cluster.meta.lock());
     let saved_ms = wall_ms();
     let created_ms = match known.iter().find(|known| known.id == wanted.id) {
@@ -176,7 +171,7 @@ pub(crate) async fn remove<T: SavedKind>(
 }
 
 /// Changes a fact, and waits until this node has the change.
-pub(crate) async fn change(api: &Api, fact: log::MetaEntry) -> Result<(), HttpProblem> {
+async fn change(api: &Api, fact: log::MetaEntry) -> Result<(), HttpProblem> {
     let changed = api.node.cluster.meta.change_fact(fact).await;
     changed.map_err(|error| {
         HttpProblem::unavailable(format!(

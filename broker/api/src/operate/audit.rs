@@ -14,7 +14,6 @@ use utoipa::ToSchema;
 
 use crate::ApiState;
 use crate::access::caller::Caller;
-use crate::history::events;
 use crate::http::request::Parameters;
 use crate::http::shared_parameters::LimitParameter;
 
@@ -62,7 +61,7 @@ pub(crate) async fn list(
     parameters: Parameters,
 ) -> Result<Json<AuditAnswer>, HttpProblem> {
     let limit = parameters.limit(LIMIT)?;
-    let since_ms = events::since(&parameters)?;
+    let since_ms = parameters.since()?;
     let tenant = caller.tenant.as_ref().map(|tenant| &*tenant.name);
     let own = json!(match tenant {
         Some(tenant) => api.node.cluster.audit.newest_of(tenant, limit),

@@ -10,9 +10,9 @@ use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use futures::{StreamExt as _, stream};
+use meridian_backup::{AuthPaths, ExportError, LastBackup, time_text};
 use meridian_base::clock::wall_ms;
 use meridian_gateways::http::{HttpProblem, read_body};
-use meridian_node::backup::{self, AuthPaths, ExportError, LastBackup, time_text};
 use meridian_node::node::Node;
 use meridian_proto::NodeId;
 use serde::{Deserialize, Serialize};
@@ -41,14 +41,15 @@ pub(crate) async fn create(State(api): ApiState) -> Result<Response, HttpProblem
         users: api.users_file.clone(),
         acl: api.acl_file.clone(),
     };
-    let mut ready = backup::export(&api.node, paths)
-        .await
-        .map_err(|error| match error {
-            ExportError::Moving { .. } => HttpProblem::conflict(error.to_string()),
-            ExportError::NoStore | ExportError::Behind | ExportError::Remote { .. } => {
-                HttpProblem::unavailable(error.to_string())
-            }
-        })?;
+    let mut ready =
+        meridian_backup::export(&api.node, paths)
+            .await
+            .map_err(|error| match error {
+                ExportError::Moving { .. } => HttpProblem::conflict(error.to_string()),
+                ExportError::NoStore | ExportError::Behind | ExportError::Remote { .. } => {
+                    HttpProblem::unavailable(error.to_string())
+                }
+            })?;
     let frames = stream::poll_fn(move |context| ready.poll_recv(context));
     let body = Body::from_stream(frames.map(Ok::<Bytes, Infallible>));
     let kind = [(header::CONTENT_TYPE, "application/octet-stream")];
@@ -82,7 +83,7 @@ pub(crate) async fn stored(State(api): ApiState, body: Body) -> Result<StatusCod
             "must be an RFC 3339 time that is not in the future",
         )
     })?;
-    let noted = backup::note(&api.node, taken_s).await;
+    let noted = meridian_backup::note(&api.node, taken_s).await;
     noted.map_err(HttpProblem::unavailable)?;
     Ok(StatusCode::NO_CONTENT)
 }
@@ -144,7 +145,7 @@ struct BackupLogStatus {
     responses((status = 200, body = BackupStatus, description = "The schedule")),
 )]
 pub(crate) async fn schedule(State(api): ApiState) -> Json<BackupStatus> {
-    let last = backup::last_s(&api.node).map(Duration::from_secs);
+    let last = meridian_backup::last_s(&api.node).map(Duration::from_secs);
     let at = |since: Duration| {
         let time = UNIX_EPOCH.checked_add(since)?;
         Some(humantime::format_rfc3339_seconds(time).to_string())
@@ -190,6 +191,6 @@ pub(crate) async fn schedule(State(api): ApiState) -> Json<BackupStatus> {
 /// The age of the data in the last complete backup.
 pub(crate) fn age(node: &Node) -> Option<Duration> {
     let now_s = u64::try_from(wall_ms() / 1000).unwrap_or_default();
-    let age_s = now_s.saturating_sub(backup::last_s(node)?);
+    let age_s = now_s.saturating_sub(meridian_backup::last_s(node)?);
     Some(Duration::from_secs(age_s))
 }

@@ -2,30 +2,25 @@
 
 use std::time::Duration;
 
+use meridian_base::random::random;
 use meridian_base::runtime;
-use meridian_core::shards::Shard;
 use meridian_gateways::http::HttpProblem;
-use meridian_geo_engine::{device_name, tenant_in_region};
+use meridian_geo_engine::device_name;
 use meridian_node::node::Node;
-use meridian_proto::cluster::v1;
+use meridian_queries::device_in_region::{device_in, shows_tenant};
 use meridian_shard::facts;
-
-use crate::access::sessions::random;
-use crate::questions::{QueryFailure, ShardQuery, ask_all};
 
 /// How long the leaders of the groups may take for one step.
 const STEP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval between two looks at this node's replicas and outlines.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Switches on `Settings.devices_by_tenant` for good, and returns when all shards have it. The log
-/// must have the newest format. Also makes the key for the cursors of tenants.
+/// Switches on `Settings.devices_by_tenant` for good, and returns when all shards have it. Also
+/// makes the key for the cursors of tenants.
 pub(crate) async fn separate_tenant_devices(node: &Node) -> Result<(), HttpProblem> {
     let meta = &node.cluster.meta;
     let has_begun = meta.lock().facts().has_devices_by_tenant();
     if !has_begun {
-        // The leader of the meta group does it a moment after the new log format has begun.
-        wait_until(|| meta.lock().facts_are_moved()).await?;
         if !(meta.catch_up().await && node.broker.tracking.catch_up_all().await) {
             return Err(not_yet());
         }
@@ -82,37 +77,4 @@ async fn refuse_changed_keys(node: &Node) -> Result<(), HttpProblem> {
         }
     }
     Ok(())
-}
-
-fn shows_tenant(region: &str) -> bool {
-    tenant_in_region(region).is_some()
-}
-
-/// The key and the region of a device in `region`, or else in a region with the name of a tenant's.
-pub(super) async fn device_in(
-    node: &Node,
-    region: Option<&str>,
-) -> Result<Option<[String; 2]>, QueryFailure> {
-    let region = region.map(str::to_owned);
-    let query = v1::DeviceInRegionQuery { region };
-    let mut answers = ask_all(node, &query).await?.into_iter();
-    Ok(answers.find_map(|(_, answer)| answer.names.try_into().ok()))
-}
-
-impl ShardQuery for v1::DeviceInRegionQuery {
-    const NAME: &'static str = "api_device_in_region";
-    type Answer = v1::NameList;
-
-    async fn answer(&self, _: &Node, shard: &Shard) -> Result<v1::NameList, String> {
-        let is_meant = |region: &str| match &self.region {
-            Some(wanted) => wanted == region,
-            None => shows_tenant(region),
-        };
-        let state = shard.answering_replica()?;
-        let found = state.device_in(is_meant).into_iter();
-        let names = found.flat_map(|(key, region)| [key, region].map(str::to_owned));
-        Ok(v1::NameList {
-            names: names.collect(),
-        })
-    }
 }

@@ -8,11 +8,12 @@ use axum::http::StatusCode;
 use axum::{Extension, Json};
 use meridian_auth::{Tenant, TenantLimits};
 use meridian_gateways::http::{HttpProblem, read_body};
+use meridian_queries::device_in_region::device_in;
 use serde::Serialize;
 use utoipa::{IntoParams, ToSchema};
 
 use super::change::{TenantChange, removal};
-use super::device_keys::{device_in, separate_tenant_devices};
+use super::device_keys::separate_tenant_devices;
 use crate::access::recording::AuditedObject;
 use crate::accounts::access::AccountAccess;
 use crate::accounts::store;

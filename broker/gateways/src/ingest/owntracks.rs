@@ -35,7 +35,7 @@ pub(super) fn device(
         let parameter = parameters.find(|(known, _)| known == parameter);
         let value = in_header(headers, header)?;
         let value = value.or(parameter.map(|(_, value)| value.as_str()));
-        Ok(value.map(str::trim).filter(|value| !value.is_empty()))
+        Ok::<_, HttpProblem>(value.map(str::trim).filter(|value| !value.is_empty()))
     };
     let names = [given("x-limit-u", "u")?, given("x-limit-d", "d")?];
     let names: Vec<&str> = names.into_iter().flatten().collect();

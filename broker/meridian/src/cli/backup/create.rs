@@ -8,9 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures::{StreamExt as _, stream};
-use meridian_node::backup::{
-    Archive, ArchiveLocation, CHUNKS, Created, Creation, FRAMES_MAX, Frame,
-};
+use meridian_backup::{Archive, ArchiveLocation, CHUNKS, Created, Creation, FRAMES_MAX, Frame};
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
 

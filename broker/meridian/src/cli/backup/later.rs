@@ -2,8 +2,8 @@
 //! the log.
 
 use clap::Args;
+use meridian_backup::{Archive, Chosen, Plan, last_entries, replay};
 use meridian_geo_engine::parse_iso8601_ms;
-use meridian_node::backup::{Archive, Chosen, Plan, last_entries, replay};
 use meridian_raft::{Restoration, last_applied};
 use tokio::runtime::Runtime;
 

@@ -1,6 +1,6 @@
 //! `meridian backup`: copies of a running cluster, in a folder or in S3-compatible object storage.
 //!
-//! `meridian_node::backup` stores and reads them.
+//! `meridian_backup` stores and reads them.
 
 mod create;
 mod later;
@@ -13,10 +13,8 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use clap::{Args, Subcommand};
+use meridian_backup::{Archive, KEEP_AGE_MIN, Manifest, Plan, RetentionRules, prune, time_text};
 use meridian_config::units;
-use meridian_node::backup::{
-    Archive, KEEP_AGE_MIN, Manifest, Plan, RetentionRules, prune, time_text,
-};
 use serde_json::{Value, json};
 
 use self::place::{BackupArgs, PlaceArgs};

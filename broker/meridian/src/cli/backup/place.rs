@@ -6,8 +6,8 @@
 use std::path::{Path, PathBuf};
 
 use clap::{ArgGroup, Args};
+use meridian_backup::{Archive, ArchiveLocation, Cipher};
 use meridian_config::{environment, read_backup_path, read_bucket_keys};
-use meridian_node::backup::{Archive, ArchiveLocation, Cipher};
 use meridian_settings::SettingsReader;
 use meridian_sinks::objects::{BucketKeys, BucketOptions};
 

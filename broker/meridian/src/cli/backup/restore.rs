@@ -10,13 +10,13 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use clap::Args;
+use meridian_backup::{
+    Archive, Chosen, CopyError, FileContent, StoredFile, ancestry_entry, choose, time_text,
+};
 use meridian_base::clock::wall_ms;
 use meridian_cluster::{Beginning, adopt_identity};
 use meridian_config::{Config, environment};
 use meridian_core::shards::{StateSource, Store};
-use meridian_node::backup::{
-    Archive, Chosen, CopyError, FileContent, StoredFile, ancestry_entry, choose, time_text,
-};
 use meridian_proto::NodeId;
 use meridian_raft::{ClusterId, Restoration, Storage, recover_as_only_member};
 use meridian_shard::log::{ClusterNode, MetaEntry, PutNode};

@@ -1,0 +1,236 @@
+//! Sends the data of a running node.
+//!
+//! `store at one moment ─► **export** ─► stream`. This node's copies of the shards are read at one
+//! moment, while the node goes on. Other nodes read the shards that it lacks, at the same moment.
+//! The meta group is read after them: fences and regions reach it first, so no shard refers to
+//! anything that is missing there.
+
+use std::io::{self, Write as _};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use futures::future::join_all;
+use meridian_auth::{read_users, users_to_text};
+use meridian_core::shards::StateSource;
+use meridian_node::node::Node;
+use meridian_raft::Storage;
+use meridian_shard::{META_GROUP, fences_revision, label_of};
+use tokio::sync::mpsc;
+
+use crate::entry_id::last_entries;
+use crate::frames::FrameSender;
+use crate::progress::{Progress, ShardSources, contents};
+use crate::records::{ancestry, identity, last_s};
+use crate::remote_export::{RemoteExport, RemoteParts};
+use crate::stream::{BackupOrigin, FileContent, Note, Summary};
+
+/// How long the meta group may take to catch up with the shards.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long the replica of a shard may take to catch up with its leader.
+const SHARD_TIMEOUT: Duration = Duration::from_secs(2);
+/// The files that no backup contains.
+const LEFT_OUT: &str = "the configuration file, certificates, keys, tokens and other secrets, and the files of sinks \
+                        (dead letters, events that are not uploaded yet)";
+
+/// The files of users and access rules that the node uses.
+#[derive(Debug, Clone)]
+pub struct AuthPaths {
+    pub users: Option<PathBuf>,
+    pub acl: Option<PathBuf>,
+}
+
+/// Why a backup cannot begin now.
+#[derive(Debug, thiserror::Error)]
+pub enum ExportError {
+    #[error("this node has no store")]
+    NoStore,
+    #[error(
+        "the shard of region {region} is being added, split or removed: try again when `meridian region list` shows it \
+         as settled"
+    )]
+    Moving { region: String },
+    #[error("this node lacks entries of some shards: try again, or ask another node with --api")]
+    Behind,
+    #[error(
+        "another node cannot send the shards that this node does not store ({reason}): try again"
+    )]
+    Remote { reason: String },
+}
+
+/// Lets this node read its shards for the backups of nodes that do not store them.
+pub fn answer_other_nodes(node: &Node) {
+    if let Some(storage) = node.cluster.groups.backend.storage() {
+        node.shards.questions.register(Progress(storage.clone()));
+        node.shards.questions.register(RemoteExport {
+            storage: storage.clone(),
+            vitals: Arc::downgrade(&node.cluster.vitals),
+            open: Default::default(),
+        });
+    }
+}
+
+/// Begins to send the data of the cluster. The frames are those of `super::stream`.
+pub async fn export(
+    node: &Arc<Node>,
+    paths: AuthPaths,
+) -> Result<mpsc::Receiver<Bytes>, ExportError> {
+    let storage = node.cluster.groups.backend.storage().cloned();
+    let storage = storage.ok_or(ExportError::NoStore)?;
+    if let Some(region) = moving_region(node) {
+        return Err(ExportError::Moving { region });
+    }
+    let begun_ms = node.cluster.tracking.dispatch.clocks.now_ms();
+    let groups = group_names(node);
+    let sources = ShardSources::of(&node.shards);
+    let own = sources
+        .own
+        .iter()
+        .filter_map(|name| node.shards.named(name));
+    let caught_up = join_all(own.map(|shard| shard.catch_up(SHARD_TIMEOUT))).await;
+    if !node.shards.are_open() || caught_up.contains(&false) || !sources.unknown.is_empty() {
+        return Err(ExportError::Behind);
+    }
+    let remote = RemoteParts::begin(&node.shards, sources.others).await;
+    let remote = remote.map_err(|reason| ExportError::Remote { reason })?;
+    let (frames, ready) = FrameSender::channel(&node.cluster.vitals);
+    let export = Export {
+        node: Arc::clone(node),
+        paths,
+        storage,
+        groups,
+        own: sources.own,
+        remote,
+        frames,
+        begun_ms,
+    };
+    tokio::task::spawn_blocking(move || export.run());
+    Ok(ready)
+}
+
+/// The meta group and all shards, also those without a replica here.
+fn group_names(node: &Node) -> Vec<String> {
+    let shards = node.shards.iter().map(|shard| shard.name.clone());
+    shards.chain([META_GROUP.to_owned()]).collect()
+}
+
+/// A region whose data are moving between shards, if there is one.
+fn moving_region(node: &Node) -> Option<String> {
+    let meta = node.cluster.meta.lock();
+    let mut moving = meta
+        .regions()
+        .filter(|region| !region.settled || region.removing);
+    moving.next().map(|region| label_of(region).to_owned())
+}
+
+/// Sends one backup. Blocks on the disk, and on the receiver.
+struct Export {
+    node: Arc<Node>,
+    paths: AuthPaths,
+    storage: Storage,
+    /// The meta group and all shards, at the beginning.
+    groups: Vec<String>,
+    /// The shards that this node reads itself.
+    own: Vec<String>,
+    remote: RemoteParts,
+    frames: FrameSender,
+    /// See [`Summary::begun_ms`].
+    begun_ms: i64,
+}
+
+impl Export {
+    fn run(&self) {
+        let last = self.send_all().unwrap_or_else(|error| {
+            tracing::warn!(%error, "Could not complete a backup");
+            Note::Failed(error.to_string())
+        });
+        self.frames.end(&last);
+    }
+
+    /// Sends everything but the last note, and returns that.
+    fn send_all(&self) -> io::Result<Note> {
+        let node = &self.node;
+        let origin = BackupOrigin {
+            node: node.id,
+            cluster_id: identity(node),
+            release: env!("CARGO_PKG_VERSION").to_owned(),
+            ancestry: ancestry(node),
+            last_backup_s: last_s(node),
+        };
+        self.frames.send(Note::Begin(origin).to_frame())?;
+        let begin = |group: &str| self.frames.begin(FileContent::Group(group.to_owned()));
+        let mut entries = meridian_raft::export(&self.storage, &self.own, begin)?;
+        let own = contents(&node.shards, &self.own).map_err(io::Error::other)?;
+        let (mut devices, mut fences) = (own.devices, own.fences_revision);
+        for part in self.remote.send(&self.frames)? {
+            devices += part.devices;
+            fences = fences.max(part.fences_revision);
+            entries.extend(part.last_entries);
+        }
+        self.wait_for_fences(fences)?;
+        let meta = [META_GROUP.to_owned()];
+        entries.extend(meridian_raft::export(&self.storage, &meta, begin)?);
+        if let Some(empty) = (self.groups.iter()).find(|group| !entries.contains_key(*group)) {
+            return Err(io::Error::other(format!(
+                "the replica of {empty} has moved to another node meanwhile: try again"
+            )));
+        }
+        if group_names(node) != self.groups || moving_region(node).is_some() {
+            return Err(io::Error::other(
+                "the shard of a region was added, split or removed meanwhile: try again",
+            ));
+        }
+        Ok(Note::End {
+            left_out: self.send_files()?,
+            data_version: self.storage.version_written(),
+            summary: Some(Summary {
+                devices,
+                begun_ms: self.begun_ms,
+                ended_ms: node.cluster.tracking.dispatch.clocks.now_ms(),
+                last_entries: last_entries(entries),
+            }),
+        })
+    }
+
+    /// Waits until the store has the `newest` fences of the shards in the meta group, too.
+    fn wait_for_fences(&self, newest: u64) -> io::Result<()> {
+        let begun = Instant::now();
+        while fences_revision(&StateSource(&self.storage.reader(META_GROUP))) < newest {
+            if begun.elapsed() > CATCH_UP_TIMEOUT {
+                return Err(io::Error::other(
+                    "this node lacks entries of the meta group: try again, or ask another node with --api",
+                ));
+            }
+            std::thread::sleep(Duration::from_millis(10));
+        }
+        Ok(())
+    }
+
+    /// Sends the users and the access rules. Returns what the backup does not contain.
+    fn send_files(&self) -> io::Result<Vec<String>> {
+        let mut left_out = vec![LEFT_OUT.to_owned()];
+        let read = |path| std::fs::read_to_string(path).map_err(|error| error.to_string());
+        if let Some(path) = &self.paths.users {
+            // Without comments: a comment could hold a password.
+            let users = read(path).and_then(|text| read_users(&text));
+            match users.and_then(|users| users_to_text(&users)) {
+                Ok(text) => self.send_file(FileContent::Users, &text)?,
+                Err(error) => left_out.push(format!("{}: {error}", path.display())),
+            }
+        }
+        if let Some(path) = &self.paths.acl {
+            match read(path) {
+                Ok(text) => self.send_file(FileContent::Rules, &text)?,
+                Err(error) => left_out.push(format!("{}: {error}", path.display())),
+            }
+        }
+        Ok(left_out)
+    }
+
+    fn send_file(&self, content: FileContent, text: &str) -> io::Result<()> {
+        let mut file = self.frames.begin(content)?;
+        file.write_all(text.as_bytes())?;
+        file.flush()
+    }
+}

@@ -1,0 +1,181 @@
+//! The manifest of a backup: the chunks of each file, in their order. It is written last, so a
+//! backup without one is incomplete and does not count.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, UNIX_EPOCH};
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+
+use crate::cipher::{Cipher, sha256};
+use crate::stream::{BackupOrigin, FileContent, Summary};
+
+/// The name of its file.
+pub(crate) const NAME: &str = "manifest.json";
+/// Version of the structure of a backup.
+const FORMAT: u32 = 2;
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Manifest {
+    pub(crate) format: u32,
+    /// Time of the data, RFC 3339.
+    pub taken_at: String,
+    pub origin: BackupOrigin,
+    /// See `super::stream::Note::End`.
+    pub data_version: u32,
+    pub left_out: Vec<String>,
+    /// Identifies the key, if the data are encrypted.
+    pub key: Option<String>,
+    pub files: Vec<StoredFile>,
+    #[serde(default)]
+    pub summary: Option<Summary>,
+}
+
+/// A file of a backup.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoredFile {
+    pub content: FileContent,
+    pub(crate) chunks: Vec<Chunk>,
+}
+
+/// A part of a file.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Chunk {
+    /// The backup that has added it.
+    pub(crate) of: String,
+    /// See [`Cipher::name`].
+    pub(crate) name: String,
+    pub(crate) bytes: u64,
+}
+
+/// The content of the manifest's file.
+#[derive(Serialize, Deserialize)]
+struct ManifestFile {
+    sha256: String,
+    /// See [`Cipher::signature`].
+    signature: Option<String>,
+    manifest: Box<RawValue>,
+}
+
+impl Manifest {
+    /// An empty one.
+    pub(crate) fn new(taken_at: String, origin: BackupOrigin, cipher: &Cipher) -> Self {
+        Manifest {
+            format: FORMAT,
+            taken_at,
+            origin,
+            data_version: 0,
+            left_out: Vec::new(),
+            key: cipher.key_id().map(str::to_owned),
+            files: Vec::new(),
+            summary: None,
+        }
+    }
+
+    /// Time of the data, epoch seconds.
+    pub fn taken_s(&self) -> Result<u64, String> {
+        let time = humantime::parse_rfc3339(&self.taken_at).ok();
+        let since = time.and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+        let since = since.ok_or_else(|| format!("the time {} is no RFC 3339 time", self.taken_at));
+        Ok(since?.as_secs())
+    }
+
+    /// The backup has all changes from before this time, epoch milliseconds.
+    pub fn begun_ms(&self) -> i64 {
+        let taken_ms = || i64::try_from(self.taken_s().unwrap_or_default() * 1000).unwrap_or(0);
+        let summary = self.summary.as_ref();
+        summary.map_or_else(taken_ms, |summary| summary.begun_ms)
+    }
+
+    /// It has no change from after this time. Earlier releases recorded only the second in which
+    /// the backup began.
+    pub(crate) fn ended_ms(&self) -> i64 {
+        let summary = self.summary.as_ref();
+        summary.map_or_else(|| self.begun_ms() + 1000, |summary| summary.ended_ms)
+    }
+
+    /// The groups whose states it has.
+    pub fn groups(&self) -> BTreeSet<&str> {
+        let groups = self.files.iter().filter_map(|file| match &file.content {
+            FileContent::Group(group) => Some(group.as_str()),
+            FileContent::Users | FileContent::Rules => None,
+        });
+        groups.collect()
+    }
+
+    /// Size of all files.
+    pub fn bytes(&self) -> u64 {
+        self.files.iter().map(StoredFile::bytes).sum()
+    }
+
+    /// All chunks of all files.
+    pub(crate) fn chunks(&self) -> impl Iterator<Item = &Chunk> {
+        self.files.iter().flat_map(|file| &file.chunks)
+    }
+
+    /// Reads the content of the manifest's file. With the key of the backup, the signature is
+    /// checked, too. The error continues the name of the file.
+    pub(crate) fn parse(text: &[u8], cipher: &Cipher) -> Result<Self, String> {
+        let damaged = |error: serde_json::Error| format!("is damaged: {error}");
+        let checked: ManifestFile = serde_json::from_slice(text).map_err(damaged)?;
+        let text = checked.manifest.get();
+        if sha256(text.as_bytes()) != checked.sha256 {
+            return Err("is damaged: its checksum is wrong".to_owned());
+        }
+        let ManifestFormat { format, origin } = serde_json::from_str(text).map_err(damaged)?;
+        if format != FORMAT {
+            return Err(format!(
+                "has the format {format}, but this release reads only {FORMAT}: use the release {}",
+                origin.release
+            ));
+        }
+        let manifest: Manifest = serde_json::from_str(text).map_err(damaged)?;
+        let is_own = manifest.key.is_some() && manifest.key.as_deref() == cipher.key_id();
+        if is_own && cipher.signature(text.as_bytes()) != checked.signature {
+            return Err("was changed without the key of the backup".to_owned());
+        }
+        Ok(manifest)
+    }
+
+    /// The content of the manifest's file.
+    pub(crate) fn to_bytes(&self, cipher: &Cipher) -> Result<Bytes, String> {
+        let text = serde_json::to_string(self).map_err(|error| error.to_string())?;
+        let checked = ManifestFile {
+            sha256: sha256(text.as_bytes()),
+            signature: cipher.signature(text.as_bytes()),
+            manifest: RawValue::from_string(text).map_err(|error| error.to_string())?,
+        };
+        let text = serde_json::to_vec(&checked).map_err(|error| error.to_string())?;
+        Ok(text.into())
+    }
+}
+
+/// Formats epoch milliseconds by RFC 3339.
+pub fn time_text(ms: i64) -> String {
+    /// The end of the year 9999, which is the last one that the format has.
+    const LAST_MS: i64 = 253_402_300_799_999;
+    let since = Duration::from_millis(ms.clamp(0, LAST_MS).unsigned_abs());
+    humantime::format_rfc3339_millis(UNIX_EPOCH + since).to_string()
+}
+
+impl Chunk {
+    /// The name of its object, as in [`super::Archive::stored_chunks`].
+    pub(crate) fn object(&self) -> String {
+        format!("{}/{}", self.of, self.name)
+    }
+}
+
+/// The keys that a manifest of any format has.
+#[derive(Deserialize)]
+struct ManifestFormat {
+    format: u32,
+    origin: BackupOrigin,
+}
+
+impl StoredFile {
+    /// Its size.
+    pub fn bytes(&self) -> u64 {
+        self.chunks.iter().map(|chunk| chunk.bytes).sum()
+    }
+}

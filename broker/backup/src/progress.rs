@@ -1,0 +1,97 @@
+//! How far the shards have come, on this node and on the nodes that store the other shards.
+//!
+//! `replicas ─► **progress** ─► export, copy of the log`.
+
+use std::collections::BTreeMap;
+
+use futures::future::join_all;
+use meridian_core::shards::{Question, Respondent, Shard, Shards};
+use meridian_proto::NodeId;
+use meridian_proto::cluster::v1;
+use meridian_raft::{Storage, last_applied};
+
+/// The shards of a cluster, by the place from which this node reads them.
+#[derive(Default)]
+pub(crate) struct ShardSources {
+    /// The shards with a replica here.
+    pub(crate) own: Vec<String>,
+    pub(crate) others: BTreeMap<NodeId, Vec<String>>,
+    /// The shards of which this node knows no replica.
+    pub(crate) unknown: Vec<String>,
+}
+
+impl ShardSources {
+    pub(crate) fn of(shards: &Shards) -> Self {
+        let mut sources = ShardSources::default();
+        for shard in shards.iter() {
+            let names = match shard.remote.source() {
+                _ if shard.has_replica() => &mut sources.own,
+                Some(source) => sources.others.entry(source).or_default(),
+                None => &mut sources.unknown,
+            };
+            names.push(shard.name.clone());
+        }
+        sources
+    }
+
+    /// The progress that the other nodes report. A node without an answer is left out.
+    pub(crate) async fn progress_of_others(&self, shards: &Shards) -> Vec<v1::ShardsProgress> {
+        let asked = self.others.iter().map(|(node, names)| async move {
+            let query = v1::ReadProgress {
+                shards: names.clone(),
+            };
+            let answer = ask::<Progress>(shards, (*node, names), &query).await;
+            answer.inspect_err(|error| tracing::debug!(error, "Could not ask for the progress"))
+        });
+        join_all(asked).await.into_iter().flatten().collect()
+    }
+}
+
+/// Asks `node` about the shards `names`. After a failure, their other sources are preferred.
+pub(crate) async fn ask<Q: Question>(
+    shards: &Shards,
+    (node, names): (NodeId, &[String]),
+    query: &Q::Query,
+) -> Result<Q::Answer, String> {
+    let asked = || names.iter().filter_map(|name| shards.named(name));
+    let first = asked().next().ok_or("a shard was removed meanwhile")?;
+    let answer = first.ask_node::<Q>(node, query, Respondent::Replica).await;
+    answer.inspect_err(|_| asked().for_each(|shard| shard.remote.avoid(node)))
+}
+
+/// The devices and the newest fences in the replicas of `names`, without their last entries.
+pub(crate) fn contents(shards: &Shards, names: &[String]) -> Result<v1::ShardsProgress, String> {
+    let mut progress = v1::ShardsProgress::default();
+    for name in names {
+        let state = shards.named(name).and_then(Shard::replica);
+        let state = state.ok_or_else(|| format!("the replica of {name} has left the node"))?;
+        progress.devices += state.positions().len() as u64;
+        progress.fences_revision = state.fences().revision.max(progress.fences_revision);
+    }
+    Ok(progress)
+}
+
+/// Asks a node how far its replicas have come.
+pub(crate) struct Progress(pub(crate) Storage);
+
+impl Question for Progress {
+    const NAME: &'static str = "backup-progress";
+    type Query = v1::ReadProgress;
+    type Answer = v1::ShardsProgress;
+
+    async fn answer(
+        &self,
+        shards: &Shards,
+        _shard: &Shard,
+        query: v1::ReadProgress,
+    ) -> Result<v1::ShardsProgress, String> {
+        let (storage, names) = (self.0.clone(), query.shards.clone());
+        let read = tokio::task::spawn_blocking(move || last_applied(&storage, &names)).await;
+        let read = read.map_err(std::io::Error::other).flatten();
+        let last_entries = read.map_err(|error| error.to_string())?;
+        Ok(v1::ShardsProgress {
+            last_entries: last_entries.ok_or("a replica has no complete state")?,
+            ..contents(shards, &query.shards)?
+        })
+    }
+}

@@ -1,0 +1,173 @@
+//! The facts about backups that the meta group keeps, so that each node can continue the work of
+//! another one.
+
+use std::collections::BTreeMap;
+
+use meridian_node::node::Node;
+use meridian_shard::facts;
+use meridian_shard::log::MetaEntry;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::stream::Ancestry;
+
+/// By group: the first entry that the copy of the log lacks. It lacks all entries of other groups.
+pub(crate) type Uncopied = BTreeMap<String, u64>;
+
+/// The last scheduled backup.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LastBackup {
+    pub(crate) cluster_id: String,
+    pub name: String,
+    /// Identifies its key, if it is encrypted.
+    pub(crate) key: Option<String>,
+    /// When the schedule last read a whole backup, epoch seconds.
+    pub verified_s: Option<u64>,
+    /// Whether that has found damage in this one.
+    pub(crate) is_damaged: bool,
+    pub(crate) series: Series,
+}
+
+/// Backups in one folder with one key, between which the copy of the log has no gap.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Series {
+    /// The name of the first one.
+    pub(crate) first: String,
+    /// The entries that follow it.
+    pub(crate) begins: Uncopied,
+}
+
+/// The copy of the log, as one node knows it.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct LogCopyProgress {
+    /// [`Series::first`]
+    pub(crate) series: String,
+    pub(crate) uncopied: Uncopied,
+    /// Whether entries were purged that the copy lacks.
+    pub(crate) has_gap: bool,
+}
+
+/// The identity of a node's cluster in backups; empty until a new cluster has agreed on one. A node
+/// without a cluster has that of its data directory.
+pub(crate) fn identity(node: &Node) -> String {
+    let id = node.cluster.groups.cluster_id();
+    if !id.is_empty() || node.cluster.member.is_some() {
+        return id;
+    }
+    match node
+        .cluster
+        .groups
+        .backend
+        .storage()
+        .map(|of| of.identify(node.id))
+    {
+        Some(Ok(incarnation)) => format!("{incarnation:032x}"),
+        Some(Err(error)) => {
+            tracing::warn!(%error, "Could not read the identity of the data directory");
+            id
+        }
+        None => id,
+    }
+}
+
+/// The clusters that this node's cluster has taken the place of.
+pub(crate) fn ancestry(node: &Node) -> Ancestry {
+    let mut ancestry: Ancestry = read(node, facts::BACKUP_ANCESTRY).unwrap_or_default();
+    let last = read::<LastBackup>(node, facts::SCHEDULED_BACKUP);
+    (ancestry.predecessors).extend(last.map(|last| last.cluster_id));
+    match node
+        .cluster
+        .groups
+        .backend
+        .storage()
+        .map(|of| of.predecessors())
+    {
+        Some(Ok(ids)) => (ancestry.predecessors).extend(ids.iter().map(ToString::to_string)),
+        Some(Err(error)) => tracing::warn!(%error, "Could not read the earlier clusters"),
+        None => {}
+    }
+    ancestry.predecessors.remove(&identity(node));
+    ancestry
+}
+
+/// The entry that tells a restored cluster its ancestry.
+pub fn ancestry_entry(ancestry: &Ancestry) -> MetaEntry {
+    facts::put_json(facts::BACKUP_ANCESTRY, ancestry)
+}
+
+/// The time of the data in the last complete backup, epoch seconds.
+pub fn last_s(node: &Node) -> Option<u64> {
+    let meta = node.cluster.meta.lock();
+    meta.facts().numbers(facts::BACKUP).first().copied()
+}
+
+/// Tells the cluster that a backup with the data of `taken_s` is complete.
+pub async fn note(node: &Node, taken_s: u64) -> Result<(), String> {
+    if last_s(node) < Some(taken_s) {
+        change(node, facts::put_numbers(facts::BACKUP, &[taken_s])).await?;
+    }
+    Ok(())
+}
+
+impl LastBackup {
+    /// That of this node's cluster. One from before a restoration or recovery does not count: the
+    /// log has taken another course since.
+    pub fn read(node: &Node) -> Option<Self> {
+        let last: Self = read(node, facts::SCHEDULED_BACKUP)?;
+        (last.cluster_id == identity(node)).then_some(last)
+    }
+
+    pub async fn note(&self, node: &Node) -> Result<(), String> {
+        change(node, facts::put_json(facts::SCHEDULED_BACKUP, self)).await
+    }
+}
+
+impl Series {
+    /// The progress of all nodes together.
+    pub(crate) fn progress(&self, node: &Node) -> LogCopyProgress {
+        let mut all = LogCopyProgress {
+            series: self.first.clone(),
+            uncopied: self.begins.clone(),
+            has_gap: false,
+        };
+        let meta = node.cluster.meta.lock();
+        let noted = meta
+            .facts()
+            .json_below::<LogCopyProgress>(facts::COPIED_LOG);
+        for of_node in noted.iter().filter(|of_node| of_node.series == self.first) {
+            all.has_gap |= of_node.has_gap;
+            all.advance(&of_node.uncopied);
+        }
+        all
+    }
+}
+
+impl LogCopyProgress {
+    /// Adds the knowledge that the copy has all entries before `uncopied`.
+    pub(crate) fn advance(&mut self, uncopied: &Uncopied) {
+        for (group, first) in uncopied {
+            let known = self.uncopied.entry(group.clone()).or_default();
+            *known = (*first).max(*known);
+        }
+    }
+
+    /// The first entry of `group` that the copy lacks.
+    pub(crate) fn first_uncopied(&self, group: &str) -> u64 {
+        self.uncopied.get(group).copied().unwrap_or_default()
+    }
+
+    pub(crate) async fn note(&self, node: &Node) -> Result<(), String> {
+        let name = facts::key(facts::COPIED_LOG, node.id.0);
+        change(node, facts::put_json(&name, self)).await
+    }
+}
+
+/// A record that this release cannot read counts as missing: the next backup replaces it.
+fn read<T: DeserializeOwned>(node: &Node, key: &str) -> Option<T> {
+    node.cluster.meta.lock().facts().json(key)
+}
+
+async fn change(node: &Node, entry: MetaEntry) -> Result<(), String> {
+    let changed = node.cluster.meta.change(entry).await;
+    changed.map(drop).map_err(|error| error.to_string())
+}

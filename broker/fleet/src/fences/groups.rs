@@ -1,0 +1,368 @@
+//! Keeps the members of groups in the fences that have `vehicle_groups`.
+//!
+//! `vehicles, fence ─► **members** ─► stored fence ─► shards`. When a vehicle joins or leaves a
+//! group, each fence of that group gets a new revision, like after any other change.
+
+use std::borrow::Cow;
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use meridian_auth::{ClusterAccounts, Tenant};
+use meridian_base::request_error::{RequestError, RequestErrorKind};
+use meridian_base::runtime;
+use meridian_core::shards::CommandRefusal;
+use meridian_geo_engine::{Fence, GROUP_MEMBERS, GroupMembers, JsonMembers};
+use meridian_node::catch_up::{NoMetaLeader, catch_up};
+use meridian_node::node::Node;
+use meridian_raft::long_work;
+use meridian_shard::vehicles::Vehicles;
+use meridian_shard::{FenceStore, MemoryStore, log};
+use prost::Message as _;
+use serde_json::json;
+
+use super::limits::{FenceLimitError, check_limits, check_size};
+use super::owners::{self, has_device, owner};
+
+const PROPERTY: &str = "vehicle_groups";
+/// Warnings of one answer.
+const WARNINGS_MAX: usize = 20;
+/// How often an update is tried while other changes of the fences come first.
+const ATTEMPTS_MAX: u32 = 20;
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+/// How often the leader of the meta group looks for fences that a request has left outdated.
+const REPAIR_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Why fences did not get the members of their groups.
+#[derive(Debug, thiserror::Error)]
+pub enum GroupMembersError {
+    #[error(transparent)]
+    Limit(#[from] FenceLimitError),
+    #[error(transparent)]
+    NoLeader(#[from] NoMetaLeader),
+    #[error(transparent)]
+    Refused(#[from] CommandRefusal),
+    #[error("other changes of the fences came first each time")]
+    Overtaken,
+}
+
+impl RequestError for GroupMembersError {
+    fn kind(&self) -> RequestErrorKind {
+        match self {
+            Self::Limit(limit) => limit.kind(),
+            Self::NoLeader(_) | Self::Refused(_) | Self::Overtaken => RequestErrorKind::Unavailable,
+        }
+    }
+
+    fn field(&self) -> Option<&str> {
+        match self {
+            Self::Limit(limit) => limit.field(),
+            _ => None,
+        }
+    }
+}
+
+/// The keys of the devices, by group.
+struct DevicesByGroup<'a>(HashMap<&'a str, Vec<&'a str>>);
+
+impl<'a> DevicesByGroup<'a> {
+    fn new(vehicles: &'a Vehicles) -> Self {
+        let mut by_group: HashMap<&str, Vec<&str>> = HashMap::new();
+        for (key, vehicle) in vehicles.after("") {
+            if let Some(group) = &vehicle.group {
+                by_group.entry(group).or_default().push(key);
+            }
+        }
+        DevicesByGroup(by_group)
+    }
+
+    /// The keys in a group, for a fence of `tenant`. Other tenants may have a group of this name.
+    fn keys(&self, group: &str, tenant: Option<&Tenant>) -> Vec<&'a str> {
+        let mut keys = self.0.get(group).cloned().unwrap_or_default();
+        keys.retain(|key| tenant.is_none_or(|tenant| has_device(tenant, key)));
+        keys
+    }
+
+    fn members(&self, groups: Vec<String>, tenant: Option<&Tenant>) -> GroupMembers {
+        let keys = groups.iter().flat_map(|group| self.keys(group, tenant));
+        let mut devices: Vec<String> = keys.map(str::to_owned).collect();
+        devices.sort_unstable();
+        devices.dedup();
+        GroupMembers { groups, devices }
+    }
+}
+
+/// A Feature with these members, or without any.
+fn with_members<'a>(feature_json: &'a str, members: Option<&GroupMembers>) -> Cow<'a, str> {
+    let Ok(mut feature) = JsonMembers::read(feature_json) else {
+        return Cow::Borrowed(feature_json);
+    };
+    match members {
+        Some(members) => feature.set(GROUP_MEMBERS, json!(members).to_string()),
+        None if feature.get(GROUP_MEMBERS).is_some() => feature.remove(GROUP_MEMBERS),
+        None => return Cow::Borrowed(feature_json),
+    }
+    Cow::Owned(feature.to_string())
+}
+
+/// The groups that a valid Feature names; `None` if its property is no array of strings.
+fn groups_of(record: &log::FenceRecord) -> Option<Vec<String>> {
+    let feature = JsonMembers::read(&record.feature_json).ok();
+    let properties = feature.as_ref().and_then(|one| one.get("properties"));
+    let properties = properties.and_then(|text| JsonMembers::read(text).ok());
+    let groups = properties.as_ref().and_then(|all| all.get(PROPERTY));
+    let groups: Option<Vec<String>> = serde_json::from_str(groups.unwrap_or("null")).ok()?;
+    let mut groups = groups.unwrap_or_default();
+    groups.sort_unstable();
+    groups.dedup();
+    Some(groups)
+}
+
+/// Writes the members of their groups into the fences of a request. Returns warnings of groups
+/// without vehicles, and of values without effect. `author`: the tenant of the caller.
+pub async fn add_members(
+    node: &Node,
+    author: Option<&Tenant>,
+    wanted: &mut log::PutFences,
+) -> Result<Vec<String>, GroupMembersError> {
+    let (mut of_groups, mut warnings) = (Vec::new(), BTreeSet::new());
+    let bytes = wanted.encoded_len();
+    long_work(bytes, || {
+        for record in &mut wanted.upserts {
+            let text = &record.feature_json;
+            if !text.contains(PROPERTY) && !text.contains(GROUP_MEMBERS) {
+                continue;
+            }
+            record.feature_json = with_members(text, None).into_owned();
+            match groups_of(record) {
+                Some(groups) if groups.is_empty() => {}
+                Some(groups) => of_groups.push((record, groups)),
+                // Earlier releases kept any value under this name.
+                None => _ = warnings.insert(format!(
+                    "fence {:?}: {PROPERTY} is kept without effect, because it is no array of strings",
+                    record.id
+                )),
+            }
+        }
+    });
+    if !of_groups.is_empty() {
+        catch_up(node).await?;
+        let vehicles = node.cluster.meta.lock().vehicles().clone();
+        let accounts = node.broker.auth.cluster();
+        long_work(usize::MAX, || {
+            let (by_group, mut bytes) = (DevicesByGroup::new(&vehicles), 0);
+            for (record, groups) in of_groups {
+                let parse = || Fence::from_record(&record.feature_json, 0, record.extended).ok();
+                let fence = accounts.has_tenants().then(parse).flatten();
+                let owner = fence.and_then(|fence| owner(accounts, &fence));
+                // The change is not checked yet, and a trial never is.
+                let tenant = author.or(owner.as_deref());
+                let empty = (groups.iter()).filter(|one| by_group.keys(one, tenant).is_empty());
+                warnings.extend(empty.map(|one| format!("no vehicle is in the group {one:?}")));
+                let members = by_group.members(groups, tenant);
+                record.feature_json =
+                    with_members(&record.feature_json, Some(&members)).into_owned();
+                bytes += record.feature_json.len();
+                check_size(bytes, accounts)?;
+            }
+            Ok::<_, FenceLimitError>(())
+        })?;
+    }
+    Ok(warnings.into_iter().take(WARNINGS_MAX).collect())
+}
+
+/// Refuses a change of the vehicles after which the fences of groups would be too large.
+pub(crate) fn check_room(
+    node: &Node,
+    changes: &log::ChangeVehicles,
+) -> Result<(), FenceLimitError> {
+    let (fences, mut vehicles) = {
+        let meta = node.cluster.meta.lock();
+        (meta.fences().clone(), meta.vehicles().clone())
+    };
+    if fences.iter().all(|fence| fence.group_members().is_none()) {
+        return Ok(());
+    }
+    long_work(usize::MAX, || {
+        vehicles.apply(changes, &mut MemoryStore::default());
+        let accounts = node.broker.auth.cluster();
+        let mut by_owner: HashMap<Arc<str>, (Arc<Tenant>, log::PutFences)> = HashMap::new();
+        for record in outdated(&fences, &vehicles, accounts)?
+            .unwrap_or_default()
+            .upserts
+        {
+            let found = fences.get(&record.id);
+            if let Some(tenant) = found.and_then(|(_, fence)| owner(accounts, fence)) {
+                let entry = by_owner.entry(Arc::clone(&tenant.name));
+                let (_, change) = entry.or_insert((tenant, log::PutFences::default()));
+                change.upserts.push(record);
+            }
+        }
+        let mut changes = by_owner.values();
+        changes.try_for_each(|(tenant, change)| check_limits(&fences, change, tenant))
+    })
+}
+
+/// The change that gives each fence the present members of its groups; `None` if all have them.
+fn outdated(
+    fences: &FenceStore,
+    vehicles: &Vehicles,
+    accounts: &ClusterAccounts,
+) -> Result<Option<log::PutFences>, FenceLimitError> {
+    let all = fences.records().zip(fences.iter());
+    let mut of_groups = all
+        .filter_map(|(record, fence)| Some((record, fence, fence.group_members()?)))
+        .peekable();
+    if of_groups.peek().is_none() {
+        return Ok(None);
+    }
+    let by_group = DevicesByGroup::new(vehicles);
+    let (mut upserts, mut bytes) = (Vec::new(), fences.bytes());
+    for (record, fence, stored) in of_groups {
+        let present = by_group.members(stored.groups.clone(), owner(accounts, fence).as_deref());
+        if present != *stored {
+            let feature_json = with_members(&record.feature_json, Some(&present)).into_owned();
+            bytes = bytes + feature_json.len() - record.feature_json.len();
+            if feature_json.len() > record.feature_json.len() {
+                check_size(bytes, accounts)?;
+            }
+            upserts.push(log::FenceRecord {
+                id: record.id.clone(),
+                feature_json,
+                rev: 0,
+                extended: record.extended,
+            });
+        }
+    }
+    Ok((!upserts.is_empty()).then(|| log::PutFences {
+        upserts,
+        // Without effect if the fences change before.
+        revision: fences.revision + 1,
+        ..Default::default()
+    }))
+}
+
+/// Gives each fence the present members of its groups. Returns when all shards have them.
+pub(crate) async fn update(node: &Node) -> Result<(), GroupMembersError> {
+    for _ in 0..ATTEMPTS_MAX {
+        let (fences, vehicles) = {
+            let meta = node.cluster.meta.lock();
+            (meta.fences().clone(), meta.vehicles().clone())
+        };
+        let accounts = Arc::clone(node.broker.auth.cluster());
+        let change = runtime::blocking(move || outdated(&fences, &vehicles, &accounts)).await;
+        let Some(change) = change? else {
+            return Ok(());
+        };
+        let changed = node.cluster.groups.change_fences(change).await;
+        if changed?.is_some() {
+            return Ok(());
+        }
+        runtime::sleep(RETRY_DELAY).await;
+    }
+    Err(GroupMembersError::Overtaken)
+}
+
+/// Gives each fence for all regions of a tenant the present ones. If this fails, the next call
+/// finds the same fences.
+async fn update_regions(node: &Node) {
+    let accounts = Arc::clone(node.broker.auth.cluster());
+    if !accounts.has_tenants() || !accounts.is_current() {
+        return;
+    }
+    let fences = node.cluster.meta.lock().fences().clone();
+    let change = runtime::blocking(move || owners::outdated(&accounts, &fences)).await;
+    if let Some(change) = change
+        && let Err(error) = node.cluster.groups.change_fences(change).await
+    {
+        tracing::warn!(%error, "Could not update the regions in the fences of tenants");
+    }
+}
+
+/// Updates the fences while this node leads the meta group. A node may fail between a change of
+/// the vehicles and that of the fences, and two requests may overtake each other.
+pub(crate) async fn keep_updated(node: Arc<Node>) {
+    let revisions = || {
+        let meta = node.cluster.meta.lock();
+        (meta.fences().revision, meta.vehicles().revision())
+    };
+    let (mut checked, mut warned) = (None, None);
+    loop {
+        let before = revisions();
+        runtime::sleep(REPAIR_INTERVAL).await;
+        if !node.cluster.meta.group().is_leader() {
+            continue;
+        }
+        update_regions(&node).await;
+        // A change that was just made is still in the hands of its request.
+        let is_due = checked != Some(before) && revisions().1 == before.1;
+        if !is_due {
+            continue;
+        }
+        match update(&node).await {
+            Ok(()) => checked = Some(before),
+            Err(error) if warned.replace(before) != Some(before) => {
+                tracing::warn!(%error, "Could not update the members of groups in fences");
+            }
+            // It is in the log already.
+            Err(_) => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use meridian_shard::MetaState;
+    use meridian_shard::vehicles::{Vehicle, change};
+
+    use super::*;
+
+    #[test]
+    fn a_fence_follows_its_group_and_changes_only_in_its_members() {
+        let (mut meta, mut store) = (MetaState::default(), MemoryStore::default());
+        let feature = json!({
+            "type": "Feature", "id": "yard", "properties": { "radius_m": 5, PROPERTY: ["North"] },
+            "geometry": { "type": "Point", "coordinates": [25, 60] },
+        });
+        let nobody = DevicesByGroup(HashMap::new()).members(vec!["North".to_owned()], None);
+        let accounts = ClusterAccounts::default();
+        let record = log::FenceRecord {
+            id: "yard".to_owned(),
+            feature_json: with_members(&feature.to_string(), Some(&nobody)).into_owned(),
+            ..Default::default()
+        };
+        let put = |put_fences| log::MetaEntry {
+            put_fences,
+            ..Default::default()
+        };
+        let first = log::PutFences {
+            upserts: vec![record],
+            ..Default::default()
+        };
+        meta.apply(&put(Some(first)), &mut store);
+        for (group, is_member) in [("North", true), ("South", false)] {
+            let vehicle = Vehicle {
+                group: Some(group.to_owned()),
+                ..Vehicle::default()
+            };
+            let changes = vec![change("van".to_owned(), Some(&vehicle))];
+            let entry = log::MetaEntry {
+                change_vehicles: Some(log::ChangeVehicles { changes }),
+                ..Default::default()
+            };
+            meta.apply(&entry, &mut store);
+            let update = outdated(meta.fences(), meta.vehicles(), &accounts).unwrap();
+            meta.apply(&put(update), &mut store);
+            assert_eq!(
+                outdated(meta.fences(), meta.vehicles(), &accounts).unwrap(),
+                None
+            );
+            let (record, fence) = meta.fences().get("yard").unwrap();
+            assert_eq!(fence.concerns("hel", "van"), is_member);
+            assert_eq!(
+                with_members(&record.feature_json, None),
+                feature.to_string()
+            );
+        }
+    }
+}

@@ -1,0 +1,134 @@
+//! The limits of the number and the size of fences: for each tenant, and for the cluster.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use meridian_auth::{ClusterAccounts, Tenant};
+use meridian_base::request_error::{RequestError, RequestErrorKind};
+use meridian_shard::{FenceStore, log};
+
+use super::owners::belongs_to;
+
+/// Largest size of all fences, bytes. A new shard gets them as one log entry, and nodes send each
+/// other at most 64 MiB in one message. The difference is for changes at the same time.
+const ALL_BYTES_MAX: usize = 60 << 20;
+/// Largest size of the fences of one tenant, bytes, so that no tenant takes the room of all.
+const TENANT_BYTES_MAX: usize = 8 << 20;
+
+/// The limit that a change of the fences would exceed.
+#[derive(Debug, thiserror::Error)]
+pub enum FenceLimitError {
+    #[error(
+        "the tenant {tenant} would have {count} fences, and its limit is {limit}: remove fences, \
+         or ask the operator of the cluster for a higher limit"
+    )]
+    TenantCount {
+        tenant: Arc<str>,
+        count: usize,
+        limit: u32,
+    },
+    #[error(
+        "the fences of the tenant {tenant} would have {bytes} bytes, and the limit is \
+         {TENANT_BYTES_MAX}: remove fences, or draw them with fewer positions"
+    )]
+    TenantSize { tenant: Arc<str>, bytes: usize },
+    #[error(
+        "all fences together would have {} bytes, and the limit is {ALL_BYTES_MAX}: remove fences, \
+         or draw them with fewer positions",
+        bytes.map_or_else(|| "too many".to_owned(), |bytes| bytes.to_string())
+    )]
+    ClusterSize { bytes: Option<usize> },
+}
+
+impl RequestError for FenceLimitError {
+    fn kind(&self) -> RequestErrorKind {
+        match self {
+            Self::TenantCount { .. } => RequestErrorKind::Conflict,
+            Self::TenantSize { .. } | Self::ClusterSize { .. } => RequestErrorKind::TooLarge,
+        }
+    }
+
+    fn field(&self) -> Option<&str> {
+        (self.kind() == RequestErrorKind::TooLarge).then_some("/")
+    }
+}
+
+/// Refuses a change of a tenant after which it has too many fences, or too large ones. A tenant
+/// that is above a limit can still make changes that add nothing.
+pub fn check_limits(
+    fences: &FenceStore,
+    change: &log::PutFences,
+    tenant: &Tenant,
+) -> Result<(), FenceLimitError> {
+    fn size(record: &log::FenceRecord) -> (&str, usize) {
+        (&record.id, record.feature_json.len())
+    }
+    let all = fences.records().zip(fences.iter());
+    let own = all.filter(|(_, fence)| belongs_to(fence, tenant));
+    let mut sizes: BTreeMap<&str, usize> = own.map(|(record, _)| size(record)).collect();
+    let (former_count, former_bytes) = (sizes.len(), sizes.values().sum::<usize>());
+    for id in &change.removes {
+        sizes.remove(id.as_str());
+    }
+    sizes.extend(change.upserts.iter().map(size));
+    let (name, count, bytes) = (&tenant.name, sizes.len(), sizes.values().sum::<usize>());
+    if let Some(limit) = tenant.limits.fences
+        && count > former_count.max(limit as usize)
+    {
+        return Err(FenceLimitError::TenantCount {
+            tenant: Arc::clone(name),
+            count,
+            limit,
+        });
+    }
+    if bytes > former_bytes.max(TENANT_BYTES_MAX) {
+        return Err(FenceLimitError::TenantSize {
+            tenant: Arc::clone(name),
+            bytes,
+        });
+    }
+    Ok(())
+}
+
+/// Refuses a change that makes the fences too large. Fences can always be removed.
+pub fn check_change_size(
+    fences: &FenceStore,
+    change: &log::PutFences,
+    accounts: &ClusterAccounts,
+) -> Result<(), FenceLimitError> {
+    match change.upserts.is_empty() {
+        true => Ok(()),
+        false => check_size(fences.bytes_after(change), accounts),
+    }
+}
+
+/// Refuses this size of all fences if it is too large.
+pub(super) fn check_size(bytes: usize, accounts: &ClusterAccounts) -> Result<(), FenceLimitError> {
+    if bytes <= ALL_BYTES_MAX {
+        return Ok(());
+    }
+    // The number would tell a tenant the size of the fences of the others.
+    let bytes = (!accounts.has_tenants()).then_some(bytes);
+    Err(FenceLimitError::ClusterSize { bytes })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn fences_that_no_node_could_send_together_are_refused() {
+        let large = log::FenceRecord {
+            feature_json: "x".repeat(ALL_BYTES_MAX),
+            ..Default::default()
+        };
+        let change = log::PutFences {
+            upserts: vec![large],
+            ..Default::default()
+        };
+        let (fences, accounts) = (FenceStore::default(), ClusterAccounts::default());
+        let refused = check_change_size(&fences, &change, &accounts).unwrap_err();
+        assert_eq!(refused.kind(), RequestErrorKind::TooLarge);
+        assert!(check_change_size(&fences, &log::PutFences::default(), &accounts).is_ok());
+    }
+}

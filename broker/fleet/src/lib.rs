@@ -1,0 +1,22 @@
+//! The application for fleets, with one module for each feature.
+//!
+//! `API ─► **fleet** ─► meta group, queries`. The records of all features are in the meta group. A
+//! feature with background work has a function `start`. Nothing here serves HTTP.
+
+// Most public fields have a name and a type that say all, and the comment of a field of a schema
+// becomes a part of the OpenAPI document.
+#![allow(missing_docs)]
+
+pub mod acknowledgements;
+mod alert_log;
+pub mod commands;
+pub mod displacement;
+pub mod fences;
+pub mod jobs;
+pub mod links;
+pub mod notifications;
+pub mod places;
+pub mod push;
+pub mod reports;
+pub mod saved;
+pub mod vehicles;

@@ -1,0 +1,92 @@
+//! The vehicles that a rule or a report is about.
+
+use meridian_geo_engine::glob_matches;
+use meridian_shard::MetaState;
+
+/// A device with the name, the plate and the group by which people know it.
+#[derive(Debug, Clone, Default)]
+pub struct KnownVehicle {
+    pub region: String,
+    pub device: String,
+    pub name: Option<String>,
+    pub plate: Option<String>,
+    pub group: Option<String>,
+}
+
+/// Looks up a device. Rules and reports get names and groups only from here.
+pub(crate) fn known_vehicle(meta: &MetaState, region: &str, device: &str) -> KnownVehicle {
+    let described = meta.vehicles().of(region, device).unwrap_or_default();
+    KnownVehicle {
+        region: region.to_owned(),
+        device: device.to_owned(),
+        name: described.name.clone(),
+        plate: described.plate.clone(),
+        group: described.group.clone(),
+    }
+}
+
+/// Selects vehicles. An empty list sets no condition.
+pub struct VehicleChoice<'a> {
+    /// Patterns of an id, of `region/id` or of a name, regardless of case.
+    pub devices: &'a [String],
+    pub groups: &'a [String],
+    pub regions: &'a [String],
+}
+
+impl VehicleChoice<'_> {
+    /// Whether the vehicle meets all conditions.
+    pub fn has(&self, vehicle: &KnownVehicle) -> bool {
+        let is_named = |pattern: &String| {
+            let pattern = pattern.to_lowercase();
+            let matches = |name: &str| glob_matches(&pattern, &name.to_lowercase());
+            let with_region = || format!("{}/{}", vehicle.region, vehicle.device);
+            matches(&vehicle.device)
+                || vehicle.name.as_deref().is_some_and(matches)
+                || (pattern.contains('/') && matches(&with_region()))
+        };
+        is_allowed(self.regions, Some(&vehicle.region))
+            && is_allowed(self.groups, vehicle.group.as_ref())
+            && (self.devices.is_empty() || self.devices.iter().any(is_named))
+    }
+}
+
+/// Whether a list is empty or has the value.
+pub(super) fn is_allowed(list: &[String], value: Option<&String>) -> bool {
+    list.is_empty() || value.is_some_and(|value| list.contains(value))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_vehicle_must_meet_each_list_that_is_not_empty() {
+        let vehicle = KnownVehicle {
+            region: "hel".to_owned(),
+            device: "3520".to_owned(),
+            name: Some("Truck 7".to_owned()),
+            plate: None,
+            group: Some("North".to_owned()),
+        };
+        for (lists, expected) in [
+            (["", "", ""], true),
+            (["van*,35??", "", ""], true),
+            (["truck*", "South,North", "hel"], true),
+            (["hel/3520", "", ""], true),
+            (["h*", "", ""], false),
+            (["truck*", "South", ""], false),
+            (["", "", "oulu"], false),
+        ] {
+            let [devices, groups, regions] = &lists.map(|list| {
+                let names = list.split_terminator(',');
+                names.map(str::to_owned).collect::<Vec<_>>()
+            });
+            let choice = VehicleChoice {
+                devices,
+                groups,
+                regions,
+            };
+            assert_eq!(choice.has(&vehicle), expected, "{lists:?}");
+        }
+    }
+}

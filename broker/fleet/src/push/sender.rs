@@ -1,0 +1,123 @@
+//! Sends the messages of the sink, each in a task of its own, until its service has taken it.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use meridian_base::log_pace::LogPace;
+use meridian_node::node::Node;
+use meridian_sinks::CursorStore;
+use parking_lot::Mutex;
+
+use super::PushOptions;
+use super::messages::PushMessage;
+use super::progress::PushProgress;
+use super::services::{PushResponse, Services};
+use super::subscription::{remove, subscriptions};
+
+/// First pause before a message is sent again, if the service asks for none. It doubles each time.
+const RETRY_DELAY_MIN: Duration = Duration::from_secs(1);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(5 * 60);
+/// Problems that are logged each second.
+const LOGGED_PER_S: u32 = 1;
+
+/// See the module.
+pub(super) struct PushSender {
+    node: Arc<Node>,
+    services: Arc<Services>,
+    pub(super) progress: PushProgress,
+    /// The last problem of a service, until it accepts a message.
+    problem: Mutex<Option<String>>,
+    log: LogPace,
+}
+
+impl PushSender {
+    pub(super) fn new(
+        options: Arc<PushOptions>,
+        node: Arc<Node>,
+        cursors: Arc<dyn CursorStore>,
+    ) -> Self {
+        PushSender {
+            node,
+            services: Arc::new(Services::new(options)),
+            progress: PushProgress::new(cursors),
+            problem: Mutex::default(),
+            log: LogPace::new(LOGGED_PER_S),
+        }
+    }
+
+    /// The last problem of a push service, for the operator.
+    pub(super) fn problem(&self) -> Option<String> {
+        self.problem.lock().clone()
+    }
+
+    /// Sends a message of this batch. Tries again as long as the service wants that and the message
+    /// is worth it.
+    pub(super) async fn deliver(self: Arc<Self>, message: PushMessage, batch: usize) {
+        let mut pause = RETRY_DELAY_MIN;
+        let mut answer = self.send(&message).await;
+        self.progress.tried(batch);
+        let result = loop {
+            match answer {
+                PushResponse::Sent => {
+                    *self.problem.lock() = None;
+                    break "sent";
+                }
+                PushResponse::Gone => {
+                    self.forget(&message).await;
+                    break "gone";
+                }
+                PushResponse::Refused(reason) => {
+                    self.log_failure(reason);
+                    break "refused";
+                }
+                PushResponse::Later(reason, wanted) => {
+                    self.log_failure(reason);
+                    let wait = pause.max(wanted);
+                    if Instant::now() + wait >= message.until {
+                        break "expired";
+                    }
+                    tokio::time::sleep(wait).await;
+                    pause = (2 * pause).min(RETRY_DELAY_MAX);
+                    if !self.is_subscribed(&message) {
+                        break "gone";
+                    }
+                    answer = self.send(&message).await;
+                }
+            }
+        };
+        count(result);
+    }
+
+    async fn send(&self, message: &PushMessage) -> PushResponse {
+        let left = message.until.saturating_duration_since(Instant::now());
+        let sent = self.services.send(&message.browser, &message.text, left);
+        sent.await
+    }
+
+    /// The user may have switched notifications off since.
+    fn is_subscribed(&self, message: &PushMessage) -> bool {
+        let known = subscriptions(&self.node.cluster.meta.lock());
+        let mut known = known.iter();
+        known.any(|known| known.endpoint == message.browser.endpoint)
+    }
+
+    async fn forget(&self, message: &PushMessage) {
+        if let Err(error) = remove(&self.node.cluster.meta, &message.browser).await {
+            // The answer to the next message is the same.
+            tracing::debug!(%error, "Could not remove the subscription of a browser yet");
+        }
+    }
+
+    /// Tells the operator. Problems of one service concern many messages, so few are logged.
+    fn log_failure(&self, reason: String) {
+        if let Some(left_out) = self.log.take() {
+            tracing::warn!(error = ?reason, left_out, "A push service has not accepted a message");
+        }
+        *self.problem.lock() = Some(reason);
+    }
+}
+
+/// Counts a message by its result.
+pub(super) fn count(result: &'static str) {
+    metrics::counter!("meridian_push_messages_total", "result" => result).increment(1);
+}

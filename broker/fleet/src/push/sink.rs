@@ -1,0 +1,145 @@
+//! The sink `push`: gives the alerts of the event log to the browsers that want them.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use meridian_base::clock::wall_ms;
+use meridian_node::node::Node;
+use meridian_sinks::{
+    Confirmed, CursorStore, Cursors, DestinationScope, Event, EventRecord, Sink, SinkError,
+};
+use tokio::sync::{Semaphore, watch};
+use tokio::task::JoinSet;
+
+use super::PushOptions;
+use super::messages::{BrowserFilter, PushMessage, Raised};
+use super::sender::{PushSender, count};
+use super::subscription::subscriptions;
+use crate::alert_log;
+use crate::places::PlaceFences;
+
+/// How long an alert is worth a message.
+const ALERT_LIFETIME: Duration = Duration::from_secs(60 * 60);
+/// Messages that are sent or wait for a push service. Further ones are dropped.
+const MESSAGES_MAX: usize = 10_000;
+
+/// See the module.
+pub struct PushSink {
+    node: Arc<Node>,
+    sender: Arc<PushSender>,
+    cursors: Arc<dyn CursorStore>,
+    /// By shard, the offset after the last alert that this node has taken. The stored cursors are
+    /// behind it while messages are under way.
+    taken: Cursors,
+    browsers: Vec<BrowserFilter>,
+    /// Follows the meta group, which has the subscriptions.
+    changed: watch::Receiver<u64>,
+    /// The messages under way. They end with the sink.
+    tasks: JoinSet<()>,
+    room: Arc<Semaphore>,
+}
+
+impl PushSink {
+    /// Creates the sink for the browsers that `node` knows. It continues from `cursors`.
+    pub fn new(options: Arc<PushOptions>, node: Arc<Node>, cursors: Arc<dyn CursorStore>) -> Self {
+        let mut changed = node.cluster.meta.changed();
+        // So that the first batch reads the subscriptions.
+        changed.mark_changed();
+        PushSink {
+            sender: Arc::new(PushSender::new(
+                options,
+                Arc::clone(&node),
+                Arc::clone(&cursors),
+            )),
+            node,
+            cursors,
+            taken: Cursors::new(),
+            browsers: Vec::new(),
+            changed,
+            tasks: JoinSet::new(),
+            room: Arc::new(Semaphore::new(MESSAGES_MAX)),
+        }
+    }
+
+    /// Reads the subscriptions again if they may have changed.
+    fn know_browsers(&mut self) {
+        // The sending end lives as long as the node.
+        if self.changed.has_changed().unwrap_or(true) {
+            self.changed.mark_unchanged();
+            let mut known = subscriptions(&self.node.cluster.meta.lock());
+            known.retain(|browser| !browser.only_rules);
+            self.browsers = known.into_iter().map(BrowserFilter::new).collect();
+        }
+    }
+
+    /// The messages for the alerts of a batch.
+    fn messages(&self, batch: &[EventRecord]) -> Vec<PushMessage> {
+        let now = Instant::now();
+        let places = PlaceFences::new(self.node.cluster.meta.lock().fences().clone());
+        let raised = |record: &EventRecord| {
+            if matches!(&record.event, Event::Alert(alert) if places.is_visit(alert)) {
+                return None;
+            }
+            let left = ALERT_LIFETIME.checked_sub(alert_log::age(&self.node, record)?)?;
+            Raised::new(record, now + left)
+        };
+        let alerts: Vec<Raised> = batch.iter().filter_map(raised).collect();
+        let auth = &self.node.broker.auth;
+        let now_s = u64::try_from(wall_ms() / 1000).unwrap_or_default();
+        let messages = self.browsers.iter().filter_map(|browser| {
+            let regions = browser.subscription.current_regions(auth, now_s)?;
+            Some(browser.messages(&alerts, &regions))
+        });
+        messages.flatten().collect()
+    }
+}
+
+impl Sink for PushSink {
+    const KIND: &'static str = "push";
+    const DESTINATION_SCOPE: DestinationScope = DestinationScope::Shared;
+
+    async fn open(&mut self, shards: &[String]) -> Result<Cursors, SinkError> {
+        alert_log::open(&self.node, &*self.cursors, &self.taken, shards)
+    }
+
+    async fn write(
+        &mut self,
+        batch: &[EventRecord],
+        cursors: &Cursors,
+    ) -> Result<Confirmed, SinkError> {
+        self.know_browsers();
+        while let Some(ended) = self.tasks.try_join_next() {
+            if let Err(error) = ended {
+                tracing::error!(%error, "The task of a notification failed");
+            }
+        }
+        let messages = self.messages(batch);
+        let number = self.sender.progress.begin(messages.len(), cursors);
+        for message in messages {
+            let Ok(place) = Arc::clone(&self.room).try_acquire_owned() else {
+                self.sender.progress.tried(number);
+                count("dropped");
+                continue;
+            };
+            let sender = Arc::clone(&self.sender);
+            self.tasks.spawn(async move {
+                sender.deliver(message, number).await;
+                drop(place);
+            });
+        }
+        self.taken.extend(cursors.clone());
+        Ok(Confirmed::default())
+    }
+
+    fn notice(&self) -> Option<String> {
+        self.sender.problem()
+    }
+
+    /// Sends no message: people would wonder about it.
+    async fn test(&self) -> Result<String, SinkError> {
+        let browsers = subscriptions(&self.node.cluster.meta.lock()).len();
+        Ok(format!(
+            "browsers that get alerts: {browsers}; a test sends them nothing"
+        ))
+    }
+}

@@ -1,0 +1,85 @@
+//! The names of places: a position is named after the smallest fence around it.
+
+use std::sync::Arc;
+
+use meridian_auth::VisibleRegions;
+use meridian_geo_engine::{Coordinate, EARTH_RADIUS_M, Fence};
+use meridian_queries::fences::is_seen;
+use meridian_shard::FenceStore;
+use serde_json::Value;
+
+/// Latitude and longitude, degrees.
+pub(super) type LatLon = (f64, f64);
+
+/// The areas and circles among the fences, the smallest first.
+pub(super) struct PlaceNames(Vec<(f64, Arc<Fence>)>);
+
+impl PlaceNames {
+    pub(super) fn new(fences: &FenceStore, regions: &VisibleRegions) -> Self {
+        let seen = fences.records().zip(fences.iter());
+        let seen = seen.filter(|(_, fence)| is_seen(fence, regions));
+        let sized = seen.filter_map(|(record, fence)| {
+            let feature: Value = serde_json::from_str(&record.feature_json).ok()?;
+            Some((box_size(&feature)?, Arc::clone(fence)))
+        });
+        let mut areas: Vec<_> = sized.collect();
+        areas.sort_by(|(a, _), (b, _)| a.total_cmp(b));
+        PlaceNames(areas)
+    }
+
+    fn around(&self, (lat, lon): LatLon) -> impl Iterator<Item = &Fence> {
+        let at = Coordinate::from_degrees(lat, lon);
+        let fences = self.0.iter().map(|(_, fence)| &**fence);
+        fences.filter(move |fence| at.is_some_and(|at| fence.contains(at)))
+    }
+
+    /// The name, or else the coordinates.
+    pub(super) fn name(&self, at: LatLon) -> String {
+        let name = self.around(at).next().map(|fence| fence.name().to_owned());
+        name.unwrap_or_else(|| format!("{:.5}, {:.5}", at.0, at.1))
+    }
+
+    /// The name of the area with this id, or else the id.
+    pub(super) fn fence_name<'a>(&'a self, id: &'a str) -> &'a str {
+        let found = self.0.iter().find(|(_, fence)| fence.id() == id);
+        found.map_or(id, |(_, fence)| fence.name())
+    }
+
+    pub(super) fn is_in(&self, at: LatLon, id: &str) -> bool {
+        self.around(at).any(|fence| fence.id() == id)
+    }
+}
+
+/// The size of the box around a fence, in square degrees. `None` for a corridor, which is no place.
+fn box_size(feature: &Value) -> Option<f64> {
+    let geometry = &feature["geometry"];
+    match geometry["type"].as_str()? {
+        "LineString" | "MultiLineString" => None,
+        "Point" => {
+            let radius_m = feature["properties"]["radius_m"].as_f64()?;
+            let height = (2.0 * radius_m / EARTH_RADIUS_M).to_degrees();
+            Some(height * height / geometry["coordinates"][1].as_f64()?.to_radians().cos())
+        }
+        _ => {
+            let mut corners = Vec::new();
+            add_corners(&geometry["coordinates"], &mut corners);
+            let extent = |of: fn(&LatLon) -> f64| {
+                let values = corners.iter().map(of);
+                Some(values.clone().reduce(f64::max)? - values.reduce(f64::min)?)
+            };
+            // The second width is the smaller one for a fence across the meridian of 180°.
+            let width = extent(|at| at.1)?.min(extent(|at| at.1.rem_euclid(360.0))?);
+            Some(width * extent(|at| at.0)?)
+        }
+    }
+}
+
+fn add_corners(coordinates: &Value, corners: &mut Vec<LatLon>) {
+    match coordinates[1].as_f64().zip(coordinates[0].as_f64()) {
+        Some(corner) => corners.push(corner),
+        None => {
+            let parts = coordinates.as_array().into_iter().flatten();
+            parts.for_each(|part| add_corners(part, corners));
+        }
+    }
+}

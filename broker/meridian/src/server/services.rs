@@ -1,0 +1,72 @@
+//! The list of all background work of a node. It runs with or without a listener for the API.
+
+use std::sync::Arc;
+
+use meridian_backup::{AuthPaths, BackupSchedule};
+use meridian_config::Config;
+use meridian_connectors::bridges;
+use meridian_connectors::running_sinks::Sinks;
+use meridian_fleet::links::ending::ArrivalSearches;
+use meridian_fleet::notifications::{self, Channels};
+use meridian_fleet::{commands, fences, jobs, links, reports};
+use meridian_node::accounts::rehash;
+use meridian_node::node::Node;
+
+/// The parts of the running services that the API uses.
+pub(super) struct NodeServices {
+    /// The server stops them before the node. All other services end with the node.
+    pub(super) sinks: Arc<Sinks>,
+    pub(super) schedule: Option<Arc<BackupSchedule>>,
+    pub(super) channels: Option<Arc<Channels>>,
+    pub(super) arrival_searches: Arc<ArrivalSearches>,
+}
+
+/// Starts all services.
+pub(super) fn start(config: &Config, node: &Arc<Node>) -> NodeServices {
+    meridian_backup::answer_other_nodes(node);
+    let sinks = Arc::new(Sinks::start(config, node));
+    meridian_queries::answer_other_nodes(node);
+    commands::start(node);
+    rehash::start(node);
+    fences::start(node);
+    jobs::start(node);
+    node.start_tenant_bill();
+    bridges::start(config, node);
+    let schedule = schedule_backups(config, node);
+    let channels = config
+        .notifications
+        .clone()
+        .map(Channels::new)
+        .map(Arc::new);
+    if let Some(channels) = &channels {
+        notifications::start(node, Arc::clone(channels));
+        reports::start(node, Arc::clone(channels));
+    }
+    let arrival_searches = links::start(node);
+    NodeServices {
+        sinks,
+        schedule,
+        channels,
+        arrival_searches,
+    }
+}
+
+/// The files of the users and the access rules, for backups.
+pub(super) fn auth_paths(config: &Config) -> AuthPaths {
+    AuthPaths {
+        users: config
+            .auth
+            .users_file
+            .as_ref()
+            .map(|file| file.path.clone()),
+        acl: config.auth.acl_file.as_ref().map(|file| file.path.clone()),
+    }
+}
+
+/// Starts the backups that the configuration names, if any.
+fn schedule_backups(config: &Config, node: &Arc<Node>) -> Option<Arc<BackupSchedule>> {
+    let schedule = BackupSchedule::new(config.backup.clone()?, auth_paths(config));
+    let schedule = Arc::new(schedule);
+    schedule.start(node);
+    Some(schedule)
+}

@@ -1,0 +1,184 @@
+//! Lists the devices that meet some conditions, in the order of their keys.
+//!
+//! `questions ─► **device list** ─► handlers, reports, trials`. Each shard applies the conditions.
+
+use meridian_auth::VisibleRegions;
+use meridian_core::shards::Shard;
+use meridian_core::vehicles::CurrentVehicles;
+use meridian_geo_engine::{DeviceView, device_name};
+use meridian_node::node::Node;
+use meridian_proto::cluster::v1;
+use meridian_shard::vehicles::Vehicle;
+
+use crate::device_states::{shown_device, view_of};
+use crate::questions::{
+    ANSWER_DEVICES_MAX, QueryFailure, ShardQuery, ask, caller_regions, count_of, read_all, sees,
+};
+
+/// Devices that are visited while the shard is locked.
+const CHUNK: usize = 2000;
+/// So many times for one answer.
+const CHUNKS_MAX: usize = 10;
+
+/// Devices with their keys.
+pub type KeyedDevices = Vec<(String, DeviceView)>;
+
+/// Selects the devices of a list.
+pub struct DeviceSelection(pub v1::DeviceConditions);
+
+impl DeviceSelection {
+    /// Selects all devices of these regions.
+    pub fn of_regions(regions: &VisibleRegions) -> Self {
+        DeviceSelection(v1::DeviceConditions {
+            regions: caller_regions(regions),
+            ..Default::default()
+        })
+    }
+
+    /// Whether it selects the device with this name.
+    pub fn has(&self, vehicles: &CurrentVehicles, name: &str, device: &DeviceView) -> bool {
+        meets(&self.0, vehicles, name, device)
+    }
+
+    /// The first `count` devices of all shards after the key `after`.
+    pub async fn first(
+        &self,
+        node: &Node,
+        after: &str,
+        count: usize,
+    ) -> Result<KeyedDevices, QueryFailure> {
+        let mut found = Vec::new();
+        let of_shard = |shard| first_in(node, shard, self.query(after.to_owned(), count));
+        for (_, devices) in read_all(node, of_shard).await? {
+            found.extend(devices);
+        }
+        found.sort_by(|a, b| a.key.cmp(&b.key));
+        Ok(found.into_iter().take(count).filter_map(view_of).collect())
+    }
+
+    /// Up to `count` devices of one shard after the key `after`, and the key after which more may
+    /// follow.
+    pub async fn part(
+        &self,
+        node: &Node,
+        shard: &Shard,
+        (after, count): (String, usize),
+    ) -> Result<(KeyedDevices, Option<String>), QueryFailure> {
+        let list = ask(node, shard, &self.query(after, count)).await?;
+        let devices = list.devices.into_iter().filter_map(view_of).collect();
+        Ok((devices, list.more_after))
+    }
+
+    /// Calls `visit` with the key and the state of each device, one shard after the other.
+    pub async fn for_each(
+        &self,
+        node: &Node,
+        mut visit: impl FnMut(String, DeviceView),
+    ) -> Result<(), QueryFailure> {
+        for shard in node.shards.iter() {
+            let mut next = Some(String::new());
+            while let Some(after) = next {
+                let devices;
+                (devices, next) = self.part(node, shard, (after, ANSWER_DEVICES_MAX)).await?;
+                for (key, device) in devices {
+                    visit(key, device);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn query(&self, after: String, count: usize) -> v1::DeviceListQuery {
+        v1::DeviceListQuery {
+            conditions: Some(self.0.clone()),
+            after,
+            count: count as u64,
+        }
+    }
+}
+
+async fn first_in(
+    node: &Node,
+    shard: &Shard,
+    mut query: v1::DeviceListQuery,
+) -> Result<Vec<v1::ShownDevice>, QueryFailure> {
+    let mut found = Vec::new();
+    loop {
+        let list = ask(node, shard, &query).await?;
+        query.count = query.count.saturating_sub(list.devices.len() as u64);
+        found.extend(list.devices);
+        match list.more_after {
+            Some(key) if query.count > 0 => query.after = key,
+            _ => return Ok(found),
+        }
+    }
+}
+
+impl ShardQuery for v1::DeviceListQuery {
+    const NAME: &'static str = "api_device_list";
+    type Answer = v1::DeviceList;
+
+    async fn answer(&self, node: &Node, shard: &Shard) -> Result<v1::DeviceList, String> {
+        let conditions = self.conditions.as_ref().ok_or("the query has no regions")?;
+        let count = count_of(self.count).min(ANSWER_DEVICES_MAX);
+        let mut list = v1::DeviceList::default();
+        for _ in 0..CHUNKS_MAX {
+            // Lets other tasks run between the parts of a large shard.
+            tokio::task::yield_now().await;
+            let state = shard.answering_replica()?;
+            let after = list.more_after.as_deref().unwrap_or(&self.after);
+            let keys = state.positions().names_after(after, CHUNK);
+            for key in &keys {
+                let is_met =
+                    |one: &DeviceView| meets(conditions, node.vehicles(), device_name(key), one);
+                if let Some(device) = state.device(key).filter(is_met) {
+                    list.devices.push(shown_device(key, device));
+                    if list.devices.len() >= count {
+                        list.more_after = Some(key.to_string());
+                        return Ok(list);
+                    }
+                }
+            }
+            list.more_after = keys.get(CHUNK - 1).map(ToString::to_string);
+            if list.more_after.is_none() {
+                break;
+            }
+        }
+        Ok(list)
+    }
+}
+
+fn meets(
+    wanted: &v1::DeviceConditions,
+    vehicles: &CurrentVehicles,
+    name: &str,
+    device: &DeviceView,
+) -> bool {
+    let is_state = |state: &str| state == device.presence.as_str() || state == motion(device);
+    let is_in = |fence: &str| device.fences.iter().any(|known| **known == *fence);
+    let vehicle = vehicles.of(&device.region, name);
+    sees(wanted.regions.as_ref(), &device.region)
+        && is_found_by(&wanted.text, name, vehicle.as_deref())
+        && is_in_group(wanted.group.as_deref(), vehicle.as_deref())
+        && (wanted.region.as_deref()).is_none_or(|region| region == device.region)
+        && wanted.state.as_deref().is_none_or(is_state)
+        && wanted.fence.as_deref().is_none_or(is_in)
+}
+
+/// `moving` or `parked`.
+pub fn motion(device: &DeviceView) -> &'static str {
+    if device.stopped { "parked" } else { "moving" }
+}
+
+/// Whether the id of a device, or a field of its vehicle, contains `text`, which is in lower case.
+pub fn is_found_by(text: &str, device: &str, vehicle: Option<&Vehicle>) -> bool {
+    let fields = vehicle.map(|one| [&one.name, &one.plate, &one.group, &one.driver]);
+    let fields = fields.into_iter().flatten().flatten().map(String::as_str);
+    let mut fields = std::iter::once(device).chain(fields);
+    text.is_empty() || fields.any(|field| field.to_lowercase().contains(text))
+}
+
+/// Whether a vehicle is in the `wanted` group. All are, if none is wanted.
+pub fn is_in_group(wanted: Option<&str>, vehicle: Option<&Vehicle>) -> bool {
+    wanted.is_none() || vehicle.and_then(|vehicle| vehicle.group.as_deref()) == wanted
+}

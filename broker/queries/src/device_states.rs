@@ -1,0 +1,350 @@
+//! All that the shards know of the devices with given keys.
+//!
+//! `questions ─► **device states** ─► handlers, jobs`. A device that has changed its shard is known
+//! to several of them, and the newest state counts. The caller of this module checks the regions.
+
+use std::collections::{BTreeSet, HashMap};
+use std::time::Duration;
+
+use meridian_core::router::ShardIndex;
+use meridian_core::shards::Shard;
+use meridian_geo_engine::{DeviceView, Located, PresenceStatus, Residence};
+use meridian_node::node::Node;
+use meridian_proto::cluster::v1;
+use meridian_proto::cluster::v1::devices_by_key::Entry;
+use meridian_proto::cluster::v1::shown_device::Presence;
+use meridian_shard::{ShardState, fix_from_log, fix_to_log, log};
+
+use crate::questions::{ANSWER_DEVICES_MAX, QueryFailure, ShardQuery, ask_all, unanswered};
+
+/// After a query with more keys, other tasks may run.
+const KEYS_WITHOUT_PAUSE_MAX: usize = 100;
+/// How often the shards are asked for devices that are in none of the answers.
+const READS_MAX: usize = 4;
+/// Maximum wait for the shard that has taken over such a device.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The devices with some keys, as they were when they were read.
+#[derive(Default)]
+pub struct DeviceStates(HashMap<String, Vec<(ShardIndex, Entry)>>);
+
+impl DeviceStates {
+    /// Asks all shards for the devices with these keys.
+    pub async fn read(node: &Node, keys: &[String]) -> Result<Self, QueryFailure> {
+        let mut states = DeviceStates::default();
+        for keys in keys.chunks(ANSWER_DEVICES_MAX) {
+            let query = v1::DevicesByKeyQuery {
+                keys: keys.to_vec(),
+                with_progress: false,
+            };
+            for (shard, answer) in ask_for_devices(node, &query).await? {
+                states.add(shard.index, answer.devices);
+            }
+        }
+        Ok(states)
+    }
+
+    /// Asks all shards for one device.
+    pub async fn of_one(node: &Node, key: &str) -> Result<Self, QueryFailure> {
+        Self::read(node, &[key.to_owned()]).await
+    }
+
+    fn add(&mut self, shard: ShardIndex, entries: Vec<Entry>) {
+        for entry in entries {
+            let known = self.0.entry(entry.key.clone()).or_default();
+            known.push((shard, entry));
+        }
+    }
+
+    fn entries(&self, key: &str) -> &[(ShardIndex, Entry)] {
+        self.0.get(key).map(Vec::as_slice).unwrap_or_default()
+    }
+
+    /// The state of a device.
+    pub fn view(&self, key: &str) -> Option<DeviceView> {
+        let states = self.entries(key).iter();
+        let states = states.filter_map(|(_, entry)| entry.state.as_ref());
+        // After an upgrade from an earlier release, several shards may have the device.
+        let newest = states.max_by_key(|state| time_of(state.last.as_ref()))?;
+        view_of(newest.clone()).map(|(_, view)| view)
+    }
+
+    /// The last position of a device.
+    pub fn position(&self, key: &str) -> Option<Located> {
+        let positions = self.entries(key).iter();
+        let positions = positions.filter_map(|(_, entry)| entry.position.as_ref());
+        let newest = positions.max_by_key(|position| time_of(position.fix.as_ref()))?;
+        located_of(newest.clone())
+    }
+
+    /// Whether a shard has a device, or a record of its move to another one. Such a record stays
+    /// until the device is deleted.
+    pub fn is_known(&self, key: &str) -> bool {
+        let mut entries = self.entries(key).iter();
+        entries.any(|(_, entry)| entry.moves.is_some())
+    }
+
+    /// Whether `shard` has a state of a device, which may be moving with its region.
+    pub fn is_in(&self, key: &str, shard: ShardIndex) -> bool {
+        let mut entries = self.entries(key).iter();
+        entries
+            .any(|(of, entry)| *of == shard && entry.moves.is_some() && entry.departure.is_none())
+    }
+
+    /// Whether a shard has released a device, and no other one has taken it over.
+    pub fn is_between_shards(&self, key: &str) -> bool {
+        let places = self.entries(key).iter().map(|(_, entry)| entry);
+        let places = places.filter(|entry| entry.state.is_some() || entry.departure.is_some());
+        let newest = places.max_by_key(|entry| (entry.moves, entry.departure.is_some()));
+        newest.is_some_and(|entry| entry.departure.is_some())
+    }
+}
+
+/// Asks all shards for some devices. One shard may answer before it takes a device over, and the
+/// former one after it has deleted its copy, because replicas lag or answer late. The new shard
+/// must then catch up, and all are asked again.
+pub async fn ask_for_devices<'a>(
+    node: &'a Node,
+    query: &'a v1::DevicesByKeyQuery,
+) -> Result<Vec<(&'a Shard, v1::DevicesByKey)>, QueryFailure> {
+    let mut followed = BTreeSet::new();
+    for _ in 0..READS_MAX {
+        let answers = ask_all(node, query).await?;
+        let mut missed = missed_moves(answers.iter().flat_map(|(_, answer)| &answer.devices));
+        // A device that is missed again after the same move is being deleted.
+        missed.retain(|(key, departure)| followed.insert(((*key).to_owned(), departure.moves)));
+        let behind: BTreeSet<&str> = missed.iter().map(|(_, departure)| &*departure.to).collect();
+        if behind.is_empty() {
+            return Ok(answers);
+        }
+        for shard in behind.into_iter().filter_map(|to| node.shards.named(to)) {
+            if !Box::pin(node.shards.catch_up_with(shard, CATCH_UP_TIMEOUT)).await {
+                let name = &shard.name;
+                return Err(unanswered(&format!("the shard {name} has no leader")));
+            }
+        }
+    }
+    Err(unanswered(&"devices change their shards during each read"))
+}
+
+/// The devices whose newest entry is a move that has ended, so that it has no position.
+fn missed_moves<'a>(
+    entries: impl Iterator<Item = &'a Entry>,
+) -> Vec<(&'a str, &'a v1::DeviceDeparture)> {
+    let order = |entry: &Entry| (entry.moves, entry.departure.is_some());
+    let mut newest: HashMap<&str, &Entry> = HashMap::new();
+    for entry in entries {
+        let known = newest.entry(&entry.key).or_insert(entry);
+        if order(entry) > order(known) {
+            *known = entry;
+        }
+    }
+    let ended = newest.into_iter().filter(|(_, it)| it.position.is_none());
+    let missed = ended.filter_map(|(key, entry)| Some((key, entry.departure.as_ref()?)));
+    missed.collect()
+}
+
+/// The state of the device with this key.
+pub async fn view(node: &Node, key: &str) -> Result<Option<DeviceView>, QueryFailure> {
+    Ok(DeviceStates::of_one(node, key).await?.view(key))
+}
+
+fn time_of(fix: Option<&log::Fix>) -> Option<i64> {
+    fix.map(|fix| fix.ts_ms)
+}
+
+impl ShardQuery for v1::DevicesByKeyQuery {
+    const NAME: &'static str = "api_devices_by_key";
+    type Answer = v1::DevicesByKey;
+
+    async fn answer(&self, node: &Node, shard: &Shard) -> Result<v1::DevicesByKey, String> {
+        let mut answer = v1::DevicesByKey::default();
+        if self.with_progress {
+            // Read first, so that the devices are at least as new.
+            answer.applied_index = shard.group.status().applied_index;
+        }
+        answer.devices = entries_in(&*shard.answering_replica()?, &self.keys);
+        if self.with_progress && !answer.devices.is_empty() {
+            let groups = &node.cluster.groups;
+            answer.leader_heard_ms = meridian_cluster::leader_silence_ms(groups, shard);
+        }
+        if self.keys.len() > KEYS_WITHOUT_PAUSE_MAX {
+            tokio::task::yield_now().await;
+        }
+        Ok(answer)
+    }
+}
+
+fn entries_in(state: &ShardState, keys: &[String]) -> Vec<Entry> {
+    let entry = |key: &String| {
+        let (moves, position) = (state.residence(key).moves(), state.positions().get(key));
+        (moves.is_some() || position.is_some()).then(|| Entry {
+            key: key.clone(),
+            state: state.device(key).map(|view| shown_device(key, view)),
+            position: position.map(shown_position),
+            moves,
+            departure: departure(state, key),
+        })
+    };
+    keys.iter().filter_map(entry).collect()
+}
+
+/// Where a device has gone, if the shard has released it.
+pub(crate) fn departure(state: &ShardState, key: &str) -> Option<v1::DeviceDeparture> {
+    match state.residence(key) {
+        Residence::Released { to, moves, .. } => Some(v1::DeviceDeparture {
+            to: to.to_owned(),
+            moves,
+        }),
+        _ => None,
+    }
+}
+
+/// A device in an answer.
+pub(crate) fn shown_device(key: &str, view: DeviceView) -> v1::ShownDevice {
+    let presence = match view.presence {
+        PresenceStatus::Online => Presence::Online,
+        PresenceStatus::Offline => Presence::Offline,
+        PresenceStatus::Inactive => Presence::Inactive,
+    };
+    v1::ShownDevice {
+        key: key.to_owned(),
+        region: view.region,
+        last: Some(fix_to_log(&view.last)),
+        presence: presence.into(),
+        heard_ms: view.heard_ms,
+        stopped: view.stopped,
+        since_ms: view.since_ms,
+        odometer_m: view.odometer_m,
+        fences: view.fences.iter().map(ToString::to_string).collect(),
+    }
+}
+
+/// The key and the state of a device from an answer. `None` for a fix that no shard admits.
+pub(crate) fn view_of(shown: v1::ShownDevice) -> Option<(String, DeviceView)> {
+    let presence = match shown.presence() {
+        Presence::Online => PresenceStatus::Online,
+        Presence::Offline => PresenceStatus::Offline,
+        Presence::Inactive => PresenceStatus::Inactive,
+    };
+    let view = DeviceView {
+        region: shown.region,
+        last: fix_from_log(shown.last.as_ref()?)?,
+        presence,
+        heard_ms: shown.heard_ms,
+        stopped: shown.stopped,
+        since_ms: shown.since_ms,
+        odometer_m: shown.odometer_m,
+        fences: shown.fences.into_iter().map(Into::into).collect(),
+    };
+    Some((shown.key, view))
+}
+
+/// A position in an answer, without a departure.
+pub(crate) fn shown_position(located: Located) -> v1::ShownPosition {
+    v1::ShownPosition {
+        key: located.device,
+        region: located.region,
+        fix: Some(fix_to_log(&located.fix)),
+        distance_m: located.distance_m,
+        departure: None,
+    }
+}
+
+/// A position from an answer. `None` for a fix that no shard admits.
+pub fn located_of(shown: v1::ShownPosition) -> Option<Located> {
+    Some(Located {
+        device: shown.key,
+        region: shown.region,
+        fix: fix_from_log(shown.fix.as_ref()?)?,
+        distance_m: shown.distance_m,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use meridian_shard::log::command::Body as Command;
+    use meridian_shard::{FenceCatalog, MemoryStore, Reply};
+
+    use super::*;
+
+    /// Applies a command to a shard, and returns what the shard then knows of the device `bus`.
+    fn after(shard: &mut ShardState, command: Command) -> DeviceStates {
+        let command = log::Command {
+            body: Some(command),
+            ..Default::default()
+        };
+        let entry = log::Entry {
+            proposed_at_ms: 1_000_000,
+            commands: vec![command],
+            ..Default::default()
+        };
+        let applied = shard.apply(entry, &mut MemoryStore::default(), &mut Vec::new());
+        assert_eq!(applied.replies, [Reply::Done]);
+        let mut states = DeviceStates::default();
+        states.add(ShardIndex(0), entries_in(shard, &["bus".to_owned()]));
+        assert_eq!(states.view("bus"), shard.device("bus"));
+        assert_eq!(states.position("bus"), shard.positions().get("bus"));
+        states
+    }
+
+    #[test]
+    fn a_move_is_missed_if_no_answer_has_the_position_behind_it() {
+        let entry = |moves, to: Option<&str>, has_position: bool| Entry {
+            key: "bus".to_owned(),
+            position: has_position.then(v1::ShownPosition::default),
+            moves: Some(moves),
+            departure: to.map(|to| v1::DeviceDeparture {
+                to: to.to_owned(),
+                moves,
+            }),
+            state: None,
+        };
+        let (moving, gone) = (entry(1, Some("oulu"), true), entry(1, Some("oulu"), false));
+        let (left_before, arrived) = (entry(0, Some("hel"), true), entry(2, None, true));
+        let behind = |entries: &[&Entry]| -> Vec<String> {
+            let missed = missed_moves(entries.iter().copied()).into_iter();
+            missed.map(|(_, departure)| departure.to.clone()).collect()
+        };
+        assert_eq!(behind(&[&gone]), ["oulu"]);
+        assert_eq!(behind(&[&left_before, &gone]), ["oulu"]);
+        assert!(behind(&[&moving]).is_empty());
+        assert!(behind(&[&arrived, &gone]).is_empty());
+        assert!(behind(&[&gone, &arrived]).is_empty());
+    }
+
+    #[test]
+    fn a_device_that_has_moved_is_between_shards_and_a_deleted_one_is_not() {
+        let nothing = MemoryStore::default();
+        let mut shard = ShardState::restore("hel", FenceCatalog::default(), &nothing);
+        let mut is_between_after = |command| after(&mut shard, command).is_between_shards("bus");
+        let fixes = log::Fixes {
+            device: "bus".to_owned(),
+            region: "hel".to_owned(),
+            fixes: vec![log::Fix {
+                ts_ms: 1000,
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        assert!(!is_between_after(Command::Fixes(fixes)), "it is here");
+        let release = Command::ReleaseDevice(log::ReleaseDevice {
+            device: "bus".to_owned(),
+            to: "oulu".to_owned(),
+            region: "oulu".to_owned(),
+            ..Default::default()
+        });
+        assert!(is_between_after(release), "no shard has taken it over");
+        let settle = Command::SettleDevice(log::SettleDevice {
+            device: "bus".to_owned(),
+            region: "hel".to_owned(),
+            ..Default::default()
+        });
+        assert!(is_between_after(settle), "the other replica may lag behind");
+        let forget = Command::ForgetDevices(log::ForgetDevices {
+            devices: vec!["bus".to_owned()],
+            inputs: Vec::new(),
+        });
+        assert!(!is_between_after(forget), "it was deleted");
+    }
+}

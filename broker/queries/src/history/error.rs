@@ -1,0 +1,42 @@
+//! The failures of reads of the history and the event logs.
+
+use std::io;
+
+use meridian_base::request_error::{RequestError, RequestErrorKind};
+use meridian_core::history::HistoryError;
+
+use crate::questions::QueryFailure;
+
+/// Why past events were not read.
+#[derive(Debug, thiserror::Error)]
+pub enum HistoryQueryError {
+    /// The text continues the name of the parameter `cursor`.
+    #[error("must be the meta.cursor of an earlier answer")]
+    WrongCursor,
+    #[error(
+        "the history is not ready: it begins when all nodes run this release, and first takes over \
+         the event logs; try again later"
+    )]
+    NotReady,
+    #[error(transparent)]
+    Shard(#[from] QueryFailure),
+    #[error(transparent)]
+    Rows(#[from] HistoryError),
+    #[error(transparent)]
+    EventLog(#[from] io::Error),
+}
+
+impl RequestError for HistoryQueryError {
+    fn kind(&self) -> RequestErrorKind {
+        match self {
+            Self::WrongCursor => RequestErrorKind::Invalid,
+            Self::NotReady | Self::Shard(_) | Self::Rows(_) | Self::EventLog(_) => {
+                RequestErrorKind::Unavailable
+            }
+        }
+    }
+
+    fn field(&self) -> Option<&str> {
+        matches!(self, Self::WrongCursor).then_some("cursor")
+    }
+}

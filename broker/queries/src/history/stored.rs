@@ -1,0 +1,311 @@
+//! Past positions and alerts from the history of the shards, in the order of their own time.
+//!
+//! A cursor has the place of the last result, and the ends of the event logs at the first page.
+//! Later pages have only events below those ends, and `meta.next` of the last page goes on there.
+//! So a client that follows the events misses none whose time lies in a page that it has read.
+
+use std::collections::BTreeSet;
+use std::fmt::Write as _;
+
+use meridian_auth::VisibleRegions;
+use meridian_node::node::Node;
+use meridian_shard::history::{AlertsOf, EventPlace, HistoryReader};
+use meridian_shard::log;
+
+use super::{EventPage, HistoryQueryError, HistoryRequest, StoredEvents, TimeRange};
+use crate::device_states::DeviceStates;
+use crate::history::events::Pick;
+use crate::located;
+use crate::questions::{QueryFailure, end_of_events, read_all, wait_for_outlines};
+
+/// Beginnings of the cursors: oldest first, and newest first.
+const CURSORS: [&str; 2] = ["after.", "before."];
+/// Alerts of a fence or of all devices that one answer looks at.
+const ALERTS_MAX: usize = 50_000;
+
+/// Where a page begins.
+#[derive(Debug, PartialEq)]
+pub(crate) struct StoredCursor {
+    pub(crate) is_reverse: bool,
+    /// The place of the last result before.
+    last: Option<EventPlace>,
+    /// The next offset of each shard, in the order of the shard map.
+    ends: Vec<u64>,
+}
+
+impl StoredCursor {
+    /// The cursor of a first page.
+    pub(crate) async fn first(node: &Node, is_reverse: bool) -> Result<Self, QueryFailure> {
+        let mut ends = Vec::new();
+        for (shard, end) in read_all(node, |shard| end_of_events(node, shard)).await? {
+            ends.resize(shard.index.at(), 0);
+            ends.push(end.0);
+        }
+        Ok(StoredCursor {
+            is_reverse,
+            last: None,
+            ends,
+        })
+    }
+
+    /// `None` if the text is no cursor of this order.
+    pub(crate) fn read(text: &str, is_reverse: bool) -> Option<Self> {
+        let mut parts = text
+            .strip_prefix(CURSORS[usize::from(is_reverse)])?
+            .split('.');
+        let (ts_ms, offset) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
+        let shard = parts.next()?.as_bytes().chunks(2);
+        let shard = shard.map(|byte| u8::from_str_radix(std::str::from_utf8(byte).ok()?, 16).ok());
+        let shard = String::from_utf8(shard.collect::<Option<_>>()?).ok()?;
+        Some(StoredCursor {
+            is_reverse,
+            last: Some(EventPlace {
+                ts_ms,
+                offset,
+                shard,
+            }),
+            ends: parts.map(|end| end.parse().ok()).collect::<Option<_>>()?,
+        })
+    }
+
+    fn behind(&self, last: &EventPlace) -> String {
+        let order = CURSORS[usize::from(self.is_reverse)];
+        let shard = last.shard.bytes().fold(String::new(), |mut text, byte| {
+            write!(text, "{byte:02x}").expect("a text takes all");
+            text
+        });
+        format!(
+            "{order}{}.{}.{shard}.{}",
+            last.ts_ms,
+            last.offset,
+            self.ends_text()
+        )
+    }
+
+    fn ends_text(&self) -> String {
+        let ends: Vec<String> = self.ends.iter().map(u64::to_string).collect();
+        ends.join(".")
+    }
+
+    /// The places of the page, without the second one.
+    fn places(&self, times: TimeRange) -> [EventPlace; 2] {
+        let [from, to] = [times.since_ms, times.until_ms.saturating_add(1)].map(EventPlace::before);
+        match self.last.clone() {
+            None => [from, to],
+            Some(last) if self.is_reverse => [from, to.min(last)],
+            Some(mut last) => {
+                last.shard.push('\0');
+                [from.max(last), to]
+            }
+        }
+    }
+}
+
+/// Whether the history of each shard has all that its event log has. It lacks that for a moment
+/// after an upgrade from release 0.2.
+pub fn is_complete(node: &Node) -> bool {
+    node.shards.iter().all(|shard| {
+        let state = shard.state.lock();
+        let history = state.history();
+        shard.is_known()
+            && history.map_or(state.next_offset().0 == 0, |history| {
+                history.import_next >= history.import_end
+            })
+    })
+}
+
+/// [`is_complete`], as soon as this node knows each shard.
+pub async fn is_ready(node: &Node) -> Result<bool, QueryFailure> {
+    wait_for_outlines(node).await?;
+    Ok(is_complete(node))
+}
+
+/// Refuses a request that only the history can answer, unless that [`is_ready`].
+pub(crate) async fn require_ready(node: &Node) -> Result<(), HistoryQueryError> {
+    if is_ready(node).await? {
+        return Ok(());
+    }
+    Err(HistoryQueryError::NotReady)
+}
+
+/// The time from which the history is complete; `None` if nothing was deleted yet.
+pub fn complete_since_ms(node: &Node) -> Option<i64> {
+    let histories = node
+        .shards
+        .iter()
+        .filter_map(|shard| shard.state.lock().history());
+    histories
+        .filter_map(|history| history.complete_since_ms)
+        .max()
+}
+
+/// Calls `read` with the history, on a thread that may block.
+pub async fn read<T: Send + 'static>(
+    node: &Node,
+    read: impl FnOnce(&HistoryReader<'_>) -> T + Send + 'static,
+) -> Result<T, HistoryQueryError> {
+    require_ready(node).await?;
+    let result = node.cluster.regions.replicas.history.read(read).await;
+    result.map_err(HistoryQueryError::Rows)
+}
+
+/// The keys of the devices with a name, in `region` or in all regions that the caller has `seen`.
+pub async fn keys_of(
+    node: &Node,
+    seen: &VisibleRegions,
+    device: &str,
+    region: Option<&str>,
+) -> Result<Vec<String>, QueryFailure> {
+    let keys = node.cluster.agreed.device_keys();
+    if keys.are_names() {
+        return Ok(vec![device.to_owned()]);
+    }
+    let regions = match (region, seen.names()) {
+        (Some(region), _) => return Ok(vec![keys.key(region, device).into_owned()]),
+        (None, Some(names)) => names.clone(),
+        (None, None) => located::regions(node).await?,
+    };
+    let mut found = BTreeSet::new();
+    found.extend((regions.iter()).map(|region| keys.key(region, device).into_owned()));
+    if !keys.by_region && seen.names().is_none() {
+        found.insert(device.to_owned());
+    }
+    // No tenant can add its points to the track of one of the provider's devices.
+    if found.contains(device) && DeviceStates::of_one(node, device).await?.is_known(device) {
+        return Ok(vec![device.to_owned()]);
+    }
+    Ok(found.into_iter().collect())
+}
+
+/// One page of the results of `pick`. `cursor` replaces the cursor and the order of `request`.
+pub(crate) async fn page<T: Send + 'static>(
+    node: &Node,
+    request: HistoryRequest,
+    cursor: StoredCursor,
+    pick: impl Fn(&log::Event) -> Option<(i64, T)> + Send + 'static,
+) -> Result<EventPage<T>, HistoryQueryError> {
+    let limit = request.limit;
+    let end_of = |at: usize| cursor.ends.get(at).copied().unwrap_or(0);
+    let ends = node
+        .shards
+        .iter()
+        .map(|shard| (shard.name.clone(), end_of(shard.index.at())));
+    let ends: Vec<(String, u64)> = ends.collect();
+    let find = move |history: &HistoryReader<'_>| {
+        let mut search = EventSearch {
+            places: cursor.places(request.range),
+            is_reverse: cursor.is_reverse,
+            ends,
+            pick: &pick,
+            found: Vec::new(),
+            wanted: 0,
+            stopped_at: None,
+        };
+        search.run(history, &request.events, limit + 1);
+        let mut found = search.found;
+        found.sort_by(|(a, _), (b, _)| {
+            if cursor.is_reverse {
+                b.cmp(a)
+            } else {
+                a.cmp(b)
+            }
+        });
+        let last = (found.len() > limit).then(|| found[limit - 1].0.clone());
+        found.truncate(limit);
+        let more = last.or(search.stopped_at).map(|last| cursor.behind(&last));
+        let next = more.clone().unwrap_or_else(|| cursor.ends_text());
+        let mut page = EventPage::new(found.into_iter().map(|(_, result)| result).collect(), more);
+        page.next = Some(next).filter(|_| !cursor.is_reverse);
+        page
+    };
+    let mut page = read(node, find).await?;
+    page.complete_since_ms = complete_since_ms(node);
+    Ok(page)
+}
+
+struct EventSearch<'a, T> {
+    places: [EventPlace; 2],
+    is_reverse: bool,
+    /// By shard: the first offset that is too new.
+    ends: Vec<(String, u64)>,
+    pick: &'a Pick<T>,
+    found: Vec<(EventPlace, T)>,
+    /// The size of `found` at which the present source has given enough.
+    wanted: usize,
+    /// The last place that was looked at, if the search has given up there.
+    stopped_at: Option<EventPlace>,
+}
+
+impl<T> EventSearch<'_, T> {
+    /// Finds the first `count` results of each source.
+    fn run(&mut self, history: &HistoryReader<'_>, events: &StoredEvents, count: usize) {
+        match events {
+            StoredEvents::Tracks(devices) => {
+                for device in devices {
+                    self.wanted = self.found.len() + count;
+                    self.in_track(history, device);
+                }
+            }
+            StoredEvents::AlertsOfDevices(devices) => {
+                for device in devices {
+                    self.wanted = self.found.len() + count;
+                    self.in_alerts(history, AlertsOf::Device(device), usize::MAX);
+                }
+            }
+            StoredEvents::Alerts(fence) => {
+                self.wanted = count;
+                let of = fence.as_deref().map_or(AlertsOf::Fleet, AlertsOf::Fence);
+                self.in_alerts(history, of, ALERTS_MAX);
+            }
+        }
+    }
+
+    fn in_track(&mut self, history: &HistoryReader<'_>, device: &str) {
+        let times = self.places[0].ts_ms..=self.places[1].ts_ms;
+        history
+            .of_device(device)
+            .reported_hours(times, self.is_reverse, &mut |points| {
+                let mut placed: Vec<_> = (points.iter())
+                    .filter_map(|point| {
+                        let published = point.published.as_ref()?;
+                        let (offset, shard) = (published.offset, published.shard.to_string());
+                        Some((
+                            EventPlace {
+                                ts_ms: point.fix.ts_ms,
+                                offset,
+                                shard,
+                            },
+                            point,
+                        ))
+                    })
+                    .filter(|(place, _)| self.places[0] <= *place && *place < self.places[1])
+                    .collect();
+                placed.sort_by(|(a, _), (b, _)| if self.is_reverse { b.cmp(a) } else { a.cmp(b) });
+                placed.into_iter().all(|(place, point)| {
+                    self.take(place, point.event(device).map(log::event::Body::Position))
+                })
+            });
+    }
+
+    fn in_alerts(&mut self, history: &HistoryReader<'_>, of: AlertsOf<'_>, mut visits_left: usize) {
+        let [from, to] = self.places.clone();
+        history.alerts(of, &from..&to, self.is_reverse, &mut |alert| {
+            let place = EventPlace::of(&alert);
+            visits_left -= 1;
+            if visits_left == 0 {
+                self.stopped_at = Some(place.clone());
+            }
+            self.take(place, Some(log::event::Body::Alert(alert))) && visits_left > 0
+        });
+    }
+
+    /// Adds an event if it is a result. Returns whether more are wanted.
+    fn take(&mut self, place: EventPlace, body: Option<log::event::Body>) -> bool {
+        let mut ends = self.ends.iter();
+        if !ends.any(|(shard, end)| *shard == place.shard && place.offset >= *end) {
+            let result = (self.pick)(&log::Event { at_ms: 0, body });
+            self.found.extend(result.map(|(_, result)| (place, result)));
+        }
+        self.found.len() < self.wanted
+    }
+}

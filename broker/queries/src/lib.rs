@@ -1,0 +1,43 @@
+//! Reads devices, positions and the history of all shards, on any node.
+//!
+//! `API, fleet ─► **queries** ─► a replica of each shard`. The replica is that of this node if
+//! there is one. Nothing here knows HTTP.
+
+// Most public fields have a name and a type that say all, and the comment of a field of a schema
+// becomes a part of the OpenAPI document.
+#![allow(missing_docs)]
+
+pub mod device_in_region;
+pub mod device_keys;
+pub mod device_list;
+pub mod device_states;
+pub mod fences;
+pub mod forget_feeds;
+pub mod forget_search;
+pub mod history;
+mod job_ids;
+pub mod located;
+pub mod questions;
+pub mod trips;
+
+use std::sync::Arc;
+
+use meridian_node::node::Node;
+use meridian_proto::cluster::v1;
+
+use crate::questions::register;
+
+/// Lets this node answer the queries of other nodes.
+pub fn answer_other_nodes(node: &Arc<Node>) {
+    register::<v1::AreaPositionsQuery>(node);
+    register::<v1::DeviceInRegionQuery>(node);
+    register::<v1::DeviceListQuery>(node);
+    register::<v1::DevicesByKeyQuery>(node);
+    register::<v1::ForgottenEventsQuery>(node);
+    register::<v1::ForgottenFeedsQuery>(node);
+    register::<v1::ForgottenRowsQuery>(node);
+    register::<v1::ForgottenStatesQuery>(node);
+    register::<v1::KeyPrefixesQuery>(node);
+    register::<v1::NearestPositionsQuery>(node);
+    register::<v1::PastVisitorsQuery>(node);
+}

@@ -1,0 +1,343 @@
+//! Searches the last positions in all shards, for a caller that sees some regions.
+//!
+//! `questions ─► **located** ─► handlers, jobs`. Each shard returns its first results.
+
+use std::cell::RefCell;
+use std::cmp::Ordering;
+use std::collections::{BTreeMap, BTreeSet};
+
+use meridian_auth::VisibleRegions;
+use meridian_core::shards::Shard;
+use meridian_geo_engine::{Area, Circle, Coordinate, Located, device_name};
+use meridian_node::node::Node;
+use meridian_proto::cluster::v1::{self, area_positions_query as by_area};
+use meridian_shard::ShardState;
+
+use crate::device_states::{departure, located_of, shown_position};
+use crate::questions::{
+    ANSWER_DEVICES_MAX, QueryFailure, ShardQuery, ask, ask_all, caller_regions, count_of, read_all,
+    sees,
+};
+
+/// Devices that are visited while the shard is locked.
+const VISITS_MAX: usize = 5000;
+/// So many times for one answer.
+const PARTS_MAX: usize = 10;
+
+/// Finds the device that is nearest to a place.
+pub type FindNearest<'a> = &'a dyn Fn(Coordinate) -> Option<Located>;
+
+/// The `count` devices that are nearest to a place, the nearest first. `after`: the distance and
+/// the key of the last device of the page before.
+pub async fn nearest(
+    node: &Node,
+    (center, radius_m): (Coordinate, Option<f64>),
+    (after, count): (Option<(f64, &str)>, usize),
+    regions: &VisibleRegions,
+) -> Result<Vec<Located>, QueryFailure> {
+    let query = v1::NearestPositionsQuery {
+        regions: caller_regions(regions),
+        center: Some(place_in_query(center)),
+        radius_m,
+        count: count as u64,
+        after_key: after.map(|(_, key)| key.to_owned()).unwrap_or_default(),
+        after_distance_m: after.map(|(distance_m, _)| distance_m),
+    };
+    let mut positions = Vec::new();
+    for (_, answer) in ask_all(node, &query).await? {
+        positions.extend(answer.positions);
+    }
+    let mut found = without_moved(node, positions).await?;
+    sort_by_distance(&mut found);
+    found.truncate(count);
+    Ok(found)
+}
+
+/// The result of `hint`, which is called again for each further place that it asks for. `None` if a
+/// shard does not answer: no request fails for lack of a hint.
+pub async fn hint_by_nearest<T>(
+    node: &Node,
+    regions: &VisibleRegions,
+    hint: impl Fn(FindNearest<'_>) -> T,
+) -> Option<T> {
+    let mut known: Vec<(Coordinate, Option<Located>)> = Vec::new();
+    loop {
+        let missing = {
+            let missing = RefCell::new(Vec::new());
+            let result = hint(&|at| {
+                let found = known.iter().find(|(place, _)| *place == at);
+                missing.borrow_mut().extend(found.is_none().then_some(at));
+                found?.1.clone()
+            });
+            match missing.into_inner().first() {
+                Some(first) => *first,
+                None => return Some(result),
+            }
+        };
+        let found = nearest(node, (missing, None), (None, 1), regions).await;
+        known.push((missing, found.ok()?.pop()));
+    }
+}
+
+/// The order of devices by distance.
+pub fn by_distance(located: &Located, (distance_m, device): (f64, &str)) -> Ordering {
+    let order = located.distance_m.unwrap_or(0.0).total_cmp(&distance_m);
+    order.then_with(|| located.device.as_str().cmp(device))
+}
+
+pub fn sort_by_distance(found: &mut [Located]) {
+    found.sort_by(|a, b| by_distance(a, (b.distance_m.unwrap_or(0.0), b.device.as_str())));
+}
+
+/// The query for the first `count` devices in an area. A fence has the shape that each shard knows.
+pub fn area_query(
+    area: by_area::Area,
+    count: usize,
+    regions: &VisibleRegions,
+) -> v1::AreaPositionsQuery {
+    v1::AreaPositionsQuery {
+        regions: caller_regions(regions),
+        area: Some(area),
+        after: String::new(),
+        count: count as u64,
+        since_ms: i64::MIN,
+    }
+}
+
+/// An area in a query.
+pub fn area_in_query(area: Area<'_>) -> by_area::Area {
+    match area {
+        Area::Box([west, south, east, north]) => by_area::Area::Sides(by_area::Sides {
+            west,
+            south,
+            east,
+            north,
+        }),
+        Area::Circle(circle) => by_area::Area::Disc(by_area::Disc {
+            center: Some(place_in_query(circle.center)),
+            radius_m: circle.radius_m,
+        }),
+        Area::Fence(fence) => by_area::Area::Fence(fence.id().to_owned()),
+    }
+}
+
+/// The results of a query in all shards, by key.
+pub async fn in_area(
+    node: &Node,
+    query: &v1::AreaPositionsQuery,
+) -> Result<Vec<Located>, QueryFailure> {
+    let mut positions = Vec::new();
+    for (_, found) in read_all(node, |shard| in_area_of(node, shard, query.clone())).await? {
+        positions.extend(found);
+    }
+    let mut found = without_moved(node, positions).await?;
+    found.sort_by(|a, b| a.device.cmp(&b.device));
+    found.truncate(count_of(query.count));
+    Ok(found)
+}
+
+async fn in_area_of(
+    node: &Node,
+    shard: &Shard,
+    mut query: v1::AreaPositionsQuery,
+) -> Result<Vec<v1::ShownPosition>, QueryFailure> {
+    let mut positions = Vec::new();
+    loop {
+        let answer = ask(node, shard, &query).await?;
+        query.count = (query.count).saturating_sub(count_staying(&answer.positions) as u64);
+        positions.extend(answer.positions);
+        match answer.more_after {
+            Some(key) if query.count > 0 => query.after = key,
+            _ => return Ok(positions),
+        }
+    }
+}
+
+/// Removes the positions that devices have left behind after a move to another shard.
+async fn without_moved(
+    node: &Node,
+    positions: Vec<v1::ShownPosition>,
+) -> Result<Vec<Located>, QueryFailure> {
+    let mut leaving: BTreeMap<String, v1::DevicesByKeyQuery> = BTreeMap::new();
+    for position in &positions {
+        if let Some(departure) = &position.departure {
+            let query = leaving.entry(departure.to.clone()).or_default();
+            query.keys.push(position.key.clone());
+        }
+    }
+    let mut moves = BTreeMap::new();
+    for (to, query) in leaving {
+        if let Some(shard) = node.shards.named(&to) {
+            for entry in ask(node, shard, &query).await?.devices {
+                moves.insert((to.clone(), entry.key), entry.moves);
+            }
+        }
+    }
+    let is_present = |position: &v1::ShownPosition| {
+        position.departure.as_ref().is_none_or(|departure| {
+            let there = moves.get(&(departure.to.clone(), position.key.clone()));
+            there.copied().flatten() <= Some(departure.moves)
+        })
+    };
+    let present = positions.into_iter().filter(is_present);
+    Ok(present.filter_map(located_of).collect())
+}
+
+fn place_in_query(at: Coordinate) -> v1::PlaceE7 {
+    v1::PlaceE7 {
+        lat_e7: at.lat_e7(),
+        lon_e7: at.lon_e7(),
+    }
+}
+
+fn place_of(place: Option<v1::PlaceE7>) -> Result<Coordinate, String> {
+    let place = place.and_then(|place| Coordinate::from_e7(place.lat_e7, place.lon_e7));
+    place.ok_or_else(|| "the query has no valid place".to_owned())
+}
+
+fn count_staying(positions: &[v1::ShownPosition]) -> usize {
+    let positions = positions.iter();
+    positions.filter(|one| one.departure.is_none()).count()
+}
+
+/// The positions of `found` up to the one that makes `count` without a departure. Leaves out the
+/// devices of other regions, and the data that a region has left behind in its former shard.
+fn shown(
+    (node, shard, state): (&Node, &Shard, &ShardState),
+    found: Vec<Located>,
+    (regions, mut count): (Option<&v1::CallerRegions>, usize),
+) -> Vec<v1::ShownPosition> {
+    let (map, mut shown) = (node.shards.map(), Vec::new());
+    for located in found {
+        let (region, device) = (&located.region, device_name(&located.device));
+        if count > 0 && sees(regions, region) && !map.has_left(shard.index, region, device) {
+            let departure = departure(state, &located.device);
+            count -= usize::from(departure.is_none());
+            shown.push(v1::ShownPosition {
+                departure,
+                ..shown_position(located)
+            });
+        }
+    }
+    shown
+}
+
+impl ShardQuery for v1::NearestPositionsQuery {
+    const NAME: &'static str = "api_nearest_positions";
+    type Answer = v1::PositionList;
+
+    async fn answer(&self, node: &Node, shard: &Shard) -> Result<v1::PositionList, String> {
+        let (center, wanted) = (place_of(self.center)?, count_of(self.count));
+        let radius_m = self.radius_m.unwrap_or(f64::INFINITY);
+        let after = (self.after_distance_m).map(|distance_m| (distance_m, &*self.after_key));
+        let mut count = wanted;
+        loop {
+            let state = shard.answering_replica()?;
+            let mut found = state.positions().within(center, radius_m, count);
+            let are_all = found.len() < count;
+            found.retain(|located| after.is_none_or(|last| by_distance(located, last).is_gt()));
+            let choice = (self.regions.as_ref(), wanted);
+            let positions = shown((node, shard, &*state), found, choice);
+            if are_all || count_staying(&positions) == wanted {
+                let more_after = None;
+                return Ok(v1::PositionList {
+                    positions,
+                    more_after,
+                });
+            }
+            // Some of them are on earlier pages, or in regions that the caller does not see.
+            count = count.saturating_mul(4);
+        }
+    }
+}
+
+impl ShardQuery for v1::AreaPositionsQuery {
+    const NAME: &'static str = "api_area_positions";
+    type Answer = v1::PositionList;
+
+    async fn answer(&self, node: &Node, shard: &Shard) -> Result<v1::PositionList, String> {
+        let mut left = count_of(self.count).min(ANSWER_DEVICES_MAX);
+        let mut list = v1::PositionList::default();
+        for _ in 0..PARTS_MAX {
+            let after = list.more_after.as_deref().unwrap_or(&self.after);
+            let part = part_of_area(node, shard, self, (after, left))?;
+            left -= count_staying(&part.positions);
+            list.positions.extend(part.positions);
+            list.more_after = part.more_after;
+            if left == 0 || list.more_after.is_none() {
+                break;
+            }
+            // Yields to other tasks between two parts of a large area.
+            tokio::task::yield_now().await;
+        }
+        Ok(list)
+    }
+}
+
+/// Up to `count` results of a query after the key `after`.
+fn part_of_area(
+    node: &Node,
+    shard: &Shard,
+    query: &v1::AreaPositionsQuery,
+    (after, count): (&str, usize),
+) -> Result<v1::PositionList, String> {
+    let state = shard.answering_replica()?;
+    let page_of = |area: Area<'_>| state.positions().page(area, after, count, VISITS_MAX);
+    let mut page = match query.area.as_ref().ok_or("the query has no area")? {
+        by_area::Area::Sides(of) => page_of(Area::Box([of.west, of.south, of.east, of.north])),
+        by_area::Area::Disc(disc) => page_of(Area::Circle(Circle {
+            center: place_of(disc.center)?,
+            radius_m: disc.radius_m,
+        })),
+        by_area::Area::Fence(id) => state.positions_in_fence(id, after, count, VISITS_MAX),
+    };
+    (page.found).retain(|located| located.fix.ts_ms >= query.since_ms);
+    let choice = (query.regions.as_ref(), count);
+    Ok(v1::PositionList {
+        positions: shown((node, shard, &*state), page.found, choice),
+        more_after: page.more_after,
+    })
+}
+
+/// The regions in which a device may have a key with a prefix: those of the tenants and, with
+/// `geo.device_scope = "region"`, all that have devices. Several may give the same key.
+pub(crate) async fn regions(node: &Node) -> Result<BTreeSet<String>, QueryFailure> {
+    let mut regions = BTreeSet::new();
+    for tenant in node.cluster.agreed.accounts().tenants().iter() {
+        regions.extend(tenant.regions.iter().cloned());
+    }
+    if node.cluster.agreed.device_keys().by_region {
+        for (_, answer) in ask_all(node, &v1::KeyPrefixesQuery {}).await? {
+            regions.extend(answer.names);
+        }
+    }
+    Ok(regions)
+}
+
+impl ShardQuery for v1::KeyPrefixesQuery {
+    const NAME: &'static str = "api_key_prefixes";
+    type Answer = v1::NameList;
+
+    async fn answer(&self, _: &Node, shard: &Shard) -> Result<v1::NameList, String> {
+        let (mut names, mut after) = (Vec::new(), String::new());
+        loop {
+            let state = shard.answering_replica()?;
+            // Keys begin with the region, so one lookup finds the next region.
+            let Some(key) = state.positions().names_after(&after, 1).pop() else {
+                return Ok(v1::NameList { names });
+            };
+            let region = key.rsplit_once('/').map_or(&*key, |(region, _)| region);
+            names.push(region.to_owned());
+            after = format!("{region}/\u{10ffff}");
+        }
+    }
+}
+
+/// The region that is getting its own shard, if there is one. Its devices and retained messages are
+/// in two shards, and cannot be changed in the old one.
+pub fn moving_region(node: &Node) -> Option<String> {
+    let meta = node.cluster.meta.lock();
+    let mut regions = meta.map()?.regions.iter();
+    let moving = regions.find(|region| !region.settled && !region.sources.is_empty())?;
+    Some(moving.name.clone())
+}

@@ -1,0 +1,281 @@
+//! Reads the state of a shard: on this node if it has a replica, or else on another one.
+//!
+//! `handler ─► **question** ─► a replica ─► answer`. Each kind of query has one function that
+//! answers it, so a light node gives the answers of a full one. The asking node has checked the
+//! caller, and its query names the regions that the caller sees.
+
+use std::marker::PhantomData;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use meridian_auth::VisibleRegions;
+use meridian_base::request_error::{RequestError, RequestErrorKind};
+use meridian_base::runtime;
+use meridian_core::shards::{Question, Respondent, Shard, Shards, Unanswered};
+use meridian_node::node::Node;
+use meridian_proto::cluster::v1;
+use meridian_shard::Offset;
+use prost::Message;
+
+/// Devices in one answer. A longer list continues with another question.
+pub const ANSWER_DEVICES_MAX: usize = 2000;
+/// The [`ShardQuery::TIMEOUT`] of a query that reads much of a shard.
+pub(crate) const LONG_TIMEOUT: Duration = Duration::from_secs(20);
+/// Maximum wait of a replica for the changes that the asking node has shown.
+const APPLY_TIMEOUT: Duration = Duration::from_millis(800);
+/// For so long after the timeout of the first node, further ones are asked.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(2);
+/// Pause between two attempts.
+const RETRY_DELAY: Duration = Duration::from_millis(20);
+
+/// A read of one shard. Each node must [`register`] it.
+pub trait ShardQuery: Message + Default + 'static {
+    /// See [`Question::NAME`].
+    const NAME: &'static str;
+    /// Maximum wait for one node.
+    const TIMEOUT: Duration = Duration::from_secs(2);
+
+    type Answer: Message + Default + 'static;
+
+    /// Answers from the replica of this node. An error is in words, and names no shard.
+    fn answer(
+        &self,
+        node: &Node,
+        shard: &Shard,
+    ) -> impl Future<Output = Result<Self::Answer, String>> + Send;
+}
+
+/// Why a shard was not read. No text names the shard, which may be the region of another tenant.
+#[derive(Debug, thiserror::Error)]
+pub enum QueryFailure {
+    #[error("this node cannot read one of its shards ({0}): try again, or ask another node")]
+    Here(String),
+    #[error("a part of the data is on other nodes, which have not answered: try again")]
+    Unanswered,
+}
+
+impl RequestError for QueryFailure {
+    fn kind(&self) -> RequestErrorKind {
+        RequestErrorKind::Unavailable
+    }
+}
+
+/// Lets this node answer the queries of this kind that other nodes send.
+pub fn register<Q: ShardQuery>(node: &Arc<Node>) {
+    let question = AskApi::<Q>(Arc::downgrade(node), PhantomData);
+    node.shards.questions.register(question);
+}
+
+/// Asks one shard. The answer includes all entries that earlier answers to this node have shown.
+pub async fn ask<Q: ShardQuery>(
+    node: &Node,
+    shard: &Shard,
+    query: &Q,
+) -> Result<Q::Answer, QueryFailure> {
+    let begun = runtime::now();
+    loop {
+        let is_here = shard.has_replica();
+        let answer = match is_here {
+            true => ask_own_replica(node, shard, query).await,
+            false => Box::pin(ask_source(node, shard, query)).await,
+        };
+        match answer {
+            Ok(answer) => return Ok(answer),
+            Err(reason) if is_here && shard.has_replica() => {
+                return Err(QueryFailure::Here(reason));
+            }
+            Err(reason)
+                if runtime::since(begun) > Q::TIMEOUT + RETRY_TIMEOUT || shard.is_removed() =>
+            {
+                let shard = shard.name.clone();
+                return Err(unanswered(&Unanswered { shard, reason }));
+            }
+            Err(_) => runtime::sleep(RETRY_DELAY).await,
+        }
+    }
+}
+
+/// Asks all shards. The answers are in the order of the shard map.
+pub async fn ask_all<'a, Q: ShardQuery>(
+    node: &'a Node,
+    query: &'a Q,
+) -> Result<Vec<(&'a Shard, Q::Answer)>, QueryFailure> {
+    read_all(node, |shard| ask(node, shard, query)).await
+}
+
+/// Calls `read` for each shard: for one replica of this node after the other, and then for all
+/// other shards at once. The results are in the order of the shard map.
+pub async fn read_all<'a, T, F: Future<Output = Result<T, QueryFailure>>>(
+    node: &'a Node,
+    read: impl Fn(&'a Shard) -> F,
+) -> Result<Vec<(&'a Shard, T)>, QueryFailure> {
+    let (mut found, mut others, mut asked) = (Vec::new(), Vec::new(), Vec::new());
+    for shard in node.shards.iter() {
+        if shard.has_replica() {
+            found.push((shard, read(shard).await?));
+        } else {
+            others.push(shard);
+            asked.push(read(shard));
+        }
+    }
+    let answers = try_join_all(asked).await?;
+    found.extend(others.into_iter().zip(answers));
+    found.sort_by_key(|(shard, _)| shard.index.at());
+    Ok(found)
+}
+
+/// The offset of the next event of a shard. Later answers include all earlier events.
+pub(crate) async fn end_of_events(node: &Node, shard: &Shard) -> Result<Offset, QueryFailure> {
+    let end = node.shards.end_of_events(shard).await;
+    end.map_err(|error| unanswered(&error))
+}
+
+/// The failure for the caller. Only the log of this node gets the name of the shard.
+pub fn unanswered(error: &dyn std::fmt::Display) -> QueryFailure {
+    tracing::info!(%error, "Could not read a shard for the API");
+    QueryFailure::Unanswered
+}
+
+/// Waits until this node has a replica or the outline of each shard.
+pub(crate) async fn wait_for_outlines(node: &Node) -> Result<(), QueryFailure> {
+    let begun = runtime::now();
+    while !node.shards.iter().all(Shard::is_known) {
+        if runtime::since(begun) > RETRY_TIMEOUT {
+            return Err(QueryFailure::Unanswered);
+        }
+        runtime::sleep(RETRY_DELAY).await;
+    }
+    Ok(())
+}
+
+async fn ask_own_replica<Q: ShardQuery>(
+    node: &Node,
+    shard: &Shard,
+    query: &Q,
+) -> Result<Q::Answer, String> {
+    // A replica that is new here may be older than the answers of its former source.
+    let (may_be_new, shown) = (shard.remote.report().is_some(), shard.acknowledged_index());
+    if may_be_new && !shard.has_applied(shown, APPLY_TIMEOUT).await {
+        return Err("its replica lags".to_owned());
+    }
+    answer_here(node, shard, query).await
+}
+
+async fn answer_here<Q: ShardQuery>(
+    node: &Node,
+    shard: &Shard,
+    query: &Q,
+) -> Result<Q::Answer, String> {
+    let replica = shard.watch_replica();
+    let answer = query.answer(node, shard).await?;
+    // The files of a replica that has gone meanwhile look empty.
+    match shard.has_replica() && matches!(replica.has_changed(), Ok(false)) {
+        true => Ok(answer),
+        false => Err("its replica is moving to another node".to_owned()),
+    }
+}
+
+async fn ask_source<Q: ShardQuery>(
+    node: &Node,
+    shard: &Shard,
+    query: &Q,
+) -> Result<Q::Answer, String> {
+    let source = shard.remote.source().ok_or("no leader is known")?;
+    let fences_revision = shard.state.lock().fences().revision;
+    let query = v1::ApiQuery {
+        query: query.encode_to_vec().into(),
+        next_offset: shard.tail.head().0,
+        fences_revision,
+        meta_index: meta_index(node),
+    };
+    let asked = shard.ask_node::<AskApi<Q>>(source, &query, Respondent::Replica);
+    let answered = asked.await?;
+    shard.acknowledge(answered.applied_index);
+    Q::Answer::decode(answered.answer).map_err(|error| error.to_string())
+}
+
+fn meta_index(node: &Node) -> u64 {
+    node.cluster.meta.group().status().applied_index
+}
+
+/// A [`ShardQuery`] between two nodes.
+struct AskApi<Q>(Weak<Node>, PhantomData<fn() -> Q>);
+
+impl<Q: ShardQuery> Question for AskApi<Q> {
+    const NAME: &'static str = Q::NAME;
+    const ATTEMPT_TIMEOUT: Duration = Q::TIMEOUT;
+    type Query = v1::ApiQuery;
+    type Answer = v1::ApiAnswer;
+
+    async fn answer(
+        &self,
+        _: &Shards,
+        shard: &Shard,
+        asked: v1::ApiQuery,
+    ) -> Result<v1::ApiAnswer, String> {
+        let node = self.0.upgrade().ok_or("it is stopping")?;
+        let begun = runtime::now();
+        while !has_changes(&node, shard, &asked)? {
+            if runtime::since(begun) > APPLY_TIMEOUT {
+                return Err("its replica lags".to_owned());
+            }
+            runtime::sleep(Duration::from_millis(1)).await;
+        }
+        let query = Q::decode(asked.query).map_err(|error| error.to_string())?;
+        let answer = answer_here(&node, shard, &query).await?;
+        Ok(v1::ApiAnswer {
+            answer: answer.encode_to_vec().into(),
+            applied_index: shard.newest_shown_index(),
+        })
+    }
+}
+
+/// Whether this node has the changes that the clients of the asking node may have seen.
+fn has_changes(node: &Node, shard: &Shard, asked: &v1::ApiQuery) -> Result<bool, String> {
+    let has_meta = meta_index(node) >= asked.meta_index;
+    let state = shard.answering_replica()?;
+    Ok(has_meta
+        && state.next_offset().0 >= asked.next_offset
+        && state.fences().revision >= asked.fences_revision)
+}
+
+/// The regions of a caller, for a query.
+pub fn caller_regions(regions: &VisibleRegions) -> Option<v1::CallerRegions> {
+    Some(v1::CallerRegions {
+        has_all: regions.names().is_none(),
+        names: regions.names().into_iter().flatten().cloned().collect(),
+    })
+}
+
+/// Whether the caller of a query sees `region`. A query without regions finds nothing.
+pub(crate) fn sees(regions: Option<&v1::CallerRegions>, region: &str) -> bool {
+    regions.is_some_and(|regions| {
+        let place = (regions.names).binary_search_by(|name| name.as_str().cmp(region));
+        regions.has_all || place.is_ok()
+    })
+}
+
+/// A number of results from a query or an answer.
+pub(crate) fn count_of(count: u64) -> usize {
+    usize::try_from(count).unwrap_or(usize::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_query_sees_the_regions_of_its_caller_and_no_others() {
+        let only = |names: &[&str]| VisibleRegions::only(names.iter().map(ToString::to_string));
+        let all = VisibleRegions::default();
+        for regions in [all, only(&[]), only(&["tku", "acme:hel", "hel"])] {
+            let asked = caller_regions(&regions);
+            for region in ["hel", "tku", "acme:hel", "acme", "*", ""] {
+                assert_eq!(sees(asked.as_ref(), region), regions.has(region));
+            }
+        }
+        assert!(!sees(None, "hel"));
+        assert!(!sees(Some(&v1::CallerRegions::default()), "hel"));
+    }
+}
