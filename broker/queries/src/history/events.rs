@@ -1,6 +1,6 @@
 //! Past events from the shards' event logs.
 //!
-//! Each page continues where the previous one ended, so no answer costs more than [`SCAN_MAX`]
+//! Each page continues where the previous one ended, so no answer costs more than `SCAN_MAX`
 //! events, even if the logs are long. Pages are ordered by the broker's clock over all shards;
 //! within a page, events are ordered by their own time. `newest` reads in the other direction.
 
