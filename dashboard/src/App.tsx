@@ -120,7 +120,7 @@ function useSession() {
     };
   }, [session]);
   const config = useValue(session.config);
-  useEffect(() => remember(config?.dashboard?.nodes ?? []), [config]);
+  useEffect(() => remember(config?.dashboard.nodes ?? []), [config]);
   useEffect(() => {
     // The configuration says which form the keys of the vehicles have.
     if (!config) return;

@@ -2,7 +2,6 @@
 
 import { useEffect, useState } from 'react';
 
-import { Refused } from './api/client';
 import type { SignInMethods } from './api/types';
 import { failure, goToProvider, readMethods } from './companySignIn';
 import { useWords } from './settings';
@@ -14,10 +13,7 @@ export function CompanyButton() {
   const [methods, setMethods] = useState<SignInMethods | null>(null);
   const failed = useValue(failure);
   useEffect(() => {
-    readMethods().then(setMethods, (error: unknown) => {
-      // A node of an earlier release has no provider.
-      if (!(error instanceof Refused && error.status === 404)) failure.set({ error });
-    });
+    readMethods().then(setMethods, (error: unknown) => failure.set({ error }));
   }, []);
   const go = (known: SignInMethods) => {
     failure.set(null);

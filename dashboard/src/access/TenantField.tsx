@@ -10,7 +10,7 @@ import { useWords } from '../settings';
 import { ErrorText, messageOf } from '../ui/messages';
 import { useValue } from '../ui/observable';
 
-const useHasTenants = () => useValue(useShared().session.config)?.dashboard?.tenants === true;
+const useHasTenants = () => useValue(useShared().session.config)?.dashboard.tenants === true;
 
 /** The column for a list, or none. */
 export function useTenantColumn(): [string, (row: { tenant?: string }) => ReactNode][] {

@@ -44,7 +44,7 @@ export interface Addresses {
 }
 
 export function useAddresses(places: Place[]): Addresses {
-  const isOn = useValue(useShared().session.config)?.dashboard?.addresses === true;
+  const isOn = useValue(useShared().session.config)?.dashboard.addresses === true;
   // One text, so that the same places in a new list cause no new requests.
   const cells = isOn ? [...new Set(places.map(cellOf))].slice(0, PLACES_MAX).join(' ') : '';
   const [progress, setProgress] = useState({ cells: '', waiting: 0 });

@@ -27,7 +27,7 @@ let change = Promise.resolve();
 /** Has the node send alerts to this browser, if both can do that. */
 export function subscribe(settings: Settings): Promise<void> {
   change = change.then(async () => {
-    // A node that does not answer, or of an earlier release, leaves the notifications to the page.
+    // A node that does not answer leaves the notifications to the page.
     notifyState.set(await register(settings).catch(() => 'open' as const));
   });
   return change;
@@ -65,8 +65,7 @@ async function register({ language, units, notifyFor, onlyRules }: Settings): Pr
   );
   const hasSameSource = Boolean(browser?.only_rules) === onlyRules;
   if (!browser || !isSame || !hasSameSource || Date.now() - browser.renewed > RENEW_MS) {
-    // A node of an earlier release refuses the member.
-    const body = { ...wanted, ...(onlyRules && { only_rules: true }), subscription };
+    const body = { ...wanted, only_rules: onlyRules, subscription };
     await call('push/subscriptions', { method: 'POST', body });
   }
   return 'closed';

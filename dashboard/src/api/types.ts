@@ -93,8 +93,7 @@ export interface Config {
   geo: { device_scope: 'cluster' | 'region' };
   sharding: { roots: string[] };
   warnings: { key: string; detail: string }[];
-  /** Absent from nodes of earlier releases. */
-  dashboard?: DashboardConfig;
+  dashboard: DashboardConfig;
 }
 
 export interface DashboardConfig {
@@ -105,8 +104,7 @@ export interface DashboardConfig {
   nodes: string[];
   tiles: string | null;
   tiles_credit: string | null;
-  /** Missing on nodes of earlier releases. */
-  tiles_credit_url?: string | null;
+  tiles_credit_url: string | null;
   /** The file that the node serves as `/map.pmtiles`. */
   map?: string | null;
   /** Whether the node looks up addresses. */

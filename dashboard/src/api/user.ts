@@ -44,12 +44,7 @@ export function shortId(id: string): string {
 
 /** Asks the node for the user of this page. */
 export async function readUser(): Promise<User> {
-  const found = await call<User>('session').catch((error: unknown): User => {
-    // A node of an earlier release has no roles.
-    const isEarlier = error instanceof Refused && error.status === 404;
-    if (isEarlier) return { user: null, role: 'admin', regions: null };
-    throw error;
-  });
+  const found = await call<User>('session');
   user.set(found);
   return found;
 }

@@ -66,7 +66,7 @@ export function keyFormOf(config: Config, { tenant, regions }: User): KeyForm {
   const scopes = new Set(regions?.map((region) => region.split(':')[0]));
   if (tenant && scopes.size <= 1) return 'names';
   if (config.geo.device_scope === 'region') return 'regions';
-  return config.dashboard?.tenants ? 'regionsOfTenants' : 'names';
+  return config.dashboard.tenants ? 'regionsOfTenants' : 'names';
 }
 
 export function keyOf({ device, region }: { device: string; region: string }, form: KeyForm) {

@@ -415,14 +415,9 @@ export class Session {
 
   private async readAcknowledged(signal?: AbortSignal): Promise<void> {
     const since = Date.now() - this.alertsMs;
-    try {
-      const path = `alerts/acknowledged?since=${since}`;
-      const { data } = await list<Acknowledged & { event_id: string }>(path, { signal });
-      this.acknowledged.set(byId(data));
-    } catch (error) {
-      // A node of an earlier release has none.
-      if (!(error instanceof Refused && error.status === 404)) throw error;
-    }
+    const path = `alerts/acknowledged?since=${since}`;
+    const { data } = await list<Acknowledged & { event_id: string }>(path, { signal });
+    this.acknowledged.set(byId(data));
   }
 
   /** Acknowledges an alert for all users, or opens it again. */

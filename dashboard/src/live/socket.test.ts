@@ -12,6 +12,7 @@ const config = {
   nodes: [],
   tiles: null,
   tiles_credit: null,
+  tiles_credit_url: null,
 };
 const plain = { protocol: 'http:', hostname: '10.0.0.1', host: '10.0.0.1:18083' };
 const secure = { protocol: 'https:', hostname: 'fleet.example.com', host: 'fleet.example.com' };
@@ -27,7 +28,9 @@ it('a page over TLS tries its own server first, and never leaves TLS', () => {
     'wss://fleet.example.com/mqtt',
     'wss://mqtt.example.com:8084/mqtt',
   ]);
-  expect(socketAddresses(undefined, secure)).toEqual(['wss://fleet.example.com/mqtt']);
+  expect(socketAddresses({ ...config, wss: null }, secure)).toEqual([
+    'wss://fleet.example.com/mqtt',
+  ]);
 });
 
 /** A client of MQTT without a network. */

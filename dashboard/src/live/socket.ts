@@ -31,11 +31,11 @@ export type Place = Pick<URL, 'protocol' | 'hostname' | 'host'>;
  * proxy may serve `/mqtt` beside the page.
  */
 export function socketAddresses(
-  config: DashboardConfig | undefined,
+  config: DashboardConfig,
   { protocol, hostname, host }: Place,
 ): string[] {
   const isSecure = protocol === 'https:';
-  const listener = isSecure ? config?.wss : config?.ws;
+  const listener = isSecure ? config.wss : config.ws;
   const at = listener?.startsWith(':') ? `${hostname}${listener}` : listener;
   const own = at ? [`${isSecure ? 'wss' : 'ws'}://${at}/mqtt`] : [];
   return isSecure ? [`wss://${host}/mqtt`, ...own] : own;

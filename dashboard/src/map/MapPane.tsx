@@ -69,7 +69,7 @@ export function MapPane({ theme, reach, onChange }: Props) {
 function TileProblem() {
   const { t } = useWords();
   const failure = useValue(tileFailure);
-  const isOwnFile = Boolean(useValue(useShared().session.config)?.dashboard?.map);
+  const isOwnFile = Boolean(useValue(useShared().session.config)?.dashboard.map);
   if (!failure) return null;
   const { host, reason } = failure;
   // The page says by itself when its node does not answer.

@@ -100,7 +100,7 @@ export async function findClients(
   isSlow: boolean,
   isLagging: boolean,
 ): Promise<{ clients: Client[]; count: number }> {
-  // A node of an earlier release refuses the parameter.
+  // A node of release 0.3 refuses the parameter.
   const lagging = isLagging ? '&lagging=true' : '';
   const { data } = await call<Page<Client>>(`clients?slow=${isSlow}${lagging}`);
   if (isLagging) data.sort(mostBehindFirst);

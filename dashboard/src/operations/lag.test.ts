@@ -11,7 +11,7 @@ it('a lag has its events and its time, and a replay only its time', () => {
   expect(lagText({ lag_events: 0, lag_s: 7200 }, format)).toMatch(/^2\sh$/);
 });
 
-it('a client that keeps up has no lag, nor has one of an earlier release', () => {
+it('a client that keeps up has no lag, nor has one of release 0.3', () => {
   expect(lagText({ lag_events: 0, lag_s: 0 }, format)).toBe('–');
   expect(lagText({}, format)).toBe('–');
 });

@@ -3,7 +3,7 @@
 import type { Client } from '../api/types';
 import type { Format } from '../i18n/format';
 
-/** A node of an earlier release reports no lag. */
+/** A node of release 0.3 reports no lag. */
 type Lag = Partial<Pick<Client, 'lag_events' | 'lag_s'>>;
 
 export function lagText({ lag_events = 0, lag_s = 0 }: Lag, format: Format): string {

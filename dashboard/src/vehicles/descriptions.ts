@@ -49,7 +49,7 @@ export async function followDescriptions(fleet: Fleet, signal: AbortSignal): Pro
       if (version !== known) await readDescriptions(fleet);
       known = version;
     } catch (error) {
-      // The session reports a node that refuses or does not answer. An earlier release has no list.
+      // The session reports a node that refuses or does not answer.
       if (!(error instanceof Refused || error instanceof Unreachable)) console.error(error);
     }
     await new Promise((done) => setTimeout(done, CHECK_MS));
