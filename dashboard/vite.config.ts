@@ -33,6 +33,8 @@ export default defineConfig({
     chunkSizeWarningLimit: 1700,
     rollupOptions: {
       input: { dashboard: 'index.html', track: 'track.html' },
+      // TanStack Query marks its modules with "use client", which only matters on a server.
+      checks: { moduleLevelDirective: false },
       output: {
         entryFileNames: '[name].js',
         chunkFileNames: '[name].js',

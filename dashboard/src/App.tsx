@@ -27,7 +27,7 @@ import { type PageName, hasMap, useRoute } from './route';
 import { WordsContext, credentials, settings, systemTheme, useWords } from './settings';
 import { nodes, remember } from './tab';
 import { useValue } from './ui/observable';
-import { followDescriptions } from './vehicles/descriptions';
+import { useDescriptions } from './vehicles/descriptions';
 
 const PAGES: Record<PageName, () => ReactNode> = {
   fleet: FleetPage,
@@ -121,13 +121,7 @@ function useSession() {
   }, [session]);
   const config = useValue(session.config);
   useEffect(() => remember(config?.dashboard.nodes ?? []), [config]);
-  useEffect(() => {
-    // The configuration says which form the keys of the vehicles have.
-    if (!config) return;
-    const stop = new AbortController();
-    void followDescriptions(session.fleet, stop.signal);
-    return () => stop.abort();
-  }, [session, config]);
+  useDescriptions(session.fleet, config);
   return { session, reach };
 }
 

@@ -1,6 +1,6 @@
 // The button of the sign-in form that leads to the company's provider, if the node has one.
 
-import { useEffect, useState } from 'react';
+import { useQuery } from '@tanstack/react-query';
 
 import type { SignInMethods } from './api/types';
 import { failure, goToProvider, readMethods } from './companySignIn';
@@ -10,11 +10,15 @@ import { useValue } from './ui/observable';
 
 export function CompanyButton() {
   const { t } = useWords();
-  const [methods, setMethods] = useState<SignInMethods | null>(null);
+  const { data: methods } = useQuery({
+    queryKey: ['sign-in methods'],
+    queryFn: () =>
+      readMethods().catch((error: unknown) => {
+        failure.set({ error });
+        throw error;
+      }),
+  });
   const failed = useValue(failure);
-  useEffect(() => {
-    readMethods().then(setMethods, (error: unknown) => failure.set({ error }));
-  }, []);
   const go = (known: SignInMethods) => {
     failure.set(null);
     goToProvider(known).catch((error: unknown) => failure.set({ error }));

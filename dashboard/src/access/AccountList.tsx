@@ -1,8 +1,9 @@
 // The list of users, rules, tokens or tenants: a search, a table, and the dialogs of its rows.
 
-import { type ReactNode, useEffect, useState } from 'react';
+import { type ReactNode, useState } from 'react';
 
 import { Refused, call, segment } from '../api/client';
+import { pause, useRead } from '../api/queries';
 import { token } from '../api/token';
 import type { Page } from '../api/types';
 import { useShared } from '../context';
@@ -11,7 +12,7 @@ import { Ask } from '../ui/Ask';
 import { Icon } from '../ui/Icon';
 import { ScrollArea } from '../ui/ScrollArea';
 import { SearchField } from '../ui/SearchField';
-import { ErrorText, messageOf } from '../ui/messages';
+import { ErrorText } from '../ui/messages';
 import { useValue } from '../ui/observable';
 
 /** Time after the last key before the node is asked. */
@@ -49,7 +50,7 @@ export function AccountList<T>({ kind, path, nameOf, columns, Editor }: Props<T>
     setEdited(null);
     setRemoved(null);
     setDone(result);
-    reload();
+    void reload();
   };
   return (
     <section aria-label={t(`access.${kind}`)}>
@@ -156,23 +157,16 @@ function Rows<T>({ kind, nameOf, columns, rows, removal, onEdit, onRemove }: Row
 function usePage<T>(path: string, typed: string) {
   const { session } = useShared();
   const signIn = useValue(token);
-  const [state, setState] = useState<{ page?: Page<T>; error?: string }>({});
-  const [revision, setRevision] = useState(0);
-  useEffect(() => {
-    const stop = new AbortController();
-    const { signal } = stop;
-    const fail = (problem: unknown) => {
-      if (signal.aborted) return;
-      setState({ error: messageOf(problem) });
-      // The first role, or a new password of this admin, leads to the form to sign in.
-      if (problem instanceof Refused && problem.status === 401) session.refreshAll();
-    };
-    const read = () => call<Page<T>>(path, { signal }).then((page) => setState({ page }), fail);
-    const timer = setTimeout(() => void read(), typed ? TYPING_MS : 0);
-    return () => {
-      clearTimeout(timer);
-      stop.abort();
-    };
-  }, [path, typed, revision, session, signIn]);
-  return { ...state, reload: () => setRevision((last) => last + 1) };
+  const { data, error, reload } = useRead({
+    queryKey: ['accounts', path, signIn],
+    queryFn: async ({ signal }) => {
+      if (typed) await pause(TYPING_MS);
+      return call<Page<T>>(path, { signal }).catch((problem: unknown) => {
+        // The first role, or a new password of this admin, leads to the form to sign in.
+        if (problem instanceof Refused && problem.status === 401) session.refreshAll();
+        throw problem;
+      });
+    },
+  });
+  return { page: error ? undefined : data, error, reload };
 }

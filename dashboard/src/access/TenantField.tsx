@@ -1,13 +1,14 @@
 // The tenant of a user, a rule or a token. Only the provider sees it, and only if it has tenants.
 
-import { type ReactNode, useEffect, useState } from 'react';
+import { type ReactNode } from 'react';
 
 import { list } from '../api/client';
+import { useRead } from '../api/queries';
 import type { Tenant } from '../api/types';
 import { useShared } from '../context';
 import { Select } from '../notifications/fields';
 import { useWords } from '../settings';
-import { ErrorText, messageOf } from '../ui/messages';
+import { ErrorText } from '../ui/messages';
 import { useValue } from '../ui/observable';
 
 const useHasTenants = () => useValue(useShared().session.config)?.dashboard.tenants === true;
@@ -30,16 +31,10 @@ export function TenantField(props: Props) {
 
 function TenantChoice({ value, onChange }: Props) {
   const { t } = useWords();
-  const [{ all = [], error }, setState] = useState<{ all?: Tenant[]; error?: string }>({});
-  useEffect(() => {
-    const stop = new AbortController();
-    const { signal } = stop;
-    list<Tenant>('tenants', { signal }).then(
-      ({ data }) => setState({ all: data }),
-      (problem: unknown) => signal.aborted || setState({ error: messageOf(problem) }),
-    );
-    return () => stop.abort();
-  }, []);
+  const { data: all = [], error } = useRead({
+    queryKey: ['tenants'],
+    queryFn: async ({ signal }) => (await list<Tenant>('tenants', { signal })).data,
+  });
   const names = all.map(({ name }) => [name, name] as const);
   return (
     <>

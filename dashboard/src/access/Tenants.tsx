@@ -1,8 +1,9 @@
 // The tenants of the cluster with their regions and limits. A tenant sees only its own usage.
 
-import { useEffect, useState } from 'react';
+import { useState } from 'react';
 
 import { call, segment } from '../api/client';
+import { useRead } from '../api/queries';
 import type { SavedTenant, Tenant } from '../api/types';
 import { user } from '../api/user';
 import { useShared } from '../context';
@@ -10,7 +11,7 @@ import { ListField } from '../notifications/fields';
 import { link, useRoute } from '../route';
 import { useWords } from '../settings';
 import { Dialog } from '../ui/Dialog';
-import { ErrorText, NodeWords, messageOf } from '../ui/messages';
+import { ErrorText, NodeWords } from '../ui/messages';
 import { useValue } from '../ui/observable';
 import { AccountList, type EditorProps } from './AccountList';
 import { Usage } from './Usage';
@@ -61,16 +62,10 @@ function Limits({ limits }: Pick<Tenant, 'limits'>) {
 
 function TenantDetails({ name }: { name: string }) {
   const { t } = useWords();
-  const [{ tenant, error }, setState] = useState<{ tenant?: Tenant; error?: string }>({});
-  useEffect(() => {
-    const stop = new AbortController();
-    const { signal } = stop;
-    call<Tenant>(`tenants/${segment(name)}`, { signal }).then(
-      (tenant) => setState({ tenant }),
-      (problem: unknown) => signal.aborted || setState({ error: messageOf(problem) }),
-    );
-    return () => stop.abort();
-  }, [name]);
+  const { data: tenant, error } = useRead({
+    queryKey: ['tenant', name],
+    queryFn: ({ signal }) => call<Tenant>(`tenants/${segment(name)}`, { signal }),
+  });
   return (
     <section aria-label={t('usage.title')}>
       <h2>{t('usage.of', { name })}</h2>

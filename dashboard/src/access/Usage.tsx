@@ -1,8 +1,9 @@
 // The messages and devices of a tenant by day, as a table and as a file.
 
-import { useEffect, useState } from 'react';
+import { useState } from 'react';
 
 import { call, download, segment } from '../api/client';
+import { useRead } from '../api/queries';
 import type { TenantUsage } from '../api/types';
 import { useWords } from '../settings';
 import { Icon } from '../ui/Icon';
@@ -23,22 +24,19 @@ export function Usage({ tenant }: { tenant: string }) {
   const { t } = useWords();
   // The node chooses a day that the user has not chosen.
   const [chosen, setChosen] = useState<{ from?: string; to?: string }>({});
-  const [{ usage, error }, setState] = useState<{ usage?: TenantUsage; error?: string }>({});
+  const [unsaved, setUnsaved] = useState<{ usage?: TenantUsage; error?: string }>({});
   const path = `tenants/${segment(tenant)}/usage`;
   const query = new URLSearchParams(Object.entries(chosen).filter(([, day]) => day)).toString();
-  useEffect(() => {
-    const stop = new AbortController();
-    const { signal } = stop;
-    call<TenantUsage>(`${path}?${query}`, { signal }).then(
-      (usage) => setState({ usage }),
-      (problem: unknown) => signal.aborted || setState({ error: messageOf(problem) }),
-    );
-    return () => stop.abort();
-  }, [path, query]);
+  const read = useRead({
+    queryKey: ['usage', path, query],
+    queryFn: ({ signal }) => call<TenantUsage>(`${path}?${query}`, { signal }),
+  });
+  const usage = read.error ? undefined : read.data;
+  const error = read.error ?? (unsaved.usage === usage ? unsaved.error : undefined);
   const saveFile = ({ from, to }: TenantUsage) =>
     download(`${path}.csv?from=${from}&to=${to}`).then(
       (file) => save(file, `usage-${tenant}-${from}-${to}.csv`),
-      (problem: unknown) => setState({ usage, error: messageOf(problem) }),
+      (problem: unknown) => setUnsaved({ usage, error: messageOf(problem) }),
     );
   return (
     <>

@@ -1,7 +1,8 @@
 // Street addresses of places, if the node has a server for them. The page asks for one at a time,
 // and shows coordinates until it has the answer.
 
-import { useEffect, useMemo, useState } from 'react';
+import { useQuery } from '@tanstack/react-query';
+import { useId, useMemo, useState } from 'react';
 
 import { Refused, call } from '../api/client';
 import type { Address } from '../api/types';
@@ -48,24 +49,27 @@ export function useAddresses(places: Place[]): Addresses {
   // One text, so that the same places in a new list cause no new requests.
   const cells = isOn ? [...new Set(places.map(cellOf))].slice(0, PLACES_MAX).join(' ') : '';
   const [progress, setProgress] = useState({ cells: '', waiting: 0 });
-  useEffect(() => {
-    const missing = cells.split(' ').filter((cell) => cell && !known.has(cell));
-    if (!missing.length) return;
-    const stop = new AbortController();
-    const lookUpAll = async () => {
-      for (const [done, cell] of missing.entries()) {
-        setProgress({ cells, waiting: missing.length - done });
-        await lookUp(cell, stop.signal);
-      }
-    };
-    void lookUpAll()
-      .catch((problem: unknown) => {
+  // Two views of the same places each need their own progress.
+  const viewId = useId();
+  useQuery({
+    queryKey: ['addresses', viewId, cells],
+    queryFn: async ({ signal }) => {
+      const missing = cells.split(' ').filter((cell) => !known.has(cell));
+      try {
+        for (const [done, cell] of missing.entries()) {
+          setProgress({ cells, waiting: missing.length - done });
+          await lookUp(cell, signal);
+        }
+      } catch (problem) {
         // The coordinates stay, and the log of the node has the reason.
-        if (!stop.signal.aborted) console.warn('No addresses:', problem);
-      })
-      .then(() => stop.signal.aborted || setProgress({ cells, waiting: 0 }));
-    return () => stop.abort();
-  }, [cells]);
+        if (!signal.aborted) console.warn('No addresses:', problem);
+      }
+      if (missing.length && !signal.aborted) setProgress({ cells, waiting: 0 });
+      return null;
+    },
+    enabled: cells !== '',
+    notifyOnChangeProps: [],
+  });
   // A new function after each answer, so that the texts are made again.
   return useMemo(
     () => ({

@@ -1,6 +1,7 @@
 // Alerts of a longer time than the page reads at its start.
 
-import { useEffect, useState } from 'react';
+import { useQuery } from '@tanstack/react-query';
+import { useState } from 'react';
 
 import { completeSince } from '../fleet/past';
 import type { Session } from '../live/session';
@@ -15,22 +16,17 @@ const AGAIN_MS = 5000;
 /** Reads the alerts of a longer time range once it is chosen. Answers whether they are missing. */
 export function useEarlier(session: Session, hours: number): boolean {
   const [read, setRead] = useState(EVERYTHING.hours);
-  const [failures, setFailures] = useState(0);
-  useEffect(() => {
-    if (hours <= read) return;
-    const stop = new AbortController();
-    let timer: ReturnType<typeof setTimeout> | undefined;
-    session.readEarlier(Date.now() - hours * HOUR_MS, stop.signal).then(
-      () => setRead(hours),
-      () => {
-        if (!stop.signal.aborted) timer = setTimeout(() => setFailures(failures + 1), AGAIN_MS);
-      },
-    );
-    return () => {
-      stop.abort();
-      clearTimeout(timer);
-    };
-  }, [session, hours, read, failures]);
+  useQuery({
+    queryKey: ['earlier alerts', hours],
+    queryFn: async ({ signal }) => {
+      await session.readEarlier(Date.now() - hours * HOUR_MS, signal);
+      setRead(hours);
+      return null;
+    },
+    enabled: hours > read,
+    refetchInterval: AGAIN_MS,
+    notifyOnChangeProps: [],
+  });
   return hours > read;
 }
 

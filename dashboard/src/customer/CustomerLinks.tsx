@@ -2,9 +2,10 @@
 
 import './customer.css';
 
-import { useCallback, useEffect, useId, useRef, useState } from 'react';
+import { useEffect, useId, useRef, useState } from 'react';
 
 import { call, list, segment } from '../api/client';
+import { useRead } from '../api/queries';
 import type { CustomerLink, NewCustomerLink } from '../api/types';
 import { useMay } from '../api/user';
 import { useShared } from '../context';
@@ -43,24 +44,19 @@ export function CustomerLinks({ vehicle }: { vehicle: Vehicle }) {
 function Links({ vehicle }: { vehicle: Vehicle }) {
   const { t } = useWords();
   const { device, region, key } = vehicle;
-  const [links, setLinks] = useState<CustomerLink[]>([]);
   const [created, setCreated] = useState<NewCustomerLink | null>(null);
   const [error, setError] = useState('');
-  const fail = useCallback((problem: unknown) => setError(messageOf(problem)), []);
   // Only if regions separate equal names does the region belong to the vehicle.
   const ownRegion = key === device ? null : region;
-  const load = useCallback(
-    () =>
-      list<CustomerLink>(`customer-links?device=${segment(device)}`).then(
-        ({ data }) => setLinks(data.filter((one) => (ownRegion ?? one.region) === one.region)),
-        fail,
-      ),
-    [device, ownRegion, fail],
-  );
-  useEffect(() => void load(), [load]);
+  const read = useRead({
+    queryKey: ['customer links', device],
+    queryFn: ({ signal }) =>
+      list<CustomerLink>(`customer-links?device=${segment(device)}`, { signal }),
+  });
+  const links = read.data?.data.filter((one) => (ownRegion ?? one.region) === one.region) ?? [];
   const change = (request: Promise<void>) => {
     setError('');
-    return request.catch(fail).then(load);
+    return request.catch((problem: unknown) => setError(messageOf(problem))).then(read.reload);
   };
   const create = (wanted: Wanted) => {
     const options = { method: 'POST', body: { device, region, ...wanted } } as const;
@@ -74,7 +70,7 @@ function Links({ vehicle }: { vehicle: Vehicle }) {
     <>
       <p>{t('share.about')}</p>
       {created ? <Created link={created} /> : <LinkForm vehicle={vehicle} onCreate={create} />}
-      <ErrorText text={error} />
+      <ErrorText text={error || read.error} />
       {links.length > 0 && (
         <section className="customer-links">
           <h3>{t('share.existing')}</h3>

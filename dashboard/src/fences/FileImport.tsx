@@ -3,6 +3,7 @@
 
 import { useEffect, useMemo, useState } from 'react';
 
+import { useRead } from '../api/queries';
 import { useShared } from '../context';
 import { boxAround, positionsOf } from '../geo/geo';
 import { go, link } from '../route';
@@ -19,17 +20,20 @@ export function FileImport() {
   const { t } = useWords();
   const stored = useValue(session.fences);
   const [file, setFile] = useState<FenceFile | null>(null);
+  // Tells the chosen files apart, since a file cannot be part of the key of a query.
+  const [fileNumber, setFileNumber] = useState(0);
   const [idProperty, setIdProperty] = useState('');
   const [replacesAll, setReplacesAll] = useState(false);
   const wanted = useMemo<Put | null>(
     () => file && { body: file.body, fences: file.fences, idProperty, replacesAll },
     [file, idProperty, replacesAll],
   );
-  const { outcome, error, store } = useImport(wanted);
+  const { outcome, error, store } = useImport(wanted, fileNumber);
   const choose = async (chosen: File) => {
     const read = readFile(chosen.name, await chosen.text(), chosen);
     setIdProperty(read.needsIds ? (read.idProperties[0] ?? '') : '');
     setFile(read);
+    setFileNumber((last) => last + 1);
   };
   return (
     <div className="details">
@@ -72,20 +76,24 @@ export function FileImport() {
   );
 }
 
+/** The result of trying or storing a file. */
+interface Attempt {
+  of?: Put;
+  outcome?: Outcome;
+  error?: string;
+}
+
 /** Tries the file, shows it on the map, and stores it if it has no mistake. */
-function useImport(wanted: Put | null) {
+function useImport(wanted: Put | null, fileNumber: number) {
   const { session, map } = useShared();
   const stored = useValue(session.fences);
-  const [result, setResult] = useState<{ of?: Put; outcome?: Outcome; error?: string }>({});
-  useEffect(() => {
-    if (!wanted) return;
-    const stop = new AbortController();
-    put(wanted, true, stop.signal).then(
-      (outcome) => setResult({ of: wanted, outcome }),
-      (problem: unknown) => !stop.signal.aborted && setResult({ error: messageOf(problem) }),
-    );
-    return () => stop.abort();
-  }, [wanted]);
+  const trial = useRead<Attempt>({
+    queryKey: ['file trial', fileNumber, wanted?.idProperty, wanted?.replacesAll],
+    queryFn: async ({ signal }) => ({ of: wanted!, outcome: await put(wanted!, true, signal) }),
+    enabled: wanted !== null,
+  });
+  const [unstored, setUnstored] = useState<Attempt>({});
+  const result = unstored.of === wanted ? unstored : { ...trial.data, error: trial.error };
   useEffect(() => {
     const drawable = wanted?.fences.filter((fence) => isDrawable(fence?.geometry));
     if (!map || !drawable?.length) return;
@@ -102,11 +110,11 @@ function useImport(wanted: Put | null) {
   const store = async () => {
     try {
       const done = await put(wanted!, false);
-      if (done.mistake) return setResult({ of: wanted!, outcome: done });
+      if (done.mistake) return setUnstored({ of: wanted!, outcome: done });
       session.refreshAll();
       go(link('fences'));
     } catch (problem) {
-      setResult({ of: wanted!, outcome: outcome!, error: messageOf(problem) });
+      setUnstored({ of: wanted!, outcome: outcome!, error: messageOf(problem) });
     }
   };
   return { outcome, error: result.error, store: outcome && !outcome.mistake ? store : null };

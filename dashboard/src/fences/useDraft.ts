@@ -2,6 +2,7 @@
 
 import { useCallback, useEffect, useMemo, useState } from 'react';
 
+import { pause, useRead } from '../api/queries';
 import { shortId } from '../api/user';
 import { useShared } from '../context';
 import type { Change } from '../map/draw';
@@ -98,19 +99,14 @@ function withChange(draft: Draft, { geometry, radiusM }: Change, shape: Shape): 
 /** Asks the node what the draft would change, and shows a mistake on the map. */
 function useTrial(draft: Draft, id: string, isChanged: boolean): Outcome | null {
   const { map } = useShared();
-  const [outcome, setOutcome] = useState<Outcome | null>(null);
-  useEffect(() => {
-    if (!draft.geometry || !isChanged) return;
-    const stop = new AbortController();
-    const timer = setTimeout(() => {
-      const wanted = bodyOf(toFence({ ...draft, id }));
-      put(wanted, true, stop.signal).then(setOutcome, () => undefined);
-    }, PAUSE_MS);
-    return () => {
-      clearTimeout(timer);
-      stop.abort();
-    };
-  }, [draft, id, isChanged]);
+  const { data: outcome = null } = useRead({
+    queryKey: ['fence trial', draft, id],
+    queryFn: async ({ signal }) => {
+      await pause(PAUSE_MS);
+      return put(bodyOf(toFence({ ...draft, id })), true, signal);
+    },
+    enabled: Boolean(draft.geometry) && isChanged,
+  });
   useEffect(() => map?.setMistakes(outcome?.mistake?.at ?? []), [map, outcome]);
   return outcome;
 }

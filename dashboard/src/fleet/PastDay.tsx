@@ -2,7 +2,7 @@
 //
 // address ─► **past day** ─► history of the node ─► slider, map
 
-import { useCallback, useEffect, useMemo, useRef, useState } from 'react';
+import { useEffect, useMemo, useRef, useState } from 'react';
 
 import { NearAddress } from '../addresses/NearAddress';
 import type { Fix, Trip } from '../api/types';
@@ -111,29 +111,24 @@ function useMoment(key: string, asked: Moment) {
 /** The trips of a day, and the way of the day or of its chosen trip. */
 function useDay({ key }: Named, day: Span, tripMs: number | null) {
   const { session } = useShared();
-  const trips = usePast(
-    session,
-    useCallback((signal: AbortSignal) => readTrips({ key }, day, signal), [key, day]),
-  );
+  const trips = usePast(session, ['trips', key, day], (signal) => readTrips({ key }, day, signal));
   const trip = trips.answer?.data.find(({ start }) => start.ts === tripMs);
   const [sinceMs, untilMs] = trip ? [trip.start.ts, trip.end?.ts] : [day.sinceMs, day.untilMs];
   const isTrip = trip !== undefined;
-  const read = useCallback(
-    async (signal: AbortSignal) => {
-      const [trail, before] = await Promise.all([
-        readTrail({ key }, { sinceMs, untilMs }, signal, POINTS_MAX),
-        readPlace({ key }, sinceMs, signal),
-      ]);
-      // The last position before a trip may be hours old, but the trip begins at its place.
-      return {
-        ...trail,
-        data: isTrip && before ? [{ ...before, ts: sinceMs }, ...trail.data] : trail.data,
-        before,
-      };
-    },
-    [key, sinceMs, untilMs, isTrip],
-  );
-  const way = usePast(session, tripMs === null || trips.answer ? read : null);
+  const read = async (signal: AbortSignal) => {
+    const [trail, before] = await Promise.all([
+      readTrail({ key }, { sinceMs, untilMs }, signal, POINTS_MAX),
+      readPlace({ key }, sinceMs, signal),
+    ]);
+    // The last position before a trip may be hours old, but the trip begins at its place.
+    return {
+      ...trail,
+      data: isTrip && before ? [{ ...before, ts: sinceMs }, ...trail.data] : trail.data,
+      before,
+    };
+  };
+  const hasPeriod = tripMs === null || trips.answer !== undefined;
+  const way = usePast(session, hasPeriod ? ['way', key, sinceMs, untilMs, isTrip] : null, read);
   return { trips: trips.answer, trip, way: way.answer, error: trips.error ?? way.error };
 }
 

@@ -1,9 +1,10 @@
 // One vehicle: what it does in words, its way, its trips, and why newer positions may be missing.
 
-import { type ReactNode, useCallback, useEffect, useRef, useState } from 'react';
+import { type ReactNode, useEffect, useRef, useState } from 'react';
 
 import { NearAddress } from '../addresses/NearAddress';
 import { call, segment } from '../api/client';
+import { useRead } from '../api/queries';
 import type { DescribedVehicle, ExplainedFix, Page } from '../api/types';
 import { HOUR_MS, useAlertsCompleteSince } from '../alerts/earlier';
 import { sentence } from '../alerts/words';
@@ -186,11 +187,8 @@ function MapTools({ vehicle }: { vehicle: Vehicle }) {
     const subscription = map?.map.on('dragstart', () => setFollowed(false));
     return () => subscription?.unsubscribe();
   }, [map]);
-  const read = useCallback(
-    (signal: AbortSignal) => readTrail({ key }, lastHours(hours), signal),
-    [key, hours],
-  );
-  const { answer, error } = usePast(session, hours ? read : null);
+  const read = (signal: AbortSignal) => readTrail({ key }, lastHours(hours), signal);
+  const { answer, error } = usePast(session, hours ? ['trail', key, hours] : null, read);
   const track = answer?.data;
   useEffect(() => {
     map?.setTrail(track ? trailPoints(track, fix, format.time) : []);
@@ -257,33 +255,16 @@ function Facts({ vehicle }: { vehicle: Vehicle }) {
   );
 }
 
-/** Loads `path` when its section is opened, and not before. */
-function useOnDemand<T>(path: string) {
-  const [state, setState] = useState<{ data?: T[]; error?: string }>({});
-  const load = (isOpen: boolean) => {
-    if (!isOpen) return;
-    call<Page<T>>(path).then(
-      ({ data }) => setState({ data }),
-      (error: unknown) =>
-        setState({ error: error instanceof Error ? error.message : String(error) }),
-    );
-  };
-  return { ...state, load };
-}
-
 /** Loads the trips while their section is open. */
 function LastTrips({ vehicle: { key } }: { vehicle: Vehicle }) {
   const { session } = useShared();
   const { t } = useWords();
   const [isOpen, setOpen] = useState(false);
-  const read = useCallback(
-    async (signal: AbortSignal) => {
-      const trips = await readTrips({ key }, lastHours(24), signal);
-      return { ...trips, data: trips.data.toReversed() };
-    },
-    [key],
-  );
-  const { answer, error } = usePast(session, isOpen ? read : null);
+  const read = async (signal: AbortSignal) => {
+    const trips = await readTrips({ key }, lastHours(24), signal);
+    return { ...trips, data: trips.data.toReversed() };
+  };
+  const { answer, error } = usePast(session, isOpen ? ['last trips', key] : null, read);
   return (
     <details onToggle={(event) => setOpen(event.currentTarget.open)}>
       <summary>{t('vehicle.trips')}</summary>
@@ -295,9 +276,15 @@ function LastTrips({ vehicle: { key } }: { vehicle: Vehicle }) {
 
 function Explained({ path }: { path: string }) {
   const { t, format } = useWords();
-  const { data, error, load } = useOnDemand<ExplainedFix>(path);
+  const [isOpen, setOpen] = useState(false);
+  const { data: page, error } = useRead({
+    queryKey: ['explained', path],
+    queryFn: ({ signal }) => call<Page<ExplainedFix>>(path, { signal }),
+    enabled: isOpen,
+  });
+  const data = error ? undefined : page?.data;
   return (
-    <details onToggle={(event) => load(event.currentTarget.open)}>
+    <details onToggle={(event) => setOpen(event.currentTarget.open)}>
       <summary>{t('vehicle.explain')}</summary>
       {error && <p className="error">{error}</p>}
       {data?.length === 0 && <p className="quiet">{t('vehicle.noFixes')}</p>}

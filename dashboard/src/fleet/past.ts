@@ -1,8 +1,9 @@
 // The past of a vehicle from the history of the node: its trips, and its place at a time.
 
-import { useEffect, useState } from 'react';
+import { type QueryKey, hashKey } from '@tanstack/react-query';
 
 import { Refused, call, list, segment } from '../api/client';
+import { useRead } from '../api/queries';
 import type { Position, Trip } from '../api/types';
 import { DAY_MS } from '../i18n/calendar';
 import type { Session } from '../live/session';
@@ -84,36 +85,25 @@ export async function readPlace(
   }
 }
 
+const mayPass = (problem: Error) => !(problem instanceof Refused && problem.status < 500);
+
 export type Read<T> = (signal: AbortSignal) => Promise<T>;
 
 /**
  * The answer of `read`, which is asked again when late positions have changed the past of the open
- * vehicle. The earlier answer stays meanwhile. Another `read` begins without an answer.
+ * vehicle. The earlier answer stays meanwhile. Another `key` begins without an answer, and null
+ * reads nothing.
  */
-export function usePast<T>(session: Session, read: Read<T> | null): { answer?: T; error?: string } {
+export function usePast<T>(session: Session, key: QueryKey | null, read: Read<T>) {
   const revision = useValue(session.pastRevision);
-  const [failures, setFailures] = useState(0);
-  const [state, setState] = useState<{ read?: Read<T>; answer?: T; error?: string }>({});
-  useEffect(() => {
-    if (!read) return;
-    const stop = new AbortController();
-    let timer: ReturnType<typeof setTimeout> | undefined;
-    read(stop.signal).then(
-      (answer) => {
-        if (!stop.signal.aborted) setState({ read, answer });
-      },
-      (problem: unknown) => {
-        if (stop.signal.aborted) return;
-        const error = problem instanceof Error ? problem.message : String(problem);
-        setState((known) => ({ ...(known.read === read && known), read, error }));
-        if (problem instanceof Refused && problem.status < 500) return;
-        timer = setTimeout(() => setFailures(failures + 1), AGAIN_MS);
-      },
-    );
-    return () => {
-      stop.abort();
-      clearTimeout(timer);
-    };
-  }, [read, revision, failures]);
-  return state.read === read ? state : {};
+  const { data, error } = useRead(
+    {
+      queryKey: ['past', key, revision],
+      queryFn: ({ signal }) => read(signal),
+      enabled: key !== null,
+      refetchInterval: ({ state }) => (state.error && mayPass(state.error) ? AGAIN_MS : false),
+    },
+    hashKey([key]),
+  );
+  return { answer: data, error };
 }

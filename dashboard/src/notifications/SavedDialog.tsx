@@ -1,8 +1,9 @@
 // The dialog of the rules, and that of the reports by mail: a list, a form, and test messages.
 
-import { type ReactNode, useEffect, useState } from 'react';
+import { type ReactNode, useState } from 'react';
 
 import { Refused, call, segment } from '../api/client';
+import { useRead } from '../api/queries';
 import type { Channels, Page, Saved, TestMessage } from '../api/types';
 import { shortId } from '../api/user';
 import { slug } from '../fences/draft';
@@ -42,11 +43,15 @@ type Edited<T> = Pick<Saved<T>, 'settings'> & { id?: string };
 export function SavedDialog<T extends { name: string }>({ kind, onClose }: Props<T>) {
   const { t } = useWords();
   const [edited, setEdited] = useState<Edited<T> | null>(null);
-  const { all, channels, error, reload } = useSaved<T>(kind.path);
+  const { data, error, reload } = useRead({
+    queryKey: ['saved', kind.path],
+    queryFn: ({ signal }) => readSaved<T>(kind.path, signal),
+  });
+  const { all, channels } = (error ? undefined : data) ?? {};
   const created = channels && kind.create(channels);
   const leave = () => {
     setEdited(null);
-    reload();
+    void reload();
   };
   if (edited && channels) {
     const taken = new Set(all?.map(({ id }) => shortId(id)));
@@ -92,22 +97,12 @@ export function SavedDialog<T extends { name: string }>({ kind, onClose }: Props
   );
 }
 
-function useSaved<T>(path: string) {
-  const [state, setState] = useState<{ all?: Saved<T>[]; channels?: Channels; error?: string }>({});
-  const [revision, setRevision] = useState(0);
-  useEffect(() => {
-    const stop = new AbortController();
-    const { signal } = stop;
-    Promise.all([
-      call<Page<Saved<T>>>(path, { signal }),
-      call<Channels>('notification-channels', { signal }),
-    ]).then(
-      ([{ data }, channels]) => setState({ all: data, channels }),
-      (problem: unknown) => signal.aborted || setState({ error: messageOf(problem) }),
-    );
-    return () => stop.abort();
-  }, [path, revision]);
-  return { ...state, reload: () => setRevision((last) => last + 1) };
+async function readSaved<T>(path: string, signal: AbortSignal) {
+  const [{ data }, channels] = await Promise.all([
+    call<Page<Saved<T>>>(path, { signal }),
+    call<Channels>('notification-channels', { signal }),
+  ]);
+  return { all: data, channels };
 }
 
 interface ItemProps<T> {

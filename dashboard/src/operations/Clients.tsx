@@ -1,7 +1,8 @@
 // The MQTT clients: found by their id, or because they read too slowly or are behind.
 
-import { useEffect, useState } from 'react';
+import { useState } from 'react';
 
+import { pause, useRead } from '../api/queries';
 import type { Client } from '../api/types';
 import { useWords } from '../settings';
 import { ScrollArea } from '../ui/ScrollArea';
@@ -20,21 +21,14 @@ export function Clients({ onAsk }: { onAsk: AskQuestion }) {
   const [text, setText] = useState('');
   const [isSlow, setSlow] = useState(false);
   const [isLagging, setLagging] = useState(false);
-  const [found, setFound] = useState<{ clients: Client[]; count: number } | null>(null);
-  useEffect(() => {
-    if (!isOpen) return;
-    let isOld = false;
-    const timer = setTimeout(() => {
-      findClients(text, isSlow, isLagging).then(
-        (answer) => !isOld && setFound(answer),
-        () => undefined,
-      );
-    }, TYPING_MS);
-    return () => {
-      isOld = true;
-      clearTimeout(timer);
-    };
-  }, [isOpen, text, isSlow, isLagging]);
+  const { data: found } = useRead({
+    queryKey: ['clients', isOpen, text, isSlow, isLagging],
+    queryFn: async ({ signal }) => {
+      await pause(TYPING_MS);
+      return findClients(text, isSlow, isLagging, signal);
+    },
+    enabled: isOpen,
+  });
   return (
     <details className="clients" onToggle={(event) => setOpen(event.currentTarget.open)}>
       <summary>

@@ -1,9 +1,8 @@
 // The state of the cluster, read while the page of operations is open, and samples of the metrics,
 // which go on in the background so that the charts have a past.
 
-import { useCallback, useEffect, useState } from 'react';
-
 import { call, metrics, segment } from '../api/client';
+import { useRead } from '../api/queries';
 import type { Client, ClusterLoad, ClusterProblem, Node, Page, Shard, Sink } from '../api/types';
 import { user } from '../api/user';
 import type { Translate } from '../i18n/text';
@@ -59,39 +58,31 @@ export function startSampling(): () => void {
   };
 }
 
+async function readCluster(signal: AbortSignal): Promise<Cluster> {
+  const [nodes, shards, sinks, problems, load] = await Promise.all([
+    call<Page<Node>>('nodes', { signal }),
+    call<Page<Shard>>('shards', { signal }),
+    call<Page<Sink>>('sinks', { signal }),
+    call<{ data: ClusterProblem[] }>('problems', { signal }),
+    call<ClusterLoad>('cluster/load', { signal }),
+  ]);
+  return {
+    nodes: nodes.data,
+    shards: shards.data,
+    sinks: sinks.data,
+    problems: problems.data,
+    load,
+  };
+}
+
 export function useCluster(): { cluster: Cluster | null; readAgain: () => void } {
-  const [cluster, setCluster] = useState<Cluster | null>(null);
-  const read = useCallback(async () => {
-    const [nodes, shards, sinks, problems, load] = await Promise.all([
-      call<Page<Node>>('nodes'),
-      call<Page<Shard>>('shards'),
-      call<Page<Sink>>('sinks'),
-      call<{ data: ClusterProblem[] }>('problems'),
-      call<ClusterLoad>('cluster/load'),
-    ]);
-    setCluster({
-      nodes: nodes.data,
-      shards: shards.data,
-      sinks: sinks.data,
-      problems: problems.data,
-      load,
-    });
-  }, []);
-  useEffect(() => {
-    let timer: ReturnType<typeof setTimeout>;
-    let isEnded = false;
-    const turn = async () => {
-      // The banner of the page says that the node does not answer. The last state stays.
-      await read().catch(() => undefined);
-      if (!isEnded) timer = setTimeout(() => void turn(), READ_MS);
-    };
-    void turn();
-    return () => {
-      isEnded = true;
-      clearTimeout(timer);
-    };
-  }, [read]);
-  return { cluster, readAgain: () => void read().catch(() => undefined) };
+  // The banner of the page says that the node does not answer. The last state stays.
+  const { data = null, reload } = useRead({
+    queryKey: ['cluster'],
+    queryFn: ({ signal }) => readCluster(signal),
+    refetchInterval: READ_MS,
+  });
+  return { cluster: data, readAgain: () => void reload() };
 }
 
 /** The sessions whose client id contains `text`, as far as a table can show them. */
@@ -99,10 +90,11 @@ export async function findClients(
   text: string,
   isSlow: boolean,
   isLagging: boolean,
+  signal: AbortSignal,
 ): Promise<{ clients: Client[]; count: number }> {
   // A node of release 0.3 refuses the parameter.
   const lagging = isLagging ? '&lagging=true' : '';
-  const { data } = await call<Page<Client>>(`clients?slow=${isSlow}${lagging}`);
+  const { data } = await call<Page<Client>>(`clients?slow=${isSlow}${lagging}`, { signal });
   if (isLagging) data.sort(mostBehindFirst);
   const wanted = text.trim().toLowerCase();
   const found = data.filter((client) => client.client_id.toLowerCase().includes(wanted));

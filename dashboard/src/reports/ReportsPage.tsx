@@ -1,11 +1,11 @@
 // Reports of past days: on the screen, on paper, and as files.
 
-import { useEffect, useMemo, useRef, useState } from 'react';
+import { useQuery } from '@tanstack/react-query';
+import { useEffect, useId, useMemo, useRef, useState } from 'react';
 
 import { Refused, Unreachable } from '../api/client';
 import { useShared } from '../context';
 import { idOf, nameOf } from '../fences/draft';
-import type { Entries } from '../fleet/past';
 import { dateOf, spanOf } from '../i18n/calendar';
 import type { Translate } from '../i18n/text';
 import { ReportMail } from '../notifications/ReportMail';
@@ -18,7 +18,7 @@ import { useValue } from '../ui/observable';
 import { save } from '../ui/save';
 import { Choices } from './Choices';
 import { ReportTable } from './ReportTable';
-import { type Reading, TooLarge, type VehicleHistory, readHistories, readTracks } from './read';
+import { type Reading, TooLarge, readHistories, readTracks } from './read';
 import { type ReportRequest, queryOfRequest, requestOf } from './request';
 import { type Table, tableOf } from './tables';
 import { useReportAddresses } from './useReportAddresses';
@@ -142,29 +142,18 @@ function useNotes(request: ReportRequest, { vehicles }: Subject, completeSinceMs
 }
 
 function useHistories({ name, fence }: ReportRequest, subject: Subject) {
-  const [isWaiting, setWaiting] = useState(subject.vehicles.length > AT_ONCE_MAX);
-  const [histories, setHistories] = useState<Entries<VehicleHistory>>();
+  const [isWanted, setWanted] = useState(subject.vehicles.length <= AT_ONCE_MAX);
   const [share, setShare] = useState(0);
-  const [problem, setProblem] = useState<unknown>(null);
-  useEffect(() => {
-    if (isWaiting) return;
-    const stop = new AbortController();
-    const onProgress = (done: number) => setShare(Math.floor(done * 100) / 100);
-    readHistories(name, fence, { ...subject, signal: stop.signal, onProgress }).then(
-      setHistories,
-      (error: unknown) => {
-        if (stop.signal.aborted) return;
-        setProblem(error);
-        setWaiting(true);
-      },
-    );
-    return () => stop.abort();
-  }, [name, fence, subject, isWaiting]);
-  const begin = () => {
-    setProblem(null);
-    setWaiting(false);
-  };
-  return { histories, share, problem, isWaiting, begin };
+  const onProgress = (done: number) => setShare(Math.floor(done * 100) / 100);
+  // A report keeps its subject, so its id stands for thousands of vehicles in the key.
+  const reportId = useId();
+  const { data, error, isError, refetch } = useQuery({
+    queryKey: ['report', reportId, name, fence],
+    queryFn: ({ signal }) => readHistories(name, fence, { ...subject, signal, onProgress }),
+    enabled: isWanted,
+  });
+  const begin = () => (isWanted ? void refetch() : setWanted(true));
+  return { histories: data, share, problem: error, isWaiting: !isWanted || isError, begin };
 }
 
 interface OutputsProps {

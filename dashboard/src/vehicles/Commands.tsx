@@ -1,8 +1,9 @@
 // Commands to one vehicle: a form that sends one, and the fates of the last ones.
 
-import { type FormEvent, useEffect, useId, useState } from 'react';
+import { type FormEvent, useId, useState } from 'react';
 
 import { call } from '../api/client';
+import { useRead } from '../api/queries';
 import type { Command, Page } from '../api/types';
 import { useMay } from '../api/user';
 import { type Named, pathOf } from '../fleet/past';
@@ -37,27 +38,12 @@ export function Commands({ vehicle }: { vehicle: Named }) {
 
 /** The first page of a list, which is read again and again. */
 export function usePolledList<T>(path: string) {
-  const [list, setList] = useState<T[]>();
-  const [error, setError] = useState<string>();
-  const [revision, setRevision] = useState(0);
-  useEffect(() => {
-    const stop = new AbortController();
-    const { signal } = stop;
-    const poll = async () => {
-      while (!signal.aborted) {
-        try {
-          setList((await call<Page<T>>(path, { signal })).data);
-          setError(undefined);
-        } catch (problem) {
-          if (!signal.aborted) setError(messageOf(problem));
-        }
-        await new Promise((done) => setTimeout(done, POLL_MS));
-      }
-    };
-    void poll();
-    return () => stop.abort();
-  }, [path, revision]);
-  return { list, error, reload: () => setRevision((last) => last + 1) };
+  const { data, error, reload } = useRead({
+    queryKey: ['polled list', path],
+    queryFn: ({ signal }) => call<Page<T>>(path, { signal }),
+    refetchInterval: POLL_MS,
+  });
+  return { list: data?.data, error, reload };
 }
 
 function OpenCommands({ path }: { path: string }) {

@@ -2,8 +2,10 @@
 //
 // HTTP API ─► **descriptions** ─► fleet ─► list, map, details, reports
 
+import { useQuery } from '@tanstack/react-query';
+
 import { Refused, Unreachable, call, list, segment, versionOf } from '../api/client';
-import type { DescribedVehicle, Description } from '../api/types';
+import type { Config, DescribedVehicle, Description } from '../api/types';
 import type { Fleet } from '../fleet/fleet';
 import { keyOf } from '../fleet/vehicle';
 
@@ -39,21 +41,31 @@ export async function readDescriptions(fleet: Fleet): Promise<void> {
   fleet.describe(new Map(data.map((one) => [keyIn(fleet, one), one])));
 }
 
-/** Keeps the descriptions of a fleet current, until `signal` ends that. */
-export async function followDescriptions(fleet: Fleet, signal: AbortSignal): Promise<void> {
-  let known: string | null = null;
-  while (!signal.aborted) {
-    try {
-      const clockVersion = String(Math.floor(Date.now() / READ_AGAIN_MS));
-      const version = (await versionOf('vehicles?limit=1')) ?? clockVersion;
-      if (version !== known) await readDescriptions(fleet);
-      known = version;
-    } catch (error) {
-      // The session reports a node that refuses or does not answer.
-      if (!(error instanceof Refused || error instanceof Unreachable)) console.error(error);
-    }
-    await new Promise((done) => setTimeout(done, CHECK_MS));
+/** Reads the descriptions unless they have the version `known`. Returns their version. */
+async function readIfChanged(fleet: Fleet, known: string | undefined): Promise<string> {
+  try {
+    const clockVersion = String(Math.floor(Date.now() / READ_AGAIN_MS));
+    const version = (await versionOf('vehicles?limit=1')) ?? clockVersion;
+    if (version !== known) await readDescriptions(fleet);
+    return version;
+  } catch (error) {
+    // The session reports a node that refuses or does not answer.
+    if (!(error instanceof Refused || error instanceof Unreachable)) console.error(error);
+    throw error;
   }
+}
+
+/** Keeps the descriptions of a fleet current. */
+export function useDescriptions(fleet: Fleet, config: Config | null): void {
+  useQuery({
+    // The configuration says which form the keys of the vehicles have.
+    queryKey: ['descriptions', config],
+    queryFn: ({ client, queryKey }) => readIfChanged(fleet, client.getQueryData<string>(queryKey)),
+    enabled: config !== null,
+    refetchInterval: CHECK_MS,
+    // The fleet tells its views of a change.
+    notifyOnChangeProps: [],
+  });
 }
 
 /** Stores a description; null removes it. Returns the key of the vehicle. */
