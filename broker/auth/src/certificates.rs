@@ -13,7 +13,7 @@ use meridian_base::telemetry;
 use meridian_raft::pem_mistake;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use x509_parser::certificate::X509Certificate;
 
@@ -208,7 +208,7 @@ impl Certificates {
     #[must_use]
     pub fn report(&self, now_s: i64) -> Vec<CertificateReport> {
         let describe = |certificate: &LoadedCertificate| CertificateReport {
-            listener: certificate.role.listener(),
+            listener: certificate.role.listener().to_owned(),
             file: certificate.file.display().to_string(),
             expires_in_s: certificate.validity.until_s - now_s,
             warning: certificate.warning(now_s),
@@ -218,14 +218,16 @@ impl Certificates {
 }
 
 /// A certificate of a node.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+// A doc comment would become a part of the API's schema, and could only repeat the name.
+#[allow(missing_docs)]
 pub struct CertificateReport {
-    listener: &'static str,
-    file: String,
-    expires_in_s: i64,
+    pub listener: String,
+    pub file: String,
+    pub expires_in_s: i64,
     /// Warning that the certificate has expired or will expire soon, with the next step.
     #[schema(required)]
-    warning: Option<String>,
+    pub warning: Option<String>,
 }
 
 /// Logs each warning when it begins and once a day from then on.

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 /// The present problems of one node. Clones share them.
@@ -18,10 +18,10 @@ pub struct Problems {
 }
 
 /// A problem of a node, and how an operator solves it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Remedy {
     /// The kind of problem.
-    pub code: &'static str,
+    pub code: String,
     /// The problem in words.
     pub reason: String,
     /// The next step for the operator.
@@ -44,7 +44,7 @@ impl Problems {
         of_code.insert(
             subject.to_owned(),
             Remedy {
-                code,
+                code: code.to_owned(),
                 reason,
                 next_step,
             },

@@ -86,13 +86,16 @@ pub use identity_file::{IdentityFile, IdentityRecord};
 pub use kept_out::absent_nodes;
 pub use lease::{run as run_lease, watch_lease};
 pub use links::run as run_links;
+pub use load::LeaderLoad;
 pub use lost_directory::run as run_lost_directory;
 pub use member::{Member, MemberOptions};
 pub use members::{Voting, run as run_members, voters};
 pub use meta_log::MetaLog;
 pub use missing_section::{missing_section, missing_section_in};
 pub use new_regions::{find_new_regions, run as run_new_regions, set_configured_regions};
-pub use node_report::{NodeReport, RaftReport, ReplicaReport};
+pub use node_report::{
+    DiskLevel, DiskReport, GroupReport, NodeReport, OneWayReport, RaftReport, ReplicaReport,
+};
 pub use not_ready::{NotReady, disk_full};
 pub use options::{BalanceOptions, ClusterOptions, WitnessOptions};
 pub use passwords::{HashOfUser, PasswordExchange, PasswordFetcher};
@@ -111,7 +114,7 @@ pub use seeds::run as run_seeds;
 pub use settings::adopt_settings;
 pub use sink_topics::adopt_sink_topics;
 pub use standby::{NotPromoted, Restart, promotion_marker, run as run_standby};
-pub use status::{own_status, probe, replica_report};
+pub use status::{own_report, own_status, probe, replica_report};
 pub use succession::Succession;
 pub use successors::hand_over_leads;
 pub use survey::{Beginning, Survey};

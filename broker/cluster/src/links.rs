@@ -98,7 +98,7 @@ impl OneWay {
             from: self.from,
             to: self.to,
             reason: self.reason(),
-            next_step: ONE_WAY_STEP,
+            next_step: ONE_WAY_STEP.to_owned(),
         }
     }
 }

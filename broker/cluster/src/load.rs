@@ -12,21 +12,21 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 /// A rate is the mean of so many samples.
-pub(super) const SAMPLES: u32 = 6;
+pub const SAMPLES: u32 = 6;
 /// The busiest regions of a default shard that its report names.
 const REPORTED_REGIONS_MAX: usize = 16;
 
 /// The load of a shard, as its leader has measured it in up to a minute.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
-pub(super) struct LeaderLoad {
-    pub(super) shard: String,
+pub struct LeaderLoad {
+    pub shard: String,
     /// Positions that devices have sent, also those that are in no log.
-    pub(super) fixes_per_s: f64,
+    pub fixes_per_s: f64,
     /// Growth of the log.
-    pub(super) bytes_per_s: f64,
-    pub(super) devices: u64,
+    pub bytes_per_s: f64,
+    pub devices: u64,
     /// For a default shard: positions a second of its busiest regions.
-    pub(super) regions: BTreeMap<String, f64>,
+    pub regions: BTreeMap<String, f64>,
 }
 
 /// The last samples of one shard.

@@ -1,4 +1,7 @@
 //! The status of a node as it reports it, to other nodes and in `GET nodes`.
+//!
+//! Nodes of release 0.3 report all these members. A member that is added needs `#[serde(default)]`
+//! for as long as a cluster may have a node that lacks it.
 
 use std::collections::BTreeMap;
 
@@ -6,81 +9,88 @@ use meridian_auth::certificates::CertificateReport;
 use meridian_base::problems::Remedy;
 use meridian_proto::NodeId;
 use meridian_raft::{GroupStatus, SpaceLevel};
-use serde::Serialize;
+use serde::{Deserialize, Deserializer, Serialize};
 use utoipa::ToSchema;
 
 use super::copies::Copies;
-
 use super::load::LeaderLoad;
 
 /// The status that a node reports.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct NodeReport {
     #[schema(value_type = u64)]
-    pub(super) id: NodeId,
-    pub(super) version: &'static str,
-    pub(super) uptime_s: u64,
+    pub id: NodeId,
+    pub version: String,
+    pub uptime_s: u64,
     /// Number of the current run of the node.
-    pub(super) boot: u64,
-    pub(super) connections: i64,
+    pub boot: u64,
+    pub connections: i64,
     /// PUBLISH packets from clients since the start.
-    pub(super) messages_received: u64,
+    pub messages_received: u64,
     /// PUBLISH packets to clients since the start.
-    pub(super) messages_sent: u64,
+    pub messages_sent: u64,
     /// Groups without an available leader, as this node sees them.
-    pub(super) waiting_for: Vec<String>,
+    pub waiting_for: Vec<String>,
     /// Reason why the node is not ready, as in its /readyz; null if it is ready.
     #[schema(required)]
-    pub(super) not_ready: Option<Remedy>,
+    pub not_ready: Option<Remedy>,
     /// Lasting problems of the node that do not make it unready.
-    pub(super) problems: Vec<Remedy>,
+    pub problems: Vec<Remedy>,
     /// Links of the node that work in one direction only.
-    pub(super) one_way: Vec<OneWayReport>,
+    pub one_way: Vec<OneWayReport>,
     /// Certificates of the node; null while it starts.
     #[schema(required)]
-    pub(super) certificates: Option<Vec<CertificateReport>>,
+    pub certificates: Option<Vec<CertificateReport>>,
     /// Nodes that this node is connected to. `cluster evict` refuses them.
     #[schema(value_type = Vec<u64>)]
-    pub(super) connected_to: Vec<NodeId>,
+    pub connected_to: Vec<NodeId>,
     /// Nodes that have sent a message to this node within 6 s. The clients of a node that is in
     /// none of these lists count as disconnected.
     #[schema(value_type = Vec<u64>)]
-    pub(super) hears: Vec<NodeId>,
+    pub hears: Vec<NodeId>,
     /// Regions whose topics this node does not route to their own shards yet.
-    pub(super) regions_unrouted: Vec<String>,
+    pub regions_unrouted: Vec<String>,
     /// Regions of the cluster that are missing in the configuration of the node.
-    pub(super) regions_not_configured: Vec<String>,
+    pub regions_not_configured: Vec<String>,
     /// Regions in the configuration of the node that the cluster does not have.
-    pub(super) regions_only_configured: Vec<String>,
+    pub regions_only_configured: Vec<String>,
     /// Keys in the configuration of the node that differ from the settings of the cluster, which
     /// apply.
-    pub(super) settings_differ: Vec<&'static str>,
+    pub settings_differ: Vec<String>,
     /// Parts of the cluster's settings that the node cannot use, with the reasons. A newer release
     /// may have written them.
-    pub(super) settings_unusable: Vec<String>,
+    pub settings_unusable: Vec<String>,
     /// `node.id` in the configuration of the node. It differs from `id` if the node has joined
     /// again with an empty data directory. Null while the node starts.
     #[schema(required, value_type = Option<u64>)]
-    pub(super) configured_id: Option<NodeId>,
+    pub configured_id: Option<NodeId>,
     /// Whether the node votes without restriction, like the first nodes.
-    pub(super) accepted: bool,
+    pub accepted: bool,
     /// Identity of the cluster, which distinguishes it from others with the same name; empty before
     /// the cluster exists.
-    pub(super) cluster_id: String,
-    pub(super) disk: DiskReport,
-    pub(super) groups: Vec<GroupReport>,
+    pub cluster_id: String,
+    pub disk: DiskReport,
+    pub groups: Vec<GroupReport>,
     #[serde(flatten)]
-    pub(super) replicas: ReplicaReport,
+    pub replicas: ReplicaReport,
     /// The shards that the node leads, as soon as it has measured them.
-    pub(super) load: Vec<LeaderLoad>,
+    pub load: Vec<LeaderLoad>,
     /// Time since the last moment whose acknowledged messages are all on the node; null if it
     /// serves clients, or has not caught up since its start.
     #[schema(required)]
-    pub(super) standby_lag_s: Option<f64>,
+    pub standby_lag_s: Option<f64>,
+}
+
+impl NodeReport {
+    /// The Raft group with this name, as the node sees it.
+    #[must_use]
+    pub fn group(&self, name: &str) -> Option<&GroupReport> {
+        self.groups.iter().find(|report| report.group == name)
+    }
 }
 
 /// The replicas of shards on a node.
-#[derive(Debug, Default, Serialize, ToSchema)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 pub struct ReplicaReport {
     /// The role of the node, as far as the node itself knows it. The lists below follow from it.
     pub known_copies: Copies,
@@ -93,39 +103,39 @@ pub struct ReplicaReport {
 }
 
 /// A link between two nodes that works in one direction only.
-#[derive(Debug, Serialize, ToSchema)]
-pub(super) struct OneWayReport {
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct OneWayReport {
     /// The node that cannot connect.
     #[schema(value_type = u64)]
-    pub(super) from: NodeId,
+    pub from: NodeId,
     #[schema(value_type = u64)]
-    pub(super) to: NodeId,
-    pub(super) reason: String,
-    pub(super) next_step: &'static str,
+    pub to: NodeId,
+    pub reason: String,
+    pub next_step: String,
 }
 
 /// The volume of a node's data directory.
-#[derive(Debug, Serialize, ToSchema)]
-pub(super) struct DiskReport {
-    pub(super) level: DiskLevel,
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub struct DiskReport {
+    pub level: DiskLevel,
     /// Free space, minus the data in memory that will be written there.
-    pub(super) free_bytes: u64,
+    pub free_bytes: u64,
     /// Minimum of free space.
-    pub(super) min_free_bytes: u64,
+    pub min_free_bytes: u64,
     /// Whether flushes take much longer than on other nodes, so that the node leads only shards
     /// that no other node can lead.
-    pub(super) slow: bool,
+    pub slow: bool,
     /// Current duration of a flush of the log, or the one for which the disk still counts as slow;
     /// null if there are too few flushes.
     #[schema(required)]
-    pub(super) flush_ms: Option<f64>,
+    pub flush_ms: Option<f64>,
 }
 
 /// `low`: the node leads only shards that no other node can lead. `exhausted`: its replicas have
 /// stopped.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum DiskLevel {
+pub enum DiskLevel {
     Ample,
     Low,
     Exhausted,
@@ -142,33 +152,47 @@ impl From<SpaceLevel> for DiskLevel {
 }
 
 /// A Raft group, as one node sees it.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[schema(as = Group)]
-pub(super) struct GroupReport {
-    pub(super) group: String,
+pub struct GroupReport {
+    pub group: String,
     /// Whether the node uses a replica of its own. If not, the other members are those of the last
     /// report of the leader.
-    pub(super) has_replica: bool,
+    pub has_replica: bool,
     #[serde(flatten)]
-    pub(super) raft: RaftReport,
+    pub raft: RaftReport,
 }
 
 /// The members and the log of a Raft group.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct RaftReport {
     #[schema(required, value_type = Option<u64>)]
-    leader: Option<NodeId>,
-    term: u64,
+    pub leader: Option<NodeId>,
+    pub term: u64,
     /// Address by node.
     #[schema(value_type = BTreeMap<String, String>)]
-    voters: BTreeMap<NodeId, String>,
+    #[serde(deserialize_with = "addresses_by_node")]
+    pub voters: BTreeMap<NodeId, String>,
     /// Address by node.
     #[schema(value_type = BTreeMap<String, String>)]
-    learners: BTreeMap<NodeId, String>,
+    #[serde(deserialize_with = "addresses_by_node")]
+    pub learners: BTreeMap<NodeId, String>,
     /// Whether the voters are being changed.
-    joint: bool,
-    last_index: u64,
-    applied_index: u64,
+    pub joint: bool,
+    pub last_index: u64,
+    pub applied_index: u64,
+}
+
+/// Below `#[serde(flatten)]`, serde does not read the keys of a JSON object as numbers.
+fn addresses_by_node<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<BTreeMap<NodeId, String>, D::Error> {
+    let mut addresses = BTreeMap::new();
+    for (node, address) in BTreeMap::<String, String>::deserialize(deserializer)? {
+        let node = node.parse().map_err(serde::de::Error::custom)?;
+        addresses.insert(NodeId(node), address);
+    }
+    Ok(addresses)
 }
 
 impl From<GroupStatus> for RaftReport {

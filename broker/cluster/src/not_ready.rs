@@ -155,7 +155,7 @@ impl NotReady {
     #[must_use]
     pub fn remedy(&self) -> Remedy {
         Remedy {
-            code: self.code(),
+            code: self.code().to_owned(),
             reason: self.reason(),
             next_step: self.next_step().to_owned(),
         }

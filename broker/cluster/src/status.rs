@@ -17,7 +17,7 @@ use super::unreachable::{ONE_WAY_STEP, UnreachableCause, without_data};
 
 /// Returns the status of this node and its groups, as it sees them.
 #[must_use]
-pub fn own_status(node: &Member) -> Value {
+pub fn own_report(node: &Member) -> NodeReport {
     let counters = &node.tracking.dispatch.counters;
     let space = node.vitals.space();
     let (missing, unknown) = node.regions.region_differences();
@@ -32,9 +32,9 @@ pub fn own_status(node: &Member) -> Value {
     // The lock must be free again for the calls below.
     let accepted = accepted(&node.meta.lock()).contains(&node.id);
     let flush = node.vitals.flush_time();
-    json!(NodeReport {
+    NodeReport {
         id: node.id,
-        version: env!("CARGO_PKG_VERSION"),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
         uptime_s: node.uptime().as_secs(),
         boot: node.boot,
         connections: counters.connections(),
@@ -71,7 +71,13 @@ pub fn own_status(node: &Member) -> Value {
         replicas: replica_report(node),
         load: node.load.report(),
         standby_lag_s: standby_lag.map(|lag| lag.as_secs_f64()),
-    })
+    }
+}
+
+/// Returns [`own_report`] as JSON.
+#[must_use]
+pub fn own_status(node: &Member) -> Value {
+    json!(own_report(node))
 }
 
 fn groups(node: &Member) -> Vec<GroupReport> {
@@ -109,12 +115,12 @@ pub fn replica_report(node: &Member) -> ReplicaReport {
 }
 
 /// The keys of the configuration for which the cluster has other values, which apply.
-fn differing_keys(node: &Member) -> Vec<&'static str> {
+fn differing_keys(node: &Member) -> Vec<String> {
     let copies = node.meta.lock().nodes().get(&node.id).map(Copies::of);
     let differs = copies.is_some_and(|copies| copies != node.regions.configured_copies);
     let mut keys = node.agreed.differences();
     keys.extend(differs.then_some("node.copies"));
-    keys
+    keys.into_iter().map(String::from).collect()
 }
 
 /// Asks a member for its status over a connection of its own. If that fails, the reason and the
