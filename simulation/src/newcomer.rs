@@ -9,11 +9,10 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use meridian_base::runtime;
-use meridian_cluster::{Founding, SeedAnswer};
+use meridian_cluster::{Founding, SeedAnswer, StatusCall};
+use meridian_core::call::Call as _;
 use meridian_proto::NodeId;
-use meridian_proto::cluster::v1::{self, reply, request};
 use meridian_raft::stand_in::TransportStandIn as _;
-use prost::Message as _;
 
 use crate::network::{Network, NodeTransport};
 use crate::sim::Nanos;
@@ -62,17 +61,9 @@ async fn ask(node: u64, seed: u64, network: &Arc<Network>) -> (String, SeedAnswe
         node,
         network: Arc::clone(network),
     };
-    let request = v1::Request {
-        body: Some(request::Body::Status(v1::Status {})),
-    };
-    let asked = transport.request(NodeId(seed), request.encode_to_vec().into(), ANSWER_TIMEOUT);
-    let reply = asked.await.map_err(|error| error.to_string());
+    let asked = transport.request(NodeId(seed), StatusCall.encode_request(), ANSWER_TIMEOUT);
+    let reply = StatusCall::decode_reply(asked.await);
     let address = format!("node-{seed}");
-    let answer = SeedAnswer::read(&address, reply.and_then(body));
+    let answer = SeedAnswer::read(&address, reply);
     (address, answer)
-}
-
-fn body(reply: bytes::Bytes) -> Result<reply::Body, String> {
-    let reply = v1::Reply::decode(reply).map_err(|error| error.to_string())?;
-    reply.body.ok_or_else(|| "an empty reply".to_owned())
 }

@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use meridian_base::secret::{Secret, same};
+use meridian_core::call::call_address;
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1;
 use meridian_shard::{MetaReply, MetaState, log};
 
 use super::groups::LocalGroups;
 use super::meta_log::entry_of;
-use super::questions::{ask_status, is_new};
+use super::requests::StatusCall;
 
 /// How long the node that asks may take to say that it has no data.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -96,8 +97,14 @@ pub(crate) async fn admit(
 /// Gives a free number to a node without data whose own is taken. A member at the same address
 /// has lost its data, so it is removed.
 async fn give_number(groups: &LocalGroups, member: &log::ClusterNode) -> v1::Refusal {
-    let status = ask_status(&groups.transport, &member.address, ANSWER_TIMEOUT).await;
-    if !status.is_ok_and(|status| is_new(&status)) {
+    let status = call_address(
+        &groups.transport,
+        &member.address,
+        StatusCall,
+        ANSWER_TIMEOUT,
+    )
+    .await;
+    if !status.is_ok_and(|status| status.id().is_none()) {
         let id = member.id;
         return v1::Refusal {
             reason: format!(

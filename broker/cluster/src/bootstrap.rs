@@ -12,17 +12,17 @@ use std::time::Duration;
 use futures::future::join_all;
 use meridian_base::startup::{StartError, Startup};
 use meridian_base::{runtime, small_file};
+use meridian_core::call::{CallError, call_address};
 use meridian_proto::NodeId;
-use meridian_proto::cluster::v1::{self, reply, request};
+use meridian_proto::cluster::v1;
 use meridian_raft::{ClusterId, DIALLED_ITSELF, GroupInit, OpenError, Storage, Transport};
 use meridian_shard::{META_GROUP, log};
-use serde_json::json;
 
-use super::copies::Copies;
-use super::founding::{FOUNDS, Founding, LOST_DATA, SeedAnswer};
-use super::questions::ask;
+use super::founding::{Founding, SeedAnswer};
+use super::node_status::NodeStatus;
 use super::replacement::Replacement;
-use super::unreachable::{is_unreachable, step_for_refusal};
+use super::requests::StatusCall;
+use super::unreachable::{finds_no_node, step_for_refusal};
 use super::{Calls, ClusterOptions};
 
 /// How long a seed may take to admit a node.
@@ -102,7 +102,11 @@ pub async fn bootstrap_or_join(newcomer: &JoiningNode<'_>) -> Result<FirstStart,
         ..
     } = newcomer;
     let founds = storage.group_init()?.is_none() && options.bootstrap;
-    calls.answer_only_with(json!({ FOUNDS: founds, LOST_DATA: newcomer.lost_data.is_some() }));
+    calls.answer_only_with(NodeStatus::New {
+        founds,
+        lost_data: newcomer.lost_data.is_some(),
+        waits: None,
+    });
     let init = if founds && newcomer.may_found().await? {
         let id = ClusterId::draw();
         storage.set_cluster_id(id)?;
@@ -186,8 +190,7 @@ impl JoiningNode<'_> {
     }
 
     async fn ask_about_cluster(&self, address: &str) -> (String, SeedAnswer) {
-        let request = request::Body::Status(v1::Status {});
-        let reply = ask(self.transport, address, request, ANSWER_TIMEOUT).await;
+        let reply = call_address(self.transport, address, StatusCall, ANSWER_TIMEOUT).await;
         (address.to_owned(), SeedAnswer::read(address, reply))
     }
 
@@ -196,19 +199,20 @@ impl JoiningNode<'_> {
         loop {
             let (mut reasons, mut lacks_nodes) = (Vec::new(), false);
             for seed in self.options.others() {
-                match ask(self.transport, seed, self.join_request(), ADMISSION_TIMEOUT).await {
-                    Ok(reply::Body::Welcome(welcome)) => {
+                let join = self.join_request();
+                match call_address(self.transport, seed, join, ADMISSION_TIMEOUT).await {
+                    Ok(welcome) => {
                         self.enter(&welcome)?;
                         let nodes = welcome.nodes.len();
                         tracing::info!(seed, nodes, "Joined the cluster");
                         return Ok(None);
                     }
-                    Ok(reply::Body::Refusal(refusal)) if refusal.r#final => {
+                    Err(CallError::Refused(refusal)) if refusal.r#final => {
                         return Err(StartError::NotAdmitted {
                             reason: refusal.reason,
                         });
                     }
-                    Ok(reply::Body::Refusal(refusal)) if refusal.free_number != 0 => {
+                    Err(CallError::Refused(refusal)) if refusal.free_number != 0 => {
                         let (own, number) = (self.member.id, refusal.free_number);
                         tracing::warn!(
                             own,
@@ -217,14 +221,10 @@ impl JoiningNode<'_> {
                         );
                         return Ok(Some(NodeId(number)));
                     }
-                    Ok(reply::Body::Refusal(refusal)) => {
-                        reasons.push(format!("{seed}: {}", refusal.reason));
-                    }
-                    Ok(_) => reasons.push(format!("{seed} sent an unexpected answer")),
-                    Err(reason) if reason.contains(DIALLED_ITSELF) => {}
-                    Err(reason) => {
-                        lacks_nodes |= is_unreachable(&reason);
-                        reasons.push(reason);
+                    Err(error) if error.reason_at(seed).contains(DIALLED_ITSELF) => {}
+                    Err(error) => {
+                        lacks_nodes |= finds_no_node(&error, seed);
+                        reasons.push(error.reason_at(seed));
                     }
                 }
             }
@@ -246,15 +246,10 @@ impl JoiningNode<'_> {
         }
     }
 
-    fn join_request(&self) -> request::Body {
-        let join = v1::Join {
+    fn join_request(&self) -> v1::Join {
+        v1::Join {
             node: Some(self.member.clone()),
             token: self.options.join_token_text(),
-        };
-        match Copies::of(self.member).is_light() {
-            // A member of release 56a3658 would admit this node without its role.
-            true => request::Body::JoinLight(join),
-            false => request::Body::Join(join),
         }
     }
 

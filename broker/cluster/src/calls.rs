@@ -7,6 +7,9 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use meridian_base::runtime;
+use meridian_core::call::{
+    AuditCall, Call as _, DrainCall, ExplainCall, ReadIndexCall, VersionCall,
+};
 use meridian_core::router::{RoutedMessage, qos};
 use meridian_core::session::{PREDECESSOR_TIMEOUT, Recipient, Registry, SharedDelivery};
 use meridian_core::shards::{CommandRefusal, FixesItem};
@@ -16,7 +19,7 @@ use meridian_mqtt::reason::ReasonCode;
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1::{self, notice, reply, request};
 use meridian_raft::{Handler, long_copy};
-use meridian_shard::{MetaReply, NodeRun, log};
+use meridian_shard::{MetaReply, NodeRun};
 use parking_lot::Mutex;
 use prost::Message as _;
 use serde_json::{Value, json};
@@ -25,11 +28,15 @@ use super::admission::{admit, knows_token};
 use super::copies::Copies;
 use super::groups::LocalGroups;
 use super::member::Member;
-use super::questions::{STARTING, WAITS, refuse};
+use super::node_status::{NodeStatus, WaitReport};
 use super::reads::answer_position;
 use super::replica_release::answer_release;
+use super::requests::{
+    ChangeCall, ClientsCall, FingerprintsCall, MembershipCall, ReportCall, STARTING, StandingCall,
+    StatusCall, final_refusal, refusal, refuse,
+};
 use super::role_change::{RoleRefusal, allow_light_nodes};
-use super::status::own_status;
+use super::status::own_report;
 use super::verify::{answer_fingerprint, stop_if_diverged, take_fingerprints};
 
 /// How long a leader may take to apply its committed entries, before fixes are returned to the node
@@ -42,7 +49,7 @@ const APPLY_TIMEOUT: Duration = Duration::from_millis(500);
 pub struct Calls {
     node: OnceLock<Weak<Member>>,
     /// The status of this node while it has no data and is in no cluster, or was replaced.
-    new: Mutex<Option<Value>>,
+    new: Mutex<Option<NodeStatus>>,
 }
 
 impl Calls {
@@ -54,14 +61,17 @@ impl Calls {
 
     /// Until [`Calls::start_on_data`], this node has no open groups, and only answers with
     /// `status`.
-    pub(super) fn answer_only_with(&self, status: Value) {
+    pub(super) fn answer_only_with(&self, status: NodeStatus) {
         *self.new.lock() = Some(status);
     }
 
     /// Adds to that status the reason why this node waits, and the next step.
     pub(super) fn answer_with_wait(&self, reason: &str, next_step: &str) {
-        if let Some(status) = self.new.lock().as_mut() {
-            status[WAITS] = json!({ "reason": reason, "next_step": next_step });
+        if let Some(NodeStatus::New { waits, .. }) = self.new.lock().as_mut() {
+            *waits = Some(WaitReport {
+                reason: reason.to_owned(),
+                next_step: next_step.to_owned(),
+            });
         }
     }
 
@@ -85,7 +95,7 @@ impl Handler for Calls {
             let body = match (node, new, request) {
                 (Some(node), _, Ok(Some(request))) => answer(&node, from, request).await,
                 (None, Some(new), Ok(Some(request::Body::Status(_)))) => {
-                    Some(reply::Body::Status(new.to_string().into()))
+                    Some(StatusCall::write_reply(new))
                 }
                 (None, ..) => Some(refuse(STARTING, None)),
                 (.., Ok(None)) => Some(refuse("this release does not support the request", None)),
@@ -108,140 +118,113 @@ impl Handler for Calls {
     }
 }
 
-/// Refuses a request that will never be granted.
-fn refuse_for_good(reason: String) -> reply::Body {
-    reply::Body::Refusal(v1::Refusal {
-        reason,
-        leader: 0,
-        r#final: true,
-        free_number: 0,
-    })
-}
-
 /// Returns `None` if the outcome of the request is unknown.
 async fn answer(node: &Member, from: NodeId, request: request::Body) -> Option<reply::Body> {
-    let (groups, tracking) = (&node.groups, &node.tracking);
+    use request::Body;
+    let (groups, tracking, clients) = (&node.groups, &node.tracking, &node.clients);
     Some(match request {
-        request::Body::Append(append) => append_entry(groups, from, append).await,
-        request::Body::Ask(ask) => match groups.shards.answer(ask).await {
-            Ok(answer) => reply::Body::Answer(answer),
-            Err(reason) => refuse(&reason, None),
-        },
-        request::Body::Fixes(fixes) => judge_fixes(tracking, fixes).await,
-        request::Body::Change(entry) => {
+        Body::Append(append) => append_entry(groups, from, append).await,
+        Body::Ask(ask) => v1::Ask::write_result(groups.shards.answer(ask).await.map_err(refusal)),
+        Body::Fixes(fixes) => judge_fixes(tracking, fixes).await,
+        Body::Change(entry) => {
             let changed = node.meta.change_here(entry).await;
             return reply_to_change(changed, node.meta.group().status().leader);
         }
-        request::Body::Join(join) | request::Body::JoinLight(join) => {
-            join_cluster(node, join).await
+        Body::Join(join) | Body::JoinLight(join) => {
+            v1::Join::write_result(join_cluster(node, join).await)
         }
-        request::Body::ReleaseReplica(asked) => answer_release(&node.placer, from, &asked).await,
-        request::Body::Membership(_) if node.meta.lock().is_removed(from) => {
-            refuse_for_good(format!("node {from} was removed from the cluster"))
+        Body::ReleaseReplica(asked) => {
+            v1::ReleaseReplica::write_result(answer_release(&node.placer, from, &asked).await)
         }
-        request::Body::Membership(_) => reply::Body::Done(true),
-        request::Body::Version(version) => {
-            reply::Body::Done(tracking.log_format.be_ready_for(version))
+        Body::Membership(_) => MembershipCall::write_result(confirm_membership(node, from)),
+        Body::Version(number) => VersionCall::write_reply(tracking.log_format.be_ready_for(number)),
+        Body::ReleaseDevice(release) => {
+            v1::ReleaseDevice::write_result(tracking.release_here(release).await.map_err(refusal))
         }
-        request::Body::ReleaseDevice(release) => release_device(tracking, release).await,
-        request::Body::SearchDevices(search) => {
-            reply::Body::SearchedDevices(tracking.search_as_leader(&search.devices).await)
+        Body::SearchDevices(search) => {
+            v1::SearchDevices::write_reply(tracking.search_as_leader(&search.devices).await)
         }
-        request::Body::Explain(device) => explain_fixes(tracking, &device),
-        request::Body::EraseDeadLetters(erase) => erase_dead_letters(node, erase).await,
-        request::Body::AskClients(asked) => {
-            reply::Body::Clients(json!(node.clients.own_clients(&asked)).to_string().into())
+        Body::Explain(key) => ExplainCall::write_reply(tracking.dispatch.fix_history.explain(&key)),
+        Body::EraseDeadLetters(erase) => {
+            let erased = node.dead_letters.erase_own(erase.devices).await;
+            v1::EraseDeadLetters::write_result(erased.map_err(refusal))
         }
-        request::Body::TraceClients(asked) => match node.clients.trace_clients(asked) {
-            Ok(lines) => reply::Body::ClientLines(lines.to_string().into()),
-            Err(error) => refuse(&error.to_string(), None),
-        },
-        request::Body::Audit(limit) => audit_entries(node, None, limit),
-        request::Body::TenantAudit(asked) => audit_entries(node, Some(&asked.tenant), asked.limit),
-        request::Body::Status(_) => reply::Body::Status(own_status(node).to_string().into()),
-        request::Body::ReadIndex(shard) => read_index(groups, &shard).await,
-        request::Body::Hear(client) => drain_connection(&node.clients.registry, &client).await,
-        request::Body::TakeFingerprints(group) => match take_fingerprints(groups, &group).await {
-            Ok(index) => reply::Body::Index(index),
-            Err(reason) => refuse(&reason, None),
-        },
-        request::Body::Fingerprint(at) => answer_fingerprint(groups, &at),
-        request::Body::Diverged(diverged) => {
+        Body::AskClients(asked) => ClientsCall::write_reply(clients.own_clients(&asked)),
+        Body::TraceClients(asked) => {
+            v1::TraceClients::write_result(clients.trace_clients(asked).map_err(refusal))
+        }
+        Body::Audit(limit) => AuditCall::write_reply(audit_entries(node, None, limit)),
+        Body::TenantAudit(asked) => {
+            v1::TenantAudit::write_reply(audit_entries(node, Some(&asked.tenant), asked.limit))
+        }
+        Body::Status(_) => ReportCall::write_reply(own_report(node)),
+        Body::ReadIndex(shard) => ReadIndexCall::write_result(read_index(groups, &shard).await),
+        Body::Hear(client_id) => {
+            drain_connection(&clients.registry, &client_id).await;
+            DrainCall::write_reply(true)
+        }
+        Body::TakeFingerprints(group) => {
+            FingerprintsCall::write_result(take_fingerprints(groups, &group).await.map_err(refusal))
+        }
+        Body::Fingerprint(at) => v1::FingerprintAt::write_result(answer_fingerprint(groups, &at)),
+        Body::Diverged(diverged) => {
             stop_if_diverged(groups, &diverged);
-            reply::Body::Done(true)
+            v1::Diverged::write_reply(true)
         }
-        request::Body::ReadPosition(read) => match answer_position(groups, &read).await {
-            Ok(read) => reply::Body::PositionRead(read),
-            Err(reason) => refuse(&reason, None),
-        },
-        request::Body::RegionStanding(region) => {
-            reply::Body::RegionStanding(node.regions.standing(&region))
+        Body::ReadPosition(read) => {
+            v1::ReadPosition::write_result(answer_position(groups, &read).await.map_err(refusal))
         }
-        request::Body::Transfer(transfer) => transfer_leadership(groups, from, transfer).await,
-        request::Body::Interest(interest) => {
+        Body::RegionStanding(region) => StandingCall::write_reply(node.regions.standing(&region)),
+        Body::Transfer(asked) => v1::Transfer::write_result(transfer(groups, from, asked).await),
+        Body::Interest(interest) => {
             groups.peers.record_interest(from, Some(interest));
-            reply::Body::Done(true)
+            v1::Interest::write_reply(true)
         }
-        request::Body::Passwords(asked) => node.passwords.answer(from, &asked),
-        request::Body::Lease(lease) => reply::Body::Verdict(node.takeover.answer_lease(&lease)),
-        request::Body::Takeover(asked) => {
-            reply::Body::Verdict(node.takeover.answer_takeover(from, &asked))
-        }
+        Body::Passwords(ask) => v1::AskPasswords::write_result(node.passwords.answer(from, &ask)),
+        Body::Lease(lease) => v1::Lease::write_reply(node.takeover.answer_lease(&lease)),
+        Body::Takeover(ask) => v1::Takeover::write_reply(node.takeover.answer_takeover(from, &ask)),
     })
 }
 
-async fn release_device(tracking: &Tracking, release: v1::ReleaseDevice) -> reply::Body {
-    match tracking.release_here(release).await {
-        Ok(index) => reply::Body::Index(index),
-        Err(error) => refuse(&error.to_string(), None),
+fn confirm_membership(node: &Member, id: NodeId) -> Result<bool, v1::Refusal> {
+    match node.meta.lock().is_removed(id) {
+        true => Err(final_refusal(format!(
+            "node {id} was removed from the cluster"
+        ))),
+        false => Ok(true),
     }
 }
 
-fn explain_fixes(tracking: &Tracking, device: &str) -> reply::Body {
-    let explained = json!(tracking.dispatch.fix_history.explain(device));
-    reply::Body::Explanation(explained.to_string().into())
-}
-
-fn audit_entries(node: &Member, tenant: Option<&str>, limit: u32) -> reply::Body {
+fn audit_entries(node: &Member, tenant: Option<&str>, limit: u32) -> Vec<Value> {
     let limit = usize::try_from(limit).unwrap_or(usize::MAX);
     let entries = match tenant {
         Some(tenant) => node.audit.newest_of(tenant, limit),
         None => node.audit.newest(limit),
     };
-    reply::Body::Audit(json!(entries).to_string().into())
+    entries.iter().map(|entry| json!(entry)).collect()
 }
 
-async fn erase_dead_letters(node: &Member, erase: v1::EraseDeadLetters) -> reply::Body {
-    match node.dead_letters.erase_own(erase.devices).await {
-        Ok(erased) => reply::Body::DeadLetters(erased),
-        Err(error) => refuse(&error.to_string(), None),
-    }
-}
-
-async fn drain_connection(registry: &Registry, client_id: &str) -> reply::Body {
+async fn drain_connection(registry: &Registry, client_id: &str) {
     if let Some(session) = registry.get(client_id) {
         session.drain_connection(PREDECESSOR_TIMEOUT).await;
     }
-    reply::Body::Done(true)
 }
 
-async fn transfer_leadership(
+async fn transfer(
     groups: &LocalGroups,
     from: NodeId,
-    transfer: v1::Transfer,
-) -> reply::Body {
-    match groups.transfer(&transfer.group, NodeId(transfer.to)).await {
-        Ok(()) => reply::Body::Done(true),
-        Err(reason) => {
-            tracing::debug!(
-                from = from.0,
-                group = transfer.group,
-                reason,
-                "Could not transfer the leadership"
-            );
-            refuse(&reason, None)
-        }
+    asked: v1::Transfer,
+) -> Result<bool, v1::Refusal> {
+    if let Err(reason) = groups.transfer(&asked.group, NodeId(asked.to)).await {
+        tracing::debug!(
+            from = from.0,
+            group = asked.group,
+            reason,
+            "Could not transfer the leadership"
+        );
+        return Err(refusal(reason));
     }
+    Ok(true)
 }
 
 async fn append_entry(groups: &LocalGroups, node: NodeId, append: v1::Append) -> reply::Body {
@@ -262,14 +245,11 @@ async fn append_entry(groups: &LocalGroups, node: NodeId, append: v1::Append) ->
     }
 }
 
-async fn read_index(groups: &LocalGroups, shard: &str) -> reply::Body {
-    let Some(shard) = groups.shards.named(shard) else {
-        return refuse("this node does not have the shard", None);
-    };
-    match shard.leader.read_index(&shard.leading).await {
-        Some(index) => reply::Body::Index(index),
-        None => refuse("this node is not the leader, or cannot confirm it", None),
-    }
+async fn read_index(groups: &LocalGroups, shard: &str) -> Result<u64, v1::Refusal> {
+    let shard = groups.shards.named(shard);
+    let shard = shard.ok_or_else(|| refusal("this node does not have the shard"))?;
+    let index = shard.leader.read_index(&shard.leading).await;
+    index.ok_or_else(|| refusal("this node is not the leader, or cannot confirm it"))
 }
 
 /// Judges fixes that another node has received, as the leader of their shard.
@@ -322,24 +302,15 @@ pub(super) fn reply_to_change(
     leader: Option<NodeId>,
 ) -> Option<reply::Body> {
     Some(match changed {
-        Ok(MetaReply::Fences(revision)) => reply::Body::Fences(log::PutFences {
-            revision,
-            ..Default::default()
-        }),
-        Ok(MetaReply::Done) => reply::Body::Done(true),
-        Ok(MetaReply::Overtaken) => reply::Body::Done(false),
-        Ok(MetaReply::NoMap) => refuse("the cluster has no shard map yet", None),
-        Ok(MetaReply::Removed) => {
-            refuse_for_good("a node with this number was removed: use a new number".to_owned())
-        }
+        Ok(reply) => ChangeCall::write_reply(reply),
         Err(CommandRefusal::Unknown) => return None,
         Err(_) => refuse("this node is not the leader of the meta group", leader),
     })
 }
 
-async fn join_cluster(node: &Member, join: v1::Join) -> reply::Body {
+async fn join_cluster(node: &Member, join: v1::Join) -> Result<v1::Welcome, v1::Refusal> {
     let Some(member) = join.node else {
-        return refuse("the request does not describe the node", None);
+        return Err(refusal("the request does not describe the node"));
     };
     let is_new = !node.meta.lock().nodes().contains_key(&NodeId(member.id));
     let token = node.join_token.as_ref();
@@ -347,17 +318,16 @@ async fn join_cluster(node: &Member, join: v1::Join) -> reply::Body {
     if is_new && Copies::of(&member).is_light() && knows_token(token, &join.token) {
         match allow_light_nodes(node).await {
             Ok(()) => {}
-            Err(wait @ RoleRefusal::OlderMembers(_)) => return refuse(&wait.to_string(), None),
-            Err(refusal) => return refuse_for_good(format!("node.copies must be all: {refusal}")),
+            Err(wait @ RoleRefusal::OlderMembers(_)) => return Err(refusal(wait)),
+            Err(refusal) => {
+                return Err(final_refusal(format!("node.copies must be all: {refusal}")));
+            }
         }
     }
-    match admit(&node.groups, token, member, &join.token).await {
-        Ok(nodes) => reply::Body::Welcome(v1::Welcome {
-            nodes,
-            cluster_id: node.groups.cluster_id(),
-        }),
-        Err(refusal) => reply::Body::Refusal(refusal),
-    }
+    Ok(v1::Welcome {
+        nodes: admit(&node.groups, token, member, &join.token).await?,
+        cluster_id: node.groups.cluster_id(),
+    })
 }
 
 fn handle_notice(node: &Member, from: NodeId, notice: notice::Body) {

@@ -6,11 +6,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use meridian_core::call::CallError;
 use meridian_core::dead_letters::erase_dead_letters;
 use meridian_core::shards::Shard;
 use meridian_core::tracking::Tracking;
 use meridian_proto::NodeId;
-use meridian_proto::cluster::v1::{self, reply, request};
+use meridian_proto::cluster::v1;
 
 /// Time limit for the answer of one node.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -55,17 +56,12 @@ impl DeadLetterEraser {
             let erased = self.erase_own(devices).await;
             return erased.map_err(|error| format!("node {node}: {error}"));
         }
-        let request = request::Body::EraseDeadLetters(v1::EraseDeadLetters { devices });
-        match self
-            .tracking
-            .dispatch
-            .peers
-            .ask(node, request, ANSWER_TIMEOUT)
-            .await
-        {
-            Ok(reply::Body::DeadLetters(erased)) => Ok(erased),
-            Ok(reply::Body::Refusal(refusal)) => Err(format!("node {node}: {}", refusal.reason)),
-            Ok(_) | Err(_) => Err(format!("node {node} does not answer")),
+        let erase = v1::EraseDeadLetters { devices };
+        let peers = &self.tracking.dispatch.peers;
+        match peers.call(node, erase, ANSWER_TIMEOUT).await {
+            Ok(erased) => Ok(erased),
+            Err(CallError::Refused(refusal)) => Err(format!("node {node}: {}", refusal.reason)),
+            Err(_) => Err(format!("node {node} does not answer")),
         }
     }
 

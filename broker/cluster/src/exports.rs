@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use meridian_base::runtime;
-use meridian_core::delivery::received_within;
+use meridian_core::peers::received_within;
 use meridian_core::router::ShardIndex;
 use meridian_core::shards::{Exports, Shard};
 use meridian_proto::NodeId;

@@ -3,17 +3,11 @@
 //!
 //! `answers of the seeds ─► **founding** ─► bootstrap`. Pure code, which the simulation runs too.
 
-use meridian_proto::cluster::v1::reply;
+use meridian_core::call::CallError;
 use meridian_raft::DIALLED_ITSELF;
-use serde_json::Value;
 
-use super::questions::{REPLACED_BY, is_new};
-use super::unreachable::is_unreachable;
-
-/// Key in the status of a node without data: whether its configuration has it found the cluster.
-pub(super) const FOUNDS: &str = "founds";
-/// Key in the same status: whether the identity file of the node names a cluster.
-pub(super) const LOST_DATA: &str = "lost_data";
+use super::node_status::NodeStatus;
+use super::unreachable::finds_no_node;
 
 /// The answer of a seed to the question whether it is in a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -39,38 +33,32 @@ impl SeedAnswer {
     /// Reads the reply of the seed at `address` to a request for its status, or the reason why
     /// there is none.
     #[must_use]
-    pub fn read(address: &str, reply: Result<reply::Body, String>) -> SeedAnswer {
+    pub fn read(address: &str, reply: Result<NodeStatus, CallError>) -> SeedAnswer {
         match reply {
-            Ok(reply::Body::Status(status)) => {
-                let status: Value = serde_json::from_slice(&status).unwrap_or_default();
-                let mut groups = status["groups"].as_array().into_iter().flatten();
-                let has_voters = |group: &Value| {
-                    let voters = group["voters"].as_object();
-                    voters.is_some_and(|voters| !voters.is_empty())
-                };
-                if groups.any(has_voters) {
-                    SeedAnswer::Member
-                } else if status[LOST_DATA] == true && status[FOUNDS] != true {
-                    SeedAnswer::LostData
-                } else if status.get(REPLACED_BY).is_some() {
-                    SeedAnswer::Unclear(format!("{address} was replaced by another cluster"))
-                } else if is_new(&status) {
-                    SeedAnswer::New {
-                        founds: status[FOUNDS] == true,
-                    }
-                } else {
-                    SeedAnswer::Unclear(format!(
+            Ok(NodeStatus::Member(report)) => {
+                let mut groups = report.groups.iter();
+                match groups.any(|group| !group.raft.voters.is_empty()) {
+                    true => SeedAnswer::Member,
+                    false => SeedAnswer::Unclear(format!(
                         "{address} is waiting for the other nodes of its cluster"
-                    ))
+                    )),
                 }
             }
-            Ok(reply::Body::Refusal(refusal)) => {
-                SeedAnswer::Unclear(format!("{address}: {}", refusal.reason))
+            Ok(NodeStatus::New {
+                founds: false,
+                lost_data: true,
+                ..
+            }) => SeedAnswer::LostData,
+            Ok(NodeStatus::New { founds, .. }) => SeedAnswer::New { founds },
+            Ok(NodeStatus::Witness { .. }) => SeedAnswer::New { founds: false },
+            Ok(NodeStatus::Replaced { .. }) => {
+                SeedAnswer::Unclear(format!("{address} was replaced by another cluster"))
             }
-            Ok(_) => SeedAnswer::Unclear(format!("{address} sent an unexpected answer")),
-            Err(reason) if reason.contains(DIALLED_ITSELF) => SeedAnswer::Itself,
-            Err(reason) if is_unreachable(&reason) => SeedAnswer::Silent(reason),
-            Err(reason) => SeedAnswer::Unclear(reason),
+            Err(error) => match error.reason_at(address) {
+                reason if reason.contains(DIALLED_ITSELF) => SeedAnswer::Itself,
+                reason if finds_no_node(&error, address) => SeedAnswer::Silent(reason),
+                reason => SeedAnswer::Unclear(reason),
+            },
         }
     }
 }
@@ -117,9 +105,10 @@ impl Founding {
 #[cfg(test)]
 mod tests {
     use meridian_proto::cluster::v1;
-    use serde_json::json;
+    use meridian_raft::RequestError;
 
     use super::*;
+    use crate::node_status::tests::{founder, member};
 
     #[test]
     fn a_cluster_is_founded_only_when_each_seed_is_known_to_be_in_none() {
@@ -154,35 +143,32 @@ mod tests {
 
     #[test]
     fn a_seed_is_a_member_if_a_group_has_voters_and_new_if_it_has_no_number() {
-        let status = |status: Value| Ok(reply::Body::Status(status.to_string().into()));
+        let unsent = |reason: &str| {
+            let reason = reason.to_owned();
+            Err(CallError::Transport(RequestError::Unsent { reason }))
+        };
         let starting = v1::Refusal {
             reason: "it starts".to_owned(),
             ..Default::default()
         };
         let table = [
+            (Ok(member(|_| {})), SeedAnswer::Member),
             (
-                status(json!({"id": 2, "groups": [{"voters": {"2": "n:2"}}]})),
-                SeedAnswer::Member,
-            ),
-            (
-                status(json!({"id": 2, "groups": [{"voters": {}}]})),
+                Ok(member(|report| report.groups[0].raft.voters.clear())),
                 SeedAnswer::Unclear("n:2 is waiting for the other nodes of its cluster".to_owned()),
             ),
+            (Ok(founder()), SeedAnswer::New { founds: true }),
             (
-                status(json!({ FOUNDS: true })),
-                SeedAnswer::New { founds: true },
-            ),
-            (
-                Ok(reply::Body::Refusal(starting)),
+                Err(CallError::Refused(starting)),
                 SeedAnswer::Unclear("n:2: it starts".to_owned()),
             ),
-            (Err(DIALLED_ITSELF.to_owned()), SeedAnswer::Itself),
+            (unsent(DIALLED_ITSELF), SeedAnswer::Itself),
             (
-                Err("n:2: Connection refused".to_owned()),
+                unsent("n:2: Connection refused"),
                 SeedAnswer::Silent("n:2: Connection refused".to_owned()),
             ),
             (
-                Err("n:2: the other node refused this node".to_owned()),
+                unsent("n:2: the other node refused this node"),
                 SeedAnswer::Unclear("n:2: the other node refused this node".to_owned()),
             ),
         ];

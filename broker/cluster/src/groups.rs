@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_base::runtime;
-use meridian_core::delivery::{Peers, received_within};
+use meridian_core::peers::{Peers, received_within};
 use meridian_core::shards::{CommandRefusal, GroupBackend, Shard, Shards};
 use meridian_proto::NodeId;
 use meridian_raft::{AnyGroup, GroupStatus, Transport};

@@ -12,8 +12,9 @@ use futures::stream::FuturesUnordered;
 use meridian_base::problems::Problems;
 use meridian_base::runtime;
 use meridian_base::startup::Startup;
+use meridian_core::call::{Call, call_address};
 use meridian_core::shards::ServingLease;
-use meridian_proto::cluster::v1::{self, reply, request};
+use meridian_proto::cluster::v1;
 use meridian_raft::{OpenError, Successor};
 use meridian_shard::META_GROUP;
 use parking_lot::Mutex;
@@ -21,7 +22,6 @@ use tokio::sync::watch;
 
 use super::groups::LocalGroups;
 use super::options::WitnessOptions;
-use super::questions::ask;
 use super::readiness::Readiness;
 use super::standby::{Restart, Standby};
 
@@ -79,18 +79,17 @@ impl LeaseKeeper {
     pub(super) async fn ask_witness(
         &self,
         witness: &WitnessOptions,
-        request: request::Body,
+        request: impl Call<Reply = v1::Verdict>,
     ) -> Option<v1::Verdict> {
         let address = &witness.address;
-        let reason = match ask(&self.groups.transport, address, request, witness.timeout()).await {
-            Ok(reply::Body::Verdict(verdict)) => {
+        let asked = call_address(&self.groups.transport, address, request, witness.timeout());
+        let reason = match asked.await {
+            Ok(verdict) => {
                 *self.witness_error.lock() = None;
                 self.problems.resolve("witness", "");
                 return Some(verdict);
             }
-            Ok(reply::Body::Refusal(refusal)) => format!("{address}: {}", refusal.reason),
-            Ok(_) => format!("{address} sent an unexpected answer"),
-            Err(reason) => reason,
+            Err(error) => error.reason_at(address),
         };
         *self.witness_error.lock() = Some(reason.clone());
         let reason = format!("the witness does not answer ({reason})");
@@ -109,14 +108,14 @@ impl LeaseKeeper {
         }
     }
 
-    fn lease_request(&self, witness: &WitnessOptions) -> Result<request::Body, OpenError> {
+    fn lease_request(&self, witness: &WitnessOptions) -> Result<v1::Lease, OpenError> {
         let lineage = self
             .groups
             .backend
             .storage()
             .map(|storage| storage.lineage());
         let lineage = lineage.transpose()?.unwrap_or_default();
-        Ok(request::Body::Lease(v1::Lease {
+        Ok(v1::Lease {
             cluster_id: self.groups.cluster_id(),
             takeover_after_ms: witness.takeover_after_ms(),
             replaces: lineage
@@ -125,15 +124,11 @@ impl LeaseKeeper {
                 .map(ToString::to_string)
                 .collect(),
             serves: !self.readiness.waiting_for().contains(&META_GROUP),
-        }))
+        })
     }
 
     /// Asks the witness also while no node stands by: one that was evicted may not know that.
-    async fn is_granted_by_witness(
-        &self,
-        witness: &WitnessOptions,
-        request: request::Body,
-    ) -> bool {
+    async fn is_granted_by_witness(&self, witness: &WitnessOptions, request: v1::Lease) -> bool {
         let Some(verdict) = self.ask_witness(witness, request).await else {
             return false;
         };
@@ -144,19 +139,15 @@ impl LeaseKeeper {
         verdict.granted
     }
 
-    async fn is_granted_by_standbys(
-        &self,
-        witness: &WitnessOptions,
-        request: request::Body,
-    ) -> bool {
+    async fn is_granted_by_standbys(&self, witness: &WitnessOptions, request: v1::Lease) -> bool {
         let standbys = self.groups.meta.standbys();
         let peers = &self.groups.peers;
         let mut answers: FuturesUnordered<_> = (standbys.iter())
-            .map(|node| peers.ask(*node, request.clone(), witness.timeout()))
+            .map(|node| peers.call(*node, request.clone(), witness.timeout()))
             .collect();
         let mut granted = 0;
         while let Some(answer) = answers.next().await {
-            let is_granted = matches!(answer, Ok(reply::Body::Verdict(verdict)) if verdict.granted);
+            let is_granted = answer.is_ok_and(|verdict| verdict.granted);
             granted += usize::from(is_granted);
             if 2 * granted >= standbys.len() {
                 return true;

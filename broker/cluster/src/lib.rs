@@ -35,12 +35,12 @@ mod meta_log;
 mod missing_section;
 mod new_regions;
 mod node_report;
+mod node_status;
 mod not_ready;
 mod options;
 mod other_nodes;
 mod passwords;
 mod presence;
-mod questions;
 mod readiness;
 mod reads;
 mod region_moves;
@@ -55,6 +55,7 @@ mod replacement;
 mod replica_moves;
 mod replica_release;
 mod reports;
+mod requests;
 mod role_change;
 mod sealing;
 mod seeds;
@@ -96,6 +97,7 @@ pub use new_regions::{find_new_regions, run as run_new_regions, set_configured_r
 pub use node_report::{
     DiskLevel, DiskReport, GroupReport, NodeReport, OneWayReport, RaftReport, ReplicaReport,
 };
+pub use node_status::{NodeStatus, WaitReport};
 pub use not_ready::{NotReady, disk_full};
 pub use options::{BalanceOptions, ClusterOptions, WitnessOptions};
 pub use passwords::{HashOfUser, PasswordExchange, PasswordFetcher};
@@ -109,6 +111,7 @@ pub use removal::run as run_removal;
 pub use replaced::{Replaced, move_data_aside};
 pub use replacement::Replacement;
 pub use reports::run as run_vitals;
+pub use requests::{ClientsCall, ReportCall, StatusCall};
 pub use role_change::{RoleRefusal, change_copies, prepare_role};
 pub use seeds::run as run_seeds;
 pub use settings::adopt_settings;

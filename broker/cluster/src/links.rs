@@ -11,16 +11,14 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use meridian_base::runtime;
 use meridian_proto::NodeId;
-use meridian_proto::cluster::v1::{self, reply, request};
 use meridian_raft::{GroupStatus, PeerStatus};
 use parking_lot::Mutex;
-use serde_json::Value;
 use tokio::sync::watch;
 
 use super::groups::LocalGroups;
 use super::node_report::OneWayReport;
-use super::other_nodes::CONNECTED_PEERS;
 use super::removal::Membership;
+use super::requests::ReportCall;
 use super::unreachable::{ONE_WAY_STEP, is_unreachable};
 use super::vitals::Vitals;
 
@@ -185,19 +183,9 @@ impl Links {
             return is_silent.then(|| (peer.node, Vec::new()));
         }
         // A node that still reads its data opens no connections, and has no status.
-        let status = request::Body::Status(v1::Status {});
-        let asked = self
-            .groups
-            .peers
-            .ask(peer.node, status, ANSWER_TIMEOUT)
-            .await;
-        let Ok(reply::Body::Status(status)) = asked else {
-            return None;
-        };
-        let status: Value = serde_json::from_slice(&status).ok()?;
-        let connected_to = status[CONNECTED_PEERS].as_array().into_iter().flatten();
-        let connected_to = connected_to.filter_map(Value::as_u64).map(NodeId);
-        Some((peer.node, connected_to.collect()))
+        let peers = &self.groups.peers;
+        let report = peers.call(peer.node, ReportCall, ANSWER_TIMEOUT).await;
+        Some((peer.node, report.ok()?.connected_to))
     }
 }
 

@@ -13,7 +13,7 @@ use meridian_proto::cluster::v1;
 use meridian_shard::{ConnectionEpoch, NodeRun, ShardState, log};
 
 use super::groups::LocalGroups;
-use super::other_nodes::{LIVE_PEERS, OtherNodes};
+use super::other_nodes::OtherNodes;
 
 /// How long to wait for a shard that did not answer, before it is asked another time.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -159,11 +159,9 @@ pub(super) async fn close_lost(others: &OtherNodes) {
     silent.retain(|id| *id != NodeId(0) && *id != groups.id && !is_there(id, &live_peers));
     // Perhaps only the path from that node to this one is cut, so the other nodes are asked.
     if silent.iter().any(|id| members.contains_key(id)) {
-        let asked = live_peers
-            .iter()
-            .map(|other| others.peers_of(*other, LIVE_PEERS));
-        for live in join_all(asked).await {
-            silent.retain(|id| !is_there(id, &live));
+        let asked = live_peers.iter().map(|other| others.report_of(*other));
+        for report in join_all(asked).await.into_iter().flatten() {
+            silent.retain(|id| !is_there(id, &report.hears));
         }
     }
     if silent.is_empty() {

@@ -13,7 +13,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use meridian_base::runtime;
 use meridian_core::agreed::Agreed;
-use meridian_core::delivery::received_within;
+use meridian_core::peers::received_within;
 use meridian_core::router::fnv1a;
 use meridian_core::shards::Shard;
 use meridian_proto::NodeId;

@@ -14,17 +14,18 @@ use bytes::Bytes;
 use meridian_base::clock::LeaderClock;
 use meridian_base::runtime;
 use meridian_core::agreed::{LogFormat, LogVersion};
-use meridian_core::delivery::Peers;
+use meridian_core::call::CallError;
+use meridian_core::peers::Peers;
 use meridian_core::replicas::Replicas;
 use meridian_core::shards::{CommandRefusal, MetaMachine};
 use meridian_proto::NodeId;
-use meridian_proto::cluster::v1;
 use meridian_raft::{Group, ProposeError, long_copy};
 use meridian_shard::{META_GROUP, MetaReply, MetaState, log, replacing, standby, still_replaces};
 use parking_lot::Mutex;
 use prost::Message as _;
-use serde_json::Value;
 use tokio::sync::{MutexGuard, watch};
+
+use super::requests::{ChangeCall, ReportCall};
 
 /// How long a change may take.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -135,16 +136,14 @@ impl MetaLog {
         if leader == self.id {
             return group.linearize(CATCH_UP_TIMEOUT).await.is_ok();
         }
-        let question = v1::request::Body::Status(v1::Status {});
-        let answer = self.peers.ask(leader, question, CATCH_UP_TIMEOUT);
-        let Ok(v1::reply::Body::Status(status)) = answer.await else {
+        let Ok(report) = self.peers.call(leader, ReportCall, CATCH_UP_TIMEOUT).await else {
             return false;
         };
-        let status: Value = serde_json::from_slice(&status).unwrap_or_default();
-        let mut groups = status["groups"].as_array().into_iter().flatten();
         // A node that no longer leads may lack the latest entries.
-        let end = groups.find(|group| group["group"] == META_GROUP && group["leader"] == leader.0);
-        let Some(end) = end.and_then(|meta| meta["last_index"].as_u64()) else {
+        let meta = report
+            .group(META_GROUP)
+            .filter(|meta| meta.raft.leader == Some(leader));
+        let Some(end) = meta.map(|meta| meta.raft.last_index) else {
             return false;
         };
         let begun = runtime::now();
@@ -326,8 +325,8 @@ impl MetaLog {
         leader: NodeId,
         entry: log::MetaEntry,
     ) -> Result<MetaReply, CommandRefusal> {
-        let request = v1::request::Body::Change(entry);
-        outcome(self.peers.ask(leader, request, CHANGE_TIMEOUT).await?)
+        let change = ChangeCall(entry);
+        outcome(self.peers.call(leader, change, CHANGE_TIMEOUT).await)
     }
 }
 
@@ -340,20 +339,18 @@ pub(super) fn entry_of(member: log::ClusterNode) -> log::MetaEntry {
 }
 
 /// Reads the reply of the leader to a change.
-fn outcome(reply: v1::reply::Body) -> Result<MetaReply, CommandRefusal> {
-    use v1::reply::Body;
+fn outcome(reply: Result<MetaReply, CallError>) -> Result<MetaReply, CommandRefusal> {
     match reply {
-        Body::Fences(put) => Ok(MetaReply::Fences(put.revision)),
-        Body::Done(true) => Ok(MetaReply::Done),
-        Body::Done(false) => Ok(MetaReply::Overtaken),
-        Body::Refusal(refusal) if refusal.r#final => Ok(MetaReply::Removed),
-        Body::Refusal(_) => Err(CommandRefusal::Unavailable),
-        _ => Err(CommandRefusal::Unknown),
+        Err(CallError::Refused(refusal)) if refusal.r#final => Ok(MetaReply::Removed),
+        reply => Ok(reply?),
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use meridian_core::call::Call as _;
+    use meridian_proto::cluster::v1;
+
     use super::super::calls::reply_to_change;
     use super::*;
 
@@ -368,9 +365,9 @@ mod tests {
             Err(CommandRefusal::Unavailable),
             Err(CommandRefusal::Unknown),
         ] {
-            let reply = reply_to_change(changed.clone(), Some(NodeId(2)));
-            // `Peers::ask` reads a reply without content in the same way.
-            let learnt = reply.ok_or(CommandRefusal::Unknown).and_then(outcome);
+            let body = reply_to_change(changed.clone(), Some(NodeId(2)));
+            let reply = v1::Reply { body }.encode_to_vec();
+            let learnt = outcome(ChangeCall::decode_reply(Ok(reply.into())));
             assert_eq!(learnt, changed);
         }
     }

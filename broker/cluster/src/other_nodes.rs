@@ -5,20 +5,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use meridian_core::delivery::received_within;
+use meridian_core::peers::received_within;
 use meridian_proto::NodeId;
-use meridian_proto::cluster::v1;
 use parking_lot::Mutex;
-use serde_json::Value;
 
 use super::groups::LocalGroups;
+use super::node_report::NodeReport;
+use super::requests::ReportCall;
 
 /// A node that was silent for this long has lost its clients: their sessions count as disconnected.
 pub(super) const NODE_LOST_TIMEOUT: Duration = Duration::from_secs(6);
-/// Key in a node's status: the nodes whose messages it received within [`NODE_LOST_TIMEOUT`].
-pub(super) const LIVE_PEERS: &str = "hears";
-/// Key in a node's status: the nodes that it is connected to.
-pub(super) const CONNECTED_PEERS: &str = "connected_to";
 /// A node that was silent for this long does not count as connected, though its connection is open.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long another node may take to report its status.
@@ -83,8 +79,8 @@ impl OtherNodes {
         }
         let live = self.live_peers().into_iter().filter(|peer| *peer != other);
         let asked = live.map(|witness| async move {
-            let connected = self.peers_of(witness, CONNECTED_PEERS).await;
-            connected.contains(&other).then_some(witness)
+            let report = self.report_of(witness).await?;
+            report.connected_to.contains(&other).then_some(witness)
         });
         join_all(asked).await.into_iter().flatten().next()
     }
@@ -106,17 +102,9 @@ impl OtherNodes {
         connected.map(|peer| peer.node).collect()
     }
 
-    /// Returns the list `key` in the status of `other`. It is empty if that node does not answer,
-    /// or if its version has no such list.
-    pub(super) async fn peers_of(&self, other: NodeId, key: &str) -> Vec<NodeId> {
-        let status = v1::request::Body::Status(v1::Status {});
-        let Ok(v1::reply::Body::Status(status)) =
-            self.groups.peers.ask(other, status, STATUS_TIMEOUT).await
-        else {
-            return Vec::new();
-        };
-        let status: Value = serde_json::from_slice(&status).unwrap_or_default();
-        let peers = status[key].as_array().into_iter().flatten();
-        peers.filter_map(Value::as_u64).map(NodeId).collect()
+    /// Returns the status of `other`; `None` if that node does not answer.
+    pub(super) async fn report_of(&self, other: NodeId) -> Option<NodeReport> {
+        let asked = self.groups.peers.call(other, ReportCall, STATUS_TIMEOUT);
+        asked.await.ok()
     }
 }

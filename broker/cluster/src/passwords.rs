@@ -16,13 +16,13 @@ use futures::future::join_all;
 use meridian_auth::{SharedPassword, VerifiedPasswords};
 use meridian_base::runtime;
 use meridian_proto::NodeId;
-use meridian_proto::cluster::v1::{self, reply, request};
+use meridian_proto::cluster::v1;
 use prost::Message as _;
 use ring::error::Unspecified;
 use tokio::sync::watch;
 
 use super::other_nodes::OtherNodes;
-use super::questions::refuse;
+use super::requests::refusal;
 use super::sealing::AnswerKey;
 
 /// Interval between two rounds.
@@ -58,14 +58,18 @@ impl PasswordExchange {
     }
 
     /// Answers the request of the node `from`.
-    pub(super) fn answer(&self, from: NodeId, asked: &v1::AskPasswords) -> reply::Body {
+    pub(super) fn answer(
+        &self,
+        from: NodeId,
+        asked: &v1::AskPasswords,
+    ) -> Result<v1::SealedPasswords, v1::Refusal> {
         if !self.others.groups.meta.lock().nodes().contains_key(&from) {
-            return refuse("only members of the cluster get verified passwords", None);
+            return Err(refusal(
+                "only members of the cluster get verified passwords",
+            ));
         }
-        match self.seal_entries(asked) {
-            Ok(sealed) => reply::Body::Passwords(sealed),
-            Err(Unspecified) => refuse("could not encrypt for the key of the request", None),
-        }
+        let sealed = self.seal_entries(asked);
+        sealed.map_err(|Unspecified| refusal("could not encrypt for the key of the request"))
     }
 
     fn seal_entries(&self, asked: &v1::AskPasswords) -> Result<v1::SealedPasswords, Unspecified> {
@@ -207,17 +211,14 @@ async fn fetch_part(
     cursor: &mut PasswordCursor,
 ) -> Result<bool, String> {
     let key = AnswerKey::draw().map_err(|_| "the system gives no random bytes")?;
-    let request = request::Body::Passwords(v1::AskPasswords {
+    let request = v1::AskPasswords {
         run: cursor.run,
         after: cursor.place(),
         public_key: key.public(),
-    });
-    let peers = &exchange.others.groups.peers;
-    let answer = match peers.ask(node, request, ROUND_TIMEOUT).await {
-        Ok(reply::Body::Passwords(answer)) => answer,
-        Ok(reply::Body::Refusal(refusal)) => return Err(refusal.reason),
-        Ok(_) | Err(_) => return Err("the node gave no usable answer".to_owned()),
     };
+    let peers = &exchange.others.groups.peers;
+    let answer = peers.call(node, request, ROUND_TIMEOUT).await;
+    let answer = answer.map_err(|error| error.to_string())?;
     if answer.sealed.is_empty() {
         return Ok(false);
     }

@@ -117,15 +117,12 @@ async fn report_own_entry(groups: &LocalGroups, member: &log::ClusterNode, leads
         // The leader may know more than this node does after a start, such as that this node is
         // no longer draining.
         Some(leader) if leader != groups.id => {
-            let join = v1::request::Body::Join(v1::Join {
+            let join = v1::Join {
                 node: Some(wanted),
                 ..Default::default()
-            });
-            groups
-                .peers
-                .ask(leader, join, JOIN_TIMEOUT)
-                .await
-                .map(|_| ())
+            };
+            let joined = groups.peers.call(leader, join, JOIN_TIMEOUT).await;
+            joined.map(drop).map_err(|error| error.to_string())
         }
         Some(_) if !leads => return,
         _ => {
@@ -133,7 +130,7 @@ async fn report_own_entry(groups: &LocalGroups, member: &log::ClusterNode, leads
                 let own = described(member, meta.nodes().get(&groups.id));
                 Ok::<_, Infallible>(entry_of(own))
             });
-            put.await.map(|_| ())
+            put.await.map(drop).map_err(|error| error.to_string())
         }
     };
     if let Err(error) = result {

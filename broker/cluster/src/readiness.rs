@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use meridian_base::runtime;
 use meridian_base::startup::REACH_TIMEOUT;
-use meridian_core::delivery::received_within;
+use meridian_core::peers::received_within;
 use meridian_core::router::MoveStage;
 use meridian_core::session::Registry;
 use meridian_core::shards::Shard;

@@ -7,10 +7,11 @@
 use std::time::Duration;
 
 use meridian_base::runtime;
-use meridian_core::shards::Shard;
+use meridian_core::call::CallError;
+use meridian_core::shards::{CommandRefusal, Shard};
 use meridian_geo_engine::{Located, Residence};
 use meridian_proto::NodeId;
-use meridian_proto::cluster::v1::{self, reply, request};
+use meridian_proto::cluster::v1;
 use meridian_shard::{fix_from_log, fix_to_log};
 
 use super::groups::LocalGroups;
@@ -84,12 +85,12 @@ async fn read_position_at(
     shard: &Shard,
     device: &str,
 ) -> Result<ReplicaPosition, String> {
-    let request = request::Body::ReadPosition(v1::ReadPosition {
+    let request = v1::ReadPosition {
         shard: shard.name.clone(),
         device: device.to_owned(),
-    });
-    match groups.peers.ask(leader, request, ATTEMPT_TIMEOUT).await {
-        Ok(reply::Body::PositionRead(read)) => Ok(ReplicaPosition {
+    };
+    match groups.peers.call(leader, request, ATTEMPT_TIMEOUT).await {
+        Ok(read) => Ok(ReplicaPosition {
             applied_index: read.applied_index,
             moves: (read.fix.is_some() || read.is_elsewhere).then_some(read.moves),
             is_elsewhere: read.is_elsewhere,
@@ -100,9 +101,9 @@ async fn read_position_at(
                 distance_m: None,
             }),
         }),
-        Ok(reply::Body::Refusal(refusal)) => Err(refusal.reason),
-        Ok(_) => Err("the leader sent an unexpected answer".to_owned()),
-        Err(error) => Err(error.to_string()),
+        Err(CallError::Refused(refusal)) => Err(refusal.reason),
+        // The words of the transport have addresses of nodes, which a tenant must not see.
+        Err(error) => Err(CommandRefusal::from(error).to_string()),
     }
 }
 

@@ -3,15 +3,16 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use meridian_core::delivery::received_within;
+use meridian_core::peers::received_within;
 use meridian_core::shards::{CommandRefusal, Shard, Shards};
 use meridian_proto::NodeId;
-use meridian_proto::cluster::v1::{self, reply, request};
+use meridian_proto::cluster::v1;
 use meridian_shard::log::command::Body;
 use meridian_shard::log::{self};
 
 use super::region_questions::{export, progress};
 use super::regions::RegionShards;
+use super::requests::StandingCall;
 
 /// A node is waited for if a message of it arrived within this time.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -41,13 +42,10 @@ pub(super) async fn standings(
             if !is_there {
                 return (id, None);
             }
-            let request = request::Body::RegionStanding(region.to_owned());
-            let standing = match local.groups.peers.ask(id, request, ANSWER_TIMEOUT).await {
-                Ok(reply::Body::RegionStanding(standing)) => standing,
-                // The node is there, but not that far yet.
-                _ => v1::RegionStanding::default(),
-            };
-            (id, Some(standing))
+            let call = StandingCall(region.to_owned());
+            let standing = local.groups.peers.call(id, call, ANSWER_TIMEOUT).await;
+            // A node that is there and gives no answer is not that far yet.
+            (id, Some(standing.unwrap_or_default()))
         }
     });
     futures::future::join_all(asked).await.into_iter().collect()

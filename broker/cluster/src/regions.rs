@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use meridian_base::runtime::{self, Tasks};
 use meridian_core::agreed::LogVersion;
-use meridian_core::delivery::received_within;
+use meridian_core::peers::received_within;
 use meridian_core::references::References;
 use meridian_core::replicas::{IdleShard, Replicas};
 use meridian_core::router::{MoveStage, SHARDS_MAX, ShardIndex, ShardMap, Sharding};

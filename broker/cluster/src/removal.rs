@@ -7,11 +7,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use meridian_base::runtime;
-use meridian_core::delivery::received_within;
-use meridian_proto::cluster::v1::{reply, request};
+use meridian_core::call::CallError;
+use meridian_core::peers::received_within;
 use tokio::sync::watch;
 
 use super::groups::LocalGroups;
+use super::requests::MembershipCall;
 
 /// Interval between two questions, once a node has answered.
 const ASK_INTERVAL: Duration = Duration::from_secs(5);
@@ -57,17 +58,12 @@ impl Membership {
             if !peer.connected || !received_within(&peer, ANSWER_TIMEOUT * 2) {
                 continue;
             }
-            let question = request::Body::Membership(true);
-            match self
-                .groups
-                .peers
-                .ask(peer.node, question, ANSWER_TIMEOUT)
-                .await
-            {
-                Ok(reply::Body::Refusal(refusal)) if refusal.r#final => return Some(true),
-                Ok(reply::Body::Done(_)) => return Some(false),
+            let peers = &self.groups.peers;
+            match peers.call(peer.node, MembershipCall, ANSWER_TIMEOUT).await {
+                Ok(_) => return Some(false),
+                Err(CallError::Refused(refusal)) if refusal.r#final => return Some(true),
                 // A node that is starting refuses all requests.
-                Ok(_) => {}
+                Err(CallError::Refused(_)) => {}
                 Err(error) => tracing::debug!(peer = peer.node.0, %error, "No answer"),
             }
         }

@@ -12,12 +12,12 @@ use std::time::Duration;
 use futures::future::join_all;
 use meridian_base::startup::{StartError, Startup};
 use meridian_base::{runtime, small_file};
+use meridian_core::call::call_address;
 use meridian_proto::NodeId;
-use meridian_proto::cluster::v1::{self, request};
 use meridian_raft::{Storage, Successor, Transport};
-use serde_json::json;
 
-use super::questions::{REPLACED_BY, ask};
+use super::node_status::NodeStatus;
+use super::requests::StatusCall;
 use super::{Calls, ClusterOptions};
 
 /// The beginning of the name of a folder with data that were moved aside.
@@ -60,7 +60,11 @@ impl Replaced<'_> {
                 let folder = format!("{ASIDE}{own}");
                 return Ok(small_file::write(&aside_marker(self.data_dir), &folder)?);
             }
-            let status = json!({ "id": self.node, "cluster_id": own, REPLACED_BY: successor });
+            let status = NodeStatus::Replaced {
+                id: self.node,
+                cluster_id: own.clone(),
+                replaced_by: successor.clone(),
+            };
             self.calls.answer_only_with(status);
             let by = match successor {
                 Some(id) => format!("the cluster {id}"),
@@ -69,9 +73,10 @@ impl Replaced<'_> {
             let reason = format!("the cluster {own} of this node was replaced by {by}");
             self.startup.wait(reason, NEXT_STEP, false);
             // The handshake is all that counts.
-            let question = || request::Body::Status(v1::Status {});
             let seeds = self.options.others();
-            join_all(seeds.map(|seed| ask(self.transport, seed, question(), ASK_INTERVAL))).await;
+            let asked =
+                seeds.map(|seed| call_address(self.transport, seed, StatusCall, ASK_INTERVAL));
+            join_all(asked).await;
             runtime::sleep(ASK_INTERVAL).await;
         }
     }

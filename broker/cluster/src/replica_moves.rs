@@ -16,7 +16,7 @@ use meridian_base::runtime;
 use meridian_core::router::ShardIndex;
 use meridian_core::shards::Shard;
 use meridian_proto::NodeId;
-use meridian_proto::cluster::v1::{self, reply, request};
+use meridian_proto::cluster::v1;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -243,17 +243,14 @@ impl ReplicaMover {
     /// Returns the entry at which this node is no member, if it may delete its replica.
     async fn ask_leader(&self, shard: &Shard, asks_to_drop: bool) -> Result<u64, String> {
         let leader = shard.leader.node().ok_or("no leader is known")?;
-        let release = request::Body::ReleaseReplica(v1::ReleaseReplica {
+        let release = v1::ReleaseReplica {
             shard: shard.name.clone(),
             asks_to_drop,
-        });
+        };
         let peers = &self.regions.groups.peers;
-        match peers.ask(leader, release, CONSENT_LIFETIME).await {
-            Ok(reply::Body::ReplicaRelease(release)) => release.removed_at.ok_or(release.reason),
-            Ok(reply::Body::Refusal(refusal)) => Err(refusal.reason),
-            Ok(_) => Err("the leader sent an unexpected answer".to_owned()),
-            Err(error) => Err(error.to_string()),
-        }
+        let release = peers.call(leader, release, CONSENT_LIFETIME).await;
+        let release = release.map_err(|error| error.to_string())?;
+        release.removed_at.ok_or(release.reason)
     }
 
     async fn drop_replica(

@@ -6,15 +6,15 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use meridian_core::delivery::received_within;
+use meridian_core::peers::received_within;
 use meridian_core::shards::Shard;
 use meridian_proto::NodeId;
-use meridian_proto::cluster::v1::{self, reply};
+use meridian_proto::cluster::v1;
 use meridian_raft::GroupStatus;
 
 use super::copies::copies_of;
 use super::members::GroupPlacer;
-use super::questions::refuse;
+use super::requests::refusal;
 
 /// How long a majority may take to confirm the leader, and to commit its log.
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(500);
@@ -28,17 +28,17 @@ pub(super) async fn answer_release(
     placer: &GroupPlacer,
     from: NodeId,
     release: &v1::ReleaseReplica,
-) -> reply::Body {
+) -> Result<v1::ReplicaRelease, v1::Refusal> {
     let shard = placer.groups.shards.named(&release.shard);
     let Some(shard) = shard.filter(|shard| shard.leading.leads()) else {
-        return refuse("this node is not the leader of the shard", None);
+        return Err(refusal("this node is not the leader of the shard"));
     };
     placer.note_release(&shard.name, from);
     let removal = match release.asks_to_drop {
         true => confirm_removal(placer, shard, from).await,
         false => Err("the node has not asked for it".to_owned()),
     };
-    reply::Body::ReplicaRelease(v1::ReplicaRelease {
+    Ok(v1::ReplicaRelease {
         removed_at: removal.as_ref().ok().copied(),
         reason: removal.err().unwrap_or_default(),
     })

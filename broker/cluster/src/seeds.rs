@@ -7,11 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_base::runtime;
+use meridian_core::call::call_address;
 use meridian_proto::NodeId;
 use tokio::sync::watch;
 
 use super::other_nodes::OtherNodes;
-use super::questions::ask_status;
+use super::requests::StatusCall;
 
 /// Interval between two rounds.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -31,10 +32,8 @@ async fn find_members(others: &OtherNodes) {
             .any(|peer| peer.connected && peer.addr == **seed)
     };
     for seed in others.seeds.iter().filter(|seed| !is_in_use(seed)) {
-        let status = ask_status(&others.groups.transport, seed, ANSWER_TIMEOUT).await;
-        let id = status
-            .ok()
-            .and_then(|status| status["id"].as_u64().map(NodeId));
+        let status = call_address(&others.groups.transport, seed, StatusCall, ANSWER_TIMEOUT).await;
+        let id = status.ok().and_then(|status| status.id());
         let has_moved = |id: &NodeId| {
             let mut lost = lost.clone();
             lost.any(|peer| peer.node == *id && peer.addr != *seed)

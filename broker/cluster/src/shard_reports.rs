@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use meridian_base::runtime;
-use meridian_core::delivery::received_within;
+use meridian_core::peers::received_within;
 use meridian_core::shards::{Question, Respondent, Shard, Shards};
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1::{self, notice};

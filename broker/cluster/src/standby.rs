@@ -11,9 +11,9 @@ use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use meridian_base::runtime;
-use meridian_core::delivery::received_within;
+use meridian_core::call::ReadIndexCall;
+use meridian_core::peers::received_within;
 use meridian_core::shards::{CommandRefusal, Shard};
-use meridian_proto::cluster::v1::{reply, request};
 use meridian_shard::{MetaReply, standby};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -233,13 +233,8 @@ impl Standby {
         let Some(leader) = (shard.group.status().leader).filter(|_| shard.has_replica()) else {
             return false;
         };
-        let question = request::Body::ReadIndex(shard.name.clone());
-        let answer = self
-            .groups
-            .peers
-            .ask(leader, question, ANSWER_TIMEOUT)
-            .await;
-        let Ok(reply::Body::Index(index)) = answer else {
+        let call = ReadIndexCall(shard.name.clone());
+        let Ok(index) = self.groups.peers.call(leader, call, ANSWER_TIMEOUT).await else {
             return false;
         };
         let begun = runtime::now();

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use meridian_base::runtime;
+use meridian_core::call::{CallError, call_address};
 use meridian_proto::NodeId;
 use meridian_shard::{META_GROUP, label_of};
 use serde_json::{Value, json};
@@ -12,7 +13,8 @@ use super::copies::Copies;
 use super::links::Links;
 use super::member::Member;
 use super::node_report::{DiskReport, GroupReport, NodeReport, ReplicaReport};
-use super::questions::ask_status;
+use super::node_status::NodeStatus;
+use super::requests::StatusCall;
 use super::unreachable::{ONE_WAY_STEP, UnreachableCause, without_data};
 
 /// Returns the status of this node and its groups, as it sees them.
@@ -130,13 +132,17 @@ pub async fn probe(links: &Links, id: NodeId, timeout: Duration) -> Value {
     let Some(address) = address else {
         return json!({ "id": id });
     };
-    let reason = match ask_status(&links.groups.transport, &address, timeout).await {
-        Ok(status) if status["id"] == id.0 => return status,
-        Ok(status) if status["id"].is_null() => {
-            return json!({ "id": id, "unreachable": without_data(&status) });
+    let reason = match call_address(&links.groups.transport, &address, StatusCall, timeout).await {
+        Ok(NodeStatus::New { waits, .. }) => {
+            return json!({ "id": id, "unreachable": without_data(waits.as_ref()) });
         }
-        Ok(status) => format!("{address}: the address belongs to node {}", status["id"]),
-        Err(reason) => reason,
+        Ok(status) => match status.id() {
+            Some(found) if found == id => return json!(status),
+            Some(found) => format!("{address}: the address belongs to node {found}"),
+            None => return json!({ "id": id, "unreachable": without_data(None) }),
+        },
+        Err(CallError::Refused(refusal)) => refusal.reason,
+        Err(error) => error.reason_at(&address),
     };
     let cause = UnreachableCause::of(&reason);
     let peers = links.groups.transport.peers();

@@ -14,17 +14,17 @@ use std::time::Duration;
 use futures::future::join_all;
 use meridian_base::problems::Problems;
 use meridian_base::{runtime, small_file};
-use meridian_proto::cluster::v1::{self, request};
+use meridian_core::call::{CallError, call_address};
 use tokio::sync::{oneshot, watch};
 
 use super::groups::LocalGroups;
 use super::identity_file::{IdentityFile, IdentityRecord};
 use super::member::Member;
 use super::other_nodes::OtherNodes;
-use super::questions::ask;
 use super::removal::Membership;
 use super::replaced::{folders_aside, standby_marker};
 use super::replacement::former_nodes;
+use super::requests::StatusCall;
 use super::survey::SurveyAnswer;
 use super::unreachable::{UnreachableCause, is_unreachable};
 
@@ -195,9 +195,12 @@ async fn meet(site: &SuccessionSite, addresses: &BTreeSet<String>, met: &mut BTr
 /// Describes the node at `address`, with the next step, if it belongs to another cluster with
 /// the name of this one.
 async fn other_cluster_at(site: &SuccessionSite, address: &str) -> Option<(String, &'static str)> {
-    let question = request::Body::Status(v1::Status {});
-    let answer = ask(&site.groups.transport, address, question, ANSWER_TIMEOUT).await;
-    answer.err().filter(|reason| !is_unreachable(reason))?;
+    let answer = call_address(&site.groups.transport, address, StatusCall, ANSWER_TIMEOUT).await;
+    // A node of another cluster refuses the connection itself.
+    let error = answer.err()?;
+    if !matches!(error, CallError::Transport(_)) || is_unreachable(&error.reason_at(address)) {
+        return None;
+    }
     match SurveyAnswer::at(&site.groups.transport.as_stranger(), address).await {
         SurveyAnswer::Member {
             node,

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use meridian_base::runtime;
-use meridian_core::delivery::received_within;
+use meridian_core::peers::received_within;
 use meridian_proto::NodeId;
 
 use super::members::GroupPlacer;

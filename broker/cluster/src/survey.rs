@@ -6,14 +6,15 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::join_all;
+use meridian_core::call::call_address;
 use meridian_proto::NodeId;
-use meridian_proto::cluster::v1::{self, reply, request};
 use meridian_raft::{ClusterId, StoppedGroup, Transport};
-use serde_json::Value;
 
-use super::questions::{REPLACED_BY, SERVING, ask, is_new};
+use super::node_report::{GroupReport, NodeReport};
+use super::node_status::NodeStatus;
 use super::replacement::Replacement;
-use super::unreachable::is_unreachable;
+use super::requests::StatusCall;
+use super::unreachable::finds_no_node;
 
 /// How long a node may take to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -44,42 +45,43 @@ pub(super) enum SurveyAnswer {
 impl SurveyAnswer {
     /// Asks the node at `address`. The `stranger` is answered by each cluster of the name.
     pub(super) async fn at(stranger: &Transport, address: &str) -> SurveyAnswer {
-        let question = request::Body::Status(v1::Status {});
-        match ask(stranger, address, question, ANSWER_TIMEOUT).await {
-            Ok(reply::Body::Status(status)) => {
-                SurveyAnswer::of(&serde_json::from_slice(&status).unwrap_or_default())
-            }
-            Ok(reply::Body::Refusal(refusal)) => {
-                SurveyAnswer::Unclear(format!("{address}: {}", refusal.reason))
-            }
-            Ok(_) => SurveyAnswer::Unclear(format!("{address} sent an unexpected answer")),
-            Err(reason) if is_unreachable(&reason) => SurveyAnswer::Nothing,
-            Err(reason) => SurveyAnswer::Unclear(reason),
+        match call_address(stranger, address, StatusCall, ANSWER_TIMEOUT).await {
+            Ok(status) => SurveyAnswer::of(&status),
+            Err(error) if finds_no_node(&error, address) => SurveyAnswer::Nothing,
+            Err(error) => SurveyAnswer::Unclear(error.reason_at(address)),
         }
     }
 
-    fn of(status: &Value) -> SurveyAnswer {
-        let id = |id: &Value| id.as_str()?.parse::<ClusterId>().ok();
-        let cluster = id(&status["cluster_id"]);
-        if let Some(serving) = status[SERVING].as_array() {
-            return SurveyAnswer::Witness(serving.iter().filter_map(id).collect());
+    fn of(status: &NodeStatus) -> SurveyAnswer {
+        let id = |id: &String| id.parse::<ClusterId>().ok();
+        match status {
+            NodeStatus::Member(report) => SurveyAnswer::of_member(report),
+            NodeStatus::New { .. } => SurveyAnswer::Nothing,
+            NodeStatus::Replaced {
+                cluster_id,
+                replaced_by,
+                ..
+            } => SurveyAnswer::Replaced {
+                cluster: id(cluster_id),
+                successor: replaced_by.as_ref().and_then(id),
+            },
+            NodeStatus::Witness { serving } => {
+                SurveyAnswer::Witness(serving.iter().filter_map(id).collect())
+            }
         }
-        if let Some(successor) = status.get(REPLACED_BY) {
-            let successor = id(successor);
-            return SurveyAnswer::Replaced { cluster, successor };
-        }
-        if is_new(status) || status["not_ready"]["code"] == "removed" {
+    }
+
+    fn of_member(report: &NodeReport) -> SurveyAnswer {
+        if (report.not_ready.as_ref()).is_some_and(|remedy| remedy.code == "removed") {
             return SurveyAnswer::Nothing;
         }
-        let waits = status["waiting_for"].as_array();
-        let is_led = |group: &Value| {
-            !group["leader"].is_null() && waits.is_none_or(|waits| !waits.contains(&group["group"]))
+        let is_led = |group: &GroupReport| {
+            group.raft.leader.is_some() && !report.waiting_for.contains(&group.group)
         };
-        let mut groups = status["groups"].as_array().into_iter().flatten();
         SurveyAnswer::Member {
-            node: NodeId(status["id"].as_u64().unwrap_or_default()),
-            cluster,
-            serves: groups.any(is_led),
+            node: report.id,
+            cluster: report.cluster_id.parse().ok(),
+            serves: report.groups.iter().any(is_led),
         }
     }
 }
@@ -245,28 +247,19 @@ fn objection(address: &str, answer: &SurveyAnswer, beginning: Beginning<'_>) -> 
 mod tests {
     use std::collections::BTreeMap;
 
-    use serde_json::json;
-
     use super::*;
+    use crate::node_status::tests::{founder, member};
 
     #[test]
     fn a_node_serves_if_it_has_a_group_with_a_leader_that_it_does_not_wait_for() {
-        let serves = |leader: Value, waiting_for: Value| {
-            let groups = json!([{ "group": "meta", "leader": leader }]);
-            match SurveyAnswer::of(
-                &json!({ "id": 2, "groups": groups, "waiting_for": waiting_for }),
-            ) {
-                SurveyAnswer::Member { serves, .. } => serves,
-                other => panic!("{other:?}"),
-            }
+        let serves = |change: fn(&mut NodeReport)| match SurveyAnswer::of(&member(change)) {
+            SurveyAnswer::Member { serves, .. } => serves,
+            other => panic!("{other:?}"),
         };
-        assert!(serves(json!(1), json!([])));
-        assert!(!serves(json!(1), json!(["meta"])));
-        assert!(!serves(json!(null), json!([])));
-        assert_eq!(
-            SurveyAnswer::of(&json!({ "founds": true })),
-            SurveyAnswer::Nothing
-        );
+        assert!(serves(|_| {}));
+        assert!(!serves(|report| report.waiting_for.push("meta".into())));
+        assert!(!serves(|report| report.groups[0].raft.leader = None));
+        assert_eq!(SurveyAnswer::of(&founder()), SurveyAnswer::Nothing);
     }
 
     #[test]

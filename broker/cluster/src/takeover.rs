@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use meridian_base::{runtime, small_file};
 use meridian_proto::NodeId;
-use meridian_proto::cluster::v1::{self, reply, request};
+use meridian_proto::cluster::v1;
 use meridian_raft::Successor;
 use meridian_shard::standby;
 use parking_lot::Mutex;
@@ -140,15 +140,14 @@ impl TakeoverVoter {
         }
         let standbys = self.groups.meta.standbys();
         let others = standbys.iter().filter(|node| **node != self.groups.id);
-        let question = || request::Body::Takeover(takeover.clone());
-        let asked = others.map(|node| self.groups.peers.ask(*node, question(), witness.timeout()));
+        let peers = &self.groups.peers;
+        let asked = others.map(|node| peers.call(*node, takeover.clone(), witness.timeout()));
         let mut granted = 1;
-        for answer in join_all(asked).await {
-            match answer {
-                Ok(reply::Body::Verdict(verdict)) if verdict.has_more => return Err(verdict.reason),
-                Ok(reply::Body::Verdict(verdict)) => granted += usize::from(verdict.granted),
-                _ => {}
+        for verdict in join_all(asked).await.into_iter().flatten() {
+            if verdict.has_more {
+                return Err(verdict.reason);
             }
+            granted += usize::from(verdict.granted);
         }
         let all = standbys.len();
         if 2 * granted <= all {
@@ -181,7 +180,7 @@ impl TakeoverVoter {
     /// node does not take over although it may have to.
     async fn try_takeover(&self, witness: &WitnessOptions) -> Result<bool, String> {
         let asked = runtime::now();
-        let question = |trial| request::Body::Takeover(self.takeover_request(witness, trial));
+        let question = |trial| self.takeover_request(witness, trial);
         let Some(trial) = self.keeper.ask_witness(witness, question(true)).await else {
             return Ok(false);
         };

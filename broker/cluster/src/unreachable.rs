@@ -3,11 +3,13 @@
 //! The node that is refused and the nodes that refuse it both use these texts, so they name nodes
 //! by their numbers.
 
+use meridian_core::call::CallError;
 use meridian_proto::NodeId;
 use meridian_raft::DIALLED_ITSELF;
 use serde_json::{Value, json};
 
-use super::questions::{STARTING, WAITS};
+use super::node_status::WaitReport;
+use super::requests::STARTING;
 
 /// The next step for a link that works in one direction only.
 pub(super) const ONE_WAY_STEP: &str = "open the firewall for this direction; if the node has another address or port \
@@ -202,15 +204,18 @@ pub(super) fn step_for_refusal(reasons: &str) -> Option<&'static str> {
     (cause.is_refusal() && cause != UnreachableCause::Refused).then(|| cause.next_step())
 }
 
-/// Describes a node that has no data and is in no cluster, by the status that it reports. Once it
-/// waits, the status has the reason.
-pub(super) fn without_data(status: &Value) -> Value {
-    let waits = &status[WAITS];
+/// Whether a call to `address` has failed because no node answers there.
+pub(super) fn finds_no_node(error: &CallError, address: &str) -> bool {
+    matches!(error, CallError::Transport(_)) && is_unreachable(&error.reason_at(address))
+}
+
+/// Describes a node that has no data and is in no cluster. Once it `waits`, it reports the reason.
+pub(super) fn without_data(waits: Option<&WaitReport>) -> Value {
     let cause = UnreachableCause::Starting;
     json!({
         "code": cause.code(),
-        "reason": waits["reason"].as_str().unwrap_or(STARTING),
-        "next_step": waits["next_step"].as_str().unwrap_or(cause.next_step()),
+        "reason": waits.map_or(STARTING, |waits| &waits.reason),
+        "next_step": waits.map_or(cause.next_step(), |waits| &waits.next_step),
     })
 }
 
@@ -220,8 +225,11 @@ mod tests {
 
     #[test]
     fn a_node_without_data_reports_what_it_waits_for() {
-        let waits = json!({ "reason": "n:1 is silent", "next_step": "start n:1" });
-        let result = without_data(&json!({ "founds": true, WAITS: waits }));
+        let waits = WaitReport {
+            reason: "n:1 is silent".to_owned(),
+            next_step: "start n:1".to_owned(),
+        };
+        let result = without_data(Some(&waits));
         assert_eq!(
             (&result["code"], &result["reason"], &result["next_step"]),
             (
@@ -230,7 +238,7 @@ mod tests {
                 &"start n:1".into()
             )
         );
-        assert_eq!(without_data(&json!({}))["reason"], STARTING);
+        assert_eq!(without_data(None)["reason"], STARTING);
     }
 
     #[test]

@@ -7,13 +7,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use meridian_core::call::CallError;
 use meridian_proto::NodeId;
-use meridian_proto::cluster::v1::{self, reply, request};
+use meridian_proto::cluster::v1;
 use meridian_raft::{Fingerprint, FingerprintOf};
 use tokio::sync::watch;
 
 use super::copies::{is_session_shard, light_nodes};
 use super::groups::LocalGroups;
+use super::requests::{FingerprintsCall, final_refusal, refusal};
 
 /// How long a replica may take to reach the entry, and to read all its data.
 const FINGERPRINT_TIMEOUT: Duration = Duration::from_secs(120);
@@ -80,13 +82,9 @@ pub async fn compare_replicas(
     let index = match status.leader {
         Some(leader) if leader == groups.id => take_fingerprints(groups, group).await?,
         Some(leader) => {
-            let request = request::Body::TakeFingerprints(group.to_owned());
-            match groups.peers.ask(leader, request, ANSWER_TIMEOUT).await {
-                Ok(reply::Body::Index(index)) => index,
-                Ok(reply::Body::Refusal(refusal)) => return Err(refusal.reason),
-                Ok(_) => return Err("the leader sent an unexpected answer".to_owned()),
-                Err(error) => return Err(error.to_string()),
-            }
+            let call = FingerprintsCall(group.to_owned());
+            let taken = groups.peers.call(leader, call, ANSWER_TIMEOUT).await;
+            taken.map_err(|error| error.to_string())?
         }
         None => return Err("the group has no leader at the moment".to_owned()),
     };
@@ -123,11 +121,7 @@ pub async fn compare_replicas(
         };
         if node == groups.id {
             stop_if_diverged(groups, &diverged);
-        } else if let Err(error) = groups
-            .peers
-            .ask(node, request::Body::Diverged(diverged), ANSWER_TIMEOUT)
-            .await
-        {
+        } else if let Err(error) = groups.peers.call(node, diverged, ANSWER_TIMEOUT).await {
             // The replica is compared again the next time.
             tracing::warn!(group, node = node.0, %error, "Could not notify the node that its replica diverged; retrying at the next comparison");
         }
@@ -182,23 +176,20 @@ async fn fingerprint_of(
             index,
         };
         let answer = if node == groups.id {
-            Ok(answer_fingerprint(groups, &at))
+            answer_fingerprint(groups, &at).map_err(CallError::Refused)
         } else {
-            groups
-                .peers
-                .ask(node, request::Body::Fingerprint(at), ANSWER_TIMEOUT)
-                .await
+            groups.peers.call(node, at, ANSWER_TIMEOUT).await
         };
         match answer {
-            Ok(reply::Body::Fingerprint(taken)) if !taken.hash.is_empty() => {
+            Ok(taken) if !taken.hash.is_empty() => {
                 return Ok(Fingerprint {
                     hash: taken.hash,
                     keys: taken.keys,
                     events: taken.events,
                 });
             }
-            Ok(reply::Body::Refusal(refusal)) if refusal.r#final => return Err(refusal.reason),
-            Ok(reply::Body::Refusal(refusal)) => last = refusal.reason,
+            Err(CallError::Refused(refusal)) if refusal.r#final => return Err(refusal.reason),
+            Err(CallError::Refused(refusal)) => last = refusal.reason,
             Ok(_) => {}
             Err(error) => {
                 last = format!("the node does not answer: {error}");
@@ -213,26 +204,19 @@ async fn fingerprint_of(
 }
 
 /// Returns this node's fingerprint, as the answer to another node.
-pub(super) fn answer_fingerprint(groups: &LocalGroups, at: &v1::FingerprintAt) -> reply::Body {
-    let refuse = |reason: String, is_final| {
-        reply::Body::Refusal(v1::Refusal {
-            reason,
-            leader: 0,
-            r#final: is_final,
-            free_number: 0,
-        })
-    };
+pub(super) fn answer_fingerprint(
+    groups: &LocalGroups,
+    at: &v1::FingerprintAt,
+) -> Result<v1::Fingerprint, v1::Refusal> {
     let shard = groups.shards.named(&at.group);
     if shard.is_some_and(|shard| shard.group.is_vacant()) {
-        return refuse("the node has no replica at the moment".to_owned(), true);
+        return Err(final_refusal("the node has no replica at the moment"));
     }
     match fingerprint(groups, &at.group, at.index) {
-        FingerprintOf::Unknown => {
-            refuse("the replica has not reached that entry".to_owned(), false)
-        }
-        FingerprintOf::Pending => reply::Body::Fingerprint(v1::Fingerprint::default()),
-        FingerprintOf::Failed(reason) => refuse(reason, true),
-        FingerprintOf::Taken(taken) => reply::Body::Fingerprint(v1::Fingerprint {
+        FingerprintOf::Unknown => Err(refusal("the replica has not reached that entry")),
+        FingerprintOf::Pending => Ok(v1::Fingerprint::default()),
+        FingerprintOf::Failed(reason) => Err(final_refusal(reason)),
+        FingerprintOf::Taken(taken) => Ok(v1::Fingerprint {
             hash: taken.hash,
             keys: taken.keys,
             events: taken.events,

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use meridian_base::small_file;
 use meridian_base::startup::StartError;
+use meridian_core::call::Call as _;
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1::{self, reply, request};
 use meridian_raft::{Handler, Transport, TransportOptions, Versions};
@@ -21,7 +22,8 @@ use prost::Message as _;
 use serde_json::json;
 
 use super::ClusterOptions;
-use super::questions::{SERVING, refuse};
+use super::node_status::NodeStatus;
+use super::requests::{StatusCall, refusal, refuse};
 use super::silence::{LeaseSilence, verdict};
 
 /// The number of a witness in handshakes. It ignores `node.id`, which a member may have, too.
@@ -152,20 +154,24 @@ impl Witness {
         request: Option<request::Body>,
         now: Instant,
     ) -> reply::Body {
-        let decided = match request {
-            Some(request::Body::Lease(lease)) => self.lease(from, &lease, now),
-            Some(request::Body::Takeover(takeover)) => self.takeover(from, &takeover, now),
+        let unrecorded = |error| {
+            tracing::error!(%error, "Could not record a takeover");
+            refusal(format!("the witness could not write {error}"))
+        };
+        match request {
+            Some(request::Body::Lease(lease)) => {
+                v1::Lease::write_result(self.lease(from, &lease, now).map_err(unrecorded))
+            }
+            Some(request::Body::Takeover(takeover)) => {
+                v1::Takeover::write_result(self.takeover(from, &takeover, now).map_err(unrecorded))
+            }
             Some(request::Body::Status(_)) => {
                 self.serving.retain(|_, until| now < *until);
-                let serving: Vec<&String> = self.serving.keys().collect();
-                return reply::Body::Status(json!({ SERVING: serving }).to_string().into());
+                let serving = self.serving.keys().cloned().collect();
+                StatusCall::write_reply(NodeStatus::Witness { serving })
             }
-            _ => return refuse("this node is a witness, and has no data", None),
-        };
-        decided.map(reply::Body::Verdict).unwrap_or_else(|error| {
-            tracing::error!(%error, "Could not record a takeover");
-            refuse(&format!("the witness could not write {error}"), None)
-        })
+            _ => refuse("this node is a witness, and has no data", None),
+        }
     }
 }
 

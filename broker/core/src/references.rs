@@ -16,7 +16,7 @@ use meridian_raft::{Space, SpaceLevel, Transport};
 use meridian_shard::{MetaState, standby};
 use parking_lot::Mutex;
 
-use crate::delivery::received_within;
+use crate::peers::received_within;
 use crate::router::{ShardIndex, text};
 use crate::shards::Shards;
 

@@ -6,37 +6,18 @@ use std::time::Duration;
 use futures::future::join_all;
 use meridian_core::shards::Shard;
 use meridian_proto::NodeId;
-use meridian_proto::cluster::v1::{self, reply, request};
-use serde::Deserialize;
-use serde::de::IgnoredAny;
 
 use super::layout::{Layout, LayoutNode, LayoutShard};
 use crate::accepted::accepted;
 use crate::copies::{copies_of, is_session_shard};
 use crate::load::LeaderLoad;
 use crate::member::Member;
-use crate::status::own_status;
+use crate::node_report::{NodeReport, RaftReport};
+use crate::requests::ReportCall;
+use crate::status::own_report;
 
 /// How long another node may take to report its status.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// The parts of a node's status that the balance needs.
-#[derive(Deserialize)]
-struct LoadStatus {
-    not_ready: Option<IgnoredAny>,
-    /// Absent from nodes of earlier releases.
-    #[serde(default)]
-    load: Vec<LeaderLoad>,
-    groups: Vec<LoadStatusGroup>,
-}
-
-#[derive(Deserialize)]
-struct LoadStatusGroup {
-    group: String,
-    leader: Option<u64>,
-    voters: BTreeMap<u64, IgnoredAny>,
-    joint: bool,
-}
 
 /// The cluster at one moment.
 pub(super) struct LoadReading {
@@ -56,7 +37,7 @@ pub(super) async fn read(node: &Member) -> LoadReading {
     }
     let serving = || members.iter().filter(|(id, _)| !standbys.contains(id));
     let asked = serving().map(|(id, _)| async move { Some((*id, status_of(node, *id).await?)) });
-    let statuses: BTreeMap<NodeId, LoadStatus> =
+    let statuses: BTreeMap<NodeId, NodeReport> =
         join_all(asked).await.into_iter().flatten().collect();
     let (mut reading, unfit) = (LoadReading::default(), node.placer.unfit());
     let accepted = accepted(&node.meta.lock());
@@ -102,12 +83,12 @@ impl LoadReading {
         node: &Member,
         shard: &Shard,
         (voters, leader): (&[NodeId], Option<NodeId>),
-        statuses: &BTreeMap<NodeId, LoadStatus>,
+        statuses: &BTreeMap<NodeId, NodeReport>,
     ) {
-        let report = (statuses.iter()).find_map(|(id, status)| status.as_leader(*id, &shard.name));
+        let report = (statuses.values()).find_map(|status| as_leader(status, &shard.name));
         let is_in_place = report.is_some_and(|(group, _)| {
-            let has_voters = voters.iter().all(|id| group.voters.contains_key(&id.0));
-            let has_leader = group.leader == leader.map(|id| id.0);
+            let has_voters = voters.iter().all(|id| group.voters.contains_key(id));
+            let has_leader = group.leader == leader;
             has_voters && has_leader && !group.joint && group.voters.len() == voters.len()
         });
         self.is_calm &= is_in_place;
@@ -140,23 +121,17 @@ impl LoadReading {
     }
 }
 
-impl LoadStatus {
-    /// The group and the load of a shard, if the node `id` with this status leads and has measured
-    /// it.
-    fn as_leader(&self, id: NodeId, shard: &str) -> Option<(&LoadStatusGroup, &LeaderLoad)> {
-        let load = self.load.iter().find(|load| load.shard == shard)?;
-        let group = self.groups.iter().find(|group| group.group == shard)?;
-        (group.leader == Some(id.0)).then_some((group, load))
-    }
+/// The group and the load of a shard, if the node with this status leads and has measured it.
+fn as_leader<'a>(status: &'a NodeReport, shard: &str) -> Option<(&'a RaftReport, &'a LeaderLoad)> {
+    let load = status.load.iter().find(|load| load.shard == shard)?;
+    let group = &status.group(shard)?.raft;
+    (group.leader == Some(status.id)).then_some((group, load))
 }
 
-async fn status_of(node: &Member, id: NodeId) -> Option<LoadStatus> {
+async fn status_of(node: &Member, id: NodeId) -> Option<NodeReport> {
     if id == node.id {
-        return serde_json::from_value(own_status(node)).ok();
+        return Some(own_report(node));
     }
-    let question = request::Body::Status(v1::Status {});
-    match node.groups.peers.ask(id, question, STATUS_TIMEOUT).await {
-        Ok(reply::Body::Status(status)) => serde_json::from_slice(&status).ok(),
-        _ => None,
-    }
+    let asked = node.groups.peers.call(id, ReportCall, STATUS_TIMEOUT);
+    asked.await.ok()
 }

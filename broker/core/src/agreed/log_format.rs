@@ -8,13 +8,12 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use meridian_proto::NodeId;
-use meridian_proto::cluster::v1::{reply, request};
-use meridian_raft::{NEWEST_VERSION, Storage, Transport};
+use meridian_raft::{NEWEST_VERSION, RequestError, Storage, Transport};
 use meridian_shard::MetaState;
 use parking_lot::Mutex;
 
-use crate::delivery::{Peers, received_within};
-use crate::shards::CommandRefusal;
+use crate::call::{CallError, VersionCall};
+use crate::peers::{Peers, received_within};
 
 /// How long one member may take to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -122,16 +121,16 @@ impl LogFormat {
     }
 
     async fn announce(&self, member: NodeId, version: u32) -> bool {
-        let request = request::Body::Version(version);
-        match self.peers.ask(member, request, ANSWER_TIMEOUT).await {
-            Ok(reply::Body::Done(is_done)) => is_done,
+        let call = VersionCall(version);
+        match self.peers.call(member, call, ANSWER_TIMEOUT).await {
+            Ok(is_ready) => is_ready,
             // The first message of the member's next connection has the version.
-            Err(CommandRefusal::Unavailable) => {
+            Err(CallError::Transport(RequestError::Unsent { .. })) => {
                 let peers = self.transport.peers();
                 let mut peers = peers.iter().filter(|peer| peer.node == member);
                 !peers.any(|peer| received_within(peer, SILENCE_TIMEOUT))
             }
-            Ok(_) | Err(_) => false,
+            Err(_) => false,
         }
     }
 

@@ -12,9 +12,9 @@ use meridian_proto::cluster::v1;
 use meridian_shard::DropReason;
 
 use super::offline_queue::OfflineQueueLimit;
-use super::peers::Peers;
 use super::redelivery::RedeliveryQueue;
 use crate::geo::FixHistory;
+use crate::peers::Peers;
 use crate::router::{RoutedMessage, ShardIndex};
 use crate::session::{
     Audience, MailboxLimits, MailboxRefusal, MessageSource, Recipient, SharedDelivery,

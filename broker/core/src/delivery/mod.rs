@@ -3,7 +3,6 @@
 //! `apply ─► **effects** ─► **dispatch** ─► mailboxes`, on each node, for live subscribers.
 //! `event log ─► **handover** ─► home shards`, on the leader, for queues of persistent sessions.
 //!
-//! - `peers` sends messages that are in no log to the other nodes, as far as `interest` says.
 //! - `following` gets the events of shards without a replica here from other nodes.
 //! - `choices` and `redelivery` choose the members of shared subscriptions.
 //! - `items` decides whether a queue gets a copy of a message, or a reference to its event.
@@ -21,7 +20,6 @@ mod follow_ups;
 mod following;
 mod handover;
 mod homes;
-mod interest;
 mod items;
 mod lag_alarm;
 mod lanes;
@@ -29,7 +27,6 @@ mod moving_groups;
 mod offline_queue;
 mod orphans;
 mod parts;
-mod peers;
 mod purge;
 mod queue_upkeep;
 mod redelivery;
@@ -44,7 +41,6 @@ pub use following::{Following, RetainedScanQuestion};
 pub use handover::run as run_handover;
 pub use homes::may_have_sessions;
 pub use offline_queue::OfflineQueueLimit;
-pub use peers::{Peers, received_within};
 pub use purge::run as run_purge;
 pub(crate) use queue_upkeep::QueueUpkeep;
 pub use redelivery::{RedeliveryQueue, ReturnedMessage, run as run_redeliveries};

@@ -27,6 +27,7 @@ use super::remote::Remote;
 use super::replica_use::ReplicaUse;
 use super::serving_lease::ServingLease;
 use super::ticks::Ticks;
+use crate::call::{Call, CallError, ReadIndexCall, call_node};
 
 /// Maximum time for appending an entry. After it, the outcome counts as unknown.
 pub(super) const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
@@ -178,8 +179,18 @@ impl Leader {
         clock.knows_time().then(|| clock.stamp())
     }
 
-    /// Sends a request about the shard to another node. An error is in words.
-    pub(super) async fn request(
+    /// Calls another node about the shard.
+    pub(super) async fn call<C: Call>(
+        &self,
+        node: NodeId,
+        call: C,
+        timeout: Duration,
+    ) -> Result<C::Reply, CallError> {
+        call_node(&self.transport, node, call, timeout).await
+    }
+
+    /// Sends an `Append` to another node. An error is in words.
+    async fn request(
         &self,
         node: NodeId,
         body: v1::request::Body,
@@ -232,11 +243,8 @@ impl Leader {
     }
 
     async fn ask_index(&self, leader: NodeId) -> Option<u64> {
-        let read = v1::request::Body::ReadIndex(self.shard.to_string());
-        match self.request(leader, read, READ_TIMEOUT).await.ok()? {
-            v1::reply::Body::Index(index) => Some(index),
-            _ => None,
-        }
+        let read = ReadIndexCall(self.shard.to_string());
+        self.call(leader, read, READ_TIMEOUT).await.ok()
     }
 
     /// Waits until the leader changes, or the way in which this node learns of it.

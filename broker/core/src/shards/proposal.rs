@@ -5,11 +5,13 @@ use std::time::Duration;
 
 use meridian_mqtt::packet::PacketId;
 use meridian_mqtt::reason::ReasonCode;
+use meridian_raft::RequestError;
 use meridian_shard::{Admission, Reply, log};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::retained_quota::Reserved;
+use crate::call::CallError;
 use crate::session::{ConnectionId, Mail, SessionHandle};
 
 /// Time after which publishers get an error: that nothing was done, if their commands were not sent
@@ -81,6 +83,19 @@ pub enum CommandRefusal {
     /// The command was not applied: its region has its own shard now.
     #[error("the region has moved to its own shard")]
     Moved,
+}
+
+impl From<CallError> for CommandRefusal {
+    fn from(error: CallError) -> Self {
+        match error {
+            CallError::Refused(_) | CallError::Transport(RequestError::Unsent { .. }) => {
+                CommandRefusal::Unavailable
+            }
+            CallError::Transport(RequestError::Unknown { .. }) | CallError::Unexpected => {
+                CommandRefusal::Unknown
+            }
+        }
+    }
 }
 
 impl Waiter {

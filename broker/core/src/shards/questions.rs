@@ -11,8 +11,8 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use meridian_base::runtime;
 use meridian_proto::NodeId;
+use meridian_proto::cluster::v1;
 pub use meridian_proto::cluster::v1::Respondent;
-use meridian_proto::cluster::v1::{self, reply, request};
 use parking_lot::RwLock;
 use prost::Message;
 
@@ -170,21 +170,17 @@ impl Shard {
         (respondent, at_least): (Respondent, u64),
         timeout: Duration,
     ) -> Result<Q::Answer, String> {
-        let ask = request::Body::Ask(v1::Ask {
+        let ask = v1::Ask {
             shard: self.name.clone(),
             question: Q::NAME.to_owned(),
             query: query.encode_to_vec().into(),
             respondent: respondent.into(),
             at_least,
-        });
+        };
         metrics::counter!("meridian_shard_questions_total", "question" => Q::NAME).increment(1);
-        let answer = match self.leader.request(node, ask, timeout).await {
-            Ok(reply::Body::Answer(answer)) => {
-                Q::Answer::decode(answer).map_err(|error| error.to_string())
-            }
-            Ok(reply::Body::Refusal(refusal)) => Err(refusal.reason),
-            Ok(_) => Err("it sent an answer that this release does not know".to_owned()),
-            Err(reason) => Err(reason),
+        let answer = match self.leader.call(node, ask, timeout).await {
+            Ok(answer) => Q::Answer::decode(answer).map_err(|error| error.to_string()),
+            Err(error) => Err(error.to_string()),
         };
         answer.map_err(|reason| {
             self.remote.avoid(node);

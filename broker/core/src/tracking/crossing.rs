@@ -17,7 +17,7 @@ use futures::future::join_all;
 use meridian_base::runtime;
 use meridian_geo_engine::device_name;
 use meridian_mqtt::topic::TopicName;
-use meridian_proto::cluster::v1::{self, DeviceTrace, reply, request};
+use meridian_proto::cluster::v1::{self, DeviceTrace};
 use meridian_proto::v1 as events;
 use meridian_shard::{Reply, log};
 use parking_lot::Mutex;
@@ -371,16 +371,8 @@ impl Tracking {
         let index = match shard.leader.node() {
             Some(leader) if leader == self.id => self.release_here(release).await?,
             Some(leader) => {
-                let request = request::Body::ReleaseDevice(release);
-                match self
-                    .dispatch
-                    .peers
-                    .ask(leader, request, ANSWER_TIMEOUT)
-                    .await?
-                {
-                    reply::Body::Index(index) => index,
-                    _ => return Err(CommandRefusal::Unavailable),
-                }
+                let peers = &self.dispatch.peers;
+                peers.call(leader, release, ANSWER_TIMEOUT).await?
             }
             None => return Err(CommandRefusal::Unavailable),
         };

@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use meridian_base::runtime;
 use meridian_proto::NodeId;
-use meridian_proto::cluster::v1::{self, reply, request};
+use meridian_proto::cluster::v1;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use crate::delivery::Peers;
+use crate::peers::Peers;
 
 /// Maximum number of devices in one request, and the size of their keys after which it is closed.
 const BATCH_MAX: usize = 512;
@@ -57,11 +57,10 @@ impl SearchBatches {
     async fn send_all(self, peers: Peers, node: NodeId) {
         while let Some(batch) = self.next_batch(node) {
             let (devices, senders): (Vec<_>, Vec<_>) = batch.into_iter().unzip();
-            let search = request::Body::SearchDevices(v1::SearchDevices { devices });
+            let search = v1::SearchDevices { devices };
             metrics::counter!("meridian_shard_questions_total", "question" => "devices")
                 .increment(1);
-            let reply = peers.ask(node, search, ANSWER_TIMEOUT).await;
-            let Ok(reply::Body::SearchedDevices(reply)) = reply else {
+            let Ok(reply) = peers.call(node, search, ANSWER_TIMEOUT).await else {
                 // The other devices would wait as long again. Their searches ask the next leaders.
                 self.0.lock().remove(&node);
                 return;

@@ -17,11 +17,11 @@ use meridian_core::agreed::{Agreed, LogFormat, SinkTopics};
 use meridian_core::areas::{Areas, ShardPositions};
 use meridian_core::broker::Broker;
 use meridian_core::delivery::{
-    Dispatch, FollowUp, FollowUps, Following, OfflineQueueLimit, Peers, RedeliveryQueue,
-    ReturnedMessage,
+    Dispatch, FollowUp, FollowUps, Following, OfflineQueueLimit, RedeliveryQueue, ReturnedMessage,
 };
 use meridian_core::geo::{FixHistory, GeoInputs};
 use meridian_core::limits::MAILBOX_LIMITS;
+use meridian_core::peers::Peers;
 use meridian_core::replicas::Replicas;
 use meridian_core::router::CurrentMap;
 use meridian_core::session::{ConnectionIds, Registry, Subscriptions};

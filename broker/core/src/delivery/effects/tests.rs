@@ -12,9 +12,10 @@ use meridian_raft::Transport;
 use meridian_shard::{ConnectionEpoch, FenceCatalog, MemoryStore, NodeRun};
 
 use super::*;
-use crate::delivery::{OfflineQueueLimit, Peers, RedeliveryQueue};
+use crate::delivery::{OfflineQueueLimit, RedeliveryQueue};
 use crate::geo::FixHistory;
 use crate::limits::DefaultLimit;
+use crate::peers::Peers;
 use crate::router::{CurrentMap, Owner, Reach, RoutedMessage, ShardMap};
 use crate::session::{
     ConnectionId, Mail, MailboxLimits, Route, RouteOptions, SessionHandle, SessionHome,

@@ -13,7 +13,7 @@ use meridian_proto::cluster::v1;
 use meridian_shard::{Effect, Offset};
 
 use super::source::FollowQuestion;
-use crate::delivery::peers::Peers;
+use crate::peers::Peers;
 use crate::router::ShardIndex;
 use crate::shards::{Respondent, Shard, Shards};
 

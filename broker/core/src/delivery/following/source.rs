@@ -12,7 +12,7 @@ use meridian_proto::cluster::v1;
 use meridian_shard::{Offset, log};
 use prost::Message as _;
 
-use crate::delivery::peers::Peers;
+use crate::peers::Peers;
 use crate::shards::{EventSelection, Question, Shard, Shards};
 
 /// Maximum number of events of one answer, and the size at which it is closed.

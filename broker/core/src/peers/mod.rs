@@ -1,4 +1,8 @@
-//! Messages to the other nodes, most of them without an answer.
+//! The other nodes: calls to them, and messages without an answer.
+//!
+//! A message that is in no log goes only to the nodes that want it, as `interest` says.
+
+mod interest;
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -14,7 +18,8 @@ use meridian_shard::log;
 use parking_lot::RwLock;
 use prost::Message as _;
 
-use super::interest::{OtherInterests, OwnInterest};
+use self::interest::{OtherInterests, OwnInterest};
+use crate::call::{Call, CallError, DrainCall, call_node};
 use crate::router::{RoutedMessage, ShardIndex};
 use crate::session::{Levels, SubscribedLevels};
 use crate::shards::CommandRefusal;
@@ -103,24 +108,24 @@ impl Peers {
     }
 
     /// Tells the other nodes with each report that this node uses no replica of these shards.
-    pub(super) fn set_absent_shards(&self, shards: impl Iterator<Item = ShardIndex>) {
+    pub(crate) fn set_absent_shards(&self, shards: impl Iterator<Item = ShardIndex>) {
         self.own_interest.set_absent(shards);
     }
 
     /// Whether no message of `node` has arrived for some time.
-    pub(super) fn is_silent(&self, node: NodeId) -> bool {
+    pub(crate) fn is_silent(&self, node: NodeId) -> bool {
         let peers = self.transport.peers();
         let mut peers = peers.iter();
         peers.any(|peer| peer.node == node && !received_within(peer, SILENCE_TIMEOUT))
     }
 
     /// Returns the levels that this node reports.
-    pub(super) fn own_interest(&self, subscribed: &SubscribedLevels) -> v1::Interest {
+    pub(crate) fn own_interest(&self, subscribed: &SubscribedLevels) -> v1::Interest {
         self.own_interest.report(subscribed, runtime::now())
     }
 
     /// Returns when the other nodes send the messages for all `subscribed` levels.
-    pub(super) async fn tell_interest(&self, subscribed: &SubscribedLevels) {
+    pub(crate) async fn tell_interest(&self, subscribed: &SubscribedLevels) {
         let own = &*self.own_interest;
         if own.is_confirmed(subscribed) {
             return;
@@ -137,10 +142,9 @@ impl Peers {
                 peers.any(|peer| peer.node == node && !received_within(peer, SILENCE_TIMEOUT))
             };
             let asked = others.iter().filter(|node| !is_away(**node));
-            let request = || request::Body::Interest(interest.clone());
             // A node that does not answer gets the levels with the next report. If that is late,
             // too, the node sends all messages.
-            join_all(asked.map(|node| self.ask(*node, request(), INTEREST_TIMEOUT))).await;
+            join_all(asked.map(|node| self.call(*node, interest.clone(), INTEREST_TIMEOUT))).await;
             own.confirm(&interest);
         };
         Box::pin(told).await;
@@ -192,9 +196,7 @@ impl Peers {
 
     /// Has `node` read all that a client has sent to it. Returns when that is done, or cannot be.
     pub async fn drain_connection(&self, node: NodeId, client_id: &str, timeout: Duration) {
-        let body = request::Body::Hear(client_id.to_owned());
-        let request = v1::Request { body: Some(body) }.encode_to_vec().into();
-        let mut asked = pin!(self.transport.request(node, request, timeout));
+        let mut asked = pin!(self.call(node, DrainCall(client_id.to_owned()), timeout));
         loop {
             match runtime::timeout(POLL_INTERVAL, &mut asked).await {
                 Ok(Ok(_drained)) => return,
@@ -211,6 +213,33 @@ impl Peers {
                 }
             }
         }
+    }
+
+    /// Calls another node.
+    ///
+    /// # Errors
+    /// [`CallError`].
+    pub async fn call<C: Call>(
+        &self,
+        node: NodeId,
+        call: C,
+        timeout: Duration,
+    ) -> Result<C::Reply, CallError> {
+        call_node(&self.transport, node, call, timeout).await
+    }
+
+    /// Calls all other nodes at the same time, and returns the result of each.
+    pub async fn call_all<C: Call + Clone>(
+        &self,
+        call: C,
+        timeout: Duration,
+    ) -> Vec<(NodeId, Result<C::Reply, CallError>)> {
+        let others = self.others();
+        let calls = others
+            .iter()
+            .map(|node| self.call(*node, call.clone(), timeout));
+        let results = join_all(calls).await;
+        others.iter().copied().zip(results).collect()
     }
 
     /// Sends a request to another node.
