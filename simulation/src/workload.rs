@@ -195,7 +195,7 @@ fn has_fences(cluster: &Cluster) -> bool {
     let judges = |id: &u64| {
         cluster.node(*id).is_some_and(|node| {
             let mut shards = node.shards.iter();
-            shards.all(|shard| shard.state.lock().fences().revision > 0)
+            shards.all(|shard| shard.outline().fences_revision() > 0)
         })
     };
     cluster.ids.iter().filter(|id| judges(id)).count() > cluster.ids.len() / 2

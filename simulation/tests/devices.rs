@@ -135,7 +135,7 @@ fn a_device_that_never_pauses_is_repaired_and_loses_no_fix() {
         let node = cluster.node(id).expect("it serves");
         let waits = || {
             let mut shards = node.shards.iter();
-            shards.any(|shard| shard.state.lock().awaits_repair("truck"))
+            shards.any(|shard| shard.replica().expect("a full node").awaits_repair("truck"))
         };
         sim.run_until(sim.now() + SECOND, waits);
         assert!(waits(), "through node {id}: the late fix has not come");

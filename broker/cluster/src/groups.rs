@@ -130,7 +130,7 @@ impl LocalGroups {
             _ => return Err(CommandRefusal::Unknown),
         };
         let deadline = runtime::now() + Duration::from_secs(10);
-        let behind = |shard: &Shard| shard.state.lock().fences().revision < revision;
+        let behind = |shard: &Shard| shard.outline().fences_revision() < revision;
         while self.shards.iter().any(behind) {
             if runtime::now() > deadline {
                 return Err(CommandRefusal::Unknown);

@@ -48,8 +48,8 @@ pub(super) async fn remove_left(
 /// Whether a leaving node has neither replicas nor clients, as far as this node knows.
 fn is_out(groups: &LocalGroups, leaving: NodeId) -> bool {
     let serves = |shard: &Shard| {
-        let state = shard.state.lock();
-        state.connected_runs().any(|run| run.node == leaving)
+        let state = shard.replica();
+        state.is_some_and(|state| state.connected_runs().any(|run| run.node == leaving))
     };
     has_no_replica(leaving, &statuses(groups)) && !groups.shards.iter().any(serves)
 }

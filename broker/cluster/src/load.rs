@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 /// A rate is the mean of so many samples.
-pub const SAMPLES: u32 = 6;
+pub(super) const SAMPLES: u32 = 6;
 /// The busiest regions of a default shard that its report names.
 const REPORTED_REGIONS_MAX: usize = 16;
 

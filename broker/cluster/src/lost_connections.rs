@@ -110,12 +110,7 @@ pub(super) async fn close_unanswered(groups: &LocalGroups, boot: u64, registry: 
             registry.unanswered(home, &client_id);
             continue;
         };
-        let record = {
-            let state = shard.state.lock();
-            state
-                .session(&client_id)
-                .map(|session| session.record.clone())
-        };
+        let record = shard.with_session(&client_id, |session| session.record.clone());
         let is_served = |epoch| {
             let session = registry.get(&client_id);
             session.is_some_and(|session| session.serves(epoch))
@@ -149,7 +144,9 @@ pub(super) async fn close_lost(others: &OtherNodes) {
         .collect();
     let mut silent = BTreeSet::new();
     for index in &led {
-        let state = groups.shards.get(*index).state.lock();
+        let Some(state) = groups.shards.get(*index).replica() else {
+            continue;
+        };
         let runs = state.connected_runs().chain(state.carrying_runs());
         silent.extend(runs.map(|run| run.node));
     }
@@ -245,7 +242,9 @@ fn run_of(record: &log::Session) -> NodeRun {
 async fn close(groups: &LocalGroups, index: ShardIndex, dead: impl Fn(NodeRun) -> bool) -> usize {
     let shard = groups.shards.get(index);
     let sessions: Vec<log::Session> = {
-        let state = shard.state.lock();
+        let Some(state) = shard.replica() else {
+            return 0;
+        };
         if !state.connected_runs().any(&dead) {
             return 0;
         }

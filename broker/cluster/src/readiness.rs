@@ -65,7 +65,7 @@ impl Readiness {
         let meta = (!is_led(&self.groups.meta.group().status())).then_some(META_GROUP);
         let waits = |shard: &&Shard| {
             // It is being removed.
-            if shard.state.lock().is_closed() {
+            if shard.outline().is_closed() {
                 return false;
             }
             let status = self.groups.shard_status(shard);

@@ -87,7 +87,7 @@ async fn advance(local: &RegionShards, region: &log::Region) -> Result<(), Strin
         .map(|source| local.groups.shards.named(source))
         .collect();
     let sources = sources.ok_or("the shard that has its data is starting")?;
-    if !shard.state.lock().is_open() {
+    if !shard.outline().is_open() {
         let standings = standings(local, &region.name).await;
         let missing = standings
             .iter()

@@ -275,7 +275,7 @@ pub(super) async fn follow_removals(local: &RegionShards) {
         let Some(shard) = local.groups.shards.named(&region.name) else {
             continue;
         };
-        let is_closed = shard.state.lock().is_closed();
+        let is_closed = shard.outline().is_closed();
         if !is_closed && !region.removed {
             continue;
         }
@@ -355,7 +355,7 @@ impl Removals {
         let mut is_any = false;
         for region in regions {
             let shard = local.groups.shards.named(&region.name);
-            let is_closed = shard.is_some_and(|shard| shard.state.lock().is_closed());
+            let is_closed = shard.is_some_and(|shard| shard.outline().is_closed());
             is_any |= region.removing || is_closed;
             let done = match (region.removing, is_closed) {
                 (false, false) => {
@@ -407,7 +407,7 @@ async fn advance(local: &RegionShards, region: &log::Region) -> Result<(), Strin
     }
     let shard = local.groups.shards.named(&region.name);
     let shard = shard.ok_or("its shard is starting")?;
-    let end = shard.state.lock().closed_at();
+    let end = shard.outline().closed_at();
     let end = end.ok_or("its shard has not closed yet")?;
     // Live subscribers must have its messages before those that come from other shards.
     let standings_now = standings(local, &region.name).await;
@@ -420,7 +420,8 @@ async fn advance(local: &RegionShards, region: &log::Region) -> Result<(), Strin
     }
     let shards = &local.groups.shards;
     let lacks_events = |home: &&Shard| {
-        may_have_sessions(shards, home) && home.state.lock().handed(&region.name) < end
+        may_have_sessions(shards, home)
+            && (home.replica()).map_or(Offset(0), |state| state.handed(&region.name)) < end
     };
     if let Some(home) = shards.iter().find(lacks_events) {
         return Err(format!(
@@ -459,8 +460,7 @@ async fn advance(local: &RegionShards, region: &log::Region) -> Result<(), Strin
 
 /// An error names a session whose queue refers to events of the shard `name`.
 fn check_no_session_reads(shards: &Shards, name: &str) -> Result<(), String> {
-    for home in shards.iter() {
-        let state = home.state.lock();
+    for state in shards.iter().filter_map(Shard::replica) {
         if let Some(session) = state
             .log_readers()
             .find(|it| it.oldest_offset(name).is_some())

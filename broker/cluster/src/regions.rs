@@ -275,7 +275,7 @@ impl RegionShards {
 
     /// Whether this node's copies show that the region's shard serves it, and no other shard does.
     pub(super) fn has_arrived(&self, region: &log::Region) -> bool {
-        let is_open = |shard: &Shard| is_past_move(region, shard) || shard.state.lock().is_open();
+        let is_open = |shard: &Shard| is_past_move(region, shard) || shard.outline().is_open();
         self.groups.shards.named(&region.name).is_some_and(is_open) && self.has_left(region)
     }
 
@@ -289,8 +289,7 @@ impl RegionShards {
         sources.all(|source| {
             let source = self.groups.shards.named(source);
             source.is_some_and(|source| {
-                is_past_move(region, source)
-                    || source.state.lock().sealed_at(&region.name).is_some()
+                is_past_move(region, source) || source.outline().sealed_at(&region.name).is_some()
             })
         })
     }
@@ -312,7 +311,7 @@ impl RegionShards {
 
     /// Whether the log of `shard` has the settings of the cluster, as far as it may have them.
     pub(super) fn has_settings(&self, shard: &Shard) -> bool {
-        let logged = *shard.state.lock().settings();
+        let logged = *shard.outline().settings();
         let format = &self.replicas.tracking.log_format;
         let is_mixed = !format.members_below(LogVersion::V6).is_empty();
         self.placer.agreed.settings().are_logged(&logged, is_mixed)
@@ -321,7 +320,7 @@ impl RegionShards {
     /// Whether the region's own shard takes nothing more of it, as far as this node's copies show.
     fn is_leaving_region(&self, region: &log::Region) -> bool {
         let shard = self.groups.shards.named(&region.name);
-        shard.is_some_and(|shard| shard.state.lock().is_closed()) || self.has_returned(region)
+        shard.is_some_and(|shard| shard.outline().is_closed()) || self.has_returned(region)
     }
 
     /// Whether the other shards accept the region's topics again, as far as this node's copies
@@ -330,7 +329,7 @@ impl RegionShards {
         let to = self.groups.meta.lock().shards_after(region);
         to.iter().all(|name| {
             let shard = self.groups.shards.named(name);
-            shard.is_some_and(|shard| shard.state.lock().taken_back().contains(&region.name))
+            shard.is_some_and(|shard| shard.outline().taken_back().contains(&region.name))
         })
     }
 
@@ -348,7 +347,7 @@ impl RegionShards {
             Some(leader) if leader == self.groups.id => {
                 let revision = self.groups.meta.lock().fences().revision;
                 let has_all =
-                    self.has_settings(shard) && shard.state.lock().fences().revision >= revision;
+                    self.has_settings(shard) && shard.outline().fences_revision() >= revision;
                 shard.leading.leads() && has_all && self.stays_leader(shard)
             }
             leader => leader.is_some(),
@@ -359,7 +358,7 @@ impl RegionShards {
             open,
             sealed: self.has_left(&region),
             routed: stage == Some(MoveStage::Routed),
-            closed: stage != Some(MoveStage::Routed) && shard.state.lock().is_closed(),
+            closed: stage != Some(MoveStage::Routed) && shard.outline().is_closed(),
             returned: stage.is_none(),
             written: shard.written.load().map_or(u64::MAX, |written| written.0),
             configured: (configured.names.iter()).any(|name| name == region_of(&region)),

@@ -55,7 +55,8 @@ pub(super) async fn allow_light_nodes(node: &Member) -> Result<(), RoleRefusal> 
         return Err(RoleRefusal::RegionsHaveSessions);
     }
     let has_sessions = |shard: &&Shard| {
-        !is_session_shard(&shard.name) && shard.state.lock().sessions().next().is_some()
+        !is_session_shard(&shard.name)
+            && (shard.replica()).is_some_and(|state| state.sessions().next().is_some())
     };
     if let Some(shard) = node.groups.shards.iter().find(has_sessions) {
         return Err(RoleRefusal::ShardHasSessions(shard.name.clone()));

@@ -85,7 +85,7 @@ async fn message_ids_of_ended_sessions_are_freed_and_those_of_live_sessions_are_
         };
         shard.propose(Body::Publish(publish)).await.unwrap();
     }
-    let known = || shard.state.lock().names().collect::<Vec<_>>();
+    let known = || shard.replica().unwrap().names().collect::<Vec<_>>();
     assert_eq!(known().len(), names.len());
     until("all but one are freed", || known().len() == 1).await;
     assert_eq!(known(), names[..1]);
@@ -128,7 +128,7 @@ async fn more_wills_than_can_wait_all_come_once() {
     until("all wills come", || head() >= before + WILLS as u64).await;
     let rest = || {
         shards.iter().map(|shard| {
-            let state = shard.state.lock();
+            let state = shard.replica().unwrap();
             state.leaving_wills().count() + state.names().count() + state.sessions().count()
         })
     };

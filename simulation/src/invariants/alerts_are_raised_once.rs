@@ -19,7 +19,7 @@ pub(super) fn check(view: &View<'_>, faults: &mut Vec<String>) {
     // skipped.
     let once = |node: &Arc<Node>| {
         let mut shards = node.shards.iter();
-        shards.all(|shard| shard.state.lock().fences().revision == 1)
+        shards.all(|shard| shard.outline().fences_revision() == 1)
     };
     if !view
         .cluster

@@ -27,6 +27,7 @@ mod leader;
 mod load;
 mod machine;
 mod open;
+mod outline;
 mod overload;
 mod pipeline;
 mod progress;
@@ -73,6 +74,7 @@ use meridian_proto::cluster::v1;
 use meridian_raft::{Attachment, Group, StateReader};
 use meridian_shard::{Admission, NodeRun, Offset, Reply, ShardState, log};
 pub use open::{Core, ShardContext};
+pub use outline::ShardOutline;
 pub use overload::run as run_overload_check;
 use parking_lot::{Mutex, RwLock};
 pub(crate) use pipeline::ENTRY_FIXES_MAX;
@@ -116,7 +118,8 @@ pub struct Shard {
     pub index: ShardIndex,
     /// Its name.
     pub name: String,
-    /// Its state on this replica, or only its outline: see [`Shard::replica`]. Locked only briefly.
+    /// Its state on this replica, or only its outline. Locked only briefly. Other crates read it
+    /// through [`Shard::outline`] and [`Shard::replica`].
     pub state: Arc<Mutex<ShardState>>,
     /// The leader's checks before a command enters the log. Locked before `state`.
     pub admission: Arc<Mutex<Admission>>,

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use meridian_proto::cluster::v1;
-use meridian_shard::{Effect, FenceCatalog, MemoryStore, Offset, ShardState, log};
+use meridian_shard::{Effect, FenceCatalog, MemoryStore, Offset, ShardState, StoredSession, log};
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use tokio::sync::watch;
 
@@ -103,6 +103,16 @@ impl Shard {
     pub fn answering_replica(&self) -> Result<MutexGuard<'_, ShardState>, String> {
         let gone = || "it has no replica of the shard".to_owned();
         self.replica().ok_or_else(gone)
+    }
+
+    /// Reads the session of a client while the state is locked. Returns `None` if the shard has no
+    /// such session: each node has a replica of each shard with sessions.
+    pub fn with_session<T>(
+        &self,
+        client_id: &str,
+        read: impl FnOnce(&StoredSession) -> T,
+    ) -> Option<T> {
+        self.replica()?.session(client_id).map(read)
     }
 
     /// Calls `read`, and returns its result if this node has used a replica all the while. Without

@@ -116,15 +116,15 @@ impl SharedMessages {
             taken.extend(shared.taken.extract_if(.., is_taken));
         }
         // Messages that the log knows are in the session's queue.
-        if link.logged.is_some() {
-            let state = scope.broker.shards.get(link.home).state.lock();
-            if let Some(session) = state.session(&link.client_id) {
-                let queued = unsent.iter().filter_map(|seq| {
-                    let queued = session.queue.get(seq)?.queued.as_ref()?;
-                    Some((*seq, SharedDelivery::from_queued(queued)?))
-                });
-                taken.extend(queued.filter(|(_, shared_delivery)| is_wanted(shared_delivery)));
-            }
+        if link.logged.is_some()
+            && let Some(state) = scope.broker.shards.get(link.home).replica()
+            && let Some(session) = state.session(&link.client_id)
+        {
+            let queued = unsent.iter().filter_map(|seq| {
+                let queued = session.queue.get(seq)?.queued.as_ref()?;
+                Some((*seq, SharedDelivery::from_queued(queued)?))
+            });
+            taken.extend(queued.filter(|(_, shared_delivery)| is_wanted(shared_delivery)));
         }
         taken
     }
@@ -201,7 +201,9 @@ fn unsent_entries(scope: &SessionScope<'_>) -> BTreeMap<u64, Option<QueueItem>> 
     let (Some(&first), Some(&last)) = (unsent.keys().next(), unsent.keys().next_back()) else {
         return unsent;
     };
-    let state = scope.broker.shards.get(scope.link.home).state.lock();
+    let Some(state) = scope.broker.shards.get(scope.link.home).replica() else {
+        return unsent;
+    };
     let items = state
         .session(&scope.link.client_id)
         .into_iter()

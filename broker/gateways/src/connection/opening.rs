@@ -50,7 +50,7 @@ pub(super) async fn open(
     let shard = broker.shards.get(home);
     let longest_s = broker.session_limits.session_expiry_max_s;
     let expiry_s = connect.expiry_s().min(longest_s);
-    let known = shard.state.lock().session(client_id).is_some();
+    let known = shard.with_session(client_id, |_| ()).is_some();
     let is_new = known_handle.is_none_or(|handle| !handle.is_persistent());
     let quota = broker.limits.session_quota();
     if expiry_s > 0 && is_new && !broker.registry.has_room(user, quota) {
@@ -178,8 +178,9 @@ fn take_mailbox(
     // The client id may have connected to another node meanwhile. A later connection finds the
     // handle.
     let is_newest = |epoch: ConnectionEpoch| {
-        let state = broker.shards.get(home).state.lock();
-        let record = state.session(client_id).map(|session| &session.record);
+        let state = broker.shards.get(home).replica();
+        let session = state.as_ref().and_then(|state| state.session(client_id));
+        let record = session.map(|session| &session.record);
         record.is_some_and(|record| record.connected && record.connection_epoch == epoch.0)
     };
     if connection_epoch.is_some_and(|epoch| !is_newest(epoch)) {
@@ -202,8 +203,9 @@ async fn drain_remote_connection(
     home: ShardIndex,
 ) -> Option<ConnectionEpoch> {
     let known = {
-        let state = broker.shards.get(home).state.lock();
-        let record = state.session(client_id).map(|session| &session.record);
+        let state = broker.shards.get(home).replica();
+        let session = state.as_ref().and_then(|state| state.session(client_id));
+        let record = session.map(|session| &session.record);
         record
             .filter(|record| record.connected && record.node != broker.id.0)
             .map(|record| (record.node, ConnectionEpoch(record.connection_epoch)))
@@ -223,9 +225,7 @@ async fn drain_remote_connection(
 async fn publish_due_will(broker: &Broker, client_id: &Text, home: ShardIndex) {
     let shard = broker.shards.get(home);
     let is_delayed = {
-        let state = shard.state.lock();
-        let session = state.session(client_id);
-        session.is_some_and(|session| session.record.will_due_ms.is_some())
+        shard.with_session(client_id, |session| session.record.will_due_ms.is_some()) == Some(true)
     };
     if is_delayed {
         let tick = log::command::Body::Tick(log::Tick::default());

@@ -75,7 +75,9 @@ impl QueueProgress {
     ) -> Vec<Resume> {
         let link = scope.link;
         let copies: Vec<(u64, QueueItem)> = {
-            let state = scope.broker.shards.get(link.home).state.lock();
+            let Some(state) = scope.broker.shards.get(link.home).replica() else {
+                return Vec::new();
+            };
             let own = |it: &&StoredSession| {
                 link.logged
                     .is_some_and(|at| it.is_connected_by(at.connection_epoch))
@@ -133,7 +135,7 @@ impl QueueProgress {
             .logged
             .filter(|_| self.events.poll(now))
             .and_then(|logged| {
-                let state = scope.broker.shards.get(link.home).state.lock();
+                let state = scope.broker.shards.get(link.home).replica()?;
                 take_entries(&state, &link.handle, logged.connection_epoch, self.high)
             });
         let Some(NextEntries {
@@ -375,7 +377,7 @@ impl QueueProgress {
         seq: u64,
     ) -> Option<ShardSubmission> {
         let queued = {
-            let state = broker.shards.get(link.home).state.lock();
+            let state = broker.shards.get(link.home).replica()?;
             let (session, limits) = (state.session(&link.client_id)?, state.settings());
             let Some(entry) = session.queue.get(&seq) else {
                 self.settlement.next().again.push(seq);

@@ -83,8 +83,8 @@ impl QueuedEvents {
     /// is woken afterwards, as if its queue had grown.
     pub(super) fn read(&mut self, broker: &Broker, link: &AcceptedClient, first: u64) {
         let mut wanted: BTreeMap<String, Vec<u64>> = BTreeMap::new();
-        let state = broker.shards.get(link.home).state.lock();
-        let session = state.session(&link.client_id).into_iter();
+        let state = broker.shards.get(link.home).replica();
+        let session = state.iter().filter_map(|it| it.session(&link.client_id));
         for (_, event) in session.flat_map(|it| it.refs.iter_from(first).take(READ_MAX)) {
             match wanted.get_mut(&event.kind.source) {
                 Some(offsets) if offsets.last() < Some(&event.offset.0) => {

@@ -108,7 +108,7 @@ impl OpenReplays {
     async fn read(&mut self, scope: &SessionScope<'_>) -> Result<(ReplayPage, u64), ReplayFailure> {
         let (broker, routes) = (scope.broker, self.routes(scope));
         let replay = &mut self.all[0];
-        let erasures = broker.shards.get(scope.link.home).state.lock().erasures();
+        let erasures = broker.shards.get(scope.link.home).outline().erasures();
         if self
             .reader
             .as_ref()
@@ -190,7 +190,7 @@ impl OpenReplays {
         if reply.map_err(|_| ReplayFailure::Unavailable)? == Reply::Done {
             send_direct(scope, &mut page);
         }
-        let state = home.state.lock();
+        let state = home.replica().ok_or(ReplayFailure::Unavailable)?;
         let session = (state.session(&link.client_id)).filter(|it| it.is_connected_by(connection));
         let logged = session.map_or(&[][..], |session| &session.record.replays);
         // The replay has ended in some shards, or its page has to be read again.

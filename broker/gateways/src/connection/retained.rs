@@ -329,7 +329,9 @@ impl RetainedScans {
         if !link.handle.is_persistent() {
             return PAGE_MESSAGES_MAX;
         }
-        let state = scope.broker.shards.get(link.home).state.lock();
+        let Some(state) = scope.broker.shards.get(link.home).replica() else {
+            return 0;
+        };
         // The other half is for messages that are published meanwhile.
         let half = state.settings().queue_messages_max.div_ceil(2);
         let half = usize::try_from(half).unwrap_or(usize::MAX);

@@ -99,8 +99,10 @@ impl ClientSubscriptions {
     /// Goes on with the scans and the replays that earlier connections have left in the session.
     pub(super) fn resume(&mut self, scope: &SessionScope<'_>) {
         let (shards, link) = (&scope.broker.shards, scope.link);
-        let (map, state) = (shards.map(), shards.get(link.home).state.lock());
-        if let Some(session) = state.session(&link.client_id) {
+        let map = shards.map();
+        if let Some(state) = shards.get(link.home).replica()
+            && let Some(session) = state.session(&link.client_id)
+        {
             let owing = session
                 .subscriptions()
                 .filter(|it| !it.owed_retained.is_empty());

@@ -22,7 +22,7 @@ impl Room {
     /// Returns the room in the session's queue; `None` if the session has ended. Half of the queue
     /// of an offline client is for messages that are published meanwhile.
     fn of(link: &AcceptedClient, epoch: SessionEpoch, broker: &Broker) -> Option<Room> {
-        let state = broker.shards.get(link.home).state.lock();
+        let state = broker.shards.get(link.home).replica()?;
         let session = state.session(&link.client_id)?;
         if session.record.epoch != epoch.0 {
             return None;
@@ -70,9 +70,7 @@ pub(super) async fn keep(scans: RetainedScans, link: &AcceptedClient, broker: &B
     };
     let home = broker.shards.get(link.home);
     scans.keep_queued(|filter| {
-        let state = home.state.lock();
-        let session = state.session(&link.client_id);
-        session.is_some_and(|session| session.has_subscription(filter.as_str()))
+        home.with_session(&link.client_id, |it| it.has_subscription(filter.as_str())) == Some(true)
     });
     while !scans.are_done() {
         if room.is_full() {
