@@ -420,6 +420,27 @@ impl AnyGroup {
         forks.unwrap_or_default()
     }
 
+    /// Waits until [`GroupStatus::applied_index`] has reached `index`, for at most `timeout`.
+    /// Returns whether it has.
+    pub async fn has_applied(&self, index: u64, timeout: Duration) -> bool {
+        let metrics = match &self.backend {
+            GroupImplementation::Raft(slot) => slot.read(|shared| shared.raft.metrics()),
+            GroupImplementation::StandIn(..) => None,
+        };
+        let Some(mut metrics) = metrics else {
+            return self.status().applied_index >= index;
+        };
+        let applied = async {
+            while (metrics.borrow_watched().last_applied).map_or(0, |id| id.index()) < index {
+                if metrics.changed().await.is_err() {
+                    // The replica has stopped. A caller that tries again must not spin.
+                    std::future::pending::<()>().await;
+                }
+            }
+        };
+        runtime::timeout(timeout, applied).await.is_ok()
+    }
+
     /// On the leader: time since a majority last answered. Equals [`GroupStatus::quorum_acked`],
     /// but is cheap enough for frequent calls.
     #[must_use]

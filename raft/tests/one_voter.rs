@@ -531,3 +531,22 @@ async fn a_copy_that_stands_still_does_not_keep_more_than_its_limit() {
     assert!(copy.read(0, 90, usize::MAX).expect("read").is_none());
     group.shutdown().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_wait_for_an_entry_ends_when_the_entry_is_applied() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let storage = new_store(folder.path(), IN_FILES);
+    let group = open(&storage, 1000).await;
+    // The status may not show the first entries of the leader yet.
+    let index = group.status().last_index + 10;
+    assert!(!group.has_applied(index, Duration::from_millis(20)).await);
+    let proposed = async {
+        for _ in 0..10 {
+            group.propose(Bytes::new()).await.expect("applied");
+        }
+    };
+    let (has_applied, ()) =
+        tokio::join!(group.has_applied(index, Duration::from_secs(60)), proposed);
+    assert!(has_applied && group.status().applied_index >= index);
+    group.shutdown().await;
+}

@@ -5,6 +5,8 @@
 //! that depends on a seed. Sockets, the HTTP API and the command line are never simulated, and use
 //! tokio directly.
 
+mod waits;
+
 use std::any::Any;
 use std::cell::RefCell;
 use std::future::Future;
@@ -16,6 +18,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
+pub use waits::{poll_until, retry_until, wait_until};
 
 /// Replaces the clocks and tokio in a simulation, for the node whose task runs now.
 pub trait World {

@@ -131,12 +131,10 @@ impl LocalGroups {
         };
         let deadline = runtime::now() + Duration::from_secs(10);
         let behind = |shard: &Shard| shard.outline().fences_revision() < revision;
-        while self.shards.iter().any(behind) {
-            if runtime::now() > deadline {
-                return Err(CommandRefusal::Unknown);
-            }
-            runtime::sleep(Duration::from_millis(1)).await;
+        let all_have_it = || !self.shards.iter().any(behind);
+        match runtime::poll_until(deadline, Duration::from_millis(1), all_have_it).await {
+            true => Ok(Some(revision)),
+            false => Err(CommandRefusal::Unknown),
         }
-        Ok(Some(revision))
     }
 }

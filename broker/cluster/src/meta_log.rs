@@ -146,14 +146,7 @@ impl MetaLog {
         let Some(end) = meta.map(|meta| meta.raft.last_index) else {
             return false;
         };
-        let begun = runtime::now();
-        while group.status().applied_index < end {
-            if runtime::since(begun) > CATCH_UP_TIMEOUT {
-                return false;
-            }
-            runtime::sleep(Duration::from_millis(10)).await;
-        }
-        true
+        group.has_applied(end, CATCH_UP_TIMEOUT).await
     }
 
     /// Waits until this node has caught up for the first time. `then` runs before the node reports
@@ -190,14 +183,7 @@ impl MetaLog {
         timeout: Duration,
         is_met: impl Fn(&MetaState) -> bool,
     ) -> bool {
-        let mut changed = self.changed();
-        let met = async {
-            while !is_met(&self.lock()) {
-                // The sender lives as long as `self`.
-                let _closed = changed.changed().await;
-            }
-        };
-        runtime::timeout(timeout, met).await.is_ok()
+        runtime::wait_until(self.changed(), timeout, || is_met(&self.lock())).await
     }
 
     /// Moves the facts out of their old records, once the log has format 6.
@@ -310,14 +296,10 @@ impl MetaLog {
         confirmed.map_err(|_| CommandRefusal::Unavailable)?;
         // An earlier change of unknown outcome may still be on its way.
         let last = group.status().last_index;
-        let begun = runtime::now();
-        while group.status().applied_index < last {
-            if runtime::since(begun) > TURN_TIMEOUT {
-                return Err(CommandRefusal::Unavailable);
-            }
-            runtime::sleep(Duration::from_millis(1)).await;
-        }
-        Ok(turn)
+        let has_applied = group.has_applied(last, TURN_TIMEOUT).await;
+        has_applied
+            .then_some(turn)
+            .ok_or(CommandRefusal::Unavailable)
     }
 
     async fn change_at(

@@ -47,18 +47,15 @@ pub async fn read_position(
     shard: &Shard,
     device: &str,
 ) -> Result<ReplicaPosition, String> {
-    let begun = runtime::now();
-    loop {
-        let read = match shard.leader.node() {
+    let attempt = || async {
+        match shard.leader.node() {
             Some(leader) if leader == groups.id => read_position_here(shard, device).await,
             Some(leader) => read_position_at(groups, leader, shard, device).await,
             None => Err("the shard has no leader at the moment".to_owned()),
-        };
-        match read {
-            Err(_) if runtime::since(begun) < READ_TIMEOUT => runtime::sleep(RETRY_DELAY).await,
-            done => return done.map_err(|reason| format!("{}: {reason}", shard.name)),
         }
-    }
+    };
+    let read = runtime::retry_until(runtime::now() + READ_TIMEOUT, RETRY_DELAY, attempt).await;
+    read.map_err(|reason| format!("{}: {reason}", shard.name))
 }
 
 /// Reads a device's position as the leader of `shard`.

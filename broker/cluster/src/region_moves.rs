@@ -141,14 +141,15 @@ async fn seal(local: &RegionShards, source: &Shard, region: &log::Region) -> Res
 /// Waits until live subscribers have all messages from before the seal, on the nodes that are
 /// there. The queues of sessions keep their order themselves.
 async fn wait_for_order(local: &RegionShards, region: &str) {
-    let begun = runtime::now();
-    while runtime::since(begun) < ORDER_TIMEOUT {
+    let check = || async {
         let standings = standings(local, region).await;
-        let mut there = standings.values().flatten();
-        if there.all(|standing| standing.sealed) {
-            return;
-        }
-        runtime::sleep(Duration::from_millis(10)).await;
+        let are_sealed = standings.values().flatten().all(|standing| standing.sealed);
+        are_sealed.then_some(()).ok_or(())
+    };
+    let deadline = runtime::now() + ORDER_TIMEOUT;
+    let sealed = runtime::retry_until(deadline, Duration::from_millis(10), check).await;
+    if sealed.is_ok() {
+        return;
     }
     tracing::warn!(
         region,

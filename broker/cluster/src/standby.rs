@@ -26,8 +26,6 @@ use super::survey::{Beginning, Survey};
 
 /// Interval between two measurements.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Interval between two checks of a shard that lacks entries.
-const SHARD_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a leader may take to say where its log ends.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Limit for the wait until a shard has these entries. A longer lag is reported as too long.
@@ -237,14 +235,7 @@ impl Standby {
         let Ok(index) = self.groups.peers.call(leader, call, ANSWER_TIMEOUT).await else {
             return false;
         };
-        let begun = runtime::now();
-        while shard.group.status().applied_index < index {
-            if runtime::since(begun) > CATCH_UP_TIMEOUT {
-                return false;
-            }
-            runtime::sleep(SHARD_POLL_INTERVAL).await;
-        }
-        true
+        shard.group.has_applied(index, CATCH_UP_TIMEOUT).await
     }
 }
 

@@ -155,15 +155,18 @@ impl Following {
     /// false, and changes nothing, if the replica leads or stays busy.
     pub async fn set_aside(&self, shard: &Shard) -> bool {
         self.start_tasks(shard);
-        let begun = runtime::now();
-        while !shard.hand_events_to_source() {
-            if shard.group.is_leader() || runtime::since(begun) >= CHANGE_TIMEOUT {
-                return false;
+        let attempt = || async {
+            match shard.hand_events_to_source() {
+                false if !shard.group.is_leader() => Err(()),
+                is_aside => Ok(is_aside),
             }
-            runtime::sleep(RETRY_DELAY).await;
+        };
+        let deadline = runtime::now() + CHANGE_TIMEOUT;
+        let is_aside = runtime::retry_until(deadline, RETRY_DELAY, attempt).await == Ok(true);
+        if is_aside {
+            self.survey.request();
         }
-        self.survey.request();
-        true
+        is_aside
     }
 
     /// Uses the replica of `shard` that is aside. It delivers from the cursor on. Returns false,

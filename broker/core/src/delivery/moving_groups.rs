@@ -97,14 +97,12 @@ impl MovingGroups {
         subscriptions: &Subscriptions,
         source: &Shard,
     ) {
-        let (begun, homes) = (runtime::now(), subscribed_homes(shards, subscriptions));
+        let homes = subscribed_homes(shards, subscriptions);
         let oldest = |home: &&Shard| home.state.lock().orphans().oldest_offset(&source.name);
-        while homes.iter().any(|home| oldest(home).is_some()) {
-            if runtime::since(begun) >= MOVE_TIMEOUT {
-                self.look(shards, subscriptions, source);
-                return;
-            }
-            runtime::sleep(CATCH_UP_POLL_INTERVAL).await;
+        let have_moved = || homes.iter().all(|home| oldest(home).is_none());
+        let deadline = runtime::now() + MOVE_TIMEOUT;
+        if !runtime::poll_until(deadline, CATCH_UP_POLL_INTERVAL, have_moved).await {
+            self.look(shards, subscriptions, source);
         }
     }
 

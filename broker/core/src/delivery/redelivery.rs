@@ -97,12 +97,10 @@ impl RedeliveryQueue {
     /// Waits until all returned messages are in the log, but no longer than `deadline`. Returns the
     /// number of those that are not.
     pub async fn drained(&self, deadline: Instant) -> usize {
-        loop {
-            let pending = self.pending.load(Ordering::Acquire);
-            if pending == 0 || runtime::now() >= deadline {
-                return pending;
-            }
-            runtime::sleep(POLL_INTERVAL).await;
+        let pending = || self.pending.load(Ordering::Acquire);
+        match runtime::poll_until(deadline, POLL_INTERVAL, || pending() == 0).await {
+            true => 0,
+            false => pending(),
         }
     }
 }

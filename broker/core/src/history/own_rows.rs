@@ -37,13 +37,10 @@ impl ChunkSource for NoArchive {
 /// if this node uses no replica.
 pub(super) async fn stored(shard: &Shard, begun: Instant) -> Option<()> {
     let applied = shard.replica()?.progress();
-    while ShardState::progress_in(&StateSource(&shard.reader)) < applied && !shard.is_removed() {
-        if runtime::since(begun) >= STORE_TIMEOUT {
-            return None;
-        }
-        runtime::sleep(Duration::from_millis(1)).await;
-    }
-    Some(())
+    let is_stored =
+        || ShardState::progress_in(&StateSource(&shard.reader)) >= applied || shard.is_removed();
+    let stored = runtime::poll_until(begun + STORE_TIMEOUT, Duration::from_millis(1), is_stored);
+    stored.await.then_some(())
 }
 
 /// Calls `read` with the rows of one shard, without those of its archive. `None` while a snapshot

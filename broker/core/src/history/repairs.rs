@@ -78,11 +78,9 @@ async fn repair_held(
         return;
     }
     let (hold, begun) = (shard.hold.begin(&due.0), runtime::now());
-    while shard.admission.lock().is_under_way(&due.0) {
-        if runtime::since(begun) >= HOLD_TIMEOUT {
-            return;
-        }
-        runtime::sleep(Duration::from_millis(1)).await;
+    let is_settled = || !shard.admission.lock().is_under_way(&due.0);
+    if !runtime::poll_until(begun + HOLD_TIMEOUT, Duration::from_millis(1), is_settled).await {
+        return;
     }
     // If the device changes all the same, it still waits, and a later round finds it.
     let mut attempt = pin!(repair(keeper, shard, vec![due], fences, now_ms));

@@ -232,14 +232,7 @@ impl Leader {
             None => None,
         };
         let Some(index) = index else { return false };
-        let deadline = runtime::now() + READ_TIMEOUT;
-        while self.group.status().applied_index < index {
-            if runtime::now() > deadline {
-                return false;
-            }
-            runtime::sleep(Duration::from_millis(1)).await;
-        }
-        true
+        self.group.has_applied(index, READ_TIMEOUT).await
     }
 
     async fn ask_index(&self, leader: NodeId) -> Option<u64> {

@@ -183,27 +183,31 @@ impl Shard {
     /// after `timeout`, for example without a leader. Returns whether it has caught up; false at
     /// once if this node uses no replica.
     pub async fn catch_up(&self, timeout: Duration) -> bool {
-        let begun = runtime::now();
-        while !self.leader.catch_up(&self.leading).await {
-            if runtime::since(begun) >= timeout || !self.has_replica() {
-                return false;
+        let attempt = || async {
+            match self.leader.catch_up(&self.leading).await {
+                false if self.has_replica() => Err(()),
+                has_caught_up => Ok(has_caught_up),
             }
-            runtime::sleep(POLL_INTERVAL).await;
-        }
-        true
+        };
+        runtime::retry_until(runtime::now() + timeout, POLL_INTERVAL, attempt).await == Ok(true)
     }
 
     /// Waits until the entry `index` is applied here, for at most `timeout`. Returns whether it
     /// is; false at once if this node uses no replica.
     pub async fn has_applied(&self, index: u64, timeout: Duration) -> bool {
-        let begun = runtime::now();
-        while self.group.status().applied_index < index {
-            if runtime::since(begun) >= timeout || !self.has_replica() {
-                return false;
-            }
-            runtime::sleep(Duration::from_millis(1)).await;
+        if self.group.status().applied_index >= index {
+            return self.has_replica();
         }
-        self.has_replica()
+        let mut usage = self.watch_replica();
+        // Boxed, so that the future of each connection does not grow by this rare wait.
+        let applied = Box::pin(async {
+            tokio::select! {
+                biased;
+                _ = usage.wait_for(|has_replica| !has_replica) => false,
+                is_applied = self.group.has_applied(index, timeout) => is_applied,
+            }
+        });
+        applied.await && self.has_replica()
     }
 
     /// Records that a client of this node learns the outcome of the entries up to `index`. Other

@@ -103,8 +103,7 @@ impl Shards {
         query: Q::Query,
         respondent: Respondent,
     ) -> Result<Q::Answer, Unanswered> {
-        let begun = runtime::now();
-        loop {
+        let attempt = || async {
             let is_here = match respondent {
                 Respondent::Leader => shard.leader.is_here(),
                 _ => shard.has_replica(),
@@ -114,23 +113,16 @@ impl Shards {
                 Respondent::Leader => shard.leader.node(),
                 _ => shard.remote.source(),
             };
-            let answer = match node {
+            match node {
                 Some(node) => shard.ask_node::<Q>(node, &query, respondent).await,
                 None if is_here => match shard.may_answer(respondent, 0).await {
                     Ok(()) => question.answer(self, shard, query.clone()).await,
                     Err(reason) => Err(reason),
                 },
                 None => Err("no leader is known".to_owned()),
-            };
-            match answer {
-                Ok(answer) => return Ok(answer),
-                Err(reason) if runtime::since(begun) >= Q::TIMEOUT || shard.is_removed() => {
-                    let shard = shard.name.clone();
-                    return Err(Unanswered { shard, reason });
-                }
-                Err(_) => runtime::sleep(RETRY_DELAY).await,
             }
-        }
+        };
+        shard.retry_read(Q::TIMEOUT, attempt).await
     }
 
     /// Answers the question of another node.
@@ -148,6 +140,30 @@ impl Shards {
 }
 
 impl Shard {
+    /// Repeats an attempt to read this shard until it succeeds, `timeout` has passed, or the shard
+    /// is removed. An attempt returns a failure that must not be repeated inside its `Ok`.
+    ///
+    /// # Errors
+    /// [`Unanswered`], with the error of the last attempt.
+    pub async fn retry_read<T, F: Future<Output = Result<T, String>>>(
+        &self,
+        timeout: Duration,
+        mut attempt: impl FnMut() -> F,
+    ) -> Result<T, Unanswered> {
+        let unless_removed = || {
+            attempt().map(|result| match result {
+                Err(reason) if !self.is_removed() => Err(reason),
+                last => Ok(last),
+            })
+        };
+        let read =
+            runtime::retry_until(runtime::now() + timeout, RETRY_DELAY, unless_removed).await;
+        read.flatten().map_err(|reason| Unanswered {
+            shard: self.name.clone(),
+            reason,
+        })
+    }
+
     /// Asks one other node, once. After a failure, the other sources are preferred.
     ///
     /// # Errors

@@ -144,15 +144,17 @@ async fn leave_later(
         return;
     };
     let deadline = runtime::now() + DEVICE_MOVE_TIMEOUT;
-    let places = loop {
+    let search = || async {
         let places = whereabouts(&broker, &devices.known).await;
         // Between two shards, neither of them would note the end of the connection.
         let is_uncertain = |place: &Whereabouts| matches!(place, Whereabouts::Uncertain(_));
-        if !places.iter().any(is_uncertain) || runtime::now() >= deadline {
-            break places;
+        match places.iter().any(is_uncertain) {
+            true => Err(places),
+            false => Ok(places),
         }
-        runtime::sleep(OFFLINE_REPORT_DELAY).await;
     };
+    let (Ok(places) | Err(places)) =
+        runtime::retry_until(deadline, OFFLINE_REPORT_DELAY, search).await;
     for of_shard in with_present_shards(devices.known, places).chunk_by(|(a, _), (b, _)| a == b) {
         let left = log::DevicesLeft {
             carrier: Some(carrier),
