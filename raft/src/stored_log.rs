@@ -1,7 +1,7 @@
 //! The interface to the logs of all groups on disk: changes and reads.
 //!
 //! It has two implementations: [`crate::log_files`], and [`crate::database::log_tables`] for nodes
-//! that may still go back to release 56a3658.
+//! that lack the disk space to move their logs out of RocksDB.
 
 use std::io;
 use std::ops::Range;

@@ -19,7 +19,7 @@ use crate::database::Database;
 use crate::database::cluster_id::{self, ClusterId};
 
 /// The version that this release writes at first.
-const WRITTEN: u32 = 5;
+const WRITTEN: u32 = 6;
 /// The newest version that this release reads. It writes it once all members read it.
 pub const READ: u32 = 7;
 /// The key of the newest version of which a store may hold data.
@@ -49,7 +49,7 @@ impl fmt::Debug for Versions {
 }
 
 impl Versions {
-    fn of_release(written: u32, read: u32) -> Self {
+    pub(crate) fn of_release(written: u32, read: u32) -> Self {
         Versions {
             written: Arc::new(AtomicU32::new(written)),
             read,
@@ -109,16 +109,27 @@ impl Versions {
         store.map_or(Ok(None), |store| cluster_id::read(&store))
     }
 
+    /// The reason to refuse a node that reads versions only up to `read`, if its release is too old
+    /// for any cluster with this one.
+    pub(crate) fn outdated_release(&self, read: u32) -> Option<String> {
+        let (release, steps) = match read {
+            _ if read >= self.written() => return None,
+            ..5 => ("0.1", "0.2 and then to 0.3"),
+            5 => ("0.2", "0.3"),
+            _ => return None,
+        };
+        Some(format!(
+            "incompatible releases: a node of release {release} cannot be in one cluster with \
+             release 0.4; upgrade the cluster to release {steps} first, or stop all nodes and \
+             upgrade them together"
+        ))
+    }
+
     /// The reason to refuse a node that writes and reads these versions, if any. Otherwise the
     /// store records that it may hold data of the version that the node writes.
     pub(crate) fn objection(&self, written: u32, read: u32) -> Option<String> {
-        if read < 5 && self.written() >= 5 {
-            return Some(
-                "incompatible releases: a node of release 4864ffe cannot be in one cluster with \
-                 this release; upgrade it to 56a3658 first, or stop all nodes and upgrade them \
-                 together"
-                    .to_owned(),
-            );
+        if let Some(reason) = self.outdated_release(read) {
+            return Some(reason);
         }
         if written > self.read || self.written() > read {
             return Some(format!(
@@ -174,7 +185,8 @@ mod tests {
     fn open(path: &Path, versions: &Versions) -> Result<Storage, OpenError> {
         let started = Instant::now();
         loop {
-            let opened = Storage::open_as(path, StorageOptions::default(), versions.clone());
+            let opened =
+                Storage::open_as(path, StorageOptions::with_log_tables(), versions.clone());
             match opened {
                 Err(OpenError::InUse { .. }) if started.elapsed() < Duration::from_secs(10) => {
                     std::thread::sleep(Duration::from_millis(10));
@@ -205,6 +217,12 @@ mod tests {
 
     /// Lets `one` dial `other`. Returns, for each side, whether it accepts the other.
     async fn meet(one: Versions, other: Versions) -> (bool, bool) {
+        let (dialling, answering) = refusals(one, other).await;
+        (dialling.is_none(), answering.is_none())
+    }
+
+    /// Lets `one` dial `other`. Returns, for each side, the reason for a refusal that it logs.
+    async fn refusals(one: Versions, other: Versions) -> (Option<String>, Option<String>) {
         let (local, remote) = tokio::io::duplex(4096);
         let (mut local_reader, mut local_writer) = {
             let (reader, writer) = tokio::io::split(local);
@@ -218,11 +236,11 @@ mod tests {
             let objection = hello::objection(&other, &hello);
             let answer = hello::answer(&other, objection.as_deref(), &mut remote_writer);
             answer.await.expect("written");
-            objection.is_none()
+            objection
         };
         let dialled = hello::dial(&one, 2, false, &mut local_reader, &mut local_writer);
         let (dialled, answered) = tokio::join!(dialled, answered);
-        (dialled.is_ok(), answered)
+        (dialled.err().map(|error| error.to_string()), answered)
     }
 
     #[tokio::test]
@@ -240,14 +258,30 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_node_of_56a3658_is_accepted_and_one_of_4864ffe_is_refused_by_name() {
-        assert_eq!(meet(release(3, 5), Versions::default()).await, (true, true));
+    async fn a_node_of_release_0_2_or_0_1_is_refused_with_the_next_step_whichever_node_dials() {
+        for (read, name) in [(5, "a node of release 0.2"), (3, "a node of release 0.1")] {
+            let (dialling, _) = refusals(Versions::default(), release(3, read)).await;
+            let (_, answering) = refusals(release(3, read), Versions::default()).await;
+            for reason in [dialling, answering] {
+                let reason = reason.expect("refused");
+                assert!(reason.contains(name), "{reason}");
+                assert!(reason.contains("0.3 first, or stop all nodes"), "{reason}");
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn a_node_of_release_0_3_writes_version_6_once_it_has_met_this_release() {
+        let (dialling, answering) = (release(5, 6), release(5, 6));
         assert_eq!(
-            meet(release(3, 3), Versions::default()).await,
-            (false, false)
+            meet(dialling.clone(), Versions::default()).await,
+            (true, true)
         );
-        let objection = Versions::default().objection(3, 3).expect("refused");
-        assert!(objection.contains("release 4864ffe"), "{objection}");
+        assert_eq!(
+            meet(Versions::default(), answering.clone()).await,
+            (true, true)
+        );
+        assert_eq!((dialling.written(), answering.written()), (6, 6));
     }
 
     #[tokio::test]

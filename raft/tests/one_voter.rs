@@ -52,15 +52,27 @@ impl StateMachine for Chain {
     }
 }
 
-/// A place of the log: the version that the store writes, and the extension of the files.
-type LogPlace = (u32, &'static str);
-const IN_FILES: LogPlace = (meridian_raft::NEWEST_VERSION, "raft");
-const IN_ROCKSDB: LogPlace = (5, "log");
+/// A place of the log.
+#[derive(Clone, Copy)]
+struct LogPlace {
+    moves_logs: bool,
+    extension: &'static str,
+}
+const IN_FILES: LogPlace = LogPlace {
+    moves_logs: true,
+    extension: "raft",
+};
+const IN_ROCKSDB: LogPlace = LogPlace {
+    moves_logs: false,
+    extension: "log",
+};
 
-fn new_store(path: &Path, (version, _): LogPlace) -> Storage {
-    let storage = Storage::open(path, store_options()).expect("opens");
-    storage.versions().raise(version).expect("recorded");
-    storage
+fn new_store(path: &Path, place: LogPlace) -> Storage {
+    let options = StorageOptions {
+        moves_logs: place.moves_logs,
+        ..store_options()
+    };
+    Storage::open(path, options).expect("opens")
 }
 
 async fn open(storage: &Storage, flush_after_entries: u64) -> Group<Chain> {
@@ -241,7 +253,7 @@ async fn lose_flushed_entries(place: LogPlace) {
     let logs = |folder: &Path| {
         let files = fs::read_dir(folder).expect("listed").flatten();
         let logs = files.map(|file| file.path());
-        let logs = logs.filter(|path| path.extension().is_some_and(|end| end == place.1));
+        let logs = logs.filter(|path| path.extension().is_some_and(|end| end == place.extension));
         logs.max_by_key(|path| fs::metadata(path).expect("there").len())
             .expect("a log")
     };
@@ -357,7 +369,7 @@ async fn damage_a_command(place: LogPlace) {
     let files = std::fs::read_dir(damaged.path()).expect("listed");
     let paths = files.map(|file| file.expect("readable").path());
     let log = paths
-        .filter(|path| path.extension().is_some_and(|end| end == place.1))
+        .filter(|path| path.extension().is_some_and(|end| end == place.extension))
         .max()
         .expect("a log");
     let mut bytes = std::fs::read(&log).expect("readable");

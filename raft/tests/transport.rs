@@ -137,8 +137,8 @@ async fn a_peer_that_falls_silent_is_found_dead_and_holds_no_request() {
     let (mut socket, _) = listener.accept().await.expect("dialled");
     let mut hello = vec![0; 1024];
     assert!(socket.read(&mut hello).await.expect("a Hello") > 4);
-    // Welcome { protocol: 5, cluster: "a", node: 2, reads: 5 }
-    let welcome = [0, 0, 0, 9, 0x08, 5, 0x12, 1, b'a', 0x18, 2, 0x28, 5];
+    // Welcome { protocol: 6, cluster: "a", node: 2, reads: 6 }
+    let welcome = [0, 0, 0, 9, 0x08, 6, 0x12, 1, b'a', 0x18, 2, 0x28, 6];
     socket.write_all(&welcome).await.expect("sent");
     let started = Instant::now();
     while !one.peers()[0].connected {

@@ -35,7 +35,7 @@ use super::requests::{
     ChangeCall, ClientsCall, FingerprintsCall, MembershipCall, ReportCall, STARTING, StandingCall,
     StatusCall, final_refusal, refusal, refuse,
 };
-use super::role_change::{RoleRefusal, allow_light_nodes};
+use super::role_change::check_light_nodes;
 use super::status::own_report;
 use super::verify::{answer_fingerprint, stop_if_diverged, take_fingerprints};
 
@@ -314,15 +314,10 @@ async fn join_cluster(node: &Member, join: v1::Join) -> Result<v1::Welcome, v1::
     };
     let is_new = !node.meta.lock().nodes().contains_key(&NodeId(member.id));
     let token = node.join_token.as_ref();
-    // A node without the token must not make the cluster begin the new log format.
+    // A node without the token must learn nothing about the shards.
     if is_new && Copies::of(&member).is_light() && knows_token(token, &join.token) {
-        match allow_light_nodes(node).await {
-            Ok(()) => {}
-            Err(wait @ RoleRefusal::OlderMembers(_)) => return Err(refusal(wait)),
-            Err(refusal) => {
-                return Err(final_refusal(format!("node.copies must be all: {refusal}")));
-            }
-        }
+        check_light_nodes(node)
+            .map_err(|reason| final_refusal(format!("node.copies must be all: {reason}")))?;
     }
     Ok(v1::Welcome {
         nodes: admit(&node.groups, token, member, &join.token).await?,

@@ -112,7 +112,7 @@ pub use replaced::{Replaced, move_data_aside};
 pub use replacement::Replacement;
 pub use reports::run as run_vitals;
 pub use requests::{ClientsCall, ReportCall, StatusCall};
-pub use role_change::{RoleRefusal, change_copies, prepare_role};
+pub use role_change::{RoleRefusal, change_copies, check_role};
 pub use seeds::run as run_seeds;
 pub use settings::adopt_settings;
 pub use sink_topics::adopt_sink_topics;

@@ -13,7 +13,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use meridian_base::clock::LeaderClock;
 use meridian_base::runtime;
-use meridian_core::agreed::{LogFormat, LogVersion};
 use meridian_core::call::CallError;
 use meridian_core::peers::Peers;
 use meridian_core::replicas::Replicas;
@@ -186,19 +185,17 @@ impl MetaLog {
         runtime::wait_until(self.changed(), timeout, || is_met(&self.lock())).await
     }
 
-    /// Moves the facts out of their old records, once the log has format 6.
-    pub(crate) async fn move_facts(&self, log_format: &LogFormat) {
-        let is_due = self.group.is_leader() && !self.lock().facts_are_moved();
-        if !is_due || !log_format.has_begun(LogVersion::V6).await {
+    /// Moves the facts out of their old records. The first change of a fact does that, too.
+    pub(crate) async fn move_facts(&self) {
+        if !self.group.is_leader() || self.lock().facts_are_moved() {
             return;
         }
         let entry = log::MetaEntry {
             move_facts: true,
             ..Default::default()
         };
-        match self.change_here(entry).await {
-            Ok(_) => tracing::info!("The facts of the cluster have the new log format"),
-            Err(error) => tracing::debug!(%error, "Could not move the facts of the cluster yet"),
+        if let Err(error) = self.change_here(entry).await {
+            tracing::debug!(%error, "Could not move the facts of the cluster yet");
         }
     }
 
@@ -239,7 +236,6 @@ impl MetaLog {
     /// [`CommandRefusal`].
     pub async fn change(&self, entry: log::MetaEntry) -> Result<MetaReply, CommandRefusal> {
         let deadline = runtime::now() + CHANGE_TIMEOUT;
-        let entry = self.lock().in_log_format(entry);
         let bytes = entry.encoded_len();
         let copy = || long_copy(bytes, || entry.clone());
         let changed = loop {
@@ -263,8 +259,10 @@ impl MetaLog {
     ///
     /// # Errors
     /// [`CommandRefusal`].
-    pub async fn change_here(&self, entry: log::MetaEntry) -> Result<MetaReply, CommandRefusal> {
-        let mut entry = self.lock().in_log_format(entry);
+    pub async fn change_here(
+        &self,
+        mut entry: log::MetaEntry,
+    ) -> Result<MetaReply, CommandRefusal> {
         // Kept until the change is applied, so that the next one is compared with its result.
         let _turn = match entry.replaces {
             Some(_) => Some(self.turn_to_replace().await?),
@@ -273,12 +271,19 @@ impl MetaLog {
         if !still_replaces(&self.lock(), &mut entry) {
             return Ok(MetaReply::Overtaken);
         }
+        let moves_facts =
+            (entry.move_facts || entry.fact.is_some()) && !self.lock().facts_are_moved();
         entry.proposed_at_ms = self.clock.lock().stamp();
         let bytes = entry.encoded_len();
         let command = long_copy(bytes, move || Bytes::from(entry.encode_to_vec()));
         let proposed = self.group.propose(command);
         match runtime::timeout(CHANGE_TIMEOUT, proposed).await {
-            Ok(Ok(reply)) => reply.ok_or(CommandRefusal::Unknown),
+            Ok(Ok(reply)) => {
+                if moves_facts {
+                    tracing::info!("The facts of the cluster have the new log format");
+                }
+                reply.ok_or(CommandRefusal::Unknown)
+            }
             Ok(Err(ProposeError::NotLeader { .. } | ProposeError::NoSpace)) => {
                 Err(CommandRefusal::Unavailable)
             }

@@ -71,7 +71,7 @@ pub async fn run_presence(node: Arc<Member>, mut stop: watch::Receiver<bool>) {
 /// identity for a cluster that has none.
 async fn agree(node: &Member, leads: bool, drawn: ClusterId) {
     let (meta, tracking) = (&node.meta, &node.tracking);
-    meta.move_facts(&tracking.log_format).await;
+    meta.move_facts().await;
     adopt_settings(meta, tracking);
     adopt_sink_topics(meta, &tracking.sink_topics);
     let Some(member) = &node.member else { return };

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_base::runtime::{self, Tasks};
-use meridian_core::agreed::LogVersion;
 use meridian_core::peers::received_within;
 use meridian_core::references::References;
 use meridian_core::replicas::{IdleShard, Replicas};
@@ -309,12 +308,10 @@ impl RegionShards {
         stays || wanted.is_none_or(|wanted| wanted == self.groups.id || !is_there(wanted))
     }
 
-    /// Whether the log of `shard` has the settings of the cluster, as far as it may have them.
+    /// Whether the log of `shard` has the settings of the cluster.
     pub(super) fn has_settings(&self, shard: &Shard) -> bool {
         let logged = *shard.outline().settings();
-        let format = &self.replicas.tracking.log_format;
-        let is_mixed = !format.members_below(LogVersion::V6).is_empty();
-        self.placer.agreed.settings().are_logged(&logged, is_mixed)
+        logged == self.placer.agreed.settings().in_log()
     }
 
     /// Whether the region's own shard takes nothing more of it, as far as this node's copies show.

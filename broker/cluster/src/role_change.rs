@@ -4,7 +4,6 @@
 
 use std::time::Duration;
 
-use meridian_core::agreed::LogVersion;
 use meridian_core::shards::{CommandRefusal, Shard};
 use meridian_proto::NodeId;
 use meridian_settings::Mistake;
@@ -31,8 +30,6 @@ pub enum RoleRefusal {
         "the shard {0} has sessions from a former sharding.client_region, so each node must store all shards: end these sessions first"
     )]
     ShardHasSessions(String),
-    #[error("{}: upgrade the nodes of release 56a3658, and start those that are down", unconfirmed(.0))]
-    OlderMembers(Vec<NodeId>),
     #[error(
         "only {left} accepted nodes would store the shards of the regions, and cluster.replication is {replication}: add or accept another node first"
     )]
@@ -41,16 +38,8 @@ pub enum RoleRefusal {
     Change(#[from] CommandRefusal),
 }
 
-fn unconfirmed(members: &[NodeId]) -> String {
-    let members: Vec<String> = members.iter().map(|id| format!("node {id}")).collect();
-    match members.is_empty() {
-        true => "not all members have confirmed the log format for light nodes".to_owned(),
-        false => format!("light nodes may be unknown to {}", members.join(", ")),
-    }
-}
-
-/// Makes sure that the cluster can have light nodes. It begins the newest log format for that.
-pub(super) async fn allow_light_nodes(node: &Member) -> Result<(), RoleRefusal> {
+/// Checks that the cluster can have light nodes.
+pub(super) fn check_light_nodes(node: &Member) -> Result<(), RoleRefusal> {
     if node.regions.sharding.client_region.is_some() {
         return Err(RoleRefusal::RegionsHaveSessions);
     }
@@ -61,36 +50,20 @@ pub(super) async fn allow_light_nodes(node: &Member) -> Result<(), RoleRefusal> 
     if let Some(shard) = node.groups.shards.iter().find(has_sessions) {
         return Err(RoleRefusal::ShardHasSessions(shard.name.clone()));
     }
-    let format = &node.tracking.log_format;
-    match format.may_write(LogVersion::V6).await {
-        true => Ok(()),
-        false => Err(RoleRefusal::OlderMembers(
-            format.members_below(LogVersion::V6),
-        )),
-    }
+    Ok(())
 }
 
-/// Checks the role of a starting node, before other nodes can ask it for anything. A light node
-/// that founds the cluster begins the newest log format, because it will record its role.
+/// Checks the role of a starting node, before other nodes can ask it for anything.
 ///
 /// # Errors
 /// The configuration does not fit the roles of the nodes.
-pub async fn prepare_role(node: &Member) -> Result<(), Mistake> {
-    let (light, is_first) = {
-        let meta = node.meta.lock();
-        let is_first = meta.nodes().is_empty();
-        (light_nodes(&meta).pop_first(), is_first)
-    };
+pub fn check_role(node: &Member) -> Result<(), Mistake> {
+    let light = light_nodes(&node.meta.lock()).pop_first();
     if let Some(light) = light.filter(|_| node.regions.sharding.client_region.is_some()) {
         let detail = format!(
             "needs all shards on each node, and node {light} does not store them: remove the key until `meridian cluster copies NODE all` has run for each light node"
         );
         return Err(Mistake::new("sharding.client_region", detail));
-    }
-    let founds_light = is_first && node.regions.configured_copies.is_light();
-    if founds_light && !node.tracking.log_format.may_write(LogVersion::V6).await {
-        let detail = "needs the newest log format, which could not be recorded: see the log";
-        return Err(Mistake::new("node.copies", detail.to_owned()));
     }
     Ok(())
 }
@@ -101,12 +74,10 @@ pub async fn prepare_role(node: &Member) -> Result<(), Mistake> {
 /// [`RoleRefusal`].
 pub async fn change_copies(node: &Member, id: NodeId, copies: Copies) -> Result<(), RoleRefusal> {
     let plan = |meta: &MetaState| planned(meta, &node.placer.voting(meta), id, copies);
-    // A change that is refused must not begin the new log format.
-    plan(&node.meta.lock())?;
     let before = node.meta.lock().nodes().get(&id).cloned();
     let before = before.ok_or(RoleRefusal::UnknownNode(id))?;
     if copies.is_light() {
-        allow_light_nodes(node).await?;
+        check_light_nodes(node)?;
     }
     match node.meta.update(plan).await?? {
         MetaReply::Done if copies == Copies::Sessions => keep_enough_voters(node, &before).await,

@@ -18,7 +18,7 @@ use crate::accounts::AccountsRevision;
 use crate::facts::ClusterFacts;
 use crate::fence_versions::FenceVersions;
 use crate::fences::{FenceCatalog, FenceStore};
-use crate::old_facts::{self, OldFacts, fact_in};
+use crate::old_facts::{OldFacts, fact_in};
 use crate::prepared_fences::PreparedFences;
 use crate::store::{Reads, Writes};
 use crate::vehicles::Vehicles;
@@ -348,15 +348,6 @@ impl MetaState {
     #[must_use]
     pub fn facts_are_moved(&self) -> bool {
         self.facts_are_moved
-    }
-
-    /// Returns `entry` in a form that all members can apply.
-    #[must_use]
-    pub fn in_log_format(&self, entry: log::MetaEntry) -> log::MetaEntry {
-        match self.facts_are_moved {
-            true => entry,
-            false => old_facts::translate(entry),
-        }
     }
 
     /// The groups that an operator has placed.

@@ -1,14 +1,15 @@
 //! The form of facts up to log format 5, that of release 56a3658. No other module knows it.
 //!
 //! There, a fact is the placement of a group whose name is a zero byte and the key, and the numbers
-//! of its voters hold the value. Until the entry `move_facts`, this release writes such entries,
-//! and stores them byte for byte as 56a3658 does, because the replicas are compared.
+//! of its voters hold the value. Old logs have such entries, and a node of release 0.3 writes them
+//! until the facts are moved. They are stored byte for byte as in those releases, because the
+//! replicas are compared.
 
 use std::collections::BTreeMap;
 
 use prost::Message as _;
 
-use crate::facts::{self, from_numbers, to_numbers};
+use crate::facts::{self, from_numbers};
 use crate::store::{Reads, Writes};
 use crate::{keys, log};
 
@@ -49,31 +50,6 @@ pub fn fact_in(placement: &log::Placement) -> Option<log::Fact> {
         key: key.to_owned(),
         value: value.map(Into::into),
     })
-}
-
-fn placement_of(fact: &log::Fact) -> log::Placement {
-    let voters = match &fact.value {
-        None => Vec::new(),
-        Some(value) if is_numbers(&fact.key) => to_numbers(value),
-        Some(value) => {
-            let mut padded = value.to_vec();
-            padded.resize(value.len().next_multiple_of(8), 0);
-            [vec![value.len() as u64], to_numbers(&padded)].concat()
-        }
-    };
-    log::Placement {
-        group: format!("\0{}", fact.key),
-        voters,
-        leader: 0,
-    }
-}
-
-/// Returns `entry` as release 56a3658 reads it.
-pub(crate) fn translate(mut entry: log::MetaEntry) -> log::MetaEntry {
-    if let Some(fact) = entry.fact.take() {
-        entry.place = Some(placement_of(&fact));
-    }
-    entry
 }
 
 /// The placements that stand for facts, on one replica. Deleted facts stay, without voters.

@@ -16,7 +16,6 @@ use crate::old_facts::fact_in;
 /// Adds the records of `meta` that `entry` replaces.
 #[must_use]
 pub fn replacing(meta: &MetaState, entry: log::MetaEntry) -> log::MetaEntry {
-    let entry = meta.in_log_format(entry);
     let replaces = Some(Box::new(replaced(meta, &entry)));
     log::MetaEntry { replaces, ..entry }
 }

@@ -98,11 +98,20 @@ fn a_fact_is_a_record_of_its_own_until_it_is_deleted() {
 }
 
 #[test]
-fn entries_have_the_form_of_56a3658_until_the_facts_are_moved() {
-    let moved = apply(&mut MemoryStore::default(), [move_facts()]);
-    for (old, new) in samples() {
-        assert_eq!(MetaState::default().in_log_format(new.clone()), old);
-        assert_eq!(moved.in_log_format(new.clone()), new);
+fn a_fact_that_is_written_before_the_move_replaces_its_old_form_and_keeps_the_others() {
+    let (old, new): (Vec<_>, Vec<_>) = samples().into_iter().unzip();
+    let changes = [
+        facts::put_numbers(facts::ACCEPTED, &[4]),
+        facts::delete("acknowledged-7"),
+    ];
+    for change in changes {
+        let [upgraded, never_old] = [&old, &new].map(|entries| {
+            let mut store = MemoryStore::default();
+            apply(&mut store, entries.clone());
+            apply(&mut store, [change.clone(), move_facts()]);
+            store
+        });
+        assert_eq!(upgraded, never_old);
     }
 }
 
@@ -164,14 +173,33 @@ fn a_condition_on_a_fact_holds_before_across_and_after_the_move() {
     let accept =
         |meta: &MetaState, node| replacing(meta, facts::put_numbers(facts::ACCEPTED, &[node]));
     let lagging = accept(&MetaState::default(), 9);
-    for (node, is_moved) in [(1, false), (2, true)] {
-        let meta = apply(&mut store, is_moved.then(move_facts));
+    let mut meta = apply(&mut store, [place("\0accepted", &[7])]);
+    let of_release_0_3 = replacing(&meta, place("\0accepted", &[6]));
+    assert!(still_replaces(&meta, &mut of_release_0_3.clone()));
+    assert!(!still_replaces(&meta, &mut lagging.clone()));
+    // The first of these changes moves the facts.
+    for node in [1, 2] {
         let (mut first, second) = (accept(&meta, node), accept(&meta, 8));
-        assert_eq!(first.fact.is_some(), is_moved);
         assert!(still_replaces(&meta, &mut first));
-        let meta = apply(&mut store, [first]);
-        for mut overtaken in [second, lagging.clone()] {
+        meta = apply(&mut store, [first]);
+        for mut overtaken in [second, lagging.clone(), of_release_0_3.clone()] {
             assert!(!still_replaces(&meta, &mut overtaken));
         }
     }
+}
+
+/// Before the move, such a leader gives the entry the old form, and leaves its condition as it is.
+#[test]
+fn a_leader_of_release_0_3_overwrites_no_fact_for_a_condition_of_this_release() {
+    let empty = MetaState::default();
+    let [earlier, present] =
+        [1, 2].map(|node| apply(&mut MemoryStore::default(), [place("\0accepted", &[node])]));
+    let is_made = |read: &MetaState, leader: &MetaState| {
+        let mut entry = place("\0accepted", &[3]);
+        entry.replaces = replacing(read, facts::put_numbers(facts::ACCEPTED, &[3])).replaces;
+        still_replaces(leader, &mut entry)
+    };
+    assert!(is_made(&empty, &empty));
+    assert!(!is_made(&empty, &present));
+    assert!(!is_made(&earlier, &present));
 }

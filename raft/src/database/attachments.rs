@@ -227,7 +227,8 @@ mod tests {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn logs_share_an_attachment_until_its_last_entry_is_purged_or_truncated() {
         let folder = tempfile::tempdir().expect("a folder");
-        let storage = Storage::open(folder.path(), StorageOptions::default()).expect("opens");
+        let storage =
+            Storage::open(folder.path(), StorageOptions::with_log_tables()).expect("opens");
         let open = |group| LogStore::open(&storage, group).expect("opens");
         let entries = || [entry(0, "first"), entry(1, "second")];
         for group in ["hel", "oulu"] {

@@ -1,4 +1,4 @@
-//! Moves the Raft logs from RocksDB into log files, once the store writes version 6.
+//! Moves the Raft logs from RocksDB into log files, when the store is opened.
 //!
 //! `log tables ─► **log move** ─► log files`. The logs are copied and flushed. One synced batch
 //! then gives the store its new format, and deletes the rows. Without that batch, the next attempt
@@ -20,20 +20,16 @@ use crate::attachment::Attachment;
 use crate::log_files::{AppendOptions, LogAppender};
 use crate::stored_log::{LogReader, LogUpdate, Mark, StoredEntry};
 
-/// The first version whose stores no release without log files opens.
-pub(crate) const LOG_FILES_VERSION: u32 = 6;
 /// Length at which a frame of the copy is closed.
 const FRAME_BYTES: usize = 4 << 20;
 /// A key behind those of all entries and attachments.
 const END: [u8; 2] = [0xff, 0xff];
 
-/// Moves the logs, unless they have more than `bytes_max`, or the disk lacks the space. Nothing
-/// else may write to the logs meanwhile.
+/// Moves the logs, unless the disk lacks the space. Nothing else may write to the logs meanwhile.
 pub(crate) fn move_logs(
     store: &Database,
     space: &Space,
     options: &AppendOptions,
-    bytes_max: u64,
 ) -> io::Result<Option<LogAppender>> {
     if space.notice_loss() {
         return Ok(None);
@@ -42,10 +38,9 @@ pub(crate) fn move_logs(
     LogAppender::remove_unused(&store.path)?;
     let bytes = table_bytes(store) + property(store, "rocksdb.cur-size-all-mem-tables");
     let has_room = bytes + space.min_free() / 2 <= space.measure_free();
-    if bytes > bytes_max || !has_room {
+    if !has_room {
         tracing::info!(
             bytes,
-            has_room,
             "The Raft log stays in RocksDB: it moves to log files at the next start with enough disk space"
         );
         return Ok(None);

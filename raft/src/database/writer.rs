@@ -18,7 +18,6 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::codec::Types;
 use crate::database::flush_times::FlushTimes;
-use crate::database::log_move::move_logs;
 use crate::database::space::Space;
 use crate::database::{Database, Family, log_tables};
 use crate::log_files::{AppendOptions, CompactionRoom, LogAppender};
@@ -35,9 +34,6 @@ const BATCH_DELAY: Duration = Duration::from_micros(200);
 const BATCH_BYTES_MAX: usize = 16 << 20;
 /// Bytes that the compaction of the log files may copy between two rounds, at least.
 const COMPACTION_STEP_BYTES: usize = 1 << 20;
-/// The largest logs that move to log files while the node runs, such as those of a new cluster.
-/// All nodes switch at the same moment, and no acknowledgement leaves during the move.
-const RUNNING_MOVE_BYTES_MAX: u64 = 8 << 20;
 
 /// A change in one column, or in the log of a group.
 pub(crate) enum ColumnChange {
@@ -66,8 +62,6 @@ pub(crate) type WriteQueue = mpsc::Sender<WriteSubmission>;
 /// Where the logs are written.
 pub(crate) enum LogTarget {
     Files(Box<LogAppender>),
-    /// RocksDB, until the function says that the logs may move.
-    TablesUntil(Box<dyn Fn() -> bool + Send>),
     /// RocksDB, until the next start.
     Tables,
 }
@@ -125,11 +119,8 @@ impl Writer {
             if let Err(error) = self.space.wait_for_room(bytes as u64) {
                 return fail(round, &error.to_string());
             }
-            let written = self.move_logs_if_due().and_then(|()| {
-                self.flush_times.begin();
-                self.write(&round)
-            });
-            if let Err(error) = written {
+            self.flush_times.begin();
+            if let Err(error) = self.write(&round) {
                 self.report(&error);
                 return fail(round, &error.to_string());
             }
@@ -142,17 +133,6 @@ impl Writer {
     fn report(&self, error: &io::Error) {
         let reason = format!("the Raft log could not be written: {error}");
         self.store.failed(&reason);
-    }
-
-    fn move_logs_if_due(&mut self) -> io::Result<()> {
-        if matches!(&self.target, LogTarget::TablesUntil(may_move) if may_move()) {
-            let bytes_max = RUNNING_MOVE_BYTES_MAX;
-            let moved = move_logs(&self.store, &self.space, &self.options, bytes_max)?;
-            self.target = moved
-                .map(Box::new)
-                .map_or(LogTarget::Tables, LogTarget::Files);
-        }
-        Ok(())
     }
 
     /// Frees log files until a submission waits. Makes at least one step, which may copy twice the

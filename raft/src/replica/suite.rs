@@ -11,7 +11,6 @@ use openraft::{OptionalSend, Snapshot, StorageError};
 use tempfile::TempDir;
 
 use crate::codec::{self, Id, Types};
-use crate::database::log_move::LOG_FILES_VERSION;
 use crate::database::writer::WriteCallback;
 use crate::replica::fingerprint::Fingerprints;
 use crate::replica::log_store::LogStore;
@@ -123,16 +122,15 @@ impl RaftStateMachine<Types> for TransferredSnapshots {
     }
 }
 
-/// Builds stores that write this version.
-struct Builder(u32);
+/// Builds stores with these options.
+struct Builder(StorageOptions);
 
 impl StoreBuilder<Types, LogStore, TransferredSnapshots, TempDir> for Builder {
     async fn build(
         &self,
     ) -> Result<(TempDir, LogStore, TransferredSnapshots), StorageError<Types>> {
         let folder = tempfile::tempdir().expect("a folder");
-        let storage = Storage::open(folder.path(), StorageOptions::default()).expect("opens");
-        storage.versions().raise(self.0).expect("a known version");
+        let storage = Storage::open(folder.path(), self.0.clone()).expect("opens");
         let log = LogStore::open(&storage, GROUP).expect("opens");
         let machine = Machine::open(
             Box::new(EmptyStateMachine),
@@ -148,13 +146,13 @@ impl StoreBuilder<Types, LogStore, TransferredSnapshots, TempDir> for Builder {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn log_files_keep_to_what_openraft_demands() {
-    let builder = Builder(LOG_FILES_VERSION);
+    let builder = Builder(StorageOptions::default());
     Suite::test_all(builder).await.expect("all of it");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn log_tables_keep_to_what_openraft_demands() {
-    let builder = Builder(LOG_FILES_VERSION - 1);
+    let builder = Builder(StorageOptions::with_log_tables());
     Suite::test_all(builder).await.expect("all of it");
 }
 
@@ -172,10 +170,9 @@ async fn applied_entries_stay_readable_while_the_disk_stalls() {
         };
         codec::entry_from_disk(stored).expect("valid")
     };
-    for version in [LOG_FILES_VERSION - 1, LOG_FILES_VERSION] {
+    for options in [StorageOptions::with_log_tables(), StorageOptions::default()] {
         let folder = tempfile::tempdir().expect("a folder");
-        let disk = Storage::open(folder.path(), StorageOptions::default()).expect("opens");
-        disk.versions().raise(version).expect("a known version");
+        let disk = Storage::open(folder.path(), options).expect("opens");
         let (mut stalling, (queue, mut stalled)) = (disk.clone(), tokio::sync::mpsc::channel(8));
         stalling.queue = queue;
         let mut log = LogStore::open(&stalling, GROUP).expect("opens");

@@ -165,7 +165,8 @@ mod tests {
     #[test]
     fn a_list_of_files_without_its_end_is_refused_by_its_name_or_lacks_nothing() {
         let folder = tempfile::tempdir().expect("a folder");
-        let storage = Storage::open(folder.path(), StorageOptions::default()).expect("opens");
+        let storage =
+            Storage::open(folder.path(), StorageOptions::with_log_tables()).expect("opens");
         let key = |index| numbered(&prefix("group"), index);
         for index in 0..9 {
             let change = ColumnChange::Put(Family::Log, key(index), vec![7; 100]);
@@ -187,7 +188,7 @@ mod tests {
                 std::fs::write(folder.path().join(name), &bytes[..kept]).expect("written");
             }
             let before = content(folder.path());
-            match Storage::open(folder.path(), StorageOptions::default()) {
+            match Storage::open(folder.path(), StorageOptions::with_log_tables()) {
                 Ok(storage) => {
                     let log = storage.inner.column(Family::Log);
                     let held = |index| storage.inner.db.get_cf(&log, key(index));
@@ -214,7 +215,7 @@ mod tests {
     fn a_store_opens_whose_node_ended_while_it_replaced_a_state() {
         let open = |path: &Path| {
             crate::wait_until_free(path, Duration::from_secs(10)).expect("closed");
-            Storage::open(path, StorageOptions::default())
+            Storage::open(path, StorageOptions::with_log_tables())
         };
         for (indexes, is_whole) in [(vec![5, 6, 7], true), (vec![5, 7], false)] {
             let folder = tempfile::tempdir().expect("a folder");
@@ -237,7 +238,7 @@ mod tests {
     fn a_gap_between_two_files_of_the_log_is_refused_by_their_names() {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path();
-        let storage = Storage::open(path, StorageOptions::default()).expect("opens");
+        let storage = Storage::open(path, StorageOptions::with_log_tables()).expect("opens");
         let put = |column, key: u8| {
             let change = ColumnChange::Put(column, vec![key], vec![key; 100]);
             storage.write_blocking(vec![change]).expect("written");
@@ -261,7 +262,7 @@ mod tests {
         let length = records(&bytes).last().expect("a record") + 5;
         bytes[length] |= 0x40;
         std::fs::write(&older, &bytes).expect("written");
-        let refused = Storage::open(path, StorageOptions::default()).err();
+        let refused = Storage::open(path, StorageOptions::with_log_tables()).err();
         let refused = refused.expect("a gap is not gone over").to_string();
         assert!(refused.contains(&logs[0]), "{refused}");
         assert_eq!(std::fs::read(&older).expect("still there"), bytes);

@@ -13,7 +13,7 @@ use crate::database::collected::StateWriter;
 use crate::database::directory_lock::DirectoryLock;
 use crate::database::flush_times::FlushTimes;
 use crate::database::keys::deleted_key;
-use crate::database::log_move::{LOG_FILES_VERSION, free_moved_rows, move_logs};
+use crate::database::log_move::{free_moved_rows, move_logs};
 use crate::database::space::{Measure, Space, Volume};
 use crate::database::writer::{LogTarget, Writer, compaction_trigger};
 use crate::database::{Database, Family, OpenError, WATERMARK, columns, database_options};
@@ -38,6 +38,20 @@ pub struct StorageOptions {
     pub min_free: Option<u64>,
     /// Function that measures the volume.
     pub measure: Measure,
+    /// Move logs that are in RocksDB to log files at the start. Off only for tests of a store that
+    /// lacks the disk space for that.
+    pub moves_logs: bool,
+}
+
+#[cfg(test)]
+impl StorageOptions {
+    /// The options of a store whose logs stay in RocksDB.
+    pub(crate) fn with_log_tables() -> Self {
+        StorageOptions {
+            moves_logs: false,
+            ..Self::default()
+        }
+    }
 }
 
 impl Default for StorageOptions {
@@ -50,6 +64,7 @@ impl Default for StorageOptions {
             }),
             min_free: None,
             measure: Arc::new(Volume::of),
+            moves_logs: true,
         }
     }
 }
@@ -98,8 +113,9 @@ impl Storage {
         let boot = next_boot(&inner).map_err(|error| engine(&error))?;
         let versions = versions.stored_in(Arc::downgrade(&inner), held);
         let flush_times = FlushTimes::default();
+        let moves_logs = options.moves_logs;
         let options = append_options(&space, options.fsync, options.on_failure);
-        let target = log_target(&inner, &space, &options, &versions, recovered);
+        let target = log_target(&inner, &space, &options, moves_logs, recovered);
         let mut target = target.map_err(|error| engine(&error))?;
         vacancies::finish_interrupted(&inner, &mut target).map_err(|error| engine(&error))?;
         let writer = Writer {
@@ -167,21 +183,18 @@ fn append_options(
     }
 }
 
-/// Continues the log files. Without them, moves the logs there if the way back to a release without
-/// log files is closed.
+/// Continues the log files. Without them, moves the logs there if the disk has the space.
 fn log_target(
     store: &Database,
     space: &Space,
     options: &AppendOptions,
-    versions: &Versions,
+    moves_logs: bool,
     recovered: Option<Recovered>,
 ) -> io::Result<LogTarget> {
-    let versions = versions.clone();
-    let may_move = move || versions.written() >= LOG_FILES_VERSION;
     let appender = match recovered {
         Some(recovered) => Some(resume(store, options.clone(), recovered)?),
-        None if may_move() => move_logs(store, space, options, u64::MAX)?,
-        None => return Ok(LogTarget::TablesUntil(Box::new(may_move))),
+        None if moves_logs => move_logs(store, space, options)?,
+        None => None,
     };
     let Some(appender) = appender else {
         return Ok(LogTarget::Tables);

@@ -119,7 +119,12 @@ pub(crate) async fn dial<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
         return Err(HelloError::DialledItself(welcome.refused));
     }
     if !welcome.refused.is_empty() {
-        return Err(HelloError::RefusedByPeer(welcome.refused));
+        // An old release names only numbers of versions, and not the way to this release.
+        let outdated = own.versions.outdated_release(welcome.reads);
+        let outdated = outdated.filter(|_| welcome.cluster == own.cluster);
+        return Err(HelloError::RefusedByPeer(
+            outdated.unwrap_or(welcome.refused),
+        ));
     }
     if let Some(objection) = of_another_cluster(own, &welcome.cluster, &welcome.cluster_id)
         .or_else(|| own.versions.objection(welcome.protocol, welcome.reads))

@@ -25,7 +25,7 @@ const SILENCE_TIMEOUT: Duration = Duration::from_secs(3);
 /// not switch it off.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LogVersion {
-    /// Release 56a3658 cannot read it.
+    /// Each node writes it from its start.
     V6 = 6,
     /// Release 7bad9524 cannot read it.
     V7 = 7,
@@ -103,7 +103,7 @@ impl LogFormat {
     }
 
     /// The members that cannot read `version`, or have not connected since the start.
-    pub fn members_below(&self, version: LogVersion) -> Vec<NodeId> {
+    fn members_below(&self, version: LogVersion) -> Vec<NodeId> {
         // Once this node writes the new format, all members have been asked, or learn it when they
         // connect.
         let Some(storage) = self.storage.as_ref().filter(|_| !self.writes(version)) else {

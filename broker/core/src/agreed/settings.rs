@@ -42,22 +42,8 @@ impl SharedSettings {
         }
     }
 
-    /// Whether a shard with the settings `logged` judges by these. `is_mixed`: a member may run
-    /// release 56a3658, so the leader leaves out the rules for stops and for the history.
-    #[must_use]
-    pub fn are_logged(&self, logged: &log::Settings, is_mixed: bool) -> bool {
-        let wanted = self.in_log();
-        let without_stops = log::Settings {
-            stops: None,
-            history: None,
-            ..wanted
-        };
-        *logged == wanted || is_mixed && *logged == without_stops
-    }
-
-    /// The default rules of stops and of the history are left out, so that nodes of release
-    /// 56a3658, which have no others, agree with them. The keys of tenants are in no file, and have
-    /// a fact of their own.
+    /// The default rules of stops and of the history are left out, as in the fact that earlier
+    /// releases store and compare. The keys of tenants are in no file, and have their own fact.
     fn to_message(&self) -> log::SharedSettings {
         let input = |pattern: &InputPattern| log::Input {
             pattern: pattern.to_string(),
@@ -337,33 +323,6 @@ mod tests {
     use super::*;
 
     /// The node started with a wrong clock, which was corrected since.
-    #[test]
-    fn a_shard_has_its_settings_without_the_stops_while_an_earlier_release_is_a_member() {
-        let settings = SharedSettings {
-            shards: log::Settings {
-                stops: Some(default_stops()),
-                history: Some(DEFAULT_RULES),
-                ..Default::default()
-            },
-            inputs: Vec::new(),
-            replication: 3,
-        };
-        let all = settings.in_log();
-        let earlier = log::Settings {
-            stops: None,
-            history: None,
-            ..all
-        };
-        let other = log::Settings {
-            min_distance_m: 7.0,
-            ..earlier
-        };
-        let are_logged =
-            |is_mixed| [all, earlier, other].map(|of| settings.are_logged(&of, is_mixed));
-        assert_eq!(are_logged(true), [true, true, false]);
-        assert_eq!(are_logged(false), [true, false, false]);
-    }
-
     #[test]
     fn fixes_are_compared_with_the_wall_clock_though_the_log_is_an_hour_behind() {
         const HOUR_MS: i64 = 3_600_000;

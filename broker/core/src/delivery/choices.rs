@@ -100,7 +100,7 @@ impl MemberChooser<'_> {
                 .members
                 .iter()
                 .for_each(|member| self.note(moving, member, last));
-            let command = part.command(below, source.state.lock().takes_choice_runs());
+            let command = part.command(below);
             if propose(source, command, stop).await.is_none() {
                 return;
             }
@@ -251,23 +251,12 @@ impl NewChoices {
         self.places.entry(key).or_insert_with(add).0
     }
 
-    /// Without `takes_runs`, a replica may be of release 56a3658, which needs each choice whole.
-    fn command(&self, below: u64, takes_runs: bool) -> log::command::Body {
-        let mut choose = log::Choose {
+    fn command(&self, below: u64) -> log::command::Body {
+        log::command::Body::Choose(log::Choose {
             below,
-            ..Default::default()
-        };
-        let whole = |(offset, member): (&u64, &u32)| log::Choice {
-            offset: *offset,
-            ..self.run.members[*member as usize].clone()
-        };
-        if takes_runs {
-            choose.run = Some(self.run.clone());
-        } else {
-            let chosen = self.run.offsets.iter().zip(&self.run.chosen);
-            choose.choices = chosen.map(whole).collect();
-        }
-        log::command::Body::Choose(choose)
+            choices: Vec::new(),
+            run: Some(self.run.clone()),
+        })
     }
 }
 

@@ -17,7 +17,6 @@ use parking_lot::Mutex;
 use prost::Message as _;
 
 use super::{Tracking, review};
-use crate::agreed::LogVersion;
 use crate::shards::{CommandRefusal, Shard};
 
 /// A change of at least this size is attached.
@@ -122,7 +121,7 @@ async fn propose(
     missed: &Missed,
 ) -> Result<(), CommandRefusal> {
     let bytes = missed.bytes();
-    if bytes >= ATTACHED_BYTES_MIN && tracking.log_format.may_write(LogVersion::V6).await {
+    if bytes >= ATTACHED_BYTES_MIN {
         let attachment = tracking.fence_attachments.of(missed, bytes).await;
         return shard.propose_attached(attachment).await;
     }

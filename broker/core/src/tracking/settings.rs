@@ -36,17 +36,8 @@ pub async fn run(
     while !*stop.borrow() {
         changed.mark_unchanged();
         leads.mark_unchanged();
-        let mut settings = tracking.agreed.settings().in_log();
-        let counts_messages = shard.state.lock().counts_messages();
-        if !counts_messages
-            && shard.leading.leads()
-            && !tracking.log_format.may_write(LogVersion::V6).await
-        {
-            // A member of release 56a3658 judges by new positions only, and all replicas must get
-            // the same result.
-            (settings.stops, settings.history) = (None, None);
-        }
         if shard.leading.leads() {
+            let mut settings = tracking.agreed.settings().in_log();
             let present = *shard.state.lock().settings();
             settings.devices_by_tenant |= present.devices_by_tenant;
             if settings != present {

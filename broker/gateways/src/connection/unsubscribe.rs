@@ -1,7 +1,6 @@
 //! Ends subscriptions: on UNSUBSCRIBE, when the rules no longer allow them, or when the areas of a
 //! client have too many devices.
 
-use meridian_core::agreed::LogVersion;
 use meridian_core::areas::too_many_devices;
 use meridian_core::router::text;
 use meridian_core::shards::CommandRefusal;
@@ -161,12 +160,7 @@ async fn forget(
             .map(|filter| filter.as_str().to_owned())
             .collect(),
         unsent_from,
-        revises: scope
-            .broker
-            .tracking
-            .log_format
-            .has_begun(LogVersion::V6)
-            .await,
+        revises: true,
     });
     let connection = link.connection_in_log();
     let home = scope.broker.shards.get(home);

@@ -156,8 +156,7 @@ impl Node {
         let node = Arc::new(Node::new(options, identity.incarnation, backend, parts));
         let cluster = &node.cluster;
         node.refuse_missing_section()?;
-        let prepared = meridian_cluster::prepare_role(cluster).await;
-        prepared.map_err(StartError::Configuration)?;
+        meridian_cluster::check_role(cluster).map_err(StartError::Configuration)?;
         cluster.others.know_members();
         calls.serve(cluster);
         node.run_membership(&stopped);

@@ -193,12 +193,6 @@ impl ShardState {
         self.choices.of(offset.0)
     }
 
-    /// Whether all replicas read [`log::ChoiceRun`]: the rules for stops have the same version.
-    #[must_use]
-    pub fn takes_choice_runs(&self) -> bool {
-        self.settings.stops.is_some()
-    }
-
     /// Choices for events below this offset are deleted and no longer accepted.
     #[must_use]
     pub fn choices_below(&self) -> Offset {

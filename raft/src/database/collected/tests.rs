@@ -8,6 +8,7 @@ use crate::database::event_blocks::BLOCKS_VERSION;
 use crate::database::keys::{applied_key, numbered, prefix, user_prefix};
 use crate::replica::snapshot::read_rows;
 use crate::storage::{StateWrites, Storage, StorageOptions};
+use crate::versions::{READ, Versions};
 
 fn open(folder: &tempfile::TempDir) -> Storage {
     let options = StorageOptions {
@@ -15,7 +16,9 @@ fn open(folder: &tempfile::TempDir) -> Storage {
         min_free: Some(1 << 20),
         ..StorageOptions::default()
     };
-    Storage::open(folder.path(), options).expect("opens")
+    // The store begins with a row for each event, as one of release 0.2 has them.
+    let versions = Versions::of_release(BLOCKS_VERSION - 1, READ);
+    Storage::open_as(folder.path(), options, versions).expect("opens")
 }
 
 fn change(storage: &Storage, group: &str, change: impl FnOnce(&mut StateWrites)) {

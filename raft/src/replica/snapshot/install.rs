@@ -206,7 +206,7 @@ mod tests {
 
     /// A store with the state `rows` keys and events, each with `value`, applied up to `index`.
     fn store(path: &Path, rows: u64, value: &[u8], index: u64) -> Storage {
-        let storage = Storage::open(path, StorageOptions::default()).expect("opens");
+        let storage = Storage::open(path, StorageOptions::with_log_tables()).expect("opens");
         for group in [GROUP, "another"] {
             for row in 0..rows {
                 let mut writes = StateWrites::with_capacity(0);
@@ -474,7 +474,7 @@ mod tests {
         // The log of the store brings nothing back.
         drop(storage);
         crate::wait_until_free(&path, Duration::from_secs(10)).expect("closed");
-        let storage = Storage::open(&path, StorageOptions::default()).expect("whole");
+        let storage = Storage::open(&path, StorageOptions::with_log_tables()).expect("whole");
         assert!(!storage.has_group(GROUP).expect("readable"));
         assert!(storage.has_deleted(GROUP).expect("readable"));
         assert!(!storage.has_deleted("another").expect("readable"));

@@ -32,6 +32,10 @@ fn open(path: &Path) -> Result<Storage, OpenError> {
     Storage::open(path, StorageOptions::default())
 }
 
+fn open_with_tables(path: &Path) -> Storage {
+    Storage::open(path, StorageOptions::with_log_tables()).unwrap()
+}
+
 fn id(index: u64) -> v1::LogId {
     let (term, node) = (3, 1);
     v1::LogId { term, node, index }
@@ -114,18 +118,17 @@ fn has_log_files(storage: &Storage) -> bool {
 
 /// A store that has moved its logs, with the entries up to 10.
 async fn moved(path: &Path) -> Storage {
+    fill(&open_with_tables(path), 100).await;
     let storage = open(path).unwrap();
-    fill(&storage, 100).await;
-    storage.versions().raise(LOG_FILES_VERSION).unwrap();
     append(&storage, 10..11, 100).await;
     storage
 }
 
 #[tokio::test]
-async fn the_logs_stay_in_rocksdb_while_a_node_may_go_back() {
+async fn logs_that_stay_in_rocksdb_are_continued_there() {
     let folder = tempfile::tempdir().unwrap();
-    fill(&open(folder.path()).unwrap(), 100).await;
-    let storage = open(folder.path()).unwrap();
+    fill(&open_with_tables(folder.path()), 100).await;
+    let storage = open_with_tables(folder.path());
     append(&storage, 10..11, 100).await;
     assert_whole(&storage, 11, 100);
     assert!(!has_log_files(&storage));
@@ -134,7 +137,7 @@ async fn the_logs_stay_in_rocksdb_while_a_node_may_go_back() {
 }
 
 #[tokio::test]
-async fn small_logs_move_with_the_first_write_after_the_switch() {
+async fn logs_move_to_files_at_the_start() {
     let folder = tempfile::tempdir().unwrap();
     let storage = moved(folder.path()).await;
     assert!(has_log_files(&storage));
@@ -153,9 +156,8 @@ async fn small_logs_move_with_the_first_write_after_the_switch() {
 async fn large_logs_move_at_the_next_start_with_enough_space() {
     const BYTES: usize = 1 << 20;
     let folder = tempfile::tempdir().unwrap();
-    let storage = open(folder.path()).unwrap();
+    let storage = open_with_tables(folder.path());
     fill(&storage, BYTES).await;
-    storage.versions().raise(LOG_FILES_VERSION).unwrap();
     append(&storage, 10..11, BYTES).await;
     assert!(!has_log_files(&storage));
     drop(storage);
@@ -179,7 +181,7 @@ async fn large_logs_move_at_the_next_start_with_enough_space() {
 async fn an_interrupted_move_begins_again() {
     for kept_bytes in [Some(0), Some(20), Some(500), None] {
         let folder = tempfile::tempdir().unwrap();
-        let storage = open(folder.path()).unwrap();
+        let storage = open_with_tables(folder.path());
         fill(&storage, 100).await;
         let options = append_options(storage.space(), true, Arc::new(|_| {}));
         drop(copy_logs(&storage.inner, options).unwrap());
@@ -191,7 +193,6 @@ async fn an_interrupted_move_begins_again() {
         }
         // The copy is outdated, as after a start without space for the move.
         append(&storage, 10..11, 100).await;
-        storage.versions().raise(LOG_FILES_VERSION).unwrap();
         drop(storage);
         let storage = open(folder.path()).unwrap();
         assert!(has_log_files(&storage));
@@ -234,7 +235,6 @@ async fn log_files_are_not_replaced_if_rocksdb_has_lost_the_record_of_the_move()
     let path = folder.path();
     // Without states, closing writes no tables, and the record is the last one of its file.
     let storage = open(path).unwrap();
-    storage.versions().raise(LOG_FILES_VERSION).unwrap();
     append(&storage, 0..3, 100).await;
     drop(storage);
     let before = fs::read(path.join("000001.raft")).unwrap();
@@ -255,7 +255,6 @@ async fn log_files_are_not_replaced_if_rocksdb_has_lost_the_record_of_the_move()
 async fn a_manifest_that_lacks_a_state_behind_which_the_log_was_purged_is_refused() {
     let folder = tempfile::tempdir().unwrap();
     let storage = open(folder.path()).unwrap();
-    storage.versions().raise(LOG_FILES_VERSION).unwrap();
     fill(&storage, 100).await;
     drop(storage);
     let name = manifest(folder.path());
@@ -344,7 +343,6 @@ async fn the_writer_frees_the_files_of_purged_entries_and_more_when_the_disk_fil
         ..StorageOptions::default()
     };
     let storage = Storage::open(folder.path(), options).unwrap();
-    storage.versions().raise(LOG_FILES_VERSION).unwrap();
     fill(&storage, 100).await;
     let mut busy = LogStore::open(&storage, "busy").unwrap();
     for index in 0..100 {

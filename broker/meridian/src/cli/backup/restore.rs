@@ -302,8 +302,7 @@ fn first_commands(
         &[chosen.manifest.taken_s()?],
     ));
     entries.push(ancestry_entry(&chosen.ancestry));
-    let encode = |entry| {
-        let mut entry = meta.in_log_format(entry);
+    let encode = |mut entry: MetaEntry| {
         entry.proposed_at_ms = wall_ms();
         Bytes::from(entry.encode_to_vec())
     };
