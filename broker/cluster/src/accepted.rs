@@ -86,7 +86,7 @@ pub(super) fn accepted(meta: &MetaState) -> BTreeSet<NodeId> {
 
 /// The accepted nodes, those at an address of `seeds` or of a leaving accepted node that has lost
 /// its data, and the first others, until there are enough for `replication` copies. All nodes where
-/// none is noted: release 4864ffe made no difference between them.
+/// none is noted: release 0.1 made no difference between them.
 ///
 /// The place of an accepted node that has left goes to another node only if it is clear which one
 /// replaces it. Otherwise nodes of a test installation could get the votes one after the other, so

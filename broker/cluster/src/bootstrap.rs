@@ -82,7 +82,7 @@ pub fn role_on_disk(
         match (storage.group_init()?, storage.has_group(META_GROUP)?) {
             (Some(GroupInit::Bootstrap), _) => Some(GroupInit::Bootstrap),
             (Some(GroupInit::Join), true) => Some(GroupInit::Join),
-            // Data of 4864ffe, which did not record the role.
+            // Data of release 0.1, which did not record the role.
             (None, true) if options.bootstrap => Some(GroupInit::Bootstrap),
             (None, true) => Some(GroupInit::Join),
             // The node was admitted, and has no data of the cluster. The cluster may no longer know

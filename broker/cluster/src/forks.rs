@@ -18,7 +18,7 @@ pub struct ForkedGroup {
     pub name: String,
     /// The other node.
     pub other: NodeId,
-    /// The entries that only one of them has. A node of 56a3658 does not tell them.
+    /// The entries that only one of them has. A node of release 0.2 does not tell them.
     pub entries: Option<Fork>,
 }
 

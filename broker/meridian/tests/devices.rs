@@ -154,7 +154,7 @@ fn the_fixes_of_a_day_count_once_though_their_leader_is_lost_and_they_come_again
     let mut cluster = Cluster::start(3, "[sharding]\nregions = [\"hel\"]\n");
     let leader = cluster.leader("hel", 0);
     let (here, elsewhere) = ((leader + 1) % 3, (leader + 2) % 3);
-    // Release 4864ffe cannot read the parts of a large message.
+    // Release 0.1 cannot read the parts of a large message.
     cluster.until("the new log format", |cluster| {
         let mut nodes = cluster.nodes.iter();
         nodes.any(|node| node.log().contains("Switched to the new log format"))

@@ -119,38 +119,38 @@ fn opens_whole(stored: &str, conversions: &[&str]) {
 }
 
 #[test]
-fn data_of_4864ffe_that_were_closed_in_order_open_whole() {
+fn data_of_release_0_1_that_were_closed_in_order_open_whole() {
     opens_whole("4864ffe/clean-stop", CONVERSIONS);
 }
 
 #[test]
-fn data_of_4864ffe_after_a_kill_open_whole() {
+fn data_of_release_0_1_after_a_kill_open_whole() {
     opens_whole("4864ffe/killed", CONVERSIONS);
 }
 
 #[test]
-fn data_of_56a3658_that_were_closed_in_order_open_whole() {
+fn data_of_release_0_2_that_were_closed_in_order_open_whole() {
     opens_whole("56a3658/clean-stop", CONVERSIONS);
 }
 
 #[test]
-fn data_of_56a3658_after_a_kill_open_whole() {
+fn data_of_release_0_2_after_a_kill_open_whole() {
     opens_whole("56a3658/killed", CONVERSIONS);
 }
 
 #[test]
-fn data_of_7bad9524_that_were_closed_in_order_open_whole() {
+fn data_of_release_0_3_that_were_closed_in_order_open_whole() {
     opens_whole("7bad9524/clean-stop", &[]);
 }
 
 #[test]
-fn data_of_7bad9524_after_a_kill_open_whole() {
+fn data_of_release_0_3_after_a_kill_open_whole() {
     opens_whole("7bad9524/killed", &[]);
 }
 
 /// The regions of these data have vehicles of their own, and there are fences.
 #[test]
-fn the_first_start_on_data_of_4864ffe_tells_what_changes() {
+fn the_first_start_on_data_of_release_0_1_tells_what_changes() {
     let stored = Path::new("../../testdata/released");
     let told = |node: &Broker| {
         let log = node.log();
@@ -192,7 +192,8 @@ fn the_first_start_on_data_of_4864ffe_tells_what_changes() {
 /// These data do not tell which regions the configuration had before, so each of them may have been
 /// removed from the cluster.
 #[test]
-fn regions_that_are_new_at_the_first_start_on_data_of_4864ffe_are_reported_and_later_ones_added() {
+fn regions_that_are_new_at_the_first_start_on_data_of_release_0_1_are_reported_and_later_ones_added()
+ {
     let released = Path::new("../../testdata/released/4864ffe/clean-stop");
     let stored = tempfile::tempdir().unwrap();
     let data = "data.tar.xz";

@@ -1,4 +1,4 @@
-//! The form of facts up to log format 5, that of release 56a3658. No other module knows it.
+//! The form of facts up to log format 5, that of release 0.2. No other module knows it.
 //!
 //! There, a fact is the placement of a group whose name is a zero byte and the key, and the numbers
 //! of its voters hold the value. Old logs have such entries, and a node of release 0.3 writes them

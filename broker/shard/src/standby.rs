@@ -12,7 +12,7 @@ use crate::meta::MetaState;
 use crate::{facts, log};
 
 /// Marks a node of the second region, among its addresses for clients. Members of release
-/// 56a3658 read it there.
+/// 0.2 read it there.
 const MARK: &str = "standby";
 /// Names the witness of a node, in the same list.
 const WITNESS: &str = "witness";

@@ -1,11 +1,11 @@
-//! Facts of the cluster: their entries, their records, and the move from the form of 56a3658.
+//! Facts of the cluster: their entries, their records, and the move from the form of release 0.2.
 
 use meridian_shard::{
     FenceCatalog, MemoryStore, MetaState, facts, log, replacing, standby, still_replaces,
 };
 use prost::Message as _;
 
-/// Facts as 56a3658 writes them, with the entries of this release that mean the same.
+/// Facts as release 0.2 writes them, with the entries of this release that mean the same.
 fn samples() -> Vec<(log::MetaEntry, log::MetaEntry)> {
     let numbers = |key: &str, numbers: &[u64]| {
         let old = place(&format!("\0{key}"), numbers);
@@ -116,7 +116,7 @@ fn a_fact_that_is_written_before_the_move_replaces_its_old_form_and_keeps_the_ot
 }
 
 #[test]
-fn records_have_the_form_of_56a3658_until_the_facts_are_moved() {
+fn records_have_the_form_of_release_0_2_until_the_facts_are_moved() {
     let mut store = MemoryStore::default();
     let meta = apply(&mut store, [place("hel", &[1]), place("\0backup", &[5])]);
     assert_eq!(meta.placed_groups(), ["hel"]);
@@ -154,7 +154,7 @@ fn moved_facts_are_stored_like_those_that_never_had_the_old_form() {
 }
 
 #[test]
-fn rebalance_of_4864ffe_deletes_facts_only_before_the_move() {
+fn rebalance_of_release_0_1_deletes_facts_only_before_the_move() {
     let rebalance = log::MetaEntry {
         rebalance: true,
         ..Default::default()

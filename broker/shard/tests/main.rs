@@ -1,7 +1,7 @@
 //! The tests of the replicated state machine, in one program.
 
 mod crossing;
-mod entries_of_4864ffe;
+mod entries_of_release_0_1;
 mod facts;
 mod forget;
 mod history;

@@ -1,4 +1,4 @@
-//! The Raft logs as rows of RocksDB, as release 56a3658 reads them.
+//! The Raft logs as rows of RocksDB, as release 0.2 reads them.
 //!
 //! A store keeps its logs here until it writes version 6: see [`super::log_move`].
 

@@ -33,7 +33,7 @@ pub struct StoredStates {
 
 type KeyAndValue = (Box<[u8]>, Box<[u8]>);
 
-/// Whether release 4864ffe wrote the data directory `path`, and no later one has opened it.
+/// Whether release 0.1 wrote the data directory `path`, and no later one has opened it.
 #[must_use]
 pub fn is_of_4864ffe(path: &Path) -> bool {
     // Later releases lock this file, and leave it there.

@@ -58,7 +58,7 @@ impl TermStarts {
             })
         };
         let mut starts: Vec<Id> = rows.iter().map(start).collect();
-        // Release 4864ffe does not continue the list. Nothing is known of the entries before
+        // Release 0.1 does not continue the list. Nothing is known of the entries before
         // the last one then.
         if starts.last().map(leader_of) != applied.as_ref().map(leader_of) {
             starts = applied.into_iter().collect();
@@ -243,7 +243,7 @@ mod tests {
         let history = history();
         let stored = history.to_bytes();
         assert_eq!(TermStarts::from_bytes(&stored, history.applied()), history);
-        // Release 4864ffe has applied entries of another leader since.
+        // Release 0.1 has applied entries of another leader since.
         let later = Some(entry(9, 3, 60));
         let known = TermStarts::from_bytes(&stored, later);
         assert_eq!(known, TermStarts::from_bytes(&[], later));

@@ -27,7 +27,7 @@ const SILENCE_TIMEOUT: Duration = Duration::from_secs(3);
 pub enum LogVersion {
     /// Each node writes it from its start.
     V6 = 6,
-    /// Release 7bad9524 cannot read it.
+    /// Release 0.3 cannot read it.
     V7 = 7,
 }
 

@@ -198,7 +198,7 @@ impl<'a> Handover<'a> {
     }
 
     /// Notes that a region has left. Each earlier shard with a replica here confirms that, also
-    /// without sessions: release 56a3658 waits for all of them.
+    /// without sessions: release 0.2 waits for all of them.
     fn update_left(&mut self) {
         let left = last_left(self.source, self.shards);
         let (shards, source) = (self.shards, self.source);

@@ -1,6 +1,6 @@
 //! Retained messages that a persistent client was not sent before its connection ended.
 //!
-//! `scans ─► **unsent_retained** ─► queue`. While a node of release 7bad9524 is in the cluster, the
+//! `scans ─► **unsent_retained** ─► queue`. While a node of release 0.3 is in the cluster, the
 //! session cannot keep its scans (`retained/owed.rs`). The messages that they had still to find
 //! then go into the session's queue, and the next connection sends them, on any node.
 

@@ -92,7 +92,7 @@ fn a_device_that_drives_away_between_two_pages_hides_no_other_one() {
     let rest = page(&format!("&cursor={cursor}"));
     assert_eq!(devices(&rest), ["c", "d"]);
     assert_eq!(rest["meta"]["cursor"], Value::Null);
-    // A node of release 4864ffe counts the devices.
+    // A node of release 0.1 counts the devices.
     assert_eq!(devices(&page("&cursor=2")), ["d"]);
 }
 

@@ -379,7 +379,7 @@ fn the_server_answers_every_path_of_its_document_with_the_same_methods_and_param
     }
 }
 
-/// Lists that release 4864ffe answered with any parameters.
+/// Lists that release 0.1 answered with any parameters.
 const LENIENT: [&str; 5] = [
     "/api/v1/fences",
     "/api/v1/nodes",

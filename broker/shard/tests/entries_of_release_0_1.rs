@@ -1,4 +1,4 @@
-//! Entries that 4864ffe has left in a log. A replay must give the events that its sinks have got.
+//! Entries that release 0.1 has left in a log. A replay must give the events that its sinks have got.
 
 use meridian_geo_engine::Fence;
 use meridian_shard::log::command::Body;
@@ -7,7 +7,7 @@ use meridian_shard::{FenceCatalog, MemoryStore, ShardState};
 
 use crate::support::{START_MS, alerts_of};
 
-/// Properties that 4864ffe does not know. It accepts and ignores them.
+/// Properties that release 0.1 does not know. It accepts and ignores them.
 const NEW_PROPERTIES: [&str; 6] = [
     r#""announce":true"#,
     r#""confirm_s":600"#,
@@ -43,7 +43,7 @@ impl Shard {
         }
     }
 
-    /// Replaces all fences as 4864ffe does: without `extended` and `seed`.
+    /// Replaces all fences as release 0.1 does: without `extended` and `seed`.
     fn replace_fences(&mut self, after_s: i64, feature_json: Option<String>) {
         let revision = self.state.fences().revision + 1;
         let record = |feature_json| log::FenceRecord {
@@ -82,7 +82,7 @@ impl Shard {
 }
 
 #[test]
-fn a_fence_of_4864ffe_is_judged_as_that_release_does() {
+fn a_fence_of_release_0_1_is_judged_as_that_release_does() {
     let store = MemoryStore::default();
     let mut shard = Shard {
         state: ShardState::restore("hel", FenceCatalog::default(), &store),
@@ -123,7 +123,7 @@ fn a_fence_of_4864ffe_is_judged_as_that_release_does() {
 }
 
 #[test]
-fn a_fence_with_a_property_that_4864ffe_ignores_is_new_in_kind() {
+fn a_fence_with_a_property_that_release_0_1_ignores_is_new_in_kind() {
     assert!(!Fence::is_new_in_kind(&yard("")));
     for property in NEW_PROPERTIES {
         let fence = yard(&format!(",{property}"));
