@@ -1,4 +1,4 @@
-//! Entries that release 0.1 has left in a log. A replay must give the events that its sinks have got.
+//! Entries that release 0.1 has left in a log. A replay must give the events that its sinks got.
 
 use meridian_geo_engine::Fence;
 use meridian_shard::log::command::Body;

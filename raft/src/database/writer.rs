@@ -20,7 +20,7 @@ use crate::codec::Types;
 use crate::database::flush_times::FlushTimes;
 use crate::database::space::Space;
 use crate::database::{Database, Family, log_tables};
-use crate::log_files::{AppendOptions, CompactionRoom, LogAppender};
+use crate::log_files::{CompactionRoom, LogAppender};
 use crate::stored_log::LogUpdate;
 
 /// Maximum of queued submissions. Further callers wait.
@@ -71,7 +71,7 @@ pub(crate) struct Writer {
     pub(crate) store: Arc<Database>,
     pub(crate) space: Space,
     pub(crate) flush_times: FlushTimes,
-    pub(crate) options: AppendOptions,
+    pub(crate) fsync: bool,
     pub(crate) target: LogTarget,
 }
 
@@ -183,10 +183,10 @@ impl Writer {
         let mut batch = batch.unwrap_or_default();
         let sweeps = log_tables::add_to_batch(store, &mut batch, of_logs);
         let sweeps = sweeps.map_err(io::Error::other)?;
-        store.write_logged(batch, self.options.fsync)?;
+        store.write_logged(batch, self.fsync)?;
         if sweeps {
             let mut options = WriteOptions::default();
-            options.set_sync(self.options.fsync);
+            options.set_sync(self.fsync);
             (store.sweep(Family::Log, &options)).map_err(io::Error::other)?;
         }
         Ok(())

@@ -122,7 +122,7 @@ impl Storage {
             store: Arc::clone(&inner),
             space: space.clone(),
             flush_times: flush_times.clone(),
-            options: options.clone(),
+            fsync: options.fsync,
             target,
         };
         let (queue, thread) = writer.start().map_err(|error| engine(&error))?;
