@@ -66,6 +66,8 @@ impl FromStr for Role {
 pub struct VisibleRegions(Option<Arc<BTreeSet<String>>>);
 
 impl VisibleRegions {
+    pub(crate) const ALL: Self = VisibleRegions(None);
+
     /// Only these regions, or all of them if `*` is among them.
     pub fn only(names: impl IntoIterator<Item = String>) -> Self {
         let names: BTreeSet<String> = names.into_iter().collect();

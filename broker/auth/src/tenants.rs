@@ -175,11 +175,16 @@ impl Tenant {
     /// The rights that `grant` gives inside the tenant. Its regions are always a list.
     #[must_use]
     pub fn confine(&self, grant: &Grant) -> Grant {
-        let shared = self.regions.iter().filter(|name| grant.regions.has(name));
         Grant {
             role: grant.role,
-            regions: VisibleRegions::exactly(shared.cloned().collect()),
+            regions: self.own_regions(&grant.regions),
         }
+    }
+
+    /// Those of `regions` that it has, always as a list.
+    pub(crate) fn own_regions(&self, regions: &VisibleRegions) -> VisibleRegions {
+        let shared = self.regions.iter().filter(|name| regions.has(name));
+        VisibleRegions::exactly(shared.cloned().collect())
     }
 }
 

@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use meridian_base::clock::LeaderClock;
 use meridian_base::runtime;
 use meridian_core::call::CallError;
@@ -38,6 +39,8 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 /// How long a change may wait for the ones before it, and for each step of the comparison.
 const TURN_TIMEOUT: Duration = Duration::from_secs(2);
+/// Changes that follow from records, and that the leader can have under way at once.
+const TURNS: usize = 256;
 
 /// This node's replica of the meta group, and its way to the leader.
 pub struct MetaLog {
@@ -48,8 +51,10 @@ pub struct MetaLog {
     changed: watch::Sender<u64>,
     peers: Peers,
     clock: Mutex<LeaderClock>,
-    /// Held by the leader while it makes a change that follows from a record.
-    replacement_turn: tokio::sync::Mutex<()>,
+    /// Held by the leader while it makes a change that follows from a record: see [`turn_of`].
+    replacement_turns: [tokio::sync::Mutex<()>; TURNS],
+    /// Held from the check of a table's limits until the new record is stored.
+    addition_turn: tokio::sync::Mutex<()>,
     has_caught_up: AtomicBool,
 }
 
@@ -62,7 +67,8 @@ impl MetaLog {
             changed: replicas.meta_changed.clone(),
             peers: replicas.dispatch.peers.clone(),
             clock: Mutex::new(LeaderClock::new(Arc::clone(&replicas.shared.clocks), 0)),
-            replacement_turn: tokio::sync::Mutex::default(),
+            replacement_turns: std::array::from_fn(|_| tokio::sync::Mutex::default()),
+            addition_turn: tokio::sync::Mutex::default(),
             // A simulation has no accounts, for which a node would wait.
             has_caught_up: AtomicBool::new(replicas.backend.storage().is_none()),
         }
@@ -208,7 +214,7 @@ impl MetaLog {
     /// [`CommandRefusal`].
     pub async fn update<E>(
         &self,
-        plan: impl Fn(&MetaState) -> Result<log::MetaEntry, E>,
+        mut plan: impl FnMut(&MetaState) -> Result<log::MetaEntry, E>,
     ) -> Result<Result<MetaReply, E>, CommandRefusal> {
         let deadline = runtime::now() + CHANGE_TIMEOUT;
         loop {
@@ -228,6 +234,41 @@ impl MetaLog {
                 reply => return Ok(Ok(reply)),
             }
         }
+    }
+
+    /// Sets or deletes a fact like [`MetaLog::update`], unless `plan` returns `None`. Waits until
+    /// this node's copy has the change.
+    pub(crate) fn update_fact<'a>(
+        &'a self,
+        plan: &'a mut (dyn FnMut(&MetaState) -> Option<log::MetaEntry> + Send),
+    ) -> BoxFuture<'a, Result<(), CommandRefusal>> {
+        Box::pin(async move {
+            let (mut fact, mut earlier) = (log::Fact::default(), None);
+            let updated = self.update(|meta| {
+                let entry = plan(meta).ok_or(())?;
+                fact = entry.fact.clone().unwrap_or_default();
+                earlier = meta.facts().get(&fact.key).map(<[u8]>::to_vec);
+                Ok(entry)
+            });
+            if updated.await? == Err(()) {
+                return Ok(());
+            }
+            // A later change may have replaced the new value already, even by the earlier one.
+            let has_changed = |meta: &MetaState| {
+                let value = meta.facts().get(&fact.key);
+                value == fact.value.as_deref() || value != earlier.as_deref()
+            };
+            let has_it = self.wait_until(OWN_COPY_TIMEOUT, has_changed).await;
+            (has_it || self.catch_up().await)
+                .then_some(())
+                .ok_or(CommandRefusal::Unknown)
+        })
+    }
+
+    /// Waits until no other request to this node is taking room in a table.
+    pub(crate) async fn turn_to_add(&self) -> Result<MutexGuard<'_, ()>, CommandRefusal> {
+        let turn = runtime::timeout(CHANGE_TIMEOUT, self.addition_turn.lock()).await;
+        turn.map_err(|_| CommandRefusal::Unavailable)
     }
 
     /// Changes the state of the meta group, on whichever node leads it.
@@ -259,15 +300,29 @@ impl MetaLog {
     ///
     /// # Errors
     /// [`CommandRefusal`].
-    pub async fn change_here(
+    pub async fn change_here(&self, entry: log::MetaEntry) -> Result<MetaReply, CommandRefusal> {
+        self.change_in_term(entry, None).await
+    }
+
+    /// Whether this node leads the meta group in `term`, as far as it knows.
+    pub(crate) fn leads_in(&self, term: u64) -> bool {
+        self.group.is_leader() && self.group.status().term == term
+    }
+
+    /// Changes the meta group's state as its leader in `term`; with `None`, in any term.
+    pub(crate) async fn change_in_term(
         &self,
         mut entry: log::MetaEntry,
+        term: Option<u64>,
     ) -> Result<MetaReply, CommandRefusal> {
         // Kept until the change is applied, so that the next one is compared with its result.
         let _turn = match entry.replaces {
-            Some(_) => Some(self.turn_to_replace().await?),
+            Some(_) => Some(self.turn_to_replace(turn_of(&entry)).await?),
             None => None,
         };
+        if term.is_some_and(|term| !self.leads_in(term)) {
+            return Err(CommandRefusal::Unavailable);
+        }
         if !still_replaces(&self.lock(), &mut entry) {
             return Ok(MetaReply::Overtaken);
         }
@@ -292,9 +347,9 @@ impl MetaLog {
     }
 
     /// Waits until this node leads the meta group, has applied its whole log, and makes no other
-    /// change that follows from a record. No such change begins while the result is kept.
-    async fn turn_to_replace(&self) -> Result<MutexGuard<'_, ()>, CommandRefusal> {
-        let turn = runtime::timeout(TURN_TIMEOUT, self.replacement_turn.lock()).await;
+    /// change with the same turn. No such change begins while the result is kept.
+    async fn turn_to_replace(&self, turn: usize) -> Result<MutexGuard<'_, ()>, CommandRefusal> {
+        let turn = runtime::timeout(TURN_TIMEOUT, self.replacement_turns[turn].lock()).await;
         let turn = turn.map_err(|_| CommandRefusal::Unavailable)?;
         let group = &self.group;
         let confirmed = group.linearize(TURN_TIMEOUT).await;
@@ -315,6 +370,14 @@ impl MetaLog {
         let change = ChangeCall(entry);
         outcome(self.peers.call(leader, change, CHANGE_TIMEOUT).await)
     }
+}
+
+/// Changes of the same record have the same turn. Those of different facts seldom do, so they share
+/// flushes of the log. An entry with a fact changes no other record.
+fn turn_of(entry: &log::MetaEntry) -> usize {
+    let key = entry.fact.as_ref().map_or("", |fact| &fact.key);
+    key.bytes()
+        .fold(0, |sum, byte| (31 * sum + usize::from(byte)) % TURNS)
 }
 
 /// The change that adds a node, or replaces its entry.

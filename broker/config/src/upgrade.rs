@@ -11,7 +11,7 @@ use std::path::Path;
 
 use meridian_auth::peer::ListenerKind;
 use meridian_core::agreed::LogVersion;
-use meridian_raft::{StoredStates, is_of_4864ffe, stored_version};
+use meridian_raft::{StoredStates, is_of_release_0_1, stored_version};
 use meridian_settings::{Mistake, SettingsReader, unusual_character};
 use meridian_shard::log::command::Body;
 use meridian_shard::log::{self};
@@ -109,7 +109,7 @@ fn changes_since_7bad9524(config: &Config) -> Vec<Mistake> {
 }
 
 fn changes_since_4864ffe(config: &Config) -> Vec<Mistake> {
-    if !is_of_4864ffe(&config.node.data_dir) {
+    if !is_of_release_0_1(&config.node.data_dir) {
         return Vec::new();
     }
     // While another user's data cannot be read, the configuration alone decides.

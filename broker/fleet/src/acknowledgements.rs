@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use meridian_auth::VisibleRegions;
 use meridian_base::clock::wall_ms;
-use meridian_base::request_error::{RequestError, RequestErrorKind};
+use meridian_base::operation_error::{OperationError, OperationErrorKind};
 use meridian_core::shards::CommandRefusal;
 use meridian_node::node::Node;
 use meridian_proto::v1;
@@ -21,7 +21,7 @@ use meridian_shard::{MetaState, Offset, facts, log};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 
-use crate::displacement::largest_owner_first;
+use meridian_cluster::table::largest_owner_first;
 
 /// Number of acknowledgements.
 const ACKNOWLEDGEMENTS_MAX: usize = 4000;
@@ -74,11 +74,11 @@ pub enum AcknowledgementError {
     Unsaved(#[from] CommandRefusal),
 }
 
-impl RequestError for AcknowledgementError {
-    fn kind(&self) -> RequestErrorKind {
+impl OperationError for AcknowledgementError {
+    fn kind(&self) -> OperationErrorKind {
         match self {
-            Self::NotAcknowledged { .. } => RequestErrorKind::NotFound,
-            Self::History(_) | Self::Unsaved(_) => RequestErrorKind::Unavailable,
+            Self::NotAcknowledged { .. } => OperationErrorKind::NotFound,
+            Self::History(_) | Self::Unsaved(_) => OperationErrorKind::Unavailable,
         }
     }
 }

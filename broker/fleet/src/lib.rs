@@ -10,7 +10,6 @@
 pub mod acknowledgements;
 mod alert_log;
 pub mod commands;
-pub mod displacement;
 pub mod fences;
 pub mod jobs;
 pub mod links;

@@ -1,6 +1,6 @@
 //! Brings this node's copy of the meta group up to date, before a change that follows from it.
 
-use meridian_base::request_error::{RequestError, RequestErrorKind};
+use meridian_base::operation_error::{OperationError, OperationErrorKind};
 
 use crate::node::Node;
 
@@ -12,9 +12,9 @@ use crate::node::Node;
 )]
 pub struct NoMetaLeader;
 
-impl RequestError for NoMetaLeader {
-    fn kind(&self) -> RequestErrorKind {
-        RequestErrorKind::Unavailable
+impl OperationError for NoMetaLeader {
+    fn kind(&self) -> OperationErrorKind {
+        OperationErrorKind::Unavailable
     }
 }
 

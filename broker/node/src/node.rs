@@ -12,9 +12,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use meridian_access::Access;
-use meridian_auth::Authenticator;
+use meridian_auth::{Authenticator, Scope};
 use meridian_base::runtime::{self, Tasks};
 use meridian_cluster::copies::Copies;
+use meridian_cluster::duty::{self, Duty};
+use meridian_cluster::table::{Records, Table, TableRecord};
 use meridian_cluster::{ClusterOptions, IdentityFile, Member};
 use meridian_core::agreed::SharedSettings;
 use meridian_core::broker::Broker;
@@ -140,6 +142,24 @@ impl Node {
     #[must_use]
     pub fn vehicles(&self) -> &CurrentVehicles {
         &self.broker.dispatch.subscriptions.vehicles
+    }
+
+    /// The records of one kind that `scope` covers.
+    #[must_use]
+    pub fn table<'a, R: TableRecord>(&'a self, scope: &'a Scope) -> Table<'a, R> {
+        Table::new(&self.cluster.meta, self.broker.auth.cluster(), scope)
+    }
+
+    /// Reads records of several kinds at one moment. The state of the meta group is locked during
+    /// `read`.
+    pub fn records<T>(&self, scope: &Scope, read: impl FnOnce(Records<'_>) -> T) -> T {
+        read(Records::new(&self.cluster.meta.lock(), scope))
+    }
+
+    /// Runs a duty whenever this node leads the meta group, until the node stops.
+    pub fn start_duty(&self, duty: impl Duty) {
+        let Member { meta, problems, .. } = &*self.cluster;
+        self.spawn(duty::run(duty, Arc::clone(meta), problems.clone()));
     }
 
     /// Runs a task until the node stops.

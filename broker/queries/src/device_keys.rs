@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use meridian_auth::VisibleRegions;
-use meridian_base::request_error::{RequestError, RequestErrorKind};
+use meridian_base::operation_error::{OperationError, OperationErrorKind};
 use meridian_node::node::Node;
 use meridian_shard::DeviceKeys;
 
@@ -24,11 +24,11 @@ pub enum DeviceKeyError {
     },
 }
 
-impl RequestError for DeviceKeyError {
-    fn kind(&self) -> RequestErrorKind {
+impl OperationError for DeviceKeyError {
+    fn kind(&self) -> OperationErrorKind {
         match self {
-            Self::Unknown(_) => RequestErrorKind::NotFound,
-            Self::InSeveralRegions { .. } => RequestErrorKind::Invalid,
+            Self::Unknown(_) => OperationErrorKind::NotFound,
+            Self::InSeveralRegions { .. } => OperationErrorKind::Invalid,
         }
     }
 

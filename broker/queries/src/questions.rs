@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use meridian_auth::VisibleRegions;
-use meridian_base::request_error::{RequestError, RequestErrorKind};
+use meridian_base::operation_error::{OperationError, OperationErrorKind};
 use meridian_base::runtime;
 use meridian_core::shards::{Question, Respondent, Shard, Shards, Unanswered};
 use meridian_node::node::Node;
@@ -55,9 +55,9 @@ pub enum QueryFailure {
     Unanswered,
 }
 
-impl RequestError for QueryFailure {
-    fn kind(&self) -> RequestErrorKind {
-        RequestErrorKind::Unavailable
+impl OperationError for QueryFailure {
+    fn kind(&self) -> OperationErrorKind {
+        OperationErrorKind::Unavailable
     }
 }
 

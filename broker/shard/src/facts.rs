@@ -9,6 +9,7 @@ use std::ops::Bound;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+pub use crate::fact_value::FactValue;
 use crate::store::{Reads, Writes};
 use crate::{keys, log};
 
@@ -132,7 +133,7 @@ pub fn to_numbers(value: &[u8]) -> Vec<u64> {
 
 /// The facts on one replica.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct ClusterFacts(BTreeMap<String, Vec<u8>>);
+pub struct ClusterFacts(BTreeMap<String, FactValue>);
 
 impl ClusterFacts {
     /// Whether the fact [`DEVICES_BY_TENANT`] exists.
@@ -145,7 +146,7 @@ impl ClusterFacts {
         let mut values = BTreeMap::new();
         store.scan(keys::FACT, &mut |key, value| {
             if let Some(key) = keys::name(keys::FACT, key) {
-                values.insert(key.to_owned(), value.to_vec());
+                values.insert(key.to_owned(), FactValue::new(value));
             }
         });
         ClusterFacts(values)
@@ -154,7 +155,7 @@ impl ClusterFacts {
     /// Sets or deletes a fact in memory.
     pub(crate) fn change(&mut self, fact: &log::Fact) {
         match &fact.value {
-            Some(value) => self.0.insert(fact.key.clone(), value.to_vec()),
+            Some(value) => self.0.insert(fact.key.clone(), FactValue::new(value)),
             None => self.0.remove(&fact.key),
         };
     }
@@ -172,7 +173,13 @@ impl ClusterFacts {
     /// The value of a fact.
     #[must_use]
     pub fn get(&self, key: &str) -> Option<&[u8]> {
-        self.0.get(key).map(Vec::as_slice)
+        self.value(key).map(FactValue::bytes)
+    }
+
+    /// The same, for a reader that parses it often.
+    #[must_use]
+    pub fn value(&self, key: &str) -> Option<&FactValue> {
+        self.0.get(key)
     }
 
     /// The numbers of a fact; empty if it is missing.
@@ -197,10 +204,17 @@ impl ClusterFacts {
         &'a self,
         prefix: &'a str,
     ) -> impl Iterator<Item = (&'a str, &'a [u8])> {
-        let from = (Bound::Included(prefix), Bound::Unbounded);
-        let facts = self.0.range::<str, _>(from);
-        let facts = facts.take_while(move |(key, _)| key.starts_with(prefix));
-        facts.map(|(key, value)| (key.as_str(), value.as_slice()))
+        self.values_below(prefix.to_owned())
+            .map(|(key, value)| (key, value.bytes()))
+    }
+
+    /// The same, for a reader that parses them often.
+    pub fn values_below(&self, prefix: String) -> impl Iterator<Item = (&str, &FactValue)> {
+        let facts = self
+            .0
+            .range::<str, _>((Bound::Included(&*prefix), Bound::Unbounded));
+        let facts = facts.take_while(move |(key, _)| key.starts_with(&prefix));
+        facts.map(|(key, value)| (key.as_str(), value))
     }
 
     /// The JSON of all facts whose keys begin with `prefix`, as far as this release can read it.

@@ -24,6 +24,7 @@ mod engine_rules;
 mod epoch;
 mod event;
 mod exactly_once_ids;
+mod fact_value;
 pub mod facts;
 mod fence_journal;
 mod fence_versions;

@@ -10,7 +10,7 @@ use meridian_events::columns::Column;
 use tokio_postgres::{Error, Transaction};
 
 use super::failure::error_text;
-use super::rows::{ALERTS, CORRECTIONS, FIGURES, FIRST_ALERTS, Table};
+use super::rows::{ALERTS, CORRECTIONS, FIGURES, FIRST_ALERTS, SqlTable};
 use super::schema::LOCK;
 use crate::sink::Content;
 
@@ -198,7 +198,7 @@ impl Additions {
     }
 
     /// The table of alerts, with the columns that the sink can write.
-    pub(super) fn alerts(&self) -> Table {
+    pub(super) fn alerts(&self) -> SqlTable {
         if self.has(Addition::AlertColumns) {
             ALERTS
         } else {
@@ -207,7 +207,7 @@ impl Additions {
     }
 
     /// The table of alerts, and the added tables that the sink can write.
-    pub(super) fn tables(&self) -> Vec<Table> {
+    pub(super) fn tables(&self) -> Vec<SqlTable> {
         let mut tables = vec![self.alerts()];
         tables.extend(self.has_corrections().then_some(CORRECTIONS));
         tables.extend(self.has(Addition::Figures).then_some(FIGURES));

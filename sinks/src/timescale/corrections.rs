@@ -12,7 +12,7 @@ use meridian_proto::v1::{Alert, Correction};
 use tokio_postgres::types::Type;
 use tokio_postgres::{Error, Transaction};
 
-use super::rows::{CORRECTIONS, Parameter, SqlRow, SqlValue, Table, Way, alert_row};
+use super::rows::{CORRECTIONS, Parameter, SqlRow, SqlTable, SqlValue, Way, alert_row};
 use crate::sink::{Content, Event, Record};
 
 /// Key of the advisory lock for the rows of `alerts`: `MERALERT` in ASCII.
@@ -55,7 +55,7 @@ pub(super) async fn lock_alerts(work: &Transaction<'_>, batch: &[Record]) -> Res
 /// Inserts alerts into `table`, and applies corrections. Requires [`lock_alerts`].
 pub(super) async fn insert_corrected(
     work: &Transaction<'_>,
-    table: &Table,
+    table: &SqlTable,
     alerts: &[(&Alert, &SqlRow<'_>)],
     corrections: &[(&Correction, &SqlRow<'_>)],
     way: Way,

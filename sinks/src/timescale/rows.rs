@@ -38,38 +38,38 @@ pub(super) enum Way {
 }
 
 /// A table, and the columns that the sink writes. Further values of a row are omitted.
-pub(super) struct Table {
+pub(super) struct SqlTable {
     pub(super) name: &'static str,
     columns: fn() -> &'static [Column],
 }
 
-pub(super) const POSITIONS: Table = Table {
+pub(super) const POSITIONS: SqlTable = SqlTable {
     name: "positions",
     columns: || POSITION_ROWS.columns(),
 };
 
-pub(super) const ALERTS: Table = Table {
+pub(super) const ALERTS: SqlTable = SqlTable {
     name: "alerts",
     columns: || ALERT_ROWS.columns(),
 };
 
 /// `alerts` as the first migration creates it.
-pub(super) const FIRST_ALERTS: Table = Table {
+pub(super) const FIRST_ALERTS: SqlTable = SqlTable {
     name: "alerts",
     columns: || &ALERT_ROWS.columns()[..20],
 };
 
-pub(super) const CORRECTIONS: Table = Table {
+pub(super) const CORRECTIONS: SqlTable = SqlTable {
     name: "corrections",
     columns: || CORRECTION_ROWS.columns(),
 };
 
-pub(super) const FIGURES: Table = Table {
+pub(super) const FIGURES: SqlTable = SqlTable {
     name: "figures",
     columns: || FIGURES_ROWS.columns(),
 };
 
-pub(super) const MESSAGES: Table = Table {
+pub(super) const MESSAGES: SqlTable = SqlTable {
     name: "meridian_messages",
     columns: || MESSAGE_ROWS.columns(),
 };
@@ -92,7 +92,7 @@ pub(super) fn sql_type(column: &Column) -> Type {
     }
 }
 
-impl Table {
+impl SqlTable {
     pub(super) fn columns(&self) -> &'static [Column] {
         (self.columns)()
     }
@@ -154,10 +154,10 @@ impl Table {
 /// without an error. A `text` accepts some bytes, and refuses others as if they were wrong.
 pub(super) async fn changed_type(
     work: &Transaction<'_>,
-    tables: &[Table],
+    tables: &[SqlTable],
 ) -> Result<Option<String>, tokio_postgres::Error> {
     let (mut names, mut expected) = (Vec::new(), Vec::new());
-    for Table { name, columns } in tables {
+    for SqlTable { name, columns } in tables {
         let name = format!("'{name}'::regclass");
         let is_text = |column: &Column| matches!(column.kind, ColumnType::Text | ColumnType::Texts);
         for column in columns().iter().filter(|column| !is_text(column)) {
@@ -215,7 +215,10 @@ pub(super) fn alert_row(alert: &Alert) -> Result<SqlRow<'_>, String> {
     checked(&ALERTS, ALERT_ROWS.row(alert))
 }
 
-fn checked<'a>(table: &Table, values: Vec<Option<ColumnValue<'a>>>) -> Result<SqlRow<'a>, String> {
+fn checked<'a>(
+    table: &SqlTable,
+    values: Vec<Option<ColumnValue<'a>>>,
+) -> Result<SqlRow<'a>, String> {
     let cells = table.columns().iter().zip(values);
     let cell = |(column, value): (&Column, _)| match value {
         // The type text cannot hold this character. The column `payload` has the bytes.

@@ -13,6 +13,7 @@ use axum::http::request::Parts;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use meridian_auth::Scope;
 use meridian_auth::{
     ApiProof, ApiUser, Grant, NamedToken, Role, SignInError, Tenant, VisibleRegions,
 };
@@ -67,6 +68,8 @@ pub(crate) struct Caller {
     pub(crate) session: Option<SessionClaims>,
     /// The named token, if that is the proof.
     pub(crate) token: Option<Arc<NamedToken>>,
+    /// Covers no region until the tenant of the caller is known.
+    scope: Scope,
 }
 
 /// How a request proves its caller. The handlers get it from the guard.
@@ -199,6 +202,7 @@ impl Caller {
             tenant: None,
             session: None,
             token: None,
+            scope: no_scope(),
         }
     }
 
@@ -210,6 +214,7 @@ impl Caller {
             tenant: None,
             session: None,
             token: None,
+            scope: no_scope(),
         }
     }
 
@@ -221,6 +226,11 @@ impl Caller {
             (None, Some(user)) => accounts.tenant_of_user(user),
             (None, None) => None,
         };
+        self.scope = Scope::of_caller(
+            self.user.as_deref(),
+            self.tenant.clone(),
+            &self.grant.regions,
+        );
         let Some(tenant) = &self.tenant else {
             return Ok(self);
         };
@@ -259,9 +269,14 @@ impl Caller {
         })
     }
 
+    /// The data that the caller may read and change.
+    pub(crate) fn scope(&self) -> &Scope {
+        &self.scope
+    }
+
     /// The regions that the caller sees.
     pub(crate) fn regions(&self) -> &VisibleRegions {
-        &self.grant.regions
+        self.scope().regions()
     }
 }
 
@@ -272,6 +287,10 @@ impl<S: Send + Sync> FromRequestParts<S> for Caller {
         let caller = parts.extensions.get::<Caller>().cloned();
         caller.ok_or_else(HttpProblem::unauthorised)
     }
+}
+
+fn no_scope() -> Scope {
+    Scope::of_owner(None, &VisibleRegions::only([]))
 }
 
 fn everything() -> Grant {

@@ -25,8 +25,6 @@ const SILENCE_TIMEOUT: Duration = Duration::from_secs(3);
 /// not switch it off.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LogVersion {
-    /// Each node writes it from its start.
-    V6 = 6,
     /// Release 0.3 cannot read it.
     V7 = 7,
 }

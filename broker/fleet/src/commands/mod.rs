@@ -10,7 +10,7 @@ pub mod record;
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use meridian_base::request_error::{RequestError, RequestErrorKind};
+use meridian_base::operation_error::{OperationError, OperationErrorKind};
 use meridian_core::command_receipts::answer_topic;
 use meridian_core::router::{Owner, RoutedMessage, topic};
 use meridian_core::shards::CommandRefusal;
@@ -25,9 +25,9 @@ use record::CommandRecord;
 #[error("the cluster could not change its list of commands ({0}): try again")]
 pub struct CommandListError(#[from] CommandRefusal);
 
-impl RequestError for CommandListError {
-    fn kind(&self) -> RequestErrorKind {
-        RequestErrorKind::Unavailable
+impl OperationError for CommandListError {
+    fn kind(&self) -> OperationErrorKind {
+        OperationErrorKind::Unavailable
     }
 }
 

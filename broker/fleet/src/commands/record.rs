@@ -8,7 +8,7 @@ use meridian_shard::facts::{self, ClusterFacts};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::displacement::largest_owner_first;
+use meridian_cluster::table::largest_owner_first;
 
 /// Commands that are kept of one device, and of all devices. A new one displaces the oldest:
 /// of its device, or of the tenant that has most.

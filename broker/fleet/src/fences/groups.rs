@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_auth::{ClusterAccounts, Tenant};
-use meridian_base::request_error::{RequestError, RequestErrorKind};
+use meridian_base::operation_error::{OperationError, OperationErrorKind};
 use meridian_base::runtime;
 use meridian_core::shards::CommandRefusal;
 use meridian_geo_engine::{Fence, GROUP_MEMBERS, GroupMembers, JsonMembers};
@@ -46,11 +46,13 @@ pub enum GroupMembersError {
     Overtaken,
 }
 
-impl RequestError for GroupMembersError {
-    fn kind(&self) -> RequestErrorKind {
+impl OperationError for GroupMembersError {
+    fn kind(&self) -> OperationErrorKind {
         match self {
             Self::Limit(limit) => limit.kind(),
-            Self::NoLeader(_) | Self::Refused(_) | Self::Overtaken => RequestErrorKind::Unavailable,
+            Self::NoLeader(_) | Self::Refused(_) | Self::Overtaken => {
+                OperationErrorKind::Unavailable
+            }
         }
     }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use meridian_auth::{ClusterAccounts, Tenant};
-use meridian_base::request_error::{RequestError, RequestErrorKind};
+use meridian_base::operation_error::{OperationError, OperationErrorKind};
 use meridian_shard::{FenceStore, log};
 
 use super::owners::belongs_to;
@@ -40,16 +40,16 @@ pub enum FenceLimitError {
     ClusterSize { bytes: Option<usize> },
 }
 
-impl RequestError for FenceLimitError {
-    fn kind(&self) -> RequestErrorKind {
+impl OperationError for FenceLimitError {
+    fn kind(&self) -> OperationErrorKind {
         match self {
-            Self::TenantCount { .. } => RequestErrorKind::Conflict,
-            Self::TenantSize { .. } | Self::ClusterSize { .. } => RequestErrorKind::TooLarge,
+            Self::TenantCount { .. } => OperationErrorKind::Conflict,
+            Self::TenantSize { .. } | Self::ClusterSize { .. } => OperationErrorKind::TooLarge,
         }
     }
 
     fn field(&self) -> Option<&str> {
-        (self.kind() == RequestErrorKind::TooLarge).then_some("/")
+        (self.kind() == OperationErrorKind::TooLarge).then_some("/")
     }
 }
 
@@ -128,7 +128,7 @@ mod tests {
         };
         let (fences, accounts) = (FenceStore::default(), ClusterAccounts::default());
         let refused = check_change_size(&fences, &change, &accounts).unwrap_err();
-        assert_eq!(refused.kind(), RequestErrorKind::TooLarge);
+        assert_eq!(refused.kind(), OperationErrorKind::TooLarge);
         assert!(check_change_size(&fences, &log::PutFences::default(), &accounts).is_ok());
     }
 }

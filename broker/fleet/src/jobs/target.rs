@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use meridian_auth::VisibleRegions;
-use meridian_base::request_error::{RequestError, RequestErrorKind};
+use meridian_base::operation_error::{OperationError, OperationErrorKind};
 use meridian_geo_engine::{Area, Circle, Coordinate, Fence};
 use meridian_node::node::Node;
 use meridian_queries::device_states::DeviceStates;
@@ -92,9 +92,9 @@ pub enum JobTargetError {
     Sides,
 }
 
-impl RequestError for JobTargetError {
-    fn kind(&self) -> RequestErrorKind {
-        RequestErrorKind::Invalid
+impl OperationError for JobTargetError {
+    fn kind(&self) -> OperationErrorKind {
+        OperationErrorKind::Invalid
     }
 
     fn field(&self) -> Option<&str> {

@@ -8,7 +8,7 @@ pub mod stored;
 use std::sync::Arc;
 
 use ending::ArrivalSearches;
-use meridian_base::request_error::{RequestError, RequestErrorKind};
+use meridian_base::operation_error::{OperationError, OperationErrorKind};
 use meridian_core::shards::CommandRefusal;
 use meridian_node::node::Node;
 use meridian_queries::history::HistoryQueryError;
@@ -28,9 +28,9 @@ pub enum CustomerLinkError {
     SearchTooLong,
 }
 
-impl RequestError for CustomerLinkError {
-    fn kind(&self) -> RequestErrorKind {
-        RequestErrorKind::Unavailable
+impl OperationError for CustomerLinkError {
+    fn kind(&self) -> OperationErrorKind {
+        OperationErrorKind::Unavailable
     }
 }
 

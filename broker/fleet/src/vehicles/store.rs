@@ -5,7 +5,7 @@
 use std::collections::HashSet;
 
 use meridian_auth::Tenant;
-use meridian_base::request_error::{RequestError, RequestErrorKind};
+use meridian_base::operation_error::{OperationError, OperationErrorKind};
 use meridian_core::shards::CommandRefusal;
 use meridian_node::node::Node;
 use meridian_shard::log;
@@ -48,21 +48,21 @@ pub enum VehicleChangeError {
     FencesFollowLater,
 }
 
-impl RequestError for VehicleChangeError {
-    fn kind(&self) -> RequestErrorKind {
+impl OperationError for VehicleChangeError {
+    fn kind(&self) -> OperationErrorKind {
         match self {
             Self::TooMany { .. } | Self::TooLarge { .. } | Self::NoRoom => {
-                RequestErrorKind::TooLarge
+                OperationErrorKind::TooLarge
             }
             Self::FenceLimit(limit) => limit.kind(),
             Self::Unknown(_) | Self::FencesOutdated(_) | Self::FencesFollowLater => {
-                RequestErrorKind::Unavailable
+                OperationErrorKind::Unavailable
             }
         }
     }
 
     fn field(&self) -> Option<&str> {
-        (self.kind() == RequestErrorKind::TooLarge).then_some("/")
+        (self.kind() == OperationErrorKind::TooLarge).then_some("/")
     }
 }
 

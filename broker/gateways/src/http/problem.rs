@@ -5,7 +5,7 @@ use std::time::Duration;
 use axum::Json;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use meridian_base::request_error::{RequestError, RequestErrorKind};
+use meridian_base::operation_error::{OperationError, OperationErrorKind};
 use serde::Serialize;
 use serde_json::{Value, json};
 use utoipa::ToSchema;
@@ -143,17 +143,17 @@ impl HttpProblem {
     }
 }
 
-impl<E: RequestError> From<E> for HttpProblem {
+impl<E: OperationError> From<E> for HttpProblem {
     fn from(error: E) -> Self {
         let detail = error.to_string();
         let problem = match error.kind() {
-            RequestErrorKind::Malformed => Self::malformed("", detail),
-            RequestErrorKind::Invalid => Self::invalid("", detail),
-            RequestErrorKind::TooLarge => Self::too_large("", detail),
-            RequestErrorKind::NotFound => Self::not_found(detail),
-            RequestErrorKind::Forbidden => Self::forbidden(detail),
-            RequestErrorKind::Conflict => Self::conflict(detail),
-            RequestErrorKind::Unavailable => Self::unavailable(detail),
+            OperationErrorKind::Malformed => Self::malformed("", detail),
+            OperationErrorKind::Invalid => Self::invalid("", detail),
+            OperationErrorKind::TooLarge => Self::too_large("", detail),
+            OperationErrorKind::NotFound => Self::not_found(detail),
+            OperationErrorKind::Forbidden => Self::forbidden(detail),
+            OperationErrorKind::Conflict => Self::conflict(detail),
+            OperationErrorKind::Unavailable => Self::unavailable(detail),
         };
         let field = error.field().map(str::to_owned);
         HttpProblem { field, ..problem }

@@ -4,7 +4,7 @@
 
 pub mod rehash;
 
-use meridian_base::request_error::{RequestError, RequestErrorKind};
+use meridian_base::operation_error::{OperationError, OperationErrorKind};
 use meridian_core::shards::CommandRefusal;
 use meridian_shard::{MetaReply, log};
 use serde::Serialize;
@@ -27,9 +27,9 @@ pub enum AccountChangeError {
     Unknown(#[source] CommandRefusal),
 }
 
-impl RequestError for AccountChangeError {
-    fn kind(&self) -> RequestErrorKind {
-        RequestErrorKind::Unavailable
+impl OperationError for AccountChangeError {
+    fn kind(&self) -> OperationErrorKind {
+        OperationErrorKind::Unavailable
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use meridian_base::request_error::{RequestError, RequestErrorKind};
+use meridian_base::operation_error::{OperationError, OperationErrorKind};
 use meridian_core::history::HistoryError;
 
 use crate::questions::QueryFailure;
@@ -26,12 +26,12 @@ pub enum HistoryQueryError {
     EventLog(#[from] io::Error),
 }
 
-impl RequestError for HistoryQueryError {
-    fn kind(&self) -> RequestErrorKind {
+impl OperationError for HistoryQueryError {
+    fn kind(&self) -> OperationErrorKind {
         match self {
-            Self::WrongCursor => RequestErrorKind::Invalid,
+            Self::WrongCursor => OperationErrorKind::Invalid,
             Self::NotReady | Self::Shard(_) | Self::Rows(_) | Self::EventLog(_) => {
-                RequestErrorKind::Unavailable
+                OperationErrorKind::Unavailable
             }
         }
     }

@@ -2,9 +2,9 @@
 //!
 //! `error enum of an operation ─► **kind** ─► status of HTTP`. So the operations know no protocol.
 
-/// What the user can conclude from an error.
+/// Tells the user whether to correct the request, to repeat it, or to give up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum RequestErrorKind {
+pub enum OperationErrorKind {
     /// The request cannot be parsed.
     Malformed,
     /// The request has a wrong value.
@@ -22,9 +22,9 @@ pub enum RequestErrorKind {
 }
 
 /// An error whose text the user gets. That text must name nothing of another tenant.
-pub trait RequestError: std::error::Error {
+pub trait OperationError: std::error::Error {
     /// Its kind.
-    fn kind(&self) -> RequestErrorKind;
+    fn kind(&self) -> OperationErrorKind;
 
     /// The wrong part of the request: a JSON pointer into the body, or the name of a parameter.
     fn field(&self) -> Option<&str> {
