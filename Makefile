@@ -74,6 +74,8 @@ mixed-cluster: ## upgrades a cluster of the last release to this checkout, under
 	@$(BUILD_CHAOS)
 	@old=$$(scripts/last-release); $(BUILT)/debug/meridian-chaos rolling --program "$$old" \
 		--other-program $(BUILT)/debug/meridian --rounds $(or $(ROUNDS),1) --rate $(or $(RATE),300)
+	@MERIDIAN_LAST_RELEASE=$$(scripts/last-release) MERIDIAN_BIN=$(BUILT)/debug/meridian \
+		tests-interop/run -o python_files=mixed_cluster.py
 
 simulate: ## a cluster in one thread, from many seeds; SEEDS=0..1000
 	@scripts/setup --check

@@ -98,6 +98,8 @@ class Broker:
     wss: int
     http: int
     process: object = None
+    # Another program than the one under test.
+    program: str = ""
 
     @property
     def ca(self):
@@ -109,8 +111,9 @@ class Broker:
 
     def launch(self):
         log = open(self.folder / "log", "a")
+        program = self.program or os.environ["MERIDIAN_BIN"]
         self.process = subprocess.Popen(
-            [os.environ["MERIDIAN_BIN"], "serve", "-c", str(self.folder / "meridian.toml")],
+            [program, "serve", "-c", str(self.folder / "meridian.toml")],
             stdin=subprocess.DEVNULL, stdout=log, stderr=log)
 
     def wait_until_ready(self):

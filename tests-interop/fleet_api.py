@@ -16,7 +16,7 @@ WAIT_S = 120
 
 
 @contextmanager
-def running(folder: Path, count: int, more: str = "") -> Iterator[list[Broker]]:
+def running(folder: Path, count: int, more: str = "", program: str = "") -> Iterator[list[Broker]]:
     """Runs one node, or a cluster. `more` is added to the configuration of each node."""
     seeds = [f"127.0.0.1:{free_port()}" for _ in range(count)]
     nodes = []
@@ -30,6 +30,7 @@ def running(folder: Path, count: int, more: str = "") -> Iterator[list[Broker]]:
         file.write_text(text + (cluster if count > 1 else "") + more)
     try:
         for node in nodes:
+            node.program = program
             node.launch()
         for node in nodes:
             node.wait_until_ready()

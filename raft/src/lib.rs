@@ -43,7 +43,7 @@ pub use group::{AnyGroup, DropError, Group, GroupOptions, OpenGroupError};
 pub use long_work::{long_copy, long_work};
 pub use offline::backup::{LogReplay, Restoration, export};
 pub use offline::recovery::{StoppedGroup, lacking_groups, recover_as_only_member, stopped_groups};
-pub use offline::stored_states::{StoredStates, is_of_4864ffe, stored_version};
+pub use offline::stored_states::{StoredStates, is_of_release_0_1, stored_version};
 pub use propose_error::ProposeError;
 pub use replica::fingerprint::{Fingerprint, FingerprintOf};
 pub use replica::log_copy::{LogCopy, LogPart, last_applied};

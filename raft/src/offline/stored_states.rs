@@ -35,7 +35,7 @@ type KeyAndValue = (Box<[u8]>, Box<[u8]>);
 
 /// Whether release 0.1 wrote the data directory `path`, and no later one has opened it.
 #[must_use]
-pub fn is_of_4864ffe(path: &Path) -> bool {
+pub fn is_of_release_0_1(path: &Path) -> bool {
     // Later releases lock this file, and leave it there.
     path.join("CURRENT").exists() && !path.join(directory_lock::NAME).exists()
 }

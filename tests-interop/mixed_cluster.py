@@ -1,0 +1,56 @@
+"""Users, vehicles, jobs and acknowledgements, while a cluster of the last release is upgraded.
+
+`make mixed-cluster` runs this file, with the program of that release in MERIDIAN_LAST_RELEASE.
+"""
+
+import os
+
+from fleet_api import WAIT_S, call, done, drive, get, running, until
+from test_jobs import listening, states
+from test_records import ADMIN, add_users, at_once, raise_alarms
+
+
+def lead_meta(nodes, number):
+    def is_agreed():
+        call(nodes[0], "POST", f"shards/meta/transfer/{number}", user=ADMIN)
+        return [group["leader"] for one in get(nodes[0], "nodes", ADMIN)["data"]
+                for group in one.get("groups") or [] if group["group"] == "meta"] == 3 * [number]
+
+    until(is_agreed)
+
+
+def change_everything(node, nodes, name):
+    """Makes the changes on `node`, and finds them on all `nodes`."""
+    done(node, "PUT", f"users/{name}", {"password": "secret", "role": "dispatcher"}, ADMIN)
+    drive(node, name, 60, user=ADMIN)
+    done(node, "PUT", f"vehicles/{name}", {"plate": name}, name)
+    device = listening(node, name)
+    job = done(node, "POST", "jobs", {"name": "lock", "devices": [name]}, name)["id"]
+    assert device.message(WAIT_S).topic == f"cmd/hel/{name}/lock"
+    until(lambda: all(call(one, "GET", f"jobs/{job}", user=name)[0] == 200 for one in nodes))
+    until(lambda: all(states(one, job, name) == {name: "delivered"} for one in nodes))
+    assert [get(one, f"vehicles/{name}", name)["plate"] for one in nodes] == 3 * [name]
+    device.leave()
+
+    (alert,) = raise_alarms(nodes, name, 1)
+    done(node, "PUT", f"alerts/{alert}/acknowledged", user=name)
+    until(lambda: all(
+        get(one, f"alerts?type=alarm&device={name}-0", name)["data"][0].get("acknowledged")
+        for one in nodes))
+    answers = at_once([(one, ADMIN) for one in nodes], "PUT", f"alerts/{alert}/acknowledged")
+    assert [answer["by"] for answer in answers] == 3 * [name]
+
+
+def test_each_release_takes_changes_whichever_release_leads(tmp_path):
+    anonymous = "[auth]\nallow_anonymous = true\n"
+    with running(tmp_path, 3, anonymous, os.environ["MERIDIAN_LAST_RELEASE"]) as nodes:
+        add_users(nodes)
+        for upgraded, node in enumerate(nodes, 1):
+            node.stop()
+            node.program = ""
+            node.start()
+            # The first node has this release, and the last one is upgraded last.
+            for leader in 1, 3:
+                lead_meta(nodes, leader)
+                for asked in 1, 3:
+                    change_everything(nodes[asked - 1], nodes, f"van{upgraded}{leader}{asked}")
