@@ -127,7 +127,7 @@ impl GeoConfig {
         history: log::HistoryRules,
     ) -> log::Settings {
         let ms = |duration: Duration| i64::try_from(duration.as_millis()).unwrap_or(i64::MAX);
-        // Release 4864ffe does not know these rules, so the log has them only if one is set.
+        // Release 0.1 does not know these rules, so the log has them only if one is set.
         let has_rules =
             self.speed_limit.is_some() || self.low_battery.is_some() || self.ignition_alerts;
         log::Settings {

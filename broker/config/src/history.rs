@@ -95,7 +95,7 @@ mod tests {
         assert_eq!(config.backup.unwrap().archive_after, Some(90 * super::DAY));
     }
 
-    /// Nodes of release 56a3658 name no rules, and must agree with a file that names none.
+    /// Nodes of release 0.2 name no rules, and must agree with a file that names none.
     #[test]
     fn the_defaults_are_the_rules_of_a_cluster_without_any() {
         let config = Config::parse("", Path::new(""), []).unwrap();

@@ -47,9 +47,9 @@ impl Undecided {
 
 /// The changes that concern `config` and the data of its node, by key. Empty after the first start.
 pub(super) fn changes(config: &Config) -> Vec<Mistake> {
-    let mut changes = changes_since_4864ffe(config);
+    let mut changes = changes_since_release_0_1(config);
     changes.extend(identity_file(config));
-    changes.extend(changes_since_7bad9524(config));
+    changes.extend(changes_since_release_0_3(config));
     changes
 }
 
@@ -61,7 +61,7 @@ fn identity_file(config: &Config) -> Option<Mistake> {
     (is_writable && !file.is_configured && !file.path.exists() && has_data(config)).then(|| {
         let detail = format!(
             "is not set, so the node notes its cluster in {}: an empty data directory then begins no new cluster \
-             without `meridian cluster found`; write identity_file = \"off\" for the behaviour of release 56a3658",
+             without `meridian cluster found`; write identity_file = \"off\" for the behaviour of release 0.2",
             file.path.display()
         );
         Mistake::new("node.identity_file", detail)
@@ -75,7 +75,7 @@ fn has_data(config: &Config) -> bool {
 }
 
 /// The defaults for subscribers. They are reported until all nodes are upgraded.
-fn changes_since_7bad9524(config: &Config) -> Vec<Mistake> {
+fn changes_since_release_0_3(config: &Config) -> Vec<Mistake> {
     let version = stored_version(&config.node.data_dir);
     if !(version.is_ok_and(|version| version < LogVersion::V7 as u32) && has_data(config)) {
         return Vec::new();
@@ -102,13 +102,13 @@ fn changes_since_7bad9524(config: &Config) -> Vec<Mistake> {
     ];
     let undecided = changes.into_iter().filter(|change| change.0);
     let describe = |(_, key, change, line)| {
-        let advice = format!("write {line} for the behaviour of release 7bad9524");
+        let advice = format!("write {line} for the behaviour of release 0.3");
         Mistake::new(key, format!("is not set, so {change}; {advice}"))
     };
     undecided.map(describe).collect()
 }
 
-fn changes_since_4864ffe(config: &Config) -> Vec<Mistake> {
+fn changes_since_release_0_1(config: &Config) -> Vec<Mistake> {
     if !is_of_release_0_1(&config.node.data_dir) {
         return Vec::new();
     }
@@ -157,7 +157,7 @@ fn device_scope(config: &Config, stored: &StoredFacts) -> Option<Mistake> {
     };
     let detail = format!(
         "is not set, and {found}: a device id means the same device in all regions, and two vehicles with one id lose \
-         positions; write device_scope = \"region\" to keep them apart as in release 4864ffe, or \"cluster\" if each \
+         positions; write device_scope = \"region\" to keep them apart as in release 0.1, or \"cluster\" if each \
          id belongs to one vehicle; devices that were merged do not separate again"
     );
     Some(Mistake::new("geo.device_scope", detail))
@@ -171,7 +171,7 @@ fn api_token(config: &Config) -> Option<Mistake> {
     }
     let detail = format!(
         "is set, so programs on this machine need it on {bind}, too, and Prometheus for /metrics: send it \
-         (`Authorization: Bearer TOKEN`), or remove api_token to serve this machine without one as in release 4864ffe"
+         (`Authorization: Bearer TOKEN`), or remove api_token to serve this machine without one as in release 0.1"
     );
     Some(Mistake::new("auth.api_token", detail))
 }
@@ -188,7 +188,7 @@ fn refusing_receivers(config: &Config) -> impl Iterator<Item = Mistake> {
         let detail = format!(
             "is not set, so the receiver gets positions and alerts: if it refuses one of them, the sink stops after {} \
              refused events; write events = [\"alert\"] for a receiver of alerts, or dead_letters_max = 1000000000 to \
-             continue as in release 4864ffe",
+             continue as in release 0.1",
             sink.dead_letters_max
         );
         Mistake::new(format!("sinks.{name}.events"), detail)
@@ -198,7 +198,7 @@ fn refusing_receivers(config: &Config) -> impl Iterator<Item = Mistake> {
 /// Programs that put fences around devices.
 fn announce(stored: &StoredFacts) -> Option<Mistake> {
     let detail = "is a property of fences, and false by default: a device that is inside a fence when the fence is put \
-                  gets no geofenceEnter; put the fences with \"announce\": true to get it as in release 4864ffe";
+                  gets no geofenceEnter; put the fences with \"announce\": true to get it as in release 0.1";
     (stored.fences > 0).then(|| Mistake::new("announce", detail))
 }
 
@@ -215,7 +215,7 @@ fn device_rate(config: &Config) -> Option<Mistake> {
     };
     let detail = format!(
         "{reason}: one device may publish {rate} messages a second over all its connections; write device_rate = \"off\" \
-         for no such limit, as in release 4864ffe"
+         for no such limit, as in release 0.1"
     );
     Some(Mistake::new("limits.device_rate", detail))
 }
@@ -226,7 +226,7 @@ fn region_names(config: &Config, stored: &StoredFacts) -> Option<Mistake> {
     let unusual = names.find(|name| unusual_character(name).is_some())?;
     let detail = format!(
         "`{}` has characters that may be a typing error: requests that add regions with such names need the parameter \
-         any_name=true (`region add --any-name`), which release 4864ffe ignores",
+         any_name=true (`region add --any-name`), which release 0.1 ignores",
         unusual.escape_debug()
     );
     Some(Mistake::new("sharding.regions", detail))

@@ -19,7 +19,7 @@ fn assert_has(found: &Value, expected: &Value, path: &str) {
 }
 
 #[test]
-fn the_members_of_release_56a3658_keep_their_names_and_units() {
+fn the_members_of_release_0_2_keep_their_names_and_units() {
     let expected = json!({
         "node": { "id": 7, "data_dir": "./meridian-data", "zone": null, "standby": false },
         "sharding": { "roots": ["gps", "geo", "cmd"], "regions": [], "default_shards": 4 },

@@ -30,7 +30,7 @@ fn changes(folder: &Path, text: &str) -> Vec<String> {
     config.changes.iter().map(ToString::to_string).collect()
 }
 
-/// Decides the defaults that have changed since 7bad9524.
+/// Decides the defaults that have changed since release 0.3.
 const SUBSCRIBERS: &str =
     "limits.max_queued = 1000\nlimits.max_inflight = 32\nsubscriptions.shared = \"fair\"\n";
 /// Decides all others.
@@ -102,7 +102,7 @@ fn each_set_up_that_would_change_is_told_with_the_line_that_keeps_it() {
 }
 
 #[test]
-fn a_set_up_of_7bad9524_is_told_the_new_defaults_for_subscribers() {
+fn a_set_up_of_release_0_3_is_told_the_new_defaults_for_subscribers() {
     let found = changes(stored_by("7bad9524/clean-stop").path(), "");
     assert_eq!(found.len(), 3, "{found:?}");
     for (change, line) in found.iter().zip(SUBSCRIBERS.lines()) {
