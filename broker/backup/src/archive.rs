@@ -17,6 +17,7 @@ use meridian_raft::{ExportCheck, long_work};
 use meridian_sinks::SinkError;
 use meridian_sinks::objects::{BucketOptions, Folder, StoredObject};
 
+use crate::archive_error::{ArchiveDamage, ArchiveError, BackupChoiceError, CopyError};
 use crate::cipher::Cipher;
 use crate::manifest::{self, Chunk, Manifest, StoredFile};
 use crate::stream::FileContent;
@@ -65,17 +66,6 @@ pub struct Archive {
     pub(crate) log_bytes_read: AtomicU64,
 }
 
-/// Why a file of a backup could not be copied.
-#[derive(Debug, thiserror::Error)]
-pub enum CopyError {
-    /// A chunk is missing or has changed.
-    #[error("{0}")]
-    Damaged(String),
-    /// The storage or the output fails.
-    #[error("{0}")]
-    Failed(String),
-}
-
 /// The result of a request to delete an object.
 #[derive(Debug)]
 pub(crate) enum Deletion {
@@ -97,20 +87,17 @@ impl Archive {
     ///
     /// # Errors
     /// There is no such folder, or a secret cannot be read.
-    pub fn open(place: &ArchiveLocation, cipher: Cipher) -> Result<Self, String> {
+    pub fn open(place: &ArchiveLocation, cipher: Cipher) -> Result<Self, ArchiveError> {
         let (folder, retry_timeout) = match place {
             ArchiveLocation::Disk(path) if !path.is_dir() => {
-                let path = path.display();
-                return Err(format!(
-                    "there is no folder {path}: create or mount it, or correct its name"
-                ));
+                return Err(ArchiveError::NoFolder { path: path.clone() });
             }
             // A disk does not repair itself.
             ArchiveLocation::Disk(path) => (Folder::on_disk(path), Duration::ZERO),
             ArchiveLocation::Bucket(options) => (Folder::in_bucket(options), RETRY_TIMEOUT),
         };
         Ok(Archive {
-            folder: folder.map_err(|error| error.to_string())?,
+            folder: folder?,
             cipher,
             retry_timeout,
             bytes_read: AtomicU64::new(0),
@@ -146,7 +133,7 @@ impl Archive {
     ///
     /// # Errors
     /// In the words of the server.
-    pub(crate) async fn probe(&self) -> Result<(), String> {
+    pub(crate) async fn probe(&self) -> Result<(), ArchiveError> {
         self.repeat_first(|| self.folder.write_probe()).await?;
         let deleted = self.remove(|| self.folder.delete_probe()).await;
         deleted.map(drop)
@@ -156,7 +143,7 @@ impl Archive {
     ///
     /// # Errors
     /// The folder cannot be listed.
-    pub async fn list(&self) -> Result<Listed, String> {
+    pub async fn list(&self) -> Result<Listed, ArchiveError> {
         let names = self.repeat_first(|| self.folder.folders()).await?;
         let mut listed = Listed::default();
         for name in names {
@@ -165,7 +152,7 @@ impl Archive {
             }
             match self.manifest(&name).await? {
                 Some(Ok(manifest)) => listed.backups.push((name, manifest)),
-                Some(Err(damage)) => listed.unreadable.push(damage),
+                Some(Err(damage)) => listed.unreadable.push(damage.to_string()),
                 // Another folder.
                 None => {}
             }
@@ -174,7 +161,10 @@ impl Archive {
     }
 
     /// Reads the manifest of the backup `name`; `None` if there is none. The inner error is damage.
-    async fn manifest(&self, name: &str) -> Result<Option<Result<Manifest, String>>, String> {
+    async fn manifest(
+        &self,
+        name: &str,
+    ) -> Result<Option<Result<Manifest, ArchiveDamage>>, ArchiveError> {
         let backup = &self.folder.within(name);
         let read = || async move {
             let mut text = Vec::new();
@@ -184,7 +174,10 @@ impl Archive {
         let Some(text) = self.repeat_first(read).await? else {
             return Ok(None);
         };
-        let named = |damage| format!("{}/{} {damage}", backup.place(), manifest::NAME);
+        let named = |source| ArchiveDamage::Manifest {
+            place: backup.place().to_owned(),
+            source,
+        };
         Ok(Some(Manifest::parse(&text, &self.cipher).map_err(named)))
     }
 
@@ -192,7 +185,7 @@ impl Archive {
     ///
     /// # Errors
     /// There is none, or it needs another key.
-    pub async fn find(&self, name: Option<&str>) -> Result<(String, Manifest), String> {
+    pub async fn find(&self, name: Option<&str>) -> Result<(String, Manifest), BackupChoiceError> {
         let found = match name {
             Some(name) => {
                 let manifest = self.manifest(name).await?.transpose()?;
@@ -203,10 +196,8 @@ impl Archive {
                     backups,
                     unreadable,
                 } = self.list().await?;
-                // It may be the newest one.
                 if !unreadable.is_empty() {
-                    let damaged = unreadable.join("\n");
-                    return Err(format!("{damaged}\nName another backup to use that one."));
+                    return Err(BackupChoiceError::NewestUnknown { unreadable });
                 }
                 newest(&backups).cloned()
             }
@@ -217,64 +208,65 @@ impl Archive {
         if self.can_read(&manifest) {
             return Ok((name, manifest));
         }
-        let mistake = match (manifest.key.is_some(), self.cipher.key_id()) {
-            (true, Some(_)) => "is encrypted with another key than that of --key-file",
-            (true, None) => "is encrypted: name the file of its key with --key-file",
-            (false, _) => {
-                "is not encrypted: if you trust its origin, omit the key (--key-file, or backup.key_file in --config)"
-            }
-        };
-        Err(format!("{}/{name} {mistake}", self.place()))
+        let place = self.place().to_owned();
+        Err(match (manifest.key.is_some(), self.cipher.key_id()) {
+            (true, Some(_)) => BackupChoiceError::OtherKey { place, name },
+            (true, None) => BackupChoiceError::NeedsKey { place, name },
+            (false, _) => BackupChoiceError::NotEncrypted { place, name },
+        })
     }
 
     /// The reason why [`Archive::find`] finds nothing.
-    async fn without_backup(&self, name: Option<&str>) -> String {
-        let place = self.place();
-        if let Some(name) = name {
-            return format!(
-                "{place} has no complete backup {name}: `meridian backup list` names the complete ones"
-            );
+    async fn without_backup(&self, name: Option<&str>) -> BackupChoiceError {
+        let place = self.place().to_owned();
+        if let Some(name) = name.map(str::to_owned) {
+            return BackupChoiceError::UnknownName { place, name };
         }
         match self.folder.has(manifest::NAME).await {
-            Ok(true) => {
-                format!("{place} is a single backup: name the folder above it, and then the backup")
-            }
-            Ok(false) => format!(
-                "{place} has no complete backup: correct the folder, or create one with `meridian backup create`"
-            ),
-            Err(error) => error.to_string(),
+            Ok(true) => BackupChoiceError::SingleBackup { place },
+            Ok(false) => BackupChoiceError::Empty { place },
+            Err(error) => ArchiveError::Storage(error).into(),
         }
     }
 
     /// Completes the backup `name`.
-    pub(crate) async fn complete(&self, name: &str, manifest: &Manifest) -> Result<(), String> {
+    pub(crate) async fn complete(
+        &self,
+        name: &str,
+        manifest: &Manifest,
+    ) -> Result<(), ArchiveError> {
         let backup = self.folder.within(name);
-        let text = manifest.to_bytes(&self.cipher)?;
+        let text = manifest
+            .to_bytes(&self.cipher)
+            .map_err(ArchiveError::Encoding)?;
         self.put(&backup, manifest::NAME, text).await
     }
 
     /// Whether there is a complete backup `name`. Repeats the request for a while if the server
     /// fails: a new backup, which may have taken hours, depends on the answer.
-    pub(crate) async fn has(&self, name: &str) -> Result<bool, String> {
+    pub(crate) async fn has(&self, name: &str) -> Result<bool, ArchiveError> {
         let backup = self.folder.within(name);
         self.repeat(|| backup.has(manifest::NAME)).await
     }
 
     /// Deletes the backup `name`, but not its chunks.
-    pub(crate) async fn delete(&self, name: &str) -> Result<Deletion, String> {
+    pub(crate) async fn delete(&self, name: &str) -> Result<Deletion, ArchiveError> {
         let backup = self.folder.within(name);
         self.remove(|| backup.delete(manifest::NAME)).await
     }
 
     /// All stored chunks, also those that belong to no backup. Their names begin with that of the
     /// backup that has added them.
-    pub(crate) async fn stored_chunks(&self) -> Result<Vec<StoredObject>, String> {
+    pub(crate) async fn stored_chunks(&self) -> Result<Vec<StoredObject>, ArchiveError> {
         let chunks = self.folder.within(CHUNKS);
         self.repeat(|| chunks.objects()).await
     }
 
     /// Deletes a stored chunk.
-    pub(crate) async fn delete_chunk(&self, chunk: &StoredObject) -> Result<Deletion, String> {
+    pub(crate) async fn delete_chunk(
+        &self,
+        chunk: &StoredObject,
+    ) -> Result<Deletion, ArchiveError> {
         let (of, name) = chunk.name.split_once('/').unwrap_or(("", &chunk.name));
         let mut folder = self.folder.within(CHUNKS);
         if !of.is_empty() {
@@ -284,10 +276,9 @@ impl Archive {
     }
 
     /// Deletes the remains of killed processes that are older than `before_s`, epoch seconds.
-    pub(crate) async fn delete_unfinished(&self, before_s: i64) -> Result<(), String> {
+    pub(crate) async fn delete_unfinished(&self, before_s: i64) -> Result<(), ArchiveError> {
         for name in [CHUNKS, LOG, HISTORY] {
-            let deleted = self.folder.within(name).delete_unfinished(before_s).await;
-            deleted.map_err(|error| error.to_string())?;
+            self.folder.within(name).delete_unfinished(before_s).await?;
         }
         Ok(())
     }
@@ -298,38 +289,36 @@ impl Archive {
         folder: &Folder,
         name: &str,
         content: Bytes,
-    ) -> Result<(), String> {
+    ) -> Result<(), ArchiveError> {
         self.repeat(|| folder.put(name, content.clone())).await
     }
 
     /// Sends a request that deletes an object.
-    pub(crate) async fn remove<F>(&self, request: impl Fn() -> F) -> Result<Deletion, String>
+    pub(crate) async fn remove<F>(&self, request: impl Fn() -> F) -> Result<Deletion, ArchiveError>
     where
         F: Future<Output = Result<(), SinkError>>,
     {
         match repeat(self.retry_timeout, request).await {
             Ok(()) => Ok(Deletion::Done),
             Err(SinkError::Blocked(refusal)) => Ok(Deletion::Refused(refusal)),
-            Err(error) => Err(error.to_string()),
+            Err(error) => Err(error.into()),
         }
     }
 
     /// Sends a request, and repeats it for a while if the server fails.
-    pub(crate) async fn repeat<T, F>(&self, request: impl Fn() -> F) -> Result<T, String>
+    pub(crate) async fn repeat<T, F>(&self, request: impl Fn() -> F) -> Result<T, ArchiveError>
     where
         F: Future<Output = Result<T, SinkError>>,
     {
-        let answer = repeat(self.retry_timeout, request).await;
-        answer.map_err(|error| error.to_string())
+        Ok(repeat(self.retry_timeout, request).await?)
     }
 
     /// The same for a request that may be the first one of a command.
-    async fn repeat_first<T, F>(&self, request: impl Fn() -> F) -> Result<T, String>
+    async fn repeat_first<T, F>(&self, request: impl Fn() -> F) -> Result<T, ArchiveError>
     where
         F: Future<Output = Result<T, SinkError>>,
     {
-        let answer = repeat(self.retry_timeout.min(FIRST_RETRY_TIMEOUT), request).await;
-        answer.map_err(|error| error.to_string())
+        Ok(repeat(self.retry_timeout.min(FIRST_RETRY_TIMEOUT), request).await?)
     }
 
     /// Stores a chunk.
@@ -337,10 +326,10 @@ impl Archive {
         self: Arc<Self>,
         chunk: Chunk,
         content: Vec<u8>,
-    ) -> Result<(), String> {
+    ) -> Result<(), ArchiveError> {
         let archive = Arc::clone(&self);
         let sealed = tokio::task::spawn_blocking(move || archive.cipher.seal(content)).await;
-        let sealed = Bytes::from(sealed.map_err(|error| error.to_string())??);
+        let sealed = Bytes::from(sealed??);
         let folder = self.folder.within(CHUNKS).within(&chunk.of);
         self.put(&folder, &chunk.name, sealed).await
     }
@@ -349,16 +338,15 @@ impl Archive {
     async fn read(&self, chunk: &Chunk) -> Result<Vec<u8>, CopyError> {
         let folder = self.folder.within(CHUNKS).within(&chunk.of);
         let place = format!("{}/{}", folder.place(), chunk.name);
-        let stored = self.repeat(|| folder.get(&chunk.name)).await;
-        let damaged = |how: &str| CopyError::Damaged(format!("{place} is {how}"));
-        let stored = stored.map_err(CopyError::Failed)?;
-        let stored = stored.ok_or_else(|| damaged("missing"))?;
+        let Some(stored) = self.repeat(|| folder.get(&chunk.name)).await? else {
+            return Err(ArchiveDamage::Missing { place }.into());
+        };
         // A node serves clients meanwhile.
         let content = long_work(stored.len(), || {
             let content = self.cipher.open(stored.into());
             content.filter(|content| self.cipher.name(content) == chunk.name)
         });
-        let content = content.ok_or_else(|| damaged("damaged: its checksum is wrong"))?;
+        let content = content.ok_or(ArchiveDamage::Chunk { place })?;
         self.bytes_read.fetch_add(chunk.bytes, Ordering::Relaxed);
         Ok(content)
     }
@@ -390,8 +378,7 @@ impl Archive {
     ) -> Result<(), CopyError> {
         let mut contents = std::pin::pin!(self.contents(file));
         while let Some(content) = contents.next().await {
-            let written = out.write_all(&content?);
-            written.map_err(|error| CopyError::Failed(error.to_string()))?;
+            out.write_all(&content?).map_err(CopyError::Output)?;
         }
         Ok(())
     }
@@ -416,7 +403,7 @@ impl Archive {
                 Err(error) => {
                     damaged.push(format!("{error} (a part of {})", file.content));
                     // Each further chunk would take as long to fail.
-                    if matches!(error, CopyError::Failed(_)) {
+                    if matches!(error, CopyError::Archive(_)) {
                         break;
                     }
                 }
@@ -478,6 +465,6 @@ mod tests {
             std::fs::remove_file(&file).unwrap();
         };
         let (is_there, ()) = tokio::join!(archive.has("one"), repair);
-        assert_eq!(is_there, Ok(false));
+        assert!(!is_there.unwrap());
     }
 }

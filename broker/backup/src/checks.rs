@@ -11,6 +11,7 @@ use meridian_node::node::Node;
 use meridian_shard::standby::standbys;
 
 use crate::ancestry::ClusterBackups;
+use crate::archive_error::ArchiveError;
 use crate::records::LastBackup;
 use crate::schedule_state::{
     BackupCheck, BackupPresence, BackupSchedule, POLL_INTERVAL, ScheduleOptions, now_s,
@@ -32,7 +33,7 @@ const OTHER_CLUSTER: &str = "backup_other_cluster";
 pub(crate) async fn look_for(
     options: &ScheduleOptions,
     last: &LastBackup,
-) -> Result<BackupPresence, String> {
+) -> Result<BackupPresence, ArchiveError> {
     let archive = options.open()?.without_retries();
     if archive.cipher.key_id() != last.key.as_deref() {
         return Ok(BackupPresence::OtherKey);
@@ -121,7 +122,7 @@ async fn search_others(options: &ScheduleOptions, node: &Node, last: &LastBackup
         Ok(listed) => listed.backups,
         Err(error) => {
             // `check_last` reports a storage that fails.
-            tracing::debug!(error, "Could not look for backups of other clusters");
+            tracing::debug!(%error, "Could not look for backups of other clusters");
             return CHECK_INTERVAL;
         }
     };

@@ -9,7 +9,8 @@ use meridian_shard::META_GROUP;
 
 use crate::ancestry::{Backup, ClusterBackups};
 use crate::archive::{Archive, Listed};
-use crate::manifest::{Manifest, StoredFile, time_text};
+use crate::archive_error::BackupChoiceError;
+use crate::manifest::{Manifest, StoredFile};
 use crate::stream::{Ancestry, FileContent};
 
 /// The backup to restore.
@@ -35,7 +36,7 @@ pub async fn choose(
     archive: &Archive,
     wanted: Option<&str>,
     until_ms: Option<i64>,
-) -> Result<Chosen, String> {
+) -> Result<Chosen, BackupChoiceError> {
     let Listed {
         mut backups,
         unreadable,
@@ -50,10 +51,8 @@ pub async fn choose(
     };
     let (name, manifest) = archive.find(name).await?;
     if until_ms.is_some_and(|until_ms| manifest.ended_ms() > until_ms) {
-        return Err(format!(
-            "{name} has data until {}, which is after --until: name an older backup, or none",
-            time_text(manifest.ended_ms())
-        ));
+        let ended_ms = manifest.ended_ms();
+        return Err(BackupChoiceError::TooNew { name, ended_ms });
     }
     let origin = &manifest.origin;
     let mut ancestry = Ancestry::default();
@@ -83,7 +82,7 @@ async fn newest_of<'a>(
     backups: &'a [Backup],
     id: Option<&str>,
     until_ms: Option<i64>,
-) -> Result<&'a str, String> {
+) -> Result<&'a str, BackupChoiceError> {
     let mut all = ClusterBackups::all(backups);
     if id.is_none() && all.len() > 1 {
         for cluster in &mut all {
@@ -97,14 +96,10 @@ async fn newest_of<'a>(
     };
     let candidates: Vec<&ClusterBackups<'_>> = all.iter().filter(is_candidate).collect();
     let [cluster] = candidates[..] else {
-        let listed: Vec<String> = candidates.iter().map(|of| of.in_words()).collect();
-        return Err(format!(
-            "{} has backups of several clusters, and the newest one may have begun empty:\n  {}\n\
-             Nothing was restored. Repeat the command with the identity of the right cluster, or \
-             with the name of a backup. `meridian backup list` shows all of them.",
-            archive.place(),
-            listed.join("\n  ")
-        ));
+        return Err(BackupChoiceError::SeveralClusters {
+            place: archive.place().to_owned(),
+            clusters: candidates.iter().map(|of| of.in_words()).collect(),
+        });
     };
     let (name, newest) = cluster.newest;
     let Some(until_ms) = until_ms else {
@@ -113,14 +108,11 @@ async fn newest_of<'a>(
     let found = backups.iter().find(|(_, manifest)| {
         newest.origin.continues(&manifest.origin.cluster_id) && manifest.ended_ms() <= until_ms
     });
-    found.map(|(name, _)| name.as_str()).ok_or_else(|| {
-        format!(
-            "{} has no backup of this cluster from before {}: `meridian backup list` shows their \
-             times",
-            archive.place(),
-            time_text(until_ms)
-        )
-    })
+    let (name, _) = found.ok_or_else(|| BackupChoiceError::AllTooNew {
+        place: archive.place().to_owned(),
+        until_ms,
+    })?;
+    Ok(name)
 }
 
 impl Chosen {
@@ -145,7 +137,10 @@ impl Chosen {
     ///
     /// # Errors
     /// A file has no replacement.
-    pub async fn replace_damaged(&mut self, archive: &Archive) -> Result<Vec<String>, String> {
+    pub async fn replace_damaged(
+        &mut self,
+        archive: &Archive,
+    ) -> Result<Vec<String>, BackupChoiceError> {
         let mut replaced = Vec::new();
         for at in 0..self.manifest.files.len() {
             let file = &self.manifest.files[at];
@@ -153,10 +148,8 @@ impl Chosen {
                 continue;
             };
             let Some((older, whole)) = self.replacement(archive, &file.content).await else {
-                return Err(format!(
-                    "{damage}\nNo older backup can replace {}: restore an older backup as a whole.",
-                    file.content
-                ));
+                let content = file.content.clone();
+                return Err(BackupChoiceError::NoReplacement { damage, content });
             };
             let (name, manifest) = older;
             let (content, taken_at) = (&file.content, &manifest.taken_at);

@@ -1,6 +1,7 @@
 //! Names the chunks of a backup by their content, and encrypts them if the operator has a key.
 
-use std::path::Path;
+use std::io;
+use std::path::{Path, PathBuf};
 
 use meridian_base::secret::read_key;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
@@ -11,6 +12,24 @@ use ring::{digest, hmac};
 const KEY_BYTES: usize = 32;
 /// The nonce and the tag, which an encrypted chunk has in addition.
 const EXTRA_BYTES: usize = NONCE_LEN + 16;
+
+/// Why the file of a key cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum BackupKeyError {
+    #[error("{file}: {source}")]
+    Unreadable { file: PathBuf, source: io::Error },
+    #[error(
+        "{file} has no key of {} hexadecimal digits: create one with \
+         `openssl rand -hex {KEY_BYTES}`",
+        2 * KEY_BYTES
+    )]
+    Malformed { file: PathBuf },
+}
+
+/// The library of the cipher has failed. It names no cause.
+#[derive(Debug, thiserror::Error)]
+#[error("could not encrypt the backup")]
+pub struct EncryptionFailed;
 
 /// See the module. Without a key, chunks are stored as they are.
 pub struct Cipher(Option<DerivedKeys>);
@@ -29,19 +48,18 @@ impl Cipher {
     ///
     /// # Errors
     /// The file cannot be read, or has no key.
-    pub fn new(file: Option<&Path>) -> Result<Self, String> {
+    pub fn new(file: Option<&Path>) -> Result<Self, BackupKeyError> {
         let Some(file) = file else {
             return Ok(Cipher(None));
         };
         let text = std::fs::read_to_string(file);
-        let text = text.map_err(|error| format!("{}: {error}", file.display()))?;
+        let text = text.map_err(|source| BackupKeyError::Unreadable {
+            file: file.to_owned(),
+            source,
+        })?;
         let keys = read_key(text.trim()).and_then(|key| DerivedKeys::derive(&key));
-        let keys = keys.ok_or_else(|| {
-            format!(
-                "{} has no key of {} hexadecimal digits: create one with `openssl rand -hex {KEY_BYTES}`",
-                file.display(),
-                2 * KEY_BYTES
-            )
+        let keys = keys.ok_or_else(|| BackupKeyError::Malformed {
+            file: file.to_owned(),
         })?;
         Ok(Cipher(Some(keys)))
     }
@@ -72,12 +90,12 @@ impl Cipher {
     }
 
     /// Converts a chunk for the storage.
-    pub(crate) fn seal(&self, mut content: Vec<u8>) -> Result<Vec<u8>, String> {
+    pub(crate) fn seal(&self, mut content: Vec<u8>) -> Result<Vec<u8>, EncryptionFailed> {
         let Some(keys) = &self.0 else {
             return Ok(content);
         };
         let mut nonce = [0; NONCE_LEN];
-        let failed = |_| "could not encrypt the backup".to_owned();
+        let failed = |_| EncryptionFailed;
         SystemRandom::new().fill(&mut nonce).map_err(failed)?;
         let unique = Nonce::assume_unique_for_key(nonce);
         let sealed = keys
@@ -160,7 +178,7 @@ mod tests {
         let names = [&one, &other, &plain].map(|cipher| cipher.name(b"a position"));
         assert!(names[0] != names[1] && names[0] != names[2]);
         for wrong in ["", "0a", &"0g".repeat(32), &"ä".repeat(32)] {
-            let reason = cipher(wrong).err().unwrap();
+            let reason = cipher(wrong).err().unwrap().to_string();
             assert!(reason.contains("openssl rand -hex 32"), "{reason}");
         }
     }

@@ -4,6 +4,7 @@
 //! there, the backup does not exist, so it can be interrupted at any moment.
 
 use std::collections::{HashMap, HashSet};
+use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -15,6 +16,7 @@ use tokio::task::JoinSet;
 
 use crate::ancestry::Backup;
 use crate::archive::{Archive, Listed, newest};
+use crate::archive_error::ArchiveError;
 use crate::manifest::{Chunk, Manifest, StoredFile};
 use crate::stream::{FileContent, Frame, Note};
 
@@ -29,7 +31,31 @@ pub(crate) const BACKUP_TIMEOUT: Duration = Duration::from_secs(86_400);
 const RESUMED_MAX_S: i64 = 43_200;
 
 /// The parts of the stream, as they arrive.
-pub(crate) type Frames = BoxStream<'static, Result<Frame, String>>;
+pub(crate) type Frames = BoxStream<'static, Result<Frame, CreationError>>;
+
+/// Why a backup was not completed.
+#[derive(Debug, thiserror::Error)]
+pub enum CreationError {
+    #[error(transparent)]
+    Archive(#[from] ArchiveError),
+    /// The node cannot be reached, or has refused or given up the export.
+    #[error("{reason}")]
+    Node { reason: String },
+    #[error("could not read the backup from the node: {0}")]
+    Stream(#[source] io::Error),
+    #[error("the node has ended the backup early: see its log")]
+    EndedEarly,
+    #[error("the node has sent an unexpected answer: use the `meridian` of its release")]
+    Unexpected,
+    #[error("{0} were damaged on their way from the node: try again")]
+    Garbled(FileContent),
+    #[error("there is a backup {name} already: try again")]
+    Exists { name: String },
+    #[error("the backup took longer than a day: is the storage too slow?")]
+    TooSlow,
+    #[error("the backup {base} was deleted meanwhile, and this one needs its data: try again")]
+    BaseDeleted { base: String },
+}
 
 /// A backup that begins.
 pub struct Creation {
@@ -58,7 +84,7 @@ impl Creation {
     ///
     /// # Errors
     /// The archive cannot be read or written.
-    pub async fn begin(archive: Arc<Archive>, is_full: bool) -> Result<Self, String> {
+    pub async fn begin(archive: Arc<Archive>, is_full: bool) -> Result<Self, ArchiveError> {
         archive.probe().await?;
         let begun = Instant::now();
         let Listed {
@@ -83,7 +109,7 @@ impl Creation {
     }
 
     /// Finds the chunks of the newest backup, and those of interrupted ones.
-    async fn find_known(&mut self) -> Result<(), String> {
+    async fn find_known(&mut self) -> Result<(), ArchiveError> {
         let backups = &self.backups;
         let stored = self.archive.stored_chunks().await?;
         let cipher = &self.archive.cipher;
@@ -127,9 +153,9 @@ impl Creation {
     /// # Errors
     /// The node or the archive fails. What was stored until then is deleted together with old
     /// backups.
-    pub async fn run(self, mut frames: Frames) -> Result<Created, String> {
+    pub async fn run(self, mut frames: Frames) -> Result<Created, CreationError> {
         let Frame::Note(Note::Begin(mut origin)) = next(&mut frames).await? else {
-            return Err(unexpected());
+            return Err(CreationError::Unexpected);
         };
         origin.inherit(&self.backups);
         let name = format!(
@@ -138,7 +164,7 @@ impl Creation {
             origin.node
         );
         if self.archive.has(&name).await? {
-            return Err(format!("there is a backup {name} already: try again"));
+            return Err(CreationError::Exists { name });
         }
         let mut manifest = Manifest::new(self.taken_at, origin, &self.archive.cipher);
         let mut chunks = Chunks {
@@ -153,14 +179,12 @@ impl Creation {
             chunks.finish_write().await?;
         }
         if self.begun.elapsed() > BACKUP_TIMEOUT {
-            return Err("the backup took longer than a day: is the storage too slow?".to_owned());
+            return Err(CreationError::TooSlow);
         }
         if let Some(base) = self.base
             && !self.archive.has(&base).await?
         {
-            return Err(format!(
-                "the backup {base} was deleted meanwhile, and this one needs its data: try again"
-            ));
+            return Err(CreationError::BaseDeleted { base });
         }
         self.archive.complete(&name, &manifest).await?;
         Ok(Created {
@@ -177,7 +201,7 @@ struct Chunks {
     /// The name of the backup.
     of: String,
     known: HashMap<String, Chunk>,
-    writes: JoinSet<Result<(), String>>,
+    writes: JoinSet<Result<(), ArchiveError>>,
     added_bytes: u64,
 }
 
@@ -187,17 +211,17 @@ impl Chunks {
         &mut self,
         frames: &mut Frames,
         manifest: &mut Manifest,
-    ) -> Result<(), String> {
+    ) -> Result<(), CreationError> {
         let mut check = ExportCheck::default();
         loop {
             let note = match next(frames).await? {
                 Frame::Data(content) => {
-                    let file = manifest.files.last_mut().ok_or_else(unexpected)?;
+                    let file = manifest.files.last_mut().ok_or(CreationError::Unexpected)?;
                     check.add(&content);
                     file.chunks.push(self.add(content).await?);
                     continue;
                 }
-                Frame::Note(Note::Failed(reason)) => return Err(reason),
+                Frame::Note(Note::Failed(reason)) => return Err(CreationError::Node { reason }),
                 Frame::Note(note) => note,
             };
             let is_whole = std::mem::take(&mut check).is_whole();
@@ -205,10 +229,7 @@ impl Chunks {
                 && matches!(file.content, FileContent::Group(_))
                 && !is_whole
             {
-                return Err(format!(
-                    "{} were damaged on their way from the node: try again",
-                    file.content
-                ));
+                return Err(CreationError::Garbled(file.content.clone()));
             }
             match note {
                 Note::File(content) => manifest.files.push(StoredFile {
@@ -225,17 +246,17 @@ impl Chunks {
                     manifest.left_out = left_out;
                     return Ok(());
                 }
-                Note::Begin(_) | Note::Failed(_) => return Err(unexpected()),
+                Note::Begin(_) | Note::Failed(_) => return Err(CreationError::Unexpected),
             }
         }
     }
 
     /// Begins to store a chunk, unless an earlier backup has it.
-    async fn add(&mut self, content: Vec<u8>) -> Result<Chunk, String> {
+    async fn add(&mut self, content: Vec<u8>) -> Result<Chunk, ArchiveError> {
         let archive = Arc::clone(&self.archive);
         // Takes milliseconds, which clients of a node would notice.
         let named = tokio::task::spawn_blocking(move || (archive.cipher.name(&content), content));
-        let (name, content) = named.await.map_err(|error| error.to_string())?;
+        let (name, content) = named.await?;
         if let Some(known) = self.known.get(&name) {
             return Ok(known.clone());
         }
@@ -255,21 +276,16 @@ impl Chunks {
     }
 
     /// Waits until one write has ended.
-    async fn finish_write(&mut self) -> Result<(), String> {
+    async fn finish_write(&mut self) -> Result<(), ArchiveError> {
         match self.writes.join_next().await {
-            Some(written) => written.map_err(|error| error.to_string())?,
+            Some(written) => written?,
             None => Ok(()),
         }
     }
 }
 
-async fn next(frames: &mut Frames) -> Result<Frame, String> {
-    let frame = frames.next().await;
-    frame.unwrap_or_else(|| Err("the node has ended the backup early: see its log".to_owned()))
-}
-
-fn unexpected() -> String {
-    "the node has sent an unexpected answer: use the `meridian` of its release".to_owned()
+async fn next(frames: &mut Frames) -> Result<Frame, CreationError> {
+    frames.next().await.ok_or(CreationError::EndedEarly)?
 }
 
 #[cfg(test)]
@@ -298,7 +314,7 @@ mod tests {
     }
 
     /// The stream of a node with these parts of its file of users.
-    fn sent(parts: &[&str]) -> Vec<Result<Frame, String>> {
+    fn sent(parts: &[&str]) -> Vec<Result<Frame, CreationError>> {
         let origin = BackupOrigin {
             node: NodeId(1),
             cluster_id: String::new(),
@@ -347,7 +363,7 @@ mod tests {
         let newest = archive.find(None).await.unwrap();
         assert_eq!(newest.0, third.name);
         let single = open(&folder.path().join(&third.name), None);
-        let mistaken = single.find(None).await.unwrap_err();
+        let mistaken = single.find(None).await.unwrap_err().to_string();
         assert!(mistaken.contains("name the folder above it"), "{mistaken}");
 
         // The chunks were written today.
@@ -398,8 +414,8 @@ mod tests {
         let mut frames = sent(&["ann,", "bob,"]);
         frames.pop();
         let stored = creation.unwrap().run(stream::iter(frames).boxed()).await;
-        assert!(stored.err().unwrap().contains("ended the backup early"));
-        let none = archive.find(None).await.unwrap_err();
+        assert!(matches!(stored, Err(CreationError::EndedEarly)));
+        let none = archive.find(None).await.unwrap_err().to_string();
         assert!(none.contains("has no complete backup"), "{none}");
         // A write that was killed, as the crate `object_store` names it.
         let killed = folder.path().join("chunks/killed");
@@ -441,7 +457,7 @@ mod tests {
         assert_eq!(content(&own, &second).await, "ann,bob,");
         let plain = open(folder.path(), None);
         for (archive, expected) in [(&other, "another key"), (&plain, "--key-file")] {
-            let reason = archive.find(None).await.unwrap_err();
+            let reason = archive.find(None).await.unwrap_err().to_string();
             assert!(reason.contains(expected), "{reason}");
             assert!(!archive.verify(&second.manifest).await.is_empty());
         }
@@ -452,7 +468,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let place = ArchiveLocation::Disk(folder.path().join("mistyped"));
         let reason = Archive::open(&place, Cipher::new(None).ok().unwrap());
-        let reason = reason.err().unwrap();
+        let reason = reason.err().unwrap().to_string();
         assert!(
             reason.contains("mistyped") && reason.contains("create"),
             "{reason}"

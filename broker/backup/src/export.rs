@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures::future::join_all;
 use meridian_auth::{read_users, users_to_text};
+use meridian_base::operation_error::{OperationError, OperationErrorKind};
 use meridian_core::shards::StateSource;
 use meridian_node::node::Node;
 use meridian_raft::Storage;
@@ -21,7 +22,7 @@ use tokio::sync::mpsc;
 
 use crate::entry_id::last_entries;
 use crate::frames::FrameSender;
-use crate::progress::{Progress, ShardSources, contents};
+use crate::progress::{Progress, ShardSourceError, ShardSources, contents};
 use crate::records::{ancestry, identity, last_s};
 use crate::remote_export::{RemoteExport, RemoteParts};
 use crate::stream::{BackupOrigin, FileContent, Note, Summary};
@@ -53,10 +54,17 @@ pub enum ExportError {
     Moving { region: String },
     #[error("this node lacks entries of some shards: try again, or ask another node with --api")]
     Behind,
-    #[error(
-        "another node cannot send the shards that this node does not store ({reason}): try again"
-    )]
-    Remote { reason: String },
+    #[error("another node cannot send the shards that this node does not store ({0}): try again")]
+    Remote(#[from] ShardSourceError),
+}
+
+impl OperationError for ExportError {
+    fn kind(&self) -> OperationErrorKind {
+        match self {
+            Self::Moving { .. } => OperationErrorKind::Conflict,
+            Self::NoStore | Self::Behind | Self::Remote(_) => OperationErrorKind::Unavailable,
+        }
+    }
 }
 
 /// Lets this node read its shards for the backups of nodes that do not store them.
@@ -92,8 +100,7 @@ pub async fn export(
     if !node.shards.are_open() || caught_up.contains(&false) || !sources.unknown.is_empty() {
         return Err(ExportError::Behind);
     }
-    let remote = RemoteParts::begin(&node.shards, sources.others).await;
-    let remote = remote.map_err(|reason| ExportError::Remote { reason })?;
+    let remote = RemoteParts::begin(&node.shards, sources.others).await?;
     let (frames, ready) = FrameSender::channel(&node.cluster.vitals);
     let export = Export {
         node: Arc::clone(node),

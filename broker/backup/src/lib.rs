@@ -10,6 +10,7 @@
 
 mod ancestry;
 mod archive;
+mod archive_error;
 mod checks;
 mod choice;
 mod cipher;
@@ -28,15 +29,16 @@ mod schedule;
 mod schedule_state;
 mod stream;
 
-pub use archive::{Archive, ArchiveLocation, CHUNKS, CopyError};
+pub use archive::{Archive, ArchiveLocation, CHUNKS};
+pub use archive_error::{ArchiveDamage, ArchiveError, BackupChoiceError, CopyError};
 pub use choice::{Chosen, choose};
-pub use cipher::Cipher;
-pub use creation::{Created, Creation, FRAMES_MAX};
+pub use cipher::{BackupKeyError, Cipher};
+pub use creation::{Created, Creation, CreationError, FRAMES_MAX};
 pub use entry_id::last_entries;
 pub use export::{AuthPaths, ExportError, answer_other_nodes, export};
-pub use log::{Plan, UNCOPIED_BYTES_MAX, replay};
+pub use log::{LogReplayError, Plan, UNCOPIED_BYTES_MAX, replay};
 pub use manifest::{Manifest, StoredFile, time_text};
 pub use records::{LastBackup, ancestry_entry, last_s, note};
-pub use retention::{KEEP_AGE_MIN, RetentionRules, prune};
+pub use retention::{KEEP_AGE_MIN, PruneError, RetentionRules, prune};
 pub use schedule_state::{BackupSchedule, ScheduleOptions};
 pub use stream::{FileContent, Frame};

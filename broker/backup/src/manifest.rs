@@ -58,6 +58,26 @@ struct ManifestFile {
     manifest: Box<RawValue>,
 }
 
+/// Why a manifest cannot be read. The text continues the name of its file.
+#[derive(Debug, thiserror::Error)]
+pub enum ManifestDamage {
+    #[error("is damaged: {0}")]
+    Json(#[from] serde_json::Error),
+    #[error("is damaged: its checksum is wrong")]
+    Checksum,
+    #[error(
+        "has the format {format}, but this release reads only {FORMAT}: use the release {release}"
+    )]
+    Format { format: u32, release: String },
+    #[error("was changed without the key of the backup")]
+    Signature,
+}
+
+/// The time in a manifest cannot be parsed.
+#[derive(Debug, thiserror::Error)]
+#[error("the time {0} is no RFC 3339 time")]
+pub struct InvalidBackupTime(String);
+
 impl Manifest {
     /// An empty one.
     pub(crate) fn new(taken_at: String, origin: BackupOrigin, cipher: &Cipher) -> Self {
@@ -74,10 +94,10 @@ impl Manifest {
     }
 
     /// Time of the data, epoch seconds.
-    pub fn taken_s(&self) -> Result<u64, String> {
+    pub fn taken_s(&self) -> Result<u64, InvalidBackupTime> {
         let time = humantime::parse_rfc3339(&self.taken_at).ok();
         let since = time.and_then(|time| time.duration_since(UNIX_EPOCH).ok());
-        let since = since.ok_or_else(|| format!("the time {} is no RFC 3339 time", self.taken_at));
+        let since = since.ok_or_else(|| InvalidBackupTime(self.taken_at.clone()));
         Ok(since?.as_secs())
     }
 
@@ -115,38 +135,37 @@ impl Manifest {
     }
 
     /// Reads the content of the manifest's file. With the key of the backup, the signature is
-    /// checked, too. The error continues the name of the file.
-    pub(crate) fn parse(text: &[u8], cipher: &Cipher) -> Result<Self, String> {
-        let damaged = |error: serde_json::Error| format!("is damaged: {error}");
-        let checked: ManifestFile = serde_json::from_slice(text).map_err(damaged)?;
+    /// checked, too.
+    pub(crate) fn parse(text: &[u8], cipher: &Cipher) -> Result<Self, ManifestDamage> {
+        let checked: ManifestFile = serde_json::from_slice(text)?;
         let text = checked.manifest.get();
         if sha256(text.as_bytes()) != checked.sha256 {
-            return Err("is damaged: its checksum is wrong".to_owned());
+            return Err(ManifestDamage::Checksum);
         }
-        let ManifestFormat { format, origin } = serde_json::from_str(text).map_err(damaged)?;
+        let ManifestFormat { format, origin } = serde_json::from_str(text)?;
         if format != FORMAT {
-            return Err(format!(
-                "has the format {format}, but this release reads only {FORMAT}: use the release {}",
-                origin.release
-            ));
+            return Err(ManifestDamage::Format {
+                format,
+                release: origin.release,
+            });
         }
-        let manifest: Manifest = serde_json::from_str(text).map_err(damaged)?;
+        let manifest: Manifest = serde_json::from_str(text)?;
         let is_own = manifest.key.is_some() && manifest.key.as_deref() == cipher.key_id();
         if is_own && cipher.signature(text.as_bytes()) != checked.signature {
-            return Err("was changed without the key of the backup".to_owned());
+            return Err(ManifestDamage::Signature);
         }
         Ok(manifest)
     }
 
     /// The content of the manifest's file.
-    pub(crate) fn to_bytes(&self, cipher: &Cipher) -> Result<Bytes, String> {
-        let text = serde_json::to_string(self).map_err(|error| error.to_string())?;
+    pub(crate) fn to_bytes(&self, cipher: &Cipher) -> Result<Bytes, serde_json::Error> {
+        let text = serde_json::to_string(self)?;
         let checked = ManifestFile {
             sha256: sha256(text.as_bytes()),
             signature: cipher.signature(text.as_bytes()),
-            manifest: RawValue::from_string(text).map_err(|error| error.to_string())?,
+            manifest: RawValue::from_string(text)?,
         };
-        let text = serde_json::to_vec(&checked).map_err(|error| error.to_string())?;
+        let text = serde_json::to_vec(&checked)?;
         Ok(text.into())
     }
 }

@@ -3,12 +3,30 @@
 //! `replicas ─► **progress** ─► export, copy of the log`.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use futures::future::join_all;
 use meridian_core::shards::{Question, Respondent, Shard, Shards};
 use meridian_proto::NodeId;
 use meridian_proto::cluster::v1;
 use meridian_raft::{Storage, last_applied};
+
+/// Why the nodes that store other shards do not serve this node.
+#[derive(Debug, thiserror::Error)]
+pub enum ShardSourceError {
+    #[error("a shard was removed meanwhile")]
+    ShardRemoved,
+    /// The node has refused the question, or cannot be reached.
+    #[error("{reason}")]
+    Unanswered { reason: String },
+    #[error("not all nodes have begun within {window:?}")]
+    Late { window: Duration },
+}
+
+/// This node no longer stores the shard of this name.
+#[derive(Debug, Clone, thiserror::Error)]
+#[error("the replica of {0} has left the node")]
+pub(crate) struct ReplicaLeft(String);
 
 /// The shards of a cluster, by the place from which this node reads them.
 #[derive(Default)]
@@ -40,8 +58,8 @@ impl ShardSources {
             let query = v1::ReadProgress {
                 shards: names.clone(),
             };
-            let answer = ask::<Progress>(shards, (*node, names), &query).await;
-            answer.inspect_err(|error| tracing::debug!(error, "Could not ask for the progress"))
+            let answer = ask::<Progress>(shards, *node, names, &query).await;
+            answer.inspect_err(|error| tracing::debug!(%error, "Could not ask for the progress"))
         });
         join_all(asked).await.into_iter().flatten().collect()
     }
@@ -50,21 +68,28 @@ impl ShardSources {
 /// Asks `node` about the shards `names`. After a failure, their other sources are preferred.
 pub(crate) async fn ask<Q: Question>(
     shards: &Shards,
-    (node, names): (NodeId, &[String]),
+    node: NodeId,
+    names: &[String],
     query: &Q::Query,
-) -> Result<Q::Answer, String> {
+) -> Result<Q::Answer, ShardSourceError> {
     let asked = || names.iter().filter_map(|name| shards.named(name));
-    let first = asked().next().ok_or("a shard was removed meanwhile")?;
+    let first = asked().next().ok_or(ShardSourceError::ShardRemoved)?;
     let answer = first.ask_node::<Q>(node, query, Respondent::Replica).await;
-    answer.inspect_err(|_| asked().for_each(|shard| shard.remote.avoid(node)))
+    answer.map_err(|reason| {
+        asked().for_each(|shard| shard.remote.avoid(node));
+        ShardSourceError::Unanswered { reason }
+    })
 }
 
 /// The devices and the newest fences in the replicas of `names`, without their last entries.
-pub(crate) fn contents(shards: &Shards, names: &[String]) -> Result<v1::ShardsProgress, String> {
+pub(crate) fn contents(
+    shards: &Shards,
+    names: &[String],
+) -> Result<v1::ShardsProgress, ReplicaLeft> {
     let mut progress = v1::ShardsProgress::default();
     for name in names {
         let state = shards.named(name).and_then(Shard::replica);
-        let state = state.ok_or_else(|| format!("the replica of {name} has left the node"))?;
+        let state = state.ok_or_else(|| ReplicaLeft(name.clone()))?;
         progress.devices += state.positions().len() as u64;
         progress.fences_revision = state.fences().revision.max(progress.fences_revision);
     }
@@ -91,7 +116,7 @@ impl Question for Progress {
         let last_entries = read.map_err(|error| error.to_string())?;
         Ok(v1::ShardsProgress {
             last_entries: last_entries.ok_or("a replica has no complete state")?,
-            ..contents(shards, &query.shards)?
+            ..contents(shards, &query.shards).map_err(|error| error.to_string())?
         })
     }
 }

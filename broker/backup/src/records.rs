@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use meridian_core::shards::CommandRefusal;
 use meridian_node::node::Node;
 use meridian_shard::facts;
 use meridian_shard::log::MetaEntry;
@@ -102,7 +103,7 @@ pub fn last_s(node: &Node) -> Option<u64> {
 }
 
 /// Tells the cluster that a backup with the data of `taken_s` is complete.
-pub async fn note(node: &Node, taken_s: u64) -> Result<(), String> {
+pub async fn note(node: &Node, taken_s: u64) -> Result<(), CommandRefusal> {
     if last_s(node) < Some(taken_s) {
         change(node, facts::put_numbers(facts::BACKUP, &[taken_s])).await?;
     }
@@ -117,7 +118,7 @@ impl LastBackup {
         (last.cluster_id == identity(node)).then_some(last)
     }
 
-    pub async fn note(&self, node: &Node) -> Result<(), String> {
+    pub async fn note(&self, node: &Node) -> Result<(), CommandRefusal> {
         change(node, facts::put_json(facts::SCHEDULED_BACKUP, self)).await
     }
 }
@@ -156,7 +157,7 @@ impl LogCopyProgress {
         self.uncopied.get(group).copied().unwrap_or_default()
     }
 
-    pub(crate) async fn note(&self, node: &Node) -> Result<(), String> {
+    pub(crate) async fn note(&self, node: &Node) -> Result<(), CommandRefusal> {
         let name = facts::key(facts::COPIED_LOG, node.id.0);
         change(node, facts::put_json(&name, self)).await
     }
@@ -167,7 +168,7 @@ fn read<T: DeserializeOwned>(node: &Node, key: &str) -> Option<T> {
     node.cluster.meta.lock().facts().json(key)
 }
 
-async fn change(node: &Node, entry: MetaEntry) -> Result<(), String> {
+async fn change(node: &Node, entry: MetaEntry) -> Result<(), CommandRefusal> {
     let changed = node.cluster.meta.change(entry).await;
-    changed.map(drop).map_err(|error| error.to_string())
+    changed.map(drop)
 }

@@ -24,7 +24,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::{JoinHandle, JoinSet};
 
 use crate::frames::FrameSender;
-use crate::progress::{ask, contents};
+use crate::progress::{ReplicaLeft, ShardSourceError, ask, contents};
 use crate::stream::FileContent;
 
 /// Maximum of parts that one node reads for others at a time. Each has a thread.
@@ -56,7 +56,7 @@ impl RemoteParts {
     pub(crate) async fn begin(
         shards: &Arc<Shards>,
         sources: BTreeMap<NodeId, Vec<String>>,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, ShardSourceError> {
         let id = RandomState::new().hash_one(());
         fix_moments(shards, &sources, id).await?;
         let mut keeping = JoinSet::new();
@@ -66,7 +66,7 @@ impl RemoteParts {
                 loop {
                     tokio::time::sleep(KEEP_INTERVAL).await;
                     // The request for the first frame reports a part that is gone.
-                    let _kept = take_step(&shards, (node, &names), id, Step::Keep(true)).await;
+                    let _kept = take_step(&shards, node, &names, id, Step::Keep(true)).await;
                 }
             });
         }
@@ -84,7 +84,7 @@ impl RemoteParts {
         let mut ends = Vec::new();
         for (node, names) in &self.sources {
             for number in 0.. {
-                let part = runtime.block_on(self.fetch((*node, names), number));
+                let part = runtime.block_on(self.fetch(*node, names, number));
                 match part.map_err(|error| io::Error::other(format!("{error}: try again")))? {
                     export_part::Body::Frame(frame) => frames.send(frame)?,
                     export_part::Body::End(progress) => {
@@ -99,12 +99,13 @@ impl RemoteParts {
 
     async fn fetch(
         &self,
-        source: (NodeId, &[String]),
+        node: NodeId,
+        names: &[String],
         number: u64,
-    ) -> Result<export_part::Body, String> {
+    ) -> Result<export_part::Body, ShardSourceError> {
         let mut failures = 0;
         loop {
-            match take_step(&self.shards, source, self.id, Step::Frame(number)).await {
+            match take_step(&self.shards, node, names, self.id, Step::Frame(number)).await {
                 Ok(Some(body)) => return Ok(body),
                 // The disk of the node is slow.
                 Ok(None) => {}
@@ -121,34 +122,56 @@ async fn fix_moments(
     shards: &Shards,
     sources: &BTreeMap<NodeId, Vec<String>>,
     id: u64,
-) -> Result<(), String> {
+) -> Result<(), ShardSourceError> {
     for _ in 0..ATTEMPTS_MAX {
         let asked = Instant::now();
         let begun = sources.iter().map(|(node, names)| {
             let begin = Step::Begin(v1::ReadProgress {
                 shards: names.clone(),
             });
-            take_step(shards, (*node, names), id, begin)
+            take_step(shards, *node, names, id, begin)
         });
         try_join_all(begun).await?;
         if asked.elapsed() <= SNAPSHOT_WINDOW {
             return Ok(());
         }
     }
-    Err(format!(
-        "not all nodes have begun within {SNAPSHOT_WINDOW:?}"
-    ))
+    Err(ShardSourceError::Late {
+        window: SNAPSHOT_WINDOW,
+    })
 }
 
 async fn take_step(
     shards: &Shards,
-    source: (NodeId, &[String]),
+    node: NodeId,
+    names: &[String],
     id: u64,
     step: Step,
-) -> Result<Option<export_part::Body>, String> {
+) -> Result<Option<export_part::Body>, ShardSourceError> {
     let step = Some(step);
-    let part = ask::<RemoteExport>(shards, source, &v1::ReadExport { id, step }).await;
+    let part = ask::<RemoteExport>(shards, node, names, &v1::ReadExport { id, step }).await;
     part.map(|part| part.body)
+}
+
+/// Why this node does not send its part. The asking node puts the text behind the name of this one.
+#[derive(Debug, Clone, thiserror::Error)]
+enum ExportPartError {
+    #[error("it stops")]
+    Stopping,
+    #[error("it lacks entries of some shards")]
+    Behind,
+    #[error("it reads for {OPEN_MAX} backups already")]
+    Busy,
+    #[error("it has given up its part of the backup")]
+    GivenUp,
+    #[error("the frame {number} is not the next one")]
+    OutOfOrder { number: u64 },
+    #[error("its part has ended before")]
+    Ended,
+    #[error(transparent)]
+    ReplicaLeft(#[from] ReplicaLeft),
+    #[error(transparent)]
+    Store(#[from] Arc<io::Error>),
 }
 
 /// Reads parts for the backups of other nodes.
@@ -169,7 +192,7 @@ struct PartReader {
     frames: mpsc::Receiver<Bytes>,
     thread: Option<JoinHandle<io::Result<BTreeMap<String, LogId>>>>,
     /// The last answer with the number of its frame, for a request that is repeated.
-    last: Option<(u64, Result<export_part::Body, String>)>,
+    last: Option<(u64, Result<export_part::Body, ExportPartError>)>,
 }
 
 impl Question for RemoteExport {
@@ -184,12 +207,23 @@ impl Question for RemoteExport {
         _shard: &Shard,
         query: v1::ReadExport,
     ) -> Result<v1::ExportPart, String> {
+        let part = self.serve(shards, query).await;
+        part.map_err(|error| error.to_string())
+    }
+}
+
+impl RemoteExport {
+    async fn serve(
+        &self,
+        shards: &Shards,
+        query: v1::ReadExport,
+    ) -> Result<v1::ExportPart, ExportPartError> {
         if let Some(Step::Begin(begin)) = query.step {
             self.begin(shards, query.id, begin.shards).await?;
             return Ok(v1::ExportPart::default());
         }
         let part = self.open.lock().get(&query.id).and_then(Weak::upgrade);
-        let part = part.ok_or("it has given up its part of the backup")?;
+        let part = part.ok_or(ExportPartError::GivenUp)?;
         *part.needed_until.lock() = Instant::now() + IDLE_TIMEOUT;
         let Some(Step::Frame(number)) = query.step else {
             return Ok(v1::ExportPart::default());
@@ -200,11 +234,14 @@ impl Question for RemoteExport {
         }
         Ok(v1::ExportPart { body })
     }
-}
 
-impl RemoteExport {
-    async fn begin(&self, shards: &Shards, id: u64, names: Vec<String>) -> Result<(), String> {
-        let vitals = self.vitals.upgrade().ok_or("it stops")?;
+    async fn begin(
+        &self,
+        shards: &Shards,
+        id: u64,
+        names: Vec<String>,
+    ) -> Result<(), ExportPartError> {
+        let vitals = self.vitals.upgrade().ok_or(ExportPartError::Stopping)?;
         let caught_up = names.iter().map(|name| async move {
             match shards.named(name) {
                 Some(shard) => shard.catch_up(WAIT_TIMEOUT).await,
@@ -212,14 +249,14 @@ impl RemoteExport {
             }
         });
         if join_all(caught_up).await.contains(&false) {
-            return Err("it lacks entries of some shards".to_owned());
+            return Err(ExportPartError::Behind);
         }
         let (begun, has_begun) = oneshot::channel();
         let part = {
             let mut open = self.open.lock();
             open.retain(|_, part| part.strong_count() > 0);
             if open.len() >= OPEN_MAX {
-                return Err(format!("it reads for {OPEN_MAX} backups already"));
+                return Err(ExportPartError::Busy);
             }
             let part = self.start(names, &vitals, begun);
             open.insert(id, Arc::downgrade(&part));
@@ -268,11 +305,11 @@ impl PartReader {
         &mut self,
         shards: &Shards,
         number: u64,
-    ) -> Result<Option<export_part::Body>, String> {
+    ) -> Result<Option<export_part::Body>, ExportPartError> {
         match &self.last {
             Some((last, body)) if *last == number => return body.clone().map(Some),
             last if number != last.as_ref().map_or(0, |(last, _)| last + 1) => {
-                return Err(format!("the frame {number} is not the next one"));
+                return Err(ExportPartError::OutOfOrder { number });
             }
             _ => {}
         }
@@ -285,11 +322,11 @@ impl PartReader {
         body.map(Some)
     }
 
-    async fn end(&mut self, shards: &Shards) -> Result<v1::ShardsProgress, String> {
-        let thread = self.thread.take().ok_or("its part has ended before")?;
+    async fn end(&mut self, shards: &Shards) -> Result<v1::ShardsProgress, ExportPartError> {
+        let thread = self.thread.take().ok_or(ExportPartError::Ended)?;
         let last_entries = thread.await.map_err(io::Error::other).flatten();
         Ok(v1::ShardsProgress {
-            last_entries: last_entries.map_err(|error| error.to_string())?,
+            last_entries: last_entries.map_err(Arc::new)?,
             ..contents(shards, &self.names)?
         })
     }

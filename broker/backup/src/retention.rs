@@ -12,6 +12,7 @@ use futures::future::try_join_all;
 
 use crate::ancestry::Backup;
 use crate::archive::{Archive, Deletion, LOG, Listed};
+use crate::archive_error::ArchiveError;
 use crate::creation::BACKUP_TIMEOUT;
 use crate::log::MARGIN_MS;
 use crate::manifest::{Chunk, Manifest};
@@ -30,6 +31,18 @@ pub struct RetentionRules<'a> {
     pub keep: Duration,
     /// Instead, all backups of the cluster with this identity.
     pub cluster: Option<&'a str>,
+}
+
+/// Why old backups were not deleted.
+#[derive(Debug, thiserror::Error)]
+pub enum PruneError {
+    #[error(transparent)]
+    Archive(#[from] ArchiveError),
+    #[error(
+        "{}\nNo old data are deleted until this backup can be read, or its folder is deleted.",
+        unreadable.join("\n")
+    )]
+    Unreadable { unreadable: Vec<String> },
 }
 
 /// Result of [`prune`].
@@ -102,16 +115,13 @@ pub async fn prune(
     archive: &Archive,
     now: SystemTime,
     rules: RetentionRules<'_>,
-) -> Result<Pruned, String> {
+) -> Result<Pruned, PruneError> {
     let Listed {
         backups,
         unreadable,
     } = archive.list().await?;
     if !unreadable.is_empty() {
-        return Err(format!(
-            "{}\nNo old data are deleted until this backup can be read, or its folder is deleted.",
-            unreadable.join("\n")
-        ));
+        return Err(PruneError::Unreadable { unreadable });
     }
     let now_s = now.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     let mut pruned = Pruned::default();
@@ -151,7 +161,7 @@ async fn prune_log(
     cluster_id: &str,
     needed_ms: i64,
     pruned: &mut Pruned,
-) -> Result<(), String> {
+) -> Result<(), ArchiveError> {
     let folder = &archive.log_folder(cluster_id);
     let mut objects = archive.log_objects(cluster_id).await?;
     objects.retain(|object| object.sent_ms < needed_ms);

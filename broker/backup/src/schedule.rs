@@ -10,14 +10,17 @@ use std::time::{Duration, Instant, SystemTime};
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
 use meridian_cluster::QUORUM_TIMEOUT;
+use meridian_core::shards::CommandRefusal;
 use meridian_node::node::Node;
 use tokio::sync::mpsc;
-use tokio::task::JoinSet;
+use tokio::task::{JoinError, JoinSet};
 
 use crate::archive::Archive;
+use crate::archive_error::ArchiveError;
 use crate::checks::{self, look_for};
-use crate::creation::{Created, Creation, Frames};
-use crate::export::export;
+use crate::creation::{Created, Creation, CreationError, Frames};
+use crate::export::{ExportError, export};
+use crate::manifest::InvalidBackupTime;
 use crate::records::{LastBackup, Series, identity, last_s, note};
 use crate::retention::{RetentionRules, prune};
 use crate::schedule_state::{BackupPresence, BackupSchedule, POLL_INTERVAL, now_s};
@@ -51,6 +54,25 @@ enum BackupCause {
     Unreadable,
     /// The copy of the log has a gap.
     Gap,
+}
+
+/// Why a scheduled backup has failed.
+#[derive(Debug, thiserror::Error)]
+enum ScheduledBackupError {
+    #[error(transparent)]
+    Archive(#[from] ArchiveError),
+    #[error(transparent)]
+    Export(#[from] ExportError),
+    #[error(transparent)]
+    Creation(#[from] CreationError),
+    #[error(transparent)]
+    Time(#[from] InvalidBackupTime),
+    #[error(transparent)]
+    NotNoted(#[from] CommandRefusal),
+    #[error("{damage}; the next backup stores all data again")]
+    Damaged { damage: String },
+    #[error(transparent)]
+    Panicked(#[from] JoinError),
 }
 
 /// The earliest times of the next backup.
@@ -111,7 +133,7 @@ impl BackupSchedule {
             let failure = match attempt.join_next().await {
                 None | Some(Ok(Ok(()))) => None,
                 Some(Ok(Err(error))) => Some(error),
-                Some(Err(error)) => Some(error.to_string()),
+                Some(Err(error)) => Some(error.into()),
             };
             match &failure {
                 None => {
@@ -122,7 +144,7 @@ impl BackupSchedule {
                     problems.resolve(FAILED, "");
                 }
                 Some(error) if !node.cluster.meta.group().is_leader() => {
-                    tracing::info!(error, "Leaving the scheduled backup to the next leader");
+                    tracing::info!(%error, "Leaving the scheduled backup to the next leader");
                     continue;
                 }
                 Some(error) => {
@@ -136,7 +158,7 @@ impl BackupSchedule {
                     problems.report(FAILED, "", reason, next_step.to_owned());
                 }
             }
-            *self.failure.lock() = failure;
+            *self.failure.lock() = failure.map(|error| error.to_string());
         }
     }
 
@@ -174,12 +196,15 @@ impl BackupSchedule {
         }
     }
 
-    async fn back_up(self: Arc<Self>, node: Arc<Node>, cause: BackupCause) -> Result<(), String> {
+    async fn back_up(
+        self: Arc<Self>,
+        node: Arc<Node>,
+        cause: BackupCause,
+    ) -> Result<(), ScheduledBackupError> {
         let archive = Arc::new(self.options.open()?);
         let is_full = cause == BackupCause::Damage;
         let creation = Creation::begin(Arc::clone(&archive), is_full).await?;
-        let frames = export(&node, self.paths.clone()).await;
-        let frames = frames.map_err(|error| error.to_string())?;
+        let frames = export(&node, self.paths.clone()).await?;
         let created = creation.run(while_leading(&node, frames)).await?;
         tracing::info!(
             backup = created.name,
@@ -203,10 +228,10 @@ impl BackupSchedule {
             last.verified_s = Some(now_s());
             last.is_damaged = !damaged.is_empty();
             last.note(&node).await?;
-            if let Some(damage) = damaged.first() {
+            if let Some(damage) = damaged.into_iter().next() {
                 metrics::counter!("meridian_backups_damaged_total").increment(1);
                 // Older backups may be the only whole ones, so none is deleted.
-                return Err(format!("{damage}; the next backup stores all data again"));
+                return Err(ScheduledBackupError::Damaged { damage });
             }
         }
         self.delete_old(&node, &archive).await;
@@ -220,7 +245,7 @@ impl BackupSchedule {
         let mut earlier = LastBackup::read(node);
         if let Some(last) = &earlier
             && (last.series.progress(node).has_gap
-                || look_for(&self.options, last).await != Ok(BackupPresence::Readable))
+                || look_for(&self.options, last).await.ok() != Some(BackupPresence::Readable))
         {
             earlier = None;
         }
@@ -278,9 +303,10 @@ fn while_leading(node: &Arc<Node>, mut frames: mpsc::Receiver<Bytes>) -> Frames 
     let frames = stream::poll_fn(move |context| frames.poll_recv(context));
     let read = move |frame: Bytes| {
         if !node.cluster.meta.group().is_leader() {
-            return Err("this node no longer leads the group meta".to_owned());
+            let reason = "this node no longer leads the group meta".to_owned();
+            return Err(CreationError::Node { reason });
         }
-        Frame::read(&mut &frame[..]).map_err(|error| error.to_string())
+        Frame::read(&mut &frame[..]).map_err(CreationError::Stream)
     };
     frames.map(read).boxed()
 }

@@ -8,6 +8,7 @@ use meridian_base::clock::wall_ms;
 use parking_lot::Mutex;
 
 use crate::archive::{Archive, ArchiveLocation};
+use crate::archive_error::ArchiveError;
 use crate::cipher::Cipher;
 use crate::export::AuthPaths;
 use crate::records::LastBackup;
@@ -34,7 +35,7 @@ pub struct ScheduleOptions {
 
 impl ScheduleOptions {
     /// Opens the folder, with the secrets that their files have now.
-    pub(crate) fn open(&self) -> Result<Archive, String> {
+    pub(crate) fn open(&self) -> Result<Archive, ArchiveError> {
         Archive::open(&self.place, Cipher::new(self.key_file.as_deref())?)
     }
 }
@@ -70,20 +71,12 @@ impl BackupSchedule {
         self.sending.lock().clone()
     }
 
-    /// Opens the folder for objects of the log, which are of use only beside the backup `last`.
-    pub(crate) fn open_for(&self, last: &LastBackup) -> Result<Archive, String> {
-        let is_there = self.checked.lock().as_ref().is_some_and(|checked| {
+    /// Whether the last check of this node has found a backup of the same series as `last`.
+    pub(crate) fn has_found_series_of(&self, last: &LastBackup) -> bool {
+        self.checked.lock().as_ref().is_some_and(|checked| {
             checked.found == BackupPresence::Readable
                 && checked.backup.series.first == last.series.first
-        });
-        let archive = self.options.open()?.without_retries();
-        if is_there && archive.cipher.key_id() == last.key.as_deref() {
-            return Ok(archive);
-        }
-        let (name, place) = (&last.name, &self.options.place);
-        Err(format!(
-            "the last backup, {name}, was not found in {place} with this node's key"
-        ))
+        })
     }
 }
 

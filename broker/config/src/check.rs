@@ -248,7 +248,7 @@ impl Findings<'_> {
         };
         match Cipher::new(Some(file)) {
             Ok(_) => self.readable_file("backup.key_file", file),
-            Err(detail) => self.reader.mistake("backup.key_file", detail),
+            Err(error) => self.reader.mistake("backup.key_file", error.to_string()),
         }
     }
 

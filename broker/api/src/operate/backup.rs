@@ -10,7 +10,7 @@ use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use futures::{StreamExt as _, stream};
-use meridian_backup::{AuthPaths, ExportError, LastBackup, time_text};
+use meridian_backup::{AuthPaths, LastBackup, time_text};
 use meridian_base::clock::wall_ms;
 use meridian_gateways::http::{HttpProblem, read_body};
 use meridian_node::node::Node;
@@ -41,15 +41,7 @@ pub(crate) async fn create(State(api): ApiState) -> Result<Response, HttpProblem
         users: api.users_file.clone(),
         acl: api.acl_file.clone(),
     };
-    let mut ready =
-        meridian_backup::export(&api.node, paths)
-            .await
-            .map_err(|error| match error {
-                ExportError::Moving { .. } => HttpProblem::conflict(error.to_string()),
-                ExportError::NoStore | ExportError::Behind | ExportError::Remote { .. } => {
-                    HttpProblem::unavailable(error.to_string())
-                }
-            })?;
+    let mut ready = meridian_backup::export(&api.node, paths).await?;
     let frames = stream::poll_fn(move |context| ready.poll_recv(context));
     let body = Body::from_stream(frames.map(Ok::<Bytes, Infallible>));
     let kind = [(header::CONTENT_TYPE, "application/octet-stream")];
@@ -84,7 +76,7 @@ pub(crate) async fn stored(State(api): ApiState, body: Body) -> Result<StatusCod
         )
     })?;
     let noted = meridian_backup::note(&api.node, taken_s).await;
-    noted.map_err(HttpProblem::unavailable)?;
+    noted.map_err(|refusal| HttpProblem::unavailable(refusal.to_string()))?;
     Ok(StatusCode::NO_CONTENT)
 }
 

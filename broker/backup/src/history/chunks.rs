@@ -13,12 +13,14 @@ use futures::future::try_join_all;
 use meridian_proto::NodeId;
 use meridian_shard::history::ChunkSource;
 use meridian_shard::log;
+use meridian_sinks::SinkError;
 use meridian_sinks::objects::Folder;
 use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::runtime::Handle;
 
 use crate::archive::{Archive, Deletion, HISTORY};
+use crate::archive_error::{ArchiveDamage, ArchiveError};
 use crate::schedule_state::ScheduleOptions;
 
 /// Size of the chunks that stay in memory, besides the last one. A question reads the same chunk
@@ -42,17 +44,16 @@ impl Archive {
         self: Arc<Self>,
         upload: &str,
         chunk: log::ArchiveChunk,
-    ) -> Result<String, String> {
+    ) -> Result<String, ArchiveError> {
         let archive = Arc::clone(&self);
         let pack = move || {
             let content = chunk.encode_to_vec();
             let mut packed = DeflateEncoder::new(Vec::new(), Compression::fast());
             let packed = packed.write_all(&content).and_then(|()| packed.finish());
-            let sealed = (archive.cipher).seal(packed.map_err(|error| error.to_string())?)?;
-            Ok::<_, String>((archive.cipher.name(&content), sealed))
+            let sealed = (archive.cipher).seal(packed.map_err(ArchiveError::Compression)?)?;
+            Ok::<_, ArchiveError>((archive.cipher.name(&content), sealed))
         };
-        let packed = tokio::task::spawn_blocking(pack).await;
-        let (name, sealed) = packed.map_err(|error| error.to_string())??;
+        let (name, sealed) = tokio::task::spawn_blocking(pack).await??;
         let (folder, _) = self.history_place(upload);
         self.put(&folder, &name, sealed.into()).await?;
         Ok(name)
@@ -65,12 +66,12 @@ impl Archive {
     }
 
     /// Leaves a sign that a node uses this folder with this key.
-    pub(super) async fn mark_node(&self, node: NodeId) -> Result<(), String> {
+    pub(super) async fn mark_node(&self, node: NodeId) -> Result<(), ArchiveError> {
         let (folder, name) = self.node_mark(node);
         self.put(&folder, &name, "meridian".into()).await
     }
 
-    pub(super) async fn has_node_mark(&self, node: NodeId) -> Result<bool, String> {
+    pub(super) async fn has_node_mark(&self, node: NodeId) -> Result<bool, ArchiveError> {
         let (folder, name) = self.node_mark(node);
         self.repeat(|| folder.has(&name)).await
     }
@@ -86,7 +87,7 @@ impl Archive {
 
     /// Deletes an object, or all objects of a folder. Returns false if the server keeps one, as a
     /// bucket with Object Lock does for a while.
-    pub(super) async fn delete_history(&self, path: &str) -> Result<bool, String> {
+    pub(super) async fn delete_history(&self, path: &str) -> Result<bool, ArchiveError> {
         let (folder, name) = self.history_place(path);
         let names = match name {
             "" => {
@@ -119,13 +120,33 @@ fn within(folder: Folder, path: &str) -> (Folder, &str) {
     (parts.fold(folder, |folder, part| folder.within(part)), name)
 }
 
+/// Why a chunk cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum HistoryChunkError {
+    #[error(transparent)]
+    Archive(#[from] ArchiveError),
+    #[error(transparent)]
+    Damaged(#[from] ArchiveDamage),
+    #[error(transparent)]
+    Outage(#[from] StorageOutage),
+}
+
+/// A failed request. All reads return it for [`RETRY_DELAY`].
+#[derive(Debug, Clone, thiserror::Error)]
+pub(super) enum StorageOutage {
+    #[error(transparent)]
+    Failed(Arc<SinkError>),
+    #[error("{place} was not read within {READ_TIMEOUT:?}")]
+    TimedOut { place: String },
+}
+
 /// Reads chunks for threads that may block.
 pub(crate) struct ChunkReader {
     options: ScheduleOptions,
     runtime: Handle,
     /// Oldest first, each with its path and its size.
     cache: Mutex<VecDeque<(String, usize, Arc<log::ArchiveChunk>)>>,
-    failed: Mutex<Option<(Instant, String)>>,
+    failed: Mutex<Option<(Instant, StorageOutage)>>,
 }
 
 impl ChunkReader {
@@ -139,10 +160,10 @@ impl ChunkReader {
     }
 
     /// Reads a chunk from the storage, also if it is in memory.
-    pub(super) fn read(&self, path: &str) -> Result<log::ArchiveChunk, String> {
+    pub(super) fn read(&self, path: &str) -> Result<log::ArchiveChunk, HistoryChunkError> {
         let failed = self.failed.lock().clone();
         if let Some((_, error)) = failed.filter(|(at, _)| at.elapsed() < RETRY_DELAY) {
-            return Err(error);
+            return Err(error.into());
         }
         let archive = self.options.open()?;
         let (folder, name) = archive.history_place(path);
@@ -151,16 +172,20 @@ impl ChunkReader {
             let mut stored = Vec::new();
             match tokio::time::timeout(READ_TIMEOUT, folder.read(name, &mut stored)).await {
                 Ok(Ok(is_there)) => Ok(is_there.then_some(stored)),
-                Ok(Err(error)) => Err(error.to_string()),
-                Err(_) => Err(format!("{place} was not read within {READ_TIMEOUT:?}")),
+                Ok(Err(error)) => Err(StorageOutage::Failed(Arc::new(error))),
+                Err(_) => Err(StorageOutage::TimedOut {
+                    place: place.clone(),
+                }),
             }
         };
         let stored = self.runtime.block_on(request).inspect_err(|error| {
             *self.failed.lock() = Some((Instant::now(), error.clone()));
         })?;
-        let stored = stored.ok_or_else(|| format!("{place} is missing"))?;
+        let Some(stored) = stored else {
+            return Err(ArchiveDamage::Missing { place }.into());
+        };
         let chunk = archive.unpack_history(name, stored);
-        chunk.ok_or_else(|| format!("{place} is damaged, or has another key than backup.key_file"))
+        Ok(chunk.ok_or(ArchiveDamage::HistoryChunk { place })?)
     }
 }
 
@@ -169,7 +194,7 @@ impl ChunkSource for ChunkReader {
         if let Some((_, _, chunk)) = self.cache.lock().iter().rfind(|(known, ..)| known == path) {
             return Ok(Arc::clone(chunk));
         }
-        let chunk = Arc::new(self.read(path)?);
+        let chunk = Arc::new(self.read(path).map_err(|error| error.to_string())?);
         let mut cache = self.cache.lock();
         while cache.iter().map(|(_, bytes, _)| bytes).sum::<usize>() > CACHE_BYTES_MAX {
             cache.pop_front();
@@ -216,19 +241,19 @@ mod tests {
         }
         let reader = ChunkReader::new(options);
         let read = |at: usize| tokio::task::block_in_place(|| reader.read(&paths[at]));
-        assert_eq!(read(1), Ok(chunk("hel#2/1-1/2-1/")));
+        assert_eq!(read(1).unwrap(), chunk("hel#2/1-1/2-1/"));
 
         for _ in 0..2 {
-            assert_eq!(archive.delete_history("hel#2/1-1/").await, Ok(true));
+            assert!(archive.delete_history("hel#2/1-1/").await.unwrap());
         }
         assert_eq!([0, 1, 2].map(|at| read(at).is_ok()), [false, false, true]);
-        assert_eq!(archive.delete_history(&paths[2]).await, Ok(true));
-        assert!(read(2).unwrap_err().ends_with("is missing"));
+        assert!(archive.delete_history(&paths[2]).await.unwrap());
+        assert!(read(2).unwrap_err().to_string().ends_with("is missing"));
 
         let file = folder.path().join(HISTORY).join(&paths[3]);
         let mut other = DeflateEncoder::new(Vec::new(), Compression::fast());
         other.write_all(&chunk("other").encode_to_vec()).unwrap();
         std::fs::write(file, other.finish().unwrap()).unwrap();
-        assert!(read(3).unwrap_err().contains("is damaged"));
+        assert!(read(3).unwrap_err().to_string().contains("is damaged"));
     }
 }

@@ -11,8 +11,9 @@ use meridian_node::node::Node;
 use meridian_shard::history::{ArchiveWork, ShardRows};
 use meridian_shard::{Reply, log};
 
-use super::chunks::ChunkReader;
+use super::chunks::{ChunkReader, HistoryChunkError};
 use crate::archive::Archive;
+use crate::archive_error::ArchiveError;
 use crate::records::{ancestry, identity};
 use crate::schedule_state::ScheduleOptions;
 
@@ -35,6 +36,28 @@ const SWEPT_MAX: usize = 100;
 const FAILED: &str = "history_archive_failed";
 /// Code of the problem that this node cannot read it.
 const UNREADABLE: &str = "history_archive_unreadable";
+
+/// Why the archive of the history cannot be changed.
+#[derive(Debug, thiserror::Error)]
+enum HistoryMoveError {
+    #[error(transparent)]
+    Archive(#[from] ArchiveError),
+    #[error(transparent)]
+    OldestChunk(#[from] HistoryChunkError),
+    /// The shard cannot read a chunk that it has to replace.
+    #[error("{reason}")]
+    UnreadableDay { reason: String },
+    #[error(
+        "only {sharing} of the {voters} voters of {shard} use {place} with the key of this node: \
+         give all nodes the same [backup] and history.archive_after"
+    )]
+    NotShared {
+        sharing: usize,
+        voters: usize,
+        shard: String,
+        place: String,
+    },
+}
 
 struct ArchiveMover {
     options: ScheduleOptions,
@@ -62,7 +85,7 @@ impl ArchiveMover {
             let (mut failure, sweeps) = (None, Instant::now() >= next_sweep);
             if !is_marked {
                 let marked = self.mark_this_node().await;
-                is_marked = marked == Ok(true);
+                is_marked = matches!(marked, Ok(true));
                 failure = marked.err();
             }
             for shard in self.node.shards.iter() {
@@ -86,13 +109,13 @@ impl ArchiveMover {
     }
 
     /// Failed requests are repeated with the next round.
-    fn open(&self) -> Result<Arc<Archive>, String> {
+    fn open(&self) -> Result<Arc<Archive>, ArchiveError> {
         Ok(Arc::new(self.options.open()?.without_retries()))
     }
 
     /// Shows the other nodes that this one has their folder and key, if the archive is in use.
     /// Returns whether it has done so.
-    async fn mark_this_node(&self) -> Result<bool, String> {
+    async fn mark_this_node(&self) -> Result<bool, HistoryMoveError> {
         let is_used = self.options.archive_after.is_some() || self.oldest_day().is_some();
         if is_used {
             self.open()?.mark_node(self.node.id).await?;
@@ -102,22 +125,22 @@ impl ArchiveMover {
 
     /// Opens the folder for the rows of a shard. They must not go to a folder that only this node
     /// has, or get another key than the earlier ones.
-    async fn open_shared(&self, shard: &Shard) -> Result<Arc<Archive>, String> {
+    async fn open_shared(&self, shard: &Shard) -> Result<Arc<Archive>, HistoryMoveError> {
         let (archive, voters) = (self.open()?, shard.group.status().voters);
         let mut sharing = 0;
         for voter in voters.keys() {
             sharing += usize::from(archive.has_node_mark(*voter).await?);
         }
         if sharing <= voters.len() / 2 {
-            return Err(format!(
-                "only {sharing} of the {} voters of {} use {} with the key of this node: give all \
-                 nodes the same [backup] and history.archive_after",
-                voters.len(),
-                shard.name,
-                archive.place()
-            ));
+            return Err(HistoryMoveError::NotShared {
+                sharing,
+                voters: voters.len(),
+                shard: shard.name.clone(),
+                place: archive.place().to_owned(),
+            });
         }
-        self.read_oldest().await.map(|()| archive)
+        self.read_oldest().await?;
+        Ok(archive)
     }
 
     /// The oldest day with chunks, and its shard.
@@ -132,7 +155,7 @@ impl ArchiveMover {
     }
 
     /// Reads a chunk of the oldest day, if there is one.
-    async fn read_oldest(&self) -> Result<(), String> {
+    async fn read_oldest(&self) -> Result<(), HistoryChunkError> {
         let Some((day, shard)) = self.oldest_day() else {
             return Ok(());
         };
@@ -154,7 +177,7 @@ impl ArchiveMover {
 
     /// A day with an unreadable chunk must not hold up the other ones, but a failed upload ends the
     /// round.
-    async fn move_days(&self, shard: &Shard) -> Result<(), String> {
+    async fn move_days(&self, shard: &Shard) -> Result<(), HistoryMoveError> {
         let days = self.due_days(shard);
         if days.is_empty() {
             return Ok(());
@@ -179,7 +202,11 @@ impl ArchiveMover {
     }
 
     /// `None` if the day or the leader has changed. The next round tries again.
-    async fn next_work(&self, shard: &Shard, day: i64) -> Result<Option<ArchiveWork>, String> {
+    async fn next_work(
+        &self,
+        shard: &Shard,
+        day: i64,
+    ) -> Result<Option<ArchiveWork>, HistoryMoveError> {
         let upload = || {
             let state = shard.replica()?;
             state.history_days().upload_of(day).map(str::to_owned)
@@ -197,11 +224,12 @@ impl ArchiveMover {
         let reader = Arc::clone(&self.reader);
         let find = move |own: ShardRows<'_>| own.archive_work((day, &upload), &*reader);
         let work = history::read_stored(shard, find).await;
-        Ok(work.transpose()?.flatten())
+        work.unwrap_or(Ok(None))
+            .map_err(|reason| HistoryMoveError::UnreadableDay { reason })
     }
 
     /// The time before which no backup of this cluster or its predecessors has begun.
-    async fn unneeded_before_ms(&self, archive: &Archive) -> Result<i64, String> {
+    async fn unneeded_before_ms(&self, archive: &Archive) -> Result<i64, ArchiveError> {
         let listed = archive.list().await?;
         let mut own = ancestry(&self.node).predecessors;
         own.insert(identity(&self.node));
@@ -214,7 +242,7 @@ impl ArchiveMover {
     }
 
     /// Deletes the objects that the state has given up before the oldest backup.
-    async fn sweep(&self, shard: &Shard) -> Result<(), String> {
+    async fn sweep(&self, shard: &Shard) -> Result<(), HistoryMoveError> {
         if !shard.leading.leads() || garbage_of(shard, i64::MAX).await.is_empty() {
             return Ok(());
         }
@@ -254,7 +282,11 @@ impl ArchiveMover {
 }
 
 /// Returns whether the shard has taken the chunks.
-async fn upload(archive: &Arc<Archive>, shard: &Shard, work: ArchiveWork) -> Result<bool, String> {
+async fn upload(
+    archive: &Arc<Archive>,
+    shard: &Shard,
+    work: ArchiveWork,
+) -> Result<bool, ArchiveError> {
     let ArchiveWork { chunks, mut piece } = work;
     let mut uploads = Vec::new();
     for chunk in chunks {

@@ -18,7 +18,7 @@ mod watch;
 
 pub(super) use object::MARGIN_MS;
 pub use plan::Plan;
-pub use replay::replay;
+pub use replay::{LogReplayError, replay};
 pub(super) use sender::run;
 
 /// The disk space that the entries of one group may take while they wait for the copy. Above it

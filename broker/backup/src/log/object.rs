@@ -19,6 +19,7 @@ use prost::Message as _;
 use serde::{Deserialize, Serialize};
 
 use crate::archive::{Archive, LOG};
+use crate::archive_error::{ArchiveDamage, ArchiveError};
 use crate::cipher::Cipher;
 use crate::entry_id::{EntryId, LastEntries};
 
@@ -74,6 +75,14 @@ pub(crate) struct LogObject {
     pub(crate) stored: StoredObject,
 }
 
+/// An entry in an object cannot be decoded.
+#[derive(Debug, thiserror::Error)]
+#[error("an entry of {group} is damaged: {source}")]
+pub struct DamagedLogEntry {
+    group: String,
+    source: prost::DecodeError,
+}
+
 /// The id of an entry from the log store, which gives each entry one.
 pub(super) fn id_of(entry: &v1::Entry) -> EntryId {
     entry.log_id.unwrap_or_default().into()
@@ -126,12 +135,15 @@ impl LogSegment {
     }
 
     /// The entries of each part, with its group.
-    pub(super) fn into_parts(mut self) -> Result<Vec<(String, Vec<v1::Entry>)>, String> {
+    pub(super) fn into_parts(mut self) -> Result<Vec<(String, Vec<v1::Entry>)>, DamagedLogEntry> {
         let mut parts = Vec::new();
         for part in self.head.parts {
             let next = |_| v1::Entry::decode_length_delimited(&mut self.entries);
             let entries: Result<Vec<_>, _> = (part.first..=part.last).map(next).collect();
-            let damaged = |error| format!("an entry of {} is damaged: {error}", part.group);
+            let damaged = |source| DamagedLogEntry {
+                group: part.group.clone(),
+                source,
+            };
             let entries = entries.map_err(damaged)?;
             parts.push((part.group, entries));
         }
@@ -152,16 +164,20 @@ impl Archive {
     /// Stores the result of [`LogSegment::seal`].
     pub(super) async fn put_log(
         &self,
-        (cluster_id, node): (&str, NodeId),
+        cluster_id: &str,
+        node: NodeId,
         sent_ms: i64,
         sealed: Bytes,
-    ) -> Result<(), String> {
+    ) -> Result<(), ArchiveError> {
         let name = format!("{sent_ms:013}-node{node}{}", self.key_suffix());
         self.put(&self.log_folder(cluster_id), &name, sealed).await
     }
 
     /// The objects of a cluster with any key, oldest first.
-    pub(crate) async fn log_objects(&self, cluster_id: &str) -> Result<Vec<LogObject>, String> {
+    pub(crate) async fn log_objects(
+        &self,
+        cluster_id: &str,
+    ) -> Result<Vec<LogObject>, ArchiveError> {
         // Clusters without an identity have no copy.
         if cluster_id.is_empty() {
             return Ok(Vec::new());
@@ -186,7 +202,7 @@ impl Archive {
     }
 
     /// When a cluster has sent its last object, epoch seconds; 0 if there is none.
-    pub(crate) async fn log_end_s(&self, cluster_id: &str) -> Result<u64, String> {
+    pub(crate) async fn log_end_s(&self, cluster_id: &str) -> Result<u64, ArchiveError> {
         let objects = self.log_objects(cluster_id).await?;
         let sent_ms = objects.last().map_or(0, |object| object.sent_ms);
         Ok(u64::try_from(sent_ms / 1000).unwrap_or_default())
@@ -196,7 +212,7 @@ impl Archive {
     pub(super) async fn read_log(
         &self,
         object: &LogObject,
-    ) -> Result<Result<LogSegment, String>, String> {
+    ) -> Result<Result<LogSegment, ArchiveDamage>, ArchiveError> {
         let (folder, name) = (&self.log_folder(&object.cluster_id), &object.stored.name);
         let read = || async move {
             if object.stored.bytes <= SMALL_BYTES {
@@ -208,12 +224,12 @@ impl Archive {
         };
         let place = format!("{}/{name}", folder.place());
         let Some(stored) = self.repeat(read).await? else {
-            return Ok(Err(format!("{place} is missing")));
+            return Ok(Err(ArchiveDamage::Missing { place }));
         };
         (self.log_bytes_read).fetch_add(object.stored.bytes, Ordering::Relaxed);
         let opened = LogSegment::open(stored, &self.cipher);
         let own = opened.filter(|opened| opened.head.cluster_id == object.cluster_id);
-        Ok(own.ok_or_else(|| format!("{place} is damaged")))
+        Ok(own.ok_or(ArchiveDamage::LogObject { place }))
     }
 }
 

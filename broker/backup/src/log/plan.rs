@@ -10,6 +10,7 @@ use futures::{StreamExt as _, stream};
 use super::history::{Added, History};
 use super::object::{ConsistentPoint, EntryRange, Head, LogObject, MARGIN_MS};
 use crate::archive::Archive;
+use crate::archive_error::ArchiveError;
 use crate::entry_id::LastEntries;
 
 /// Objects that are read at the same time.
@@ -45,10 +46,11 @@ impl Plan {
     /// The storage fails.
     pub async fn read(
         archive: &Archive,
-        (cluster_id, from_ms): (&str, i64),
+        cluster_id: &str,
+        from_ms: i64,
         backup: &LastEntries,
         until_ms: Option<i64>,
-    ) -> Result<Plan, String> {
+    ) -> Result<Plan, ArchiveError> {
         let mut plan = Plan::new(backup, until_ms);
         let mut objects = archive.log_objects(cluster_id).await?;
         objects
@@ -61,7 +63,7 @@ impl Plan {
                     plan.add(read.head);
                     plan.objects.push(object.clone());
                 }
-                Err(damage) => plan.damaged.push(damage),
+                Err(damage) => plan.damaged.push(damage.to_string()),
             }
             let is_late = until_ms.is_some_and(|until_ms| object.sent_ms - MARGIN_MS > until_ms);
             if is_late && plan.waiting_moments.is_empty() {

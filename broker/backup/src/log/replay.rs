@@ -13,12 +13,39 @@ use tokio::runtime::Runtime;
 use tokio::sync::watch;
 
 use super::history::History;
-use super::object::id_of;
+use super::object::{DamagedLogEntry, id_of};
 use super::plan::{Plan, READ_AHEAD};
 use crate::archive::Archive;
+use crate::archive_error::{ArchiveDamage, ArchiveError};
 
 /// Maximum of entries whose changes are written together.
 const BATCH_MAX: usize = 256;
+
+/// Why the copy of the log could not be applied.
+#[derive(Debug, thiserror::Error)]
+pub enum LogReplayError {
+    #[error(transparent)]
+    Archive(#[from] ArchiveError),
+    #[error(transparent)]
+    Damaged(#[from] ArchiveDamage),
+    #[error(transparent)]
+    Entry(#[from] DamagedLogEntry),
+    #[error("the copy of the log is of a newer release: {reason}")]
+    NewerRelease { reason: String },
+    #[error("the copy of the log has changed meanwhile: try again")]
+    Changed,
+    #[error("{group}: {source}")]
+    Store { group: String, source: io::Error },
+}
+
+impl LogReplayError {
+    fn in_group(group: &str) -> impl FnOnce(io::Error) -> Self {
+        move |source| Self::Store {
+            group: group.to_owned(),
+            source,
+        }
+    }
+}
 
 /// Applies the entries of `plan`. Blocks, so it must not be called from async code.
 ///
@@ -29,16 +56,16 @@ pub fn replay(
     archive: &Archive,
     plan: &Plan,
     restoration: &Restoration,
-) -> Result<(), String> {
+) -> Result<(), LogReplayError> {
     let raised = restoration.storage().versions().raise(plan.data_version);
-    raised.map_err(|error| format!("the copy of the log is of a newer release: {error}"))?;
+    raised.map_err(|reason| LogReplayError::NewerRelease { reason })?;
     let catalog = FenceCatalog::default();
     let mut groups = BTreeMap::new();
     for (name, history) in &plan.histories {
         if let Some(end) = plan.ends.get(name) {
             let replay = begin(restoration, name, &catalog);
             let group = ReplayedGroup {
-                replay: replay.map_err(|error| format!("{name}: {error}"))?,
+                replay: replay.map_err(LogReplayError::in_group(name))?,
                 history,
                 next: history.first,
                 end: *end,
@@ -51,17 +78,17 @@ pub fn replay(
     let mut reads = stream::iter(reads).buffered(READ_AHEAD);
     while groups.values().any(|group| group.next <= group.end) {
         let read = runtime.block_on(reads.next());
-        let read = read.ok_or("the copy of the log has changed meanwhile: try again")?;
+        let read = read.ok_or(LogReplayError::Changed)?;
         for (name, entries) in read??.into_parts()? {
             if let Some(group) = groups.get_mut(name.as_str()) {
                 let applied = group.add(entries);
-                applied.map_err(|error| format!("{name}: {error}"))?;
+                applied.map_err(LogReplayError::in_group(&name))?;
             }
         }
     }
     for (name, group) in groups {
         let finished = group.replay.finish();
-        finished.map_err(|error| format!("{name}: {error}"))?;
+        finished.map_err(LogReplayError::in_group(name))?;
     }
     Ok(())
 }

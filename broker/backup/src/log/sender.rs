@@ -19,6 +19,7 @@ use tokio::runtime::Handle;
 use super::object::{ConsistentPoint, EntryRange, Head, LogSegment};
 use super::watch::Watch;
 use crate::archive::Archive;
+use crate::archive_error::ArchiveError;
 use crate::entry_id::{LastEntries, last_entries};
 use crate::progress::{ShardSources, contents};
 use crate::records::{LastBackup, LogCopyProgress, Uncopied};
@@ -42,6 +43,17 @@ const LAG_MAX: Duration = Duration::from_secs(30);
 const FAILS: &str = "backup_log_failed";
 /// Code of the problem that entries were purged before they were sent.
 const GAP: &str = "backup_log_gap";
+
+/// Why this node could not send its entries.
+#[derive(Debug, thiserror::Error)]
+enum LogSendError {
+    #[error(transparent)]
+    Archive(#[from] ArchiveError),
+    #[error("the last backup, {name}, was not found in {place} with this node's key")]
+    NoBackup { name: String, place: String },
+    #[error(transparent)]
+    Packing(io::Error),
+}
 
 struct LogSender {
     schedule: Arc<BackupSchedule>,
@@ -260,7 +272,7 @@ impl LogSender {
     }
 
     /// One round: sends all entries up to the last moment.
-    async fn send(&mut self, last: &LastBackup) -> Result<(), String> {
+    async fn send(&mut self, last: &LastBackup) -> Result<(), LogSendError> {
         let mut lacking = Vec::new();
         loop {
             let mut wanted = self.wanted();
@@ -268,7 +280,7 @@ impl LogSender {
             if wanted.is_empty() {
                 break;
             }
-            let archive = Arc::new(self.schedule.open_for(last)?);
+            let archive = Arc::new(self.open_for(last)?);
             let head = Head {
                 cluster_id: last.cluster_id.clone(),
                 data_version: self.storage.version_written(),
@@ -278,7 +290,7 @@ impl LogSender {
             let (node, opened) = (Arc::clone(&self.node), Arc::clone(&archive));
             let packed = tokio::task::spawn_blocking(move || pack(&node, &opened, head, &wanted));
             let packed = packed.await.map_err(io::Error::other).flatten();
-            let packed = packed.map_err(|error| error.to_string())?;
+            let packed = packed.map_err(LogSendError::Packing)?;
             lacking.extend(packed.lacking);
             if let Some(sealed) = packed.sealed {
                 self.put(&archive, &last.cluster_id, sealed).await?;
@@ -296,12 +308,32 @@ impl LogSender {
         Ok(())
     }
 
-    async fn put(&self, archive: &Archive, cluster_id: &str, sealed: Bytes) -> Result<(), String> {
+    /// Opens the folder for objects of the log, which are of use only beside the backup `last`.
+    fn open_for(&self, last: &LastBackup) -> Result<Archive, LogSendError> {
+        let archive = self.schedule.options.open()?.without_retries();
+        let has_key = archive.cipher.key_id() == last.key.as_deref();
+        if has_key && self.schedule.has_found_series_of(last) {
+            return Ok(archive);
+        }
+        Err(LogSendError::NoBackup {
+            name: last.name.clone(),
+            place: self.schedule.options.place.to_string(),
+        })
+    }
+
+    async fn put(
+        &self,
+        archive: &Archive,
+        cluster_id: &str,
+        sealed: Bytes,
+    ) -> Result<(), ArchiveError> {
         let bytes = sealed.len() as u64;
         // An object of the same name would be replaced.
         let earliest_ms = self.schedule.sending().sent_ms.map_or(0, |last| last + 1);
         let sent_ms = (self.node.cluster.tracking.dispatch.clocks.now_ms()).max(earliest_ms);
-        (archive.put_log((cluster_id, self.node.id), sent_ms, sealed)).await?;
+        archive
+            .put_log(cluster_id, self.node.id, sent_ms, sealed)
+            .await?;
         self.schedule.sending.lock().sent_ms = Some(sent_ms);
         metrics::counter!("meridian_backup_log_bytes_total").increment(bytes);
         Ok(())
@@ -335,7 +367,7 @@ impl LogSender {
     }
 
     /// Shows the result of a round to operators.
-    fn report(&self, sent: Result<(), String>) {
+    fn report(&self, sent: Result<(), LogSendError>) {
         let problems = &self.node.cluster.problems;
         let mut sending = self.schedule.sending.lock();
         match &sent {
@@ -349,9 +381,9 @@ impl LogSender {
                                  until then, a restoration lacks all newer data";
                 problems.report(FAILS, "", reason, next_step.to_owned());
             }
-            Err(error) => tracing::debug!(error, "Could not send the log yet"),
+            Err(error) => tracing::debug!(%error, "Could not send the log yet"),
         }
-        sending.failure = sent.err();
+        sending.failure = sent.err().map(|error| error.to_string());
     }
 
     /// Tells the other nodes the progress, if they need it.
@@ -369,7 +401,7 @@ impl LogSender {
         let has_new_gap = self.progress.has_gap && !noted.has_gap;
         if has_new_gap || has_news && is_time {
             if let Err(error) = self.progress.note(&self.node).await {
-                tracing::debug!(error, "Could not note the progress of the log's copy yet");
+                tracing::debug!(%error, "Could not note the progress of the log's copy yet");
                 return;
             }
             self.noted_at = Instant::now();

@@ -8,7 +8,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures::{StreamExt as _, stream};
-use meridian_backup::{Archive, ArchiveLocation, CHUNKS, Created, Creation, FRAMES_MAX, Frame};
+use meridian_backup::{
+    Archive, ArchiveLocation, CHUNKS, Created, Creation, CreationError, FRAMES_MAX, Frame,
+};
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
 
@@ -56,7 +58,7 @@ pub(super) fn run(args: &CreateArgs) -> CommandResult {
         name,
         manifest,
         added_bytes,
-    } = created?;
+    } = created.map_err(|error| error.to_string())?;
 
     let body = serde_json::json!({ "taken_at": manifest.taken_at }).to_string();
     if let Err(error) = args.api.send("PUT", "/api/v1/backup", Some(&body)) {
@@ -93,7 +95,7 @@ fn store(
     archive: &Arc<Archive>,
     runtime: &Runtime,
     received: &AtomicU64,
-) -> Result<Created, String> {
+) -> Result<Created, CreationError> {
     let creation = runtime.block_on(Creation::begin(Arc::clone(archive), args.full))?;
     std::thread::scope(|scope| {
         let (frames, mut ready) = mpsc::channel(FRAMES_MAX);
@@ -104,12 +106,16 @@ fn store(
 }
 
 /// Reads the backup from the node, as fast as it is stored.
-fn receive(api: &ApiArgs, frames: &mpsc::Sender<Result<Frame, String>>, received: &AtomicU64) {
+fn receive(
+    api: &ApiArgs,
+    frames: &mpsc::Sender<Result<Frame, CreationError>>,
+    received: &AtomicU64,
+) {
     let mut stream = match api.stream("POST", "/api/v1/backup") {
         Ok(stream) => stream,
-        Err(error) => {
+        Err(reason) => {
             // The receiver has failed itself if it is gone.
-            let _gone = frames.blocking_send(Err(error));
+            let _gone = frames.blocking_send(Err(CreationError::Node { reason }));
             return;
         }
     };
@@ -122,8 +128,7 @@ fn receive(api: &ApiArgs, frames: &mpsc::Sender<Result<Frame, String>>, received
         if let Ok(Frame::Data(content)) = &frame {
             received.fetch_add(content.len() as u64, Ordering::Relaxed);
         }
-        let frame =
-            frame.map_err(|error| format!("could not read the backup from the node: {error}"));
+        let frame = frame.map_err(CreationError::Stream);
         let is_last = frame.is_err();
         if frames.blocking_send(frame).is_err() || is_last {
             return;

@@ -72,15 +72,16 @@ impl LaterArgs {
         let restored = last_applied(restoration.storage(), &groups);
         let restored = restored.map_err(|error| error.to_string())?;
         let restored = last_entries(restored.ok_or("the backup has a group without a state")?);
-        let from = (manifest.origin.cluster_id.as_str(), chosen.log_from_ms);
-        let plan = runtime.block_on(Plan::read(archive, from, &restored, self.until_ms()))?;
+        let (cluster_id, from_ms) = (&manifest.origin.cluster_id, chosen.log_from_ms);
+        let plan = Plan::read(archive, cluster_id, from_ms, &restored, self.until_ms());
+        let plan = runtime.block_on(plan).map_err(|error| error.to_string())?;
         for line in faults(&plan).iter().flat_map(|faults| faults.lines()) {
             print_stderr!("meridian: {}", printable(line));
         }
         let Some(reached_ms) = plan.reached_ms else {
             return Ok(None);
         };
-        replay(runtime, archive, &plan, restoration)?;
+        replay(runtime, archive, &plan, restoration).map_err(|error| error.to_string())?;
         Ok(Some((reached_ms, plan.groups())))
     }
 }

@@ -115,7 +115,8 @@ fn described(name: &str, manifest: &Manifest) -> Value {
 
 fn list(place: &PlaceArgs, json: bool) -> CommandResult {
     let archive = place.open()?;
-    let listed = super::runtime()?.block_on(archive.list())?;
+    let listed = super::runtime()?.block_on(archive.list());
+    let listed = listed.map_err(|error| error.to_string())?;
     let rows = listed.backups.iter().map(|(name, manifest)| {
         let mut row = described(name, manifest);
         row["readable"] = archive.can_read(manifest).into();
@@ -166,7 +167,8 @@ fn while_reading<T>(
 fn verify(args: &BackupArgs) -> CommandResult {
     let (archive, name) = args.open()?;
     let runtime = super::runtime()?;
-    let (name, manifest) = runtime.block_on(archive.find(name))?;
+    let found = runtime.block_on(archive.find(name));
+    let (name, manifest) = found.map_err(|error| error.to_string())?;
     let damaged = while_reading("verifying", (&archive, &manifest), || {
         runtime.block_on(archive.verify(&manifest))
     });
@@ -186,10 +188,12 @@ fn verify(args: &BackupArgs) -> CommandResult {
     let Some(summary) = &manifest.summary else {
         return Ok(());
     };
-    let from = (manifest.origin.cluster_id.as_str(), manifest.begun_ms());
+    let (cluster_id, from_ms) = (&manifest.origin.cluster_id, manifest.begun_ms());
+    let plan = Plan::read(&archive, cluster_id, from_ms, &summary.last_entries, None);
     let plan = while_reading("verifying", (&archive, &manifest), || {
-        runtime.block_on(Plan::read(&archive, from, &summary.last_entries, None))
-    })?;
+        runtime.block_on(plan)
+    });
+    let plan = plan.map_err(|error| error.to_string())?;
     if let Some(reached_ms) = plan.reached_ms {
         print_stdout!(
             "The copy of the log continues it until {}",
@@ -206,7 +210,8 @@ fn verify(args: &BackupArgs) -> CommandResult {
 
 fn delete_old(place: &PlaceArgs, rules: RetentionRules<'_>) -> CommandResult {
     let archive = place.open()?;
-    let pruned = super::runtime()?.block_on(prune(&archive, SystemTime::now(), rules))?;
+    let pruned = super::runtime()?.block_on(prune(&archive, SystemTime::now(), rules));
+    let pruned = pruned.map_err(|error| error.to_string())?;
     if let Some(id) = rules.cluster
         && pruned.backups.is_empty()
         && pruned.refusal.is_none()

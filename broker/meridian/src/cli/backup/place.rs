@@ -76,7 +76,8 @@ struct Configured {
 
 impl BackupFolder {
     pub(super) fn open(&self) -> Result<Archive, String> {
-        Archive::open(&self.place, Cipher::new(self.key_file.as_deref())?)
+        let cipher = Cipher::new(self.key_file.as_deref()).map_err(|error| error.to_string())?;
+        Archive::open(&self.place, cipher).map_err(|error| error.to_string())
     }
 }
 

@@ -53,14 +53,16 @@ impl RestoreArgs {
     /// Chooses the backup, and prints the choice.
     fn choose(&self, runtime: &Runtime) -> Result<(Archive, Chosen), String> {
         let (archive, name) = self.backup.open()?;
-        let mut chosen = runtime.block_on(choose(&archive, name, self.later.until_ms()))?;
+        let chosen = runtime.block_on(choose(&archive, name, self.later.until_ms()));
+        let mut chosen = chosen.map_err(|error| error.to_string())?;
         print_stdout!(
             "Restoring {}/{}",
             printable(archive.place()),
             printable(&chosen.name)
         );
         if self.replace_damaged {
-            let replaced = runtime.block_on(chosen.replace_damaged(&archive))?;
+            let replaced = runtime.block_on(chosen.replace_damaged(&archive));
+            let replaced = replaced.map_err(|error| error.to_string())?;
             for line in replaced.iter().flat_map(|text| text.lines()) {
                 print_stdout!("{}", printable(line));
             }
@@ -236,7 +238,7 @@ fn copy(
             let advice = runtime.block_on(chosen.advice(archive));
             format!("{damage} (a part of {})\n{advice}", file.content)
         }
-        CopyError::Failed(error) => error,
+        CopyError::Archive(_) | CopyError::Output(_) => error.to_string(),
     })
 }
 
@@ -297,10 +299,9 @@ fn first_commands(
     }
     entries.push(facts::put_numbers(facts::ACCEPTED, &[own.0]));
     entries.push(standby::promotion(is_standby));
-    entries.push(facts::put_numbers(
-        facts::BACKUP,
-        &[chosen.manifest.taken_s()?],
-    ));
+    let taken_s = chosen.manifest.taken_s();
+    let taken_s = taken_s.map_err(|error| error.to_string())?;
+    entries.push(facts::put_numbers(facts::BACKUP, &[taken_s]));
     entries.push(ancestry_entry(&chosen.ancestry));
     let encode = |mut entry: MetaEntry| {
         entry.proposed_at_ms = wall_ms();
