@@ -4,9 +4,11 @@
 //! with another folder or key is noticed before it makes a backup that the others cannot read. The
 //! leader of the meta group also looks for backups of other clusters.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use meridian_cluster::duty::{Duty, Lead};
 use meridian_node::node::Node;
 use meridian_shard::standby::standbys;
 
@@ -59,10 +61,10 @@ impl Next {
     }
 }
 
-/// Runs the checks of a node.
+/// Checks from time to time whether this node could restore the last backup.
 pub(crate) async fn run(schedule: Arc<BackupSchedule>, node: Arc<Node>) {
     let problems = &node.cluster.problems;
-    let (mut check, mut search) = (Next::default(), Next::default());
+    let mut check = Next::default();
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
         let Some(last) = LastBackup::read(&node) else {
@@ -73,12 +75,6 @@ pub(crate) async fn run(schedule: Arc<BackupSchedule>, node: Arc<Node>) {
             problems.resolve(UNREADABLE, "");
         } else if check.is_due(&last) {
             check = Next::after(check_last(&schedule, &node, &last).await, &last);
-        }
-        if !node.cluster.meta.group().is_leader() {
-            problems.resolve(OTHER_CLUSTER, "");
-            search = Next::default();
-        } else if search.is_due(&last) {
-            search = Next::after(search_others(&schedule.options, &node, &last).await, &last);
         }
     }
 }
@@ -112,6 +108,47 @@ async fn check_last(schedule: &BackupSchedule, node: &Node, last: &LastBackup) -
     let problems = &node.cluster.problems;
     problems.report(UNREADABLE, "", reason, next_step.to_owned());
     RECHECK_INTERVAL
+}
+
+/// The duty to look for backups of other clusters in the folder.
+pub(crate) struct OtherClusterSearch {
+    options: ScheduleOptions,
+    node: Arc<Node>,
+    next: Next,
+}
+
+impl OtherClusterSearch {
+    pub(crate) fn new(options: ScheduleOptions, node: &Arc<Node>) -> Self {
+        OtherClusterSearch {
+            options,
+            node: Arc::clone(node),
+            next: Next::default(),
+        }
+    }
+}
+
+impl Duty for OtherClusterSearch {
+    const NAME: &'static str = "the search for backups of other clusters";
+    const INTERVAL: Duration = POLL_INTERVAL;
+    /// A storage that fails becomes the problem [`UNREADABLE`].
+    type Error = Infallible;
+
+    fn has_work(&mut self) -> bool {
+        LastBackup::read(&self.node).is_some_and(|last| self.next.is_due(&last))
+    }
+
+    async fn round(&mut self, _lead: &Lead) -> Result<(), Infallible> {
+        if let Some(last) = LastBackup::read(&self.node) {
+            let pause = search_others(&self.options, &self.node, &last).await;
+            self.next = Next::after(pause, &last);
+        }
+        Ok(())
+    }
+
+    fn stand_by(&mut self) {
+        self.node.cluster.problems.resolve(OTHER_CLUSTER, "");
+        self.next = Next::default();
+    }
 }
 
 /// Reports other clusters in the folder that this one has not replaced. One whose last backup is

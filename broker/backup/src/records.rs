@@ -3,6 +3,9 @@
 
 use std::collections::BTreeMap;
 
+use meridian_auth::{RecordOwner, Scope};
+use meridian_cluster::duty::{Lead, LeadError};
+use meridian_cluster::table::{RoomLimit, TableError, TableRecord};
 use meridian_core::shards::CommandRefusal;
 use meridian_node::node::Node;
 use meridian_shard::facts;
@@ -38,14 +41,25 @@ pub(crate) struct Series {
     pub(crate) begins: Uncopied,
 }
 
-/// The copy of the log, as one node knows it.
-#[derive(Debug, Default, Serialize, Deserialize)]
+/// The copy of the log, as one node knows it. Its id is the number of that node.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct LogCopyProgress {
     /// [`Series::first`]
     pub(crate) series: String,
     pub(crate) uncopied: Uncopied,
     /// Whether entries were purged that the copy lacks.
     pub(crate) has_gap: bool,
+}
+
+impl TableRecord for LogCopyProgress {
+    const PREFIX: &'static str = facts::COPIED_LOG;
+    const NOUN: &'static str = "progress of the log's copy";
+    /// Each node writes only one record.
+    const LIMITS: &'static [RoomLimit] = &[];
+
+    fn owner(&self) -> RecordOwner<'_> {
+        RecordOwner::Cluster
+    }
 }
 
 /// The identity of a node's cluster in backups; empty until a new cluster has agreed on one. A node
@@ -105,7 +119,8 @@ pub fn last_s(node: &Node) -> Option<u64> {
 /// Tells the cluster that a backup with the data of `taken_s` is complete.
 pub async fn note(node: &Node, taken_s: u64) -> Result<(), CommandRefusal> {
     if last_s(node) < Some(taken_s) {
-        change(node, facts::put_numbers(facts::BACKUP, &[taken_s])).await?;
+        let entry = facts::put_numbers(facts::BACKUP, &[taken_s]);
+        node.cluster.meta.change(entry).await?;
     }
     Ok(())
 }
@@ -118,8 +133,9 @@ impl LastBackup {
         (last.cluster_id == identity(node)).then_some(last)
     }
 
-    pub async fn note(&self, node: &Node) -> Result<(), CommandRefusal> {
-        change(node, facts::put_json(facts::SCHEDULED_BACKUP, self)).await
+    pub(crate) async fn note(&self, lead: &Lead) -> Result<(), LeadError> {
+        let entry = facts::put_json(facts::SCHEDULED_BACKUP, self);
+        lead.change_all(vec![entry]).await
     }
 }
 
@@ -131,10 +147,7 @@ impl Series {
             uncopied: self.begins.clone(),
             has_gap: false,
         };
-        let meta = node.cluster.meta.lock();
-        let noted = meta
-            .facts()
-            .json_below::<LogCopyProgress>(facts::COPIED_LOG);
+        let noted = node.table::<LogCopyProgress>(Scope::cluster()).list();
         for of_node in noted.iter().filter(|of_node| of_node.series == self.first) {
             all.has_gap |= of_node.has_gap;
             all.advance(&of_node.uncopied);
@@ -157,9 +170,9 @@ impl LogCopyProgress {
         self.uncopied.get(group).copied().unwrap_or_default()
     }
 
-    pub(crate) async fn note(&self, node: &Node) -> Result<(), CommandRefusal> {
-        let name = facts::key(facts::COPIED_LOG, node.id.0);
-        change(node, facts::put_json(&name, self)).await
+    pub(crate) async fn note(&self, node: &Node) -> Result<(), TableError> {
+        let (table, id) = (node.table::<Self>(Scope::cluster()), node.id.0.to_string());
+        table.put(&id, |_| self.clone()).await.map(drop)
     }
 }
 
@@ -168,7 +181,19 @@ fn read<T: DeserializeOwned>(node: &Node, key: &str) -> Option<T> {
     node.cluster.meta.lock().facts().json(key)
 }
 
-async fn change(node: &Node, entry: MetaEntry) -> Result<(), CommandRefusal> {
-    let changed = node.cluster.meta.change(entry).await;
-    changed.map(drop)
+#[cfg(test)]
+mod tests {
+    use meridian_cluster::table::put_entry;
+
+    use super::*;
+
+    #[test]
+    fn the_progress_of_a_node_is_stored_as_release_0_3_reads_it() {
+        let stored = br#"{"series":"one","uncopied":{"hel":7},"has_gap":false}"#;
+        let progress: LogCopyProgress = serde_json::from_slice(stored).unwrap();
+        assert_eq!(
+            put_entry("3", &progress),
+            facts::put("copied-log-3", stored.to_vec())
+        );
+    }
 }

@@ -4,12 +4,13 @@
 //! takes over. That group also has the time of the last backup. A backup is also made ahead of its
 //! time if the last one is damaged or missing, or if the copy of the log has a gap.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
-use meridian_cluster::QUORUM_TIMEOUT;
+use meridian_cluster::duty::{Duty, Lead, LeadError};
 use meridian_core::shards::CommandRefusal;
 use meridian_node::node::Node;
 use tokio::sync::mpsc;
@@ -17,7 +18,7 @@ use tokio::task::{JoinError, JoinSet};
 
 use crate::archive::Archive;
 use crate::archive_error::ArchiveError;
-use crate::checks::{self, look_for};
+use crate::checks::{self, OtherClusterSearch, look_for};
 use crate::creation::{Created, Creation, CreationError, Frames};
 use crate::export::{ExportError, export};
 use crate::manifest::InvalidBackupTime;
@@ -68,7 +69,9 @@ enum ScheduledBackupError {
     #[error(transparent)]
     Time(#[from] InvalidBackupTime),
     #[error(transparent)]
-    NotNoted(#[from] CommandRefusal),
+    TimeNotNoted(#[from] CommandRefusal),
+    #[error(transparent)]
+    NotRecorded(#[from] LeadError),
     #[error("{damage}; the next backup stores all data again")]
     Damaged { damage: String },
     #[error(transparent)]
@@ -90,6 +93,104 @@ fn is_due(last_s: Option<u64>, now_s: u64, every: Duration) -> bool {
     last_s.is_none_or(|last_s| now_s.abs_diff(last_s) >= every.as_secs())
 }
 
+/// The duty to make each backup that is due.
+struct ScheduledBackups {
+    schedule: Arc<BackupSchedule>,
+    node: Arc<Node>,
+    not_before: NotBefore,
+    /// Whether a backup has begun, and has no result yet.
+    is_unfinished: bool,
+}
+
+impl Duty for ScheduledBackups {
+    const NAME: &'static str = "backups";
+    const INTERVAL: Duration = POLL_INTERVAL;
+    /// A failure becomes the problem [`FAILED`].
+    type Error = Infallible;
+
+    fn has_work(&mut self) -> bool {
+        self.schedule.cause(&self.node, &self.not_before).is_some()
+    }
+
+    async fn round(&mut self, lead: &Lead) -> Result<(), Infallible> {
+        // A new leader may have learned only now that the last one has made the backup.
+        let Some(cause) = self.schedule.cause(&self.node, &self.not_before) else {
+            return Ok(());
+        };
+        let begun = Instant::now();
+        self.is_unfinished = true;
+        match self.attempt(lead, cause).await {
+            Ok(()) => self.succeeded(cause, begun),
+            Err(error) if lead.is_current() => self.failed(&error),
+            Err(error) => {
+                tracing::info!(%error, "Leaving the scheduled backup to the next leader");
+            }
+        }
+        self.is_unfinished = false;
+        // A backup is named by the second in which it begins, so the next one needs another second.
+        tokio::time::sleep(POLL_INTERVAL).await;
+        Ok(())
+    }
+
+    fn stand_by(&mut self) {
+        if std::mem::take(&mut self.is_unfinished) {
+            tracing::info!("Leaving the scheduled backup to the next leader");
+        }
+        self.node.cluster.problems.resolve(FAILED, "");
+        self.node.cluster.problems.resolve(NOT_PRUNED, "");
+    }
+}
+
+impl ScheduledBackups {
+    fn new(schedule: &Arc<BackupSchedule>, node: &Arc<Node>) -> Self {
+        metrics::counter!("meridian_backups_failed_total").increment(0);
+        metrics::counter!("meridian_backups_damaged_total").increment(0);
+        let now = Instant::now();
+        ScheduledBackups {
+            schedule: Arc::clone(schedule),
+            node: Arc::clone(node),
+            not_before: NotBefore {
+                any: now,
+                regular: now,
+                repair: now,
+            },
+            is_unfinished: false,
+        }
+    }
+
+    /// Makes a backup in a task of its own, because a panic must not end the node.
+    ///
+    /// Dropping the future ends the task, its uploads and its export. The next backup uses the
+    /// chunks that were stored until then, and [`prune`] deletes the unused ones.
+    async fn attempt(&self, lead: &Lead, cause: BackupCause) -> Result<(), ScheduledBackupError> {
+        let (schedule, node) = (Arc::clone(&self.schedule), Arc::clone(&self.node));
+        let mut task = JoinSet::new();
+        task.spawn(schedule.back_up(node, lead.clone(), cause));
+        task.join_next().await.expect("the set has a task")?
+    }
+
+    fn succeeded(&mut self, cause: BackupCause, begun: Instant) {
+        let every = self.schedule.options.every;
+        self.not_before.regular = begun + every;
+        if matches!(cause, BackupCause::Unreadable | BackupCause::Gap) {
+            self.not_before.repair = Instant::now() + every.min(RETRY_DELAY_MAX);
+        }
+        self.node.cluster.problems.resolve(FAILED, "");
+        *self.schedule.failure.lock() = None;
+    }
+
+    fn failed(&mut self, error: &ScheduledBackupError) {
+        metrics::counter!("meridian_backups_failed_total").increment(1);
+        let reason = format!("the scheduled backup has failed: {error}");
+        let next_step = "remove the cause; the next attempt follows within ten minutes";
+        let problems = &self.node.cluster.problems;
+        problems.report(FAILED, "", reason, next_step.to_owned());
+        let earlier = self.schedule.failure.lock().replace(error.to_string());
+        let pause = earlier.map_or(FIRST_RETRY_DELAY, |_| RETRY_DELAY_MAX);
+        self.not_before.any = Instant::now() + self.schedule.options.every.min(pause);
+    }
+}
+
 impl BackupSchedule {
     /// Starts the tasks of a node: the backups, their checks, the copy of the log, and the archive
     /// of the history.
@@ -98,76 +199,12 @@ impl BackupSchedule {
         let keeper = &node.cluster.regions.replicas.history;
         keeper.archive.get_or_init(|| Arc::clone(&reader) as _);
         node.spawn(history::run(self.options.clone(), Arc::clone(node), reader));
-        node.spawn(Arc::clone(self).run(Arc::clone(node)));
+        node.start_duty(ScheduledBackups::new(self, node));
+        node.start_duty(OtherClusterSearch::new(self.options.clone(), node));
         node.spawn(checks::run(Arc::clone(self), Arc::clone(node)));
         if let Some(every) = self.options.log_every {
             node.spawn(log::run(Arc::clone(self), Arc::clone(node), every));
         }
-    }
-
-    /// Makes backups whenever this node is the one to do it.
-    async fn run(self: Arc<Self>, node: Arc<Node>) {
-        metrics::counter!("meridian_backups_failed_total").increment(0);
-        metrics::counter!("meridian_backups_damaged_total").increment(0);
-        let (problems, every) = (&node.cluster.problems, self.options.every);
-        let now = Instant::now();
-        let mut not_before = NotBefore {
-            any: now,
-            regular: now,
-            repair: now,
-        };
-        loop {
-            tokio::time::sleep(POLL_INTERVAL).await;
-            if !node.cluster.meta.group().is_leader() {
-                problems.resolve(FAILED, "");
-                problems.resolve(NOT_PRUNED, "");
-                continue;
-            }
-            let begun = Instant::now();
-            let Some(cause) = self.confirmed_cause(&node, &not_before).await else {
-                continue;
-            };
-            // In a task of its own: a panic must not end the node. It ends with this future.
-            let mut attempt = JoinSet::new();
-            attempt.spawn(Arc::clone(&self).back_up(Arc::clone(&node), cause));
-            let failure = match attempt.join_next().await {
-                None | Some(Ok(Ok(()))) => None,
-                Some(Ok(Err(error))) => Some(error),
-                Some(Err(error)) => Some(error.into()),
-            };
-            match &failure {
-                None => {
-                    not_before.regular = begun + every;
-                    if matches!(cause, BackupCause::Unreadable | BackupCause::Gap) {
-                        not_before.repair = Instant::now() + every.min(RETRY_DELAY_MAX);
-                    }
-                    problems.resolve(FAILED, "");
-                }
-                Some(error) if !node.cluster.meta.group().is_leader() => {
-                    tracing::info!(%error, "Leaving the scheduled backup to the next leader");
-                    continue;
-                }
-                Some(error) => {
-                    let pause = self
-                        .failure()
-                        .map_or(FIRST_RETRY_DELAY, |_| RETRY_DELAY_MAX);
-                    not_before.any = Instant::now() + every.min(pause);
-                    metrics::counter!("meridian_backups_failed_total").increment(1);
-                    let reason = format!("the scheduled backup has failed: {error}");
-                    let next_step = "remove the cause; the next attempt follows within ten minutes";
-                    problems.report(FAILED, "", reason, next_step.to_owned());
-                }
-            }
-            *self.failure.lock() = failure.map(|error| error.to_string());
-        }
-    }
-
-    async fn confirmed_cause(&self, node: &Node, not_before: &NotBefore) -> Option<BackupCause> {
-        self.cause(node, not_before)?;
-        // A new leader may not know yet that the last one has made the backup.
-        let group = node.cluster.meta.group();
-        group.linearize(QUORUM_TIMEOUT).await.ok()?;
-        self.cause(node, not_before)
     }
 
     /// The reason to begin a backup now, if there is any.
@@ -199,13 +236,14 @@ impl BackupSchedule {
     async fn back_up(
         self: Arc<Self>,
         node: Arc<Node>,
+        lead: Lead,
         cause: BackupCause,
     ) -> Result<(), ScheduledBackupError> {
         let archive = Arc::new(self.options.open()?);
         let is_full = cause == BackupCause::Damage;
         let creation = Creation::begin(Arc::clone(&archive), is_full).await?;
         let frames = export(&node, self.paths.clone()).await?;
-        let created = creation.run(while_leading(&node, frames)).await?;
+        let created = creation.run(decoded(frames)).await?;
         tracing::info!(
             backup = created.name,
             ?cause,
@@ -215,7 +253,7 @@ impl BackupSchedule {
         );
         note(&node, created.manifest.taken_s()?).await?;
         let mut last = self.record(&node, &created).await;
-        last.note(&node).await?;
+        last.note(&lead).await?;
         let interval = self.options.every * BACKUPS_PER_VERIFICATION;
         if is_full
             || is_due(
@@ -227,7 +265,7 @@ impl BackupSchedule {
             let damaged = archive.verify(&created.manifest).await;
             last.verified_s = Some(now_s());
             last.is_damaged = !damaged.is_empty();
-            last.note(&node).await?;
+            last.note(&lead).await?;
             if let Some(damage) = damaged.into_iter().next() {
                 metrics::counter!("meridian_backups_damaged_total").increment(1);
                 // Older backups may be the only whole ones, so none is deleted.
@@ -297,17 +335,10 @@ impl BackupSchedule {
     }
 }
 
-/// The frames of an export, until this node no longer leads.
-fn while_leading(node: &Arc<Node>, mut frames: mpsc::Receiver<Bytes>) -> Frames {
-    let node = Arc::clone(node);
+/// The frames of an export. The export ends when they are dropped.
+fn decoded(mut frames: mpsc::Receiver<Bytes>) -> Frames {
     let frames = stream::poll_fn(move |context| frames.poll_recv(context));
-    let read = move |frame: Bytes| {
-        if !node.cluster.meta.group().is_leader() {
-            let reason = "this node no longer leads the group meta".to_owned();
-            return Err(CreationError::Node { reason });
-        }
-        Frame::read(&mut &frame[..]).map_err(CreationError::Stream)
-    };
+    let read = |frame: Bytes| Frame::read(&mut &frame[..]).map_err(CreationError::Stream);
     frames.map(read).boxed()
 }
 

@@ -1,5 +1,8 @@
 //! Notices a shard whose entries no node sends, such as one whose leader has no `[backup]` in its
 //! configuration. That node cannot report it, so the leader of the meta group does.
+//!
+//! This is a step of the sender, and no `Duty`: it compares values that the sender has already, and
+//! changes nothing in the cluster. So no majority has to confirm the lead.
 
 use std::time::{Duration, Instant};
 

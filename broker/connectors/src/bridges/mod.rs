@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use intake::BridgeIntake;
+use meridian_cluster::duty::{Duty, Lead};
 use meridian_config::{BridgeConfig, Config};
 use meridian_node::node::Node;
 use meridian_sinks::SinkError;
@@ -20,8 +21,6 @@ use status::BridgeStatus;
 
 /// Interval of the checks whether this node leads, and whether messages are stored.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// Time limit for the other nodes to confirm that this one leads.
-const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause after a failure.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Pause after a failure that needs an operator.
@@ -31,41 +30,46 @@ const BLOCKED_DELAY: Duration = Duration::from_secs(5);
 pub fn start(config: &Config, node: &Arc<Node>) {
     for (name, bridge) in &config.bridges {
         let status = BridgeStatus::new(name, node.cluster.problems.clone());
-        node.spawn(run(Arc::clone(node), bridge.clone(), status));
+        node.start_duty(BridgeReceiver {
+            node: Arc::clone(node),
+            bridge: bridge.clone(),
+            status,
+        });
     }
 }
 
-async fn run(node: Arc<Node>, bridge: BridgeConfig, status: BridgeStatus) {
-    let is_leader = || node.cluster.meta.group().is_leader();
-    loop {
-        tokio::time::sleep(POLL_INTERVAL).await;
-        // A leader that is cut off must not take the session away from its successor.
-        if !is_leader() || !has_majority(&node).await {
-            status.stand_by();
-            continue;
-        }
-        let deposed = async {
-            while is_leader() {
-                tokio::time::sleep(POLL_INTERVAL).await;
-            }
+/// The duty to receive the messages of one bridge. Each connection is a round, so a leader that is
+/// cut off does not take the session away from its successor.
+struct BridgeReceiver {
+    node: Arc<Node>,
+    bridge: BridgeConfig,
+    status: BridgeStatus,
+}
+
+impl Duty for BridgeReceiver {
+    const NAME: &'static str = "bridges";
+    const INTERVAL: Duration = POLL_INTERVAL;
+    /// [`BridgeStatus`] reports a failure, with the name of the bridge.
+    type Error = Infallible;
+
+    fn has_work(&mut self) -> bool {
+        true
+    }
+
+    async fn round(&mut self, _lead: &Lead) -> Result<(), Infallible> {
+        let Err(error) = receive(&self.node, &self.bridge, &self.status).await;
+        self.status.failed(&error);
+        let delay = match error {
+            SinkError::Retry(_) => RETRY_DELAY,
+            SinkError::Blocked(_) => BLOCKED_DELAY,
         };
-        tokio::select! {
-            Err(error) = Box::pin(receive(&node, &bridge, &status)) => {
-                status.failed(&error);
-                let delay = match error {
-                    SinkError::Retry(_) => RETRY_DELAY,
-                    SinkError::Blocked(_) => BLOCKED_DELAY,
-                };
-                tokio::time::sleep(delay).await;
-            }
-            () = deposed => status.stand_by(),
-        }
+        tokio::time::sleep(delay).await;
+        Ok(())
     }
-}
 
-async fn has_majority(node: &Node) -> bool {
-    let group = node.cluster.meta.group();
-    group.linearize(LEADER_TIMEOUT).await.is_ok() && group.is_leader()
+    fn stand_by(&mut self) {
+        self.status.stand_by();
+    }
 }
 
 /// Serves one connection until it fails.

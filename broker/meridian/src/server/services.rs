@@ -11,6 +11,7 @@ use meridian_fleet::notifications::{self, Channels};
 use meridian_fleet::{commands, fences, jobs, links, reports};
 use meridian_node::accounts::rehash;
 use meridian_node::node::Node;
+use meridian_node::tenant_bill::BillRetention;
 
 /// The parts of the running services that the API uses.
 pub(super) struct NodeServices {
@@ -31,6 +32,7 @@ pub(super) fn start(config: &Config, node: &Arc<Node>) -> NodeServices {
     fences::start(node);
     jobs::start(node);
     node.start_tenant_bill();
+    node.start_duty(BillRetention::new(&node.cluster.meta));
     bridges::start(config, node);
     let schedule = schedule_backups(config, node);
     let channels = config

@@ -10,11 +10,13 @@ mod sheet;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use meridian_base::clock::wall_ms;
 use meridian_base::runtime;
 use meridian_cluster::MetaLog;
+use meridian_cluster::duty::{Duty, Lead, LeadError};
 use meridian_core::broker::Broker;
 use meridian_core::shards::CommandRefusal;
 use meridian_shard::facts::{self, ClusterFacts};
@@ -49,8 +51,6 @@ impl TenantBill {
             }
             if let Err(error) = self.save(broker, meta).await {
                 tracing::debug!(%error, "Could not save the usage of tenants yet");
-            } else if let Err(error) = delete_old_days(meta).await {
-                tracing::debug!(%error, "Could not delete the old usage of tenants yet");
             }
         }
     }
@@ -94,14 +94,35 @@ impl TenantBill {
     }
 }
 
-async fn delete_old_days(meta: &MetaLog) -> Result<(), CommandRefusal> {
-    if meta.group().is_leader() {
-        let old = old_keys(meta.lock().facts());
-        for key in old {
-            meta.change(facts::delete(&key)).await?;
+/// The duty to delete the oldest days of the bill.
+pub struct BillRetention {
+    meta: Arc<MetaLog>,
+}
+
+impl BillRetention {
+    /// The duty for the bill that `meta` stores.
+    #[must_use]
+    pub fn new(meta: &Arc<MetaLog>) -> Self {
+        BillRetention {
+            meta: Arc::clone(meta),
         }
     }
-    Ok(())
+}
+
+impl Duty for BillRetention {
+    const NAME: &'static str = "the deletion of old usage of tenants";
+    const INTERVAL: Duration = SAVE_INTERVAL;
+    type Error = LeadError;
+
+    fn has_work(&mut self) -> bool {
+        !old_keys(self.meta.lock().facts()).is_empty()
+    }
+
+    async fn round(&mut self, lead: &Lead) -> Result<(), LeadError> {
+        let old = old_keys(self.meta.lock().facts());
+        let deletions = old.iter().map(|key| facts::delete(key)).collect();
+        lead.change_all(deletions).await
+    }
 }
 
 fn old_keys(facts: &ClusterFacts) -> Vec<String> {
